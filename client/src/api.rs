@@ -19,6 +19,7 @@ use crate::message::{NewMessage, check_count, encoded_bytes_max};
 use crate::options::{Cluster, Options};
 use crate::pass::Pass;
 use crate::peers::DIAL_TIMEOUT;
+use crate::topic::choice::PolicyCache;
 use crate::transient::TransientIdSupport;
 use crate::unfinished::{InFlightRequest, ResumableRequests};
 use crate::withdrawal::Withdrawal;
@@ -57,6 +58,7 @@ pub struct Client {
     timeout: Duration,
     pub(crate) unfinished: Arc<ResumableRequests>,
     transient: Arc<TransientIdSupport>,
+    pub(crate) policies: Arc<PolicyCache>,
     /// The client's credentials, in a secured cluster.
     pass: Option<Arc<Pass>>,
     withdrawal: Option<Withdrawal>,
@@ -140,7 +142,17 @@ impl Client {
             return Err(ConnectError { waited: start.elapsed(), attempts });
         }
         let (ports, unfinished, transient) = (Arc::new(ports), Arc::default(), Arc::default());
-        Ok(Self { ports, entropy, timeout, unfinished, transient, pass, withdrawal: None })
+        let policies = Arc::default();
+        Ok(Self {
+            ports,
+            entropy,
+            timeout,
+            unfinished,
+            transient,
+            policies,
+            pass,
+            withdrawal: None,
+        })
     }
 
     /// A handle on this client whose calls use `timeout`.

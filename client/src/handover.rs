@@ -114,6 +114,8 @@ pub(crate) enum Payload {
     Transient(Vec<Message>),
     /// A send with options, whose messages have no `sent_at` timestamp yet.
     Unstamped(Box<Operation>),
+    /// A transaction, whose messages have no `sent_at` timestamp yet. Its caller may have to repeat it.
+    Transaction(std::sync::Arc<engine::queue::Transaction>),
     /// An already encoded command: any other operation, or a command taken over from an expired session.
     Encoded(Bytes),
 }

@@ -43,6 +43,7 @@ mod connection;
 mod driver;
 mod entropy;
 mod error;
+mod filter;
 mod freshness;
 mod handover;
 mod leadership;
@@ -60,6 +61,8 @@ mod sending_clock;
 mod session;
 #[doc(hidden)]
 pub mod tls;
+mod topic;
+mod transaction;
 mod transient;
 mod typed;
 mod unfinished;
@@ -89,6 +92,11 @@ pub use engine::queue::{
     QueueInfo, QueueSettings, Receipt, ReceiveMode, Redrive, RedriveSkippedMessages, RedriveState,
     Refusal, Retention, SendOptions, Sent, Settled, Settlement,
 };
+pub use engine::queue::{
+    BadValue, Condition, Filter, FilterScope, Origin, Published, SUBJECT_HEADER, SeekTo,
+    Subscription, SubscriptionSettings, SubscriptionsOf, Target, TopicDescription, TopicInfo,
+    TopicSettings,
+};
 #[doc(hidden)]
 pub use engine::queue::{CallId, Held};
 pub use engine::raft::{
@@ -116,6 +124,8 @@ pub use options::{Cluster, Node, Options};
 pub use pass::{Pass, PassError};
 pub use queue::{Queue, QueueError, Received};
 pub use reader::Reader;
+pub use topic::{Subscribed, Topic};
+pub use transaction::Transaction;
 #[doc(hidden)]
 pub use withdrawal::Withdrawal;
 pub use zeroize::Zeroizing;

@@ -8,7 +8,7 @@ use engine::access::VerifiedSenders;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
 use engine::limits;
-use engine::queue::{Invalid, LeaseRef, Message, Receipt, ReceiveMode};
+use engine::queue::{Invalid, LeaseRef, Message, Receipt, ReceiveMode, SUBJECT_HEADER, is_copy};
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -64,6 +64,13 @@ impl NewMessage {
     pub fn header(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.headers.push((key.into(), value.into()));
         self
+    }
+
+    /// Sets the subject, by which the subscriptions of a topic choose: up to 255 bytes of words, parted by dots.
+    #[must_use]
+    pub fn subject(mut self, subject: impl Into<String>) -> Self {
+        self.headers.retain(|(name, _)| name != SUBJECT_HEADER);
+        self.header(SUBJECT_HEADER, subject)
     }
 
     /// Validates the message locally and converts it to the engine's type. The `sent_at` timestamp is filled in when
@@ -166,7 +173,7 @@ pub enum Order {
 pub struct Delivery {
     /// Identifies this delivery when it is acked or nacked, or its lease is extended.
     pub handle: Handle,
-    /// The message. For a dead letter, `to` still names the original queue.
+    /// The message. For a dead letter, `to` still names the original queue, and for a copy the topic.
     pub message: Message,
     /// The number of deliveries, including this one. For a dead letter, summed over all its queues.
     pub attempt: u32,
@@ -182,6 +189,12 @@ impl Delivery {
     pub fn is_verified(&self, senders: &VerifiedSenders) -> bool {
         senders.contain(self.handle.0.position)
     }
+
+    /// The topic to which the message was published, if it is a copy.
+    #[must_use]
+    pub fn topic(&self) -> Option<&str> {
+        is_copy(self.handle.0.position).then_some(&self.message.to)
+    }
 }
 
 /// A message that was looked up or browsed, without being received.
@@ -189,7 +202,7 @@ impl Delivery {
 pub struct Stored {
     /// The log position and time at which the message was stored.
     pub receipt: Receipt,
-    /// The message. For a dead letter, `to` still names the original queue.
+    /// The message. For a dead letter, `to` still names the original queue, and for a copy the topic.
     pub message: Message,
     /// The number of deliveries so far. For a dead letter, summed over all its queues.
     pub attempts: u32,
@@ -204,6 +217,12 @@ impl Stored {
     #[must_use]
     pub fn is_verified(&self, senders: &VerifiedSenders) -> bool {
         senders.contain(self.receipt.position)
+    }
+
+    /// As [`Delivery::topic`].
+    #[must_use]
+    pub fn topic(&self) -> Option<&str> {
+        is_copy(self.receipt.position).then_some(&self.message.to)
     }
 }
 

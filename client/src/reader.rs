@@ -144,7 +144,7 @@ impl Reader {
     }
 }
 
-fn to_stored_message(found: Browsed, body: &Bytes) -> Result<Stored, CallError> {
+pub(crate) fn to_stored_message(found: Browsed, body: &Bytes) -> Result<Stored, CallError> {
     let Browsed { receipt, len: _, attempts, unavailable_until, place } = found;
     Ok(Stored { receipt, message: decode(body)?, attempts, unavailable_until, place })
 }

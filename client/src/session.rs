@@ -21,6 +21,7 @@ use engine::access::Denied;
 use engine::api::{CommandError, Shortage};
 use engine::block::{Block, BlockBuilder};
 use engine::ids::{Sequence, SessionId};
+use engine::limits::COMMANDS_PER_BLOCK_MAX;
 use engine::queue::Reply;
 use std::collections::VecDeque;
 
@@ -38,6 +39,8 @@ pub(crate) struct Window<T> {
     /// beyond them may have been sent too: a previous leader may have answered it, or it may be in flight behind a
     /// block that was split.
     sent: usize,
+    /// The most commands in a new block. It falls when a leader finds a block too much work, and then rises slowly.
+    commands_per_block_max: usize,
 }
 
 #[derive(Debug)]
@@ -117,7 +120,16 @@ impl<T> Window<T> {
     /// Creates the sliding window of a new session. `placeholder` encodes a command without effect.
     pub(crate) fn new(session: SessionId, placeholder: Vec<u8>) -> Self {
         let next = Sequence(1);
-        Self { session, placeholder, is_typed: false, next, blocks: VecDeque::new(), sent: 0 }
+        let (blocks, commands_per_block_max) = (VecDeque::new(), COMMANDS_PER_BLOCK_MAX);
+        Self {
+            session,
+            placeholder,
+            is_typed: false,
+            next,
+            blocks,
+            sent: 0,
+            commands_per_block_max,
+        }
     }
 
     pub(crate) fn of_typed_machine(session: SessionId) -> Self {
@@ -152,6 +164,10 @@ impl<T> Window<T> {
     /// Whether every block (command batch) was sent to the leader, so that a new one may follow.
     pub(crate) fn is_all_sent(&self) -> bool {
         self.sent == self.blocks.len()
+    }
+
+    pub(crate) fn commands_per_block_max(&self) -> usize {
+        self.commands_per_block_max
     }
 
     /// Starts a block for the next commands.
@@ -229,6 +245,7 @@ impl<T> Window<T> {
                 return self.on_sequence_gap(at, *expected);
             }
         }
+        self.commands_per_block_max = COMMANDS_PER_BLOCK_MAX.min(self.commands_per_block_max + 1);
         let mut bodies = bodies.into_iter();
         for (slot, result) in std::mem::take(&mut block.slots).into_iter().zip(results) {
             let Ok(reply) = result else {
@@ -259,6 +276,20 @@ impl<T> Window<T> {
         }
     }
 
+    /// The leader refused the block of `request`, because only its first `count` commands are within the work of one
+    /// block. Splits it, and resends it and all later blocks, which keeps the order.
+    pub(crate) fn on_too_much_work(&mut self, request: u64, count: usize) -> ResponseEffect {
+        let Some(at) = self.block_index_of_request(request) else { return ResponseEffect::Stale };
+        let (first, commands) = (self.blocks[at].first, self.blocks[at].slots.len());
+        if count >= commands {
+            return ResponseEffect::Contradiction;
+        }
+        self.commands_per_block_max = count.div_ceil(2);
+        self.split_into_parts(at, commands.div_ceil(count));
+        self.rewind_to(first);
+        ResponseEffect::Rewound
+    }
+
     /// The block of `request` was applied, but a body of its answer cannot be read. Splits the block in two; repeated
     /// bisection isolates the command that needs this body, so that the others can complete.
     pub(crate) fn on_body_missing(&mut self, request: u64) -> ResponseEffect {
@@ -272,6 +303,11 @@ impl<T> Window<T> {
         if self.blocks[at].slots.iter().all(|slot| slot.caller.is_none()) {
             return self.mark_block_answered(at);
         }
+        self.split_into_parts(at, parts);
+        ResponseEffect::Rewound
+    }
+
+    fn split_into_parts(&mut self, at: usize, parts: usize) {
         let acked_below = self.acked_below();
         let whole = self.blocks.remove(at).expect("the caller has found it");
         let (commands, transmissions) = (whole.commands(), whole.transmissions);
@@ -286,7 +322,6 @@ impl<T> Window<T> {
             first = Sequence(first.0 + count);
         }
         self.sent = self.sent.min(at);
-        ResponseEffect::Rewound
     }
 
     /// Marks a block as answered, and drops the answered blocks at the front of the window.

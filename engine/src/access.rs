@@ -7,11 +7,12 @@
 //! checked, `queue::verbs::rights` for what a command needs, and `node::security` for authentication.
 
 mod change;
+pub mod compat;
 
 use crate::ids::{LogIndex, Position, UserId};
 use alloc::collections::BTreeMap;
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 #[doc(hidden)]
@@ -102,6 +103,14 @@ impl Rights {
     }
 }
 
+/// Says which queues or topics a denied user does have the right on.
+fn only<'a>(patterns: impl Iterator<Item = &'a str>, kind: &str) -> String {
+    match patterns.collect::<Vec<_>>().join(", ") {
+        all if all.is_empty() => format!("nor any other {kind}"),
+        all => format!("only {all}"),
+    }
+}
+
 fn matches(pattern: &str, queue: &str) -> bool {
     match pattern.strip_suffix('*') {
         Some(beginning) => queue.starts_with(beginning),
@@ -160,11 +169,28 @@ impl User {
             Right::Browse => "browse",
             Right::Manage => "manage",
         };
-        let only = match self.rights.patterns(right) {
-            [] => "nor any other queue".to_string(),
-            patterns => format!("only {}", patterns.join(", ")),
+        let patterns = self.rights.patterns(right).iter().map(String::as_str);
+        let patterns = patterns.filter(|it| compat::as_topic_pattern(it).is_none());
+        Err(self.denied(&format!("{to} `{queue}`, {}", only(patterns, "queue"))))
+    }
+
+    /// Checks that the user has `right` on `topic`: [`Right::Send`] publishes, and [`Right::Receive`] subscribes.
+    ///
+    /// # Errors
+    /// The user lacks the right.
+    pub fn check_topic(&self, right: Right, topic: &str) -> Result<(), Denied> {
+        if self.rights.allow(right, &compat::topic_pattern(topic)) {
+            return Ok(());
+        }
+        let to = match right {
+            Right::Send => "publish to",
+            Right::Receive => "subscribe to",
+            Right::Browse => "browse",
+            Right::Manage => "manage",
         };
-        Err(self.denied(&format!("{to} `{queue}`, {only}")))
+        let patterns = self.rights.patterns(right).iter();
+        let patterns = patterns.filter_map(|it| compat::as_topic_pattern(it));
+        Err(self.denied(&format!("{to} the topic `{topic}`, {}", only(patterns, "topic"))))
     }
 
     /// Checks that the user has [`Rights::observe`], or is an administrator.
@@ -290,6 +316,7 @@ impl Access {
 #[allow(clippy::unwrap_used, reason = "a test may fail")]
 mod tests {
     use super::*;
+    use alloc::string::ToString;
     use alloc::vec;
 
     /// Test fixture: a user that may send to some queues.

@@ -41,6 +41,24 @@ pub(crate) const STATE_LIMIT_BYTES_MAX: u64 = 128 << 30;
 pub const RECEIVE_RETRY_WINDOW_MILLIS: u64 = 5 * 60 * 1_000;
 /// Most bytes in the names and values of a queue's attributes and tags.
 pub const QUEUE_LABELS_BYTES_MAX: usize = 64 * 1024;
+/// The longest name of a topic, in bytes, as in SNS.
+pub const TOPIC_NAME_BYTES_MAX: usize = 256;
+/// The longest subject, and the longest pattern over subjects, in bytes.
+pub const SUBJECT_BYTES_MAX: usize = 255;
+/// Most conditions on headers in one subscription.
+pub const CONDITIONS_MAX: usize = 16;
+/// The longest filter policy, in bytes.
+pub const FILTER_BYTES_MAX: usize = 64 * 1024;
+/// Most subscriptions with a filter policy in one topic.
+pub const FILTERS_PER_TOPIC_MAX: usize = 200;
+/// Most subscriptions of one topic.
+pub const SUBSCRIPTIONS_PER_TOPIC_MAX: usize = 10_000;
+/// Most subscriptions that lead to one queue or topic. Its deletion removes them in one step.
+pub const SUBSCRIPTIONS_PER_TARGET_MAX: usize = 1_024;
+/// Most subscriptions that replay at a time, in all topics together.
+pub const REPLAYS_MAX: usize = 64;
+/// Most work of one transaction or publish: the subscriptions that it tries, plus the copies that it makes.
+pub const COMMAND_WORK_MAX: u64 = 65_536;
 /// Most messages in one send command.
 pub const MESSAGES_PER_SEND_MAX: usize = 4_096;
 /// Most messages in one receive, browse or acknowledgement command.

@@ -333,6 +333,24 @@ pub trait StateMachine {
         WorkAmount::default()
     }
 
+    /// For commands whose work is not proportional to their size: adds an estimate of that work to the cost of the
+    /// command's block. The leader keeps the cost of a log entry near
+    /// [`COMMAND_WORK_MAX`](crate::limits::COMMAND_WORK_MAX).
+    ///
+    /// # Errors
+    /// The block is too dear with this command. The reply tells the caller to repeat it in parts.
+    #[doc(hidden)]
+    #[inline]
+    fn add_cost(&self, command: &[u8], block_cost: &mut u64) -> Result<(), Self::Reply> {
+        Ok(())
+    }
+
+    /// The work of that kind which the entry applied last has taken. It counts towards the next snapshot.
+    #[doc(hidden)]
+    fn entry_cost(&self) -> u64 {
+        0
+    }
+
     /// Incrementally prepares for [`advance`](Self::advance) to `log_time`, so that that call is short. Does a bounded
     /// amount of work, and returns whether the preparation is complete. Changes nothing that a reply, a snapshot or a
     /// digest shows.

@@ -32,6 +32,16 @@ pub mod weight {
     pub const QUEUE_OVERHEAD_BYTES: u64 = 2_048;
     /// The accounted size of a queue's tag or attribute, not counting the bytes of its name and value.
     pub const LABEL_OVERHEAD_BYTES: u64 = 160;
+    /// The additional accounted size of a copy from a topic, including its share of the published message.
+    pub const COPY_EXTRA_BYTES: u64 = 128;
+    /// The accounted size of a retained message's subject, not counting its bytes.
+    pub const SUBJECT_OVERHEAD_BYTES: u64 = 48;
+    /// The additional accounted size of a message with a priority or a time to live.
+    pub const URGENCY_BYTES: u64 = 128;
+    /// The accounted size of a subscription, not counting its texts, conditions and attributes.
+    pub const SUBSCRIPTION_OVERHEAD_BYTES: u64 = 512;
+    /// The accounted size of a subscription's condition, not counting its texts.
+    pub const CONDITION_OVERHEAD_BYTES: u64 = 64;
     /// The accounted size of a client session.
     pub const SESSION_BYTES: u64 = 256;
     /// The accounted size of a reply that a session caches for retries.
@@ -174,13 +184,21 @@ pub struct QueueUsage {
     pub name: String,
     /// The accounted size of the queue's messages, keys and settings, in bytes.
     pub bytes: u64,
+    /// Whether the name is that of a topic, whose messages are those that it retains.
+    pub is_topic: bool,
 }
 
 impl QueueUsage {
     /// Creates the usage report of the queue `name`, whose accounted size is `bytes`.
     #[must_use]
     pub fn new(name: impl Into<String>, bytes: u64) -> Self {
-        Self { name: name.into(), bytes }
+        Self { name: name.into(), bytes, is_topic: false }
+    }
+
+    /// `queue` or `topic`.
+    #[must_use]
+    pub fn kind(&self) -> &'static str {
+        if self.is_topic { "topic" } else { "queue" }
     }
 }
 
@@ -210,11 +228,12 @@ impl fmt::Display for LimitReached {
         let full = if usage.is_full() { "full" } else { "nearly full" };
         match (&self.queue, usage.pool) {
             (Some(queue), Pool::Share | Pool::QueueKeys) => {
-                write!(f, "queue `{}` is {full}: it has {usage}", queue.name)
+                write!(f, "{} `{}` is {full}: it has {usage}", queue.kind(), queue.name)
             }
-            (Some(QueueUsage { name, bytes }), _) => write!(
+            (Some(queue @ QueueUsage { name, bytes, .. }), _) => write!(
                 f,
-                "the cluster is {full}: it has {usage}, and its largest queue is `{name}`, with {bytes} bytes"
+                "the cluster is {full}: it has {usage}, and its largest {} is `{name}`, with {bytes} bytes",
+                queue.kind()
             ),
             (None, _) => write!(f, "the cluster is {full}: it has {usage}"),
         }

@@ -18,7 +18,7 @@ use engine::ids::SessionId;
 use engine::limits;
 use engine::limits::bounds::gateway::ANSWER_BYTES_TARGET;
 use engine::limits::bounds::network::{BLOCK_BYTES_TARGET, BLOCK_ITEMS_MAX, BLOCKS_IN_FLIGHT_MAX};
-use engine::queue::{Action, Command, Invalid, Reply};
+use engine::queue::{Action, Command, Invalid, Outcome, Refusal, Reply};
 use engine::wire::client::{Call, ClientFrame};
 use engine::wire::operator::AdminRequest;
 use std::time::Duration;
@@ -66,7 +66,8 @@ impl Driver {
             {
                 break;
             }
-            self.build_block(&mut window, room.min(limits::COMMANDS_PER_BLOCK_MAX));
+            let count_max = room.min(window.commands_per_block_max());
+            self.build_block(&mut window, count_max);
         }
         self.session = Session::Open(window);
     }
@@ -104,6 +105,8 @@ impl Driver {
                     }
                     builder.push_with(|out| operation.encode_into(out));
                 }
+                Payload::Transaction(transaction) => builder
+                    .push_with(|out| transaction.encode_with_times(|_| self.clock.stamp(now), out)),
                 Payload::Transient(mut messages) => {
                     messages.iter_mut().for_each(|m| m.sent_at = self.clock.stamp(now));
                     builder
@@ -168,6 +171,11 @@ impl Driver {
                     self.receive_bytes = largest.max(self.receive_bytes / 2);
                 }
                 progress
+            }
+            Response::Invalid { command, reply }
+                if command > 0 && Outcome::of(&reply) == Some(Outcome::Refused(Refusal::Busy)) =>
+            {
+                window.on_too_much_work(request, command as usize)
             }
             Response::Invalid { command, reply } => {
                 window.on_invalid_command(request, command as usize, reply)
@@ -297,6 +305,7 @@ fn answer_command(caller: WaitingCaller, ended: CommandOutcome) {
         }
         CommandOutcome::Applied(reply, bodies)
         | CommandOutcome::RefusedByMachine(reply, bodies) => Ok((reply, bodies)),
+        CommandOutcome::Refused(reply) if Outcome::of(&reply).is_some() => Ok((reply, Vec::new())),
         CommandOutcome::Refused(_) => Err(Rejected::Invalid(Invalid::Undecodable).into()),
         CommandOutcome::NoSpace(shortage) => Err(Rejected::NoSpace(shortage).into()),
         CommandOutcome::Denied(denied) => Err(rejection_for_denial(&denied).into()),

@@ -16,26 +16,27 @@ use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Position};
 use engine::limits;
 use engine::queue::{
-    Accepted, Action, CallId, CallOptions, DeliveryInfo, Description, Inquiry, Lease, LeaseRef,
-    Message, Operation, Outcome, OutcomeDetail, Precondition, QueueSettings, ReceiveMode, Redrive,
-    Refusal, Reply, SendOptions, Settled, Settlement,
+    Accepted, Action, BadValue, CallId, CallOptions, DeliveryInfo, Description, Inquiry, Lease,
+    LeaseRef, Message, Operation, Origin, Outcome, OutcomeDetail, Precondition, QueueSettings,
+    ReceiveMode, Redrive, Refusal, Reply, SendOptions, Settled, Settlement,
 };
 use engine::usage::LimitReached;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Upper bound on the encoded size of a message's send options, excluding its group and deduplication key.
-const OPTIONS_FIXED_BYTES: usize = 4 * 9 + 2;
+const OPTIONS_FIXED_BYTES: usize = 7 * 9 + 2;
 /// Each message adds this many items (list elements) to a reply's estimated size: a receipt and an id for a send, or a
 /// delivery and its timestamps for a receive.
-const REPLY_ITEMS_PER_MESSAGE: usize = 2;
+pub(crate) const REPLY_ITEMS_PER_MESSAGE: usize = 2;
 /// The estimated size, in items (list elements), of a reply that may contain a queue's name.
-const REPLY_ITEMS_WITH_QUEUE_NAME: usize = 10;
+pub(crate) const REPLY_ITEMS_WITH_QUEUE_NAME: usize = 10;
 
 /// The minimum delay before, and between, the keepalives with which a waiting client marks its queue as in use.
 const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// Why a call on a [`Queue`] failed.
+/// Why a call on a [`Queue`], a [`Topic`](crate::Topic) or a [`Transaction`](crate::Transaction) failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum QueueError {
@@ -76,6 +77,20 @@ pub enum QueueError {
         /// The method's name.
         call: &'static str,
     },
+    /// The state of the topic does not allow the call. Nothing has changed.
+    #[error("topic `{topic}`: {refusal}")]
+    TopicRefused {
+        /// The topic's name.
+        topic: String,
+        /// The reason.
+        refusal: Refusal,
+    },
+    /// A transaction or publish was refused as a whole, as for a lost lease or too much work. Nothing has changed.
+    #[error("{0}")]
+    Aborted(Refusal),
+    /// A pattern, a policy, a name or a size is wrong. Nothing has changed.
+    #[error(transparent)]
+    BadValue(#[from] BadValue),
 }
 
 impl From<CallError> for QueueError {
@@ -99,6 +114,17 @@ pub struct Received {
     /// Whether an earlier attempt of the same call also received this message; see [`Queue::with_idempotency_key`].
     #[doc(hidden)]
     pub is_repeated: bool,
+    /// For a copy from a topic, its publish and subscription. The message's `to` then names the topic.
+    pub origin: Option<Origin>,
+    queue: Arc<str>,
+}
+
+impl Received {
+    /// The queue from which the message was received.
+    #[must_use]
+    pub fn queue(&self) -> &str {
+        &self.queue
+    }
 }
 
 /// A cheap handle on one queue, which need not exist. Every call fails with a [`QueueError`].
@@ -131,6 +157,35 @@ impl Client {
     pub fn queue(&self, name: impl Into<String>) -> Queue {
         let (precondition, options) = (Precondition::None, CallOptions::default());
         Queue { client: self.clone(), name: name.into(), precondition, options }
+    }
+
+    /// Validates a message and addresses it to a queue or topic, whose name the caller checks.
+    pub(crate) fn prepare_with_options(
+        &self,
+        to: &str,
+        mut new: NewMessage,
+        options: &SendOptions,
+    ) -> Result<Message, QueueError> {
+        let headers = std::mem::take(&mut new.headers);
+        if let Some(group) = &options.group {
+            check_bounds("bytes of a group's name", group.len(), limits::KEY_BYTES_MAX)?;
+        }
+        if let Some((key, _)) = &options.key {
+            check_bounds("bytes of a deduplication key", key.len(), limits::KEY_BYTES_MAX)?;
+        }
+        // A topic's name may be longer than a queue's.
+        new.to = to.chars().take(1).collect();
+        let mut message = Message { headers, ..self.prepare_message(new)? };
+        to.clone_into(&mut message.to);
+        options.group.iter().for_each(|group| message.set_group(group));
+        check_bounds(
+            "headers of a message",
+            message.headers.len().max(1),
+            limits::OPERATION_HEADERS_MAX,
+        )?;
+        let bytes = encoded_bytes_max(&message) - message.body.len();
+        check_bounds("bytes of a message's headers", bytes, limits::OPERATION_HEADERS_BYTES_MAX)?;
+        Ok(message)
     }
 }
 
@@ -303,9 +358,9 @@ impl Queue {
         messages: Vec<(NewMessage, SendOptions)>,
     ) -> Result<impl Future<Output = Result<Vec<Accepted>, QueueError>>, QueueError> {
         let count = messages.len();
-        let each = messages
-            .into_iter()
-            .map(|(message, options)| Ok((self.message(message, &options)?, options)));
+        let each = messages.into_iter().map(|(message, options)| {
+            Ok((self.client.prepare_with_options(&self.name, message, &options)?, options))
+        });
         let send = Action::Send(each.collect::<Result<_, QueueError>>()?);
         let answer = self.submit(send, CallOptions::default()).await?;
         Ok(async move {
@@ -346,13 +401,13 @@ impl Queue {
     /// `None` if it is unnecessary or has failed permanently.
     async fn send_keepalive_if_auto_delete(&self) -> Option<Duration> {
         let touched = async {
-            let inquiry = Inquiry::Describe { queue: self.name.clone() };
-            let unused_millis_max =
-                self.fetch_description(inquiry).await?.settings.unused_millis_max;
-            if unused_millis_max.is_some() {
+            let settings = self.describe().await?.settings;
+            let idle_millis_max =
+                settings.unused_millis_max.into_iter().chain(settings.abandon_after_millis).min();
+            if idle_millis_max.is_some() {
                 self.client.queue(&self.name).perform(Action::Touch).await?;
             }
-            Ok(unused_millis_max)
+            Ok(idle_millis_max)
         };
         match touched.await {
             Ok(millis) => Some(Duration::from_millis(millis? / 3).max(KEEPALIVE_INTERVAL_MIN)),
@@ -383,6 +438,7 @@ impl Queue {
             return Err(unexpected(&outcome).into());
         };
         let is_repeated = details.contains(&OutcomeDetail::Repeated);
+        let queue = Arc::<str>::from(self.name.as_str());
         let received = |(DeliveryInfo { delivered, stamp, first_delivered }, body): (_, Bytes)| {
             let delivery = Delivery {
                 handle: Handle(LeaseRef { position: delivered.position, token }),
@@ -390,17 +446,29 @@ impl Queue {
                 attempt: delivered.attempt,
                 leased_until: until,
             };
-            Ok(Received { delivery, stamp, first_delivered, source: None, is_repeated })
+            let (source, origin, queue) = (None, None, Arc::clone(&queue));
+            Ok(Received { delivery, stamp, first_delivered, source, is_repeated, origin, queue })
         };
         let all: Result<Vec<_>, QueueError> =
             handouts.into_iter().zip(bodies).map(received).collect();
         let mut all = all?;
         for detail in details {
-            let OutcomeDetail::Source { queue, handouts } = detail else { continue };
-            for at in handouts {
-                if let Some(received) = all.get_mut(at as usize) {
-                    received.source = Some(queue.clone());
+            match detail {
+                OutcomeDetail::Source { queue, handouts } => {
+                    for at in handouts {
+                        all.get_mut(at as usize)
+                            .into_iter()
+                            .for_each(|it| it.source = Some(queue.clone()));
+                    }
                 }
+                OutcomeDetail::Origins(origins) => {
+                    for (at, origin) in origins {
+                        all.get_mut(at as usize)
+                            .into_iter()
+                            .for_each(|it| it.origin = Some(origin));
+                    }
+                }
+                _ => {}
             }
         }
         Ok(all)
@@ -449,28 +517,6 @@ impl Queue {
         }
     }
 
-    /// Validates a message and addresses it to this queue.
-    fn message(&self, mut new: NewMessage, options: &SendOptions) -> Result<Message, QueueError> {
-        let headers = std::mem::take(&mut new.headers);
-        if let Some(group) = &options.group {
-            check_bounds("bytes of a group's name", group.len(), limits::KEY_BYTES_MAX)?;
-        }
-        if let Some((key, _)) = &options.key {
-            check_bounds("bytes of a deduplication key", key.len(), limits::KEY_BYTES_MAX)?;
-        }
-        new.to.clone_from(&self.name);
-        let mut message = Message { headers, ..self.client.prepare_message(new)? };
-        options.group.iter().for_each(|group| message.set_group(group));
-        check_bounds(
-            "headers of a message",
-            message.headers.len().max(1),
-            limits::OPERATION_HEADERS_MAX,
-        )?;
-        let bytes = encoded_bytes_max(&message) - message.body.len();
-        check_bounds("bytes of a message's headers", bytes, limits::OPERATION_HEADERS_BYTES_MAX)?;
-        Ok(message)
-    }
-
     async fn run_query(
         &self,
         inquiry: Inquiry,
@@ -505,8 +551,11 @@ impl Queue {
         let operation =
             Operation::new(&self.name, action).provided(self.precondition).with(options);
         let (bytes_max, payload) = if let Action::Send(messages) = &operation.action {
-            let bytes_max =
-                self.name.len() + messages.iter().map(encoded_send_bytes_max).sum::<usize>();
+            let bytes_max = self.name.len()
+                + messages
+                    .iter()
+                    .map(|(it, options)| encoded_send_bytes_max(it, options))
+                    .sum::<usize>();
             (bytes_max, Payload::Unstamped(Box::new(operation)))
         } else {
             let mut bytes = Vec::new();
@@ -517,13 +566,7 @@ impl Queue {
     }
 
     fn decode_outcome(&self, reply: Reply) -> Result<(Outcome, Vec<OutcomeDetail>), QueueError> {
-        match (Outcome::from_reply_with_details(&reply), reply) {
-            (Some((Outcome::Refused(refusal), _)), _) => Err(self.refusal_error(refusal)),
-            (Some((Outcome::Full(full), _)), _) => Err(QueueError::Full(full)),
-            (Some(outcome), _) => Ok(outcome),
-            (None, Reply::Invalid(why)) => Err(invalid(why).into()),
-            (None, other) => Err(unexpected(&other).into()),
-        }
+        outcome_of(reply, |refusal| self.refusal_error(refusal))
     }
 
     fn refusal_error(&self, refusal: Refusal) -> QueueError {
@@ -531,7 +574,22 @@ impl Queue {
     }
 }
 
-fn encoded_send_bytes_max((message, options): &(Message, SendOptions)) -> usize {
+/// The outcome that a reply carries, or its error. `refused` says what a refusal is about.
+pub(crate) fn outcome_of(
+    reply: Reply,
+    refused: impl FnOnce(Refusal) -> QueueError,
+) -> Result<(Outcome, Vec<OutcomeDetail>), QueueError> {
+    match (Outcome::from_reply_with_details(&reply), reply) {
+        (Some((Outcome::Refused(refusal), _)), _) => Err(refused(refusal)),
+        (Some((Outcome::Full(full), _)), _) => Err(QueueError::Full(full)),
+        (Some((Outcome::BadValue(bad), _)), _) => Err(QueueError::BadValue(*bad)),
+        (Some(outcome), _) => Ok(outcome),
+        (None, Reply::Invalid(why)) => Err(invalid(why).into()),
+        (None, other) => Err(unexpected(&other).into()),
+    }
+}
+
+pub(crate) fn encoded_send_bytes_max(message: &Message, options: &SendOptions) -> usize {
     let group = options.group.as_ref().map_or(0, String::len);
     let key = options.key.as_ref().map_or(0, |(key, _)| key.len());
     encoded_bytes_max(message) + OPTIONS_FIXED_BYTES + group + key

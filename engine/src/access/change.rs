@@ -150,7 +150,11 @@ impl Rights {
         }
         let is_wrong = |pattern: &&String| {
             let name = pattern.strip_suffix('*').unwrap_or(pattern);
-            pattern.is_empty() || name.contains('*') || name.len() > limits::NAME_BYTES_MAX
+            let is_too_long = match super::compat::as_topic_pattern(name) {
+                Some(topic) => topic.len() > limits::TOPIC_NAME_BYTES_MAX,
+                None => name.len() > limits::NAME_BYTES_MAX,
+            };
+            pattern.is_empty() || name.contains('*') || is_too_long
         };
         match all[..4].iter().copied().flatten().find(is_wrong) {
             Some(pattern) => Err(AccessError::Pattern { pattern: pattern.clone() }),

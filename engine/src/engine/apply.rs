@@ -25,6 +25,10 @@ use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::vec::Vec;
 
+/// A unit of [`StateMachine::entry_cost`] takes a restart about as long as this many bytes of log, and so brings the next
+/// snapshot as much nearer.
+const LOG_BYTES_PER_COST: usize = 16;
+
 /// Why an entry cannot be applied. A leader appends only valid entries, so such an entry must come from a newer build.
 pub(super) type ApplyError = Box<dyn core::error::Error>;
 
@@ -230,7 +234,9 @@ impl<S: StateMachine> Engine<S> {
             self.applying.fetched.clear();
         }
         self.send_responses(effects);
-        self.snapshots.on_applied(record.bytes().len());
+        self.snapshots.on_applied(
+            record.bytes().len() + self.machine.entry_cost() as usize * LOG_BYTES_PER_COST,
+        );
         self.checkpoints.applied_bytes += record.bytes().len() as u64;
         effects.push(Effect::Event(Event::Applied { index, term, hlc }));
     }

@@ -23,6 +23,8 @@ pub(super) struct Proposals {
     tokens: VecDeque<Token>,
     /// The number of blocks in the batch that is not yet appended to the log.
     batch_blocks: usize,
+    /// The estimated cost of its commands; see [`StateMachine::add_cost`].
+    batch_cost: u64,
     /// Entries that are not applied yet, oldest first.
     appended: VecDeque<ProposedEntry>,
     uncommitted_bytes: usize,
@@ -77,12 +79,15 @@ impl<S: StateMachine> Engine<S> {
             let what = LimitedResource::UncommittedBytes;
             return Err(Response::Rejected(Rejection::Full { what, used, max }));
         }
-        self.check_block(now, bytes)?;
+        let cost = self.check_block(now, bytes)?;
         let would_be = self.proposals.batch.payload_len() + LENGTH_BYTES + bytes.len();
-        if bounds::BATCH_BYTES_MAX.is_exceeded_by(would_be) || would_be > pages::payload_bytes_max()
+        if bounds::BATCH_BYTES_MAX.is_exceeded_by(would_be)
+            || would_be > pages::payload_bytes_max()
+            || self.proposals.batch_cost + cost > bounds::COMMAND_WORK_MAX.get()
         {
             self.seal_open_batch(now);
         }
+        self.proposals.batch_cost += cost;
         let len = u32::try_from(bytes.len()).expect("a checked block fits a record");
         let payload = self.proposals.batch.payload_mut();
         // Also reserve capacity for the page checksums, or appending them would reallocate the whole batch.
@@ -98,8 +103,8 @@ impl<S: StateMachine> Engine<S> {
         Ok(())
     }
 
-    /// Validates a block before it enters the log.
-    fn check_block(&self, now: Now, bytes: &[u8]) -> ServeResult<S> {
+    /// Validates a block before it enters the log, and returns its cost.
+    fn check_block(&self, now: Now, bytes: &[u8]) -> Result<u64, Response<S::Reply>> {
         let block = Block::parse(bytes).map_err(|error| {
             Response::Rejected(Rejection::Malformed { reason: error.to_string() })
         })?;
@@ -113,13 +118,15 @@ impl<S: StateMachine> Engine<S> {
                 format!("user {}, whose session this is to be, is not known", block.owner());
             return Err(Response::Rejected(Rejection::Malformed { reason }));
         }
+        let mut cost = 0;
         for (ordinal, (_, command)) in block.commands().enumerate() {
-            if let Err(reply) = self.machine.validate(command) {
+            let checked = self.machine.validate(command);
+            if let Err(reply) = checked.and_then(|()| self.machine.add_cost(command, &mut cost)) {
                 let command = u32::try_from(ordinal).expect("bounded by the block's count");
                 return Err(Response::Invalid { command, reply });
             }
         }
-        self.check_space(now, &block).map_err(Response::Rejected)
+        self.check_space(now, &block).map_err(Response::Rejected).map(|()| cost)
     }
 
     /// At the end of a turn, appends the open batch as an entry, unless the disk is busy: the batch then keeps growing,
@@ -152,6 +159,7 @@ impl<S: StateMachine> Engine<S> {
         let next_batch = RecordBuilder::with_capacity(capacity);
         let batch = core::mem::replace(&mut self.proposals.batch, next_batch);
         let blocks = core::mem::take(&mut self.proposals.batch_blocks);
+        self.proposals.batch_cost = 0;
         let index = self.append(now, batch, EntryKind::Commands);
         self.proposals.uncommitted_bytes += expected_bytes;
         self.proposals.appended.push_back(ProposedEntry { index, bytes: expected_bytes, blocks });

@@ -74,6 +74,29 @@ crate::bounds! {
     /// as long, and counts as twice the work.
     MESSAGES_IN_CACHE_MAX: u64 = 1 << 20, lowest 1;
 
+    // ---- Topics.
+
+    /// The most subscriptions tried plus copies made by one command. A dearer command is refused.
+    COMMAND_WORK_MAX: u64 = super::COMMAND_WORK_MAX, lowest 4;
+    /// The same for all commands of one log entry. Further publishes are refused as busy.
+    ENTRY_WORK_MAX: u64 = 4 * super::COMMAND_WORK_MAX, lowest 8;
+    /// The most subscriptions of one topic.
+    SUBSCRIPTIONS_PER_TOPIC_MAX: usize = super::SUBSCRIPTIONS_PER_TOPIC_MAX, lowest 2;
+    /// The most subscriptions that lead to one queue or topic.
+    SUBSCRIPTIONS_PER_TARGET_MAX: usize = super::SUBSCRIPTIONS_PER_TARGET_MAX, lowest 1;
+    /// The most subscriptions with a filter policy in one topic.
+    FILTERS_PER_TOPIC_MAX: usize = super::FILTERS_PER_TOPIC_MAX, lowest 1;
+    /// The most subscriptions that replay at a time.
+    REPLAYS_MAX: usize = super::REPLAYS_MAX, lowest 1;
+    /// The most retained messages that a replay goes through while one log entry is applied.
+    REPLAYED_PER_ENTRY_MAX: u64 = 4_096, lowest 1;
+    /// A replay waits while its queue has this many available and delayed messages.
+    REPLAY_BACKLOG_TARGET: u64 = 16_384, lowest 1;
+    /// The most topics or subscriptions in one page of a list.
+    LISTED_PER_PAGE_MAX: usize = 1_024, lowest 1;
+    /// No more subscriptions or filter policies are added to a page that has this many bytes.
+    PAGE_BYTES_TARGET: u64 = 1024 * 1024, lowest 1;
+
     // ---- Consensus.
 
     /// The leader stops adding client command blocks to a log entry once its payload has this many bytes.

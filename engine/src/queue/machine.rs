@@ -7,6 +7,8 @@ use super::protocol::operation::Inquiry;
 use super::protocol::outcome::{Outcome, Refusal};
 use super::protocol::request::{Request, RequestKind};
 use super::protocol::response::Page;
+use super::protocol::topic::{TopicInfo, TopicInquiry, TopicOperation};
+use super::protocol::transaction::{Transaction, TransactionView};
 use super::snapshot::{self, Snapshots};
 use super::state::dedup::Dedup;
 use super::state::queue::watch_key;
@@ -19,7 +21,9 @@ use crate::agreement::Agreement;
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position};
-use crate::limits::bounds::{FREED_PER_STEP_MAX, MESSAGES_IN_CACHE_MAX, RESTORE_STEPS_PER_TURN};
+use crate::limits::bounds::{
+    COMMAND_WORK_MAX, FREED_PER_STEP_MAX, MESSAGES_IN_CACHE_MAX, RESTORE_STEPS_PER_TURN,
+};
 use crate::limits::{self, Limits};
 use crate::state_machine::{
     BodyChanges, BodyRef, CommandContext, RestoreError, RestoreProgress, SnapshotReader,
@@ -58,7 +62,7 @@ impl Queues {
         }
     }
 
-    /// Messages in all queues: available, leased and delayed.
+    /// Messages in all queues (available, leased and delayed), and those that topics retain.
     #[must_use]
     pub fn message_count(&self) -> u64 {
         self.state.message_count
@@ -73,6 +77,17 @@ impl Queues {
     /// The queues whose names are greater than `after`, in the order of their names.
     pub fn summaries(&self, after: Option<&str>) -> impl Iterator<Item = Summary<'_>> {
         self.state.summaries(after, false)
+    }
+
+    /// Topics that exist.
+    #[must_use]
+    pub fn topic_count(&self) -> u64 {
+        self.state.queues.topic_count()
+    }
+
+    /// The topics whose names are greater than `after`, in the order of their names.
+    pub fn topics(&self, after: Option<&str>) -> impl Iterator<Item = TopicInfo> {
+        self.state.topic_infos(after)
     }
 
     /// The number of available messages in a queue; 0 if there is no such queue.
@@ -120,7 +135,7 @@ impl Queues {
         // A request that needs a higher cluster level gets the reply that older builds give: undecodable.
         let Some(request) = request.as_ref().filter(|it| self.state.features.has_level(it.level))
         else {
-            return Reply::Invalid(Invalid::Undecodable);
+            return self.execute_across_queues(context, command);
         };
         if let Err(invalid) = request.check(limits::BODY_BYTES_MAX) {
             return Reply::Invalid(invalid);
@@ -134,6 +149,42 @@ impl Queues {
         }
     }
 
+    /// Applies a transaction or an operation on a topic. Any other command is undecodable.
+    #[inline(never)]
+    fn execute_across_queues(&mut self, context: CommandContext, command: &[u8]) -> Reply {
+        let position = Position { index: context.index, offset: context.offset };
+        let outcome = match decode_across_queues(command, limits::BODY_BYTES_MAX) {
+            _ if !self.state.features.calls => return Reply::Invalid(Invalid::Undecodable),
+            Err(reply) => return reply,
+            Ok(AcrossQueues::Transaction(transaction)) => {
+                self.state.transact(context, &transaction)
+            }
+            Ok(AcrossQueues::Topic(operation)) => self.state.execute_on_topic(position, &operation),
+        };
+        outcome.map_or_else(carrier::refusal, |outcome| outcome.wrap_in_reply())
+    }
+
+    fn answer_topic_inquiry(&self, inquiry: &TopicInquiry) -> Result<Reply, Refusal> {
+        let state = &self.state;
+        let outcome = match inquiry {
+            TopicInquiry::Describe { topic } => state.describe_topic(state.existing_topic(topic)?),
+            TopicInquiry::List { after, max } => state.list_topics(after.as_deref(), *max),
+            TopicInquiry::Subscriptions { of, after, max } => {
+                state.list_subscriptions(of, *after, *max)?
+            }
+            TopicInquiry::Filters { topic, after } => {
+                state.list_filters(state.existing_topic(topic)?, *after)
+            }
+            TopicInquiry::Browse { topic, after, max } => {
+                let max = (*max).min(limits::MESSAGES_PER_RECEIVE_MAX as u32);
+                let Page { messages, relocated } =
+                    state.browse(Some(state.existing_topic(topic)?), *after, max);
+                return Ok(Reply::Browsed(messages).with_relocated_bodies(&relocated));
+            }
+        };
+        Ok(outcome.wrap_in_reply())
+    }
+
     fn answer_read_query(&self, inquiry: &Inquiry) -> Reply {
         let (queue, is_detailed) = match inquiry {
             Inquiry::Leases { queue, positions } => {
@@ -141,7 +192,14 @@ impl Queues {
             }
             Inquiry::Describe { queue } => (queue, false),
             Inquiry::DescribeInDetail { queue } if self.state.features.calls => (queue, true),
-            Inquiry::DescribeInDetail { .. } => return Reply::Invalid(Invalid::Undecodable),
+            Inquiry::Topics(inquiry) if self.state.features.calls => {
+                return self
+                    .answer_topic_inquiry(inquiry)
+                    .unwrap_or_else(|it| carrier::refusal(it.into()));
+            }
+            Inquiry::DescribeInDetail { .. } | Inquiry::Topics(_) => {
+                return Reply::Invalid(Invalid::Undecodable);
+            }
         };
         let Some((description, details)) = self.state.describe(queue) else {
             return Outcome::Refused(Refusal::NoQueue).wrap_in_reply();
@@ -154,6 +212,24 @@ impl Queues {
     }
 }
 
+/// A command that is not addressed to one queue.
+enum AcrossQueues<'a> {
+    Transaction(TransactionView<'a>),
+    Topic(TopicOperation),
+}
+
+/// Decodes and checks such a command. The error is the reply that says what is wrong.
+fn decode_across_queues(command: &[u8], body_bytes_max: u32) -> Result<AcrossQueues<'_>, Reply> {
+    let checked = match TransactionView::decode(command) {
+        Some(it) => it.check(body_bytes_max).map(|()| AcrossQueues::Transaction(it)),
+        None => {
+            let operation = TopicOperation::decode(command).map_err(Reply::Invalid)?;
+            operation.check().map(|()| AcrossQueues::Topic(operation))
+        }
+    };
+    checked.map_err(|bad| Outcome::BadValue(bad.into()).wrap_in_reply())
+}
+
 impl StateMachine for Queues {
     type Reply = Reply;
 
@@ -162,8 +238,24 @@ impl StateMachine for Queues {
     fn validate(&self, command: &[u8]) -> Result<(), Reply> {
         match &compat::decode(command, self.body_bytes_max) {
             Some(request) => request.check(self.body_bytes_max).map_err(Reply::Invalid),
-            None => Err(Reply::Invalid(Invalid::Undecodable)),
+            None => decode_across_queues(command, self.body_bytes_max).map(drop),
         }
+    }
+
+    #[inline]
+    fn add_cost(&self, command: &[u8], block_cost: &mut u64) -> Result<(), Reply> {
+        if !Transaction::is_send(command) {
+            return Ok(());
+        }
+        *block_cost += TransactionView::decode(command).map_or(0, |it| self.state.work_max(&it));
+        match COMMAND_WORK_MAX.is_exceeded_by(*block_cost) {
+            true => Err(Outcome::Refused(Refusal::Busy).wrap_in_reply()),
+            false => Ok(()),
+        }
+    }
+
+    fn entry_cost(&self) -> u64 {
+        self.state.entry_work
     }
 
     fn apply(&mut self, context: CommandContext, command: &[u8]) -> Reply {
@@ -260,7 +352,8 @@ impl StateMachine for Queues {
                 Reply::Got(messages.pop().map(Box::new)).with_relocated_bodies(&relocated)
             }
             Ok(Query::Browse { queue, after, max }) => {
-                let Page { messages, relocated } = self.state.browse(&queue, after, max);
+                let Page { messages, relocated } =
+                    self.state.browse(self.state.queues.find(&queue), after, max);
                 Reply::Browsed(messages).with_relocated_bodies(&relocated)
             }
             Ok(Query::List { after, max }) => {
@@ -353,6 +446,8 @@ impl StateMachine for Queues {
             compat::decode(command, limits::BODY_BYTES_MAX)
         {
             bodies.extend(messages.iter().map(|(sent, _)| sent.span()));
+        } else if let Some(transaction) = TransactionView::decode(command) {
+            bodies.extend(transaction.put.iter().map(|put| put.sending.sent.span()));
         }
     }
 

@@ -43,7 +43,7 @@ pub use compat::reorder::{
 };
 pub use compat::v1::{Command, Query, Reply};
 pub use machine::Queues;
-pub use protocol::invalid::Invalid;
+pub use protocol::invalid::{BadValue, Invalid};
 pub use protocol::message::{Browsed, Delivered, LeaseRef, Message, Receipt, ReceiveMode, Sent};
 pub use protocol::operation::{
     Action, CallId, CallOptions, Inquiry, Operation, Precondition, SendOptions, Settlement,
@@ -55,6 +55,15 @@ pub use protocol::outcome::{
 #[doc(hidden)]
 pub use protocol::settings::Setting;
 pub use protocol::settings::{QueueSettings, Retention};
+pub use protocol::topic::{
+    Condition, Filter, FilterScope, Origin, SUBJECT_HEADER, SeekTo, Subscription,
+    SubscriptionSettings, SubscriptionsOf, Target, TopicDescription, TopicInfo, TopicSettings,
+};
+#[doc(hidden)]
+pub use protocol::topic::{TopicAction, TopicInquiry, TopicOperation, is_copy};
+pub use protocol::transaction::Published;
+#[doc(hidden)]
+pub use protocol::transaction::{FilterChoice, Put, Transaction};
 pub use protocol::views::{HeadersView, MessageView};
 pub use verbs::read::Summary;
 

@@ -11,7 +11,9 @@ use engine::api::Response;
 use engine::engine::Status;
 use engine::hlc::Hlc;
 use engine::ids::Position;
-use engine::queue::{Action, Command, LeaseRef, Operation, Queues, Reply};
+use engine::queue::{
+    Action, Command, LeaseRef, Operation, Queues, Reply, TopicAction, TopicOperation,
+};
 use engine::replica::{Effect, Input, Replica};
 use engine::state_machine::StateMachine;
 use engine::time::Now;
@@ -108,6 +110,26 @@ impl Service for QueueService {
     }
 
     fn describe_for_audit(command: &[u8]) -> Option<String> {
+        if let Ok(TopicOperation { topic, action, .. }) = TopicOperation::decode(command) {
+            return Some(match action {
+                TopicAction::Create(_) => format!("creates the topic {topic:?}"),
+                TopicAction::Delete => format!("deletes the topic {topic:?}"),
+                TopicAction::Subscribe { settings, .. } => {
+                    format!("subscribes {:?} to the topic {topic:?}", settings.target.name())
+                }
+                TopicAction::Change { id, .. } => {
+                    format!("changes subscription {id} of the topic {topic:?}")
+                }
+                TopicAction::Unsubscribe { id, .. } => {
+                    format!("removes subscription {id} of the topic {topic:?}")
+                }
+                TopicAction::Seek { queue, purge, .. } => {
+                    let purges = if purge { "purges and " } else { "" };
+                    format!("{purges}seeks {queue:?} in the topic {topic:?}")
+                }
+                _ => format!("configures the topic {topic:?}"),
+            });
+        }
         if let Some(Operation { action, queue, .. }) = Operation::of_queue(command) {
             let does = match action {
                 Action::Purge => "purges",

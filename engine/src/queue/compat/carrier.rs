@@ -45,7 +45,7 @@ pub(crate) fn refusal(refused: RefusalCause) -> Reply {
 
 fn received_reply(batch: Batch, is_detailed: bool) -> Reply {
     let Batch { token, until, deliveries, relocated, notes } = batch;
-    let BatchMetadata { times, sources, is_repeated } = *notes.unwrap_or_default();
+    let BatchMetadata { times, sources, origins, is_repeated } = *notes.unwrap_or_default();
     let mut details = Vec::new();
     if is_detailed {
         details.extend(is_repeated.then_some(OutcomeDetail::Repeated));
@@ -54,6 +54,7 @@ fn received_reply(batch: Batch, is_detailed: bool) -> Reply {
                 .into_iter()
                 .map(|(name, handouts)| OutcomeDetail::Source { queue: (*name).into(), handouts }),
         );
+        details.extend((!origins.is_empty()).then_some(OutcomeDetail::Origins(origins)));
     }
     let info =
         |(delivered, (stamp, first_delivered))| DeliveryInfo { delivered, stamp, first_delivered };

@@ -23,6 +23,7 @@ use crate::queue::protocol::outcome::Settled;
 use crate::queue::protocol::request::{LeaseSettlements, Request, RequestKind, SendMessages};
 use crate::queue::protocol::response::{Batch, Response};
 use crate::queue::protocol::settings::Retention;
+use crate::queue::protocol::transaction::Transaction;
 use crate::queue::protocol::views::{EncodedList, MESSAGE_LENGTH_BYTES, PackedMessages};
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -135,11 +136,12 @@ pub(crate) fn reply(response: Response) -> Reply {
 }
 
 impl Command {
-    /// Whether the bytes encode a send, as a command or an [`Operation`]. Nothing else adds messages.
+    /// Whether the bytes encode a send, as a command, an [`Operation`] or a transaction with messages. Nothing else adds messages.
     #[must_use]
     pub fn is_send(bytes: &[u8]) -> bool {
         matches!(bytes.first(), Some(&(TAG_SEND | TAG_SEND_TRANSIENT_IDS)))
             || Operation::is_send(bytes)
+            || Transaction::is_send(bytes)
     }
 
     /// Decodes a command that acts on a whole queue (purge or configure); `None` for any other.

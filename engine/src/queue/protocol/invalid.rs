@@ -2,7 +2,10 @@
 
 use crate::ids::MessageId;
 use crate::limits;
+use alloc::format;
+use alloc::string::{String, ToString};
 use bincode::{Decode, Encode};
+use core::ops::RangeInclusive;
 
 /// Why a command or a query is refused.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode, thiserror::Error)]
@@ -65,6 +68,55 @@ pub enum Invalid {
     /// A dead-letter queue is configured, but no delivery limit.
     #[error("no message becomes a dead letter without a limit of deliveries; set one of these too")]
     DeadLettersUnlimited,
+}
+
+/// A value of a transaction or of an operation on a topic is wrong, whatever the state.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode, thiserror::Error)]
+#[error("{place}: {problem}")]
+#[non_exhaustive]
+pub struct BadValue {
+    /// Which value, such as "message 3, the subject".
+    pub place: String,
+    /// What is wrong with it, and what is allowed.
+    pub problem: String,
+}
+
+impl BadValue {
+    /// The error with these fields.
+    #[must_use]
+    pub fn new(place: impl Into<String>, problem: impl Into<String>) -> Self {
+        Self { place: place.into(), problem: problem.into() }
+    }
+
+    /// Puts `outer` in front of the place.
+    #[must_use]
+    pub fn within(self, outer: String) -> Self {
+        let place = if self.place.is_empty() { outer } else { format!("{outer}, {}", self.place) };
+        Self { place, ..self }
+    }
+
+    pub(crate) fn check_bytes(
+        place: &str,
+        bytes: usize,
+        allowed: RangeInclusive<usize>,
+    ) -> Result<(), Self> {
+        if allowed.contains(&bytes) {
+            return Ok(());
+        }
+        let (min, max) = allowed.into_inner();
+        Err(Self::new(place, format!("it has {bytes} bytes, and may have {min} to {max}")))
+    }
+
+    pub(crate) fn check_queue_name(place: &str, name: &str) -> Result<(), Self> {
+        Self::check_bytes(place, name.len(), 1..=limits::NAME_BYTES_MAX)
+    }
+}
+
+/// Without a place, which [`BadValue::within`] adds.
+impl From<Invalid> for BadValue {
+    fn from(invalid: Invalid) -> Self {
+        Self::new("", invalid.to_string())
+    }
 }
 
 pub(crate) fn check_queue_name(name: &[u8]) -> Result<(), Invalid> {

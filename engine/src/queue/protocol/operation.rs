@@ -5,11 +5,13 @@
 
 use super::message::{LeaseRef, Message, ReceiveMode};
 use super::settings::QueueSettings;
+use super::topic::TopicInquiry;
 use crate::ids::{LogIndex, Position};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
+use core::time::Duration;
 
 /// An action on one queue. It is replicated through the Raft log, and is answered with an
 /// [`Outcome`](crate::queue::Outcome).
@@ -150,7 +152,7 @@ pub enum Action {
 }
 
 /// How one message is sent.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct SendOptions {
     /// The message becomes available after this long, at most 14 days. It is queued in send order, but its age counts
@@ -162,6 +164,12 @@ pub struct SendOptions {
     /// the key is stored. Within it, a send with the same key stores nothing and gets that message's id and receipt.
     /// Unlike an id, a key expires even while its message is queued.
     pub key: Option<(String, u64)>,
+    /// Available messages are delivered by priority, the highest first, and then in order. A grouped queue refuses any
+    /// but 0. Since level 8.
+    pub priority: u8,
+    /// The time to live, 1 ms to 100 years from the message's stamp. From then on no receive gets the message, and it
+    /// is dropped or moved to [`QueueSettings::expired_to`] unless it is leased. Since level 8.
+    pub ttl_millis: Option<u64>,
 }
 
 impl SendOptions {
@@ -181,6 +189,18 @@ impl SendOptions {
     #[must_use]
     pub fn keyed(self, key: impl Into<String>, window_millis: u64) -> Self {
         Self { key: Some((key.into(), window_millis)), ..self }
+    }
+
+    /// Sets [`priority`](Self::priority).
+    #[must_use]
+    pub fn priority(self, priority: u8) -> Self {
+        Self { priority, ..self }
+    }
+
+    /// Sets [`ttl_millis`](Self::ttl_millis).
+    #[must_use]
+    pub fn ttl(self, ttl: Duration) -> Self {
+        Self { ttl_millis: Some(ttl.as_millis().try_into().unwrap_or(u64::MAX)), ..self }
     }
 }
 
@@ -243,4 +263,7 @@ pub enum Inquiry {
         /// The queue's name.
         queue: String,
     },
+    /// A read of topics. Since level 8.
+    #[doc(hidden)]
+    Topics(TopicInquiry),
 }

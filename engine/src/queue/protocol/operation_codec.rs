@@ -9,13 +9,14 @@
 //! An operation's options are encoded in the precondition's field, under a tag that older builds refuse.
 
 use super::invalid::Invalid;
-use super::operation::{Action, CallId, CallOptions, Inquiry, Operation, Precondition, Settlement};
+use super::operation::{
+    Action, CallId, CallOptions, Inquiry, Operation, Precondition, SendOptions, Settlement,
+};
 use super::outcome::Description;
 use super::request::{
     CallParameters, LeaseSettlements, MessageWithOptions, Request, RequestKind, SendMessages,
 };
 use super::settings::Setting;
-use super::views::{MessageView, SentMessageView};
 use crate::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
 use crate::encoding::{self, reader::Reader};
 use crate::ids::LogIndex;
@@ -50,6 +51,20 @@ enum TaggedOption {
     Resets(u32),
     /// A tagged queue setting of a create or update action.
     Setting(Setting),
+    /// The priority of the message with this ordinal in a send.
+    Priority(u32, u8),
+    /// The time to live of the message with this ordinal in a send.
+    TimeToLive(u32, u64),
+}
+
+impl TaggedOption {
+    /// The options of a send's messages that their positional encoding omits.
+    fn of_messages<'a>(all: impl Iterator<Item = &'a SendOptions>) -> impl Iterator<Item = Self> {
+        (0..).zip(all).flat_map(|(at, options)| {
+            let priority = (options.priority > 0).then_some(Self::Priority(at, options.priority));
+            priority.into_iter().chain(options.ttl_millis.map(|it| Self::TimeToLive(at, it)))
+        })
+    }
 }
 
 impl CallOptions {
@@ -61,6 +76,7 @@ impl CallOptions {
             }
             _ => Vec::new(),
         };
+        let messages = if let Action::Send(all) = action { &all[..] } else { &[] };
         let (detailed, resets) = (
             is_detailed.then_some(TaggedOption::Detailed),
             (resets != 0).then_some(TaggedOption::Resets(resets)),
@@ -71,25 +87,57 @@ impl CallOptions {
             .into_iter()
             .flatten()
             .chain(settings.into_iter().map(TaggedOption::Setting))
+            .chain(TaggedOption::of_messages(messages.iter().map(|(_, options)| options)))
             .collect()
     }
 }
 
 impl EncodedCallParameters {
-    /// Splits into precondition and options. Returns `None` if the options are not canonically encoded, or belong to a
-    /// send (`action` is `None`), which cannot have any. Puts tagged settings into the action's settings.
+    fn split(self) -> Option<(Precondition, Vec<TaggedOption>)> {
+        match self {
+            Self::None => Some((Precondition::None, Vec::new())),
+            Self::Exists => Some((Precondition::Exists, Vec::new())),
+            Self::Revision(revision) => Some((Precondition::Revision(revision), Vec::new())),
+            Self::WithOptions(precondition, all) => {
+                (!all.is_empty()).then_some((precondition, all))
+            }
+        }
+    }
+
+    /// The precondition of a send. Puts the tagged options of its messages into `messages`. Returns `None` if there are
+    /// other options, or they are not canonically encoded.
+    fn into_precondition_of_send<M>(
+        self,
+        messages: &mut [M],
+        options_of: fn(&mut M) -> &mut SendOptions,
+    ) -> Option<Precondition> {
+        let (precondition, all) = self.split()?;
+        for tagged in &all {
+            match *tagged {
+                TaggedOption::Priority(at, priority) => {
+                    options_of(messages.get_mut(at as usize)?).priority = priority;
+                }
+                TaggedOption::TimeToLive(at, millis) => {
+                    options_of(messages.get_mut(at as usize)?).ttl_millis = Some(millis);
+                }
+                _ => return None,
+            }
+        }
+        let canonical = TaggedOption::of_messages(messages.iter_mut().map(|it| &*options_of(it)));
+        (all.is_empty() || canonical.eq(all)).then_some(precondition)
+    }
+
+    /// Splits into precondition and options. Returns `None` if the options are not canonically encoded, or do not
+    /// belong to the action. Puts tagged settings and the options of messages into the action.
     fn into_precondition_and_options(
         self,
-        action: Option<&mut Action>,
+        action: &mut Action,
     ) -> Option<(Precondition, CallOptions)> {
         let mut options = CallOptions::default();
-        let (precondition, all) = match self {
-            Self::None => return Some((Precondition::None, options)),
-            Self::Exists => return Some((Precondition::Exists, options)),
-            Self::Revision(revision) => return Some((Precondition::Revision(revision), options)),
-            Self::WithOptions(precondition, all) => (precondition, all),
-        };
-        let action = action?;
+        if let Action::Send(all) = action {
+            return Some((self.into_precondition_of_send(all, |it| &mut it.1)?, options));
+        }
+        let (precondition, all) = self.split()?;
         for tagged in &all {
             match *tagged {
                 TaggedOption::Once(call) => options.once = Some(call),
@@ -100,9 +148,10 @@ impl EncodedCallParameters {
                     Action::Create(it) | Action::Update(it) => it.set(setting.clone()),
                     _ => return None,
                 },
+                TaggedOption::Priority(..) | TaggedOption::TimeToLive(..) => return None,
             }
         }
-        (!all.is_empty() && all == options.to_tagged_options(action))
+        (all.is_empty() || all == options.to_tagged_options(action))
             .then_some((precondition, options))
     }
 }
@@ -125,15 +174,29 @@ impl<Context> Decode<Context> for Operation {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let (mut action, queue, terms): (Action, _, EncodedCallParameters) =
             Decode::decode(decoder)?;
-        let terms = terms.into_precondition_and_options(
-            Some(&mut action).filter(|it| !matches!(it, Action::Send(_))),
-        );
+        let terms = terms.into_precondition_and_options(&mut action);
         let (precondition, options) = terms.ok_or(DecodeError::Other("misplaced options"))?;
         Ok(Self { action, queue, precondition, options })
     }
 }
 
 bincode::impl_borrow_decode!(Operation);
+
+// The encoding omits the options added after cluster level 7, which are encoded separately by tag.
+impl Encode for SendOptions {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        (self.delay_millis, &self.group, &self.key).encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for SendOptions {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let (delay_millis, group, key) = Decode::decode(decoder)?;
+        Ok(Self { delay_millis, group, key, ..Self::default() })
+    }
+}
+
+bincode::impl_borrow_decode!(SendOptions);
 
 // The encoding omits the fields added after cluster level 7, which older clients cannot decode.
 impl Encode for Description {
@@ -220,7 +283,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
     let mut action: Action = read_value(&mut rest, "an action").ok()?;
     let (queue, terms): (_, EncodedCallParameters) = encoding::decode("an operation", rest).ok()?;
     let has_tags = matches!(terms, EncodedCallParameters::WithOptions(..));
-    let (precondition, options) = terms.into_precondition_and_options(Some(&mut action))?;
+    let (precondition, options) = terms.into_precondition_and_options(&mut action)?;
     let level = if has_tags { LEVEL_IDEMPOTENT_CALLS } else { required_cluster_level(&action) };
     let verb = match action {
         // Sends that begin with `SEND_PREFIX` were handled above, so this one has a non-canonical variant tag.
@@ -244,25 +307,16 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
 
 fn decode_send<'a>(command: &'a [u8], mut reader: Reader<'a>) -> Option<Request<'a>> {
     // Each message takes some bytes, so the input length bounds this loop, whatever the count.
-    let each = (0..reader.varint()?).map(|_| {
-        let start = command.len() - reader.0.len();
-        let message = MessageView::read(&mut reader)?;
-        let sent = SentMessageView::new(command, start..command.len() - reader.0.len(), &message)?;
-        Some(MessageWithOptions {
-            sent,
-            message,
-            options: read_value(&mut reader.0, "options").ok()?,
-        })
-    });
-    let messages = SendMessages::WithOptions(each.collect::<Option<_>>()?);
+    let each = (0..reader.varint()?).map(|_| MessageWithOptions::read(command, &mut reader));
+    let mut all: Vec<_> = each.collect::<Option<_>>()?;
     let (queue, terms): (_, EncodedCallParameters) =
         encoding::decode("an operation", reader.0).ok()?;
-    let (precondition, options) = terms.into_precondition_and_options(None)?;
-    let (terms, verb) = (
-        Some(CallParameters { precondition, options }),
-        RequestKind::Send { messages, is_transient: false },
-    );
-    Some(Request { level: LEVEL_OPERATIONS, queue, terms, verb })
+    let has_tags = matches!(terms, EncodedCallParameters::WithOptions(..));
+    let level = if has_tags { LEVEL_IDEMPOTENT_CALLS } else { LEVEL_OPERATIONS };
+    let precondition = terms.into_precondition_of_send(&mut all, |it| &mut it.options)?;
+    let terms = Some(CallParameters { precondition, options: CallOptions::default() });
+    let verb = RequestKind::Send { messages: SendMessages::WithOptions(all), is_transient: false };
+    Some(Request { level, queue, terms, verb })
 }
 
 /// The lowest cluster level that supports an action.

@@ -1,7 +1,10 @@
 //! The responses to operations and to inquiries (read-only requests).
 
+use super::invalid::BadValue;
 use super::message::{Delivered, Sent};
 use super::settings::{QueueSettings, Retention, Setting};
+use super::topic::{Filter, Origin, Subscription, TopicDescription, TopicInfo};
+use super::transaction::Published;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId};
 use crate::usage::LimitReached;
@@ -42,6 +45,38 @@ pub enum Outcome {
     /// The operation had no effect, because a resource limit is reached. Also answers a
     /// [`Command`](crate::queue::Command). Since level 8.
     Full(Box<LimitReached>),
+    /// A transaction or an operation on a topic had no effect, because one of its values is wrong. Since level 8, like
+    /// all below.
+    BadValue(Box<BadValue>),
+    /// A transaction has taken effect: one result for each message, in order.
+    Committed(Vec<Published>),
+    /// A transaction had no effect, because of the queue or topic of one of its messages.
+    PutRefused {
+        /// The message's index in the transaction.
+        ordinal: u32,
+        /// The reason.
+        refusal: Refusal,
+    },
+    /// The subscription that was added or found.
+    Subscribed {
+        /// Its id.
+        id: u64,
+        /// Whether it was added.
+        is_new: bool,
+    },
+    /// The topic as it is now.
+    Topic(Box<TopicDescription>),
+    /// A page of topics, ordered by name.
+    Topics(Vec<TopicInfo>),
+    /// A page of subscriptions, ordered by id.
+    Subscriptions(Vec<Subscription>),
+    /// A page of a topic's filter policies.
+    Filters {
+        /// The topic's revision at the last change of its policies; 0 if it never had any.
+        revision: u64,
+        /// The policies with the ids of their subscriptions, ascending.
+        filters: Vec<(u64, Filter)>,
+    },
 }
 
 /// Extra information that follows an [`Outcome`] if the client has asked for it.
@@ -67,6 +102,8 @@ pub enum OutcomeDetail {
     },
     /// In a queue's description: a setting that was added after level 7; see [`Setting`].
     Setting(Setting),
+    /// The received messages that are copies, by their indexes.
+    Origins(Vec<(u32, Origin)>),
 }
 
 /// The messages that a [`Redrive`] has left in their queue, because they had no existing destination queue.
@@ -139,6 +176,77 @@ pub enum Refusal {
         /// The earlier attempt's result: the number of messages removed, the id of the redrive, or else 0.
         result: u64,
     },
+    /// A message has a priority, and the queue is grouped. Since level 8, like all below.
+    #[error("it delivers by groups, which keep their order; send without a priority")]
+    PriorityInGroups,
+    /// The topic does not exist.
+    #[error("it does not exist; check the name, create it, or subscribe to it")]
+    NoTopic,
+    /// The topic has no subscription with this id and target.
+    #[error("it has no such subscription; list its subscriptions to see their ids")]
+    NoSubscription,
+    /// A delivery of a transaction can no longer be settled, or stands twice.
+    #[error(
+        "the lease of settlement {} is lost or named twice, so nothing was settled or sent; leave the message to its \
+         next receiver", ordinal + 1
+    )]
+    LeaseLost {
+        /// The settlement's index in the transaction.
+        ordinal: u32,
+    },
+    /// One command would try too many subscriptions and make too many copies.
+    #[error(
+        "it would try more subscriptions and make more copies than the {max} of one command; publish fewer messages at \
+         a time"
+    )]
+    TooMuchWork {
+        /// The most work of one command.
+        max: u64,
+    },
+    /// The commands before this one have used up the work of a block or of a log entry.
+    #[error("the publishes before it have made too many copies for one step; call again")]
+    Busy,
+    /// The topic's filter policies are not those that the publisher has evaluated.
+    #[error("its filter policies have changed since they were read; publish again")]
+    NeedsChoice,
+    /// The topic has its maximum of subscriptions.
+    #[error("it has {max} subscriptions already; remove some, or spread them over several topics")]
+    TooManySubscriptions {
+        /// The maximum.
+        max: u64,
+    },
+    /// The maximum of subscriptions leads to the target.
+    #[error("{max} subscriptions lead to that target already; remove some")]
+    TooManySources {
+        /// The maximum.
+        max: u64,
+    },
+    /// The topic has its maximum of filter policies.
+    #[error("it has {max} filter policies already; remove some, or use patterns and conditions")]
+    TooManyFilters {
+        /// The maximum.
+        max: u64,
+    },
+    /// The cluster runs its maximum of replays.
+    #[error("{max} replays are running in the cluster; wait for one, or end it by a seek to now")]
+    TooManyReplays {
+        /// The maximum.
+        max: u64,
+    },
+    /// The topic has no limit of retention, so it keeps nothing to replay.
+    #[error("it retains no messages; give it a limit of age, bytes or messages first")]
+    NotRetained,
+    /// A replay would have to read old messages.
+    #[error(
+        "a replay knows only subjects, so its subscription can have neither conditions nor a filter policy"
+    )]
+    NeedsBodies,
+    /// The topic has to go on retaining while a subscription replays.
+    #[error("a subscription is replaying its messages; wait for that, or seek it to now")]
+    ReplayRunning,
+    /// A subscription whose target does not exist has to outlive it.
+    #[error("the subscription's target does not exist; create it first")]
+    NoTarget,
 }
 
 /// The outcome for one message of a send.

@@ -12,8 +12,10 @@ use super::message::{LeaseRef, ReceiveMode};
 use super::operation::{CallOptions, Precondition, SendOptions, Settlement};
 use super::settings::{QueueSettings, Retention, check_retention};
 use super::views::{EncodedList, MessageView, PackedMessages, SentMessageView};
+use crate::encoding::reader::Reader;
 use crate::ids::MessageId;
 use crate::limits;
+use crate::state_machine::read_value;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -170,7 +172,7 @@ impl RequestKind<'_> {
 }
 
 #[inline]
-fn check_settlement(settlement: Settlement) -> Result<(), Invalid> {
+pub(super) fn check_settlement(settlement: Settlement) -> Result<(), Invalid> {
     match settlement {
         Settlement::Acknowledge | Settlement::Return | Settlement::Remove => Ok(()),
         Settlement::Hide { millis } | Settlement::Release { delay_millis: millis } => {
@@ -180,13 +182,27 @@ fn check_settlement(settlement: Settlement) -> Result<(), Invalid> {
     }
 }
 
-impl MessageWithOptions<'_> {
+impl<'a> MessageWithOptions<'a> {
+    /// Reads a message and its options from `reader`, which holds the rest of `command`.
+    pub(super) fn read(command: &'a [u8], reader: &mut Reader<'a>) -> Option<Self> {
+        let start = command.len() - reader.0.len();
+        let message = MessageView::read(reader)?;
+        let sent = SentMessageView::new(command, start..command.len() - reader.0.len(), &message)?;
+        Some(Self { sent, message, options: read_value(&mut reader.0, "options").ok()? })
+    }
+
     fn check(&self, queue: &str, body_bytes_max: u32) -> Result<(), Invalid> {
-        let Self { sent, message, options } = self;
-        if message.to != queue.as_bytes() {
+        if self.message.to != queue.as_bytes() {
             return Err(Invalid::Undecodable);
         }
+        self.check_contents(body_bytes_max)
+    }
+
+    /// Checks everything but the name of the queue.
+    pub(super) fn check_contents(&self, body_bytes_max: u32) -> Result<(), Invalid> {
+        let Self { sent, message, options } = self;
         message.check_fields(true, body_bytes_max)?;
+        check_millis(options.ttl_millis.unwrap_or(1), 1, limits::RETENTION_MILLIS_MAX)?;
         check_at_most(message.headers.count, limits::OPERATION_HEADERS_MAX)?;
         check_at_most(sent.len as usize - message.body.len(), limits::OPERATION_HEADERS_BYTES_MAX)?;
         check_millis(options.delay_millis, 0, limits::DELAY_MILLIS_MAX)?;

@@ -3,6 +3,7 @@
 
 use super::message::{Browsed, Delivered};
 use super::outcome::{Accepted, Redrive, Refusal, Settled};
+use super::topic::Origin;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 use crate::usage::LimitReached;
@@ -66,6 +67,8 @@ pub(crate) struct BatchMetadata {
     pub(crate) times: Vec<(Hlc, Hlc)>,
     /// The indexes of the dead letters, by the queue in which they failed.
     pub(crate) sources: BTreeMap<Arc<str>, Vec<u32>>,
+    /// The indexes of the copies, with where they come from.
+    pub(crate) origins: Vec<(u32, Origin)>,
     /// Whether an earlier attempt of the same receive already got these messages.
     pub(crate) is_repeated: bool,
 }

@@ -88,6 +88,14 @@ pub struct QueueSettings {
     /// many [bytes of state](crate::usage). Unlike the retention limits it drops nothing, and dead letters still
     /// arrive. Since level 8.
     pub share_bytes: Option<u64>,
+    /// The delay of a copy from a topic whose message has none of its own, at most 14 days. Since level 8, like all
+    /// below.
+    pub copy_delay_millis: u64,
+    /// The queue that gets what the age limit or a time to live removes, as a dead letter. It is created when needed.
+    pub expired_to: Option<String>,
+    /// The queue is deleted, with its messages and subscriptions, once nobody has received from it, waited at it or
+    /// settled for this long: 1 ms to 100 years. The time begins anew while it is paused or has leased messages.
+    pub abandon_after_millis: Option<u64>,
 }
 
 macro_rules! tagged_settings {
@@ -142,6 +150,9 @@ macro_rules! tagged_settings {
 // A setting's tag is its index in this list, so append new settings at the end.
 tagged_settings! {
     0: ShareBytes(share_bytes: Option<u64>),
+    1: CopyDelay(copy_delay_millis: u64),
+    2: ExpiredTo(expired_to: Option<String>),
+    3: AbandonAfter(abandon_after_millis: Option<u64>),
 }
 
 impl QueueSettings {
@@ -150,7 +161,14 @@ impl QueueSettings {
         if self.share_bytes == Some(0) {
             return Err(Invalid::Retention);
         }
-        check_millis(self.unused_millis_max.unwrap_or(1), 1, limits::RETENTION_MILLIS_MAX)?;
+        for millis in [self.unused_millis_max, self.abandon_after_millis] {
+            check_millis(millis.unwrap_or(1), 1, limits::RETENTION_MILLIS_MAX)?;
+        }
+        check_millis(self.copy_delay_millis, 0, limits::DELAY_MILLIS_MAX)?;
+        self.expired_to.iter().try_for_each(|name| check_queue_name(name.as_bytes()))?;
+        if self.expired_to.as_deref() == Some(queue) {
+            return Err(Invalid::OwnDeadLetters);
+        }
         let pairs = self.attributes.iter().chain(&self.tags);
         let bytes = pairs.map(|(name, value)| name.len() + value.len()).sum();
         check_at_most(bytes, limits::QUEUE_LABELS_BYTES_MAX)

@@ -60,6 +60,7 @@ impl<'a> MessageView<'a> {
     fn check(&self, body_bytes_max: u32) -> Result<(), Invalid> {
         let HeadersView { count, longest_bytes } = self.headers;
         let headers_fit = count <= limits::HEADERS_MAX && longest_bytes <= limits::HEADER_BYTES_MAX;
+        check_queue_name(self.to)?;
         self.check_fields(headers_fit, body_bytes_max)
     }
 
@@ -69,7 +70,6 @@ impl<'a> MessageView<'a> {
         headers_fit: bool,
         body_bytes_max: u32,
     ) -> Result<(), Invalid> {
-        check_queue_name(self.to)?;
         if self.from.len() > limits::NAME_BYTES_MAX {
             return Err(Invalid::SenderName { bytes: self.from.len() as u64 });
         }
@@ -82,6 +82,17 @@ impl<'a> MessageView<'a> {
         }
         Ok(())
     }
+}
+
+/// The names and values of the headers of an encoded message that is known to be valid.
+pub(crate) fn headers_of(encoded: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let mut reader = Reader(encoded);
+    let mut skip_to_headers = || {
+        let _before =
+            (reader.array::<16>()?, reader.bytes()?, reader.bytes()?, reader.timestamp()?);
+        reader.varint()
+    };
+    (0..skip_to_headers().unwrap_or(0)).map_while(move |_| Some((reader.bytes()?, reader.bytes()?)))
 }
 
 /// A summary of a message's headers, enough to check their limits without allocating.

@@ -9,6 +9,7 @@ use crate::queue::state::queue::watch_key;
 use crate::queue::store::expiring::ExpiringRecord;
 use crate::queue::store::key::{MessageKey, PerQueueIdParams};
 use crate::queue::store::message::{MessageState, OptionalMessageFields, Slot};
+use crate::queue::store::messages::copies::CopyOf;
 use crate::queue::store::slab::StateVersion;
 use alloc::vec::Vec;
 use bincode::Encode;
@@ -33,7 +34,7 @@ impl State {
             }
         }
         if self.features.calls {
-            hashed.update_encoded(&self.calls.deletions);
+            hashed.update_encoded(&(&self.calls.deletions, self.subscriptions.replayed_last));
             hashed.update_u64s(self.calls.call_and_receive_counts());
             self.calls.done.records().for_each(|record| hashed.update_encoded(record));
             self.calls.receives.records().for_each(|record| hashed.update_encoded(record));
@@ -55,6 +56,10 @@ impl State {
             }
             if self.features.calls {
                 hashed.update_encoded(&(&queue.history, queue.meta.tagged_settings()));
+            }
+            if let Some(topic) = &queue.topic {
+                hashed.update_encoded(&(topic.counters, topic.subscribers.len()));
+                topic.subscribers.iter().for_each(|subscriber| hashed.update_encoded(&subscriber));
             }
             for slot in queue.messages_after(&self.messages, None) {
                 self.digest_message(slot, &mut hashed);
@@ -105,6 +110,14 @@ impl State {
         if extras != OptionalMessageFields::default() {
             hashed.update_u64s([]);
             extras.write(self.features, &mut hashed.bytes);
+        }
+        if let Some(extension) = self.messages.extension_at(StateVersion::Now, slot) {
+            hashed.update_encoded(&extension);
+        }
+        if let Some(CopyOf { publication, .. }) = self.messages.copy_of(slot) {
+            let MessageKey { low, high } = self.messages.key(publication);
+            hashed.update_u64s([low, high]);
+            hashed.update_encoded(&self.messages.extension_at(StateVersion::Now, publication));
         }
         if matches!(message.state(), MessageState::Leased | MessageState::Delayed) {
             let hold = self.leases.find(position).expect("the message has a hold");

@@ -45,6 +45,12 @@
 //! settings, and each dead letter with the queue in which it failed, counted from 1. `OptionalMessageFields` are
 //! longer, and each key ends with its scope.
 //!
+//! Version 7 also holds topics. The header then ends with the last replay and the number of subscriptions, whose records
+//! come last, each behind the number of its topic and its id. Each queue begins with whether it is a topic, and a topic
+//! that exists ends with its `TopicCounters`; topics are numbered after the queues. The attempts field is
+//! `attempts * 16 + 8x + 4e + 2m + d`; if x is 1, the message's `Extension` follows it at once. A publication has no queue.
+//! Its copies come behind all other messages of its entry, as their offsets say, and are written like dead letters.
+//!
 //! Numbers without a size are bincode's varints. A queue has the count of messages that have left it, how many of those
 //! were dropped and dead-lettered, and its limits (0 or an empty name for none). Queues are ordered and numbered by
 //! name. Messages are in log order. Below level 8 those with remembered ids therefore come last.
@@ -82,5 +88,8 @@ pub(crate) const FLAG_LEASE_OR_DELAY_CHANGED: u8 = 1 << 7;
 
 /// The number of flag bits below the delivery count in the attempts field.
 pub(crate) fn attempts_shift(features: Features) -> u32 {
-    2 + u32::from(features.operations)
+    2 + u32::from(features.operations) + u32::from(features.calls)
 }
+
+/// The bit of the attempts field that says that an `Extension` follows. Only in version 7.
+pub(crate) const HAS_EXTENSION: u32 = 0b1000;

@@ -6,6 +6,7 @@ use crate::queue::state::groups::Groups;
 use crate::queue::state::queue::Queue;
 use crate::queue::store::message::{MessageState, QueuedMessage, Slot};
 use crate::queue::store::slab::StateVersion;
+use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -20,6 +21,7 @@ impl State {
             held += queue.leased + queue.delayed;
             self.check_lease_records(queue);
             queue.check_age_index(&self.messages);
+            queue.check_urgency_index(&self.messages);
             let is_placed = self.features.operations || queue.ends_with_undelivered(&self.messages);
             assert!(is_placed, "fresh_messages_are_the_end");
             let derived = queue.meta.is_grouped().then(|| self.rebuild_groups(queue));
@@ -29,7 +31,8 @@ impl State {
         // Each leased or delayed message was found to have a record in `leases`, so if the counts are equal, `leases`
         // has no extra records.
         assert!(held == self.leases.len() as u64, "held_is_leased_or_delayed");
-        self.check_dedup_table(unremembered);
+        self.check_dedup_table(unremembered + self.unremembered_publications, self.check_copies());
+        self.subscriptions.check_invariants(&self.queues);
         self.check_drop_schedule();
         self.accounts.check_invariants(&self.queues, &self.send_keys);
         self.queues.check_invariants(self.check_keys());
@@ -66,9 +69,36 @@ impl State {
         }
     }
 
+    /// Checks that a publication exists exactly while it has copies. Returns the number of copies.
+    fn check_copies(&self) -> u64 {
+        let mut counts = BTreeMap::new();
+        let queues = self.queues.iter().filter(|(_, queue)| queue.has_dead_letters);
+        let queued = queues.flat_map(|(_, queue)| queue.messages_after(&self.messages, None));
+        for copy in queued
+            .chain(self.detached.iter(&self.messages))
+            .filter_map(|it| self.messages.copy_of(it))
+        {
+            *counts.entry(copy.publication).or_insert(0) += 1;
+        }
+        counts.iter().for_each(|(slot, copies)| self.messages.check_publication(*slot, *copies));
+        let unremembered =
+            counts.keys().filter(|it| !self.messages[**it].is_in_dedup_window()).count();
+        assert!(
+            unremembered as u64 == self.unremembered_publications,
+            "publications_leave_with_their_copies"
+        );
+        let mut remembered =
+            self.dedup.slots_in_window().filter(|it| self.messages.is_publication(*it));
+        assert!(
+            remembered.all(|it| counts.contains_key(&it)),
+            "publications_leave_with_their_copies"
+        );
+        counts.values().copied().map(u64::from).sum()
+    }
+
     /// Checks that the id table has exactly the messages that are queued or within the dedup window. `unremembered`
-    /// counts the queued messages outside that window.
-    fn check_dedup_table(&self, unremembered: u64) {
+    /// counts the queued messages and publications outside that window, and `copies` those that are not in the table.
+    fn check_dedup_table(&self, unremembered: u64, copies: u64) {
         let (mut remembered, mut gone) = (0, 0);
         let mut before = Position::default();
         for slot in self.dedup.slots_in_window() {
@@ -84,7 +114,7 @@ impl State {
             gone += u64::from(self.queued_message(slot).is_none());
         }
         let slots = self.messages.used_slot_count();
-        assert!(slots == self.dedup.len(), "each_slot_is_found_by_its_id");
+        assert!(slots == self.dedup.len() + copies, "each_slot_is_found_by_its_id");
         assert!(self.retained_removed_id_count() == gone, "slot_is_in_a_queue_or_remembered");
         assert!(slots == remembered + unremembered, "slot_is_in_a_queue_or_remembered");
     }

@@ -2,10 +2,13 @@
 //! invariants.
 //! Next: `format`, and `restore` for the caller.
 
+mod topics;
+
 use super::format::{
     FLAG_ENTRY_CHANGED, FLAG_HAS_ATTEMPTS, FLAG_IN_DEDUP_WINDOW, FLAG_LEASE_OR_DELAY_CHANGED,
-    FLAG_LEN_CHANGED, FLAG_QUEUE_CHANGED, STATE_MASK, VERSION, VERSION_WITH_IDEMPOTENT_CALLS,
-    VERSION_WITH_OPERATIONS, VERSION_WITH_PER_QUEUE_IDS, attempts_shift,
+    FLAG_LEN_CHANGED, FLAG_QUEUE_CHANGED, HAS_EXTENSION, STATE_MASK, VERSION,
+    VERSION_WITH_IDEMPOTENT_CALLS, VERSION_WITH_OPERATIONS, VERSION_WITH_PER_QUEUE_IDS,
+    attempts_shift,
 };
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position, Term};
@@ -15,6 +18,7 @@ use crate::queue::protocol::message::Receipt;
 use crate::queue::protocol::settings::{Retention, Setting};
 use crate::queue::state::State;
 use crate::queue::state::meta::{QueueHistory, QueueMeta};
+use crate::queue::state::subscribers::TopicCounters;
 use crate::queue::store::entries::ENTRY_BYTES_MAX;
 use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable};
 use crate::queue::store::holds::LeaseOrDelay;
@@ -23,6 +27,7 @@ use crate::queue::store::message::{
     ATTEMPTS_MAX, DeadLetter, MessageState, NO_SLOT, OptionalMessageFields, QueueId, QueuedMessage,
     Slot,
 };
+use crate::queue::store::messages::copies::{Extension, Role};
 use crate::state_machine::{CommandContext, RestoreError, SnapshotReader};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -39,7 +44,7 @@ pub(super) const INCONSISTENT_MESSAGE_ERROR: &str =
     "a message's state fits neither its attempts nor its place";
 
 /// The maximum size of one message's record in a snapshot.
-pub(super) const MESSAGE_BYTES_MAX: usize = 512;
+pub(super) const MESSAGE_BYTES_MAX: usize = 1_024;
 
 /// The item counts from a snapshot's header.
 #[derive(Default, Debug)]
@@ -48,12 +53,15 @@ pub(super) struct HeaderCounts {
     pub(super) keys: u64,
     pub(super) calls: u64,
     pub(super) receives: u64,
+    pub(super) subscriptions: u64,
     pub(super) sends_since_forgetting: u64,
 }
 
 /// A queue's header fields as read from a snapshot, without its messages.
 pub(super) struct RestoredQueue<'a> {
     name: &'a str,
+    is_topic: bool,
+    counters: Option<TopicCounters>,
     /// The number of messages that have left the queue.
     gone: u64,
     dropped: u64,
@@ -80,6 +88,7 @@ pub(super) struct PreviousMessage {
     end: u32,
     /// For each log entry that holds relocated bodies, the index of its record in `Messages`.
     pub(super) moved_to: BTreeMap<LogIndex, u32>,
+    publications: topics::EntryPublications,
 }
 
 impl State {
@@ -112,6 +121,8 @@ impl State {
             self.calls.deletions = reader.value("the last deletions")?;
             counts.calls = reader.number(limits::CALLS_MAX as u64, "the number of calls")?;
             counts.receives = reader.number(limits::CALLS_MAX as u64, "the number of receives")?;
+            self.subscriptions.replayed_last = reader.number(COUNTER_MAX, "the last replay")?;
+            counts.subscriptions = reader.number(COUNTER_MAX, "the number of subscriptions")?;
         }
         self.token_last = LeaseToken(reader.number(COUNTER_MAX, "the last token")?);
         counts.sends_since_forgetting = reader.number(COUNTER_MAX, "the latest sends")?;
@@ -123,14 +134,18 @@ impl State {
         &self,
         reader: &mut SnapshotReader<'a>,
     ) -> Result<RestoredQueue<'a>, RestoreError> {
+        let is_topic = self.features.calls && reader.value("whether it is a topic")?;
         let name = reader.text("a queue's name")?;
-        let is_fit = (1..=limits::NAME_BYTES_MAX).contains(&name.len());
+        let name_bytes_max =
+            if is_topic { limits::TOPIC_NAME_BYTES_MAX } else { limits::NAME_BYTES_MAX };
+        let is_fit = (1..=name_bytes_max).contains(&name.len());
         reader.check(is_fit, "a queue's name is empty or too long")?;
         let is_next = self
             .queues
             .id_count()
             .checked_sub(1)
-            .is_none_or(|last| *self.queues[QueueId(last as u32)].name < *name);
+            .map(|last| &self.queues[QueueId(last as u32)])
+            .is_none_or(|last| (last.is_topic(), &*last.name) < (is_topic, name));
         reader.check(is_next, "queues are not in the order of their names")?;
         let gone = reader.number(COUNTER_MAX, "a queue's total")?;
         let dropped = reader.number(gone, "what a queue dropped")?;
@@ -141,7 +156,7 @@ impl State {
             let read: &QueueMeta = meta.insert(reader.value("a queue's settings")?);
             reader.check(read.is_consistent(name), "a queue's settings contradict each other")?;
             reader.check(
-                read.settings.is_none() || queue_of_buffer(name).is_none(),
+                read.settings.is_none() || is_topic || queue_of_buffer(name).is_none(),
                 "a reorder buffer has settings",
             )?;
         }
@@ -160,13 +175,34 @@ impl State {
                 meta.as_mut().expect("calls came after operations"),
             )?;
         }
-        Ok(RestoredQueue { name, gone, dropped, dead_lettered, retention, meta, history })
+        let abandoned_at = history.as_ref().and_then(|it| it.abandoned_at);
+        let is_timed = abandoned_at.is_some()
+            == meta.as_ref().and_then(QueueMeta::abandon_after_millis).is_some();
+        reader.check(is_timed, "a queue's settings contradict each other")?;
+        let counters = match meta.as_ref().filter(|_| is_topic) {
+            Some(meta) => topics::read_counters(reader, meta, &retention)?,
+            None => None,
+        };
+        Ok(RestoredQueue {
+            name,
+            is_topic,
+            counters,
+            gone,
+            dropped,
+            dead_lettered,
+            retention,
+            meta,
+            history,
+        })
     }
 
     /// Adds a queue from the snapshot, and returns its retention limits for the caller to set later, because the
     /// dead-letter queue that they name may not be restored yet.
     pub(super) fn add_restored_queue(&mut self, head: RestoredQueue<'_>) -> Retention {
-        let id = self.find_or_create(head.name);
+        let id = match head.is_topic {
+            true => self.queues.find_or_add_topic(head.name),
+            false => self.find_or_create(head.name),
+        };
         if let Some(read) = head.meta {
             self.queues.change_meta(id, |meta| *meta = read);
         }
@@ -175,6 +211,9 @@ impl State {
         queue.sent_total = head.gone;
         (queue.dropped_total, queue.dead_lettered_total) = (head.dropped, head.dead_lettered);
         queue.history = head.history.unwrap_or_default();
+        head.counters.into_iter().for_each(|counters| queue.topic_mut().counters = counters);
+        let abandoned_at = queue.history.abandoned_at;
+        self.queues.set_abandon_timer(id, abandoned_at);
         head.retention
     }
 
@@ -226,6 +265,9 @@ impl State {
         let key = MessageKey::from_bytes(reader.array("a message's id")?);
         let state = MessageState::from_bits(u32::from(flags & STATE_MASK));
         let is_remembered = flags & FLAG_IN_DEDUP_WINDOW != 0;
+        if flags & FLAG_ENTRY_CHANGED != 0 {
+            last.finish_entry(reader)?;
+        }
         last.read_receipt(reader, flags & FLAG_ENTRY_CHANGED != 0)?;
         // Below cluster level 8, ids expire in log order, so no message outside the dedup window may follow one within
         // it. Later levels skip the check, because transient ids are never in the window.
@@ -238,6 +280,7 @@ impl State {
             reader.check(is_remembered, "a message is gone and forgotten")?;
             let known = STATE_MASK | FLAG_IN_DEDUP_WINDOW | FLAG_ENTRY_CHANGED;
             reader.check(flags & !known == 0, "a message that is gone has more than a receipt")?;
+            last.check_is_before_copies(reader)?;
             let slot = self.restore_slot(key, 0, last);
             self.messages.mark_removed(slot);
             return Ok(());
@@ -256,12 +299,48 @@ impl State {
                 .number(((u64::from(ATTEMPTS_MAX) + 1) << shift) - 1, "a message's attempts")?
                 as u32,
         };
+        let extension = match self.features.calls && attempts & HAS_EXTENSION != 0 {
+            true => topics::read_extension(reader)?,
+            false => Extension::default(),
+        };
         let letter = match attempts & 1 {
             0 => None,
-            _ => Some(self.read_dead_letter(reader, last)?),
+            _ => Some(self.read_dead_letter(reader, last, extension.role)?),
         };
-        last.check_message_range(reader)?;
-        let slot = self.restore_slot(key, last.len, last);
+        let slot = match extension.role {
+            Role::Plain => {
+                reader.check(
+                    !self.queues[last.queue].is_topic(),
+                    "a topic holds other than copies",
+                )?;
+                last.check_message_range(reader)?;
+                self.restore_slot(key, last.len, last)
+            }
+            Role::Publication { copies_of_entry } => {
+                let is_bare =
+                    attempts & !0b10 == HAS_EXTENSION && flags & FLAG_LEASE_OR_DELAY_CHANGED == 0;
+                reader.check(
+                    is_bare && state == MessageState::Available,
+                    "a publication was delivered",
+                )?;
+                let slot = self.restore_publication(reader, key, copies_of_entry, last)?;
+                return if attempts & 0b10 != 0 {
+                    self.restore_body(reader, slot, last)
+                } else {
+                    Ok(())
+                };
+            }
+            Role::Copy { .. } => {
+                let is_fresh = state == MessageState::Available && attempts >> shift == 0;
+                reader.check(
+                    is_fresh || !self.queues[last.queue].is_topic(),
+                    "a topic has delivered",
+                )?;
+                let letter = letter.filter(|_| attempts & 0b10 == 0 && !is_remembered);
+                self.restore_copy(reader, key, &extension, letter, last)?
+            }
+        };
+        self.messages.set_urgency(slot, extension.urgency);
         if let Some(letter) = letter {
             self.messages.become_dead_letter(slot, last.queue, letter);
             self.dead_letters.insert(&self.messages, &mut self.queues, slot);
@@ -384,13 +463,20 @@ impl State {
         &self,
         reader: &mut SnapshotReader<'_>,
         last: &PreviousMessage,
+        role: Role,
     ) -> Result<DeadLetter, RestoreError> {
         let Receipt { position, stamp, .. } = last.receipt;
         let what = "a dead letter's place";
         let index = position.index.0 + reader.number(COUNTER_MAX - position.index.0, what)?;
         let offset = reader.number(u64::from(u32::MAX), what)? as u32;
         let place = Position { index: LogIndex(index), offset };
-        reader.check(place > position, "a dead letter is placed before it was sent")?;
+        let is_placed = match role {
+            Role::Copy { publication_offset: offset, .. } => {
+                place >= Position { offset, ..position }
+            }
+            Role::Plain | Role::Publication { .. } => place > position,
+        };
+        reader.check(is_placed, "a dead letter is placed before it was sent")?;
         let stamp = Hlc(stamp.0 + reader.number(STAMP_MAX - stamp.0, "a dead letter's stamp")?);
         let deliveries = reader.number(u64::from(u32::MAX), "a dead letter's deliveries")? as u32;
         let mut sent_to = None;
@@ -471,6 +557,7 @@ impl PreviousMessage {
 
     /// Validates the byte range of a queued message and records its end.
     fn check_message_range(&mut self, reader: &SnapshotReader<'_>) -> Result<(), RestoreError> {
+        self.check_is_before_copies(reader)?;
         let offset = self.receipt.position.offset;
         reader.check(self.len > 0, "a message is empty")?;
         reader.check(offset >= self.end, "messages of an entry overlap")?;

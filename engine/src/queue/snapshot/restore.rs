@@ -152,6 +152,7 @@ impl IncrementalRestore {
                     .map(Stage::Messages)
             }
             Stage::Messages(0) => {
+                last.finish_entry(reader)?;
                 new.dedup.sends_since_forgetting = counts.sends_since_forgetting;
                 self.garbage.add(core::mem::take(&mut last.moved_to));
                 Some(Stage::Ids(0))
@@ -214,6 +215,8 @@ impl IncrementalRestore {
         } else if counts.receives > 0 {
             let read = reader.try_read(is_end, |it| read_record(it, &mut new.calls.receives))?;
             (&mut counts.receives, read)
+        } else if counts.subscriptions > 0 {
+            (&mut counts.subscriptions, reader.try_read(is_end, |it| new.read_subscription(it))?)
         } else {
             return Ok(Some(Stage::Done));
         };

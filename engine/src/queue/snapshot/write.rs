@@ -2,7 +2,7 @@
 
 use super::format::{
     FLAG_ENTRY_CHANGED, FLAG_HAS_ATTEMPTS, FLAG_IN_DEDUP_WINDOW, FLAG_LEASE_OR_DELAY_CHANGED,
-    FLAG_LEN_CHANGED, FLAG_QUEUE_CHANGED, VERSION, VERSION_WITH_IDEMPOTENT_CALLS,
+    FLAG_LEN_CHANGED, FLAG_QUEUE_CHANGED, HAS_EXTENSION, VERSION, VERSION_WITH_IDEMPOTENT_CALLS,
     VERSION_WITH_OPERATIONS, VERSION_WITH_PER_QUEUE_IDS, attempts_shift,
 };
 use crate::encoding;
@@ -16,6 +16,7 @@ use crate::queue::state::State;
 use crate::queue::state::calls::QueueDeletionTable;
 use crate::queue::state::meta::{QueueHistory, QueueMeta};
 use crate::queue::state::queue::Queue;
+use crate::queue::state::subscribers::{Subscriber, TopicCounters};
 use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable, Expiry};
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::id_expiry::Cursor;
@@ -25,12 +26,12 @@ use crate::queue::store::message::{
 };
 use crate::queue::store::messages::MessageMetadata;
 use crate::queue::store::slab::StateVersion;
-use alloc::collections::BinaryHeap;
+use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
-use core::ops::Range;
+use core::ops::{Bound, Range};
 
 /// The largest number that a varint encodes in one byte.
 const VARINT_BYTE_MAX: u8 = 250;
@@ -68,6 +69,9 @@ fn put_if_changed(flag: u8, value: u32, last: &mut u32, flags: &mut u8, out: &mu
 #[derive(Debug)]
 struct QueueHeader {
     name: Arc<str>,
+    is_topic: bool,
+    /// The counters and subscriptions of a topic that exists.
+    topic: Option<(TopicCounters, Arc<BTreeMap<u64, Subscriber>>)>,
     meta: QueueMeta,
     /// The queue's past events; `None` below cluster level 8.
     history: Option<QueueHistory>,
@@ -111,7 +115,7 @@ impl QueueHeaders {
         let (count, before) = (bytes_max.div_ceil(COST_BYTES_PER_QUEUE_HEADER), self.headers.len());
         let next = state.queues.iter_from(before).take(count);
         self.headers.extend(next.map(|(_, queue)| QueueHeader::from_queue(queue, state.features)));
-        let last = self.by_name.last().map(|id| &*state.queues[*id].name);
+        let last = self.by_name.last().copied();
         self.by_name.extend(state.queues.ids_by_name_after(last).take(count));
         let ration = SNAPSHOT_BYTES_PER_TURN.get().div_ceil(COST_BYTES_PER_QUEUE_HEADER);
         state.messages.work.charge_with_limit((self.headers.len() - before) as u64, ration as u64);
@@ -128,6 +132,8 @@ impl QueueHeader {
     fn from_queue(queue: &Queue, features: Features) -> Self {
         Self {
             name: queue.name.clone(),
+            is_topic: queue.is_topic(),
+            topic: queue.topic.as_ref().map(|topic| (topic.counters, topic.subscribers.clone())),
             meta: queue.meta.clone(),
             history: features.calls.then(|| queue.history.clone()),
             first: queue.first().unwrap_or(NO_SLOT),
@@ -141,6 +147,9 @@ impl QueueHeader {
     }
 
     fn write(&self, features: Features, out: &mut Vec<u8>) {
+        if features.calls {
+            encoding::encode_into(&self.is_topic, out);
+        }
         encoding::encode_into(&&*self.name, out);
         [self.gone, self.dropped, self.dead_lettered]
             .into_iter()
@@ -157,6 +166,7 @@ impl QueueHeader {
         if let Some(history) = &self.history {
             encoding::encode_into(&(history, self.meta.tagged_settings()), out);
         }
+        self.topic.iter().for_each(|(counters, _)| encoding::encode_into(counters, out));
     }
 }
 
@@ -178,6 +188,8 @@ enum Stage {
     Calls(Option<Expiry>),
     /// The records of idempotent receives, continuing after this expiry.
     Receives(Option<Expiry>),
+    /// The subscriptions, continuing in the topic with this index in name order after this id.
+    Subscriptions(usize, u64),
     /// Everything is written; the copy-on-write data kept for the snapshot can be freed.
     Done,
 }
@@ -199,6 +211,10 @@ pub(crate) struct SnapshotWriter {
     deletions: Option<QueueDeletionTable>,
     /// The numbers of deduplication key, call and receive records that are still to be written.
     records_left: [u64; 3],
+    replayed_last: u64,
+    subscriptions: u64,
+    /// The publications that are written as gone; see `State::publications_of_purged_copies`.
+    purged_publications: BTreeSet<Slot>,
     headers: Vec<QueueHeader>,
     /// The ids of the queues in the order of their names.
     by_name: Vec<QueueId>,
@@ -234,6 +250,10 @@ impl SnapshotWriter {
     pub(crate) fn new(state: &State, at: StateVersion, heads: QueueHeaders) -> Self {
         let ([.., keys], [calls, receives]) =
             (state.operation_counters(), state.calls.call_and_receive_counts());
+        let purged_publications = state.publications_of_purged_copies();
+        let purged =
+            purged_publications.iter().filter(|it| !state.messages[**it].is_in_dedup_window());
+        let publications = state.unremembered_publications - purged.count() as u64;
         Self {
             at,
             stage: Stage::Head,
@@ -241,12 +261,15 @@ impl SnapshotWriter {
             features: state.features,
             token_last: state.token_last,
             sends_since_forgetting: state.dedup.sends_since_forgetting,
-            used: state.message_count + state.retained_removed_id_count(),
+            used: state.message_count + state.retained_removed_id_count() + publications,
             headers: heads.headers,
             by_name: heads.by_name,
             counters: state.features.operations.then(|| state.operation_counters()),
             deletions: state.features.calls.then(|| state.calls.deletions.clone()),
             records_left: [keys, calls, receives],
+            replayed_last: state.subscriptions.replayed_last,
+            subscriptions: state.subscriptions.topic_of.len() as u64,
+            purged_publications,
             ordinals: vec![0; state.queues.id_count()],
             heads: BinaryHeap::new(),
             remembered: (state.dedup.remembered.front(), state.dedup.remembered.len()),
@@ -273,6 +296,7 @@ impl SnapshotWriter {
                     let message = state.messages.queued_at(self.at, slot).expect("it is queued");
                     if !message.is_in_dedup_window() {
                         self.push_merge_candidate(state, slot);
+                        self.push_publication_of(state, slot);
                     }
                     Stage::DeadLetters(queue, message.next)
                 }
@@ -285,7 +309,10 @@ impl SnapshotWriter {
                     .map_or(Stage::Receives(None), |end| Stage::Calls(Some(end))),
                 Stage::Receives(last) => self
                     .write_record(2, &state.calls.receives, last, out)
-                    .map_or(Stage::Done, |end| Stage::Receives(Some(end))),
+                    .map_or(Stage::Subscriptions(0, 0), |end| Stage::Receives(Some(end))),
+                Stage::Subscriptions(ordinal, after) => {
+                    self.write_subscription(ordinal, after, out)
+                }
                 Stage::Done => return true,
             };
         }
@@ -307,6 +334,7 @@ impl SnapshotWriter {
                 if let Some(deletions) = &self.deletions {
                     let [_, calls, receives] = self.records_left;
                     encoding::encode_into(&(deletions, calls, receives), out);
+                    encoding::encode_into(&(self.replayed_last, self.subscriptions), out);
                 }
             }
         }
@@ -346,6 +374,20 @@ impl SnapshotWriter {
         Some(record.end())
     }
 
+    fn write_subscription(&mut self, ordinal: usize, after: u64, out: &mut Vec<u8>) -> Stage {
+        if self.subscriptions == 0 {
+            return Stage::Done;
+        }
+        let topic = self.headers[self.by_name[ordinal].index()].topic.as_ref();
+        let later = (Bound::Excluded(after), Bound::Unbounded);
+        let Some((id, subscriber)) = topic.and_then(|(_, all)| all.range(later).next()) else {
+            return Stage::Subscriptions(ordinal + 1, 0);
+        };
+        encoding::encode_into(&(ordinal as u32, id, subscriber), out);
+        self.subscriptions -= 1;
+        Stage::Subscriptions(ordinal, *id)
+    }
+
     fn collect_first_message(&mut self, state: &State, queue: usize) -> Stage {
         match self.headers.get(queue) {
             None => return Stage::Messages,
@@ -358,6 +400,16 @@ impl SnapshotWriter {
 
     fn push_merge_candidate(&mut self, state: &State, slot: Slot) {
         self.heads.push(Reverse((state.messages.position_at(self.at, slot), slot)));
+    }
+
+    /// A publication outside the dedup window is in no list, and so is found through each of its copies.
+    fn push_publication_of(&mut self, state: &State, slot: Slot) {
+        let Some(copy) = state.messages.copy_of_at(self.at, slot) else { return };
+        let publication =
+            state.messages.queued_at(self.at, copy.publication).expect("it has a copy");
+        if !publication.is_in_dedup_window() {
+            self.push_merge_candidate(state, copy.publication);
+        }
     }
 
     fn next_position_past_dedup_window(&self) -> Position {
@@ -433,6 +485,12 @@ impl SnapshotWriter {
                 break;
             }
             let message = row.message.expect("the message is queued");
+            if message.queue == QueueId::NONE {
+                if row.receipt.position != self.last.receipt.position {
+                    self.write_message(state, &row, out);
+                }
+                return;
+            }
             if !message.is_in_dedup_window() {
                 self.write_message(state, &row, out);
             }
@@ -454,8 +512,8 @@ impl SnapshotWriter {
         let MessageMetadata { slot, key, receipt, message, extras } = *row;
         // All purged messages were freed before the state was frozen, so only a snapshot of the live state must skip
         // them.
-        let message =
-            message.filter(|_| self.at == StateVersion::Freeze || !state.is_detached(slot));
+        let is_purged = || state.is_detached(slot) || self.purged_publications.contains(&slot);
+        let message = message.filter(|_| self.at == StateVersion::Freeze || !is_purged());
         let message_state = message.map_or(MessageState::Gone, QueuedMessage::state);
         let last = &mut self.last;
         let flags_at = out.len();
@@ -481,15 +539,18 @@ impl SnapshotWriter {
         last.receipt = receipt;
 
         if let Some(message) = message {
-            let ordinal = self.ordinals[message.queue.index()];
+            let ordinal = self.ordinals.get(message.queue.index()).copied().unwrap_or(last.queue);
             put_if_changed(FLAG_QUEUE_CHANGED, ordinal, &mut last.queue, &mut flags, out);
             put_if_changed(FLAG_LEN_CHANGED, message.len, &mut last.len, &mut flags, out);
             let what =
                 u32::from(message.is_dead_letter()) | u32::from(message.is_body_relocated()) << 1;
+            let extension = state.messages.extension_at(self.at, slot);
             let what = what | u32::from(extras.is_some()) << 2;
+            let what = what | if extension.is_some() { HAS_EXTENSION } else { 0 };
             let attempts = message.attempts() << attempts_shift(self.features);
             put_if_changed(FLAG_HAS_ATTEMPTS, attempts | what, &mut 0, &mut flags, out);
             if what != 0 {
+                extension.iter().for_each(|extension| encoding::encode_into(extension, out));
                 self.write_optional_fields(state, slot, extras, out);
             }
             if message_state != MessageState::Available {

@@ -6,6 +6,7 @@
 //! for the bounds.
 
 use super::catalog::Catalog;
+use super::meta::SortKey;
 use super::queue::Queue;
 use super::quotas::keys_per_queue_max;
 use super::send_keys::DeduplicationKeys;
@@ -24,7 +25,7 @@ const NEARLY_FULL_LISTED_MAX: usize = 16;
 /// A queue's usage when it was last counted.
 #[derive(Clone, Default, Debug)]
 struct QueueAccounting {
-    name: Option<Arc<str>>,
+    name: Option<SortKey>,
     /// The queue's bytes of state without its deduplication keys, which count towards the total until they are freed.
     bytes: u64,
     keys: u64,
@@ -48,9 +49,9 @@ pub(crate) struct StateSizeAccounting {
     /// The sum of [`QueueAccounting::bytes`].
     bytes: u64,
     /// The queues by [`size_class`] and name.
-    by_size: BTreeMap<(u64, Arc<str>), QueueId>,
+    by_size: BTreeMap<(u64, SortKey), QueueId>,
     /// The queues that are near their byte quota or their limit on deduplication keys.
-    nearly_full: BTreeMap<Arc<str>, QueueId>,
+    nearly_full: BTreeMap<SortKey, QueueId>,
     /// The bytes of state that client sessions used at the start of the current log entry.
     pub(crate) sessions_bytes: u64,
 }
@@ -81,6 +82,8 @@ fn base_state_bytes(queue: &Queue) -> u64 {
         + queue.name.len() as u64
         + queue.len() * each
         + held * weight::LEASE_OR_DELAY_BYTES
+        + queue.urgency.extension_bytes
+        + queue.topic.as_ref().map_or(0, |topic| topic.bytes)
 }
 
 impl StateSizeAccounting {
@@ -100,7 +103,9 @@ impl StateSizeAccounting {
     }
 
     pub(crate) fn queue_usage(&self, queues: &Catalog, id: QueueId) -> QueueUsage {
-        QueueUsage::new(reorder::public_name(&queues[id].name), self.bytes_of(queues, id))
+        let (name, is_topic) = (&*queues[id].name, queues[id].is_topic());
+        let name = if is_topic { name } else { reorder::public_name(name) };
+        QueueUsage { is_topic, ..QueueUsage::new(name, self.bytes_of(queues, id)) }
     }
 
     pub(crate) fn largest_queue_usage(&self, queues: &Catalog) -> Option<QueueUsage> {
@@ -191,10 +196,10 @@ impl StateSizeAccounting {
         }
         account.is_nearly_full = is_nearly_full;
         if class > 0 {
-            let name = &queues[id].name;
+            let name = queues[id].sort_key();
             self.by_size.insert((class, name.clone()), id);
             self.nearly_full.extend(is_nearly_full.then(|| (name.clone(), id)));
-            account.name = Some(name.clone());
+            account.name = Some(name);
         }
         if self.by_size.is_empty() {
             self.by_id = Vec::new();
@@ -219,7 +224,7 @@ impl StateSizeAccounting {
                 (account.bytes, account.keys) == (bytes, keys.count(queue.meta.key_scope)),
                 "state_is_counted"
             );
-            let place = (size_class(account.bytes_including_keys()), queue.name.clone());
+            let place = (size_class(account.bytes_including_keys()), queue.sort_key());
             let is_ranked = self.by_size.get(&place) == Some(&id);
             assert!(is_ranked != queue.meta.is_deleted, "the_largest_queue_is_known");
             sum += bytes;

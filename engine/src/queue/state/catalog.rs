@@ -1,16 +1,17 @@
-//! All queues, by id and by name, with their timers.
+//! All queues and topics, by id and by name, with their timers. Topics have names of their own.
 //!
 //! A deleted queue stays as an empty *tombstone* while another queue sends its dead letters there, or while another
 //! queue contains a dead letter that was sent to it or failed in it, because both refer to its id. Clients never see a
 //! tombstone.
 //! Next: `queue` for a queue's messages, `verbs::manage` for its creation and deletion.
 
-use super::meta::QueueMeta;
-use super::queue::{Queue, watch_key};
+use super::meta::{QueueMeta, Timer};
+use super::queue::{Queue, QueueKind, watch_key};
 use crate::hlc::Hlc;
 use crate::limits::{self, bounds::FREED_PER_STEP_MAX};
 use crate::queue::compat::reorder;
 use crate::queue::protocol::settings::Retention;
+use crate::queue::protocol::topic::Target;
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::key::{IdScope, PerQueueIdParams};
 use crate::queue::store::message::QueueId;
@@ -23,9 +24,6 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::{Bound, Index, IndexMut};
-
-/// A queue's timer: its deadline, a serial number that breaks ties identically on every node, and the queue's id.
-pub(crate) type Timer = (Hlc, u64, QueueId);
 
 /// Queues by id. They are boxed, so that growing the list does not copy hundreds of megabytes.
 pub(crate) type QueueList = Vec<Box<Queue>>;
@@ -44,6 +42,10 @@ pub(crate) struct Catalog {
     /// that a listing need not skip them.
     listed: BTreeMap<Arc<str>, QueueId>,
     buffers: BTreeMap<Arc<str>, QueueId>,
+    /// All topics by name, including tombstones.
+    topics_by_name: BTreeMap<Arc<str>, QueueId>,
+    /// The topics that exist.
+    topics: BTreeMap<Arc<str>, QueueId>,
     /// The queue of the latest send, cached so that lookups can try it first. Never a deleted queue.
     last: QueueId,
     free: BTreeSet<QueueId>,
@@ -60,6 +62,7 @@ pub(crate) struct Catalog {
     /// The last serial number issued, as a settings revision or as a redrive id.
     pub(crate) serial_last: u64,
     endings: BTreeSet<Timer>,
+    abandonments: BTreeSet<Timer>,
     redrives: BTreeSet<Timer>,
 }
 
@@ -173,9 +176,38 @@ impl Catalog {
         self.buffers.values().copied()
     }
 
-    /// The queues and tombstones whose names are greater than `after`, in the order of their names.
-    pub(crate) fn ids_by_name_after(&self, after: Option<&str>) -> impl Iterator<Item = QueueId> {
-        self.by_name.range::<str, _>(name_range_after(after)).map(|(_, id)| *id)
+    /// The topic of this name, if it exists.
+    pub(crate) fn find_topic(&self, name: &str) -> Option<QueueId> {
+        self.topics.get(name).copied()
+    }
+
+    pub(crate) fn find_target(&self, target: &Target) -> Option<QueueId> {
+        match target {
+            Target::Queue(name) => self.find(name),
+            Target::Topic(name) => self.find_topic(name),
+        }
+    }
+
+    /// The existing topics whose names are greater than `after`, in the order of their names.
+    pub(crate) fn topics_after(&self, after: Option<&str>) -> impl Iterator<Item = QueueId> {
+        self.topics.range::<str, _>(name_range_after(after)).map(|(_, id)| *id)
+    }
+
+    pub(crate) fn topic_count(&self) -> u64 {
+        self.topics.len() as u64
+    }
+
+    /// The queues, topics and tombstones that come after `after` in the order of [`Queue::sort_key`].
+    pub(crate) fn ids_by_name_after(
+        &self,
+        after: Option<QueueId>,
+    ) -> impl Iterator<Item = QueueId> {
+        let name = after.map(|id| &*self[id].name);
+        let is_past_queues = after.is_some_and(|id| self[id].is_topic());
+        let queues = self.by_name.range::<str, _>(name_range_after(name));
+        let topics =
+            self.topics_by_name.range::<str, _>(name_range_after(name.filter(|_| is_past_queues)));
+        queues.take_while(move |_| !is_past_queues).chain(topics).map(|(_, id)| *id)
     }
 
     /// The existing queues whose names are greater than `after`, in the order of their names.
@@ -226,10 +258,24 @@ impl Catalog {
     /// until it is created.
     pub(crate) fn add(&mut self, name: &str) -> QueueId {
         let queue = Queue::tombstone(name.into(), self.scope.mask_for_queue(name));
+        let (key, name, id) = (queue.key, queue.name.clone(), self.put(queue));
+        self.by_key.insert(key, id, |other| self.list[other.index()].key);
+        self.by_name.insert(name, id);
+        id
+    }
+
+    /// The topic or tombstone of this name, which is added as a tombstone if need be.
+    pub(crate) fn find_or_add_topic(&mut self, name: &str) -> QueueId {
+        self.topics_by_name.get(name).copied().unwrap_or_else(|| {
+            let id = self.put(Queue::topic_tombstone(name.into(), self.scope.mask_for_topic(name)));
+            self.topics_by_name.insert(self[id].name.clone(), id);
+            id
+        })
+    }
+
+    fn put(&mut self, queue: Queue) -> QueueId {
         let end = QueueId(u32::try_from(self.list.len()).expect("fewer than 2^32 queues"));
         let id = self.free.pop_first().unwrap_or(end);
-        self.by_key.insert(queue.key, id, |other| self.list[other.index()].key);
-        self.by_name.insert(queue.name.clone(), id);
         match self.list.get_mut(id.index()) {
             Some(free) => **free = queue,
             None => self.list.push(queue.into()),
@@ -241,8 +287,12 @@ impl Catalog {
     pub(crate) fn change_meta(&mut self, id: QueueId, change: impl FnOnce(&mut QueueMeta)) {
         self.mark_changed(id);
         let queue = &mut *self.list[id.index()];
-        let listed = if queue.is_reorder_buffer() { &mut self.buffers } else { &mut self.listed };
-        let Queue { name, meta, groups, .. } = queue;
+        let listed = match queue.kind {
+            QueueKind::Ordinary => &mut self.listed,
+            QueueKind::ReorderBuffer => &mut self.buffers,
+            QueueKind::Topic => &mut self.topics,
+        };
+        let Queue { name, kind, meta, groups, topic, .. } = queue;
         let destination = |meta: &QueueMeta| Some((meta.running_redrive()?.to.clone()?, id));
         let (before, was_deleted) = (timers(meta, id), meta.is_deleted);
         if let Some(destination) = destination(meta) {
@@ -257,6 +307,7 @@ impl Catalog {
                 true => listed.remove(name),
                 false => listed.insert(name.clone(), id),
             };
+            *topic = (*kind == QueueKind::Topic && !meta.is_deleted).then(Box::default);
         }
         let sets = [&mut self.endings, &mut self.redrives];
         for ((set, before), after) in sets.into_iter().zip(before).zip(timers(meta, id)) {
@@ -287,13 +338,15 @@ impl Catalog {
 
     /// Marks a queue as deleted, leaving a tombstone. Its messages and limits must have been removed.
     pub(crate) fn delete(&mut self, id: QueueId) {
+        self.set_abandon_timer(id, None);
         self.change_meta(id, |meta| *meta = QueueMeta::deleted());
         let queue = &mut *self.list[id.index()];
         if queue.woken > 0 {
             self.woken.retain(|woken| *woken != id);
         }
         let (references, purged) = (queue.references, queue.purged);
-        *queue = Queue::tombstone(queue.name.clone(), queue.mask);
+        let tombstone = if queue.is_topic() { Queue::topic_tombstone } else { Queue::tombstone };
+        *queue = tombstone(queue.name.clone(), queue.mask);
         (queue.references, queue.purged) = (references, purged);
         self.unreferenced.push(id);
     }
@@ -339,11 +392,15 @@ impl Catalog {
 
 /// The timers that delete unused queues and continue redrives.
 impl Catalog {
-    /// When the next unused queue is due for deletion, or the next redrive continues.
+    /// When the next unused or abandoned queue is due for deletion, or the next redrive continues.
     #[inline]
     pub(crate) fn next_deadline(&self, timeline: &Timeline) -> Option<Hlc> {
-        let ending = self.endings.first().filter(|timer| !timeline.holds_back(timer.0));
-        ending.into_iter().chain(self.redrives.first()).map(|timer| timer.0).min()
+        let endings = self.endings.first().into_iter().chain(self.abandonments.first());
+        endings
+            .filter(|timer| !timeline.holds_back(timer.0))
+            .chain(self.redrives.first())
+            .map(|timer| timer.0)
+            .min()
     }
 
     /// The queues that are due for deletion as unused, each with its due time, the earliest first.
@@ -362,6 +419,30 @@ impl Catalog {
         if self[id].meta.ends_at.is_some() {
             self.restart_unused_timer(id, now);
         }
+    }
+
+    /// Like [`touch`](Self::touch), for a use that shows that the queue is not abandoned.
+    #[inline]
+    pub(crate) fn touch_by_receiver(&mut self, id: QueueId, now: Hlc) {
+        self.touch(id, now);
+        if self[id].abandon_timer.is_some() {
+            self[id].history.received_at = now;
+        }
+    }
+
+    pub(crate) fn set_abandon_timer(&mut self, id: QueueId, at: Option<Hlc>) {
+        let queue = &mut *self.list[id.index()];
+        queue.history.abandoned_at = at;
+        let timer = at.map(|at| (at, queue.meta.revision, id));
+        if let Some(before) = core::mem::replace(&mut queue.abandon_timer, timer) {
+            self.abandonments.remove(&before);
+        }
+        self.abandonments.extend(timer);
+    }
+
+    /// The queue that is next checked for having been abandoned, and when.
+    pub(crate) fn first_abandon_timer(&self) -> Option<(Hlc, QueueId)> {
+        self.abandonments.first().map(|timer| (timer.0, timer.2))
     }
 
     #[cold]
@@ -412,9 +493,13 @@ impl Catalog {
         for id in self.unreferenced.drain(..) {
             let queue = &mut *self.list[id.index()];
             if !queue.is_referenced() && queue.meta.is_deleted && self.free.insert(id) {
-                self.by_name.remove(&queue.name);
-                let found = self.by_key.find_entry(queue.key, |other| *other == id);
-                found.expect("every queue is in the table").remove();
+                if queue.is_topic() {
+                    self.topics_by_name.remove(&queue.name);
+                } else {
+                    self.by_name.remove(&queue.name);
+                    let found = self.by_key.find_entry(queue.key, |other| *other == id);
+                    found.expect("every queue is in the table").remove();
+                }
                 *queue = Queue::tombstone(Arc::default(), self.scope.mask_for_queue(""));
             }
         }
@@ -437,6 +522,9 @@ impl Catalog {
         garbage.add(self.by_name);
         garbage.add(self.listed);
         garbage.add(self.buffers);
+        garbage.add(self.topics_by_name);
+        garbage.add(self.topics);
+        garbage.add(self.abandonments);
         garbage.add(self.destinations);
         garbage.add(self.free);
         garbage.add(self.endings);
@@ -447,19 +535,33 @@ impl Catalog {
     /// Checks the names, id masks, timers and references of all queues. `references` counts the dead letters that refer
     /// to each queue.
     pub(crate) fn check_invariants(&self, mut references: Vec<u64>) {
-        assert!(self.list.len() == self.by_name.len() + self.free.len(), "each_queue_has_one_name");
-        let has_masks =
-            self.list.iter().all(|queue| queue.mask == self.scope.mask_for_queue(&queue.name));
-        assert!(has_masks, "ids_count_in_each_queue");
+        let named = self.by_name.len() + self.topics_by_name.len();
+        assert!(self.list.len() == named + self.free.len(), "each_queue_has_one_name");
+        let has_mask = |queue: &Queue| match queue.is_topic() {
+            true => queue.mask == self.scope.mask_for_topic(&queue.name),
+            false => queue.mask == self.scope.mask_for_queue(&queue.name),
+        };
+        assert!(self.iter().all(|(_, queue)| has_mask(queue)), "ids_count_in_each_queue");
         let targets = self.list.iter().filter_map(|queue| queue.dead_letter);
         targets.for_each(|id| references[id.index()] += 1);
         let (mut listed, mut timed) = (0, 0);
-        for (name, &id) in &self.by_name {
+        for id in self.ids_by_name_after(None) {
             let queue = &self[id];
-            assert!(self.find_including_deleted(name) == Some(id), "each_queue_has_one_name");
+            let found = match queue.is_topic() {
+                true => self.topics_by_name.get(&queue.name).copied(),
+                false => self.find_including_deleted(&queue.name),
+            };
+            assert!(found == Some(id), "each_queue_has_one_name");
+            let timer = queue.history.abandoned_at.map(|at| (at, queue.meta.revision, id));
+            assert!(
+                timer.is_some() == queue.meta.abandon_after_millis().is_some(),
+                "timers_are_set"
+            );
+            assert!(timer.is_none_or(|timer| self.abandonments.contains(&timer)), "timers_are_set");
+            timed += usize::from(timer.is_some());
             assert!(queue.references == references[id.index()], "references_are_counted");
             assert!(queue.is_valid_tombstone(), "tombstones_are_empty_and_needed");
-            listed += u64::from(!queue.meta.is_deleted && !queue.is_reorder_buffer());
+            listed += u64::from(!queue.meta.is_deleted && queue.kind == QueueKind::Ordinary);
             for (set, timer) in
                 [&self.endings, &self.redrives].into_iter().zip(timers(&queue.meta, id))
             {
@@ -468,9 +570,11 @@ impl Catalog {
             }
         }
         assert!(self.free.iter().all(|id| references[id.index()] == 0), "references_are_counted");
-        assert!(timed == self.endings.len() + self.redrives.len(), "timers_are_set");
+        let timers = self.endings.len() + self.redrives.len() + self.abandonments.len();
+        assert!(timed == timers, "timers_are_set");
         assert!(listed == self.visible_queue_count(), "counts_agree");
         let existing = self.ids_by_name_after(None).filter(|id| !self[*id].meta.is_deleted);
-        assert!(existing.eq(self.visible_queues_after(None, true)), "each_queue_has_one_name");
+        let visible = self.visible_queues_after(None, true).chain(self.topics_after(None));
+        assert!(existing.eq(visible), "each_queue_has_one_name");
     }
 }

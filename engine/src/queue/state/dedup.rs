@@ -109,7 +109,7 @@ impl Dedup {
         let mut hashes = [0; PREFETCH_MAX];
         hashes.iter_mut().zip(numbers.clone()).for_each(|(hash, slot)| *hash = key(slot).hash());
         self.table.prefetch(&hashes[..numbers.len()]);
-        numbers.into_iter().all(|slot| {
+        numbers.into_iter().filter(|slot| messages.copy_of(*slot).is_none()).all(|slot| {
             let Entry::Vacant(vacant) = self.entry(messages, key(slot)) else { return false };
             vacant.insert(slot);
             true

@@ -3,12 +3,13 @@
 //! One ordered set holds the limited queues, each under a lower bound of its due time. Receives do not update the set:
 //! an outdated time is recomputed when it comes due. Next: `verbs::retention` for the rule.
 
+use super::meta::SortKey;
 use crate::hlc::Hlc;
 use crate::ids::Position;
 use crate::limits::bounds::DROPS_PER_ENTRY_MAX;
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::message::QueueId;
-use alloc::collections::BTreeSet;
+use alloc::collections::BTreeMap;
 
 /// When the oldest available message of a queue is to be dropped, and its queue position as a tie-breaker.
 pub(crate) type DropDeadline = (Hlc, Position);
@@ -16,14 +17,15 @@ pub(crate) type DropDeadline = (Hlc, Position);
 /// The schedule of drops, with at most one item per queue.
 #[derive(Debug)]
 pub(crate) struct DropSchedule {
-    due: BTreeSet<(DropDeadline, QueueId)>,
+    /// Copies of one message have the same place in several queues, so names break ties. Ids differ between members.
+    due: BTreeMap<(DropDeadline, SortKey), QueueId>,
     /// How many more messages may be dropped while the current log entry is applied.
     pub(crate) budget: u32,
 }
 
 impl DropSchedule {
     pub(crate) fn new() -> Self {
-        Self { due: BTreeSet::new(), budget: DROPS_PER_ENTRY_MAX.get() }
+        Self { due: BTreeMap::new(), budget: DROPS_PER_ENTRY_MAX.get() }
     }
 
     pub(crate) fn discard(self, garbage: &mut Garbage) {
@@ -33,7 +35,7 @@ impl DropSchedule {
     /// The earliest time at which a drop may be due.
     #[inline]
     pub(crate) fn next_deadline(&self) -> Option<Hlc> {
-        self.due.first().map(|((at, _), _)| *at)
+        self.due.first_key_value().map(|(((at, _), _), _)| *at)
     }
 
     /// Resets the budget at the start of an entry.
@@ -45,22 +47,24 @@ impl DropSchedule {
     /// Reschedules a queue to `due`. `known` is the queue's own copy of its scheduled time, and is updated.
     pub(crate) fn reschedule(
         &mut self,
-        queue: QueueId,
+        (queue, key): (QueueId, SortKey),
         known: &mut Option<DropDeadline>,
         due: Option<DropDeadline>,
     ) {
+        let mut key = (DropDeadline::default(), key);
         if let Some(before) = core::mem::replace(known, due) {
-            self.due.remove(&(before, queue));
+            key.0 = before;
+            self.due.remove(&key);
         }
-        self.due.extend(due.map(|due| (due, queue)));
+        self.due.extend(due.map(|due| ((due, key.1), queue)));
     }
 
     /// The scheduled drops, earliest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (DropDeadline, QueueId)> {
-        self.due.iter().copied()
+        self.due.iter().map(|((due, _), queue)| (*due, *queue))
     }
 
-    pub(crate) fn contains(&self, due: DropDeadline, queue: QueueId) -> bool {
-        self.due.contains(&(due, queue))
+    pub(crate) fn contains(&self, due: DropDeadline, queue: QueueId, key: SortKey) -> bool {
+        self.due.get(&(due, key)) == Some(&queue)
     }
 }

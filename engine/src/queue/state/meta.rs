@@ -5,9 +5,16 @@ use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position};
 use crate::queue::protocol::outcome::{Redrive, RedriveSkippedMessages, RedriveState};
 use crate::queue::protocol::settings::{QueueSettings, Retention, Setting};
+use crate::queue::store::message::QueueId;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
+
+/// A queue's timer: its deadline, a serial number that breaks ties identically on every node, and the queue's id.
+pub(crate) type Timer = (Hlc, u64, QueueId);
+
+/// Orders queues and topics identically on every member: whether it is a topic, and its name.
+pub(crate) type SortKey = (bool, Arc<str>);
 
 /// A queue's timestamps, settings and timers. Part of the snapshot format, and cheap to copy when a snapshot begins.
 #[derive(Clone, PartialEq, Default, Debug, Encode, Decode)]
@@ -46,6 +53,10 @@ pub(crate) struct QueueHistory {
     pub(crate) skipped_last: Option<Position>,
     /// About how many available messages have come back from a lease or delay; see `accounts`.
     pub(crate) returned: u64,
+    /// When the queue is next checked for having been abandoned by its receivers.
+    pub(crate) abandoned_at: Option<Hlc>,
+    /// When a receiver last used the queue; noted only while `abandoned_at` is set.
+    pub(crate) received_at: Hlc,
 }
 
 impl QueueMeta {
@@ -76,6 +87,18 @@ impl QueueMeta {
 
     pub(crate) fn unused_millis_max(&self) -> Option<u64> {
         self.settings.as_ref()?.unused_millis_max
+    }
+
+    pub(crate) fn abandon_after_millis(&self) -> Option<u64> {
+        self.settings.as_ref()?.abandon_after_millis
+    }
+
+    pub(crate) fn copy_delay_millis(&self) -> u64 {
+        self.settings.as_ref().map_or(0, |settings| settings.copy_delay_millis)
+    }
+
+    pub(crate) fn expired_to(&self) -> Option<&str> {
+        self.settings.as_ref()?.expired_to.as_deref()
     }
 
     pub(crate) fn running_redrive(&self) -> Option<&Redrive> {

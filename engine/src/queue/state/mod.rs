@@ -16,16 +16,20 @@ pub(crate) mod meta;
 pub(crate) mod queue;
 pub(crate) mod quotas;
 pub(crate) mod send_keys;
+pub(crate) mod subscribers;
+pub(crate) mod subscriptions;
 
 use super::features::Features;
 use super::store::garbage::Garbage;
 use super::store::key::IdScope;
 use super::store::message::{QueueId, QueuedMessage, Slot};
 use super::store::messages::Messages;
+use super::store::messages::copies::Sharing;
 use super::store::slab::StateVersion;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};
 use crate::timekeeping::Timeline;
+use alloc::collections::{BTreeMap, BTreeSet};
 
 /// The whole state of the queue machine.
 #[derive(Debug)]
@@ -37,6 +41,7 @@ pub(crate) struct State {
     pub(crate) leases: leases::Leases,
     pub(crate) send_keys: send_keys::DeduplicationKeys,
     pub(crate) calls: calls::IdempotencyRecords,
+    pub(crate) subscriptions: subscriptions::Subscriptions,
     pub(crate) drops: drops::DropSchedule,
     pub(crate) accounts: accounts::StateSizeAccounting,
     pub(crate) quotas: quotas::Quotas,
@@ -60,6 +65,11 @@ pub(crate) struct State {
     pub(crate) turn_last: u64,
     pub(crate) token_last: LeaseToken,
     pub(crate) message_count: u64,
+    /// The number of publications whose ids are outside the dedup window. It may differ between members, as some may have
+    /// only purged copies.
+    pub(crate) unremembered_publications: u64,
+    /// The work of the transactions in the entry that is being applied.
+    pub(crate) entry_work: u64,
 }
 
 /// Whether the command that is being applied may pause before it is complete, and whether it has paused.
@@ -81,6 +91,7 @@ impl State {
             leases: leases::Leases::new(),
             send_keys: send_keys::DeduplicationKeys::new(),
             calls: calls::IdempotencyRecords::new(),
+            subscriptions: subscriptions::Subscriptions::default(),
             drops: drops::DropSchedule::new(),
             accounts: accounts::StateSizeAccounting::default(),
             quotas: quotas::Quotas::NONE,
@@ -96,6 +107,8 @@ impl State {
             turn_last: 0,
             token_last: LeaseToken::ZERO,
             message_count: 0,
+            unremembered_publications: 0,
+            entry_work: 0,
         }
     }
 
@@ -114,28 +127,46 @@ impl State {
         self.calls.done.discard(garbage);
         self.calls.receives.discard(garbage);
         self.accounts.discard(garbage);
+        self.subscriptions.discard(garbage);
         self.drops.discard(garbage);
         garbage.append(self.garbage);
         self.queues.discard(garbage)
     }
 
-    /// The number of removed messages whose ids are still remembered.
+    /// The number of remembered ids whose messages are in no queue: removed messages, and publications.
     #[inline]
     pub(crate) fn retained_removed_id_count(&self) -> u64 {
-        self.messages.used_slot_count() - self.message_count - self.detached.unremembered
+        let unremembered = self.detached.unremembered + self.unremembered_publications;
+        self.messages.used_slot_count() - self.message_count - unremembered
     }
 
     /// Whether a message was purged but is not freed yet. Its state must not be `Gone`.
     #[inline]
     pub(crate) fn is_detached(&self, slot: Slot) -> bool {
         !self.detached.is_empty()
-            && self.queues[self.messages[slot].queue].is_message_purged(&self.messages, slot)
+            && self
+                .queues
+                .get(self.messages[slot].queue)
+                .is_some_and(|it| it.is_message_purged(&self.messages, slot))
     }
 
     /// The record of a message that is in a queue.
     #[inline]
     pub(crate) fn queued_message(&self, slot: Slot) -> Option<&QueuedMessage> {
-        self.messages.queued_at(StateVersion::Now, slot).filter(|_| !self.is_detached(slot))
+        let message = self.messages.queued_at(StateVersion::Now, slot);
+        message.filter(|it| it.queue != QueueId::NONE && !self.is_detached(slot))
+    }
+
+    /// The publications that exist only because some of their purged copies are not freed yet. Slow.
+    pub(crate) fn publications_of_purged_copies(&self) -> BTreeSet<Slot> {
+        let mut counts = BTreeMap::new();
+        for copy in self.detached.iter(&self.messages).filter_map(|it| self.messages.copy_of(it)) {
+            *counts.entry(copy.publication).or_insert(0) += 1;
+        }
+        counts.retain(|slot, copies| {
+            self.messages.sharing(*slot) == Sharing::Publication { copies: *copies }
+        });
+        counts.into_keys().collect()
     }
 
     /// Whether a message is in `queue` and not purged. Its state must not be `Gone`.

@@ -5,12 +5,15 @@
 //! available before the cursor keeps its place, and is noted as *returned*. Does not depend on the current time.
 //! Next: `leases` for when messages return, `verbs::settle` for messages from another queue.
 
+mod urgency;
+
 use super::cursor::{Cursor, MessageFilter};
 use super::drops::DropDeadline;
 use super::groups::{GroupMemberKey, Groups};
-use super::meta::{QueueHistory, QueueMeta};
+use super::meta::{QueueHistory, QueueMeta, SortKey, Timer};
+use super::subscribers::Topic;
 use crate::hlc::Hlc;
-use crate::ids::Position;
+use crate::ids::{LogIndex, Position};
 use crate::queue::compat::reorder;
 use crate::queue::protocol::settings::Retention;
 use crate::queue::store::garbage::Garbage;
@@ -21,6 +24,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use core::ops::Bound;
+use urgency::UrgencyIndex;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// One in this many messages is in the browse index.
@@ -47,12 +51,14 @@ impl MessageFilter for AvailableWithOriginalAge {
     }
 }
 
-/// Whether a queue is an ordinary one or a hidden reorder buffer.
+/// What an entry of the catalog is.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum QueueKind {
     #[default]
     Ordinary,
     ReorderBuffer,
+    /// Its messages are those that it retains.
+    Topic,
 }
 
 /// A queue's messages that were purged and are not freed yet; see `detached`.
@@ -123,6 +129,11 @@ pub(crate) struct Queue {
     pub(crate) references: u64,
     pub(crate) meta: QueueMeta,
     pub(crate) history: QueueHistory,
+    pub(crate) urgency: UrgencyIndex,
+    /// The catalog's timer for `history.abandoned_at`.
+    pub(crate) abandon_timer: Option<Timer>,
+    /// The subscriptions and counters of a topic that exists.
+    pub(crate) topic: Option<Box<Topic>>,
 }
 
 /// The hash of a queue's name, on which its watchers wait.
@@ -137,6 +148,27 @@ impl Queue {
         let kind = reorder::queue_of_buffer(&name)
             .map_or(QueueKind::Ordinary, |_| QueueKind::ReorderBuffer);
         Self { name, key, kind, mask, first, last, meta, ..Self::default() }
+    }
+
+    /// Like [`tombstone`](Self::tombstone), for a topic. Nobody watches its key.
+    pub(crate) fn topic_tombstone(name: Arc<str>, mask: MessageIdMask) -> Self {
+        Self { key: !watch_key(&name), kind: QueueKind::Topic, ..Self::tombstone(name, mask) }
+    }
+
+    pub(crate) fn is_topic(&self) -> bool {
+        self.kind == QueueKind::Topic
+    }
+
+    pub(crate) fn sort_key(&self) -> SortKey {
+        (self.is_topic(), self.name.clone())
+    }
+
+    pub(crate) fn topic(&self) -> &Topic {
+        self.topic.as_ref().expect("it is a topic that exists")
+    }
+
+    pub(crate) fn topic_mut(&mut self) -> &mut Topic {
+        self.topic.as_mut().expect("it is a topic that exists")
     }
 
     /// Checks a deleted queue: it must still be referenced, and have no message count or limits. True for any other
@@ -231,6 +263,8 @@ impl Queue {
         garbage.add(self.aging);
         garbage.add(self.browse_index);
         self.groups.into_iter().for_each(|groups| groups.discard(garbage));
+        self.urgency.discard(garbage);
+        self.topic.into_iter().for_each(|topic| topic.discard(garbage));
     }
 
     #[inline]
@@ -298,6 +332,9 @@ impl Queue {
             self.add_to_index(messages, slot);
         }
         self.sent_total += 1;
+        if messages.may_be_extended(slot) {
+            self.index_extension(messages, slot);
+        }
     }
 
     /// Removes all messages except `kept`, which must be the last ones in the queue. The removed messages stay linked
@@ -314,6 +351,7 @@ impl Queue {
         garbage.add(take(&mut self.browse_index));
         take(&mut self.fresh).discard(garbage);
         take(&mut self.eldest).discard(garbage);
+        take(&mut self.urgency).discard(garbage);
         if let Some(groups) = &mut self.groups {
             take(&mut **groups).discard(garbage);
         }
@@ -344,7 +382,7 @@ impl Queue {
         last: &mut Option<GroupMemberKey>,
     ) -> Option<Slot> {
         match &self.groups {
-            None => self.first_available(),
+            None => self.urgency.first_by_priority().or_else(|| self.first_available()),
             Some(groups) => groups.next_to_deliver(messages, last),
         }
     }
@@ -548,6 +586,25 @@ impl Queue {
             (next != NO_SLOT).then_some(next)
         });
         walk.skip_while(move |slot| Some(messages.queue_position(*slot)) <= after)
+    }
+
+    /// The place of the last message that came before `stamp`. Only for a topic, whose places are in log order.
+    pub(crate) fn last_place_before(&self, messages: &Messages, stamp: Hlc) -> Option<Position> {
+        let is_early = |slot: &Slot| messages.enqueued_at(*slot) < stamp;
+        let start_of = |index| Position { index: LogIndex(index), offset: 0 };
+        // Bisects the log: indexed messages are early in the entries before `low`, and not from `high` on.
+        let (mut low, mut high) = (0, messages.queue_position(self.last()?).index.0 + 1);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            match self.browse_index.range(start_of(middle)..).next() {
+                Some((place, slot)) if is_early(slot) => low = place.index.0 + 1,
+                Some(_) | None => high = middle,
+            }
+        }
+        let indexed = self.browse_index.range(..start_of(low)).next_back().map(|(place, _)| *place);
+        messages.work.add_allowance(BROWSE_INDEX_STRIDE);
+        let last = self.messages_after(messages, indexed).take_while(is_early).last();
+        last.map(|slot| messages.queue_position(slot)).or(indexed)
     }
 
     /// Whether the messages that were never delivered are all available and at the end of the queue, as they are

@@ -89,6 +89,11 @@ impl IdScope {
         })
     }
 
+    /// No queue has this mask, because no UTF-8 begins with 255.
+    pub(crate) fn mask_for_topic(self, name: &str) -> MessageIdMask {
+        MessageIdMask(xxh3_128_with_seed(&[&[u8::MAX], name.as_bytes()].concat(), self.hash_seed()))
+    }
+
     /// Whether the log entry at `index` predates per-queue ids, so that its messages' keys are their bare ids.
     pub(crate) fn predates_per_queue_ids(self, index: LogIndex) -> bool {
         self.0.is_none_or(|per_queue| index <= per_queue.since)

@@ -76,7 +76,8 @@ pub(crate) struct QueuedMessage {
     packed: u32,
 }
 
-/// The extra metadata of a dead letter: how it reached its current queue.
+/// How a message reached its current queue, if not by its own send: as a dead letter, by a redrive, out of a reorder
+/// buffer, or as a copy from a topic.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct DeadLetter {
     /// With `place_offset`, the dead letter's position in its current queue; see `verbs::settle`.

@@ -16,6 +16,8 @@
 //!
 //! A relocated body costs 8 more bytes, allocated for its whole chunk of 1,024 messages.
 
+pub(crate) mod copies;
+
 use super::entries::LogEntryInfo;
 use super::garbage::Garbage;
 use super::key::MessageKey;
@@ -29,8 +31,10 @@ use crate::queue::protocol::message::Receipt;
 use crate::state_machine::{BodyChanges, CommandContext};
 use crate::work::WorkMeter;
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
+use copies::{Sharing, Urgency};
 use core::ops::{Index, IndexMut, Range};
 
 /// A message's key and log position, kept for as long as its id is known.
@@ -83,6 +87,11 @@ pub(crate) struct Messages {
     /// The positions of relocated bodies.
     moved: Column<RelocatedBody>,
     pub(crate) extras: Column<OptionalMessageFields>,
+    sharing: Column<Sharing>,
+    subjects: Column<Option<Arc<str>>>,
+    urgencies: Column<Urgency>,
+    /// For each record in `entries`: how many copies of its publications were ever made.
+    copies_of_entry: Column<u32>,
     /// The messages whose last lease has ended but can still be settled, by log position.
     pub(crate) lapsed: BTreeMap<Position, Slot>,
     /// The log entry that holds the latest message or relocated body; `None` once its record is freed.
@@ -162,6 +171,7 @@ impl Messages {
         self.queued.release(chunk);
         self.moved.release(chunk);
         self.extras.release(chunk);
+        self.urgencies.release(chunk);
     }
 
     /// Reassigns a message to `queue` as a dead letter. The caller links it there.
@@ -183,10 +193,10 @@ impl Messages {
         self.known[slot].key
     }
 
-    /// Like [`key`](Self::key), but returns `None` for a free slot.
+    /// Like [`key`](Self::key), but returns `None` for a free slot, and for a copy, whose id is never a duplicate.
     #[inline]
     pub(crate) fn find_key(&self, slot: Slot) -> Option<MessageKey> {
-        self.numbers.is_used(slot).then(|| self.key(slot))
+        (self.numbers.is_used(slot) && self.copy_of(slot).is_none()).then(|| self.key(slot))
     }
 
     /// The queue that a dead letter was sent to; `None` if it was sent before message ids were scoped per queue.
@@ -311,12 +321,15 @@ impl Messages {
         if self.extras.find(slot).is_some() {
             self.clear_extras(slot);
         }
+        self.set_urgency(slot, Urgency::default());
         let message = &mut self.queued[slot];
         let before = message.clone();
         message.set_state(MessageState::Gone);
         let KeyAndPosition { entry, offset, .. } = self.known[slot];
         let position = if before.is_body_relocated() {
             self.release_relocated_body(slot, before.len);
+            self.entries[entry].position(offset)
+        } else if before.is_dead_letter() && self.copy_of(slot).is_some() {
             self.entries[entry].position(offset)
         } else {
             self.release_body(entry, offset, before.len)
@@ -428,6 +441,8 @@ impl Messages {
         if self.numbers.free(slot) && chunk != self.chunk_latest {
             self.known.release(chunk);
             self.dead_letters.release(chunk);
+            self.sharing.release(chunk);
+            self.subjects.release(chunk);
         }
     }
 
@@ -439,8 +454,12 @@ impl Messages {
             assert!(entry.is_entry_run() || entry.live_bytes() == 0, "a live entry is referenced");
             self.latest.take_if(|(_, latest)| *latest == LatestEntryLocation::Entry(entry_number));
             self.run_latest.take_if(|run| *run == entry_number);
+            if self.copies_of_entry.find(entry_number).is_some() {
+                self.copies_of_entry.put(entry_number, 0);
+            }
             if self.entry_numbers.free(entry_number) {
                 self.entries.release(chunk_of(entry_number));
+                self.copies_of_entry.release(chunk_of(entry_number));
             }
         }
     }
@@ -473,13 +492,15 @@ impl Messages {
         self.entries[entry].position(offset)
     }
 
-    /// The position of a queued message's body, if it was relocated.
+    /// The position of a queued message's body, if that is not the message's own: it was relocated, or is shared.
     #[inline]
     pub(crate) fn moved_to(&self, slot: Slot) -> Option<Position> {
-        self.queued[slot].is_body_relocated().then(|| {
+        let message = &self.queued[slot];
+        if message.is_body_relocated() {
             let RelocatedBody { entry, offset } = self.moved[slot];
-            self.entries[entry].position(offset)
-        })
+            return Some(self.entries[entry].position(offset));
+        }
+        message.is_dead_letter().then(|| self.shared_body_position(slot))?
     }
 
     /// The log time of a message's send.
@@ -528,6 +549,10 @@ impl Messages {
         self.entries.discard(garbage);
         self.moved.discard(garbage);
         self.extras.discard(garbage);
+        self.sharing.discard(garbage);
+        self.subjects.discard(garbage);
+        self.urgencies.discard(garbage);
+        self.copies_of_entry.discard(garbage);
         garbage.add(self.lapsed);
     }
 
@@ -570,20 +595,25 @@ impl Messages {
         self.entries.freeze();
         self.moved.freeze();
         self.extras.freeze();
+        self.sharing.freeze();
+        self.subjects.freeze();
+        self.urgencies.freeze();
+        self.copies_of_entry.freeze();
     }
 
     /// Frees up to `budget` chunks of the frozen state. Returns whether all are freed.
     pub(crate) fn thaw(&mut self, budget: &mut usize) -> bool {
         self.is_frozen = false;
-        let (known, queued) =
-            (self.known.unfreeze_incrementally(budget), self.queued.unfreeze_incrementally(budget));
-        let (entries, dead_letters) = (
-            self.entries.unfreeze_incrementally(budget),
-            self.dead_letters.unfreeze_incrementally(budget),
-        );
-        let (moved, extras) =
-            (self.moved.unfreeze_incrementally(budget), self.extras.unfreeze_incrementally(budget));
-        known && queued && entries && dead_letters && moved && extras
+        self.known.unfreeze_incrementally(budget)
+            & self.queued.unfreeze_incrementally(budget)
+            & self.entries.unfreeze_incrementally(budget)
+            & self.dead_letters.unfreeze_incrementally(budget)
+            & self.moved.unfreeze_incrementally(budget)
+            & self.extras.unfreeze_incrementally(budget)
+            & self.sharing.unfreeze_incrementally(budget)
+            & self.subjects.unfreeze_incrementally(budget)
+            & self.urgencies.unfreeze_incrementally(budget)
+            & self.copies_of_entry.unfreeze_incrementally(budget)
     }
 
     /// The record of a queued message in the state version `at`; `None` if it is not in a queue.

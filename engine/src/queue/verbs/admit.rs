@@ -7,8 +7,10 @@
 //! the figures, `state::quotas` for the bounds.
 
 use crate::limits::bounds::{CALLS_MAX, KEYS_MAX, REMEMBERED_IDS_MAX, STATE_BYTES_MAX};
-use crate::queue::protocol::request::{RequestKind, SendMessages};
+use crate::queue::protocol::operation::SendOptions;
+use crate::queue::protocol::request::{MessageWithOptions, SendMessages};
 use crate::queue::protocol::settings::QueueSettings;
+use crate::queue::protocol::views::SentMessageView;
 use crate::queue::state::State;
 use crate::queue::state::accounts::tags_and_attributes_bytes;
 use crate::queue::state::quotas::limit_minus_reserve;
@@ -88,29 +90,76 @@ impl State {
         messages: &SendMessages<'_>,
         is_transient: bool,
     ) -> AdmissionResult {
-        for (sent, options) in messages.iter() {
-            self.messages.work.charge_with_limit(1, 1);
-            let queue = self.queues.find(sent.queue_name());
-            let key = options.and_then(|options| options.key.as_ref()).map(|(key, _)| key);
-            let [share, own_keys] = queue.map_or([None; 2], |it| {
-                self.accounts.queue_limit_usage(&self.queues, &self.send_keys, it)
-            });
-            let pools = [
-                share,
-                Some(self.state_size_usage(self.accounts.sessions_bytes)),
-                (!is_transient).then(|| self.message_id_usage()),
-                key.and(own_keys),
-                key.map(|_| self.dedup_key_usage()),
-            ];
-            let Some(full) = pools.into_iter().flatten().find(PoolUse::is_full) else { continue };
-            let is_known = |(queue, key): (_, &String)| {
-                self.send_keys.contains(&self.queues, queue, key, self.now)
-            };
-            if !queue.zip(key).is_some_and(is_known) && !self.is_duplicate(&sent) {
-                return Err(self.refusal(full, queue));
-            }
-        }
-        Ok(())
+        messages
+            .iter()
+            .try_for_each(|(sent, options)| self.admit_message(&sent, options, is_transient))
+    }
+
+    pub(super) fn admit_message(
+        &self,
+        sent: &SentMessageView<'_>,
+        options: Option<&SendOptions>,
+        is_transient: bool,
+    ) -> AdmissionResult {
+        self.messages.work.charge_with_limit(1, 1);
+        let queue = self.queues.find(sent.queue_name());
+        let key = options.and_then(|options| options.key.as_ref()).map(|(key, _)| key);
+        let share = queue.and_then(|queue| self.full_share(queue));
+        let Some(full) = share.or_else(|| self.full_pool(queue, key.is_some(), is_transient))
+        else {
+            return Ok(());
+        };
+        let is_known = queue.is_some_and(|queue| self.is_key_known(queue, key));
+        if is_known || self.is_duplicate(sent) { Ok(()) } else { Err(self.refusal(full, queue)) }
+    }
+
+    /// Like [`admit_message`](Self::admit_message), for a message to `topic` that `queues` get a copy of.
+    pub(super) fn admit_publish(
+        &self,
+        topic: QueueId,
+        MessageWithOptions { sent, options, .. }: &MessageWithOptions<'_>,
+        queues: impl Iterator<Item = QueueId>,
+    ) -> AdmissionResult {
+        let key = options.key.as_ref().map(|(key, _)| key);
+        let mut queues = queues.take_while(|_| self.queues.has_queues_with_quota());
+        let share = queues.find_map(|queue| Some((self.full_share(queue)?, queue)));
+        let other = || Some((self.full_pool(Some(topic), key.is_some(), false)?, topic));
+        let Some((full, queue)) = share.or_else(other) else { return Ok(()) };
+        let is_known =
+            self.is_key_known(topic, key) || self.find_publication(topic, sent.id()).is_some();
+        if is_known { Ok(()) } else { Err(self.refusal(full, Some(queue))) }
+    }
+
+    fn is_key_known(&self, queue: QueueId, key: Option<&String>) -> bool {
+        key.is_some_and(|key| self.send_keys.contains(&self.queues, queue, key, self.now))
+    }
+
+    /// A queue's use of its share, if it has one and that is full.
+    pub(super) fn full_share(&self, queue: QueueId) -> Option<PoolUse> {
+        let [share, _] = self.accounts.queue_limit_usage(&self.queues, &self.send_keys, queue);
+        share.filter(PoolUse::is_full)
+    }
+
+    /// The first pool, other than a share, that is full and that a new message to `queue` needs.
+    fn full_pool(
+        &self,
+        queue: Option<QueueId>,
+        has_key: bool,
+        is_transient: bool,
+    ) -> Option<PoolUse> {
+        let own_keys = |it| self.accounts.queue_limit_usage(&self.queues, &self.send_keys, it)[1];
+        let pools = [
+            Some(self.state_size_usage(self.accounts.sessions_bytes)),
+            (!is_transient).then(|| self.message_id_usage()),
+            queue.filter(|_| has_key).and_then(own_keys),
+            has_key.then(|| self.dedup_key_usage()),
+        ];
+        pools.into_iter().flatten().find(PoolUse::is_full)
+    }
+
+    /// For decisions at the start of an entry, when the size of the sessions is not known yet.
+    pub(super) fn is_state_full_without_sessions(&self) -> bool {
+        self.state_size_usage(0).is_full()
     }
 
     /// Admission check for new settings: refuses them if the state is at its size limit and they add a queue, tags or
@@ -134,11 +183,9 @@ impl State {
 
     /// Admission check for a call whose result is stored for retries. The last eighth of the space for such results is
     /// reserved for purges and deletions, which free state.
-    pub(super) fn admit_call(&self, verb: &RequestKind<'_>) -> AdmissionResult {
-        let max = match verb {
-            RequestKind::Purge | RequestKind::Delete => self.quotas.calls,
-            _ => limit_minus_reserve(self.quotas.calls),
-        };
+    pub(super) fn admit_call(&self, frees_state: bool) -> AdmissionResult {
+        let max =
+            if frees_state { self.quotas.calls } else { limit_minus_reserve(self.quotas.calls) };
         self.refuse_if_full(PoolUse::new(Pool::Calls, self.calls.done.weight(), max))
     }
 

@@ -82,15 +82,24 @@ impl State {
         own.into_iter().chain(others).min_by_key(|slot| self.messages.queue_position(*slot))
     }
 
-    /// The queued message that `body` encodes, if its body is currently stored at `position`.
+    /// The queued message or publication that `body` encodes, if its body is currently stored at `position`.
     pub(crate) fn find_body(&self, position: Position, body: &[u8]) -> Option<Slot> {
         let MessageView { id, to, .. } = MessageView::parse(body).ok()?;
-        let queue = self.queues.find_including_deleted(core::str::from_utf8(to).ok()?);
+        let to = core::str::from_utf8(to).ok()?;
+        let queue = self.queues.find_including_deleted(to);
         let stored_at =
             |slot| self.messages.moved_to(slot).unwrap_or_else(|| self.messages.position(slot));
         let own = queue.and_then(|queue| self.find_sent_to(queue, id));
         own.into_iter()
             .chain(self.find_by_global_id(id))
             .find(|slot| self.queued_message(*slot).is_some() && stored_at(*slot) == position)
+            .or_else(|| {
+                // The mask depends on the name alone, and so outlives the topic.
+                let key = self.queues.id_scope().mask_for_topic(to).key_for_id(id);
+                let published = self.dedup.find(&self.messages, key);
+                published.filter(|slot| {
+                    self.messages.is_publication(*slot) && stored_at(*slot) == position
+                })
+            })
     }
 }

@@ -119,12 +119,15 @@ impl State {
     }
 
     /// After a change of settings: gives the queue a new revision and modification time, and restarts its inactivity
-    /// timer.
-    fn bump_revision(&mut self, queue: QueueId) {
+    /// timers.
+    pub(super) fn bump_revision(&mut self, queue: QueueId) {
         if self.features.operations {
             let (revision, now) = (self.queues.next_serial(), self.now);
             self.queues.change_meta(queue, |meta| (meta.revision, meta.modified) = (revision, now));
             self.queues.restart_unused_timer(queue, now);
+            let abandon_after = self.queues[queue].meta.abandon_after_millis();
+            self.queues
+                .set_abandon_timer(queue, abandon_after.map(|millis| now.after_millis(millis)));
         }
     }
 
@@ -138,13 +141,16 @@ impl State {
         if self.features.calls {
             self.calls.deletions.record_deletion(&self.queues[queue].name, self.index);
         }
+        self.unsubscribe_all_leading_to(queue);
         self.queues.delete(queue);
         count
     }
 
     /// Deletes the queues whose inactivity timeout has passed, if they are empty and not needed.
     pub(super) fn delete_unused_queues(&mut self) {
-        for count in 0.. {
+        let subscriptions = self.subscriptions.topic_of.len();
+        for checked in 0.. {
+            let count = checked + subscriptions - self.subscriptions.topic_of.len();
             let first = self.queues.unused_queues_due(self.now).next();
             let Some((_, queue)) = first.filter(|(due, _)| !self.timeline.holds_back(*due)) else {
                 return;
@@ -164,6 +170,33 @@ impl State {
             } else {
                 let ends_at = self.now.after_millis(millis.max(UNUSED_QUEUE_RECHECK_MILLIS_MIN));
                 self.queues.change_meta(queue, |meta| meta.ends_at = Some(ends_at));
+            }
+        }
+    }
+
+    /// Deletes the queues that no receiver has used for their `abandon_after`, whatever they hold.
+    pub(super) fn delete_abandoned_queues(&mut self) {
+        let subscriptions = self.subscriptions.topic_of.len();
+        for checked in 0.. {
+            let is_due =
+                |(at, _): &(Hlc, QueueId)| *at <= self.now && !self.timeline.holds_back(*at);
+            let Some((_, id)) = self.queues.first_abandon_timer().filter(is_due) else { return };
+            if ENDINGS_PER_ENTRY_MAX
+                .is_reached_by(checked + subscriptions - self.subscriptions.topic_of.len())
+            {
+                return;
+            }
+            self.messages.work.charge_with_limit(1, 1);
+            let queue = &self.queues[id];
+            let millis = queue.meta.abandon_after_millis().expect("it has a timer");
+            let used = queue.history.received_at.max(self.timeline.ages_from());
+            if used != Hlc::ZERO && used.after_millis(millis) > self.now {
+                self.queues.set_abandon_timer(id, Some(used.after_millis(millis)));
+            } else if queue.meta.is_paused() || queue.leased > 0 {
+                let at = self.now.after_millis(millis.max(UNUSED_QUEUE_RECHECK_MILLIS_MIN));
+                self.queues.set_abandon_timer(id, Some(at));
+            } else {
+                self.delete_queue(id);
             }
         }
     }

@@ -8,17 +8,23 @@ mod admit;
 mod age;
 mod lookup;
 mod manage;
+mod publish;
 mod purge;
 pub(crate) mod read;
+mod read_topics;
 mod receive;
 mod redrive;
 mod reorder;
 mod repeats;
+mod replay;
 mod retention;
 pub(crate) mod rights;
+mod route;
 mod send;
 mod settle;
 mod timers;
+mod topics;
+mod transact;
 mod transition;
 
 use super::compat::reorder::queue_of_buffer;
@@ -27,8 +33,10 @@ use super::protocol::outcome::Refusal;
 use super::protocol::request::{Request, RequestKind};
 use super::protocol::response::{RefusalCause, Response};
 use super::state::{CommandPauseState, State};
+use super::store::message::QueueId;
 use crate::ids::Position;
 use crate::state_machine::CommandContext;
+use retention::MayMove;
 
 impl State {
     /// Applies a request that has passed validation.
@@ -70,7 +78,9 @@ impl State {
         options.as_of = options.as_of.filter(|as_of| *as_of < position.index);
         options.as_of.map_or(Ok(()), |as_of| self.refuse_if_changed_since(request, as_of))?;
         self.check_precondition(request)?;
-        call.map_or(Ok(()), |_| self.admit_call(&request.verb))?;
+        call.map_or(Ok(()), |_| {
+            self.admit_call(matches!(request.verb, RequestKind::Purge | RequestKind::Delete))
+        })?;
         self.place_next = position;
         let response = self.dispatch(request, options)?;
         if let Some(call) = call.filter(|_| self.pausing != CommandPauseState::Paused) {
@@ -99,6 +109,11 @@ impl State {
                 Response::Removed(queue.map_or(0, |queue| self.purge(queue, options.as_of)))
             }
             RequestKind::Configure(retention) => self.configure(name, retention)?,
+            RequestKind::Create(settings) | RequestKind::Update(settings)
+                if settings.expired_to.as_deref().and_then(queue_of_buffer).is_some() =>
+            {
+                return Err(Refusal::Reserved.into());
+            }
             RequestKind::Create(_) if queue.is_some() => return Err(Refusal::Exists.into()),
             RequestKind::Create(settings) => {
                 self.admit_settings(name, settings)?;
@@ -118,7 +133,7 @@ impl State {
                 Response::Redrive(self.cancel_redrive(existing?, *id)?.into())
             }
             RequestKind::Touch => {
-                self.queues.touch(existing?, self.now);
+                self.queues.touch_by_receiver(existing?, self.now);
                 Response::Done
             }
         })
@@ -130,10 +145,19 @@ impl State {
         if queue_of_buffer(request.queue).is_some() {
             return Err(Refusal::Reserved);
         }
-        let revision =
-            self.queues.find(request.queue).map(|queue| self.queues[queue].meta.revision);
-        match (terms.precondition, revision) {
-            (Precondition::Exists | Precondition::Revision(_), None) => Err(Refusal::NoQueue),
+        self.check_revision(self.queues.find(request.queue), terms.precondition, Refusal::NoQueue)
+    }
+
+    /// Checks a precondition on a queue or topic; `missing` is the refusal if it has to exist and does not.
+    #[inline]
+    fn check_revision(
+        &self,
+        queue: Option<QueueId>,
+        precondition: Precondition,
+        missing: Refusal,
+    ) -> Result<(), Refusal> {
+        match (precondition, queue.map(|queue| self.queues[queue].meta.revision)) {
+            (Precondition::Exists | Precondition::Revision(_), None) => Err(missing),
             (Precondition::Revision(wanted), Some(has)) if wanted != has => Err(Refusal::Changed),
             (Precondition::None | Precondition::Exists | Precondition::Revision(_), _) => Ok(()),
         }
@@ -143,7 +167,7 @@ impl State {
     #[inline]
     pub(crate) fn finish_request(&mut self) {
         if self.pausing != CommandPauseState::Paused {
-            self.drop_excess();
+            self.drop_excess(MayMove::No);
         }
         self.finish_step();
     }

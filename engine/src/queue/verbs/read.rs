@@ -132,9 +132,9 @@ impl State {
         page
     }
 
-    pub(crate) fn browse(&self, name: &str, after: Option<Position>, max: u32) -> Page {
+    pub(crate) fn browse(&self, queue: Option<QueueId>, after: Option<Position>, max: u32) -> Page {
         let (mut page, mut bytes) = (Page::default(), 0);
-        let Some(queue) = self.queues.find(name) else { return page };
+        let Some(queue) = queue else { return page };
         for slot in self.queues[queue].messages_after(&self.messages, after).take(max as usize) {
             self.messages.work.add_allowance(1);
             bytes += self.messages[slot].len as usize;

@@ -32,7 +32,7 @@ impl State {
             if let Some(queue) = queue
                 && let Some(holds) = self.leases_of_earlier_attempt(call, queue)
             {
-                self.queues.touch(queue, self.now);
+                self.queues.touch_by_receiver(queue, self.now);
                 self.deliver_again(&holds, self.now.after_millis(millis), &mut batch);
                 return Ok(batch);
             }
@@ -49,9 +49,11 @@ impl State {
 
     #[inline]
     fn fill_batch(&mut self, queue: QueueId, max: u32, mode: ReceiveMode, batch: &mut Batch) {
-        self.queues.touch(queue, self.now);
+        self.queues.touch_by_receiver(queue, self.now);
         let count = self.queues[queue].ready_count().min(u64::from(max));
-        if count == 0 {
+        let may_expire = self.queues[queue].urgency.has_expiring();
+        let first = || self.queues[queue].next_to_deliver(&self.messages, &mut None);
+        if count == 0 || may_expire && first().is_some_and(|slot| self.is_expired(slot)) {
             return;
         }
         if let ReceiveMode::Lease { millis } = mode {
@@ -65,10 +67,10 @@ impl State {
             let message = &self.messages[slot];
             bytes += message.len as usize;
             let is_full = DELIVERY_BYTES_TARGET.is_exceeded_by(bytes) && !deliveries.is_empty();
-            if is_full || deliveries.len() == max as usize {
+            if is_full || deliveries.len() == max as usize || may_expire && self.is_expired(slot) {
                 break;
             }
-            if message.is_body_relocated() {
+            if message.is_body_relocated() || message.is_dead_letter() {
                 relocated
                     .extend(self.messages.moved_to(slot).map(|place| (deliveries.len(), place)));
             }
@@ -143,6 +145,7 @@ impl State {
                 .or_default()
                 .push(notes.times.len() as u32);
         }
+        notes.origins.extend(self.messages.origin(slot).map(|it| (notes.times.len() as u32, it)));
         if self.messages.extras(slot).first_delivered == Hlc::ZERO {
             self.messages.change_extras(slot, |extras| extras.first_delivered = self.now);
         }

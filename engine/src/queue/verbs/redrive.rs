@@ -7,7 +7,7 @@ use crate::hlc::Hlc;
 use crate::limits::bounds::{MOVES_PER_ENTRY_MAX, REDRIVES_MAX};
 use crate::queue::protocol::outcome::{Redrive, RedriveSkippedMessages, RedriveState, Refusal};
 use crate::queue::state::State;
-use crate::queue::state::queue::Queue;
+use crate::queue::state::queue::{Queue, QueueKind};
 use crate::queue::store::message::{DeadLetter, QueueId, Slot};
 use crate::queue::store::slab::StateVersion;
 use alloc::string::String;
@@ -94,7 +94,7 @@ impl State {
     /// buffer.
     fn valid_destination(&self, from: QueueId, to: Option<QueueId>) -> Option<QueueId> {
         let queue = &self.queues[to?];
-        to.filter(|to| *to != from && !queue.meta.is_deleted && !queue.is_reorder_buffer())
+        to.filter(|to| *to != from && !queue.meta.is_deleted && queue.kind == QueueKind::Ordinary)
     }
 
     /// Moves an available message to the queue `to`, and resets its delivery count to 0.

@@ -68,6 +68,10 @@ impl State {
                 unreachable!("no such call is remembered")
             }
         };
+        self.remember_result(key, position, result);
+    }
+
+    pub(super) fn remember_result(&mut self, key: ScopedKeyHash, position: Position, result: u64) {
         let end = (self.now.after_millis(self.dedup.window_millis()), position);
         self.calls.done.evict_for_insert(key, self.retry_time());
         self.calls.done.insert(CallRecord { key, end, result });

@@ -4,6 +4,8 @@
 //! nor dropped until it returns. The oldest available message is due at once while its queue is over a size limit, and
 //! otherwise when it reaches the age limit. Messages are dropped in order of due time, then of queue position, across
 //! all queues. So the log alone determines the drops, even when more are due than one entry may drop.
+//!
+//! A message with a time to live is due at its end, wherever it stands and also while it is delayed.
 //! Next: `age` for when a message's age begins, `state::drops` for the schedule.
 
 use crate::hlc::Hlc;
@@ -12,7 +14,16 @@ use crate::queue::protocol::settings::Retention;
 use crate::queue::state::State;
 use crate::queue::state::drops::DropDeadline;
 use crate::queue::store::message::{QueueId, Slot};
+use crate::queue::store::messages::copies::Urgency;
+use alloc::string::String;
 use alloc::vec::Vec;
+
+/// Whether expired messages may move to another queue now. They need places, which exist only at the start of an entry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum MayMove {
+    Yes,
+    No,
+}
 
 impl State {
     /// Sets a queue's limits; `dead_letter` is the queue that `retention` names.
@@ -27,11 +38,33 @@ impl State {
     }
 
     fn set_drop_deadline(&mut self, queue: QueueId, due: Option<DropDeadline>) {
-        self.drops.reschedule(queue, &mut self.queues[queue].due, due);
+        let key = self.queues[queue].sort_key();
+        self.drops.reschedule((queue, key), &mut self.queues[queue].due, due);
+    }
+
+    /// When a queue next has to drop a message.
+    fn next_drop_deadline(&self, queue: QueueId) -> Option<DropDeadline> {
+        let expiry = self.queues[queue].urgency.first_to_expire().map(|(end, _)| end);
+        self.next_deadline_of_limits(queue).into_iter().chain(expiry).min()
+    }
+
+    /// Whether a message's time to live is over.
+    #[inline]
+    pub(super) fn is_expired(&self, slot: Slot) -> bool {
+        self.messages.urgency(slot).is_some_and(|urgency| {
+            let is_over = |end| end <= self.now && !self.timeline.holds_back(end);
+            urgency.expiry().is_some_and(is_over) && self.expiry_after_leap(urgency).is_none()
+        })
+    }
+
+    /// The end of a time to live that began anew after a leap of log time, if that end lies ahead.
+    fn expiry_after_leap(&self, urgency: Urgency) -> Option<Hlc> {
+        let from = Some(self.timeline.ages_from()).filter(|from| *from != Hlc::ZERO)?;
+        Some(from.after_millis(urgency.ttl_millis)).filter(|end| *end > self.now)
     }
 
     /// When a queue's retention limits next require it to drop a message.
-    fn next_drop_deadline(&self, queue: QueueId) -> Option<DropDeadline> {
+    fn next_deadline_of_limits(&self, queue: QueueId) -> Option<DropDeadline> {
         let queue = &self.queues[queue];
         let first = queue.first_available()?;
         if queue.is_over_limit() {
@@ -62,7 +95,7 @@ impl State {
     /// Reschedules a queue after a message became available, which can make a drop due earlier.
     #[inline]
     pub(crate) fn schedule_drop(&mut self, queue: QueueId) {
-        if self.queues[queue].has_retention_limit() {
+        if self.queues[queue].has_retention_limit() || self.queues[queue].urgency.has_expiring() {
             self.bring_drop_deadline_forward(queue);
         }
     }
@@ -104,14 +137,14 @@ impl State {
 
     /// Drops messages that exceed their queue's retention limits, up to the maximum per log entry.
     #[inline]
-    pub(super) fn drop_excess(&mut self) {
+    pub(super) fn drop_excess(&mut self, may_move: MayMove) {
         if self.drops.next_deadline().is_some_and(|at| at <= self.now) {
-            self.drop_due_messages(self.now);
+            self.drop_due_messages(self.now, may_move);
         }
     }
 
     #[inline(never)]
-    fn drop_due_messages(&mut self, now: Hlc) {
+    fn drop_due_messages(&mut self, now: Hlc, may_move: MayMove) {
         // Allow the work meter one unit for recomputing a drop time that this step has made outdated.
         self.messages.work.add_allowance(1);
         while self.drops.budget > 0
@@ -123,14 +156,44 @@ impl State {
             let due = self.next_drop_deadline(queue);
             assert!(due.is_none_or(|due| due >= known), "nothing is due unnoticed");
             if due == Some(known) {
+                let is_moved = !self.queues[queue].is_over_limit()
+                    && self.queues[queue].meta.expired_to().is_some();
+                if is_moved && may_move == MayMove::No {
+                    return;
+                }
                 self.drops.budget -= 1;
-                self.queues[queue].dropped_total += 1;
-                let slot = self.next_to_drop(queue).expect("the message that is due");
-                self.remove(slot);
+                self.drop_one(queue, known, is_moved);
                 self.messages.work.add_allowance(1);
             }
             self.set_drop_deadline(queue, self.next_drop_deadline(queue));
         }
+    }
+
+    /// Drops the message that is due at `due`, or moves it to the queue for expired messages.
+    fn drop_one(&mut self, queue: QueueId, due: DropDeadline, is_moved: bool) {
+        let expired = self.queues[queue].urgency.first_to_expire().filter(|(end, _)| *end == due);
+        let slot = expired.map(|(_, slot)| slot).or_else(|| self.next_to_drop(queue));
+        let slot = slot.expect("the message that is due");
+        if let Some(urgency) = expired.and(self.messages.urgency(slot))
+            && let Some(expires_at) = self.expiry_after_leap(urgency)
+        {
+            self.queues[queue].unindex_extension(&self.messages, slot);
+            self.messages.set_urgency(slot, Urgency { expires_at, ..urgency });
+            return self.queues[queue].index_extension(&self.messages, slot);
+        }
+        if let Some(name) =
+            self.queues[queue].meta.expired_to().filter(|_| is_moved).map(String::from)
+        {
+            let to = self.find_or_create(&name);
+            self.prepare_state_change(slot);
+            return self.move_as_dead_letter(slot, to);
+        }
+        if self.queues[queue].is_topic() {
+            let work = self.count_misses_of_replays(queue, slot);
+            self.drops.budget = self.drops.budget.saturating_sub(work as u32);
+        }
+        self.queues[queue].dropped_total += 1;
+        self.remove(slot);
     }
 
     /// Checks that every queue is scheduled no later than its next drop.
@@ -142,7 +205,8 @@ impl State {
                 (None, Some(_) | None) => true,
             };
             assert!(is_noticed, "nothing_is_due_unnoticed");
-            let is_known = queue.due.is_none_or(|due| self.drops.contains(due, id));
+            let is_known =
+                queue.due.is_none_or(|due| self.drops.contains(due, id, queue.sort_key()));
             assert!(is_known, "nothing_is_due_unnoticed");
         }
     }

@@ -3,6 +3,8 @@
 //! Only leaders check them, before a command enters the log. Messages are parsed with [`MessageView`], so the check
 //! sees the same sender as receivers do. Next: `crate::access` for users.
 
+mod topics;
+
 use crate::access::{Denied, Right, User};
 use crate::limits;
 use crate::queue::compat::reorder::public_name;
@@ -15,7 +17,9 @@ use alloc::format;
 
 /// Checks that a user may issue a command. An undecodable command passes here; validation rejects it.
 pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
-    let Some(request) = compat::decode(command, limits::BODY_BYTES_MAX) else { return Ok(()) };
+    let Some(request) = compat::decode(command, limits::BODY_BYTES_MAX) else {
+        return topics::check_command(user, command);
+    };
     let destination = match &request.verb {
         // Validation refuses a message that is addressed to a different queue than its request.
         RequestKind::Send { messages, .. } => {
@@ -34,6 +38,7 @@ pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
         | RequestKind::CancelRedrive { .. } => None,
         RequestKind::Configure(retention) => retention.dead_letter.as_deref(),
         RequestKind::Create(settings) | RequestKind::Update(settings) => {
+            settings.expired_to.iter().try_for_each(|name| user.check(Right::Manage, name))?;
             settings.retention.dead_letter.as_deref()
         }
         RequestKind::StartRedrive { to, .. } => to.as_deref(),
@@ -79,6 +84,7 @@ fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
             (queue, Right::Browse, &[Right::Send, Right::Receive, Right::Manage][..])
         }
         Inquiry::Leases { queue, .. } => (queue, Right::Receive, &[Right::Manage][..]),
+        Inquiry::Topics(inquiry) => return topics::check_inquiry(user, inquiry),
     };
     let has_other = enough.iter().any(|right| user.check(*right, queue).is_ok());
     if has_other { Ok(()) } else { user.check(needed, queue) }

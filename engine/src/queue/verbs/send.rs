@@ -11,6 +11,7 @@ use crate::queue::protocol::views::{PackedMessages, SentMessageView};
 use crate::queue::state::State;
 use crate::queue::store::key::MessageIdMask;
 use crate::queue::store::message::{QueueId, Slot};
+use crate::queue::store::messages::copies::Urgency;
 use crate::state_machine::CommandContext;
 use alloc::vec::Vec;
 use hashbrown::hash_table::Entry;
@@ -26,11 +27,8 @@ impl State {
         messages: &SendMessages<'_>,
         is_transient: bool,
     ) -> Result<Response, RefusalCause> {
-        let is_grouped =
-            || self.queues.find(name).is_some_and(|queue| self.queues[queue].groups.is_some());
-        if messages.has_option(|options| options.group.is_some()) && !is_grouped() {
-            return Err(Refusal::NotGrouped.into());
-        }
+        let has_group = messages.has_option(|options| options.group.is_some());
+        self.check_grouping(name, has_group, messages.has_option(|options| options.priority > 0))?;
         self.admit_send(messages, is_transient)?;
         Ok(match messages {
             // Fast path: a send of one message is parsed only once.
@@ -48,6 +46,22 @@ impl State {
                 Response::Sent(self.store_with_options(context, name, all))
             }
         })
+    }
+
+    /// Groups need a grouped queue, and priorities any other.
+    #[inline]
+    pub(super) fn check_grouping(
+        &self,
+        name: &str,
+        has_group: bool,
+        has_priority: bool,
+    ) -> Result<(), Refusal> {
+        let is_grouped =
+            || self.queues.find(name).is_some_and(|queue| self.queues[queue].groups.is_some());
+        if has_group && !is_grouped() {
+            return Err(Refusal::NotGrouped);
+        }
+        if has_priority && is_grouped() { Err(Refusal::PriorityInGroups) } else { Ok(()) }
     }
 
     fn store_without_options(
@@ -80,17 +94,28 @@ impl State {
         let mut accepted = Vec::with_capacity(all.len());
         for some in all.chunks(PREFETCH_MAX) {
             self.prefetch_sends(some.iter().map(|sending| (sending.sent.id(), sending.sent.to)));
-            accepted
-                .extend(some.iter().map(|it| self.store_unless_key_is_known(context, queue, it)));
+            accepted.extend(some.iter().map(|it| self.send_with_options(context, queue, it)));
         }
         accepted
     }
 
-    fn store_unless_key_is_known(
+    pub(super) fn send_with_options(
         &mut self,
         context: CommandContext,
         queue: QueueId,
+        sending: &MessageWithOptions<'_>,
+    ) -> Accepted {
+        self.store_unless_key_is_known(queue, sending, |state| {
+            state.store_unless_duplicate(context, sending.sent, Some(&sending.options), false)
+        })
+    }
+
+    /// Calls `store` unless the message's deduplication key is in use in this queue or topic.
+    pub(super) fn store_unless_key_is_known(
+        &mut self,
+        queue: QueueId,
         MessageWithOptions { sent, options, .. }: &MessageWithOptions<'_>,
+        store: impl FnOnce(&mut Self) -> Sent,
     ) -> Accepted {
         let key = options.key.as_ref();
         let key = key.map(|(key, millis)| {
@@ -101,8 +126,7 @@ impl State {
         if let Some((id, receipt)) = known {
             return Accepted { id, sent: Sent { receipt, duplicate: true } };
         }
-        let (id, sent) =
-            (sent.id(), self.store_unless_duplicate(context, *sent, Some(options), false));
+        let (id, sent) = (sent.id(), store(self));
         if let Some(key) = key.filter(|_| !sent.duplicate) {
             self.send_keys.record_key(
                 &mut self.queues,
@@ -177,6 +201,9 @@ impl State {
         if let Some(name) = options.and_then(|options| options.group.as_deref()) {
             let group = self.queues.id_scope().hash_group(name);
             self.messages.change_extras(slot, |extras| extras.group = group);
+        }
+        if let Some(SendOptions { priority, ttl_millis, .. }) = options {
+            self.messages.set_urgency(slot, Urgency::new(*priority, *ttl_millis, self.now));
         }
         if let Some(options) = options.filter(|options| options.delay_millis > 0) {
             self.append_delayed(queue, slot, sent.len, self.now.after_millis(options.delay_millis));

@@ -83,7 +83,7 @@ impl State {
     fn apply_settlement(&mut self, hold: LeaseOrDelay, settlement: Settlement) -> Settled {
         if self.features.calls {
             // A settlement counts as use of the queue: its receiver may be about to ask for the next message.
-            self.queues.touch(self.messages[hold.slot].queue, self.now);
+            self.queues.touch_by_receiver(self.messages[hold.slot].queue, self.now);
         }
         match settlement {
             Settlement::Acknowledge | Settlement::Remove => drop(self.remove_hidden(hold.slot)),
@@ -113,31 +113,56 @@ impl State {
     fn end_current_or_lapsed_lease(
         &mut self,
         queue: Option<QueueId>,
-        mut lease: LeaseRef,
+        lease: LeaseRef,
         settlement: Settlement,
     ) -> Result<LeaseOrDelay, Settled> {
-        let is_grouped = queue.is_some_and(|queue| self.queues[queue].groups.is_some());
-        match settlement {
-            Settlement::Remove | Settlement::Hide { .. } if !is_grouped => {
-                lease.token = self.find_last_lease(queue, lease.position)?.1
-            }
-            Settlement::Return
-                if self.messages.extras(self.find_last_lease(queue, lease.position)?.0).is_seen =>
-            {
-                return Err(Settled::Expired);
-            }
-            _ => {}
-        }
-        if let Some(hold) = self.end_lease(queue, lease) {
+        let (slot, token) = self.find_settled(queue, lease, settlement)?;
+        if let Some(hold) = self.end_lease(queue, LeaseRef { token, ..lease }) {
             return Ok(hold);
         }
-        let LeaseRef { position, token } = lease;
-        let (slot, last) = self.find_last_lease(queue, position)?;
-        if token != last || token == LeaseToken::ZERO || is_grouped {
+        self.resume_lease(slot);
+        Ok(LeaseOrDelay { position: lease.position, until: self.now, token, slot })
+    }
+
+    /// The message that a settlement would settle, and the token of its last lease. Changes nothing.
+    pub(super) fn find_settled(
+        &self,
+        queue: Option<QueueId>,
+        lease: LeaseRef,
+        settlement: Settlement,
+    ) -> Result<(Slot, LeaseToken), Settled> {
+        let (slot, last) = self.find_last_lease(queue, lease.position)?;
+        let is_grouped = self.queues[self.messages[slot].queue].groups.is_some();
+        let token = match settlement {
+            Settlement::Remove | Settlement::Hide { .. } if !is_grouped => last,
+            Settlement::Return if self.messages.extras(slot).is_seen => {
+                return Err(Settled::Expired);
+            }
+            _ => lease.token,
+        };
+        let is_current = || {
+            self.leases
+                .find(lease.position)
+                .is_some_and(|it| it.token == token && it.until > self.now)
+        };
+        if token != last || token == LeaseToken::ZERO || is_grouped && !is_current() {
             return Err(Settled::Expired);
         }
-        self.resume_lease(slot);
-        Ok(LeaseOrDelay { position, until: self.now, token, slot })
+        Ok((slot, token))
+    }
+
+    /// Applies a settlement that [`find_settled`](Self::find_settled) has accepted.
+    pub(super) fn settle_checked(
+        &mut self,
+        queue: Option<QueueId>,
+        lease: LeaseRef,
+        settlement: Settlement,
+    ) {
+        let hold = self.end_current_or_lapsed_lease(queue, lease, settlement);
+        self.apply_settlement(
+            hold.expect("settlements of other messages do not end this lease"),
+            settlement,
+        );
     }
 
     /// Finds the message at `position` in `queue`, if it is leased, delayed, or available again after a lease. Returns
@@ -229,6 +254,13 @@ impl State {
             self.remove_hidden(slot);
             return;
         };
+        self.move_as_dead_letter(slot, to);
+    }
+
+    /// Moves a hidden message that has failed or expired to the end of the queue `to`.
+    pub(super) fn move_as_dead_letter(&mut self, slot: Slot, to: QueueId) {
+        let from = self.messages[slot].queue;
+        let queue = &mut self.queues[from];
         queue.dead_lettered_total += 1;
         let letter = if queue.is_reorder_buffer() {
             // A message leaving a reorder buffer was never delivered, and now enters the queue that it was sent to.

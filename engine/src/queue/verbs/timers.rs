@@ -11,6 +11,7 @@
 //! Deduplication keys are not extended: a key that outlived its window would drop a new message as a duplicate.
 //! Next: `timekeeping::Timeline` for what is known of the leap.
 
+use super::retention::MayMove;
 use super::settle::queue_position_before_entry;
 use crate::hlc::Hlc;
 use crate::ids::LogIndex;
@@ -30,7 +31,7 @@ impl State {
 
     /// Advances log time to the entry at `index`, and processes everything that is due by then.
     pub(crate) fn advance(&mut self, index: LogIndex, log_time: Hlc) {
-        (self.index, self.now) = (index, log_time);
+        (self.index, self.now, self.entry_work) = (index, log_time, 0);
         self.place_next = queue_position_before_entry(index);
         if !self.is_cleanup_done() {
             while !self.free_purged_before_advance(log_time) {}
@@ -47,9 +48,13 @@ impl State {
         if self.queues.next_deadline(&self.timeline).is_some_and(|at| at <= log_time) {
             self.continue_redrive();
             self.delete_unused_queues();
+            self.delete_abandoned_queues();
         }
         self.drops.renew_budget();
-        self.drop_excess();
+        self.drop_excess(MayMove::Yes);
+        if !self.subscriptions.replaying.is_empty() {
+            self.continue_replay();
+        }
         self.send_keys.free_expired(&mut self.queues, log_time, &self.messages.work);
         self.finish_step();
         self.calls.done.free_expired(self.retry_time(), &self.messages.work, drop);
@@ -71,6 +76,8 @@ impl State {
             self.messages.work.charge_with_limit(1, 1);
             if self.messages.state(slot) == MessageState::Gone {
                 self.dedup.remove(&mut self.messages, slot, self.queues.id_scope());
+            } else if self.messages.is_publication(slot) {
+                self.unremembered_publications += 1;
             } else if self.is_detached(slot) {
                 self.detached.unremembered += 1;
             } else {
@@ -80,8 +87,8 @@ impl State {
         FORGET_PER_ADVANCE_MIN.note_if(true);
     }
 
-    /// The earliest time at which a lease or delay ends, an unused queue is deleted, a message is dropped or a redrive
-    /// continues. It is in the past if more was due than one log entry handles. The expiry of ids, deduplication keys
+    /// The earliest time at which a lease or delay ends, an unused queue is deleted, a message is dropped, or a redrive or
+    /// replay continues. It is in the past if more was due than one log entry handles. The expiry of ids, deduplication keys
     /// and call records counts only if there are many of them.
     pub(crate) fn next_deadline(&self) -> Option<Hlc> {
         let (hold, excess) = (self.leases.next_deadline(), self.drops.next_deadline());
@@ -91,7 +98,8 @@ impl State {
         let forgetting =
             [ids, self.send_keys.cleanup_deadline(), done, self.calls.receives.cleanup_deadline()];
         let forgetting = forgetting.into_iter().flatten().min().filter(|_| self.features.calls);
-        [hold, excess, self.queues.next_deadline(&self.timeline), forgetting]
+        let replay = self.next_replay().map(|_| Hlc::ZERO);
+        [hold, excess, self.queues.next_deadline(&self.timeline), forgetting, replay]
             .into_iter()
             .flatten()
             .min()
@@ -126,12 +134,17 @@ impl State {
             .count()
     }
 
-    /// Whether the queue has an age limit and a message that arrived before `stamp`, or an inactivity timer that
-    /// started before `stamp`.
+    /// Whether the queue has a message that arrived before `stamp` and an age limit or times to live, or an inactivity
+    /// timer that started before `stamp`.
     fn has_expiry_started_before(&self, queue: &Queue, stamp: Hlc) -> bool {
-        let first = queue.first().filter(|_| queue.retention().max_age_millis.is_some());
+        let may_expire = queue.retention().max_age_millis.is_some() || queue.urgency.has_ttl();
+        let first = queue.first().filter(|_| may_expire);
         let unused = queue.meta.ends_at.zip(queue.meta.unused_millis_max());
+        let abandoned = queue.history.abandoned_at.zip(queue.meta.abandon_after_millis());
         first.is_some_and(|first| self.messages.enqueued_at(first) < stamp)
             || unused.is_some_and(|(ends_at, millis)| ends_at < stamp.after_millis(millis))
+            || abandoned.is_some_and(|(at, millis)| {
+                at < stamp.after_millis(millis) && queue.history.received_at < stamp
+            })
     }
 }

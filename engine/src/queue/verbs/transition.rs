@@ -8,6 +8,7 @@ use crate::ids::{LeaseToken, Position};
 use crate::queue::state::State;
 use crate::queue::store::holds::LeaseOrDelay;
 use crate::queue::store::message::{DeadLetter, MessageState, QueueId, QueuedMessage, Slot};
+use crate::queue::store::messages::copies::{CopyOf, Urgency};
 
 impl State {
     /// Appends a message that was just sent.
@@ -21,6 +22,23 @@ impl State {
     /// Appends a message that was just sent, and is not available before `until`.
     pub(super) fn append_delayed(&mut self, queue: QueueId, slot: Slot, len: u32, until: Hlc) {
         self.queues[queue].push(&mut self.messages, slot, queue, len);
+        self.delay_new_message(slot, until);
+    }
+
+    /// Appends a copy that was just made.
+    pub(super) fn append_copy(&mut self, queue: QueueId, slot: Slot, delay_millis: u64) {
+        self.message_count += 1;
+        self.queues.mark_changed(queue);
+        self.dead_letters.insert(&self.messages, &mut self.queues, slot);
+        self.queues[queue].push_dead_letter(&mut self.messages, slot);
+        if delay_millis > 0 {
+            return self.delay_new_message(slot, self.now.after_millis(delay_millis));
+        }
+        self.update_group(queue, slot);
+        self.on_message_available(queue);
+    }
+
+    fn delay_new_message(&mut self, slot: Slot, until: Hlc) {
         self.prepare_state_change(slot);
         self.start_lease_or_delay(LeaseOrDelay {
             position: self.messages.position(slot),
@@ -84,9 +102,14 @@ impl State {
 
     /// Moves a hidden message to the end of the queue `to`. `letter` must have `place_next` as its queue position.
     pub(super) fn move_hidden_message(&mut self, slot: Slot, to: QueueId, letter: DeadLetter) {
-        self.leave_group(slot);
+        self.leave_indexes(slot);
         self.messages.reset_for_move(slot);
         let message = self.messages[slot].clone();
+        if let Some(Urgency { priority, .. }) = self.messages.urgency(slot)
+            && !self.queues[message.queue].is_reorder_buffer()
+        {
+            self.messages.set_urgency(slot, Urgency { priority, ..Urgency::default() });
+        }
         self.queues[message.queue].unlink(&mut self.messages, slot, &message);
         self.queues.mark_changed(message.queue);
         self.queues.mark_changed(to);
@@ -111,7 +134,7 @@ impl State {
     // Inlined, like `mark_removed` and `unlink`: three calls per message make taking 256 messages a sixth slower.
     #[inline(always)]
     pub(super) fn remove_hidden(&mut self, slot: Slot) -> (QueuedMessage, Position) {
-        self.leave_group(slot);
+        self.leave_indexes(slot);
         let (message, position) = self.messages.mark_removed(slot);
         self.queues[message.queue].unlink(&mut self.messages, slot, &message);
         self.queues.mark_changed(message.queue);
@@ -126,8 +149,23 @@ impl State {
     pub(super) fn release_slot(&mut self, slot: Slot, message: &QueuedMessage) {
         if message.is_dead_letter() {
             self.dead_letters.remove(&self.messages, &mut self.queues, slot, message.queue);
+            if let Some(CopyOf { publication, .. }) = self.messages.copy_of(slot) {
+                if self.messages.remove_copy(slot, publication) {
+                    self.remove_publication(publication);
+                }
+                return;
+            }
         }
         if !message.is_in_dedup_window() {
+            self.dedup.remove(&mut self.messages, slot, self.queues.id_scope());
+        }
+    }
+
+    /// Releases the body of a publication without copies, and frees its slot if its id is outside the dedup window.
+    #[inline(never)]
+    pub(super) fn remove_publication(&mut self, slot: Slot) {
+        if !self.messages.mark_publication_removed(slot) {
+            self.unremembered_publications -= 1;
             self.dedup.remove(&mut self.messages, slot, self.queues.id_scope());
         }
     }
@@ -140,6 +178,10 @@ impl State {
         self.queues[queue].set_state(message, state);
         self.queues.mark_changed(queue);
         self.update_group(queue, slot);
+        if self.messages.urgency(slot).is_some() {
+            self.queues[queue].reindex_urgency(&self.messages, slot);
+            self.schedule_drop(queue);
+        }
     }
 
     /// For a newly available message: wakes a watcher of the queue, and reschedules its retention drops.
@@ -157,10 +199,13 @@ impl State {
         }
     }
 
-    /// If the message's queue is grouped, removes the message from its group before it leaves the queue.
+    /// Before a message leaves its queue, removes it from its group and from the indexes of priority and expiry.
     #[inline]
-    fn leave_group(&mut self, slot: Slot) {
+    fn leave_indexes(&mut self, slot: Slot) {
         let queue = self.messages[slot].queue;
+        if self.messages.may_be_extended(slot) {
+            self.queues[queue].unindex_extension(&self.messages, slot);
+        }
         if self.queues[queue].groups.is_some() {
             self.restart_age_of_next_in_group(slot);
             self.update_group_membership(queue, slot, false);

@@ -1,0 +1,77 @@
+//! The filter policies of topics as this client last read them, and the choice that they make for a message.
+
+use crate::api::Client;
+use crate::error::unexpected;
+use crate::filter::Policy;
+use crate::queue::QueueError;
+use engine::queue::{FilterChoice, Message, Outcome, TopicInquiry};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The most topics whose policies a client remembers. Forgetting one costs its next publish a second attempt.
+const CACHED_TOPICS_MAX: usize = 1_024;
+
+/// The policies of one topic. The default suits a topic that never had any.
+#[derive(Default, Debug)]
+pub(crate) struct Policies {
+    revision: u64,
+    by_subscription: Vec<(u64, Policy)>,
+}
+
+/// The policies of the topics that have or had any; shared by a client and its clones.
+#[derive(Default, Debug)]
+pub(crate) struct PolicyCache(Mutex<BTreeMap<String, Arc<Policies>>>);
+
+impl Policies {
+    pub(crate) fn choose(&self, message: &Message) -> FilterChoice {
+        let passed = self.by_subscription.iter().filter(|(_, policy)| policy.matches(message));
+        FilterChoice::new(self.revision, passed.map(|(id, _)| *id).collect())
+    }
+}
+
+impl PolicyCache {
+    pub(crate) fn find(&self, topic: &str) -> Option<Arc<Policies>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(topic).cloned()
+    }
+
+    fn insert(&self, topic: &str, policies: Arc<Policies>) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if all.len() >= CACHED_TOPICS_MAX && !all.contains_key(topic) {
+            all.pop_first();
+        }
+        all.insert(topic.to_owned(), policies);
+    }
+}
+
+impl Client {
+    /// Reads a topic's policies, and remembers them. If they change between two pages, the result has the older
+    /// revision, so the cluster refuses what it chooses.
+    pub(crate) async fn read_policies(&self, topic: &str) -> Result<Arc<Policies>, QueueError> {
+        let (mut first_revision, mut by_subscription, mut after) = (None, Vec::new(), 0);
+        loop {
+            let page = self
+                .topic(topic)
+                .inquire(TopicInquiry::Filters { topic: topic.into(), after })
+                .await?;
+            let Outcome::Filters { revision, filters } = page else {
+                return Err(unexpected(&page).into());
+            };
+            let revision = *first_revision.get_or_insert(revision);
+            let Some((last, _)) = filters.last() else {
+                let policies = Arc::new(Policies { revision, by_subscription });
+                self.policies.insert(topic, Arc::clone(&policies));
+                return Ok(policies);
+            };
+            after = *last;
+            for (id, filter) in filters {
+                match Policy::parse(&filter) {
+                    Ok(policy) => by_subscription.push((id, policy)),
+                    // One subscriber must not be able to stop all publishers.
+                    Err(error) => {
+                        tracing::warn!(topic, subscription = id, %error, "a filter policy passes nothing")
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! Transactions: settlements, sends and publishes that take effect together or not at all. They need cluster feature
+//! level 8.
+
+use crate::api::{Answer, Client};
+use crate::error::{client_closed_error, unexpected};
+use crate::handover::{Payload, ReplySize};
+use crate::message::{Handle, NewMessage};
+use crate::queue::{
+    QueueError, REPLY_ITEMS_PER_MESSAGE, Received, encoded_send_bytes_max, outcome_of,
+};
+use engine::limits;
+use engine::queue::{
+    self, BadValue, CallId, Outcome, Precondition, Published, Put, Refusal, SendOptions, Settlement,
+};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// Upper bound on the encoded size of a number.
+const NUMBER_BYTES_MAX: usize = 9;
+/// Upper bound on the encoded size of a settlement without its queue's name, and of a message's terms without the ids of
+/// chosen subscriptions.
+const STEP_FIXED_BYTES: usize = 6 * NUMBER_BYTES_MAX;
+
+/// Settles deliveries and sends or publishes what follows from them: all of it, or nothing.
+///
+/// If one of the leases is lost to another receiver, [`commit`](Self::commit) fails with
+/// [`Refusal::LeaseLost`] and nothing is sent. So each input has its output exactly once, however late its worker is.
+///
+/// ```no_run
+/// # async fn example(client: client::Client) -> Result<(), client::QueueError> {
+/// use client::{NewMessage, ReceiveMode};
+///
+/// for order in client.queue("orders").receive(10, ReceiveMode::Lease { millis: 30_000 }).await? {
+///     let invoice = NewMessage::default().body(order.delivery.message.body.clone());
+///     client.transaction().ack(&order).publish("invoices", invoice).commit().await?;
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+#[must_use = "a transaction does nothing until it is committed"]
+pub struct Transaction {
+    client: Client,
+    /// The steps so far, or the error of the first that is wrong.
+    steps: Result<queue::Transaction, QueueError>,
+}
+
+impl Client {
+    /// Begins an empty transaction. It may have 4,096 settlements and 4,096 messages.
+    pub fn transaction(&self) -> Transaction {
+        Transaction { client: self.clone(), steps: Ok(queue::Transaction::default()) }
+    }
+
+    pub(crate) async fn submit_transaction(
+        &self,
+        transaction: Arc<queue::Transaction>,
+    ) -> Result<Answer, QueueError> {
+        let settle = transaction.settle.iter().map(|(queue, ..)| queue.len());
+        let put = transaction.put.iter().map(|put| {
+            let chosen = put.publish.as_ref().map_or(0, |choice| choice.chosen.len());
+            encoded_send_bytes_max(&put.message, &put.options) + chosen * NUMBER_BYTES_MAX
+        });
+        let bytes_max = settle.chain(put).map(|bytes| bytes + STEP_FIXED_BYTES).sum();
+        let reply = ReplySize::Items(1 + REPLY_ITEMS_PER_MESSAGE * transaction.put.len());
+        Ok(self.submit_payload(Payload::Transaction(transaction), bytes_max, reply).await?)
+    }
+}
+
+impl Transaction {
+    /// Acknowledges a message that [`Queue::receive`](crate::Queue::receive) has leased.
+    pub fn ack(self, received: &Received) -> Self {
+        self.settle(received.queue(), received.delivery.handle, Settlement::Acknowledge)
+    }
+
+    /// Settles a delivery of `queue`, whichever call received it, by the rule of [`Queue::settle`](crate::Queue::settle).
+    pub fn settle(mut self, queue: &str, handle: Handle, settlement: Settlement) -> Self {
+        if let Ok(steps) = &mut self.steps {
+            steps.settle.push((queue.to_owned(), handle.0, settlement));
+        }
+        self
+    }
+
+    /// Sends a message to a queue, which is created if need be.
+    pub fn send(self, queue: &str, message: NewMessage) -> Self {
+        self.send_with(queue, message, SendOptions::default())
+    }
+
+    /// Like [`send`](Self::send), with options.
+    pub fn send_with(self, queue: &str, message: NewMessage, options: SendOptions) -> Self {
+        self.put(queue, message, options, Put::send)
+    }
+
+    /// Publishes a message to a topic, which has to exist.
+    pub fn publish(self, topic: &str, message: NewMessage) -> Self {
+        self.publish_with(topic, message, SendOptions::default())
+    }
+
+    /// Like [`publish`](Self::publish), with options.
+    pub fn publish_with(self, topic: &str, message: NewMessage, options: SendOptions) -> Self {
+        self.put(topic, message, options, Put::publish)
+    }
+
+    /// Sets a precondition on the queue or topic of the message that was added last.
+    pub fn provided(mut self, precondition: Precondition) -> Self {
+        if let Some(put) = self.steps.as_mut().ok().and_then(|steps| steps.put.last_mut()) {
+            put.precondition = precondition;
+        }
+        self
+    }
+
+    /// Sets an idempotency key: after one attempt has taken effect, the others get [`Refusal::Repeated`].
+    #[doc(hidden)]
+    pub fn with_idempotency_key(mut self, call: CallId) -> Self {
+        self.steps.iter_mut().for_each(|steps| steps.once = Some(call));
+        self
+    }
+
+    /// Applies all steps or none. Returns one result for each message, in order.
+    ///
+    /// After an [unknown outcome](crate::CallError::Unknown), a worker need do nothing: either all has happened, or its
+    /// inputs are delivered again.
+    pub async fn commit(self) -> Result<Vec<Published>, QueueError> {
+        let client = self.client.clone();
+        let (mut steps, deadline) = (Arc::new(self.finish()?), Instant::now() + client.timeout());
+        loop {
+            for put in Arc::make_mut(&mut steps).put.iter_mut().filter(|it| it.publish.is_some()) {
+                let policies = client.policies.find(&put.message.to);
+                put.publish = Some(policies.map(|it| it.choose(&put.message)).unwrap_or_default());
+            }
+            let mut answer = client.submit_transaction(Arc::clone(&steps)).await?;
+            let result = read_committed(&steps, &mut answer).await;
+            match topic_with_changed_policies(&result).filter(|_| Instant::now() < deadline) {
+                Some(topic) => drop(client.read_policies(topic).await?),
+                None => return result,
+            }
+        }
+    }
+
+    pub(crate) fn finish(self) -> Result<queue::Transaction, QueueError> {
+        self.steps
+    }
+
+    fn put(
+        mut self,
+        to: &str,
+        message: NewMessage,
+        options: SendOptions,
+        put: fn(queue::Message, SendOptions) -> Put,
+    ) -> Self {
+        self.steps = self.steps.and_then(|mut steps| {
+            if !(1..=limits::TOPIC_NAME_BYTES_MAX).contains(&to.len()) {
+                let place = format!("message {}", steps.put.len() + 1);
+                let problem = format!(
+                    "the name of its queue or topic has {} bytes, and may have 1 to 255",
+                    to.len()
+                );
+                return Err(BadValue::new(place, problem).into());
+            }
+            steps.put.push(put(self.client.prepare_with_options(to, message, &options)?, options));
+            Ok(steps)
+        });
+        self
+    }
+}
+
+/// The topic whose filter policies have to be read before the transaction is repeated.
+pub(crate) fn topic_with_changed_policies(
+    result: &Result<Vec<Published>, QueueError>,
+) -> Option<&str> {
+    match result {
+        Err(QueueError::TopicRefused { topic, refusal: Refusal::NeedsChoice }) => Some(topic),
+        Ok(_) | Err(_) => None,
+    }
+}
+
+pub(crate) async fn read_committed(
+    transaction: &queue::Transaction,
+    answer: &mut Answer,
+) -> Result<Vec<Published>, QueueError> {
+    let reply = answer.await.map_err(client_closed_error)??.0;
+    match outcome_of(reply, QueueError::Aborted)?.0 {
+        Outcome::Committed(all) if all.len() == transaction.put.len() => Ok(all),
+        Outcome::PutRefused { ordinal, refusal } if (ordinal as usize) < transaction.put.len() => {
+            let put = &transaction.put[ordinal as usize];
+            Err(match put.publish {
+                Some(_) => QueueError::TopicRefused { topic: put.message.to.clone(), refusal },
+                None => QueueError::Refused { queue: put.message.to.clone(), refusal },
+            })
+        }
+        other => Err(unexpected(&other).into()),
+    }
+}

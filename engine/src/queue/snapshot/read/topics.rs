@@ -1,0 +1,187 @@
+//! Reads and checks the parts of a snapshot that belong to topics: their counters and subscriptions, publications and
+//! copies.
+
+use super::{COUNTER_MAX, PreviousMessage, STAMP_MAX};
+use crate::ids::Position;
+use crate::limits;
+use crate::queue::protocol::message::Receipt;
+use crate::queue::protocol::settings::{QueueSettings, Retention};
+use crate::queue::protocol::topic::{COPY_OFFSET_FIRST, is_copy};
+use crate::queue::state::State;
+use crate::queue::state::meta::QueueMeta;
+use crate::queue::state::subscribers::{Subscriber, TopicCounters};
+use crate::queue::state::subscriptions::is_possible;
+use crate::queue::store::key::MessageKey;
+use crate::queue::store::message::{DeadLetter, QueueId, Slot};
+use crate::queue::store::messages::copies::{
+    CopyOf, ENTRY_COPIES_END, Extension, Role, Sharing, Urgency,
+};
+use crate::state_machine::{CommandContext, RestoreError, SnapshotReader};
+use alloc::vec::Vec;
+
+/// The publications of the entry that is being read.
+#[derive(Default, Debug)]
+pub(super) struct EntryPublications {
+    /// Their offsets, ascending, and their slots.
+    slots: Vec<(u32, Slot)>,
+    without_copies: usize,
+    copies_of_entry: u32,
+}
+
+/// The counters of a topic, unless it is deleted. Checks that it has no setting that only queues have.
+pub(super) fn read_counters(
+    reader: &mut SnapshotReader<'_>,
+    meta: &QueueMeta,
+    retention: &Retention,
+) -> Result<Option<TopicCounters>, RestoreError> {
+    let has_only_labels = meta.settings.as_deref().is_none_or(|it| {
+        *it == QueueSettings {
+            attributes: it.attributes.clone(),
+            tags: it.tags.clone(),
+            ..QueueSettings::default()
+        }
+    });
+    let has_deliveries = retention.max_deliveries.is_some() || retention.dead_letter.is_some();
+    reader.check(
+        has_only_labels && meta.redrives.is_empty() && !has_deliveries,
+        "a topic has a queue's settings",
+    )?;
+    if meta.is_deleted {
+        return Ok(None);
+    }
+    let counters: TopicCounters = reader.value("a topic's counters")?;
+    let greatest = counters.published_total.max(counters.copies_total).max(counters.missed_total);
+    reader.check(greatest <= COUNTER_MAX, "a topic has counted too far")?;
+    Ok(Some(counters))
+}
+
+pub(super) fn read_extension(reader: &mut SnapshotReader<'_>) -> Result<Extension, RestoreError> {
+    let extension: Extension = reader.value("a message's extension")?;
+    let Extension { role, urgency, subject } = &extension;
+    let is_urgency_possible = match urgency.ttl_millis {
+        0 => *urgency == Urgency { priority: urgency.priority, ..Urgency::default() },
+        millis => {
+            millis <= limits::RETENTION_MILLIS_MAX
+                && (1..=STAMP_MAX).contains(&urgency.expires_at.0)
+        }
+    };
+    let is_subject_possible = subject.as_ref().is_none_or(|it| {
+        (1..=limits::SUBJECT_BYTES_MAX).contains(&it.len()) && matches!(role, Role::Copy { .. })
+    });
+    let is_bare = !matches!(role, Role::Publication { .. }) || *urgency == Urgency::default();
+    let is_possible =
+        is_urgency_possible && is_subject_possible && is_bare && extension != Extension::default();
+    reader.check(is_possible, "a message's extension contradicts itself")?;
+    Ok(extension)
+}
+
+impl PreviousMessage {
+    /// To be called after the last message of each entry.
+    pub(in crate::queue::snapshot) fn finish_entry(
+        &mut self,
+        reader: &SnapshotReader<'_>,
+    ) -> Result<(), RestoreError> {
+        self.publications.slots.clear();
+        reader.check(self.publications.without_copies == 0, "a publication has no copy")
+    }
+
+    /// In an entry with publications, only copies may have the offsets of copies.
+    pub(super) fn check_is_before_copies(
+        &self,
+        reader: &SnapshotReader<'_>,
+    ) -> Result<(), RestoreError> {
+        let is_before = self.publications.slots.is_empty() || !is_copy(self.receipt.position);
+        reader.check(is_before, "a message has the position of a copy")
+    }
+}
+
+impl State {
+    pub(super) fn restore_publication(
+        &mut self,
+        reader: &SnapshotReader<'_>,
+        key: MessageKey,
+        copies_of_entry: u32,
+        last: &mut PreviousMessage,
+    ) -> Result<Slot, RestoreError> {
+        last.check_message_range(reader)?;
+        let Receipt { position: position @ Position { index, offset }, term, stamp: log_time } =
+            last.receipt;
+        let entry = &mut last.publications;
+        let is_counted = copies_of_entry <= ENTRY_COPIES_END
+            && (entry.slots.is_empty() || copies_of_entry == entry.copies_of_entry);
+        let is_placed = !is_copy(position) && !self.queues.id_scope().predates_per_queue_ids(index);
+        reader.check(is_counted && is_placed, "a publication does not fit its entry")?;
+        let context = CommandContext { term, index, log_time, offset };
+        let slot = self.messages.insert_publication(context, offset, last.len, key);
+        self.messages.restore_copies_of_entry(slot, copies_of_entry);
+        if last.is_remembered {
+            self.dedup.add_to_window(slot);
+        } else {
+            self.messages[slot].set_in_dedup_window(false);
+            self.unremembered_publications += 1;
+        }
+        entry.slots.push((offset, slot));
+        (entry.without_copies, entry.copies_of_entry) = (entry.without_copies + 1, copies_of_entry);
+        Ok(slot)
+    }
+
+    /// `letter` is `None` if the message's other fields are not those of a copy.
+    pub(super) fn restore_copy(
+        &mut self,
+        reader: &SnapshotReader<'_>,
+        key: MessageKey,
+        extension: &Extension,
+        letter: Option<DeadLetter>,
+        last: &mut PreviousMessage,
+    ) -> Result<Slot, RestoreError> {
+        let damaged = || reader.damaged("a copy does not fit its publication");
+        let (Role::Copy { publication_offset, subscription, wrapped }, Some(letter)) =
+            (extension.role, letter)
+        else {
+            return Err(damaged());
+        };
+        let (entry, offset) = (&mut last.publications, last.receipt.position.offset);
+        let at = entry
+            .slots
+            .binary_search_by_key(&publication_offset, |it| it.0)
+            .map_err(|_| damaged())?;
+        let publication = entry.slots[at].1;
+        let is_counted =
+            offset.checked_sub(COPY_OFFSET_FIRST).is_some_and(|it| it < entry.copies_of_entry);
+        if !is_counted || self.messages[publication].len != last.len {
+            return Err(damaged());
+        }
+        let is_first = self.messages.sharing(publication) == Sharing::Publication { copies: 0 };
+        entry.without_copies -= usize::from(is_first);
+        let of = CopyOf { publication, subscription, wrapped };
+        let slot = self.messages.insert_copy(of, (offset, key), last.queue, letter);
+        extension
+            .subject
+            .iter()
+            .for_each(|subject| self.messages.set_subject(slot, subject.clone()));
+        Ok(slot)
+    }
+
+    /// Reads one subscription. All queues must have been restored. Changes nothing if it fails.
+    pub(in crate::queue::snapshot) fn read_subscription(
+        &mut self,
+        reader: &mut SnapshotReader<'_>,
+    ) -> Result<(), RestoreError> {
+        let (ordinal, id, subscriber): (u32, u64, Subscriber) = reader.value("a subscription")?;
+        let topic = QueueId(ordinal);
+        let is_new = (1..=self.queues.serial_last).contains(&id)
+            && !self.subscriptions.topic_of.contains_key(&id);
+        let is_valid = self
+            .queues
+            .get(topic)
+            .is_some_and(|it| it.is_topic() && subscriber.settings.check(&it.name).is_ok())
+            && subscriber.copies_total.max(subscriber.missed_total) <= COUNTER_MAX;
+        reader.check(
+            is_new && is_valid && is_possible(&self.queues, topic, &subscriber),
+            "a subscription is impossible",
+        )?;
+        self.subscriptions.insert(&mut self.queues, topic, id, subscriber);
+        self.accounts.update(&mut self.queues, &self.send_keys);
+        Ok(())
+    }
+}

@@ -1,0 +1,273 @@
+//! Publications, their copies, and the priorities and times to live of messages. The columns for them are allocated only
+//! for chunks of messages that use them.
+//!
+//! A *publication* is in no queue and owns a body. A *copy* is in a queue, has a position of its own in the
+//! publication's entry, and is not in the table of ids. Next: docs/internals/topics.md.
+
+use super::{KeyAndPosition, Messages};
+use crate::hlc::Hlc;
+use crate::ids::Position;
+use crate::queue::protocol::topic::{COPY_OFFSET_FIRST, Origin};
+use crate::queue::store::key::MessageKey;
+use crate::queue::store::message::{
+    DeadLetter, MessageState, NO_SLOT, QueueId, QueuedMessage, Slot,
+};
+use crate::queue::store::slab::StateVersion;
+use crate::state_machine::CommandContext;
+use crate::usage::weight;
+use alloc::sync::Arc;
+use bincode::{Decode, Encode};
+
+/// Whether a message shares its body.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) enum Sharing {
+    #[default]
+    None,
+    /// The count includes copies that are purged and not freed yet, so it may differ between members.
+    Publication {
+        copies: u32,
+    },
+    Copy(CopyOf),
+}
+
+/// Where a copy comes from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct CopyOf {
+    pub(crate) publication: Slot,
+    /// 0 for a copy that its topic retains.
+    pub(crate) subscription: u64,
+    pub(crate) wrapped: bool,
+}
+
+/// A message's priority and time to live. Part of the snapshot format.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Encode, Decode)]
+pub(crate) struct Urgency {
+    pub(crate) priority: u8,
+    /// 0 for none.
+    pub(crate) ttl_millis: u64,
+    pub(crate) expires_at: Hlc,
+}
+
+/// What snapshots and digests hold of the columns in this module.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
+pub(crate) struct Extension {
+    pub(crate) role: Role,
+    pub(crate) urgency: Urgency,
+    pub(crate) subject: Option<Arc<str>>,
+}
+
+/// [`Sharing`] in terms that are the same on every member.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Encode, Decode)]
+pub(crate) enum Role {
+    #[default]
+    Plain,
+    Publication {
+        copies_of_entry: u32,
+    },
+    Copy {
+        publication_offset: u32,
+        subscription: u64,
+        wrapped: bool,
+    },
+}
+
+/// The most copies of one log entry's messages that can ever be made.
+pub(crate) const ENTRY_COPIES_END: u32 = u32::MAX - COPY_OFFSET_FIRST;
+
+impl Urgency {
+    pub(crate) fn new(priority: u8, ttl_millis: Option<u64>, stamp: Hlc) -> Self {
+        let expires_at = ttl_millis.map_or(Hlc::ZERO, |millis| stamp.after_millis(millis));
+        Self { priority, ttl_millis: ttl_millis.unwrap_or(0), expires_at }
+    }
+
+    pub(crate) fn expiry(&self) -> Option<Hlc> {
+        (self.ttl_millis > 0).then_some(self.expires_at)
+    }
+}
+
+impl Messages {
+    /// Like [`insert`](Self::insert), for a publication, which needs no further step. Its entry gets a record of its
+    /// own, because a run has no room for the offsets of copies.
+    pub(crate) fn insert_publication(
+        &mut self,
+        context: CommandContext,
+        offset: u32,
+        len: u32,
+        key: MessageKey,
+    ) -> Slot {
+        self.work.charge(1);
+        let (entry, slot) = (self.entry_record_index(context), self.numbers.take());
+        assert!(self.add_entry_reference(entry, len), "an entry is far shorter than 2 GiB");
+        self.known.put(slot, KeyAndPosition { key, entry, offset });
+        self.mark_queued(slot, QueuedMessage::newly_sent(QueueId::NONE, len, NO_SLOT));
+        self.sharing.put(slot, Sharing::Publication { copies: 0 });
+        slot
+    }
+
+    /// Takes the offset for the next copy of a publication; `None` if its entry has none left.
+    pub(crate) fn take_copy_offset(&mut self, publication: Slot) -> Option<u32> {
+        let entry = self.known[publication].entry;
+        let count = Some(self.copies_of_entry.find(entry).copied().unwrap_or(0));
+        let count = count.filter(|count| *count < ENTRY_COPIES_END)?;
+        self.copies_of_entry.put(entry, count + 1);
+        Some(COPY_OFFSET_FIRST + count)
+    }
+
+    pub(crate) fn restore_copies_of_entry(&mut self, publication: Slot, count: u32) {
+        self.copies_of_entry.put(self.known[publication].entry, count);
+    }
+
+    /// Allocates an available copy that belongs to `queue`. The caller indexes it and links it there.
+    pub(crate) fn insert_copy(
+        &mut self,
+        of: CopyOf,
+        (offset, key): (u32, MessageKey),
+        queue: QueueId,
+        letter: DeadLetter,
+    ) -> Slot {
+        let (slot, entry) = (self.numbers.take(), self.known[of.publication].entry);
+        self.entries[entry].known += 1;
+        self.known.put(slot, KeyAndPosition { key, entry, offset });
+        let mut message = QueuedMessage::newly_sent(queue, self[of.publication].len, NO_SLOT);
+        message.set_in_dedup_window(false);
+        self.mark_queued(slot, message);
+        self.become_dead_letter(slot, queue, letter);
+        *self.copy_count_mut(of.publication) += 1;
+        self.sharing.put(slot, Sharing::Copy(of));
+        slot
+    }
+
+    /// Frees the slot of a copy that has left its queue. Returns whether it was the last of its publication.
+    pub(crate) fn remove_copy(&mut self, slot: Slot, publication: Slot) -> bool {
+        self.sharing.put(slot, Sharing::None);
+        if self.subject(slot).is_some() {
+            self.subjects.put(slot, None);
+        }
+        self.remove(slot);
+        let copies = self.copy_count_mut(publication);
+        *copies -= 1;
+        *copies == 0
+    }
+
+    /// Marks a publication without copies as gone. Returns whether its id is within the dedup window.
+    pub(crate) fn mark_publication_removed(&mut self, slot: Slot) -> bool {
+        assert!(self.sharing(slot) == Sharing::Publication { copies: 0 }, "no copy is left");
+        self.sharing.put(slot, Sharing::None);
+        self.mark_removed(slot).0.is_in_dedup_window()
+    }
+
+    fn copy_count_mut(&mut self, publication: Slot) -> &mut u32 {
+        match &mut self.sharing[publication] {
+            Sharing::Publication { copies } => copies,
+            Sharing::None | Sharing::Copy(_) => unreachable!("a copy refers to a publication"),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn sharing(&self, slot: Slot) -> Sharing {
+        self.sharing.find(slot).copied().unwrap_or_default()
+    }
+
+    #[inline]
+    pub(crate) fn is_publication(&self, slot: Slot) -> bool {
+        matches!(self.sharing.find(slot), Some(Sharing::Publication { .. }))
+    }
+
+    #[inline]
+    pub(crate) fn copy_of(&self, slot: Slot) -> Option<CopyOf> {
+        self.copy_of_at(StateVersion::Now, slot)
+    }
+
+    #[inline]
+    pub(crate) fn copy_of_at(&self, at: StateVersion, slot: Slot) -> Option<CopyOf> {
+        match self.sharing.get_at_version(at, slot)? {
+            Sharing::Copy(of) => Some(*of),
+            Sharing::None | Sharing::Publication { .. } => None,
+        }
+    }
+
+    pub(crate) fn origin(&self, slot: Slot) -> Option<Origin> {
+        let CopyOf { publication, subscription, wrapped } = self.copy_of(slot)?;
+        Some(Origin { position: self.position(publication), subscription, wrapped })
+    }
+
+    /// Where the body of a copy lies.
+    #[cold]
+    pub(super) fn shared_body_position(&self, slot: Slot) -> Option<Position> {
+        let CopyOf { publication, .. } = self.copy_of(slot)?;
+        self.moved_to(publication).or_else(|| Some(self.position(publication)))
+    }
+
+    /// The subject of a retained copy, if it has one.
+    pub(crate) fn subject(&self, slot: Slot) -> Option<&Arc<str>> {
+        self.subjects.find(slot)?.as_ref()
+    }
+
+    pub(crate) fn set_subject(&mut self, slot: Slot, subject: Arc<str>) {
+        self.subjects.put(slot, Some(subject));
+    }
+
+    #[inline]
+    pub(crate) fn urgency(&self, slot: Slot) -> Option<Urgency> {
+        self.urgencies.find(slot).copied().filter(|it| *it != Urgency::default())
+    }
+
+    /// Sets the urgency of a message that is in no index of its queue.
+    #[inline]
+    pub(crate) fn set_urgency(&mut self, slot: Slot, urgency: Urgency) {
+        if urgency != self.urgency(slot).unwrap_or_default() {
+            self.urgencies.put(slot, urgency);
+        }
+    }
+
+    /// False if the message is sure to have no [`Extension`].
+    #[inline]
+    pub(crate) fn may_be_extended(&self, slot: Slot) -> bool {
+        self.sharing.find(slot).is_some() || self.urgencies.find(slot).is_some()
+    }
+
+    /// The bytes of state that a queued message's [`Extension`] accounts for.
+    pub(crate) fn extension_bytes(&self, slot: Slot) -> u64 {
+        self.copy_of(slot).map_or(0, |_| weight::COPY_EXTRA_BYTES)
+            + self.urgency(slot).map_or(0, |_| weight::URGENCY_BYTES)
+            + self.subject(slot).map_or(0, |it| weight::SUBJECT_OVERHEAD_BYTES + it.len() as u64)
+    }
+
+    /// The extension of a message that is not gone, if it has one.
+    #[inline]
+    pub(crate) fn extension_at(&self, at: StateVersion, slot: Slot) -> Option<Extension> {
+        let (sharing, urgency) =
+            (self.sharing.get_at_version(at, slot), self.urgencies.get_at_version(at, slot));
+        if sharing.is_none() && urgency.is_none() {
+            return None;
+        }
+        let role = self.role_at(at, slot, sharing.copied().unwrap_or_default());
+        let subject = self.subjects.get_at_version(at, slot).cloned().flatten();
+        let extension = Extension { role, urgency: urgency.copied().unwrap_or_default(), subject };
+        (extension != Extension::default()).then_some(extension)
+    }
+
+    fn role_at(&self, at: StateVersion, slot: Slot, sharing: Sharing) -> Role {
+        match sharing {
+            Sharing::None => Role::Plain,
+            Sharing::Publication { .. } => {
+                let entry =
+                    self.known.get_at_version(at, slot).expect("the number was in use").entry;
+                let count = self.copies_of_entry.get_at_version(at, entry);
+                Role::Publication { copies_of_entry: *count.expect("a publication has a copy") }
+            }
+            Sharing::Copy(CopyOf { publication, subscription, wrapped }) => {
+                let publication_offset = self.position_at(at, publication).offset;
+                Role::Copy { publication_offset, subscription, wrapped }
+            }
+        }
+    }
+
+    /// Checks a publication that `copies` copies refer to.
+    pub(crate) fn check_publication(&self, slot: Slot, copies: u32) {
+        assert!(self.sharing(slot) == Sharing::Publication { copies }, "copies_are_counted");
+        let is_unqueued =
+            self.state(slot) == MessageState::Available && self[slot].queue == QueueId::NONE;
+        assert!(is_unqueued, "a_publication_is_in_no_queue");
+    }
+}

@@ -1,0 +1,133 @@
+//! Publishing: a message is stored once, and each queue on its route gets a copy that refers to it.
+//! Next: `route`, and `store::messages::copies` for the slots.
+
+use super::route::{Match, Route};
+use crate::ids::{MessageId, Position};
+use crate::queue::protocol::message::Sent;
+use crate::queue::protocol::transaction::{Published, PutView};
+use crate::queue::state::State;
+use crate::queue::store::message::{DeadLetter, QueueId, Slot};
+use crate::queue::store::messages::copies::{CopyOf, Sharing, Urgency};
+use crate::state_machine::CommandContext;
+use alloc::sync::Arc;
+use hashbrown::hash_table::Entry;
+
+/// What all copies of a message have in common.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Original {
+    pub(super) publication: Slot,
+    pub(super) id: MessageId,
+    /// The hash of its group; 0 for none.
+    pub(super) group: u64,
+    pub(super) urgency: Urgency,
+    pub(super) delay_millis: u64,
+}
+
+impl State {
+    pub(super) fn publish(
+        &mut self,
+        context: CommandContext,
+        topic: QueueId,
+        put: &PutView<'_>,
+        route: &Route,
+    ) -> Published {
+        let accepted = self.store_unless_key_is_known(topic, &put.sending, |state| {
+            state.publish_unless_duplicate(context, topic, put, route)
+        });
+        let copies = if accepted.sent.duplicate { 0 } else { route.queues().count() as u32 };
+        Published { accepted, copies }
+    }
+
+    /// The publication with this id, or what is remembered of it.
+    pub(super) fn find_publication(&self, topic: QueueId, id: MessageId) -> Option<Slot> {
+        self.dedup.find(&self.messages, self.queues[topic].mask.key_for_id(id))
+    }
+
+    fn publish_unless_duplicate(
+        &mut self,
+        context: CommandContext,
+        topic: QueueId,
+        put: &PutView<'_>,
+        route: &Route,
+    ) -> Sent {
+        let (sent, options) = (&put.sending.sent, &put.sending.options);
+        let key = self.queues[topic].mask.key_for_id(sent.id());
+        let vacant = match self.dedup.entry(&self.messages, key) {
+            Entry::Vacant(vacant) => vacant,
+            Entry::Occupied(known) => {
+                return Sent { receipt: self.messages.receipt(*known.get()), duplicate: true };
+            }
+        };
+        let publication =
+            self.messages.insert_publication(context, context.offset + sent.offset, sent.len, key);
+        vacant.insert(publication);
+        self.dedup.add_to_window(publication);
+        self.queues[topic].topic_mut().counters.published_total += 1;
+        let original = Original {
+            publication,
+            id: sent.id(),
+            group: options.group.as_ref().map_or(0, |name| self.queues.id_scope().hash_group(name)),
+            urgency: Urgency::new(options.priority, options.ttl_millis, self.now),
+            delay_millis: options.delay_millis,
+        };
+        let receipt = self.messages.receipt(publication);
+        route.matches.iter().for_each(|to| self.copy_or_miss(&original, *to, receipt.position));
+        if !route.retained_by.is_empty() {
+            self.retain(&original, put.subject(), &route.retained_by);
+        }
+        if self.messages.sharing(publication) == (Sharing::Publication { copies: 0 }) {
+            self.remove_publication(publication);
+        }
+        Sent { receipt, duplicate: false }
+    }
+
+    /// Appends a copy with this place to the queue of a match, or counts it as missed.
+    pub(super) fn copy_or_miss(&mut self, original: &Original, to: Match, place: Position) {
+        let Match { topic, subscription, wrapped, queue } = to;
+        let of = CopyOf { publication: original.publication, subscription, wrapped };
+        let Some((queue, slot)) =
+            queue.and_then(|it| Some((it, self.new_copy(original, of, it, place)?)))
+        else {
+            return self.queues[topic].topic_mut().count_miss(subscription);
+        };
+        self.queues[topic].topic_mut().count_copy(subscription);
+        let delay_millis = match original.delay_millis {
+            0 => self.queues[queue].meta.copy_delay_millis(),
+            own => own,
+        };
+        self.append_copy(queue, slot, delay_millis);
+    }
+
+    fn retain(&mut self, original: &Original, subject: &[u8], topics: &[QueueId]) {
+        let subject = str::from_utf8(subject).expect("parsing checked UTF-8");
+        let subject = (!subject.is_empty()).then(|| Arc::<str>::from(subject));
+        let of = CopyOf { publication: original.publication, subscription: 0, wrapped: false };
+        let place = self.messages.position(original.publication);
+        for &topic in topics {
+            let slot =
+                self.new_copy(original, of, topic, place).expect("an entry's work is bounded");
+            subject.iter().for_each(|subject| self.messages.set_subject(slot, subject.clone()));
+            self.append_copy(topic, slot, 0);
+        }
+    }
+
+    /// Allocates a copy; `None` if the positions of its entry are used up.
+    fn new_copy(
+        &mut self,
+        original: &Original,
+        of: CopyOf,
+        to: QueueId,
+        place: Position,
+    ) -> Option<Slot> {
+        let offset = self.messages.take_copy_offset(of.publication)?;
+        let queue = &self.queues[to];
+        let letter = DeadLetter::new(place, 0, self.now, Some(to));
+        let slot =
+            self.messages.insert_copy(of, (offset, queue.mask.key_for_id(original.id)), to, letter);
+        if queue.groups.is_some() || queue.is_topic() {
+            self.messages.change_extras(slot, |extras| extras.group = original.group);
+        }
+        self.messages.set_urgency(slot, original.urgency);
+        Some(slot)
+    }
+}

@@ -1,0 +1,136 @@
+//! Routing: finds the queues that a published message reaches, and counts the work of that. Changes nothing.
+//! Next: `publish`, which makes the copies.
+
+use crate::limits::bounds::COMMAND_WORK_MAX;
+use crate::queue::protocol::outcome::Refusal;
+use crate::queue::protocol::pattern;
+use crate::queue::protocol::topic::SubscriptionSettings;
+use crate::queue::protocol::transaction::{PutView, TransactionView};
+use crate::queue::protocol::views::headers_of;
+use crate::queue::state::State;
+use crate::queue::state::subscribers::Subscriber;
+use crate::queue::store::message::QueueId;
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+/// A subscription that has matched a message.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Match {
+    pub(super) topic: QueueId,
+    pub(super) subscription: u64,
+    pub(super) wrapped: bool,
+    /// The queue that gets a copy; `None` if it is missed.
+    pub(super) queue: Option<QueueId>,
+}
+
+/// Where one message goes.
+#[derive(Default, Debug)]
+pub(super) struct Route {
+    /// In the order of the subscriptions' ids; no queue stands twice.
+    pub(super) matches: Vec<Match>,
+    /// The topics that retain the message, in the order of their names.
+    pub(super) retained_by: Vec<QueueId>,
+}
+
+/// What the subscriptions of all topics see of a message.
+struct Routed<'a> {
+    put: &'a PutView<'a>,
+    words: Vec<&'a [u8]>,
+    /// Read when the first condition needs them.
+    headers: Option<Vec<(&'a [u8], &'a [u8])>>,
+}
+
+impl Routed<'_> {
+    /// `chosen` are the filter policies that the message passes.
+    fn is_taken_by(&mut self, id: u64, subscriber: &Subscriber, chosen: &[u64]) -> bool {
+        let SubscriptionSettings { pattern, conditions, any_condition, filter, .. } =
+            &*subscriber.settings;
+        if subscriber.cursor.is_some()
+            || filter.is_some() && chosen.binary_search(&id).is_err()
+            || pattern.as_ref().is_some_and(|it| !pattern::matches(it, &self.words))
+        {
+            return false;
+        }
+        if conditions.is_empty() {
+            return true;
+        }
+        let headers = self.headers.get_or_insert_with(|| headers_of(self.put.encoded).collect());
+        match any_condition {
+            true => conditions.iter().any(|it| it.holds(headers)),
+            false => conditions.iter().all(|it| it.holds(headers)),
+        }
+    }
+}
+
+fn spend(work: &mut u64, units: u64) -> Result<(), Refusal> {
+    *work += units;
+    match COMMAND_WORK_MAX.is_exceeded_by(*work) {
+        true => Err(Refusal::TooMuchWork { max: COMMAND_WORK_MAX.get() }),
+        false => Ok(()),
+    }
+}
+
+impl State {
+    /// Routes a message from its topic `first`, and adds to the `work` of its command.
+    pub(super) fn route(
+        &self,
+        first: QueueId,
+        put: &PutView<'_>,
+        mut chosen: &[u64],
+        work: &mut u64,
+    ) -> Result<Route, Refusal> {
+        let subject = put.subject();
+        let mut message = Routed { put, words: pattern::words(subject).collect(), headers: None };
+        let (mut route, mut forwarded, mut unvisited) =
+            (Route::default(), BTreeSet::new(), Vec::new());
+        let mut next = Some(first);
+        while let Some(topic) = next {
+            for (id, subscriber, trying) in self.queues[topic].topic().candidates(subject) {
+                spend(work, trying.for_words(message.words.len()))?;
+                if !message.is_taken_by(id, subscriber, chosen) {
+                    continue;
+                }
+                match self.destination(&subscriber.settings) {
+                    Some(to) if self.queues[to].is_topic() => {
+                        unvisited.extend((to != first && forwarded.insert(to)).then_some(to));
+                    }
+                    queue => {
+                        let wrapped = subscriber.settings.wrapped;
+                        route.matches.push(Match { topic, subscription: id, wrapped, queue });
+                    }
+                }
+            }
+            route.retained_by.extend(self.queues[topic].has_retention_limit().then_some(topic));
+            (next, chosen) = (unvisited.pop(), &[]);
+        }
+        route.matches.sort_unstable_by_key(|it| (it.queue, it.subscription));
+        route.matches.dedup_by(|later, first| first.queue.is_some() && later.queue == first.queue);
+        route.matches.sort_unstable_by_key(|it| it.subscription);
+        route.retained_by.sort_unstable_by_key(|topic| &self.queues[*topic].name);
+        spend(work, (route.queues().count() + route.retained_by.len()) as u64)?;
+        Ok(route)
+    }
+
+    /// A subscription's target, or else its fallback, if that exists.
+    pub(super) fn destination(&self, settings: &SubscriptionSettings) -> Option<QueueId> {
+        let target = self.queues.find_target(&settings.target);
+        target.or_else(|| self.queues.find(settings.fallback.as_ref()?))
+    }
+
+    /// An upper bound on the work that a transaction would be now, at the price of a lookup for each message.
+    pub(crate) fn work_max(&self, transaction: &TransactionView<'_>) -> u64 {
+        let published = transaction.put.iter().filter(|put| put.publish.is_some());
+        let each = published.filter_map(|put| {
+            let topic = self.queues[self.queues.find_topic(put.to())?].topic();
+            Some(self.subscriptions.work_max(topic, put.subject()))
+        });
+        each.fold(0, u64::saturating_add).min(COMMAND_WORK_MAX.get())
+    }
+}
+
+impl Route {
+    /// The queues that get a copy.
+    pub(super) fn queues(&self) -> impl Iterator<Item = QueueId> {
+        self.matches.iter().filter_map(|it| it.queue)
+    }
+}
