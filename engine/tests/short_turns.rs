@@ -12,6 +12,10 @@ use std::time::Duration;
 const MESSAGES: u64 = 120_000;
 
 fn assert_turns_within_budget(scenario: &str, messages: u64) {
+    assert_turns_below(MESSAGES, scenario, messages);
+}
+
+fn assert_turns_below(units_max: u64, scenario: &str, messages: u64) {
     let (_, run) = SCENARIOS.iter().find(|it| it.0 == scenario).expect("there is such a scenario");
     let mut recorder = Recorder::new(|| Duration::ZERO);
     run(&mut recorder, messages);
@@ -19,7 +23,7 @@ fn assert_turns_within_budget(scenario: &str, messages: u64) {
         assert!(!phase.turns.is_empty(), "{}: no turn", phase.name);
         for (_, work) in phase.turns {
             assert!(work.units <= work.units_max(), "{}: {work:?}", phase.name);
-            assert!(work.units < MESSAGES, "{}: {work:?}", phase.name);
+            assert!(work.units < units_max, "{}: {work:?}", phase.name);
         }
     }
 }
@@ -62,4 +66,15 @@ fn a_receive_jumps_over_delayed_messages() {
 #[test]
 fn a_follower_applies_expensive_blocks_and_ticks_in_short_turns() {
     assert_turns_within_budget("log", MESSAGES);
+}
+
+/// A copy counts when it is routed and again when it is made, and a turn may have begun with other work.
+#[test]
+fn the_largest_publish_takes_one_bounded_turn_and_costs_no_election() {
+    assert_turns_below(3 * engine::limits::COMMAND_WORK_MAX, "topics", 2 * MESSAGES);
+}
+
+#[test]
+fn retained_messages_are_replayed_and_expire_in_short_turns() {
+    assert_turns_within_budget("expiry", MESSAGES);
 }

@@ -145,6 +145,26 @@ test("narrow and dark, or wide and light, nothing overflows or breaks a rule of 
   }
 });
 
+test("topics show their copies, misses, fullest queue and subscriptions, in both widths", async (t) => {
+  const subscribe = (body) => cluster.call("POST /topics/orders/subscriptions", body, { status: 201 });
+  await subscribe({ queue: "billing", match: "eu.#", where: ["kind=paid"] });
+  await subscribe({ queue: "absent", outlives: true });
+  await cluster.call("POST /topics/orders/messages?subject=eu.de&header=kind=paid", "boots");
+  for (const width of [1920, 375]) {
+    const page = await open(t, `${cluster.url}/#search=billing`, { viewport: { width, height: 800 } });
+    await lists(page, ".topic dd", ["1", "1", "1", "0", "billing 1"]);
+    await press(page, "2 subscriptions");
+    await says(page, ".topic ul", /billing takes eu\.#, kind=paid · 1 copied, 0 missed\s+absent takes everything · 0 copied, 1 missed/);
+    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), width);
+    const { violations } = await page.evaluate(`${axe.source}; axe.run()`);
+    assert.deepEqual(violations.map((it) => `${it.id}: ${it.nodes[0].html}`), []);
+    await page.locator(".topic dd a").click();
+    await says(page, "#messages", /published to orders/);
+  }
+  await cluster.call("DELETE /topics/orders");
+  await cluster.call("DELETE /queues/billing");
+});
+
 test("neither a link nor another site's form changes anything", async (t) => {
   await cluster.send("kept", "a");
   const purge = `${cluster.url}/queues/kept/purge`;

@@ -147,6 +147,74 @@ test("a mistake is named, and changes nothing", async () => {
   }
 });
 
+test("a message is published once, and each queue whose subscription takes it gets a copy", async () => {
+  await call("POST /topics/sales/messages", "a", { status: 404 });
+  await call("PUT /topics/sales", { tags: { team: "shop" } }, { status: 201 });
+  const subscribe = (body, status = 201) => call("POST /topics/sales/subscriptions", body, { status });
+  const { id } = await subscribe({ queue: "eu", match: "eu.#", where: ["kind=paid", "!test"] });
+  assert.deepEqual(await subscribe({ queue: "eu", match: "eu.#", where: ["kind=paid", "!test"] }, 200), { id });
+  await subscribe({ queue: "world" });
+  assert.match((await subscribe({ queue: "eu", match: "eu#" }, 400)).error, /word 1 of the pattern/);
+  const query = `id=${randomUUID()}&from=shop&subject=eu.de&header=kind=paid&delay=0s&group=g&key=k&key_window=1m&priority=0&ttl=1h`;
+  const receipt = await call(`POST /topics/sales/messages?${query}`, "Action=a");
+  assert.equal(receipt.copies, 2);
+  assert.deepEqual(await call(`POST /topics/sales/messages?${query}`, "Action=a"), { ...receipt, duplicate: true, copies: 0 });
+  const { receipts } = await call("POST /topics/sales/batch", { messages: [{ body: "b", subject: "eu", priority: 3 }] });
+  assert.equal(receipts[0].copies, 1);
+  assert.deepEqual(bodies(await cluster.receive("world")), ["b", "Action=a"]);
+  const [copy] = await cluster.receive("eu");
+  assert.deepEqual([copy.id, copy.queue, copy.topic, copy.subscription], [receipt.id, "eu", "sales", id]);
+
+  const page = await call("GET /topics/sales/subscriptions?max=1");
+  assert.deepEqual(page.subscriptions, [await call(`GET /topics/sales/subscriptions/${id}`)]);
+  assert.equal((await call(`GET /topics/sales/subscriptions?after=${page.next}`)).subscriptions[0].queue, "world");
+  await call(`PUT /topics/sales/subscriptions/${id}`, { queue: "eu", match: "uk" });
+  assert.equal((await call("POST /topics/sales/messages?subject=uk", "c")).copies, 2);
+  await call(`DELETE /topics/sales/subscriptions/${id}`);
+  await call(`GET /topics/sales/subscriptions/${id}`, "", { status: 404 });
+  assert.deepEqual((await call("GET /topics/sales")).fullest_queue, { queue: "world", messages: 3 });
+  assert.deepEqual((await call("GET /topics?after=r&max=1")).topics.map((it) => it.copies_total), [5]);
+  await call("DELETE /topics/sales");
+  assert.deepEqual(bodies(await cluster.receive("world")), ["c"]);
+});
+
+test("a topic with a limit retains its messages, and replays them", async () => {
+  await call("PUT /topics/news", {}, { status: 201 });
+  assert.equal((await call("PATCH /topics/news", { max_messages: 3 })).max_messages, 3);
+  await call("POST /topics/news/batch", { messages: ["a", "b", "cc", "d"].map((body) => ({ body })) });
+  const { next } = await call("GET /topics/news/messages?max=1");
+  const { messages } = await call(`GET /topics/news/messages?after=${next}&body_max=1`);
+  assert.deepEqual(bodies(messages), ["c", "d"]);
+  const { id } = await call("POST /topics/news/subscriptions?from=1h", { queue: "reader" }, { status: 201 });
+  const holds = (all) => eventually(async () => assert.deepEqual(bodies((await call("GET /queues/reader/messages")).messages), all));
+  await holds(["b", "cc", "d"]);
+  await call(`POST /topics/news/subscriptions/${id}/seek?from=${messages[1].position}&purge`);
+  await holds(["d"]);
+});
+
+test("a transaction settles and sends as one, and sends nothing once its lease is lost", async () => {
+  await call("POST /queues/todo/messages?priority=1&ttl=1h", "a");
+  const [{ handle }] = await cluster.receive("todo");
+  const transaction = { settle: [{ queue: "todo", handle }], messages: [{ queue: "done", body: "b" }] };
+  await call("POST /transactions", { ...transaction, messages: [{ topic: "absent", body: "b" }] }, { status: 404 });
+  const keyed = () => ({ headers: { "Idempotency-Key": "k" } });
+  assert.equal((await call("POST /transactions", transaction, keyed())).receipts.length, 1);
+  assert.deepEqual(await call("POST /transactions", transaction, keyed()), { repeated: true, receipts: [] });
+  assert.match((await call("POST /transactions", transaction, { status: 409 })).error, /lease of settlement 1 is lost/);
+  assert.deepEqual(bodies(await cluster.receive("done")), ["b"]);
+});
+
+test("a queue passes on what expires, delays copies, and can be abandoned", async () => {
+  const settings = { expired_to: "too.late", copy_delay_ms: 5, abandon_after_ms: 3_600_000 };
+  await cluster.create("hurry", settings);
+  const { expired_to, copy_delay_ms, abandon_after_ms } = await call("GET /queues/hurry");
+  assert.deepEqual({ expired_to, copy_delay_ms, abandon_after_ms }, settings);
+  await call("POST /queues/hurry/messages?ttl=1ms", "a");
+  assert.deepEqual(bodies(await cluster.receive("too.late", "wait=20s")), ["a"]);
+  await call("PATCH /queues/hurry", { abandon_after_ms: 1 });
+  await eventually(() => call("GET /queues/hurry", "", { status: 404 }));
+});
+
 test("a secured cluster gives each token its user's rights", async (t) => {
   const secured = await Cluster.start("--secure");
   t.after(() => secured.stop());

@@ -1,5 +1,7 @@
 //! Workloads that have caused long turns of the event loop, each at a size that the caller chooses.
 
+mod topics;
+
 use super::{Recorder, ScenarioCluster};
 use engine::host::{self, Session};
 use engine::ids::{MessageId, NodeId};
@@ -23,6 +25,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     ("queues", |recorder, size| many_queues_scenario(recorder, size / 10)),
     ("sessions", |recorder, size| many_sessions_scenario(recorder, (size / 50).min(99_000))),
     ("gap", receive_across_delayed),
+    ("topics", topics::fan_out),
+    ("expiry", topics::expiry_and_replay),
     ("log", catch_up_by_log),
     ("install", catch_up_by_snapshot),
 ];

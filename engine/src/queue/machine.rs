@@ -90,6 +90,15 @@ impl Queues {
         self.state.topic_infos(after)
     }
 
+    /// The most messages that a queue holds which subscribes to this topic. Looks at each subscription.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn fullest_queue_len(&self, topic: &str) -> u64 {
+        let fullest =
+            self.state.queues.find_topic(topic).and_then(|it| self.state.fullest_queue(it));
+        fullest.map_or(0, |(_, len)| len)
+    }
+
     /// The number of available messages in a queue; 0 if there is no such queue.
     #[must_use]
     pub fn available(&self, queue: &str) -> u64 {

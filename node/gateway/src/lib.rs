@@ -46,6 +46,8 @@ mod rest;
 mod routes;
 mod service;
 mod sqs;
+#[doc(hidden)]
+pub mod topic_forms;
 mod traffic;
 mod view;
 

@@ -29,3 +29,9 @@ pub use embed as machine;
 #[doc = include_str!("../../../docs/guide/rust.md")]
 #[doc(test(attr(allow(dead_code))))]
 struct Guide;
+
+/// Likewise for the page on topics.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/topics.md")]
+#[doc(test(attr(allow(dead_code))))]
+struct TopicsGuide;

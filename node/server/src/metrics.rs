@@ -8,7 +8,7 @@ use crate::security::{Security, SecurityCountsSnapshot};
 use engine::api::DamageStats;
 use engine::divergence::StateChecks;
 use engine::engine::{RoleName, Status};
-use engine::queue::{Query, QueueInfo, Queues, Reply};
+use engine::queue::{Query, QueueInfo, Queues, Reply, TopicInfo};
 use engine::raft::TimeoutStatus;
 use engine::replica::Replica;
 use engine::state_machine::StateMachine;
@@ -23,8 +23,10 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use std::fmt;
 
-/// Only this many queues, the first by name, get their own metrics: a scraper stores each series for weeks.
+/// Only this many queues, and as many topics, the first by name, get their own metrics: a scraper stores each series for weeks.
 const QUEUES_MAX: u32 = 1_000;
+/// A scrape runs on the node's loop, and so looks for the fullest queues among at most this many subscriptions.
+const SUBSCRIPTIONS_SEARCHED_MAX: u64 = 20_000;
 
 /// The name and help text of the metric of refused connections.
 #[rustfmt::skip] // As the tables below.
@@ -47,6 +49,9 @@ pub struct Sample {
     clocks: [ClockMetric; 10],
     /// Each queue with the size of its state in bytes, and its limit on that size.
     queues: Vec<(QueueInfo, (u64, Option<u64>))>,
+    topic_count: Option<u64>,
+    /// Each topic with the number of messages in its fullest queue.
+    topics: Vec<(TopicInfo, Option<u64>)>,
     usage: Usage,
     /// The resident memory of the process; read outside the node's thread.
     resident_bytes: Option<u64>,
@@ -108,6 +113,8 @@ impl Sample {
             timeout: replica.raft().timeout_status(),
             clocks: clock_metrics(now, replica),
             queues: Vec::new(),
+            topic_count: None,
+            topics: Vec::new(),
             usage: replica.usage(),
             resident_bytes: None,
             turned_away: security.map(|security| security.counters().read()),
@@ -129,7 +136,21 @@ impl Sample {
             (queue, bytes)
         };
         let counts = Some((machine.message_count(), machine.queue_count()));
-        Self { counts, queues: queues.into_iter().map(with_bytes).collect(), ..self }
+        let mut searched = 0;
+        let topics = machine.topics(None).take(QUEUES_MAX as usize).map(|topic| {
+            searched += topic.subscriptions;
+            let fullest = (searched <= SUBSCRIPTIONS_SEARCHED_MAX)
+                .then(|| machine.fullest_queue_len(&topic.name));
+            (topic, fullest)
+        });
+        let (topic_count, topics) = (Some(machine.topic_count()), topics.collect());
+        Self {
+            counts,
+            queues: queues.into_iter().map(with_bytes).collect(),
+            topic_count,
+            topics,
+            ..self
+        }
     }
 
     #[rustfmt::skip] // A table: a metric a line.
@@ -156,8 +177,9 @@ impl Sample {
             ("posthaste_confirmed_index", "last entry after which the node's state was that of a majority; 0 before the first comparison", Some(self.checks.confirmed_at.0)),
             ("posthaste_diverged_members", "members whose state differs from that of a majority", Some(self.checks.diverged.len() as u64)),
             ("posthaste_is_state_disputed", "1 if the states of the voters differ, and no majority has the same", Some(self.checks.disputed_at.is_some().into())),
-            ("posthaste_messages", "messages that wait or are leased, over all queues", self.counts.map(|(messages, _)| messages)),
+            ("posthaste_messages", "messages that wait or are leased, over all queues, and those that topics retain", self.counts.map(|(messages, _)| messages)),
             ("posthaste_queues", "queues that there are", self.counts.map(|(_, queues)| queues)),
+            ("posthaste_topics", "topics that there are", self.topic_count),
             ("posthaste_sessions", "open sessions of clients", Some(status.sessions as u64)),
             ("posthaste_waiting_requests", "requests that wait for their answer", Some(status.waiting_requests as u64)),
             ("posthaste_segments", "segment files", Some(self.segments)),
@@ -194,6 +216,20 @@ fn queue_metrics((queue, (bytes, share)): &(QueueInfo, (u64, Option<u64>))) -> [
         ("posthaste_queue_dead_lettered_total", "messages that went on to a dead-letter queue", Some(queue.dead_lettered_total)),
         ("posthaste_queue_state_bytes", "what the queue's messages, keys and settings count in the bytes of state", Some(*bytes)),
         ("posthaste_queue_share_bytes", "with this many bytes of state the queue refuses sends", *share),
+    ]
+}
+
+#[rustfmt::skip] // As above.
+fn topic_metrics((topic, fullest): &(TopicInfo, Option<u64>)) -> [Metric; 8] {
+    [
+        ("posthaste_topic_subscriptions", "subscriptions of the topic", Some(topic.subscriptions)),
+        ("posthaste_topic_replaying_subscriptions", "subscriptions that are replaying", Some(topic.replaying)),
+        ("posthaste_topic_published_total", "messages that were ever published to the topic", Some(topic.published_total)),
+        ("posthaste_topic_copies_total", "copies that its subscriptions ever made", Some(topic.copies_total)),
+        ("posthaste_topic_missed_total", "copies that had no queue to go to, or were dropped before a replay came to them", Some(topic.missed_total)),
+        ("posthaste_topic_retained_messages", "messages that the topic retains for replay", Some(topic.retained)),
+        ("posthaste_topic_retained_bytes", "bytes of the messages that it retains", Some(topic.retained_bytes)),
+        ("posthaste_topic_fullest_queue_messages", "messages in the subscribed queue that holds most", *fullest),
     ]
 }
 
@@ -256,19 +292,35 @@ impl Collector for Sample {
                 write_value(&mut metric.encode_family(&label)?, kind, value(pool))?;
             }
         }
-        // The samples of one metric must be adjacent.
-        let of_queues: Vec<_> = self.queues.iter().map(|it| (&it.0, queue_metrics(it))).collect();
-        let Some((_, first)) = of_queues.first() else { return Ok(()) };
-        for (at, (name, meaning, _)) in first.iter().enumerate() {
-            let (mut metric, kind) = describe(&mut encoder, name, meaning)?;
-            for (queue, metrics) in &of_queues {
-                let label = [("queue", queue.name.as_str())];
-                let Some(value) = metrics[at].2 else { continue };
-                write_value(&mut metric.encode_family(&label)?, kind, value)?;
-            }
-        }
-        Ok(())
+        encode_labelled(
+            &mut encoder,
+            "queue",
+            self.queues.iter().map(|it| (&it.0.name, queue_metrics(it))),
+        )?;
+        encode_labelled(
+            &mut encoder,
+            "topic",
+            self.topics.iter().map(|it| (&it.0.name, topic_metrics(it))),
+        )
     }
+}
+
+/// Writes the metrics of each queue or topic, with its name under `label`. The samples of one metric must be adjacent.
+fn encode_labelled<'a, const N: usize>(
+    encoder: &mut DescriptorEncoder<'_>,
+    label: &str,
+    all: impl Iterator<Item = (&'a String, [Metric; N])>,
+) -> fmt::Result {
+    let all: Vec<_> = all.collect();
+    let Some((_, first)) = all.first() else { return Ok(()) };
+    for (at, (name, meaning, _)) in first.iter().enumerate() {
+        let (mut metric, kind) = describe(encoder, name, meaning)?;
+        for (owner, metrics) in &all {
+            let Some(value) = metrics[at].2 else { continue };
+            write_value(&mut metric.encode_family(&[(label, owner.as_str())])?, kind, value)?;
+        }
+    }
+    Ok(())
 }
 
 /// Writes a metric's descriptor; its name determines its type.

@@ -41,7 +41,7 @@ pub use addresses::check_reach;
 pub use addresses::{check_no_loopback_mix, parse_address};
 pub use cluster_time::{describe_span, describe_time};
 #[doc(hidden)]
-pub use gateway::{console::state as console, doctor};
+pub use gateway::{console::state as console, doctor, topic_forms};
 pub use pages::write_pages;
 #[doc(hidden)]
 pub use server::escape;

@@ -47,13 +47,19 @@ impl State {
         Outcome::Topics(self.page(self.topic_infos(after).map(|it| (0, it)), max))
     }
 
-    pub(crate) fn describe_topic(&self, id: QueueId) -> Outcome {
-        let (queue, subscribers) = (&self.queues[id], &self.queues[id].topic().subscribers);
+    /// Of the queues that subscribe to a topic, the one that holds most messages, and their number.
+    pub(crate) fn fullest_queue(&self, topic: QueueId) -> Option<(&str, u64)> {
+        let subscribers = &self.queues[topic].topic().subscribers;
         self.messages.work.charge_with_limit(subscribers.len() as u64, subscribers.len() as u64);
         let targets = subscribers.values().filter_map(|it| match &it.settings.target {
-            Target::Queue(name) => Some((name, self.queues[self.queues.find(name)?].len())),
+            Target::Queue(name) => Some((&**name, self.queues[self.queues.find(name)?].len())),
             Target::Topic(_) => None,
         });
+        targets.min_by_key(|(_, len)| Reverse(*len))
+    }
+
+    pub(crate) fn describe_topic(&self, id: QueueId) -> Outcome {
+        let queue = &self.queues[id];
         let Retention { max_age_millis, max_bytes, max_messages, .. } = *queue.retention();
         let QueueSettings { attributes, tags, .. } =
             queue.meta.settings.as_deref().cloned().unwrap_or_default();
@@ -63,9 +69,7 @@ impl State {
             revision: queue.meta.revision,
             created: queue.meta.created,
             modified: queue.meta.modified,
-            fullest_queue: targets
-                .min_by_key(|(_, len)| Reverse(*len))
-                .map(|(name, len)| (name.clone(), len)),
+            fullest_queue: self.fullest_queue(id).map(|(name, len)| (name.into(), len)),
         };
         Outcome::Topic(description.into())
     }

@@ -52,6 +52,7 @@ pub(crate) struct Console {
     /// A reference point for converting local monotonic time to cluster time: an instant, and the cluster's time then.
     clock: Cell<(Instant, u64)>,
     watched_until: Cell<Instant>,
+    topic_count: Cell<u64>,
     /// Wakes the two background tasks when the console comes into use.
     wanted: Notify,
     /// Wakes the requests that wait for the first queue counters and health checks.
@@ -72,6 +73,7 @@ pub(crate) fn create_observer_and_starter()
             timeline,
             clock: Cell::new((Instant::now(), 0)),
             watched_until: Cell::new(Instant::now()),
+            topic_count: Cell::new(0),
             wanted: Notify::new(),
             updated: Notify::new(),
             rates: RefCell::default(),
@@ -122,6 +124,7 @@ impl Console {
         state.cluster = self.gateway.identity.cluster.to_string();
         state.node = self.gateway.identity.node.0;
         state.user = Some(caller.name.clone()).filter(|name| !name.is_empty());
+        state.topic_count = if query.may_observe() { self.topic_count.get() } else { 0 };
         if let Some(listing) = &mut *self.listing.borrow_mut() {
             state.queues = listing.page(&query, &rates);
             state.selected =
@@ -160,9 +163,14 @@ impl Console {
             (&self.gateway.node, Instant::now(), None::<QueueStatsSample>);
         loop {
             let read = node.inspect(|now, replica| {
-                (Instant::now(), timeline::cluster_time_millis(now, replica))
+                (
+                    (Instant::now(), timeline::cluster_time_millis(now, replica)),
+                    replica.machine().topic_count(),
+                )
             });
-            self.clock.set(read.await?);
+            let (clock, topic_count) = read.await?;
+            self.clock.set(clock);
+            self.topic_count.set(topic_count);
             let mut census = spare.take().unwrap_or_default().refresh(node).await?;
             self.rates.borrow_mut().record_sample(&mut census, start.elapsed().as_millis() as u64);
             let pause = SAMPLE_PAUSE_MIN.max(SAMPLE_PAUSE_PER_QUEUE * census.rows.len() as u32);

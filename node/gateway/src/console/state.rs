@@ -27,6 +27,8 @@ pub struct State {
     pub events: Vec<Event>,
     pub queues: QueuePage,
     pub selected: Option<QueueStats>,
+    #[serde(default)]
+    pub topic_count: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

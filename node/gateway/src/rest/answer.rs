@@ -5,7 +5,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use client::{CallError, QueueError, Refusal, Rejected};
 use engine::ids::Position;
-use engine::queue::{Invalid, Message};
+use engine::queue::{Invalid, Message, is_copy};
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderValue};
 use serde_json::{Value, json};
@@ -27,8 +27,9 @@ pub(super) fn bad_request(reason: impl Into<String>) -> Rejection {
 }
 
 /// Formats a message as JSON, with at most `body_max` bytes of its body. A body that is not UTF-8 goes in the field
-/// `body_base64`.
+/// `body_base64`. `queue` is where it was found; `None` if a topic retains it.
 pub(super) fn message(
+    queue: Option<&str>,
     message: &Message,
     position: Position,
     stored_at_millis: u64,
@@ -43,6 +44,9 @@ pub(super) fn message(
         "stored_at_millis": stored_at_millis,
         "body_bytes": message.body.len(),
     });
+    if is_copy(position) {
+        (value["topic"], value["queue"]) = (message.to.as_str().into(), queue.into());
+    }
     let shown = &message.body[..message.body.len().min(body_max)];
     if str::from_utf8(&message.body).is_ok() {
         value["body"] = shown.utf8_chunks().next().map_or("", |chunk| chunk.valid()).into();
@@ -79,8 +83,15 @@ impl From<QueueError> for Rejection {
     fn from(error: QueueError) -> Self {
         let status = match error {
             QueueError::Call(error) => return error.into(),
-            QueueError::Refused { refusal, .. } => match refusal {
-                Refusal::NoQueue | Refusal::NoRedrive => StatusCode::NOT_FOUND,
+            QueueError::Refused { refusal, .. }
+            | QueueError::TopicRefused { refusal, .. }
+            | QueueError::Aborted(refusal) => match refusal {
+                Refusal::NoQueue
+                | Refusal::NoRedrive
+                | Refusal::NoTopic
+                | Refusal::NoSubscription => StatusCode::NOT_FOUND,
+                Refusal::TooMuchWork { .. } => StatusCode::PAYLOAD_TOO_LARGE,
+                Refusal::Busy | Refusal::NeedsChoice => StatusCode::SERVICE_UNAVAILABLE,
                 Refusal::Reserved => StatusCode::BAD_REQUEST,
                 _ => StatusCode::CONFLICT,
             },

@@ -16,6 +16,8 @@ pub(super) enum Body {
     Batch,
     Handles,
     Settings,
+    Subscription,
+    Transaction,
 }
 
 impl Body {
@@ -24,18 +26,18 @@ impl Body {
             // Large enough to read options sent in the body by mistake, and answer with where they belong.
             Self::None => 4 << 10,
             // Large enough for a message of 1 MiB however it is escaped.
-            Self::Message | Self::Batch => 8 << 20,
+            Self::Message | Self::Batch | Self::Transaction => 8 << 20,
             // A handle has at most 52 characters; the rest is for quotes and indentation.
             Self::Handles => 128 * MESSAGES_PER_RECEIVE_MAX,
             // A JSON escape turns one byte into up to six.
-            Self::Settings => 8 * QUEUE_LABELS_BYTES_MAX,
+            Self::Settings | Self::Subscription => 8 * QUEUE_LABELS_BYTES_MAX,
         }
     }
 
     /// Refuses a caller who lacks the right that this kind of body requires, before the body is parsed.
     pub(super) async fn check_right(self, caller: &Caller, queue: &Queue) -> Result<(), Rejection> {
         let right = match self {
-            Self::None | Self::Message => return Ok(()),
+            Self::None | Self::Message | Self::Subscription | Self::Transaction => return Ok(()),
             Self::Batch => Right::Send,
             Self::Handles => Right::Receive,
             Self::Settings => Right::Manage,
@@ -51,12 +53,32 @@ impl Body {
                 never.send(NewMessage::default(), SendOptions::default()).await.map(drop)
             }
             Self::Handles => never.receive(1, ReceiveMode::Lease { millis: 1 }).await.map(drop),
-            Self::Settings | Self::None | Self::Message => {
-                never.set(QueueSettings::default()).await
-            }
+            Self::Settings
+            | Self::None
+            | Self::Message
+            | Self::Subscription
+            | Self::Transaction => never.set(QueueSettings::default()).await,
         };
         match answer {
             Ok(()) | Err(QueueError::Refused { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Like [`check_right`](Self::check_right), for a topic. Only a batch is large enough to be worth it.
+    pub(super) async fn check_right_on_topic(
+        self,
+        caller: &Caller,
+        topic: &str,
+    ) -> Result<(), Rejection> {
+        let may_publish =
+            caller.user.as_ref().is_none_or(|user| user.check_topic(Right::Send, topic).is_ok());
+        if self != Self::Batch || may_publish {
+            return Ok(());
+        }
+        let never = caller.client.topic(topic).provided(Precondition::Revision(u64::MAX));
+        match never.publish(NewMessage::default(), SendOptions::default()).await {
+            Ok(_) | Err(QueueError::TopicRefused { .. }) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }

@@ -4,9 +4,10 @@ use super::answer::{Answer, bad_request, message, ok};
 use super::call::{Call, message_id};
 use crate::caller::Caller;
 use crate::exchange::Rejection;
+use crate::topic_forms;
 use client::{Handle, Stored};
 use engine::access::Right;
-use engine::ids::{LogIndex, Position};
+use engine::ids::Position;
 use engine::limits::MESSAGES_PER_RECEIVE_MAX;
 use engine::queue::LeaseRef;
 use hyper::StatusCode;
@@ -15,25 +16,51 @@ use serde_json::{Value, json};
 const PAGE_SIZE_DEFAULT: u32 = 100;
 
 pub(super) async fn page(call: Call<'_>) -> Answer {
-    let (reader, queue) = (call.reader()?, call.queue.name());
+    let (reader, body_max) = (call.reader()?, body_max(&call)?);
+    let browse = async |after, max| Ok(reader.browse(call.queue.name(), after, max).await?.value);
+    let (found, mut page) = fetch_page(&call, browse).await?;
+    page["messages"] = messages_json_with_leases(&call, &found, body_max).await?.into();
+    ok(&page)
+}
+
+/// A page of the messages that a topic retains.
+pub(super) async fn retained(call: Call<'_>) -> Answer {
+    let (topic, body_max) = (call.topic(), body_max(&call)?);
+    let (found, mut page) =
+        fetch_page(&call, async |after, max| Ok(topic.browse(after, max).await?)).await?;
+    let json = |stored: &Stored| {
+        let mut value = stored_message_json(call.caller, None, stored, body_max);
+        // That of the publish, which a seek takes.
+        value["position"] = stored.place.to_string().into();
+        value
+    };
+    page["messages"] = found.iter().map(json).collect();
+    ok(&page)
+}
+
+fn body_max(call: &Call<'_>) -> Result<usize, Rejection> {
+    Ok(call.parameters.number("body_max", 0..=u32::MAX)?.unwrap_or(u32::MAX) as usize)
+}
+
+/// The messages of the requested page, and an object that says where the next begins.
+async fn fetch_page(
+    call: &Call<'_>,
+    browse: impl AsyncFn(Option<Position>, usize) -> Result<Vec<Stored>, Rejection>,
+) -> Result<(Vec<Stored>, Value), Rejection> {
     let after = call.parameters.text("after").map(parse_position).transpose()?;
     let max = call.parameters.number("max", 1..=MESSAGES_PER_RECEIVE_MAX as u32)?;
-    let body_max = call.parameters.number("body_max", 0..=u32::MAX)?.unwrap_or(u32::MAX);
-    let browse = async {
-        let found =
-            reader.browse(queue, after, max.unwrap_or(PAGE_SIZE_DEFAULT) as usize).await?.value;
+    let fetch = async {
+        let found = browse(after, max.unwrap_or(PAGE_SIZE_DEFAULT) as usize).await?;
         // A page with fewer messages than requested need not be the last: pages are limited in bytes too.
         let last = found.last().map(|last| last.place);
-        let has_more = last.is_some() && !reader.browse(queue, last, 1).await?.value.is_empty();
+        let has_more = last.is_some() && !browse(last, 1).await?.is_empty();
         Ok::<_, Rejection>((found, last.filter(|_| has_more)))
     };
-    let fetched = call.caller.fetch_within_budget(queue, browse, |(found, _)| {
+    let fetched = call.caller.fetch_within_budget(call.queue.name(), fetch, |(found, _)| {
         found.iter().map(|it| &it.message).collect()
     });
     let (found, next) = fetched.await?;
-    let mut page = json!({"next": next.map(|place| place.to_string())});
-    page["messages"] = messages_json_with_leases(&call, &found, body_max as usize).await?.into();
-    ok(&page)
+    Ok((found, json!({"next": next.map(|place| place.to_string())})))
 }
 
 pub(super) async fn get(call: Call<'_>) -> Answer {
@@ -63,9 +90,7 @@ fn message_not_found(Call { queue, id, .. }: &Call<'_>) -> Rejection {
 }
 
 fn parse_position(text: &str) -> Result<Position, Rejection> {
-    let place = text.split_once('.').and_then(|(index, offset)| {
-        Some(Position { index: LogIndex(index.parse().ok()?), offset: offset.parse().ok()? })
-    });
+    let place = topic_forms::parse_position(text);
     place.ok_or_else(|| bad_request(format!("after: `{text}` is not the `next` of a page")))
 }
 
@@ -75,8 +100,11 @@ async fn messages_json_with_leases(
     found: &[Stored],
     body_max: usize,
 ) -> Result<Vec<Value>, Rejection> {
-    let mut values =
-        Vec::from_iter(found.iter().map(|it| stored_message_json(call.caller, it, body_max)));
+    let mut values = Vec::from_iter(
+        found
+            .iter()
+            .map(|it| stored_message_json(call.caller, Some(call.queue.name()), it, body_max)),
+    );
     let user = call.caller.user.as_ref();
     let may = |right| user.is_none_or(|user| user.check(right, call.queue.name()).is_ok());
     let sees_leases =
@@ -107,9 +135,19 @@ async fn messages_json_with_leases(
     Ok(values)
 }
 
-fn stored_message_json(caller: &Caller, it: &Stored, body_max: usize) -> Value {
-    let mut value =
-        message(&it.message, it.receipt.position, caller.utc_millis(it.receipt.stamp), body_max);
+fn stored_message_json(
+    caller: &Caller,
+    queue: Option<&str>,
+    it: &Stored,
+    body_max: usize,
+) -> Value {
+    let mut value = message(
+        queue,
+        &it.message,
+        it.receipt.position,
+        caller.utc_millis(it.receipt.stamp),
+        body_max,
+    );
     value["attempts"] = it.attempts.into();
     value["until_millis"] = it.unavailable_until.map(|until| caller.utc_millis(until)).into();
     value["state"] = it.unavailable_until.map_or("available", |_| "unavailable").into();

@@ -6,7 +6,7 @@ use super::parameters::Parameters;
 use crate::caller::Caller;
 use crate::exchange::{Rejection, Request};
 use crate::gateway::Gateway;
-use client::{Queue, ReadFrom, Reader};
+use client::{Queue, ReadFrom, Reader, Topic};
 use engine::ids::MessageId;
 use hyper::StatusCode;
 
@@ -15,7 +15,7 @@ pub(super) struct Call<'a> {
     pub(super) gateway: &'a Gateway,
     pub(super) request: &'a Request,
     pub(super) caller: &'a Caller,
-    /// The queue named by the `{queue}` segment of the request's path.
+    /// The queue named by the second segment of the request's path; see also [`topic`](Self::topic).
     pub(super) queue: Queue,
     /// The `{id}` segment of the request's path.
     pub(super) id: &'a str,
@@ -24,6 +24,11 @@ pub(super) struct Call<'a> {
 }
 
 impl Call<'_> {
+    /// The topic named by the second segment of the request's path.
+    pub(super) fn topic(&self) -> Topic {
+        self.caller.client.topic(self.queue.name())
+    }
+
     /// Parses the body, whatever its content type: `curl -d` labels every body as a form.
     pub(super) fn parse<T>(
         &self,

@@ -52,12 +52,21 @@ pub(super) async fn receive(call: Call<'_>) -> Answer {
 
 fn delivery(
     call: &Call<'_>,
-    Received { delivery, stamp, .. }: &Received,
+    Received { delivery, stamp, origin, .. }: &Received,
     mode: ReceiveMode,
 ) -> Value {
     let stored_at = call.caller.utc_millis(*stamp);
-    let mut value = message(&delivery.message, delivery.handle.0.position, stored_at, usize::MAX);
+    let mut value = message(
+        Some(call.queue.name()),
+        &delivery.message,
+        delivery.handle.0.position,
+        stored_at,
+        usize::MAX,
+    );
     value["attempts"] = delivery.attempt.into();
+    if let Some(origin) = origin {
+        value["subscription"] = origin.subscription.into();
+    }
     if mode != ReceiveMode::Take {
         value["handle"] = delivery.handle.to_string().into();
         value["leased_until_millis"] = call.caller.utc_millis(delivery.leased_until).into();

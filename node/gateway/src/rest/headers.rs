@@ -3,6 +3,7 @@
 use super::body::Body;
 use crate::exchange::{Rejection, Request, header};
 use engine::ids::MessageId;
+use engine::queue::CallId;
 use hyper::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH, TRANSFER_ENCODING};
 use hyper::{StatusCode, Version};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
@@ -82,6 +83,11 @@ impl IdempotencyHash {
             hash.update(part);
         }
         Some(Self(hash.digest128()))
+    }
+
+    /// The idempotency key of the request as a whole.
+    pub(super) fn call_id(self) -> CallId {
+        CallId(self.0.to_le_bytes())
     }
 
     /// Derives the id of the request's message at this index. The engine deduplicates messages by id.

@@ -15,6 +15,9 @@ mod parameters;
 mod queues;
 mod send;
 mod settings;
+mod subscriptions;
+mod topics;
+mod transactions;
 
 pub(crate) use parameters::Parameters;
 
@@ -40,7 +43,7 @@ type Route = (&'static str, &'static str, &'static [&'static str], Body, Handler
 
 #[rustfmt::skip] // A table: a route a line.
 const ROUTES: &[Route] = &[
-    ("POST", "/queues/{queue}/messages", &["id", "from", "header", "delay", "group", "key", "key_window"], Body::Message, |it| Box::pin(send::send_one(it))),
+    ("POST", "/queues/{queue}/messages", &["id", "from", "header", "delay", "group", "key", "key_window", "priority", "ttl"], Body::Message, |it| Box::pin(send::send_one(it))),
     ("POST", "/queues/{queue}/batch", &[], Body::Batch, |it| Box::pin(send::batch(it))),
     ("POST", "/queues/{queue}/receive", &["max", "wait", "lease", "take"], Body::None, |it| Box::pin(deliveries::receive(it))),
     ("POST", "/queues/{queue}/ack", &["handle"], Body::Handles, |it| Box::pin(deliveries::ack(it))),
@@ -57,17 +60,37 @@ const ROUTES: &[Route] = &[
     ("POST", "/queues/{queue}/purge", &[], Body::None, |it| Box::pin(queues::purge(it))),
     ("POST", "/queues/{queue}/redrives", &["to", "per_second"], Body::None, |it| Box::pin(queues::redrive(it))),
     ("DELETE", "/queues/{queue}/redrives/{id}", &[], Body::None, |it| Box::pin(queues::cancel_redrive(it))),
+    ("POST", "/topics/{topic}/messages", &["id", "from", "header", "delay", "group", "key", "key_window", "priority", "ttl", "subject"], Body::Message, |it| Box::pin(send::publish_one(it))),
+    ("POST", "/topics/{topic}/batch", &[], Body::Batch, |it| Box::pin(send::publish_batch(it))),
+    ("GET", "/topics/{topic}/messages", &["after", "max", "body_max"], Body::None, |it| Box::pin(browse::retained(it))),
+    ("GET", "/topics", &["after", "max"], Body::None, |it| Box::pin(topics::list(it))),
+    ("PUT", "/topics/{topic}", &[], Body::Settings, |it| Box::pin(topics::create(it))),
+    ("GET", "/topics/{topic}", &[], Body::None, |it| Box::pin(topics::describe(it))),
+    ("PATCH", "/topics/{topic}", &[], Body::Settings, |it| Box::pin(topics::change(it))),
+    ("DELETE", "/topics/{topic}", &[], Body::None, |it| Box::pin(topics::delete(it))),
+    ("GET", "/topics/{topic}/subscriptions", &["after", "max"], Body::None, |it| Box::pin(subscriptions::list(it))),
+    ("POST", "/topics/{topic}/subscriptions", &["from"], Body::Subscription, |it| Box::pin(subscriptions::create(it))),
+    ("GET", "/topics/{topic}/subscriptions/{id}", &[], Body::None, |it| Box::pin(subscriptions::describe(it))),
+    ("PUT", "/topics/{topic}/subscriptions/{id}", &[], Body::Subscription, |it| Box::pin(subscriptions::replace(it))),
+    ("DELETE", "/topics/{topic}/subscriptions/{id}", &[], Body::None, |it| Box::pin(subscriptions::delete(it))),
+    ("POST", "/topics/{topic}/subscriptions/{id}/seek", &["from", "purge"], Body::None, |it| Box::pin(subscriptions::seek(it))),
+    ("POST", "/transactions", &[], Body::Transaction, |it| Box::pin(transactions::commit(it))),
 ];
 
 /// The body size limit for a request whose headers do not identify it as SQS. The limit is lower than for SQS only
-/// under `/queues/`: on other paths the body may be an unsigned SQS form.
+/// on the paths of this API: on other paths the body may be an unsigned SQS form.
 pub(crate) fn body_bytes_max(method: &Method, path: &str) -> usize {
     match ROUTES.iter().find(|route| route.0 == method.as_str() && matches_template(route.1, path))
     {
         Some((.., body, _)) => body.bytes_max(),
-        None if path.starts_with("/queues/") => Body::None.bytes_max(),
+        None if is_own_path(path) => Body::None.bytes_max(),
         None => Body::Message.bytes_max(),
     }
+}
+
+/// Whether a path is one of this API, whatever its body looks like.
+pub(crate) fn is_own_path(path: &str) -> bool {
+    path.starts_with("/queues/") || path.starts_with("/topics/") || path == "/transactions"
 }
 
 /// Answers any request, if only with an error that points to the valid routes. `is_page` is true if the console serves
@@ -96,7 +119,10 @@ pub(crate) async fn answer(gateway: &Gateway, request: &Request, is_page: bool) 
     if !parameters.flag("stale")? {
         gateway.await_level_agreement().await;
     }
-    body.check_right(&caller, &queue).await?;
+    match segment(1) {
+        "topics" => body.check_right_on_topic(&caller, queue.name()).await?,
+        _ => body.check_right(&caller, &queue).await?,
+    }
     handler(Call {
         gateway,
         request,
@@ -129,7 +155,7 @@ fn queue_name(segment: &str) -> Result<String, Rejection> {
     // `=..`.
     let segment = if matches!(segment, "=." | "=..") { &segment[1..] } else { segment };
     let name = percent_decode_str(segment).decode_utf8();
-    Ok(name.map_err(|_| bad_request(format!("the queue name `{segment}` is not UTF-8")))?.into())
+    Ok(name.map_err(|_| bad_request(format!("the name `{segment}` is not UTF-8")))?.into())
 }
 
 /// Lists the methods that a path allows, as the answer to `OPTIONS` or as a refusal.

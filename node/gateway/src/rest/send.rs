@@ -1,20 +1,21 @@
-//! Sends: one message as the request's body, or a batch as JSON.
+//! Sends and publishes: one message as the request's body, or a batch as JSON.
 
 use super::answer::{Answer, bad_request, ok};
 use super::call::{Call, message_id};
 use super::headers::{self, IdempotencyHash};
-use super::json::{self, BoundedList};
+use super::json::{self, BoundedList, JsonInteger};
 use super::parameters::parse_duration_millis;
 use crate::budget::PARSED_BYTES_MAX;
 use crate::exchange::Rejection;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use client::{Accepted, NewMessage, SendOptions};
+use client::{Accepted, NewMessage, Published, SendOptions};
 use engine::limits::{MESSAGES_PER_SEND_MAX, OPERATION_HEADERS_MAX};
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::marker::PhantomData;
+use tokio::sync::SemaphorePermit;
 
 /// The default deduplication window of a key: five minutes, as in SQS.
 const DEDUP_WINDOW_MILLIS_DEFAULT: u64 = 5 * 60 * 1_000;
@@ -33,7 +34,13 @@ struct Batch {
 /// One message as given in a send request, before validation.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct MessageInput {
+pub(super) struct MessageInput {
+    /// Where it goes; only in a transaction.
+    pub(super) queue: Option<String>,
+    pub(super) topic: Option<String>,
+    subject: Option<String>,
+    priority: Option<JsonInteger<u8>>,
+    ttl: Option<String>,
     body: Option<String>,
     body_base64: Option<String>,
     id: Option<String>,
@@ -46,7 +53,12 @@ struct MessageInput {
 }
 
 impl MessageInput {
-    fn parse(self) -> Result<(NewMessage, SendOptions), Rejection> {
+    pub(super) fn parse(self) -> Result<(NewMessage, SendOptions), Rejection> {
+        if self.queue.is_some() || self.topic.is_some() {
+            return Err(bad_request(
+                "only the messages of POST /transactions name a `queue` or `topic`",
+            ));
+        }
         let body = match (self.body, self.body_base64) {
             (None, None) => {
                 return Err(bad_request(
@@ -68,6 +80,8 @@ impl MessageInput {
         let mut options = SendOptions::default();
         options.delay_millis =
             parse_duration_millis("delay", self.delay.as_deref())?.unwrap_or_default();
+        options.priority = self.priority.map_or(0, |it| it.0);
+        options.ttl_millis = parse_duration_millis("ttl", self.ttl.as_deref())?;
         options.group = self.group;
         options.key = self.key.map(|key| (key, window.unwrap_or(DEDUP_WINDOW_MILLIS_DEFAULT)));
         let id = self.id.as_deref().map(message_id).transpose()?;
@@ -78,11 +92,29 @@ impl MessageInput {
                 ))
             })?;
         let from = self.from.unwrap_or_default();
-        Ok((NewMessage { id, from, to: String::new(), headers, body }, options))
+        let message = NewMessage { id, from, to: String::new(), headers, body };
+        Ok((self.subject.into_iter().fold(message, NewMessage::subject), options))
     }
 }
 
 pub(super) async fn send_one(call: Call<'_>) -> Answer {
+    let send =
+        async |message, options| Ok(receipt(&call, &call.queue.send(message, options).await?));
+    put_one(&call, send).await
+}
+
+pub(super) async fn publish_one(call: Call<'_>) -> Answer {
+    let publish = async |message, options| {
+        Ok(published(&call, &call.topic().publish(message, options).await?))
+    };
+    put_one(&call, publish).await
+}
+
+/// Makes a message of the request, and answers with what `put` returns for it.
+async fn put_one(
+    call: &Call<'_>,
+    put: impl AsyncFnOnce(NewMessage, SendOptions) -> Result<Value, Rejection>,
+) -> Answer {
     let text = |name| call.parameters.text(name).map(str::to_owned);
     let header = |text: &str| match text.split_once('=') {
         Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
@@ -96,18 +128,21 @@ pub(super) async fn send_one(call: Call<'_>) -> Answer {
         group: text("group"),
         key: text("key"),
         key_window: text("key_window"),
+        priority: call.parameters.number("priority", 0..=255)?.map(|it| JsonInteger(it as u8)),
+        ttl: text("ttl"),
         ..MessageInput::default()
     };
     let (mut message, options) = draft.parse()?;
     message.headers = call.parameters.all("header").map(header).collect::<Result<_, _>>()?;
+    let mut message = text("subject").into_iter().fold(message, NewMessage::subject);
     for pair in headers::content_headers(call.request) {
         inherit_headers(&mut message, &options, &[pair]);
     }
     inherit_headers(&mut message, &options, &headers::trace_headers(call.request));
-    let id = message.id.or_else(|| Some(idempotency_hash(&call)?.message_id(0)));
+    let id = message.id.or_else(|| Some(idempotency_hash(call)?.message_id(0)));
     let id = id.unwrap_or_else(|| call.caller.client.mint_id());
-    match call.queue.send(message.id(id).body(call.body), options).await.map_err(Rejection::from) {
-        Ok(accepted) => ok(&receipt(&call, &accepted)),
+    match put(message.id(id).body(call.body), options).await {
+        Ok(receipt) => ok(&receipt),
         Err(Rejection { status: status @ StatusCode::GATEWAY_TIMEOUT, reason }) => {
             Err(Rejection::new(status, format!("{reason}; the id is {id}")))
         }
@@ -116,24 +151,42 @@ pub(super) async fn send_one(call: Call<'_>) -> Answer {
 }
 
 pub(super) async fn batch(call: Call<'_>) -> Answer {
+    let ((), messages, _room) = read_messages(&call, |body| Ok(((), parse_batch(body)?))).await?;
+    let accepted = call.queue.send_many(messages).await?;
+    ok(&json!({"receipts": Value::from_iter(accepted.iter().map(|it| receipt(&call, it)))}))
+}
+
+pub(super) async fn publish_batch(call: Call<'_>) -> Answer {
+    let ((), messages, _room) = read_messages(&call, |body| Ok(((), parse_batch(body)?))).await?;
+    let all = call.topic().publish_many(messages).await?;
+    ok(&json!({"receipts": Value::from_iter(all.iter().map(|it| published(&call, it)))}))
+}
+
+pub(super) type Messages = Vec<(NewMessage, SendOptions)>;
+
+/// Parses a body with messages and something else, gives the messages their ids and trace headers, and reserves the
+/// memory that they take.
+pub(super) async fn read_messages<'a, T>(
+    call: &Call<'a>,
+    parse: fn(&[u8]) -> Result<(T, Messages), Rejection>,
+) -> Result<(T, Messages, Option<SemaphorePermit<'a>>), Rejection> {
     let trace = headers::trace_headers(call.request);
-    let mut messages = call.parse(parse_batch)?;
+    let mut parsed = call.parse(parse)?;
     let excess =
-        overhead_bytes(&messages, &trace).saturating_sub(call.body.len()).min(PARSED_BYTES_MAX);
+        overhead_bytes(&parsed.1, &trace).saturating_sub(call.body.len()).min(PARSED_BYTES_MAX);
     let room = &call.gateway.parsed_bytes;
-    let mut _taken = room.try_acquire_many(excess as u32).ok();
-    if _taken.is_none() && excess > PARSED_BYTES_WITHOUT_RESERVATION_MAX {
-        drop(messages);
-        _taken = room.acquire_many(excess as u32).await.ok();
-        messages = call.parse(parse_batch)?;
+    let mut taken = room.try_acquire_many(excess as u32).ok();
+    if taken.is_none() && excess > PARSED_BYTES_WITHOUT_RESERVATION_MAX {
+        drop(parsed);
+        taken = room.acquire_many(excess as u32).await.ok();
+        parsed = call.parse(parse)?;
     }
-    let idempotent = idempotency_hash(&call);
+    let ((other, mut messages), idempotent) = (parsed, idempotency_hash(call));
     for (index, (message, options)) in messages.iter_mut().enumerate() {
         inherit_headers(message, options, &trace);
         message.id = message.id.or(idempotent.map(|it| it.message_id(index)));
     }
-    let accepted = call.queue.send_many(messages).await?;
-    ok(&json!({"receipts": Value::from_iter(accepted.iter().map(|it| receipt(&call, it)))}))
+    Ok((other, messages, taken))
 }
 
 pub(super) fn parse_batch(body: &[u8]) -> Result<Vec<(NewMessage, SendOptions)>, Rejection> {
@@ -153,7 +206,7 @@ fn overhead_bytes(messages: &[(NewMessage, SendOptions)], inherited: &[(String, 
     messages.len() * (MESSAGE_OVERHEAD_BYTES + inherited) + own
 }
 
-fn idempotency_hash(call: &Call<'_>) -> Option<IdempotencyHash> {
+pub(super) fn idempotency_hash(call: &Call<'_>) -> Option<IdempotencyHash> {
     IdempotencyHash::from_request(call.request, &call.caller.name, call.queue.name())
 }
 
@@ -165,6 +218,12 @@ fn inherit_headers(message: &mut NewMessage, options: &SendOptions, headers: &[(
     if count <= OPERATION_HEADERS_MAX && !headers.iter().any(|(name, _)| has(name)) {
         message.headers.extend_from_slice(headers);
     }
+}
+
+pub(super) fn published(call: &Call<'_>, published: &Published) -> Value {
+    let mut value = receipt(call, &published.accepted);
+    value["copies"] = published.copies.into();
+    value
 }
 
 fn receipt(call: &Call<'_>, Accepted { id, sent }: &Accepted) -> Value {

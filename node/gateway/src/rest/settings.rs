@@ -25,6 +25,9 @@ pub(super) fn with_settings(mut value: Value, settings: &QueueSettings) -> Value
     value["dead_letter"] = settings.retention.dead_letter.as_deref().into();
     value["max_unused_ms"] = settings.unused_millis_max.into();
     value["share_bytes"] = settings.share_bytes.into();
+    value["copy_delay_ms"] = settings.copy_delay_millis.into();
+    value["expired_to"] = settings.expired_to.as_deref().into();
+    value["abandon_after_ms"] = settings.abandon_after_millis.into();
     value["grouped"] = settings.grouped.into();
     value["paused"] = settings.paused.into();
     value["tags"] = json!(settings.tags);
@@ -65,6 +68,13 @@ impl<'a> Visitor<'a> for SettingsUpdateVisitor<'_> {
                 "dead_letter" => settings.retention.dead_letter = value(map, &name)?,
                 "max_unused_ms" => settings.unused_millis_max = next_optional_integer(map, &name)?,
                 "share_bytes" => settings.share_bytes = next_optional_integer(map, &name)?,
+                "copy_delay_ms" => {
+                    settings.copy_delay_millis = next_optional_integer(map, &name)?.unwrap_or(0)
+                }
+                "expired_to" => settings.expired_to = value(map, &name)?,
+                "abandon_after_ms" => {
+                    settings.abandon_after_millis = next_optional_integer(map, &name)?
+                }
                 "grouped" => settings.grouped = value(map, &name)?,
                 "paused" => settings.paused = value(map, &name)?,
                 "tags" => settings.tags = value::<_, Tags>(map, &name)?.0,
@@ -92,7 +102,7 @@ fn next_optional_integer<'a, A: MapAccess<'a>, T: TryFrom<u64>>(
 }
 
 #[derive(Default)]
-struct Tags(BTreeMap<String, String>);
+pub(super) struct Tags(pub(super) BTreeMap<String, String>);
 
 impl<'a> Deserialize<'a> for Tags {
     fn deserialize<D: Deserializer<'a>>(parser: D) -> Result<Self, D::Error> {

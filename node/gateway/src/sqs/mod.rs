@@ -37,14 +37,14 @@ use tokio::time::Instant;
 
 const TARGET_HEADER: &str = "x-amz-target";
 
-/// Whether a request is for SQS. The path does not matter, except that an unsigned form under `/queues/` is the body of
-/// a REST send.
+/// Whether a request is for SQS. The path does not matter, except that an unsigned form on a path of plain HTTP is
+/// the body of a message.
 pub(crate) fn is_sqs_request(request: &Request) -> bool {
     let names_action =
         |form: &[u8]| form.split(|byte| *byte == b'&').any(|pair| pair.starts_with(b"Action="));
     protocol_of(request) == Protocol::Json
         || is_signed(request)
-        || !request.uri().path().starts_with("/queues/")
+        || !crate::rest::is_own_path(request.uri().path())
             && query_and_body(request).into_iter().any(names_action)
 }
 

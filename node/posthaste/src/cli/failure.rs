@@ -64,9 +64,12 @@ impl From<QueueError> for Failure {
     fn from(error: QueueError) -> Self {
         match error {
             QueueError::Call(error) => Self::Call(error),
-            QueueError::Refused { refusal: Refusal::NoQueue | Refusal::NoRedrive, .. } => {
-                Self::Nothing(error.to_string())
+            QueueError::Refused { refusal: Refusal::NoQueue | Refusal::NoRedrive, .. }
+            | QueueError::TopicRefused {
+                refusal: Refusal::NoTopic | Refusal::NoSubscription,
+                ..
             }
+            | QueueError::Aborted(Refusal::LeaseLost { .. }) => Self::Nothing(error.to_string()),
             error => Self::Refused(error.to_string()),
         }
     }

@@ -119,8 +119,8 @@ fn with_utc_timestamps(mut stored: Stored, printer: Printer) -> Stored {
 }
 
 /// A stored message and its metadata as JSON.
-fn stored_message_json(stored: &Stored, metadata: &Metadata) -> (Value, MetadataText) {
-    let mut value = message_json(&stored.message);
+fn stored_message_json(queue: &str, stored: &Stored, metadata: &Metadata) -> (Value, MetadataText) {
+    let mut value = message_json(&stored.message, stored.receipt.position, Some(queue));
     value["position"] = json!(stored.receipt.position.to_string());
     value["attempts"] = json!(stored.attempts);
     value["attempt"] = json!(stored.attempts);
@@ -146,7 +146,7 @@ pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Out
         return Ok(printer.write_raw(&message.body)?);
     }
     let (value, MetadataText { within, sender }) =
-        stored_message_json(&stored, &Metadata::fetch(client).await);
+        stored_message_json(&args.queue, &stored, &Metadata::fetch(client).await);
     let mut lines = vec![
         format!("id           {}", message.id),
         format!("from         {}{sender}", escape(message.from.as_bytes())),
@@ -156,6 +156,7 @@ pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Out
         format!("attempts     {}", stored.attempts),
         format!("unavailable  {}", stored.unavailable_until.map_or("no".into(), format_deadline)),
     ];
+    lines.extend(stored.topic().map(|topic| format!("topic        {}", escape(topic.as_bytes()))));
     for (key, value) in &message.headers {
         lines.push(format!("header       {}={}", escape(key.as_bytes()), escape(value.as_bytes())));
     }
@@ -202,7 +203,7 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
             stored.unavailable_until.map_or("available".to_owned(), format_deadline_without_date),
             escape(&stored.message.body).chars().take(PREVIEW_CHARS).collect(),
         ];
-        (stored_message_json(stored, &metadata).0, cells)
+        (stored_message_json(&args.queue, stored, &metadata).0, cells)
     });
     Ok(printer.table_truncated(&["id", "attempts", "state", "body"], rows)?)
 }

@@ -22,8 +22,10 @@ mod send;
 mod settings;
 mod settle;
 mod status;
+mod subscribe;
 mod time;
 mod top;
+mod topic;
 mod users;
 mod values;
 
@@ -51,6 +53,7 @@ What to look at:
   top       the cluster, live: its nodes, and its queues with their rates
   list      queues: how many messages wait, are leased, are delayed
   queues    queues: their limits, their bytes, and what went over a limit
+  topics    topics: their subscriptions, copies and retained messages
   nodes     nodes: which one leads, and which ones this client reaches
   members   nodes: their roles and progress, as the leader sees them
   status    nodes: the status that each reports; `status N` shows one in full
@@ -108,6 +111,8 @@ struct GlobalArgs {
 enum Command {
     /// Send a message, a file, or one message for each line of standard input
     Send(send::SendArgs),
+    /// Publish a message to a topic: each queue whose subscription takes it gets a copy
+    Publish(send::PublishArgs),
     /// Receive messages, oldest first
     Receive(receive::ReceiveArgs),
     /// Acknowledge received messages: they are removed
@@ -127,6 +132,17 @@ enum Command {
     /// Create, show, configure, pause or delete a queue, or move its dead letters back
     #[command(subcommand)]
     Queue(queue::QueueCommand),
+    /// Give a queue a copy of what is published to a topic; creates both if need be
+    Subscribe(subscribe::SubscribeArgs),
+    /// End a queue's subscriptions to a topic; the copies that it has stay
+    Unsubscribe(subscribe::SubscriberArgs),
+    /// Replay what a topic retains to a queue that subscribes to it
+    Seek(subscribe::SeekArgs),
+    /// List the topics with their counters
+    Topics,
+    /// Create, show, configure, browse or delete a topic
+    #[command(subcommand)]
+    Topic(topic::TopicCommand),
     /// Delete messages by id
     Delete(inspect::DeleteArgs),
     /// Delete all messages of a queue
@@ -232,14 +248,8 @@ async fn run(shared: &GlobalArgs, command: Command, printer: Printer) -> Outcome
         Command::Man(args) => pages::man(&args, printer),
         Command::Version => pages::version(printer),
         Command::Pass(command) => users::run_pass_command(shared, &command, printer).await,
-        Command::Send(args) => {
-            let load = args.load()?;
-            let client = shared.connect(Options::default()).await?;
-            let printer = time::utc_printer(&client, printer).await;
-            let outcome = send::send(&client, args, load, printer).await;
-            client.close(CLOSE_TIMEOUT).await;
-            outcome
-        }
+        Command::Send(args) => send(shared, args.into(), printer).await,
+        Command::Publish(args) => send(shared, args.into(), printer).await,
         command => {
             let client = shared.connect(Options::default()).await?;
             let outcome = run_with_client(&client, shared, command, printer).await;
@@ -247,6 +257,15 @@ async fn run(shared: &GlobalArgs, command: Command, printer: Printer) -> Outcome
             outcome
         }
     }
+}
+
+async fn send(shared: &GlobalArgs, sending: send::Sending, printer: Printer) -> Outcome {
+    let load = sending.load()?;
+    let client = shared.connect(Options::default()).await?;
+    let printer = time::utc_printer(&client, printer).await;
+    let outcome = send::send(&client, sending, load, printer).await;
+    client.close(CLOSE_TIMEOUT).await;
+    outcome
 }
 
 /// Timeout for closing the session.
@@ -265,6 +284,7 @@ async fn run_with_client(
             | Command::Browse(_)
             | Command::List(_)
             | Command::Queue(_)
+            | Command::Topic(_)
     );
     let printer = if shows_stamps { time::utc_printer(client, printer).await } else { printer };
     match command {
@@ -277,6 +297,11 @@ async fn run_with_client(
         Command::List(args) => inspect::list(client, args, printer).await,
         Command::Queues => queues::queues(client, printer).await,
         Command::Queue(command) => queue::run(client, command, printer).await,
+        Command::Subscribe(args) => subscribe::subscribe(client, args, printer).await,
+        Command::Unsubscribe(args) => subscribe::unsubscribe(client, args, printer).await,
+        Command::Seek(args) => subscribe::seek(client, args, printer).await,
+        Command::Topics => topic::list(client, printer).await,
+        Command::Topic(command) => topic::run(client, command, printer).await,
         Command::Delete(args) => inspect::delete(client, args, printer).await,
         Command::Purge(args) => inspect::purge(client, args, printer).await,
         Command::Nodes(args) => inspect::nodes(client, args, printer).await,
@@ -296,6 +321,7 @@ async fn run_with_client(
         | Command::Completions(_)
         | Command::Man(_)
         | Command::Pass(_)
+        | Command::Publish(_)
         | Command::Send(_)
         | Command::Version => unreachable!("`run` handles these commands"),
     }

@@ -5,7 +5,8 @@ use anstream::{AutoStream, ColorChoice};
 use anstyle::{AnsiColor, Style};
 use comfy_table::{ColumnConstraint, ContentArrangement, Row, Table, Width, presets};
 use engine::hlc::Hlc;
-use engine::queue::Message;
+use engine::ids::Position;
+use engine::queue::{Message, is_copy};
 use engine::timekeeping::Timeline;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use node::cli::escape::needs_escaping;
@@ -276,8 +277,8 @@ impl Drop for WaitProgress {
     }
 }
 
-/// A message as JSON; a body that is not UTF-8 is in `body_base64` instead of `body`.
-pub(super) fn message_json(message: &Message) -> Value {
+/// A message as JSON; a body that is not UTF-8 is in `body_base64` instead of `body`. `queue` is where it was found.
+pub(super) fn message_json(message: &Message, position: Position, queue: Option<&str>) -> Value {
     let mut value = json!({
         "id": message.id.to_string(),
         "queue": message.to,
@@ -286,6 +287,9 @@ pub(super) fn message_json(message: &Message) -> Value {
         "sent_at_millis": message.sent_at.millis(),
         "headers": message.headers,
     });
+    if is_copy(position) {
+        (value["topic"], value["queue"]) = (json!(message.to), json!(queue));
+    }
     match std::str::from_utf8(&message.body) {
         Ok(text) => value["body"] = json!(text),
         Err(_) => value["body_base64"] = json!(base64(&message.body)),
@@ -341,8 +345,11 @@ mod tests {
             headers: Vec::new(),
             body: body.to_vec(),
         };
-        assert_eq!(message_json(&message("grüße\n".as_bytes()))["body"], "grüße\n");
-        let binary = message_json(&message(b"\xff\x00"));
+        assert_eq!(
+            message_json(&message("grüße\n".as_bytes()), Position::default(), None)["body"],
+            "grüße\n"
+        );
+        let binary = message_json(&message(b"\xff\x00"), Position::default(), None);
         assert_eq!(binary["body_base64"], "/wA=");
         assert_eq!(binary.get("body"), None);
     }

@@ -30,6 +30,8 @@ pub(super) enum QueueCommand {
     /// A message that was delivered --max-deliveries times under a lease and comes back goes to the end of
     /// the queue that --dead-letter names; without one it is dropped.
     Set(SetArgs),
+    /// Change where expired messages go, the delay of copies, or when the queue is abandoned; the rest stays
+    Change(ChangeArgs),
     /// Add, change or remove tags
     Tag(TagArgs),
     /// Set the memory that a queue may take, at which it refuses sends and drops nothing
@@ -68,9 +70,52 @@ pub(super) struct CreateArgs {
     /// Refuse sends while the queue takes this much of the cluster's memory, like 64M
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     share: Option<u64>,
+    #[command(flatten)]
+    more: ChangeableArgs,
     /// Tag as key=value; may be given several times
     #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = parse_tag)]
     tags: Vec<(String, String)>,
+}
+
+#[derive(Args, Debug)]
+#[group(id = "changeable")]
+struct ChangeableArgs {
+    /// Queue that gets what --max-age or a time to live removes
+    #[arg(long, value_name = "QUEUE")]
+    expired_to: Option<String>,
+    /// Delay copies from topics that have no delay of their own; at most 14d
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    copy_delay: Option<Duration>,
+    /// Delete the queue, with its messages and subscriptions, once no receiver has come for this long
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    abandon_after: Option<Duration>,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct ChangeArgs {
+    /// Name of the queue
+    queue: String,
+    #[command(flatten)]
+    set: ChangeableArgs,
+    /// Setting to remove; may be given several times
+    #[arg(long, value_enum, value_name = "SETTING", required_unless_present = "changeable")]
+    unset: Vec<Changeable>,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Changeable {
+    ExpiredTo,
+    CopyDelay,
+    AbandonAfter,
+}
+
+impl ChangeableArgs {
+    fn apply(&self, settings: &mut QueueSettings) {
+        settings.expired_to = self.expired_to.clone().or(settings.expired_to.take());
+        settings.copy_delay_millis = self.copy_delay.map_or(settings.copy_delay_millis, millis);
+        settings.abandon_after_millis =
+            self.abandon_after.map(millis).or(settings.abandon_after_millis);
+    }
 }
 
 #[derive(Args, Debug)]
@@ -112,7 +157,7 @@ pub(super) struct RedriveArgs {
     cancel: bool,
 }
 
-fn parse_tag(text: &str) -> Result<(String, String), String> {
+pub(super) fn parse_tag(text: &str) -> Result<(String, String), String> {
     parse_header(text).map_err(|_| format!("`{text}` is not a tag; write it like key=value"))
 }
 
@@ -121,6 +166,7 @@ pub(super) async fn run(client: &Client, command: QueueCommand, printer: Printer
         QueueCommand::Create(args) => create(client, args, printer).await,
         QueueCommand::Show(QueueNameArg { queue }) => show(client, &queue, printer).await,
         QueueCommand::Set(args) => queues::set(client, args, printer).await,
+        QueueCommand::Change(args) => change(client, args, printer).await,
         QueueCommand::Tag(args) => tag(client, args, printer).await,
         QueueCommand::Share(ShareArgs { queue, share, .. }) => {
             client.queue(&queue).update(|settings| settings.share_bytes = share).await?;
@@ -151,6 +197,7 @@ async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome 
     settings.grouped = args.grouped;
     settings.unused_millis_max = args.max_unused.map(millis);
     settings.share_bytes = args.share;
+    args.more.apply(&mut settings);
     settings.tags.extend(args.tags);
     let queue = client.queue(&args.queue);
     let is_new = match queue.create(settings.clone()).await {
@@ -169,6 +216,21 @@ async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome 
     }
     let text = if is_new { "created" } else { "exists already" };
     print_queue_result(printer, &args.queue, json!({"created": is_new}), text)
+}
+
+async fn change(client: &Client, args: ChangeArgs, printer: Printer) -> Outcome {
+    let change = |settings: &mut QueueSettings| {
+        for setting in &args.unset {
+            match setting {
+                Changeable::ExpiredTo => settings.expired_to = None,
+                Changeable::CopyDelay => settings.copy_delay_millis = 0,
+                Changeable::AbandonAfter => settings.abandon_after_millis = None,
+            }
+        }
+        args.set.apply(settings);
+    };
+    client.queue(&args.queue).update(change).await?;
+    show(client, &args.queue, printer).await
 }
 
 async fn tag(client: &Client, args: TagArgs, printer: Printer) -> Outcome {
@@ -212,6 +274,7 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
         ("modified", known(modified)),
         ("state_bytes", json!(state_bytes)),
         ("share_bytes", json!(settings.share_bytes)),
+        ("expired_to", json!(settings.expired_to)),
         ("tags", json!(settings.tags)),
         ("attributes", json!(settings.attributes)),
     ];
@@ -222,7 +285,19 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
         value[name] = fact;
     }
     value["max_unused_ms"] = json!(settings.unused_millis_max);
-    let unused = settings.unused_millis_max.map(|it| Span::from(Duration::from_millis(it)));
+    value["copy_delay_ms"] = json!(settings.copy_delay_millis);
+    value["abandon_after_ms"] = json!(settings.abandon_after_millis);
+    let span = |millis| Span::from(Duration::from_millis(millis));
+    rows.extend(
+        (settings.copy_delay_millis > 0)
+            .then(|| ("copy_delay", span(settings.copy_delay_millis).to_string())),
+    );
+    rows.extend(
+        settings
+            .abandon_after_millis
+            .map(|it| ("ends", format!("when no receiver has come for {}", span(it)))),
+    );
+    let unused = settings.unused_millis_max.map(span);
     rows.extend(unused.map(|span| ("ends", format!("when empty and unused for {span}"))));
     value["redrives"] =
         redrives.iter().map(|redrive| describe_redrive(redrive, printer).0).collect();

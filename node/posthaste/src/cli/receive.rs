@@ -266,7 +266,7 @@ impl<'a> DeliveryPrinter<'a> {
             }
             return bytes;
         }
-        let mut value = message_json(message);
+        let mut value = message_json(message, handle.0.position, Some(&self.args.queue));
         value["position"] = json!(handle.0.position.to_string());
         self.metadata.annotate(self.printer, handle.0.position, &mut value);
         value["attempt"] = json!(attempt);

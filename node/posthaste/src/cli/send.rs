@@ -1,4 +1,4 @@
-//! `posthaste send`.
+//! `posthaste send` and `publish`.
 //!
 //! Sends one message, from the command line, a file or standard input, or one message per line. Each line has its own
 //! outcome, so that the user knows which lines to resend. Next: `input` for how input is read.
@@ -11,7 +11,8 @@ use super::values::{millis, parse_duration, parse_header, parse_id};
 use super::{Failure, Outcome};
 use clap::Args;
 use client::{
-    Accepted, CallError, Client, NewMessage, OperateError, Queue, QueueError, Rejected, SendOptions,
+    Accepted, CallError, Client, Handle, NewMessage, OperateError, Published, Queue, QueueError,
+    Rejected, SUBJECT_HEADER, SendOptions, Settlement, Target, Topic,
 };
 use engine::ids::MessageId;
 use engine::limits::{HEADER_BYTES_MAX, HEADERS_MAX};
@@ -31,16 +32,27 @@ const READ_AHEAD_LINES: usize = 1_024;
 /// Maximum messages in flight.
 const PENDING_MAX: usize = 1_024;
 
-/// Help on features that users of other systems may expect.
-const UNSUPPORTED_FEATURES_HELP: &str = "\
-A message cannot be given a time to live or a priority of its own, or sent to several queues at once. A whole queue can \
-have a maximum age (`posthaste queue set QUEUE --max-age 48h`).";
-
 #[derive(Args, Debug)]
-#[command(after_help = UNSUPPORTED_FEATURES_HELP)]
 pub(super) struct SendArgs {
     /// Queue to send to; it exists once something was sent to it
     queue: String,
+    #[command(flatten)]
+    message: MessageArgs,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct PublishArgs {
+    /// Topic to publish to; it has to exist
+    topic: String,
+    /// Words parted by dots, like eu.de, for the --match of subscriptions
+    #[arg(long)]
+    subject: Option<String>,
+    #[command(flatten)]
+    message: MessageArgs,
+}
+
+#[derive(Args, Debug)]
+struct MessageArgs {
     /// Body of the message; `-` sends one message for each line of standard input. Without it, all of standard input is
     /// one message, less the line end that `echo` adds
     body: Option<String>,
@@ -71,6 +83,59 @@ pub(super) struct SendArgs {
     /// How long the key counts, whether or not its message still waits; at most 14d
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "5m", requires = "key")]
     key_window: Duration,
+    /// Deliver it before messages of a lower priority, 0 to 255; not in a grouped queue
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    priority: u8,
+    /// Time to live, like 30s: nobody receives the message after that
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    ttl: Option<Duration>,
+    /// Acknowledge this delivery in the same step, or do nothing if its lease is lost; may be given several times
+    #[arg(long, value_name = "QUEUE:HANDLE", value_parser = parse_delivery)]
+    ack: Vec<(String, Handle)>,
+}
+
+fn parse_delivery(text: &str) -> Result<(String, Handle), String> {
+    let (queue, handle) = text.rsplit_once(':').ok_or("name the queue too, like orders:42.0.7")?;
+    Ok((queue.to_owned(), handle.parse::<Handle>().map_err(|error| error.to_string())?))
+}
+
+/// What to send or publish, and where.
+pub(super) struct Sending {
+    to: Target,
+    args: MessageArgs,
+}
+
+impl From<SendArgs> for Sending {
+    fn from(SendArgs { queue, message }: SendArgs) -> Self {
+        Self { to: Target::Queue(queue), args: message }
+    }
+}
+
+impl From<PublishArgs> for Sending {
+    fn from(PublishArgs { topic, subject, mut message }: PublishArgs) -> Self {
+        message.headers.splice(..0, subject.map(|subject| (SUBJECT_HEADER.to_owned(), subject)));
+        Self { to: Target::Topic(topic), args: message }
+    }
+}
+
+impl Sending {
+    pub(super) fn load(&self) -> Result<SendInput, Failure> {
+        self.args.load()
+    }
+
+    fn sender<'a>(&'a self, client: &'a Client) -> Sender<'a> {
+        let (name, args) = (self.to.name(), &self.args);
+        let topic = matches!(self.to, Target::Topic(_)).then(|| client.topic(name));
+        Sender { client, queue: client.queue(name), topic, args }
+    }
+}
+
+/// Publishes to `topic` if there is one, and else sends to `queue`.
+struct Sender<'a> {
+    client: &'a Client,
+    queue: Queue,
+    topic: Option<Topic>,
+    args: &'a MessageArgs,
 }
 
 /// The input to send.
@@ -79,9 +144,9 @@ pub(super) enum SendInput {
     Lines,
 }
 
-impl SendArgs {
+impl MessageArgs {
     /// Reads the body of a single message, before connecting. Lines are read later.
-    pub(super) fn load(&self) -> Result<SendInput, Failure> {
+    fn load(&self) -> Result<SendInput, Failure> {
         let stdin = io::stdin();
         match (&self.file, self.body.as_deref()) {
             (Some(file), _) if file == Path::new("-") => {
@@ -105,6 +170,11 @@ impl SendArgs {
                     "--settled waits for one message, and `-` sends many; leave one of them out";
                 Err(Failure::Usage(usage.to_owned()))
             }
+            (None, Some("-")) if !self.ack.is_empty() => {
+                let usage =
+                    "--ack goes with one message, and `-` sends many; leave one of them out";
+                Err(Failure::Usage(usage.to_owned()))
+            }
             (None, Some("-")) => Ok(SendInput::Lines),
             (None, Some(body)) => Ok(SendInput::One(body.into())),
             (None, None) if stdin.is_terminal() => {
@@ -116,13 +186,14 @@ impl SendArgs {
     }
 
     fn message(&self, body: Vec<u8>) -> NewMessage {
-        let message = NewMessage::to(&self.queue).from(&self.from).body(body);
+        let message = NewMessage::default().from(&self.from).body(body);
         NewMessage { headers: self.headers.clone(), ..message }
     }
 
     /// The send options; `None` if a plain send will do, which older clusters support too.
     fn options(&self) -> Option<SendOptions> {
         let mut options = SendOptions::default().delayed(self.delay.map_or(0, millis));
+        (options.priority, options.ttl_millis) = (self.priority, self.ttl.map(millis));
         options.group.clone_from(&self.group);
         options.key = self.key.clone().map(|key| (key, millis(self.key_window)));
         let is_wide =
@@ -130,26 +201,42 @@ impl SendArgs {
         let needs_room = self.headers.len() > HEADERS_MAX || self.headers.iter().any(is_wide);
         (needs_room || options != SendOptions::default()).then_some(options)
     }
+}
 
+impl Sender<'_> {
     /// Queues a message for sending, after all earlier ones.
-    async fn enqueue<'a>(
-        &self,
-        queue: &'a Queue,
-        id: MessageId,
-        body: Vec<u8>,
-    ) -> Result<Pending<'a>, QueueError> {
-        let message = self.message(body).id(id);
-        if let Some(options) = self.options() {
-            let pending = queue.enqueue(vec![(message, options)]).await?;
-            return Ok(Box::pin(async { Ok(pending.await?[0]) }));
+    async fn enqueue(&self, id: MessageId, body: Vec<u8>) -> Result<Pending<'_>, QueueError> {
+        let (message, options) = (self.args.message(body).id(id), self.args.options());
+        let counted =
+            |all: Vec<Published>| (all[0].accepted, self.topic.as_ref().map(|_| all[0].copies));
+        if !self.args.ack.is_empty() {
+            let acks =
+                self.args.ack.iter().fold(self.client.transaction(), |all, (queue, handle)| {
+                    all.settle(queue, *handle, Settlement::Acknowledge)
+                });
+            let transaction = match &self.topic {
+                Some(topic) => {
+                    acks.publish_with(topic.name(), message, options.unwrap_or_default())
+                }
+                None => acks.send_with(self.queue.name(), message, options.unwrap_or_default()),
+            };
+            return Ok(Box::pin(async move { transaction.commit().await.map(counted) }));
         }
-        let pending = queue.start_push(message).await?;
-        Ok(Box::pin(async move { Ok(Accepted { id, sent: pending.await? }) }))
+        if let Some(topic) = &self.topic {
+            let pending = topic.enqueue(vec![(message, options.unwrap_or_default())]).await?;
+            return Ok(Box::pin(async move { pending.await.map(counted) }));
+        }
+        if let Some(options) = options {
+            let pending = self.queue.enqueue(vec![(message, options)]).await?;
+            return Ok(Box::pin(async { Ok((pending.await?[0], None)) }));
+        }
+        let pending = self.queue.start_push(message).await?;
+        Ok(Box::pin(async move { Ok((Accepted { id, sent: pending.await? }, None)) }))
     }
 }
 
-/// The outcome for one message.
-type Answer = Result<Accepted, QueueError>;
+/// The outcome for one message; for a published one, with the number of its copies.
+type Answer = Result<(Accepted, Option<u32>), QueueError>;
 type Pending<'a> = Pin<Box<dyn Future<Output = Answer> + 'a>>;
 
 fn failure(error: QueueError, id: MessageId) -> Failure {
@@ -161,18 +248,18 @@ fn failure(error: QueueError, id: MessageId) -> Failure {
 
 pub(super) async fn send(
     client: &Client,
-    args: SendArgs,
+    sending: Sending,
     load: SendInput,
     printer: Printer,
 ) -> Outcome {
     let body = match load {
         SendInput::One(body) => body,
-        SendInput::Lines => return send_lines(client, args, printer).await,
+        SendInput::Lines => return send_lines(client, &sending, printer).await,
     };
+    let (sender, args) = (sending.sender(client), &sending.args);
     let id = args.id.unwrap_or_else(|| client.mint_id());
-    let queue = client.queue(&args.queue);
-    let answer = async { args.enqueue(&queue, id, body).await?.await };
-    let Accepted { id, sent } = answer.await.map_err(|error| failure(error, id))?;
+    let answer = async { sender.enqueue(id, body).await?.await };
+    let (Accepted { id, sent }, copies) = answer.await.map_err(|error| failure(error, id))?;
     if args.settled {
         let passed = client.wait_until_past(&sent.receipt).await;
         passed.map_err(|error| match error {
@@ -181,7 +268,7 @@ pub(super) async fn send(
         })?;
     }
     let bounds = stamp_bounds(client).await;
-    Ok(print(printer, id, None, &sent, bounds.as_ref())?)
+    Ok(print(printer, id, None, (&sent, copies), bounds.as_ref())?)
 }
 
 /// Prints a receipt, with its input line number if any.
@@ -189,7 +276,7 @@ fn print(
     printer: Printer,
     id: MessageId,
     line: Option<u64>,
-    sent: &Sent,
+    (sent, copies): (&Sent, Option<u32>),
     bounds: Option<&StampBounds>,
 ) -> io::Result<()> {
     let (position, stamp) = (sent.receipt.position, sent.receipt.stamp);
@@ -209,12 +296,21 @@ fn print(
     } else {
         annotate_error_bound(bounds, position.index, &mut value);
     }
-    let again = if sent.duplicate { ", sent before" } else { "" };
-    printer.print_result(&value, &format!("{id} stored at {position}{again}"))
+    if let Some(copies) = copies {
+        value["copies"] = json!(copies);
+    }
+    let note = match copies {
+        _ if sent.duplicate => ", sent before".to_owned(),
+        None => String::new(),
+        Some(0) => ", and no queue got a copy".to_owned(),
+        Some(1) => ", 1 copy".to_owned(),
+        Some(copies) => format!(", {copies} copies"),
+    };
+    printer.print_result(&value, &format!("{id} stored at {position}{note}"))
 }
 
-async fn send_lines(client: &Client, args: SendArgs, printer: Printer) -> Outcome {
-    let queue = client.queue(&args.queue);
+async fn send_lines(client: &Client, sending: &Sending, printer: Printer) -> Outcome {
+    let sender = sending.sender(client);
     let mut lines = read_lines();
     let mut tally = LineOutcomes { printer, ..LineOutcomes::default() };
     let progress = printer.progress(None);
@@ -233,7 +329,7 @@ async fn send_lines(client: &Client, args: SendArgs, printer: Printer) -> Outcom
                 Some(Ok(body)) => {
                     number += 1;
                     let id = client.mint_id();
-                    match args.enqueue(&queue, id, body).await {
+                    match sender.enqueue(id, body).await {
                         Ok(answer) => pending.push_back((number, id, answer)),
                         Err(error) => tally.record_answer(number, id, Err(error)),
                     }
@@ -281,10 +377,11 @@ struct LineOutcomes {
 impl LineOutcomes {
     fn record_answer(&mut self, line: u64, id: MessageId, answer: Answer) {
         let error = match answer {
-            Ok(Accepted { sent, .. }) => {
+            Ok((Accepted { sent, .. }, copies)) => {
                 self.stored += 1;
                 if self.output_error.is_none() {
-                    self.output_error = print(self.printer, id, Some(line), &sent, None).err();
+                    self.output_error =
+                        print(self.printer, id, Some(line), (&sent, copies), None).err();
                 }
                 return;
             }
@@ -294,6 +391,7 @@ impl LineOutcomes {
         let is_its_own = matches!(
             error,
             QueueError::Call(CallError::Rejected(Rejected::Invalid(_) | Rejected::TooLarge { .. }))
+                | QueueError::BadValue(_)
         );
         self.is_over |= !is_its_own;
         self.is_cut |= !is_its_own;

@@ -7,6 +7,7 @@ use super::output::Printer;
 use super::{GlobalArgs, Outcome, private_file};
 use clap::{Args, Subcommand};
 use client::{Client, OperateError, Options, Pass};
+use engine::access::compat::{as_topic_pattern, topic_pattern};
 use engine::access::{ADMINISTRATOR, Rights, User, VerifiedSenders};
 use engine::ids::{LogIndex, NodeId, Position};
 use engine::wire::access::SecurityStatus;
@@ -58,10 +59,10 @@ pub(super) enum UserCommand {
     },
 }
 
-/// A pattern is a queue name, or a prefix followed by *.
+/// A pattern is a name, or a prefix followed by *. For queues, the pattern * alone also covers all topics.
 #[derive(Args, Debug)]
 pub(super) struct RightsArgs {
-    /// May send to these queues, as in 'orders.*'; repeatable, like the next three options
+    /// May send to these queues, as in 'orders.*'; repeatable, like the next seven options
     #[arg(long, value_name = "PATTERN")]
     send: Vec<String>,
     /// May receive from these queues, and ack, nack and extend
@@ -73,6 +74,18 @@ pub(super) struct RightsArgs {
     /// May delete from, purge and configure these queues
     #[arg(long, value_name = "PATTERN")]
     manage: Vec<String>,
+    /// May publish to these topics, wherever they lead
+    #[arg(long, value_name = "PATTERN")]
+    publish: Vec<String>,
+    /// May subscribe to these topics, and replay them, with queues that it may manage
+    #[arg(long, value_name = "PATTERN")]
+    subscribe: Vec<String>,
+    /// May read the messages that these topics retain
+    #[arg(long, value_name = "PATTERN")]
+    browse_topic: Vec<String>,
+    /// May create, configure and delete these topics, and end their subscriptions
+    #[arg(long, value_name = "PATTERN")]
+    manage_topic: Vec<String>,
     /// May see the names and statistics of all queues and the status of nodes, but no messages
     #[arg(long)]
     observe: bool,
@@ -87,11 +100,15 @@ pub(super) struct RightsArgs {
 impl From<RightsArgs> for Rights {
     fn from(given: RightsArgs) -> Self {
         let mut rights = Self::default();
-        let RightsArgs { send, receive, browse, manage, observe, administer, certificate } = given;
-        (rights.send, rights.receive, rights.browse, rights.manage) =
-            (send, receive, browse, manage);
-        (rights.observe, rights.administer) = (observe, administer);
-        rights.certificates = certificate;
+        let both = |queues: Vec<String>, topics: Vec<String>| {
+            queues.into_iter().chain(topics.iter().map(|it| topic_pattern(it))).collect()
+        };
+        (rights.send, rights.receive) =
+            (both(given.send, given.publish), both(given.receive, given.subscribe));
+        rights.browse = both(given.browse, given.browse_topic);
+        rights.manage = both(given.manage, given.manage_topic);
+        (rights.observe, rights.administer) = (given.observe, given.administer);
+        rights.certificates = given.certificate;
         rights
     }
 }
@@ -195,23 +212,39 @@ pub(super) async fn whoami(client: &Client, printer: Printer) -> Outcome {
 
 fn list<'a>(users: impl Iterator<Item = &'a User>, printer: Printer) -> Outcome {
     let rows = users.map(|user| {
-        let Rights { send, receive, browse, manage, observe, administer, .. } = &user.rights;
-        let object = json!({
-            "user": user.name, "send": send, "receive": receive, "browse": browse, "manage": manage,
-            "observe": observe, "administer": administer, "certificates": user.rights.certificates,
-        });
+        let Rights { observe, administer, certificates, .. } = &user.rights;
+        let mut object =
+            json!({"user": user.name, "observe": observe, "administer": administer, "certificates": certificates});
+        for (field, _, patterns) in pattern_lists(&user.rights) {
+            object[field] = json!(patterns);
+        }
         (object, vec![user.name.clone(), describe_rights(&user.rights)])
     });
     Ok(printer.table(&["user", "may"], rows)?)
 }
 
+/// Each list of patterns, with its field in JSON and its words for people.
+fn pattern_lists(rights: &Rights) -> [(&'static str, &'static str, Vec<&str>); 8] {
+    fn queues(all: &[String]) -> Vec<&str> {
+        all.iter().map(String::as_str).filter(|it| as_topic_pattern(it).is_none()).collect()
+    }
+    fn topics(all: &[String]) -> Vec<&str> {
+        all.iter().filter_map(|it| as_topic_pattern(it)).collect()
+    }
+    [
+        ("send", "send to", queues(&rights.send)),
+        ("receive", "receive from", queues(&rights.receive)),
+        ("browse", "browse", queues(&rights.browse)),
+        ("manage", "manage", queues(&rights.manage)),
+        ("publish", "publish to", topics(&rights.send)),
+        ("subscribe", "subscribe to", topics(&rights.receive)),
+        ("browse_topic", "browse the topics", topics(&rights.browse)),
+        ("manage_topic", "manage the topics", topics(&rights.manage)),
+    ]
+}
+
 fn describe_rights(rights: &Rights) -> String {
-    let to = [
-        ("send to", &rights.send),
-        ("receive from", &rights.receive),
-        ("browse", &rights.browse),
-        ("manage", &rights.manage),
-    ];
+    let to = pattern_lists(rights).map(|(_, what, patterns)| (what, patterns));
     let to = to.into_iter().filter(|(_, patterns)| !patterns.is_empty() && !rights.administer);
     let mut words: Vec<String> =
         to.map(|(what, patterns)| format!("{what} {}", patterns.join(", "))).collect();

@@ -28,6 +28,7 @@ mod membership;
 mod metrics;
 mod moved;
 mod ownership;
+mod pipeline;
 mod processes;
 mod queue_handle;
 mod reference;
@@ -38,6 +39,7 @@ mod shell;
 mod support;
 mod text;
 mod time;
+mod topics;
 mod upgrade;
 
 use bytes::BytesMut;

@@ -1,8 +1,8 @@
 //! The metrics of a real node, as a scraper gets them.
 
 use crate::membership::change;
-use crate::support::{Cluster, TEST_TIMEOUT, assert_contains, free_addresses};
-use client::NewMessage;
+use crate::support::{Cluster, TEST_TIMEOUT, assert_contains, free_addresses, until};
+use client::{NewMessage, SubscriptionSettings};
 use engine::ids::NodeId;
 use engine::raft::Step;
 use std::collections::BTreeMap;
@@ -96,6 +96,31 @@ async fn metrics_can_be_scraped_and_have_help_texts() {
     assert!(after.value("posthaste_clock_error_microseconds") > 0);
     // Every metric has a help text.
     assert!(after.meanings.values().all(|meaning| meaning.len() > 10), "{:?}", after.meanings);
+}
+
+#[tokio::test]
+async fn a_topic_shows_its_copies_its_misses_and_its_fullest_queue() {
+    let address = free_addresses(1).remove(0);
+    let (_cluster, client) = Cluster::with_client(1, &["--metrics", &address]).await;
+    let (topic, mut absent) = (client.topic("orders"), SubscriptionSettings::to_queue("absent"));
+    absent.outlives_target = true;
+    until("topics work", async || topic.subscribe(absent.clone()).await.is_ok()).await;
+    topic.subscribe(SubscriptionSettings::to_queue("billing")).await.unwrap();
+    client.send(NewMessage::to("billing")).await.unwrap();
+    topic.publish_many(vec![Default::default(); 3]).await.unwrap();
+    let page = Page::scrape(&address);
+    let names = [
+        "subscriptions",
+        "published_total",
+        "copies_total",
+        "missed_total",
+        "fullest_queue_messages",
+    ];
+    assert_eq!(
+        names.map(|name| page.value(&format!(r#"posthaste_topic_{name}{{topic="orders"}}"#))),
+        [2, 3, 3, 3, 4]
+    );
+    assert_eq!(page.value("posthaste_topics"), 1);
 }
 
 #[test]

@@ -7,8 +7,8 @@ export const token = {
   forget: () => sessionStorage.removeItem("token"),
 };
 
-/** A queue's path. Browsers resolve `.` and `..` however they are escaped, so the node takes `=.` and `=..`. */
-export const pathOf = (queue) => `/queues/${/^\.\.?$/.test(queue) ? "=" : ""}${encodeURIComponent(queue)}`;
+/** The path of a queue or topic. Browsers resolve `.` and `..` however they are escaped, so the node takes `=.` and `=..`. */
+export const pathOf = (name, kind = "queues") => `/${kind}/${/^\.\.?$/.test(name) ? "=" : ""}${encodeURIComponent(name)}`;
 
 /** A query string of the values that are set. */
 export const queryOf = (values) => new URLSearchParams(Object.entries(values).filter(([, value]) => value));

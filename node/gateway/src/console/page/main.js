@@ -6,6 +6,7 @@ import { $, render } from "./dom.js";
 import { showQueue } from "./queue.js";
 import { PAGE, showQueues } from "./queues.js";
 import { go, route } from "./route.js";
+import { showTopics } from "./topics.js";
 
 const PAUSE = 1000;
 const PAUSE_SIGNED_OUT = 60_000;
@@ -39,6 +40,7 @@ function show(state) {
   showHealth(state);
   showNodes(state);
   showQueues(state);
+  showTopics(state);
   showQueue(state);
 }
 

@@ -48,6 +48,7 @@ pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {
         "/console/queue.js" => (SCRIPT_CONTENT_TYPE, include_str!("queue.js")),
         "/console/queues.js" => (SCRIPT_CONTENT_TYPE, include_str!("queues.js")),
         "/console/route.js" => (SCRIPT_CONTENT_TYPE, include_str!("route.js")),
+        "/console/topics.js" => (SCRIPT_CONTENT_TYPE, include_str!("topics.js")),
         _ => return None,
     })
 }

@@ -123,6 +123,7 @@ function message(it) {
     format.time(it.stored_at_millis),
     it.from && `from ${it.from}`,
     it.queue !== open.name && `sent to ${it.queue}`,
+    it.topic && `published to ${it.topic}`,
     it.attempts > 0 && `delivered ${format.count(it.attempts, "time")}`,
     format.size(it.body_bytes),
     it.body_bytes > BODY_BYTES_SHOWN && `the first ${format.size(BODY_BYTES_SHOWN)} shown`,

@@ -54,12 +54,24 @@ pub(super) fn page() -> String {
         ("bytes of one receive or browse", bytes(DELIVERY_BYTES_TARGET), "Further messages wait for the next call. A larger message comes alone."),
         ("unanswered commands of one client", count(SESSION_WINDOW), "Further ones wait in the client."),
     ])
+    + &section("Topics and transactions", [
+        ("name of a topic", bytes(TOPIC_NAME_BYTES_MAX), ""),
+        ("subject, or pattern", bytes(SUBJECT_BYTES_MAX), "A pattern has two `#` at most."),
+        ("conditions of a subscription", count(CONDITIONS_MAX), "Each has at most 1 KiB."),
+        ("subscriptions of a topic", count(SUBSCRIPTIONS_PER_TOPIC_MAX), ""),
+        ("subscriptions that lead to one queue or topic", count(SUBSCRIPTIONS_PER_TARGET_MAX), ""),
+        ("filter policies of a topic", count(FILTERS_PER_TOPIC_MAX), ""),
+        ("one filter policy", bytes(FILTER_BYTES_MAX), ""),
+        ("subscriptions tried and copies made by one call", count(COMMAND_WORK_MAX), "[Topics](../guide/topics.md#bounds) says how they count."),
+        ("replays at a time, in the whole cluster", count(REPLAYS_MAX), ""),
+        ("settlements of one transaction, and its messages", count(MESSAGES_PER_SEND_MAX), ""),
+    ])
     + &section("Times", [
         ("delay of a send", format_duration(DELAY_MILLIS_MAX), ""),
         ("window of a deduplication key", format_duration(DELAY_MILLIS_MAX), ""),
         ("lease, or delay of a nack", format_duration(LEASE_MILLIS_MAX), "A lease can be extended any number of times."),
         ("lease, by default", format_duration(LEASE_MILLIS_DEFAULT), ""),
-        ("age limit of a queue", format_duration(RETENTION_MILLIS_MAX), "Without one, a message waits for ever."),
+        ("age limit of a queue, or time to live", format_duration(RETENTION_MILLIS_MAX), "Without one, a message waits for ever."),
         ("window in which an id is known, by default", format_duration(DEDUP_WINDOW_MILLIS_DEFAULT), "The setting `dedup_window` changes it. A later repetition is stored anew."),
     ])
     + &section("A cluster", [

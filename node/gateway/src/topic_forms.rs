@@ -1,0 +1,171 @@
+//! Topics and subscriptions as JSON, and conditions and starting points as text. Plain HTTP and the command line share
+//! these forms.
+
+use client::{
+    Condition, FilterScope, SeekTo, Subscription, Target, TopicDescription, TopicInfo,
+    TopicSettings,
+};
+use engine::hlc::Hlc;
+use engine::ids::{LogIndex, Position};
+use serde_json::{Value, json};
+use server::quantities::Span;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+/// Reads `INDEX.OFFSET`.
+#[must_use]
+pub fn parse_position(text: &str) -> Option<Position> {
+    let (index, offset) = text.split_once('.')?;
+    Some(Position { index: LogIndex(index.parse().ok()?), offset: offset.parse().ok()? })
+}
+
+/// Reads where a replay begins.
+///
+/// # Errors
+/// What the forms are.
+pub fn parse_seek(text: &str) -> Result<SeekTo, String> {
+    let ago = || Some(SeekTo::MillisAgo(text.parse::<Span>().ok()?.0.as_millis()));
+    let time = || {
+        let millis = OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp_nanos() / 1_000_000;
+        Some(SeekTo::UnixMillis(millis.try_into().unwrap_or(0)))
+    };
+    let found = match text {
+        "start" => Some(SeekTo::Start),
+        "now" => Some(SeekTo::Now),
+        _ => parse_position(text).map(SeekTo::Position).or_else(ago).or_else(time),
+    };
+    found.ok_or_else(|| {
+        format!("`{text}` is none of start, now, a span like 2h, a time like 2026-01-31T09:00:00Z, a position like 42.160")
+    })
+}
+
+/// Reads `NAME=VALUE`, `NAME^=PREFIX`, `NAME` or `!NAME`.
+///
+/// # Errors
+/// What the forms are.
+pub fn parse_condition(text: &str) -> Result<Condition, String> {
+    let (name, value) =
+        text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
+    let condition = match (name.strip_suffix('^'), name.strip_prefix('!'), value) {
+        (Some(name), None, Some(prefix)) if !name.is_empty() => {
+            Condition::Prefix(name.into(), prefix.into())
+        }
+        (None, None, Some(value)) if !name.is_empty() && !name.ends_with('!') => {
+            Condition::Equals(name.into(), value.into())
+        }
+        (None, Some(name), None) if !name.is_empty() => Condition::Absent(name.into()),
+        (None, None, None) if !name.is_empty() => Condition::Present(name.into()),
+        _ => {
+            return Err(format!(
+                "`{text}` is not a condition; write NAME=VALUE, NAME^=PREFIX, NAME or !NAME"
+            ));
+        }
+    };
+    Ok(condition)
+}
+
+/// The inverse of [`parse_condition`].
+#[must_use]
+pub fn condition_text(condition: &Condition) -> String {
+    match condition {
+        Condition::Equals(name, value) => format!("{name}={value}"),
+        Condition::Prefix(name, prefix) => format!("{name}^={prefix}"),
+        Condition::Present(name) => name.clone(),
+        Condition::Absent(name) => format!("!{name}"),
+        other => format!("{other:?}"),
+    }
+}
+
+/// A topic's name and counters.
+#[must_use]
+pub fn counters_json(info: &TopicInfo) -> Value {
+    json!({
+        "topic": info.name,
+        "subscriptions": info.subscriptions,
+        "replaying": info.replaying,
+        "published_total": info.published_total,
+        "copies_total": info.copies_total,
+        "missed_total": info.missed_total,
+        "retained": info.retained,
+        "retained_bytes": info.retained_bytes,
+    })
+}
+
+/// Adds a topic's settings to an object.
+#[must_use]
+pub fn with_settings(mut value: Value, settings: &TopicSettings) -> Value {
+    value["max_age_ms"] = settings.max_age_millis.into();
+    value["max_bytes"] = settings.max_bytes.into();
+    value["max_messages"] = settings.max_messages.into();
+    value["tags"] = json!(settings.tags);
+    value
+}
+
+/// A topic's counters and settings; `utc_millis` converts its stamps.
+#[must_use]
+pub fn description_json(description: &TopicDescription, utc_millis: impl Fn(Hlc) -> u64) -> Value {
+    let mut value = with_settings(counters_json(&description.info), &description.settings);
+    value["created_at_millis"] = utc_millis(description.created).into();
+    value["modified_at_millis"] = utc_millis(description.modified).into();
+    let fullest = description.fullest_queue.as_ref();
+    value["fullest_queue"] =
+        fullest.map(|(queue, messages)| json!({"queue": queue, "messages": messages})).into();
+    value
+}
+
+/// A subscription's settings and counters.
+#[must_use]
+pub fn subscription_json(subscription: &Subscription) -> Value {
+    let settings = &subscription.settings;
+    let filter = settings.filter.as_ref();
+    let mut value = json!({
+        "id": subscription.id,
+        "topic": subscription.topic,
+        "match": settings.pattern,
+        "where": Value::from_iter(settings.conditions.iter().map(condition_text)),
+        "any": settings.any_condition,
+        "filter": filter.map(|it| &it.policy),
+        "filter_body": filter.is_some_and(|it| it.scope == FilterScope::Body),
+        "fallback": settings.fallback,
+        "wrapped": settings.wrapped,
+        "outlives": settings.outlives_target,
+        "copies_total": subscription.copies_total,
+        "missed_total": subscription.missed_total,
+        "replayed_to": subscription.replayed_to.map(|place| place.to_string()),
+    });
+    let field = if matches!(settings.target, Target::Queue(_)) { "queue" } else { "to_topic" };
+    value[field] = settings.target.name().into();
+    value
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replay_begins_at_a_word_a_span_a_time_or_a_position() {
+        let position = Position { index: LogIndex(42), offset: 160 };
+        let known = [
+            ("start", SeekTo::Start),
+            ("now", SeekTo::Now),
+            ("2h", SeekTo::MillisAgo(7_200_000)),
+            ("2023-11-14T23:13:20.5+01:00", SeekTo::UnixMillis(1_700_000_000_500)),
+            ("42.160", SeekTo::Position(position)),
+        ];
+        known.into_iter().for_each(|(text, to)| assert_eq!(parse_seek(text), Ok(to)));
+        ["", "42", "yesterday", "2023-11-14"]
+            .into_iter()
+            .for_each(|it| assert!(parse_seek(it).is_err(), "{it}"));
+    }
+
+    #[test]
+    fn a_condition_reads_back_what_it_prints_and_no_inequality_passes_for_one() {
+        for text in ["kind=paid", "kind=", "kind=a=b", "kind^=pa", "kind", "!kind"] {
+            assert_eq!(parse_condition(text).map(|it| condition_text(&it)), Ok(text.to_owned()));
+        }
+        assert_eq!(parse_condition("kind^=pa"), Ok(Condition::Prefix("kind".into(), "pa".into())));
+        for text in ["", "!", "=a", "^=a", "kind!=paid", "!kind=paid"] {
+            assert!(parse_condition(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! `posthaste subscribe`, `unsubscribe` and `seek`. Next: `topic`, which shows subscriptions.
+
+use super::output::Printer;
+use super::values::escape;
+use super::{Failure, Outcome};
+use clap::Args;
+use client::{Client, Condition, FilterScope, SeekTo, Subscription, SubscriptionSettings, Target};
+use node::cli::topic_forms::{parse_condition, parse_seek};
+use serde_json::{Value, json};
+
+#[derive(Args, Debug)]
+struct EndsArgs {
+    /// Queue that gets the copies
+    queue: String,
+    /// Topic whose messages it gets
+    topic: String,
+    /// QUEUE names another topic, whose subscriptions get the messages in turn
+    #[arg(long)]
+    to_topic: bool,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct SubscribeArgs {
+    #[command(flatten)]
+    ends: EndsArgs,
+    /// Only subjects like this, as in 'eu.#': dots part words, * is one word and # any number
+    #[arg(long = "match", value_name = "PATTERN")]
+    pattern: Option<String>,
+    /// Only with this header: NAME=VALUE, NAME^=PREFIX, NAME, or '!NAME' for without; up to 16 times
+    #[arg(long = "where", value_name = "CONDITION", value_parser = parse_condition)]
+    conditions: Vec<Condition>,
+    /// One --where suffices; otherwise all must hold
+    #[arg(long, requires = "conditions")]
+    any: bool,
+    /// Only what passes this filter policy of SNS, given as JSON
+    #[arg(long, value_name = "POLICY")]
+    filter: Option<String>,
+    /// The policy describes the body, and not the headers
+    #[arg(long, requires = "filter")]
+    filter_body: bool,
+    /// Keep the subscription when the queue is deleted, and do not create the queue
+    #[arg(long)]
+    outlive: bool,
+    /// Queue that gets the copies while the other does not exist
+    #[arg(long, value_name = "QUEUE", requires = "outlive")]
+    fallback: Option<String>,
+    /// First replay what the topic retains, from: start, a span ago like 2h, a time like 2026-01-31T09:00:00Z, or a
+    /// position
+    #[arg(long, value_name = "WHEN", value_parser = parse_seek)]
+    from: Option<SeekTo>,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct SubscriberArgs {
+    #[command(flatten)]
+    ends: EndsArgs,
+    /// Only this one of several subscriptions; `topic show` has their ids
+    #[arg(long)]
+    id: Option<u64>,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct SeekArgs {
+    #[command(flatten)]
+    subscriber: SubscriberArgs,
+    /// Where to go on: start, a span ago like 2h, a time like 2026-01-31T09:00:00Z, a position, or now, which ends a
+    /// replay
+    #[arg(long, value_name = "WHEN", value_parser = parse_seek)]
+    from: SeekTo,
+    /// Purge the queue in the same step
+    #[arg(long)]
+    purge: bool,
+}
+
+impl EndsArgs {
+    fn target(&self) -> Target {
+        if self.to_topic {
+            Target::Topic(self.queue.clone())
+        } else {
+            Target::Queue(self.queue.clone())
+        }
+    }
+
+    fn print(&self, printer: Printer, id: u64, mut value: Value, text: &str) -> Outcome {
+        (value["id"], value["topic"]) = (json!(id), json!(self.topic));
+        value[if self.to_topic { "to_topic" } else { "queue" }] = json!(self.queue);
+        let text = format!("subscription {id} of {} to {} {text}", self.queue, self.topic);
+        Ok(printer.print_result(&value, &escape(text.as_bytes()))?)
+    }
+}
+
+impl SubscriberArgs {
+    /// The subscriptions that the arguments name; at least one.
+    async fn find(&self, client: &Client) -> Result<Vec<Subscription>, Failure> {
+        let (topic, target) = (&self.ends.topic, self.ends.target());
+        let mut found = client.topic(topic).subscriptions().await?;
+        found.retain(|it| it.settings.target == target && self.id.is_none_or(|id| id == it.id));
+        if found.is_empty() {
+            let what = format!(
+                "{target} has no such subscription to `{topic}`; `posthaste topic show` lists them"
+            );
+            return Err(Failure::Nothing(what));
+        }
+        Ok(found)
+    }
+}
+
+pub(super) async fn subscribe(client: &Client, args: SubscribeArgs, printer: Printer) -> Outcome {
+    let mut settings = SubscriptionSettings::to(args.ends.target());
+    (settings.pattern, settings.conditions, settings.any_condition) =
+        (args.pattern, args.conditions, args.any);
+    (settings.outlives_target, settings.fallback) = (args.outlive, args.fallback);
+    if let Some(policy) = args.filter {
+        settings = settings.filtered(
+            policy,
+            if args.filter_body { FilterScope::Body } else { FilterScope::Attributes },
+        );
+    }
+    let from = args.from.unwrap_or(SeekTo::Now);
+    let subscribed = client.topic(&args.ends.topic).subscribe_from(settings, from).await?;
+    let text = match (subscribed.is_new, from) {
+        (true, SeekTo::Now) => "created",
+        (true, _) => "created, and replays",
+        (false, SeekTo::Now) => "exists already",
+        (false, _) => "exists already, and nothing is replayed; `posthaste seek` does that",
+    };
+    args.ends.print(printer, subscribed.id, json!({"created": subscribed.is_new}), text)
+}
+
+pub(super) async fn unsubscribe(
+    client: &Client,
+    args: SubscriberArgs,
+    printer: Printer,
+) -> Outcome {
+    for Subscription { id, .. } in args.find(client).await? {
+        client.topic(&args.ends.topic).unsubscribe(id).await?;
+        args.ends.print(printer, id, json!({"removed": true}), "removed")?;
+    }
+    Ok(())
+}
+
+pub(super) async fn seek(client: &Client, args: SeekArgs, printer: Printer) -> Outcome {
+    let (found, ends) = (args.subscriber.find(client).await?, &args.subscriber.ends);
+    let [Subscription { id, .. }] = found[..] else {
+        let ids: Vec<_> = found.iter().map(|it| it.id.to_string()).collect();
+        return Err(Failure::Usage(format!(
+            "there are the subscriptions {}; name one with --id",
+            ids.join(", ")
+        )));
+    };
+    let topic = client.topic(&ends.topic);
+    match args.purge {
+        true => topic.purge_and_seek(id, args.from).await?,
+        false => topic.seek(id, args.from).await?,
+    }
+    let replays = args.from != SeekTo::Now;
+    let text = if replays {
+        "replays; `posthaste topic show` tells how far it is"
+    } else {
+        "goes on with new messages"
+    };
+    ends.print(printer, id, json!({"replays": replays}), text)
+}
