@@ -2,7 +2,7 @@
 //! without settlements.
 //!
 //! ```text
-//!  | tag 10 | version 1 | number of puts | settlements | idempotency key | puts |
+//!  | tag 12 | version 1 | number of puts | settlements | idempotency key | puts |
 //!  put   | message | options | terms |
 //! ```
 //!
@@ -24,7 +24,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
-const TAG_TRANSACTION: u8 = 10;
+const TAG_TRANSACTION: u8 = 12;
 const PREFIX: [u8; 2] = [TAG_TRANSACTION, 1];
 
 /// Up to 4,096 settlements and 4,096 messages. Gives [`Outcome::Committed`](crate::queue::Outcome::Committed), or a
