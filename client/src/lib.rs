@@ -43,7 +43,8 @@ mod connection;
 mod driver;
 mod entropy;
 mod error;
-mod filter;
+#[doc(hidden)]
+pub mod filter;
 mod freshness;
 mod handover;
 mod leadership;

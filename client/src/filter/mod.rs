@@ -1,17 +1,96 @@
 //! Filter policies of SNS, which publishers evaluate.
+//!
+//! A message is read once for all policies of its topic, and each rule is a look-up among sorted values. So the work is
+//! about the size of the message plus that of the policies, and never their product.
+//!
+//! Next: `parse` for the grammar, `fields` for what is read of a message, `rule` for the comparisons.
 
-use engine::queue::{BadValue, Filter, Message};
+mod fields;
+mod parse;
+mod rule;
+#[cfg(test)]
+mod tests;
+
+use engine::queue::{BadValue, Filter, FilterScope, Message};
+use fields::Fields;
+use rule::Rule;
+
+/// The type of the attribute `color`, unless it is `String`, stands in the header of this prefix and `color`.
+pub const ATTRIBUTE_TYPE_PREFIX: &str = "sqs:type:";
+/// The longest key, with the keys of the objects around it.
+const PATH_BYTES_MAX: usize = 1_024;
 
 /// A parsed filter policy.
 #[derive(Debug)]
-pub(crate) struct Policy;
+pub struct Policy {
+    scope: FilterScope,
+    root: Clause,
+}
+
+#[derive(Debug)]
+enum Clause {
+    All(Vec<Clause>),
+    Any(Vec<Clause>),
+    /// One of the rules holds for the values at this path, whose keys are joined by dots.
+    Key(String, Vec<Rule>),
+}
 
 impl Policy {
-    pub(crate) fn parse(_filter: &Filter) -> Result<Self, BadValue> {
-        Err(BadValue::new("the filter policy", "this build cannot evaluate one"))
+    /// Parses a policy, and checks it against the limits of SNS.
+    ///
+    /// # Errors
+    /// The first key or rule that is wrong.
+    pub fn parse(filter: &Filter) -> Result<Self, BadValue> {
+        Ok(Self { scope: filter.scope, root: parse::policy(filter)? })
     }
 
-    pub(crate) fn matches(&self, _message: &Message) -> bool {
-        false
+    /// Whether the message passes this policy.
+    #[must_use]
+    pub fn matches(&self, message: &Message) -> bool {
+        Self::match_each([self].into_iter(), message).all(|passes| passes)
+    }
+
+    /// For each of these policies, whether the message passes it.
+    pub fn match_each<'a>(
+        policies: impl Iterator<Item = &'a Self> + Clone,
+        message: &Message,
+    ) -> impl Iterator<Item = bool> {
+        let (mut of_attributes, mut of_body) = (Vec::new(), Vec::new());
+        for policy in policies.clone() {
+            policy.root.add_paths(if policy.reads_body() {
+                &mut of_body
+            } else {
+                &mut of_attributes
+            });
+        }
+        let attributes = Fields::of_attributes(of_attributes, &message.headers);
+        let body = Fields::of_body(of_body, &message.body);
+        policies.map(move |policy| {
+            let fields = if policy.reads_body() { &body } else { &attributes };
+            fields.as_ref().is_some_and(|fields| policy.root.holds(fields))
+        })
+    }
+
+    fn reads_body(&self) -> bool {
+        self.scope == FilterScope::Body
+    }
+}
+
+impl Clause {
+    fn add_paths<'a>(&'a self, paths: &mut Vec<&'a str>) {
+        match self {
+            Self::All(clauses) | Self::Any(clauses) => {
+                clauses.iter().for_each(|clause| clause.add_paths(paths));
+            }
+            Self::Key(path, _) => paths.push(path),
+        }
+    }
+
+    fn holds(&self, fields: &Fields<'_>) -> bool {
+        match self {
+            Self::All(clauses) => clauses.iter().all(|clause| clause.holds(fields)),
+            Self::Any(clauses) => clauses.iter().any(|clause| clause.holds(fields)),
+            Self::Key(path, rules) => rules.iter().any(|rule| rule.holds(fields.at(path))),
+        }
     }
 }

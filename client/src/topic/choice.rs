@@ -24,8 +24,9 @@ pub(crate) struct PolicyCache(Mutex<BTreeMap<String, Arc<Policies>>>);
 
 impl Policies {
     pub(crate) fn choose(&self, message: &Message) -> FilterChoice {
-        let passed = self.by_subscription.iter().filter(|(_, policy)| policy.matches(message));
-        FilterChoice::new(self.revision, passed.map(|(id, _)| *id).collect())
+        let passes = Policy::match_each(self.by_subscription.iter().map(|it| &it.1), message);
+        let passed = self.by_subscription.iter().zip(passes).filter(|(_, passes)| *passes);
+        FilterChoice::new(self.revision, passed.map(|((id, _), _)| *id).collect())
     }
 }
 

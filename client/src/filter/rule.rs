@@ -1,0 +1,126 @@
+//! The rules of a policy, and the sorted values of one key among which they look.
+
+use ipnet::IpNet;
+use serde_json::Value;
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::ops::Bound::{Included, Unbounded};
+use std::ops::RangeInclusive;
+
+/// A value of JSON that has no parts.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Scalar {
+    Null,
+    Bool(bool),
+    /// The [`rank`] of a number.
+    Number(i64),
+    Text(String),
+}
+
+/// Each holds if one of the values of its key satisfies it, except `Exists`.
+#[derive(Debug)]
+pub(super) enum Rule {
+    Equals(Scalar),
+    Exists(bool),
+    Prefix(String),
+    /// The suffix, [`reversed`].
+    Suffix(String),
+    /// The text in lower case.
+    EqualsIgnoringCase(String),
+    Network(IpNet),
+    /// The [`rank`]s of the numbers; not empty.
+    Numeric(RangeInclusive<i64>),
+    AnythingBut(BTreeSet<Scalar>),
+    AnythingButPrefix(String),
+}
+
+/// The values that a message has under one key. The other orders of its texts are built when a rule first needs them.
+#[derive(Default, Debug)]
+pub(super) struct Values {
+    pub(super) exists: bool,
+    scalars: BTreeSet<Scalar>,
+    reversed: OnceCell<BTreeSet<String>>,
+    lower_case: OnceCell<BTreeSet<String>>,
+    addresses: OnceCell<BTreeSet<IpAddr>>,
+}
+
+/// An integer that sorts as the number does. Neighbouring numbers have neighbouring ranks.
+pub(super) fn rank(number: f64) -> i64 {
+    let magnitude = number.abs().to_bits().cast_signed();
+    if number < 0.0 { -magnitude } else { magnitude }
+}
+
+pub(super) fn reversed(text: &str) -> String {
+    text.chars().rev().collect()
+}
+
+impl Scalar {
+    pub(super) fn of(value: &Value) -> Option<Self> {
+        match value {
+            Value::Null => Some(Self::Null),
+            Value::Bool(value) => Some(Self::Bool(*value)),
+            Value::Number(number) => number.as_f64().map(rank).map(Self::Number),
+            Value::String(text) => Some(Self::Text(text.clone())),
+            Value::Array(_) | Value::Object(_) => None,
+        }
+    }
+
+    fn text(&self) -> Option<&str> {
+        if let Self::Text(text) = self { Some(text) } else { None }
+    }
+
+    fn has_prefix(&self, prefix: &str) -> bool {
+        self.text().is_some_and(|text| text.starts_with(prefix))
+    }
+}
+
+impl Values {
+    pub(super) fn insert(&mut self, value: Scalar) {
+        self.exists = true;
+        self.scalars.insert(value);
+    }
+
+    fn texts(&self) -> impl Iterator<Item = &str> {
+        self.scalars.iter().filter_map(Scalar::text)
+    }
+}
+
+impl Rule {
+    pub(super) fn holds(&self, values: &Values) -> bool {
+        let scalars = &values.scalars;
+        match self {
+            Self::Equals(value) => scalars.contains(value),
+            Self::Exists(exists) => values.exists == *exists,
+            Self::Prefix(prefix) => {
+                let first = scalars.range(Scalar::Text(prefix.clone())..).next();
+                first.is_some_and(|value| value.has_prefix(prefix))
+            }
+            Self::Suffix(suffix) => {
+                let all = values.reversed.get_or_init(|| values.texts().map(reversed).collect());
+                let first = all.range::<String, _>((Included(suffix), Unbounded)).next();
+                first.is_some_and(|text| text.starts_with(suffix))
+            }
+            Self::EqualsIgnoringCase(text) => {
+                let lower_case = || values.texts().map(str::to_lowercase).collect();
+                values.lower_case.get_or_init(lower_case).contains(text)
+            }
+            Self::Network(network) => {
+                let parse = || values.texts().filter_map(|text| text.parse().ok()).collect();
+                let all = values.addresses.get_or_init(parse);
+                all.range(network.network()..=network.broadcast()).next().is_some()
+            }
+            Self::Numeric(ranks) => {
+                let (low, high) = (Scalar::Number(*ranks.start()), Scalar::Number(*ranks.end()));
+                scalars.range(low..=high).next().is_some()
+            }
+            // The values are distinct, so this looks at no more of them than the rule lists, and one.
+            Self::AnythingBut(excluded) => scalars.iter().any(|value| !excluded.contains(value)),
+            // Values with one prefix are neighbours, so any other is at one of the ends.
+            Self::AnythingButPrefix(prefix) => {
+                let mut ends = scalars.first().into_iter().chain(scalars.last());
+                ends.any(|value| !value.has_prefix(prefix))
+            }
+        }
+    }
+}
