@@ -46,7 +46,7 @@ pub(crate) struct Catalog {
     topics_by_name: BTreeMap<Arc<str>, QueueId>,
     /// The topics that exist.
     topics: BTreeMap<Arc<str>, QueueId>,
-    /// The queue of the latest send, cached so that lookups can try it first. Never a deleted queue.
+    /// The queue of the latest send, cached so that lookups can try it first. Never a deleted queue, nor a topic.
     last: QueueId,
     free: BTreeSet<QueueId>,
     /// Deleted queues (tombstones) that may have lost their last reference in this step, and so may be freed.
@@ -94,7 +94,7 @@ fn name_range_after(after: Option<&str>) -> (Bound<&str>, Bound<&str>) {
 /// Lookups of queues by id and by name.
 impl Catalog {
     pub(crate) fn new(scope: IdScope) -> Self {
-        Self { scope, ..Self::default() }
+        Self { scope, last: QueueId::NONE, ..Self::default() }
     }
 
     #[inline]

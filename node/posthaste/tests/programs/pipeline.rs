@@ -3,7 +3,7 @@
 //!
 //! `PIPELINE_INPUTS` and `PIPELINE_KILL_SECONDS` make it as large and as long as you like.
 
-use crate::support::{Cluster, KillOnDrop, TEST_TIMEOUT, connect_to};
+use crate::support::{Cluster, KillOnDrop, TEST_TIMEOUT, connect_to, until};
 use client::{Client, NewMessage, QueueError, ReceiveMode, Refusal, SubscriptionSettings};
 use engine::ids::NodeId;
 use rustix::process::{Pid, Signal, getpid, kill_process};
@@ -66,6 +66,7 @@ async fn each_input_has_one_output_however_late_its_workers_are() {
     let inputs = setting("PIPELINE_INPUTS").unwrap_or(1_200);
     let between_kills = Duration::from_secs(setting("PIPELINE_KILL_SECONDS").unwrap_or(1));
     let (mut cluster, client, _) = Cluster::with_leader(&[]).await;
+    until("topics work", async || client.topics().await.is_ok()).await;
     client.topic("stage-2").subscribe(SubscriptionSettings::to_queue("stage-2")).await.unwrap();
     let workers = Vec::from_iter((0..2 * STAGES).map(|worker| {
         let mut command = Command::new(std::env::current_exe().unwrap());
