@@ -85,7 +85,8 @@ test("browsing shows leases and delays page by page, and takes nothing", async (
 
 test("a queue is created, changed in part, purged and deleted", async () => {
   const limits = { max_age_ms: 9e6, max_bytes: 8e6, max_messages: 7, max_deliveries: 6, max_unused_ms: 5e6, share_bytes: 4e6 };
-  const settings = { ...limits, dead_letter: "life.dead", grouped: false, paused: false, tags: { team: "a" } };
+  const unset = { abandon_after_ms: null, copy_delay_ms: 0, expired_to: null };
+  const settings = { ...limits, ...unset, dead_letter: "life.dead", grouped: false, paused: false, tags: { team: "a" } };
   assert.deepEqual(await cluster.create("life", settings), settings);
   await call("PUT /queues/life", "", { status: 409 });
   const changes = { paused: true, max_bytes: null };
@@ -159,8 +160,11 @@ test("a message is published once, and each queue whose subscription takes it ge
   const receipt = await call(`POST /topics/sales/messages?${query}`, "Action=a");
   assert.equal(receipt.copies, 2);
   assert.deepEqual(await call(`POST /topics/sales/messages?${query}`, "Action=a"), { ...receipt, duplicate: true, copies: 0 });
-  const { receipts } = await call("POST /topics/sales/batch", { messages: [{ body: "b", subject: "eu", priority: 3 }] });
-  assert.equal(receipts[0].copies, 1);
+  const keyed = () => ({ headers: { "Idempotency-Key": "k" } });
+  for (const copies of [1, 0]) {
+    const { receipts } = await call("POST /topics/sales/batch", { messages: [{ body: "b", subject: "eu", priority: 3 }] }, keyed());
+    assert.equal(receipts[0].copies, copies);
+  }
   assert.deepEqual(bodies(await cluster.receive("world")), ["b", "Action=a"]);
   const [copy] = await cluster.receive("eu");
   assert.deepEqual([copy.id, copy.queue, copy.topic, copy.subscription], [receipt.id, "eu", "sales", id]);
@@ -169,7 +173,7 @@ test("a message is published once, and each queue whose subscription takes it ge
   assert.deepEqual(page.subscriptions, [await call(`GET /topics/sales/subscriptions/${id}`)]);
   assert.equal((await call(`GET /topics/sales/subscriptions?after=${page.next}`)).subscriptions[0].queue, "world");
   await call(`PUT /topics/sales/subscriptions/${id}`, { queue: "eu", match: "uk" });
-  assert.equal((await call("POST /topics/sales/messages?subject=uk", "c")).copies, 2);
+  for (const copies of [2, 0]) assert.equal((await call("POST /topics/sales/messages?subject=uk", "c", keyed())).copies, copies);
   await call(`DELETE /topics/sales/subscriptions/${id}`);
   await call(`GET /topics/sales/subscriptions/${id}`, "", { status: 404 });
   assert.deepEqual((await call("GET /topics/sales")).fullest_queue, { queue: "world", messages: 3 });
