@@ -305,6 +305,12 @@ impl Coverage {
         outcomes::names().enumerate().map(|(at, name)| (name, self.outcomes >> at & 1 == 1))
     }
 
+    /// Like [`outcomes`](Self::outcomes), for transactions and requests on topics.
+    pub fn topic_outcomes(&self) -> impl Iterator<Item = (&'static str, bool)> {
+        let all = (outcomes::TOPIC_OUTCOME_BIT_FIRST..).zip(outcomes::TOPIC_OUTCOME_MATCHERS);
+        all.map(|(at, (name, _))| (name, self.outcomes >> at & 1 == 1))
+    }
+
     /// Adds the declared limits that the run on this thread has hit.
     pub(crate) fn with_reached_bounds(mut self) -> Self {
         self.bounds.extend(engine::bound::lowered::reached_limit_names());
@@ -381,7 +387,7 @@ impl Coverage {
             };
             report.push_str(&line);
         }
-        for (name, is_seen) in self.outcomes().chain(self.slow_events()) {
+        for (name, is_seen) in self.outcomes().chain(self.topic_outcomes()).chain(self.slow_events()) {
             report.push_str(&format!("{:<10} {name}\n", if is_seen { "seen" } else { "unseen" }));
         }
         for name in bounds::all().map(|bound| bound.name) {

@@ -13,6 +13,7 @@ mod gateway;
 mod leaps;
 mod levels;
 mod mix;
+mod topics;
 mod mutate;
 mod network;
 mod physics;

@@ -17,6 +17,7 @@ mod steps;
 mod tasks;
 mod text;
 mod thin;
+mod topic_tasks;
 
 pub use text::script;
 pub use thin::thin;

@@ -7,6 +7,7 @@
 //! caller.
 
 mod tasks;
+mod topics;
 
 #[doc(hidden)]
 pub use crate::scenario::tape::ask::Ask;
@@ -16,16 +17,17 @@ pub use crate::scenario::tape::ask::{
     ClientOperation, Id, Limit, MessageToSend, Receive, mint, queue_name,
 };
 
-use crate::envelope;
+use crate::envelope::{self, Wrapped};
 use crate::fixed_hash::DeterministicHash;
 use crate::scenario::Workload;
 use crate::scenario::tape::ReadTarget;
 use crate::scenario::tape::ask::REORDER_BUFFER_NUMBER_BASE;
 use crate::scenario::tape::task::Task;
+use crate::scenario::tape::topic_task::TopicTask;
 use crate::streams::Stream;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
-use engine::queue::{Command, LeaseRef, Message, Query, Reply, order_by_sent_at};
+use engine::queue::{Command, LeaseRef, Message, Outcome, Query, Reply, order_by_sent_at};
 use std::collections::{HashMap, VecDeque};
 
 /// A client's next request.
@@ -74,6 +76,7 @@ pub struct Generator {
     sent: VecDeque<(u64, Id)>,
     held: VecDeque<(String, LeaseRef)>,
     known: HashMap<String, tasks::LastSeenQueueState, DeterministicHash>,
+    topics: topics::TopicKnowledge,
     /// The highest log index in the receipts of this client's operations.
     index_last: LogIndex,
     /// Whether this run configures some queues to deliver in the order of their messages' `sent_at`.
@@ -135,6 +138,7 @@ impl Generator {
             sent: VecDeque::new(),
             held: VecDeque::new(),
             known: HashMap::default(),
+            topics: topics::TopicKnowledge::default(),
             index_last: LogIndex::ZERO,
             orders: workload.mix.configure_weight() > 0
                 && Stream::new(seed, "ordered queues").one_in(3),
@@ -258,6 +262,9 @@ impl Generator {
         if let Some(task) = Task::of(ask) {
             return self.request_for_task(&task);
         }
+        if let Some(task) = TopicTask::of(ask) {
+            return self.request_for_topic_task(&task);
+        }
         let command = match *ask {
             ClientOperation::Send(ref letters) => {
                 let messages = letters.iter().map(|letter| self.message(letter)).collect();
@@ -320,8 +327,13 @@ impl Generator {
 
     /// Updates the held leases from a reply.
     pub fn learn(&mut self, command: &Command, reply: &Reply) {
-        if let Some(operation) = envelope::open(command) {
-            return self.update_from_outcome(operation, reply);
+        if let Some(wrapped) = envelope::unwrap(command) {
+            return match (wrapped, Outcome::of(reply)) {
+                (Wrapped::Operation(it), _) => self.update_from_outcome(it, reply),
+                (Wrapped::Transaction(it), Some(told)) => self.update_from_transaction(&it, told),
+                (Wrapped::Topic(it), Some(told)) => self.update_from_topic_operation(it, told),
+                (_, None) => {}
+            };
         }
         match (command, reply) {
             (Command::Receive { queue, .. }, Reply::Received { token, deliveries, .. }) => {
@@ -333,6 +345,14 @@ impl Generator {
                 self.forget_settled_leases(held);
             }
             _ => {}
+        }
+    }
+
+    /// Updates what the client knows of queues and topics from the reply to a read.
+    pub fn learn_from_read(&mut self, query: &Query, reply: &Reply) {
+        match envelope::open_inquiry(query).zip(Outcome::of(reply)) {
+            Some((inquiry, outcome)) => self.update_from_inquiry(inquiry, outcome),
+            None => self.update_from_description(reply),
         }
     }
 

@@ -1,31 +1,74 @@
-//! Wraps the engine's newer request types, `Operation` and `Inquiry`, in the older `Command` and `Query`, so that a
+//! Wraps the engine's newer request types in the older `Command` and `Query`, so that a
 //! [`History`](crate::history::History) can hold them.
 //!
 //! Users' programs match on the enums of a history, so these cannot gain variants. The wrapper, called an *envelope*,
-//! is a value that no node accepts: an operation is wrapped in a send to the empty queue name, and a describe request
-//! in a browse of zero messages. Envelopes never reach a node, because the simulator's runners encode and decode
-//! requests here.
+//! is a value that no node accepts: an operation or a transaction is wrapped in a send to the empty queue name, a
+//! describe request in a browse of zero messages, and a read of topics in a list of zero queues. Envelopes never reach a
+//! node, because the simulator's runners encode and decode requests here.
 
 use engine::hlc::Hlc;
 use engine::ids::{MessageId, Position};
-use engine::queue::{Action, Command, Inquiry, Invalid, Message, Operation, Outcome, Query, Reply};
+use engine::queue::{Action, Command, Inquiry, Invalid, Message, Operation, Outcome, Query, Reply, TopicInquiry, TopicOperation, Transaction};
+
+/// The contents of an envelope.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Wrapped {
+    /// An operation on a queue.
+    Operation(Operation),
+    /// A transaction or a publish.
+    Transaction(Transaction),
+    /// An operation on a topic.
+    Topic(TopicOperation),
+}
+
+impl Wrapped {
+    fn decode(bytes: &[u8]) -> Result<Self, Invalid> {
+        Operation::decode(bytes)
+            .map(Self::Operation)
+            .or_else(|_| Transaction::decode(bytes).map(Self::Transaction))
+            .or_else(|_| TopicOperation::decode(bytes).map(Self::Topic))
+    }
+}
 
 /// Wraps an operation in a `Command`: a send to the empty queue name, with the encoded operation as its body.
 #[must_use]
 pub fn wrap(operation: &Operation) -> Command {
+    wrap_encoding(|out| operation.encode_into(out))
+}
+
+/// Like [`wrap`], for a transaction.
+#[must_use]
+pub fn wrap_transaction(transaction: &Transaction) -> Command {
+    wrap_encoding(|out| transaction.encode_into(out))
+}
+
+/// Like [`wrap`], for an operation on a topic.
+#[must_use]
+pub fn wrap_topic_operation(operation: &TopicOperation) -> Command {
+    wrap_encoding(|out| operation.encode_into(out))
+}
+
+fn wrap_encoding(encode: impl FnOnce(&mut Vec<u8>)) -> Command {
     let (id, from, to, mut body) = (MessageId([0; 16]), String::new(), String::new(), Vec::new());
-    operation.encode_into(&mut body);
+    encode(&mut body);
     let message = Message { id, from, to, sent_at: Hlc::ZERO, headers: Vec::new(), body };
     Command::Send { messages: vec![message] }
 }
 
-/// Extracts the operation that [`wrap`] put into a command; `None` for an ordinary command.
+/// Extracts whatever an envelope holds; `None` for an ordinary command.
+#[must_use]
+pub fn unwrap(command: &Command) -> Option<Wrapped> {
+    Wrapped::decode(wrapped_operation_bytes(command)?).ok()
+}
+
+/// Extracts the operation that [`wrap`] put into a command; `None` for any other command.
 #[must_use]
 pub fn open(command: &Command) -> Option<Operation> {
     Operation::decode(wrapped_operation_bytes(command)?).ok()
 }
 
-/// The encoded operation that [`wrap`] put into a command; `None` for an ordinary command.
+/// The encoded contents of an envelope; `None` for an ordinary command.
 pub(crate) fn wrapped_operation_bytes(command: &Command) -> Option<&[u8]> {
     let Command::Send { messages } = command else { return None };
     messages.first().filter(|first| first.to.is_empty()).map(|first| &*first.body)
@@ -34,19 +77,29 @@ pub(crate) fn wrapped_operation_bytes(command: &Command) -> Option<&[u8]> {
 /// Whether a command, or the operation that it wraps, sends messages.
 #[must_use]
 pub fn is_send(command: &Command) -> bool {
-    matches!(command, Command::Send { .. })
-        && open(command).is_none_or(|operation| matches!(operation.action, Action::Send(_)))
+    match unwrap(command) {
+        Some(Wrapped::Operation(operation)) => matches!(operation.action, Action::Send(_)),
+        Some(Wrapped::Transaction(transaction)) => !transaction.put.is_empty(),
+        Some(Wrapped::Topic(_)) => false,
+        None => matches!(command, Command::Send { .. }),
+    }
 }
 
 /// Applies `change` to each message sent by a command or by the operation that it wraps.
 pub fn change_messages(command: &mut Command, change: impl Fn(&mut Message)) {
-    if let Some(mut operation) = open(command) {
-        if let Action::Send(all) = &mut operation.action {
-            all.iter_mut().for_each(|(message, _)| change(message));
-            *command = wrap(&operation);
+    match (unwrap(command), &mut *command) {
+        (Some(Wrapped::Operation(mut operation)), _) => {
+            if let Action::Send(all) = &mut operation.action {
+                all.iter_mut().for_each(|(message, _)| change(message));
+                *command = wrap(&operation);
+            }
         }
-    } else if let Command::Send { messages } = command {
-        messages.iter_mut().for_each(change);
+        (Some(Wrapped::Transaction(mut transaction)), _) => {
+            transaction.put.iter_mut().for_each(|put| change(&mut put.message));
+            *command = wrap_transaction(&transaction);
+        }
+        (None, Command::Send { messages }) => messages.iter_mut().for_each(change),
+        (Some(Wrapped::Topic(_)) | None, _) => {}
     }
 }
 
@@ -71,7 +124,27 @@ pub fn encode(command: &Command) -> Vec<u8> {
 /// # Errors
 /// The bytes are neither a command nor an operation.
 pub fn decode(bytes: &[u8]) -> Result<Command, Invalid> {
-    Operation::decode(bytes).map(|operation| wrap(&operation)).or_else(|_| Command::decode(bytes))
+    match Wrapped::decode(bytes) {
+        Ok(_) => Ok(wrap_encoding(|out| out.extend_from_slice(bytes))),
+        Err(_) => Command::decode(bytes),
+    }
+}
+
+/// The `Query` that stands for a read of topics in a history: a list of zero queues, whose cursor has one character for
+/// each byte of the inquiry.
+#[must_use]
+pub fn wrap_inquiry(inquiry: TopicInquiry) -> Query {
+    let after = Inquiry::Topics(inquiry).encode().into_iter().map(char::from).collect();
+    Query::List { after: Some(after), max: 0 }
+}
+
+/// Extracts the read that [`wrap_inquiry`] put into a query; `None` for any other query.
+#[must_use]
+pub fn open_inquiry(query: &Query) -> Option<TopicInquiry> {
+    let Query::List { after: Some(after), max: 0 } = query else { return None };
+    let bytes: Vec<u8> = after.chars().map(|it| u8::try_from(it).ok()).collect::<Option<_>>()?;
+    let Inquiry::Topics(inquiry) = Inquiry::decode(&bytes)? else { return None };
+    Some(inquiry)
 }
 
 /// The `Query` that stands for [`Inquiry::Describe`] in a history: a browse of zero messages.
@@ -104,6 +177,9 @@ pub use describe_target_queue as described;
 /// The wire encoding of a query, or of the describe request that it stands for.
 #[must_use]
 pub fn encode_query(query: &Query) -> Vec<u8> {
+    if let Some(inquiry) = open_inquiry(query) {
+        return Inquiry::Topics(inquiry).encode();
+    }
     match describe_target_queue(query) {
         Some(queue) if is_detailed_describe(query) => {
             Inquiry::DescribeInDetail { queue: queue.to_owned() }.encode()
@@ -121,6 +197,7 @@ pub fn decode_query(bytes: &[u8]) -> Result<Query, Invalid> {
     match Inquiry::decode(bytes) {
         Some(Inquiry::Describe { queue }) => Ok(describe(&queue)),
         Some(Inquiry::DescribeInDetail { queue }) => Ok(describe_in_detail(&queue)),
+        Some(Inquiry::Topics(inquiry)) => Ok(wrap_inquiry(inquiry)),
         _ => Query::decode(bytes),
     }
 }

@@ -1,7 +1,7 @@
 //! Which outcomes of operations the clients of a run have seen.
 
 use crate::history::History;
-use engine::queue::{Invalid, Outcome, RedriveState, Refusal, Reply, Settled};
+use engine::queue::{Invalid, Outcome, RedriveState, Refusal, Reply, Settled, is_copy};
 use engine::usage::Pool;
 
 /// An outcome's name, and how to recognise it.
@@ -41,6 +41,40 @@ const OUTCOME_MATCHERS: [OutcomeMatcher; 31] = [
     ("full: receives", |it| is_full(it, Pool::Receives)),
 ];
 
+/// The outcomes that only a workload with topics has.
+pub(super) const TOPIC_OUTCOME_MATCHERS: [OutcomeMatcher; 22] = [
+    ("published to no queue", |it| has_published(it, 0)),
+    ("published to three queues", |it| has_published(it, 3)),
+    ("copy delivered", |it| {
+        matches!(it, Outcome::Received { handouts, .. }
+            if handouts.iter().any(|it| is_copy(it.delivered.position)))
+    }),
+    ("subscription added", |it| matches!(it, Outcome::Subscribed { is_new: true, .. })),
+    ("subscription known", |it| matches!(it, Outcome::Subscribed { is_new: false, .. })),
+    ("replay running", |it| matches!(it, Outcome::Topic(it) if it.info.replaying > 0)),
+    ("copy missed", |it| matches!(it, Outcome::Topic(it) if it.info.missed_total > 0)),
+    ("refused: lease lost", |it| matches!(refusal(it), Some(Refusal::LeaseLost { .. }))),
+    ("refused: a later message", |it| matches!(it, Outcome::PutRefused { ordinal: 1.., .. })),
+    ("refused: priority in groups", |it| refusal(it) == Some(Refusal::PriorityInGroups)),
+    ("refused: no topic", |it| refusal(it) == Some(Refusal::NoTopic)),
+    ("refused: no subscription", |it| refusal(it) == Some(Refusal::NoSubscription)),
+    ("refused: too much work", |it| matches!(refusal(it), Some(Refusal::TooMuchWork { .. }))),
+    ("refused: busy", |it| refusal(it) == Some(Refusal::Busy)),
+    ("refused: needs choice", |it| refusal(it) == Some(Refusal::NeedsChoice)),
+    ("refused: too many subscriptions", |it| {
+        matches!(refusal(it), Some(Refusal::TooManySubscriptions { .. }))
+    }),
+    ("refused: too many sources", |it| matches!(refusal(it), Some(Refusal::TooManySources { .. }))),
+    ("refused: too many filters", |it| matches!(refusal(it), Some(Refusal::TooManyFilters { .. }))),
+    ("refused: too many replays", |it| matches!(refusal(it), Some(Refusal::TooManyReplays { .. }))),
+    ("refused: not retained", |it| refusal(it) == Some(Refusal::NotRetained)),
+    ("refused: needs bodies", |it| refusal(it) == Some(Refusal::NeedsBodies)),
+    ("refused: replay running", |it| refusal(it) == Some(Refusal::ReplayRunning)),
+];
+
+/// The bit of the first of [`TOPIC_OUTCOME_MATCHERS`], after those that [`names`] lists.
+pub(super) const TOPIC_OUTCOME_BIT_FIRST: usize = OUTCOME_MATCHERS.len() + 1;
+
 /// The outcome name for each bit of the mask that [`seen_outcomes_mask`] returns, lowest bit first.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     OUTCOME_MATCHERS.iter().map(|(name, _)| *name).chain(["refused: level too low"])
@@ -53,11 +87,24 @@ pub(super) fn seen_outcomes_mask(history: &History) -> u64 {
         bits |= u64::from(matches!(reply, Reply::Invalid(Invalid::Undecodable)))
             << OUTCOME_MATCHERS.len();
         let Some(outcome) = Outcome::of(reply) else { continue };
-        for (at, (_, is_it)) in OUTCOME_MATCHERS.iter().enumerate() {
+        let of_topics = (TOPIC_OUTCOME_BIT_FIRST..).zip(&TOPIC_OUTCOME_MATCHERS);
+        for (at, (_, is_it)) in OUTCOME_MATCHERS.iter().enumerate().chain(of_topics) {
             bits |= u64::from(is_it(&outcome)) << at;
         }
     }
     bits
+}
+
+fn refusal(outcome: &Outcome) -> Option<Refusal> {
+    let (Outcome::Refused(refusal) | Outcome::PutRefused { refusal, .. }) = outcome else {
+        return None;
+    };
+    Some(*refusal)
+}
+
+fn has_published(outcome: &Outcome, copies: u32) -> bool {
+    matches!(outcome, Outcome::Committed(all)
+        if all.iter().any(|it| it.copies == copies && !it.accepted.sent.duplicate))
 }
 
 fn is_full(outcome: &Outcome, pool: Pool) -> bool {

@@ -1,6 +1,7 @@
 //! Conservation: each acknowledged message is still in a queue, or a receiver acknowledged or took it, or it was
 //! removed by a command or by a limit that a user configured. Also, no limit drops a message before receivers could
-//! have received it.
+//! have received it. A publish brings one copy to as many queues as it reports, and a transaction that is refused
+//! changes nothing.
 //!
 //! The reference model and the engine could both lose the same message. So this rule reads only the state changes of
 //! messages from the model, tracks the messages itself, and requires a valid reason for every removal. The other rules
@@ -9,10 +10,10 @@
 
 use super::queues::{MessageChange, QueueModel, REORDER_PREFIX, RemovedMessage};
 use super::{Rule, Violation};
-use crate::envelope;
+use crate::envelope::{self, Wrapped};
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Position};
-use engine::queue::{Action, Command, Outcome, ReceiveMode, Reply, Sent, Settled, Settlement};
+use engine::queue::{Action, Command, Outcome, Published, ReceiveMode, Reply, Sent, Settled, Settlement, TopicAction};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Sorts messages by queue, then by message group, then by order of arrival.
@@ -50,6 +51,8 @@ pub(super) struct Ledger {
     /// Available messages that have not been deliverable yet, because of a pause or an earlier message of their group.
     unoffered: BTreeSet<Position>,
     arrivals: u64,
+    /// When a message of each queue was last leased.
+    leased_at: BTreeMap<usize, Hlc>,
     /// A counter that increases with each command and with each advance of time.
     step: u64,
     now: Hlc,
@@ -79,19 +82,21 @@ impl Ledger {
                 self.violation_for(sent.receipt.position, "was acknowledged and came to no queue")
             );
         }
+        if let Some((command, reply)) = cause {
+            self.check_transaction(command, reply, &facts)?;
+        }
         let removal = cause.and_then(|(command, reply)| Removal::of(command, reply));
         for (position, fact) in facts {
             let account = self.remove_entry(position);
             let account = match (fact, account) {
-                (MessageChange::Arrived { queue, group }, _) => self.new_ledger_entry(queue, group),
+                (MessageChange::Arrived { queue, group, .. }, _) => self.new_ledger_entry(queue, group),
                 (_, None) => {
                     return Err(self.violation_for(position, "changed, and is in no queue"));
                 }
-                (MessageChange::Leased, Some(it)) => LedgerEntry {
-                    state: State::Leased,
-                    offered: it.offered.or(Some(self.now)),
-                    ..it
-                },
+                (MessageChange::Leased, Some(it)) => {
+                    self.leased_at.insert(it.seat.0, self.now);
+                    LedgerEntry { state: State::Leased, offered: it.offered.or(Some(self.now)), ..it }
+                }
                 (MessageChange::Delayed, Some(it)) => {
                     LedgerEntry { state: State::Delayed, offered: None, ..it }
                 }
@@ -118,6 +123,41 @@ impl Ledger {
                 }
             };
             self.insert_entry(position, account);
+        }
+        Ok(())
+    }
+
+    /// Checks that a transaction has changed messages if and only if it was committed, and made the copies it reports.
+    fn check_transaction(
+        &self,
+        command: &Command,
+        reply: &Reply,
+        facts: &[(Position, MessageChange)],
+    ) -> Result<(), Violation> {
+        let Some(Wrapped::Transaction(transaction)) = envelope::unwrap(command) else { return Ok(()) };
+        let Some(Outcome::Committed(results)) = Outcome::of(reply) else {
+            // A limit may drop messages after any command; the caller checks those.
+            let changed = facts.iter().find(|(_, it)| !matches!(it, MessageChange::Departed(_)));
+            return changed.map_or(Ok(()), |(position, _)| {
+                Err(self.violation_for(*position, "was changed by a transaction that was refused"))
+            });
+        };
+        let is_changed = |position| facts.iter().any(|(it, _)| *it == position);
+        if let Some((_, held, _)) = transaction.settle.iter().find(|it| !is_changed(it.1.position)) {
+            return Err(self.violation_for(held.position, "was settled, and has not changed"));
+        }
+        for Published { accepted, copies, .. } in results.iter().filter(|it| !it.accepted.sent.duplicate) {
+            let own = accepted.sent.receipt.position;
+            let queues = Vec::from_iter(facts.iter().filter_map(|(position, fact)| match *fact {
+                MessageChange::Arrived { queue, published, .. } => {
+                    (published.unwrap_or(*position) == own).then_some(queue)
+                }
+                _ => None,
+            }));
+            if [queues.len(), BTreeSet::from_iter(&queues).len()] != [*copies as usize; 2] {
+                let what = format!("was to reach {copies} queues once each, and reached {queues:?}");
+                return Err(self.violation_for(own, &what));
+            }
         }
         Ok(())
     }
@@ -194,6 +234,12 @@ impl Ledger {
         if is_spent && limits.dead_letter.is_none() && just_freed.is_some() {
             return Ok(());
         }
+        let used = self.leased_at.get(&account.seat.0).copied().unwrap_or_default();
+        let abandoned = departure.abandon_after_millis.map(|millis| used.after_millis(millis));
+        let has_ended = [departure.expires, abandoned].into_iter().flatten().any(|at| at <= self.now);
+        if has_ended && account.state != State::Leased {
+            return Ok(());
+        }
         if account.state != State::Available {
             return Err(format!("while it was {:?}", account.state));
         }
@@ -259,11 +305,30 @@ enum Removal<'a> {
     Ids(&'a str, &'a [engine::ids::MessageId]),
     /// All messages of a queue; with an index, only those that had arrived by that entry.
     Queue(String, Option<LogIndex>),
+    /// All messages that a topic retains.
+    Topic(String),
 }
 
 impl<'a> Removal<'a> {
     fn of(command: &'a Command, reply: &Reply) -> Option<Self> {
-        if let Some(operation) = envelope::open(command) {
+        let removes = |how| matches!(how, Settlement::Acknowledge | Settlement::Remove);
+        let operation = match (envelope::unwrap(command), Outcome::of(reply)) {
+            (Some(Wrapped::Transaction(it)), Some(Outcome::Committed(_))) => {
+                let removed = it.settle.iter().filter(|(.., how)| removes(*how));
+                return Some(Self::Positions(removed.map(|(_, held, _)| held.position).collect()));
+            }
+            (Some(Wrapped::Topic(it)), Some(Outcome::Done)) => {
+                return match it.action {
+                    TopicAction::Delete => Some(Self::Topic(it.topic)),
+                    TopicAction::Update(new) => (!new.retains()).then_some(Self::Topic(it.topic)),
+                    TopicAction::Seek { queue, purge: true, .. } => Some(Self::Queue(queue, None)),
+                    _ => None,
+                };
+            }
+            (Some(Wrapped::Operation(operation)), _) => Some(operation),
+            _ => None,
+        };
+        if let Some(operation) = operation {
             return Some(match (operation.action, Outcome::of(reply)?) {
                 (
                     Action::Receive { mode: ReceiveMode::Take, .. },
@@ -271,7 +336,6 @@ impl<'a> Removal<'a> {
                 ) => Self::Positions(handouts.iter().map(|it| it.delivered.position).collect()),
                 (Action::Settle(all), Outcome::Settled(each)) => {
                     let done = all.iter().zip(each).filter(|(_, it)| *it == Settled::Done);
-                    let removes = |how| matches!(how, Settlement::Acknowledge | Settlement::Remove);
                     let removed = done.filter(|((_, how), _)| removes(*how));
                     Self::Positions(removed.map(|((held, _), _)| held.position).collect())
                 }
@@ -304,10 +368,12 @@ impl<'a> Removal<'a> {
         departure: &RemovedMessage,
     ) -> bool {
         let is_in = |queue: &str| {
-            departure.queue == queue || departure.queue.strip_prefix(REORDER_PREFIX) == Some(queue)
+            !departure.is_retained
+                && (departure.queue == queue || departure.queue.strip_prefix(REORDER_PREFIX) == Some(queue))
         };
         match self {
             Self::Positions(all) => all.contains(&position),
+            Self::Topic(topic) => departure.is_retained && departure.queue == *topic,
             Self::Ids(queue, ids) => is_in(queue) && ids.contains(&departure.id),
             Self::Queue(queue, as_of) => {
                 is_in(queue) && as_of.is_none_or(|it| account.arrived.1 <= it)

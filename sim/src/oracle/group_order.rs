@@ -1,8 +1,9 @@
 //! Order within a message group: messages are first delivered in the order of sending, and none is delivered while an
 //! earlier message of its group is leased.
 //!
-//! Messages without group and delay keep their order too, so this rule takes over from `queue_order` where a queue has
-//! groups or delays. It checks only messages whose send was answered, and stops once a redrive may have moved old
+//! Messages without group and delay keep their order too, within one priority, so this rule takes over from
+//! `queue_order` where a queue has groups, delays or priorities.
+//! It checks only messages whose send was answered, and stops once a redrive may have moved old
 //! messages back.
 
 use super::seen::{
@@ -27,11 +28,11 @@ pub(super) fn check(
             && !by_sent_at.contains(queue)
             && redriven_us.get(queue).is_none_or(|us| delivery.span.replied_us < *us)
         {
-            get_or_insert_list(&mut groups, (queue, &sending.options.group))
+            get_or_insert_list(&mut groups, (queue, &sending.options.group, sending.options.priority))
                 .insert(position, ordinal);
         }
     }
-    for ((queue, group), firsts) in groups {
+    for ((queue, group, _), firsts) in groups {
         // Compare each message with only two later ones: its direct successor, and the one whose delivery was answered
         // first.
         let mut later: Option<[usize; 2]> = None;
@@ -72,8 +73,8 @@ fn proof_of_overtaking(
     settled.chain([*span]).find(|span| span.is_answered() && other.precedes(*span))
 }
 
-/// For each queue, the earliest time at which a redrive may have moved messages into it. `origins` are the queues that
-/// have dead-letter queues.
+/// For each queue, the earliest time at which a redrive or an expiry may have moved messages into it. `origins` are the
+/// queues that have dead-letter queues.
 pub(super) fn earliest_redrive_us<'a>(
     seen: &'a ClientObservations,
     mut origins: Vec<&'a str>,
@@ -84,10 +85,18 @@ pub(super) fn earliest_redrive_us<'a>(
     });
     origins.extend(redrives.clone().filter_map(|(_, from, to)| to.and(Some(from))));
     let mut since_us = BTreeMap::new();
+    for (span, it) in &seen.changes {
+        if let Action::Create(settings) | Action::Update(settings) = &it.action
+            && let Some(to) = &settings.expired_to
+        {
+            origins.push(&it.queue);
+            since_us.entry(&**to).or_insert(span.invoked_us);
+        }
+    }
     for (at_us, from, to) in redrives {
         let targets = if to.is_some() { to.as_slice() } else { &origins };
         for to in targets.iter().filter(|to| **to != from) {
-            since_us.entry(*to).or_insert(at_us);
+            since_us.entry(*to).and_modify(|us| *us = at_us.min(*us)).or_insert(at_us);
         }
     }
     since_us

@@ -4,8 +4,8 @@
 use super::model::Model;
 use super::{Rule, Violation};
 use crate::envelope;
-use engine::ids::NodeId;
-use engine::queue::{Query, Reply};
+use engine::ids::{NodeId, Position};
+use engine::queue::{Outcome, Query, Reply, SubscriptionsOf, TopicInquiry};
 
 /// The most queues or messages that one query may ask for.
 const PAGE_MAX: u32 = 4_096;
@@ -29,7 +29,7 @@ pub fn check(
         .try_for_each(|it| compare(at_us, node, model, &it, &query(&it)))
 }
 
-/// Like [`check`], but also checks each queue's description and all its pages, for simulations whose nodes can still be
+/// Like [`check`], but also checks the description and all pages of each queue and topic, for simulations whose nodes can still be
 /// queried.
 pub(crate) fn check_all_pages(
     at_us: u64,
@@ -38,19 +38,38 @@ pub(crate) fn check_all_pages(
     query: impl Fn(&Query) -> Reply,
 ) -> Result<(), Violation> {
     check(at_us, node, model, &query)?;
+    let ask = |question: &Query| {
+        let found = query(question);
+        compare(at_us, node, model, question, &found).map(|()| found)
+    };
+    let browse = |page: &dyn Fn(Option<Position>) -> Query| {
+        let mut after = None;
+        while let Reply::Browsed(found) = ask(&page(after))?
+            && let Some(last) = found.last()
+        {
+            after = Some(last.place);
+        }
+        Ok::<(), Violation>(())
+    };
     for queue in model.queues.queue_names() {
         for describe in [envelope::describe(queue), envelope::describe_in_detail(queue)] {
-            compare(at_us, node, model, &describe, &query(&describe))?;
+            ask(&describe)?;
         }
-        let page = |after| Query::Browse { queue: queue.to_owned(), after, max: PAGE_MAX };
-        let mut found = query(&page(None));
-        while let Reply::Browsed(messages) = &found
-            && let Some(last) = messages.last()
-        {
-            let question = page(Some(last.place));
-            found = query(&question);
-            compare(at_us, node, model, &question, &found)?;
-        }
+        browse(&|after| Query::Browse { queue: queue.to_owned(), after, max: PAGE_MAX })?;
+    }
+    let inquire = |inquiry| ask(&envelope::wrap_inquiry(inquiry));
+    inquire(TopicInquiry::List { after: None, max: PAGE_MAX })?;
+    for topic in model.queues.topic_names() {
+        inquire(TopicInquiry::Describe { topic: topic.to_owned() })?;
+        let page = |after| TopicInquiry::Browse { topic: topic.to_owned(), after, max: PAGE_MAX };
+        browse(&|after| envelope::wrap_inquiry(page(after)))?;
+    }
+    let page = |after| TopicInquiry::Subscriptions { of: SubscriptionsOf::Cluster, after, max: PAGE_MAX };
+    let mut after = 0;
+    while let Some(Outcome::Subscriptions(found)) = Outcome::of(&inquire(page(after))?)
+        && let Some(last) = found.last()
+    {
+        after = last.id;
     }
     Ok(())
 }

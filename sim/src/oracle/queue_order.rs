@@ -3,8 +3,9 @@
 //! A message's first delivery (attempt 1) must not come after the first delivery of a later message of the same queue:
 //! it was available all the time. Within one reply, log positions increase, except for dead letters, which join the end
 //! of a queue with their old position. Positions do not give the order of a queue that is ordered by `sent_at`: the
-//! reference model checks each delivery from such a queue. Once a queue may have groups, delayed sends or redriven
-//! messages, `group_order` takes over.
+//! reference model checks each delivery from such a queue. Once a queue may have groups, delayed sends, priorities or
+//! redriven messages, `group_order` takes over. The position of a copy does not give its place, so copies are left to the
+//! model too.
 
 use super::queues::REORDER_PREFIX;
 use super::returns::InFlightOperations;
@@ -45,8 +46,9 @@ pub(super) fn check_with_observations(
         let sends = seen
             .sendings
             .iter()
-            .filter(|it| it.options.delay_millis > 0)
+            .filter(|it| it.options.delay_millis > 0 || it.options.priority > 0)
             .map(|it| (it.span, &it.queue));
+        // Dead letters keep their priority, but the rule does not look at those.
         let grouped = seen
             .changes
             .iter()
@@ -65,6 +67,8 @@ pub(super) fn check_with_observations(
         }
         let violation =
             |explanation| Violation::new(Rule::QueueOrder, operation.returned_us, explanation);
+        let sent = deliveries.iter().filter(|it| !queue::is_copy(it.position));
+        let deliveries = &Vec::from_iter(sent.copied());
         let has_letters = dead_letters.contains(&**queue);
         if let Some((first, second)) = find_misordered_pair(deliveries, has_letters) {
             let explanation = format!("one receive from {queue} delivered {first} before {second}");

@@ -4,12 +4,13 @@
 //! `engine::queue`, with which it shares only types: messages are in ordered maps by position, and nothing is linked or
 //! cached. Optimised only where it stays simple: deadlines are sorted, queues have numbers and running counts, and ids
 //! are in a hash table.
-//! Next: `queue` for one queue; `commands`, `operations`, `calls`, `lifecycle` and `reads` for the requests; `pools`
-//! for what a full cluster refuses; `model` adds the sessions.
+//! Next: `queue` for one queue; `commands`, `operations`, `calls`, `lifecycle` and `reads` for the requests; `topics`,
+//! `transactions` and `replays` for copies; `pools` for what a full cluster refuses; `model` adds the sessions.
 
 mod age;
 mod calls;
 mod commands;
+mod expiry;
 mod journal;
 mod leaps;
 mod lifecycle;
@@ -17,12 +18,17 @@ mod operations;
 mod pools;
 mod queue;
 mod reads;
+mod replays;
+mod routing;
+mod topic_reads;
+mod topics;
+mod transactions;
 
 pub(crate) use journal::{MessageChange, RemovedMessage};
 pub(crate) use leaps::Expiry;
 pub(crate) use queue::REORDER_PREFIX;
 
-use crate::envelope;
+use crate::envelope::{self, Wrapped};
 use crate::fixed_hash::DeterministicHash;
 use engine::agreement::{
     Agreement, LEVEL_IDEMPOTENT_CALLS, LEVEL_LEFTOVER_REORDER_BUFFERS, LEVEL_MIN, LEVEL_OPERATIONS,
@@ -33,8 +39,9 @@ use engine::ids::{LeaseToken, LogIndex, Position};
 use engine::limits::bounds::{
     DROPS_PER_ENTRY_MAX, EXPIRIES_PER_ADVANCE_MAX, FORGET_PER_ADVANCE_MIN,
 };
-use engine::queue::{Command, Receipt, Reply, Retention};
+use engine::queue::{Command, Invalid, Receipt, Reply, Retention};
 use engine::state_machine::CommandContext;
+use calls::CallScope;
 use queue::{DedupKey, HoldState, Queue, QueueNumber, QueuedMessage};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
@@ -72,7 +79,7 @@ pub struct QueueModel {
     serial_last: u64,
     /// The log time of the latest entry.
     now: Hlc,
-    /// The queues that have retention limits.
+    /// The queues that have retention limits, or have had a message with a time to live.
     limited: Vec<QueueNumber>,
     /// How many more messages retention limits may drop while the current log entry is applied.
     drops_left: u32,
@@ -97,6 +104,7 @@ pub struct QueueModel {
     window_millis: u64,
     /// The index of the latest log entry.
     index: LogIndex,
+    topics: topics::Topics,
     calls: calls::Calls,
     pools: pools::CapacityPools,
     leaps: leaps::LogTimeJumps,
@@ -129,6 +137,7 @@ impl QueueModel {
             token_last: LeaseToken::ZERO,
             window_millis,
             index: LogIndex::ZERO,
+            topics: topics::Topics::default(),
             calls: calls::Calls::default(),
             pools: pools::CapacityPools::default(),
             leaps: leaps::LogTimeJumps::default(),
@@ -137,7 +146,7 @@ impl QueueModel {
     }
 
     /// Advances log time to `now` for the entry at `index`: expired leases and delays end, a redrive continues, unused
-    /// queues are deleted, and ids leave the deduplication window.
+    /// queues are deleted, limits drop messages, a replay continues, and ids leave the deduplication window.
     pub fn advance(&mut self, index: LogIndex, now: Hlc) {
         (self.index, self.now) = (index, now);
         // Messages that are dead-lettered now sort after all messages that the previous log entry sent.
@@ -160,8 +169,10 @@ impl QueueModel {
         }
         self.continue_redrive();
         self.delete_unused_queues();
-        self.drops_left = DROPS_PER_ENTRY_MAX.get();
-        self.drop_messages_over_limits(now);
+        self.delete_abandoned_queues();
+        (self.drops_left, self.topics.entry_work) = (DROPS_PER_ENTRY_MAX.get(), 0);
+        self.drop_messages_over_limits(true);
+        self.continue_replay();
         self.free_expired_dedup_records();
         self.cap_requeued_message_counts();
         let sends = self.window.len() - self.window_len_before;
@@ -175,6 +186,7 @@ impl QueueModel {
             self.window.pop_front();
             let known = self.ids.get_mut(&name).expect("ids in the window are known");
             known.is_in_window = false;
+            self.topics.ids_beyond_window += u64::from(known.is_waiting && self.queues[known.queue].is_topic);
             if !known.is_waiting {
                 self.ids.remove(&name);
             }
@@ -246,7 +258,7 @@ impl QueueModel {
 
     /// The index of the queue with this name, even if it was deleted.
     fn queue_number(&self, name: &str) -> Option<QueueNumber> {
-        let deleted = || self.queues.iter().position(|queue| queue.name == name);
+        let deleted = || self.queues.iter().position(|queue| queue.name == name && !queue.is_topic);
         self.numbers.get(name).copied().or_else(deleted)
     }
 
@@ -301,8 +313,13 @@ impl QueueModel {
                 u64::from(!is_delayed && self.level_supports_idempotent_calls());
             return;
         }
+        let dead_letter = self.queues[queue].settings.retention.dead_letter.clone();
+        self.dead_letter_or_drop(queue, position, dead_letter);
+    }
+
+    fn dead_letter_or_drop(&mut self, queue: QueueNumber, position: Position, to: Option<String>) {
         let from = &mut self.queues[queue];
-        let Some(dead_letter) = from.settings.retention.dead_letter.clone() else {
+        let Some(dead_letter) = to else {
             from.dropped_total += 1;
             return self.remove(queue, position);
         };
@@ -314,7 +331,7 @@ impl QueueModel {
         self.move_to_end(queue, position, to);
     }
 
-    /// Moves an available message to the end of the queue `to`.
+    /// Moves an available or delayed message to the end of the queue `to`.
     fn move_to_end(&mut self, queue: QueueNumber, position: Position, to: QueueNumber) {
         self.restart_age_of_next_in_group(queue, position);
         let place = self.letters.insert(position, self.place_next).unwrap_or(position);
@@ -323,38 +340,31 @@ impl QueueModel {
             // Leaving a reorder buffer does not count as a delivery.
             message.attempts = 0;
             message.source = None;
+        } else {
+            message.ttl = None;
+        }
+        if let Some(until) = message.holder.held_until() {
+            self.deadlines.remove(&(until, position, queue));
+            message.holder = HoldState::Nobody;
         }
         (message.previous, message.is_seen, message.age_from) = (None, false, Hlc::ZERO);
         message.attempts_before = message.attempts;
         (message.arrival, message.arrived_in, message.lapsed) = (self.now, self.index, None);
-        let known = self.ids.get_mut(&message.name).expect("waiting messages' ids are known");
-        known.queue = to;
-        self.queues[to].sent_total += 1;
-        self.queues[to].insert(self.place_next, message);
+        if message.origin.is_none() {
+            self.ids.get_mut(&message.name).expect("waiting messages' ids are known").queue = to;
+        }
+        self.insert(to, self.place_next, message);
         self.place_next.offset += 1;
-        self.journal_arrival(to, position);
     }
 
-    /// Drops the oldest available messages of queues that exceed their retention limits, most overdue first, until the
-    /// limit on drops per log entry is reached.
-    fn drop_messages_over_limits(&mut self, now: Hlc) {
-        while self.drops_left > 0 {
-            let limited = self.limited.iter();
-            let excess = limited.filter_map(|queue| Some((self.next_drop_from(*queue)?, *queue)));
-            let due = excess
-                .min()
-                .filter(|(((at, _), _), _)| *at <= now && !self.leaps.postpones_expiry(*at));
-            let Some((((at, _), place), queue)) = due else { return };
-            if let Some(millis) = self.queues[queue].settings.retention.max_age_millis
-                && at != Hlc::ZERO
-            {
-                self.note_expiry(queue, at, millis);
-            }
-            let position = self.queues[queue].messages[&place].receipt.position;
-            self.remove(queue, position);
-            self.queues[queue].dropped_total += 1;
-            self.drops_left -= 1;
+    fn insert(&mut self, queue: QueueNumber, place: Position, message: QueuedMessage) {
+        let position = message.receipt.position;
+        if message.ttl.is_some() && !self.limited.contains(&queue) {
+            self.limited.push(queue);
         }
+        self.queues[queue].sent_total += 1;
+        self.queues[queue].insert(place, message);
+        self.journal_arrival(queue, position);
     }
 
     /// Applies a command, or the operation in an [`envelope`], and returns the expected reply.
@@ -382,11 +392,20 @@ impl QueueModel {
     ) -> Reply {
         (self.index, self.now) = (context.index, context.log_time);
         self.place_next = Position { index: context.index, offset: context.offset };
-        let reply = match envelope::open(command) {
-            Some(operation) => self.perform(context, &operation),
+        let reply = match envelope::unwrap(command) {
+            Some(Wrapped::Operation(operation)) => self.perform(context, &operation),
+            Some(_) if !self.level_supports_idempotent_calls() => Reply::Invalid(Invalid::Undecodable),
+            Some(Wrapped::Transaction(it)) => {
+                let call = it.once.map(|call| (CallScope::Cluster, call));
+                self.once(call, |model| model.transact(context, &it)).to_reply()
+            }
+            Some(Wrapped::Topic(it)) => {
+                let call = it.once.map(|call| (CallScope::Topic(it.topic.clone()), call));
+                self.once(call, |model| model.perform_on_topic(&it)).to_reply()
+            }
             None => self.apply_plain_command(context, command, ids),
         };
-        self.drop_messages_over_limits(context.log_time);
+        self.drop_messages_over_limits(false);
         self.cap_requeued_message_counts();
         reply
     }
@@ -404,6 +423,15 @@ impl QueueModel {
         }
     }
 
+    /// Removes all messages of a queue, and returns their number.
+    fn remove_all(&mut self, queue: QueueNumber) -> u64 {
+        let count = self.queues[queue].messages.len() as u64;
+        while let Some(first) = self.queues[queue].messages.values().next() {
+            self.remove(queue, first.receipt.position);
+        }
+        count
+    }
+
     fn remove(&mut self, queue: QueueNumber, position: Position) {
         self.journal_removal(queue, position);
         self.restart_age_of_next_in_group(queue, position);
@@ -412,9 +440,13 @@ impl QueueModel {
         if let Some(until) = message.holder.held_until() {
             self.deadlines.remove(&(until, position, queue));
         }
+        if message.origin.is_some_and(|origin| !self.forget_copy(origin)) {
+            return;
+        }
         let known = self.ids.get_mut(&message.name).expect("waiting messages' ids are known");
         known.is_waiting = false;
         if !known.is_in_window {
+            self.topics.ids_beyond_window -= u64::from(message.origin.is_some());
             self.ids.remove(&message.name);
         }
     }

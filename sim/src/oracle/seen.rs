@@ -7,14 +7,14 @@
 
 use super::returns::InFlightOperations;
 use super::{Rule, Violation};
-use crate::envelope;
+use crate::envelope::{self, Wrapped};
 use crate::fixed_hash::DeterministicHash;
 use crate::history::{self, History, OperationId};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
 use engine::queue::{
     Accepted, Action, Command, Delivered, LeaseRef, Message, Operation, Outcome, ReceiveMode,
-    Reply, SendOptions, Settled, Settlement,
+    Reply, SendOptions, Settled, Settlement, TopicAction, TopicOperation, Transaction,
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -93,15 +93,22 @@ impl ClientObservations {
             let replied_us = reply.map_or(u64::MAX, |_| request.returned_us);
             let span = EffectInterval { id, invoked_us: request.invoked_us, replied_us, floor };
             let (mut plain, delivered) = (request.clone(), seen.deliveries.len());
-            match command(request).and_then(envelope::open) {
-                None => seen.note_command(span, request),
-                Some(operation) => {
-                    if let Some((command, told)) = seen.note_operation(span, operation, reply)
-                        && let history::Outcome::Replied { reply, .. } = &mut plain.outcome
-                    {
-                        (plain.action, *reply) = (history::Action::Command(command), told);
-                    }
+            let similar = match command(request).and_then(envelope::unwrap) {
+                Some(Wrapped::Operation(it)) => seen.note_operation(span, it, reply),
+                Some(Wrapped::Transaction(it)) => seen.note_transaction(span, it, reply),
+                Some(Wrapped::Topic(it)) => {
+                    seen.note_topic_operation(span, it, reply);
+                    None
                 }
+                None => {
+                    seen.note_command(span, request);
+                    None
+                }
+            };
+            if let Some((command, told)) = similar
+                && let history::Outcome::Replied { reply, .. } = &mut plain.outcome
+            {
+                (plain.action, *reply) = (history::Action::Command(command), told);
             }
             if let history::Outcome::Replied { reply, .. } = &mut plain.outcome {
                 seen.omit_multi_receiver_messages(&plain.action, reply);
@@ -244,6 +251,51 @@ impl ClientObservations {
         None
     }
 
+    /// Records a transaction. Returns the plain command and reply that approximate its acknowledgements, or else its
+    /// messages.
+    fn note_transaction(
+        &mut self,
+        span: EffectInterval,
+        transaction: Transaction,
+        reply: Option<&Reply>,
+    ) -> Option<(Command, Reply)> {
+        let results = match reply.map(Outcome::of) {
+            None => None,
+            Some(Some(Outcome::Committed(results))) => Some(results),
+            Some(_) => return None,
+        };
+        let (mut held, mut queue, mut messages) = (Vec::new(), String::new(), Vec::new());
+        for (name, lease, how) in transaction.settle {
+            self.note_settlement(span, lease, how);
+            held.extend((how == Settlement::Acknowledge).then_some(lease));
+            queue = name;
+        }
+        for (at, mut put) in transaction.put.into_iter().enumerate() {
+            if put.publish.is_some() {
+                put.message.to = name_apart_from_queues(&put.message.to);
+            }
+            let accepted = results.as_ref().map(|results| results[at].accepted);
+            self.note_send(span, &put.message, put.options, accepted);
+            messages.extend(accepted.map(|it| Message { id: it.id, ..put.message }));
+        }
+        let sent = results?.iter().map(|it| it.accepted.sent).collect();
+        Some(match held.len() {
+            0 => (Command::Send { messages }, Reply::SentMany(sent)),
+            count => (Command::Acknowledge { queue, held }, Reply::Settled(vec![true; count])),
+        })
+    }
+
+    /// Records the operations on a topic that make it or a queue forget deduplication keys.
+    fn note_topic_operation(&mut self, span: EffectInterval, it: TopicOperation, reply: Option<&Reply>) {
+        let change = match it.action {
+            _ if reply.is_some_and(|reply| Outcome::of(reply) != Some(Outcome::Done)) => return,
+            TopicAction::Delete => Operation::new(name_apart_from_queues(&it.topic), Action::Delete),
+            TopicAction::Seek { queue, purge: true, .. } => Operation::new(queue, Action::Purge),
+            _ => return,
+        };
+        self.changes.push((span, change));
+    }
+
     fn note_send(
         &mut self,
         span: EffectInterval,
@@ -289,12 +341,16 @@ impl ClientObservations {
 /// The messages that a request may have given to more than one receiver, or whose delivery it may have undone. The
 /// rules on leases and first deliveries do not hold for them; the reference model checks them instead.
 fn multi_receiver_positions(request: &history::Operation) -> Vec<Position> {
-    let Some(operation) = command(request).and_then(envelope::open) else { return Vec::new() };
+    let is_sharing = |how| matches!(how, Settlement::Return | Settlement::Remove | Settlement::Hide { .. });
+    let operation = match command(request).and_then(envelope::unwrap) {
+        Some(Wrapped::Operation(operation)) => operation,
+        Some(Wrapped::Transaction(it)) => {
+            return it.settle.iter().filter(|it| is_sharing(it.2)).map(|it| it.1.position).collect();
+        }
+        Some(Wrapped::Topic(_)) | None => return Vec::new(),
+    };
     match (operation.action, request.reply().and_then(|(_, reply)| Outcome::of(reply))) {
         (Action::Settle(all), _) => {
-            let is_sharing = |how| {
-                matches!(how, Settlement::Return | Settlement::Remove | Settlement::Hide { .. })
-            };
             all.iter().filter(|(_, how)| is_sharing(*how)).map(|(held, _)| held.position).collect()
         }
         (_, Some(Outcome::Received { handouts, .. })) if operation.options.once.is_some() => {
@@ -302,6 +358,11 @@ fn multi_receiver_positions(request: &history::Operation) -> Vec<Position> {
         }
         _ => Vec::new(),
     }
+}
+
+/// A topic takes ids and keys as a queue does, so the rules see it as a queue with a name that none can have.
+fn name_apart_from_queues(topic: &str) -> String {
+    format!("\0topic\0{topic}")
 }
 
 /// The list under `key`, which is added if it is missing. Searches linearly, because there are few keys.
@@ -321,10 +382,12 @@ fn command(request: &history::Operation) -> Option<&Command> {
     Some(command)
 }
 
-/// Whether the queue may be deleted after this action, at once or when it is unused.
+/// Whether the queue may be deleted after this action, at once or when it is unused or abandoned.
 pub(super) fn may_delete_queue(action: &Action) -> bool {
     match action {
-        Action::Create(settings) | Action::Update(settings) => settings.unused_millis_max.is_some(),
+        Action::Create(settings) | Action::Update(settings) => {
+ settings.unused_millis_max.or(settings.abandon_after_millis).is_some()
+}
         action => *action == Action::Delete,
     }
 }

@@ -10,6 +10,8 @@ pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {
     for Delivery { span, held, at, .. } in &seen.deliveries {
         if let Some(SentMessage { span: send, options, accepted: Some(it), .. }) =
             seen.sent_message_at(held.position)
+            // Its time to live may end first, and move it to another queue.
+            && options.ttl_millis.is_none()
             && let due = it.sent.receipt.stamp.after_millis(options.delay_millis)
             && let Some(at) = at.filter(|at| *at < due)
         {

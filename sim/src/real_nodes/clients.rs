@@ -128,7 +128,9 @@ impl<C: Caller> WorkloadClient<C> {
         self.unanswered.fetch_sub(1, Relaxed);
         match (&action, &reply) {
             (Action::Command(command), Some(reply)) => lock(&self.generator).learn(command, reply),
-            (_, Some(reply)) => lock(&self.generator).update_from_description(reply),
+            (Action::Query(query) | Action::StaleQuery(query), Some(reply)) => {
+                lock(&self.generator).learn_from_read(query, reply);
+            }
             (_, None) => {}
         }
         reply

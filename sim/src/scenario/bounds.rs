@@ -2,6 +2,7 @@
 //!
 //! Each bound has its own random stream, so adding a bound does not change the others' values. Next: `engine::bound`.
 
+use super::topics::TOPIC_CAPACITY_BOUNDS;
 use super::{Fault, Scenario, ScenarioError, TimedFault, check_range};
 use crate::bounds;
 use crate::damage::Decay;
@@ -40,6 +41,7 @@ impl Scenario {
     /// Resets the capacity limits, at which the cluster rejects calls, for clients that expect every send to be stored.
     pub(crate) fn without_capacity_bounds(self) -> Self {
         self.without_bounds(&["STATE_BYTES_MAX", "REMEMBERED_IDS_MAX", "KEYS_MAX", "CALLS_MAX"])
+            .without_bounds(&TOPIC_CAPACITY_BOUNDS)
     }
 
     /// Resets the named bounds to their defaults.

@@ -14,7 +14,7 @@ impl Scenario {
     /// Generates a random scenario, determined entirely by `seed`.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
-        Self::without_performance_model(seed).with_performance_model()
+        Self::without_performance_model(seed).with_performance_model().with_topics()
     }
 
     /// The scenario of a seed, without simulated link rates, disk rates or processing time, for callers that cannot

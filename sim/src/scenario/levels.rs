@@ -3,6 +3,7 @@
 //! Owns the random choice of builds: all old, all new, a rolling upgrade, or occasional downgrades. See
 //! `engine::agreement`. Next: `plan` for the restarts.
 
+use super::topics::TOPIC_SEEDS;
 use super::{Fault, Scenario, TimedFault};
 use crate::streams::Stream;
 use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
@@ -24,8 +25,8 @@ enum VersionMix {
 
 impl Scenario {
     fn version_mix(&self) -> VersionMix {
-        // Older builds cannot cope with links of high latency or low bandwidth.
-        if self.performance_model().is_enabled() {
+        // Older builds cannot cope with links of high latency or low bandwidth, and have no topics.
+        if self.performance_model().is_enabled() || TOPIC_SEEDS.contains(&self.seed) {
             return VersionMix::New;
         }
         match Stream::new(self.seed, "builds").weighted(&[10, 3, 5, 2]) {

@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 /// field would break programs that construct a `Mix`.
 const WEIGHT_BITS: u32 = 24;
 const WEIGHT_MAX: u32 = (1 << WEIGHT_BITS) - 1;
+/// The bit of [`Mix::configure`] that holds [`Mix::has_topics`].
+const TOPICS_BIT: u32 = 1 << 31;
+/// The highest percentage that fits below that bit.
+const PERCENT_MAX: u8 = 127;
 
 /// Weights of the kinds of operations.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -25,7 +29,7 @@ pub struct Mix {
     pub list: u32,
     pub watch: u32,
     /// The low 24 bits are the weight of requests that change a queue's limits. The highest byte holds
-    /// [`operations_percent`](Self::operations_percent).
+    /// [`operations_percent`](Self::operations_percent) and [`has_topics`](Self::has_topics).
     pub configure: u32,
 }
 
@@ -54,12 +58,25 @@ impl Mix {
     /// weights apply to the remaining requests. In a scenario file it is `operations_percent`, next to the weights.
     #[must_use]
     pub const fn operations_percent(&self) -> u8 {
-        (self.configure >> WEIGHT_BITS) as u8
+        ((self.configure & !TOPICS_BIT) >> WEIGHT_BITS) as u8
     }
 
     /// Sets [`operations_percent`](Self::operations_percent).
     pub fn set_operations_percent(&mut self, percent: u8) {
-        self.configure = self.configure_weight() | u32::from(percent) << WEIGHT_BITS;
+        let kept = self.configure & (WEIGHT_MAX | TOPICS_BIT);
+        self.configure = kept | u32::from(percent.min(PERCENT_MAX)) << WEIGHT_BITS;
+    }
+
+    /// Whether half of the operations are transactions or about topics, and the others use priorities and times to
+    /// live. In a scenario file it is `topics = true`.
+    #[must_use]
+    pub const fn has_topics(&self) -> bool {
+        self.configure & TOPICS_BIT != 0
+    }
+
+    /// Sets [`has_topics`](Self::has_topics).
+    pub fn set_topics(&mut self, has_topics: bool) {
+        self.configure = self.configure & !TOPICS_BIT | if has_topics { TOPICS_BIT } else { 0 };
     }
 
     pub(crate) const fn configure_weight(&self) -> u32 {
@@ -98,12 +115,15 @@ macro_rules! mix_file {
             configure: u32,
             #[serde(skip_serializing_if = "Option::is_none")]
             operations_percent: Option<u8>,
+            #[serde(skip_serializing_if = "core::ops::Not::not")]
+            topics: bool,
         }
 
         impl From<Mix> for MixFile {
             fn from(mix: Mix) -> Self {
                 let operations_percent = Some(mix.operations_percent()).filter(|it| *it > 0);
-                Self { $($weight: mix.$weight,)* configure: mix.configure_weight(), operations_percent }
+                let (configure, topics) = (mix.configure_weight(), mix.has_topics());
+                Self { $($weight: mix.$weight,)* configure, operations_percent, topics }
             }
         }
 
@@ -111,6 +131,7 @@ macro_rules! mix_file {
             fn from(file: MixFile) -> Self {
                 let mut mix = Self { $($weight: file.$weight,)* configure: file.configure.min(WEIGHT_MAX) };
                 mix.set_operations_percent(file.operations_percent.unwrap_or(0));
+                mix.set_topics(file.topics);
                 mix
             }
         }

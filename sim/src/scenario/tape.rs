@@ -23,12 +23,26 @@
 //!
 //! | after `on q0` | what it says |
 //! |---|---|
-//! | `send m0.3 [9 bytes] [wide] [after 5 ms] [group a] [key k for 50 ms] [and m0.4]` | `wide` adds many and long headers |
+//! | `send m0.3 [9 bytes] [wide] [after 5 ms] [group a] [key k for 50 ms] [priority 2] [ttl 50 ms] [and m0.4]` | `wide` adds many and long headers |
 //! | `receive 3 [for 200 ms] [within 50 ms]` | a take or a lease, and how long to watch first |
 //! | `settle acknowledge [and release after 0 ms] [and extend by 9 ms]` | one for each lease, the newest first; also `return`, `remove` and `hide for 9 ms` |
-//! | `create [grouped] [paused] [unused 300 ms] [limit 2 deliveries then q1]` | likewise `update` |
+//! | `create [grouped] [paused] [unused 300 ms] [copy-delay 5 ms] [expired-to q1] [abandon 300 ms] [limit 2 deliveries then q1]` | likewise `update` |
 //! | `redrive [to q1] [rate 5]`, `cancel` | the rate is in messages a second |
 //! | `purge`, `delete`, `describe` | |
+//!
+//! A request that begins with `topic t0` is about that topic, and may have the same precondition and `once`. A
+//! subscription is named by its target, and is the newest that the client knows.
+//!
+//! | after `topic t0` | what it says |
+//! |---|---|
+//! | `create [limit 20 messages]`, `delete` | likewise `update`; with a limit the topic retains |
+//! | `subscribe q1 [match a.#] [where class is paid [and kind absent]] [any] [filter paid] [fallback q2] [wrapped] [outlives] [since start]` | also `begins pa` and `present`; the target may be `t1`; likewise `change`, without `since` |
+//! | `unsubscribe q1`, `seek q1 start [purge]` | or to `last 50 ms`, `now`, or the client's newest `receipt` or its `stamp` |
+//! | `describe`, `subscriptions`, `sources`, `filters`, `browse`, `list`, `all-subscriptions` | reads; a publish chooses among the `filters` that its client has read |
+//!
+//! A transaction is `transact [once 3] [settle acknowledge [and return] [twice]] [send t0 m0.3 [and q1 m0.4]]`. It
+//! settles the client's newest leases, and `twice` names the first again. A message may have a precondition before its
+//! id, and after it the options of a send, then `subject a.b` and the header `class paid`.
 //!
 //! A damage line numbers the node's faults of that kind from 1, including those that were not carried out. If the byte
 //! does not exist, nothing is damaged. In a power failure's line, `after` is the number of completed operations of the
@@ -45,6 +59,7 @@ mod damage;
 mod message;
 mod operation;
 pub(crate) mod task;
+pub(crate) mod topic_task;
 
 pub use crash::Crash;
 pub use damage::Damage;

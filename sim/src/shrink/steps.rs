@@ -6,6 +6,8 @@ use crate::outcome::Verdict;
 use crate::scenario::tape::task::Task;
 use crate::scenario::tape::{Operation, ReadTarget, Tape};
 use crate::scenario::{Admin, EngineSettings, Fault, PoorLink, Scenario};
+use super::topic_tasks;
+use crate::scenario::tape::topic_task::TopicTask;
 use crate::workload::{ClientOperation, MessageToSend, Receive};
 use std::collections::BTreeMap;
 
@@ -236,7 +238,8 @@ const LIMIT_TIGHTENERS: [fn(&mut EngineSettings); 3] = [
 ];
 
 /// Simplifications for scenarios whose events are generated from the seed instead of recorded.
-const SCENARIO_SIMPLIFIERS: [fn(&mut Scenario); 10] = [
+const SCENARIO_SIMPLIFIERS: [fn(&mut Scenario); 11] = [
+    |it| it.workload.mix.set_topics(false),
     |it| it.workload.mix.set_operations_percent(0),
     |it| it.admin = Admin::default(),
     |it| it.network.loss_ppm = 0,
@@ -327,10 +330,13 @@ fn simpler_variants(operation: &Operation) -> Vec<Operation> {
     if operation.place != ReadTarget::Leader {
         simpler.push(Operation { place: ReadTarget::Leader, ..operation.clone() });
     }
-    let task = Task::of(&operation.ask);
+    let (task, topic_task) = (Task::of(&operation.ask), TopicTask::of(&operation.ask));
     let asks = match &operation.ask {
         _ if task.is_some() => {
             task.iter().flat_map(tasks::simpler_variants).map(|it| it.to_ask()).collect()
+        }
+        _ if topic_task.is_some() => {
+            topic_task.iter().flat_map(topic_tasks::simpler_variants).map(|it| it.to_ask()).collect()
         }
         ClientOperation::Send(letters) => {
             let first = |letter: &MessageToSend| MessageToSend { bytes: 0, queue: 0, ..*letter };

@@ -2,17 +2,21 @@
 
 use crate::scenario::tape::task::{SendSpec, Settings, Task, TaskAction, TaskPrecondition};
 
-const SEND_SIMPLIFIERS: [fn(&mut SendSpec); 4] = [
+pub(super) const SEND_SIMPLIFIERS: [fn(&mut SendSpec); 6] = [
     |it| (it.bytes, it.is_wide) = (0, false),
     |it| it.options.delay_millis = 0,
     |it| it.options.group = None,
     |it| it.options.key = None,
+    |it| it.options.priority = 0,
+    |it| it.options.ttl_millis = None,
 ];
 
-const SETTINGS_SIMPLIFIERS: [fn(&mut Settings); 4] = [
+const SETTINGS_SIMPLIFIERS: [fn(&mut Settings); 6] = [
     |it| it.grouped = false,
     |it| it.paused = false,
-    |it| it.unused_ms = None,
+    |it| (it.unused_ms, it.abandon_ms) = (None, None),
+    |it| it.copy_delay_ms = None,
+    |it| it.expired_to = None,
     |it| it.limit = None,
 ];
 

@@ -222,8 +222,8 @@ pub fn action(action: &Action) -> String {
 }
 
 fn command(command: &Command) -> String {
-    if let Some(operation) = envelope::open(command) {
-        return operations::format_operation(&operation);
+    if let Some(wrapped) = envelope::unwrap(command) {
+        return operations::format_wrapped(&wrapped);
     }
     match command {
         Command::Send { messages } => match &messages[..] {
@@ -252,6 +252,9 @@ fn command(command: &Command) -> String {
 /// Describes a read.
 #[must_use]
 pub fn query(query: &Query) -> String {
+    if let Some(inquiry) = envelope::open_inquiry(query) {
+        return format!("read {inquiry:?}");
+    }
     if let Some(queue) = envelope::describe_target_queue(query) {
         return format!("on {queue} describe");
     }

@@ -1,10 +1,53 @@
 //! Formats operations and their outcomes briefly enough for a trace line. Next: `format` for all else.
 
 use super::format::{id, reply};
+use crate::envelope::Wrapped;
 use crate::scenario::tape::task::options_text;
-use engine::queue::{Action, Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Reply};
+use engine::queue::{Action, Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Reply, SeekTo, TopicAction, TopicOperation, Transaction};
 
-pub(super) fn format_operation(
+pub(super) fn format_wrapped(wrapped: &Wrapped) -> String {
+    match wrapped {
+        Wrapped::Operation(operation) => format_operation(operation),
+        Wrapped::Transaction(transaction) => format_transaction(transaction),
+        Wrapped::Topic(operation) => format_topic_operation(operation),
+    }
+}
+
+fn format_transaction(Transaction { settle, put, .. }: &Transaction) -> String {
+    let settle = settle.iter().map(|(queue, held, how)| {
+        format!("settle {} of {queue} by token {}: {how:?}", held.position, held.token)
+    });
+    let put = put.iter().map(|put| {
+        let (message, options) = (&put.message, options_text(&put.options));
+        let verb = if put.publish.is_some() { "publish" } else { "send" };
+        let subject = message.subject().map(|it| format!(" subject {it}")).unwrap_or_default();
+        format!("{verb} {} to {}{options}{subject}", id(message.id), message.to)
+    });
+    settle.chain(put).collect::<Vec<_>>().join(", and ")
+}
+
+fn format_topic_operation(TopicOperation { topic, action, .. }: &TopicOperation) -> String {
+    let retains = |does| if does { ", retaining" } else { "" };
+    let what = match action {
+        TopicAction::Create(it) => format!("create{}", retains(it.retains())),
+        TopicAction::Update(it) => format!("update{}", retains(it.retains())),
+        TopicAction::Subscribe { settings, from } => {
+            let mut what = format!("subscribe {}", settings.target.name());
+            what.extend(settings.pattern.as_ref().map(|pattern| format!(" to {pattern}")));
+            what.extend((*from != SeekTo::Now).then(|| format!(" from {from:?}")));
+            what
+        }
+        TopicAction::Change { id, .. } => format!("change subscription {id}"),
+        TopicAction::Unsubscribe { id, .. } => format!("remove subscription {id}"),
+        TopicAction::Seek { id, to, purge, .. } => {
+            format!("{}seek subscription {id} to {to:?}", if *purge { "purge, and " } else { "" })
+        }
+        other => format!("{other:?}").to_lowercase(),
+    };
+    format!("on topic {topic} {what}")
+}
+
+fn format_operation(
     Operation { action, queue, precondition, options, .. }: &Operation,
 ) -> String {
     let mut what = match action {
@@ -43,6 +86,8 @@ fn settings(settings: &QueueSettings) -> String {
     text.extend(settings.unused_millis_max.map(|millis| format!(" unused {millis} ms")));
     text.extend(settings.retention.dead_letter.as_ref().map(|to| format!(" dead letters to {to}")));
     text.extend(settings.share_bytes.map(|bytes| format!(" share {bytes} bytes")));
+    text.extend(settings.expired_to.as_ref().map(|to| format!(" expired to {to}")));
+    text.extend(settings.abandon_after_millis.map(|millis| format!(" abandoned after {millis} ms")));
     text
 }
 
@@ -66,6 +111,19 @@ pub(super) fn outcome(outcome: &Outcome) -> String {
             it.revision,
             settings(&it.settings)
         ),
+        Outcome::Committed(ref all) => {
+            let sent = Reply::SentMany(all.iter().map(|it| it.accepted.sent).collect());
+            let copies: u32 = all.iter().map(|it| it.copies).sum();
+            format!("committed {}, to {copies} queues", reply(&sent))
+        }
+        Outcome::PutRefused { ordinal, refusal } => format!("message {ordinal} refused: {refusal:?}"),
+        Outcome::Subscribed { id, .. } => format!("subscription {id}"),
+        Outcome::Topic(ref it) => format!("{} retained, revision {}", it.info.retained, it.revision),
+        Outcome::Topics(ref all) => format!("{} topics", all.len()),
+        Outcome::Subscriptions(ref all) => format!("{} subscriptions", all.len()),
+        Outcome::Filters { revision, ref filters } => {
+            format!("{} filters at revision {revision}", filters.len())
+        }
         _ => "done".to_owned(),
     }
 }

@@ -13,16 +13,19 @@ use crate::streams::Stream;
 use engine::ids::LogIndex;
 use engine::limits::bounds::STATE_BYTES_MAX;
 use engine::queue::{
-    Action, CallId, CallOptions, LeaseRef, Message, Operation, Outcome, Precondition,
+    Action, CallId, CallOptions, LeaseRef, Message, Operation, Outcome,
     QueueSettings, ReceiveMode, Reply, SendOptions, Settlement,
 };
 use engine::usage::weight;
 use std::collections::hash_map::Entry;
 
+/// The tags of the settings `copy_delay`, `expired_to` and `abandon_after`, as bits.
+const TOPIC_SETTINGS_MASK: u32 = 0b1110;
+
 /// The revision and the redrive id that a client last saw for a queue.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct LastSeenQueueState {
-    revision: u64,
+    pub(super) revision: u64,
     redrive: u64,
 }
 
@@ -34,6 +37,10 @@ impl Generator {
         if percent == 0 || self.stream.between(1, 100) > percent {
             return self.draw();
         }
+        let has_topics = self.workload.mix.has_topics();
+        if has_topics && self.stream.one_in(2) {
+            return self.draw_topic_task();
+        }
         let queue = self.draw_task_queue();
         let guard = [TaskPrecondition::None, TaskPrecondition::Exists, TaskPrecondition::Unchanged]
             [self.stream.weighted(&[16, 3, 1])];
@@ -41,6 +48,9 @@ impl Generator {
             Task { queue, guard, call: TaskOptions::default(), verb: self.draw_task_action(queue) };
         if Stream::new(self.seed, "calls").one_in(2) {
             self.add_call_options(&mut task);
+        }
+        if has_topics {
+            self.add_topic_features(&mut task);
         }
         task.to_ask()
     }
@@ -78,12 +88,12 @@ impl Generator {
         }
     }
 
-    fn draw_task_queue(&mut self) -> u64 {
+    pub(super) fn draw_task_queue(&mut self) -> u64 {
         let queues = self.workload.queues;
         self.stream.pick(&[0, 1 % queues, queues, queues, queues + 1])
     }
 
-    fn is_usually_grouped(&self, queue: u64) -> bool {
+    pub(super) fn is_usually_grouped(&self, queue: u64) -> bool {
         Stream::decision(self.seed, "grouped", [queue]).one_in(2)
     }
 
@@ -125,7 +135,7 @@ impl Generator {
         }
     }
 
-    fn draw_send_spec(&mut self, queue: u64) -> SendSpec {
+    pub(super) fn draw_send_spec(&mut self, queue: u64) -> SendSpec {
         let MessageToSend { id, bytes, .. } = self.draw_message_for_queue(queue);
         let mut options = SendOptions::default();
         if self.stream.one_in(5) {
@@ -141,7 +151,7 @@ impl Generator {
         SendSpec { id, bytes, is_wide: self.stream.one_in(40), options }
     }
 
-    fn draw_settlement(&mut self) -> Settlement {
+    pub(super) fn draw_settlement(&mut self) -> Settlement {
         match self.stream.between(0, 5) {
             0 => Settlement::Extend { lease_millis: self.stream.skewed(1, 2_000) },
             1 => Settlement::Release { delay_millis: self.stream.skewed(0, 1_000) },
@@ -163,6 +173,7 @@ impl Generator {
             paused: self.stream.one_in(6),
             unused_ms: self.stream.one_in(6).then(|| self.stream.pick(&[5, 50, 1_000])),
             limit: limits[self.stream.weighted(&[5, 5, 1, 1])],
+            ..Settings::default()
         }
     }
 
@@ -207,13 +218,14 @@ impl Generator {
             && self.quota_random_stream().is_some()
             && self.operations.is_multiple_of(2);
         options.resets = resets_share.into();
-        let then = envelope::wrap(&Operation::new(&queue, action).with(options).provided(
-            match task.guard {
-                TaskPrecondition::None => Precondition::None,
-                TaskPrecondition::Exists => Precondition::Exists,
-                TaskPrecondition::Unchanged => Precondition::Revision(known.revision),
-            },
-        ));
+        if let Action::Update(it) = &action
+            && it.non_default_settings_mask() & TOPIC_SETTINGS_MASK != 0
+        {
+            // An update that names none of these settings leaves them as they are, like that of an older program.
+            options.resets |= TOPIC_SETTINGS_MASK & !it.non_default_settings_mask();
+        }
+        let operation = Operation::new(&queue, action).with(options);
+        let then = envelope::wrap(&operation.provided(task.guard.at_revision(known.revision)));
         Some(match task.verb {
             TaskAction::Receive { watch_ms: Some(timeout_ms), .. } => {
                 Intent::Watch { queue, timeout_ms, then }
@@ -222,7 +234,7 @@ impl Generator {
         })
     }
 
-    fn message_with_options(&self, queue: u64, parcel: &SendSpec) -> (Message, SendOptions) {
+    pub(super) fn message_with_options(&self, queue: u64, parcel: &SendSpec) -> (Message, SendOptions) {
         let SendSpec { id, bytes, is_wide, options } = parcel.clone();
         let mut message = self.message(&MessageToSend { queue, id, bytes });
         if is_wide {
@@ -236,10 +248,14 @@ impl Generator {
 
     fn queue_settings(
         &self,
-        Settings { grouped, paused, unused_ms, limit }: Settings,
+        settings: Settings,
     ) -> Box<QueueSettings> {
+        let Settings { grouped, paused, unused_ms, limit, .. } = settings;
         let mut it = QueueSettings::default();
         (it.grouped, it.paused, it.unused_millis_max) = (grouped, paused, unused_ms);
+        it.copy_delay_millis = settings.copy_delay_ms.unwrap_or(0);
+        it.expired_to = settings.expired_to.map(queue_name);
+        it.abandon_after_millis = settings.abandon_ms;
         it.retention = limit.map(Limit::retention).unwrap_or_default();
         it.tags.insert("by".to_owned(), self.client.to_string());
         it.share_bytes = self.quota_random_stream().and_then(|mut stream| {
@@ -286,7 +302,7 @@ impl Generator {
     }
 
     /// Remembers a queue's revision and redrive id, if `reply` is a description of the queue.
-    pub(crate) fn update_from_description(&mut self, reply: &Reply) {
+    pub(super) fn update_from_description(&mut self, reply: &Reply) {
         if let Some(Outcome::Described(it)) = Outcome::of(reply) {
             let redrive = it.redrives.first().map_or(0, |redrive| redrive.id);
             self.known.insert(it.info.name, LastSeenQueueState { revision: it.revision, redrive });

@@ -13,6 +13,7 @@ use crate::lockstep::node::ClientRequest;
 use crate::oracle::{Rule, Violation};
 use crate::scenario::Scenario;
 use crate::scenario::tape::task::{Task, TaskAction};
+use crate::scenario::tape::topic_task::TopicTask;
 use crate::scenario::tape::{Operation, ReadTarget, Recorder};
 use crate::streams::Stream;
 use crate::workload::{
@@ -22,7 +23,7 @@ use bytes::Bytes;
 use engine::api::{CommandError, Rejection, Response};
 use engine::block::BlockBuilder;
 use engine::ids::{LogIndex, MessageId, NodeId, Sequence, SessionId};
-use engine::queue::{Command, MessageView, Query, Queues, Reply};
+use engine::queue::{self, Command, MessageView, Query, Queues, Refusal, Reply};
 use engine::state_machine::{BodyRef, StateMachine};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -227,7 +228,8 @@ impl Client {
         let is_read = matches!(
             ask,
             ClientOperation::Get { .. } | ClientOperation::Browse { .. } | ClientOperation::List
-        ) || Task::of(&ask).is_some_and(|task| task.verb == TaskAction::Describe);
+        ) || Task::of(&ask).is_some_and(|task| task.verb == TaskAction::Describe)
+            || TopicTask::of(&ask).is_some_and(|task| task.is_read());
         let place =
             if is_read { self.generator.draw_place(self.machines) } else { ReadTarget::Leader };
         Operation { at_us: now_us, client: self.id, ask, place }
@@ -432,13 +434,13 @@ impl Client {
             (Response::SessionClosed, RequestKind::Close) => {}
             (Response::Answer { at, reply, bodies }, RequestKind::Query { operation }) => {
                 let messages = decode(around.now_us, &reply, &mut bodies.into_iter())?;
-                self.on_read(&reply, ReadTarget::Here(request.to));
+                self.on_read(operation, &reply, ReadTarget::Here(request.to), around.history);
                 let outcome = Outcome::Replied { index: at, reply, messages };
                 around.history.conclude(operation, around.now_us, outcome);
             }
             (Response::Stale { at, log_time, reply, bodies }, RequestKind::Query { operation }) => {
                 let messages = decode(around.now_us, &reply, &mut bodies.into_iter())?;
-                self.on_read(&reply, ReadTarget::Stale(request.to));
+                self.on_read(operation, &reply, ReadTarget::Stale(request.to), around.history);
                 let outcome = Outcome::Replied { index: at, reply, messages };
                 around.history.conclude(operation, around.now_us, outcome);
                 let by = (NodeId(request.to), life);
@@ -456,6 +458,15 @@ impl Client {
             }
             (Response::Rejected(Rejection::Transferring { to }), _) => {
                 self.retry_with(Some(to.0), around.now_us);
+            }
+            // The leader takes only the first `command` commands of this block in one piece.
+            (Response::Invalid { command: command @ 1.., reply }, RequestKind::Block { first, .. })
+                if queue::Outcome::of(&reply) == Some(queue::Outcome::Refused(Refusal::Busy)) =>
+            {
+                if let Some(session) = &mut self.session {
+                    session.end_blocks_before(Sequence(first.0 + u64::from(command)));
+                }
+                self.retry_with(Some(request.to), around.now_us);
             }
             // An overloaded node is still the leader, so retry there.
             (Response::Rejected(Rejection::Full { .. }), _) => {
@@ -480,8 +491,10 @@ impl Client {
 
     /// Handles the reply to a read: updates the workload's state from a queue description, or requests the next page of
     /// a list from the same node.
-    fn on_read(&mut self, reply: &Reply, place: ReadTarget) {
-        self.generator.update_from_description(reply);
+    fn on_read(&mut self, read: OperationId, reply: &Reply, place: ReadTarget, history: &History) {
+        if let Action::Query(query) | Action::StaleQuery(query) = &history.operations[read].action {
+            self.generator.learn_from_read(query, reply);
+        }
         if self.is_generating {
             self.script.extend(next_page(reply).map(|intent| (intent, place)));
         }

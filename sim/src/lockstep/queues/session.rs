@@ -20,6 +20,8 @@ struct PendingCommand {
     is_answered: bool,
     /// Whether this is a send whose ids the cluster may forget as soon as their messages are removed.
     has_transient_ids: bool,
+    /// Whether a leader has found this command too much work for one block with those before it.
+    begins_block: bool,
 }
 
 /// An open session.
@@ -75,7 +77,16 @@ impl Session {
         let sequence = Sequence(self.first.0 + self.pending.len() as u64);
         let action = Action::Command(command);
         let operation = history.invoke(client, now_us, Some((self.id, sequence)), action);
-        self.pending.push_back(PendingCommand { operation, is_answered: false, has_transient_ids });
+        let (is_answered, begins_block) = (false, false);
+        self.pending.push_back(PendingCommand { operation, is_answered, has_transient_ids, begins_block });
+    }
+
+    /// Makes the command with this sequence number the first of any block that has it.
+    pub(super) fn end_blocks_before(&mut self, sequence: Sequence) {
+        let place = sequence.0.checked_sub(self.first.0).and_then(|at| usize::try_from(at).ok());
+        if let Some(pending) = place.and_then(|place| self.pending.get_mut(place)) {
+            pending.begins_block = true;
+        }
     }
 
     /// Marks all commands from the oldest unanswered one on as unsent, so that they are resent.
@@ -92,6 +103,9 @@ impl Session {
         let first = Sequence(self.first.0 + self.sent as u64);
         let mut block = BlockBuilder::commands(self.id, first, self.first);
         for pending in self.pending.iter().skip(self.sent).take(commands_max) {
+            if pending.begins_block && !block.is_empty() {
+                break;
+            }
             block.push_with(|out| match history.command(pending.operation) {
                 Command::Send { messages } if pending.has_transient_ids => {
                     Command::encode_send_with_transient_ids(messages, out);

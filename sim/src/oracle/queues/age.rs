@@ -7,13 +7,6 @@ use engine::ids::Position;
 use engine::queue::Retention;
 
 impl QueueModel {
-    /// When a retention limit will next drop a message, if no further command arrives.
-    #[must_use]
-    pub fn next_drop(&self) -> Option<Hlc> {
-        let all = self.limited.iter().filter_map(|queue| Some(self.next_drop_from(*queue)?.0.0));
-        all.min().filter(|at| !self.leaps.postpones_expiry(*at))
-    }
-
     /// Finds the message that a retention limit will drop next from a queue. Returns ((due time, tie-breaking sort
     /// key), the message's sort key).
     pub(super) fn next_drop_from(&self, queue: QueueNumber) -> Option<((Hlc, Position), Position)> {

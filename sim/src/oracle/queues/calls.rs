@@ -2,6 +2,7 @@
 //! given log index (`as_of`).
 
 use super::QueueModel;
+use super::operations::Refused;
 use super::queue::{HoldState, QueueNumber, QueuedMessage};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
@@ -13,8 +14,15 @@ use engine::usage::LimitReached;
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A call's queue and id.
-type CallKey = (String, CallId);
+/// Where a call's id counts.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum CallScope {
+    Queue(String),
+    Topic(String),
+    Cluster,
+}
+
+pub(super) type CallKey = (CallScope, CallId);
 
 /// Recent call ids and queue deletions, kept to recognise retried and outdated calls.
 #[derive(Clone, Default, Debug)]
@@ -35,31 +43,36 @@ fn bucket(name: &str) -> u8 {
 }
 
 impl QueueModel {
-    pub(super) fn refuse_repeated_call(&self, name: &str, call: CallId) -> Result<(), Refusal> {
-        match self.calls.done.get(&(name.to_owned(), call)) {
-            Some(&(until, result)) if self.dedup_expiry_time() < until => {
-                Err(Refusal::Repeated { result })
-            }
-            _ => Ok(()),
+    /// Performs a request unless its call is known, and remembers the call if it takes effect.
+    pub(super) fn once(
+        &mut self,
+        call: Option<CallKey>,
+        perform: impl FnOnce(&mut Self) -> Result<Outcome, Refused>,
+    ) -> Outcome {
+        if let Some(&(until, result)) = call.as_ref().and_then(|call| self.calls.done.get(call))
+            && self.dedup_expiry_time() < until
+        {
+            return Outcome::Refused(Refusal::Repeated { result });
         }
+        let at = self.place_next;
+        let outcome = perform(self);
+        if let (Some(call), Ok(outcome)) = (call, &outcome) {
+            self.remember_call(call, at, outcome);
+        }
+        outcome.unwrap_or_else(|refused| refused.0)
     }
 
-    pub(super) fn remember_call(
-        &mut self,
-        name: &str,
-        call: CallId,
-        at: Position,
-        outcome: &Outcome,
-    ) {
+    fn remember_call(&mut self, call: CallKey, at: Position, outcome: &Outcome) {
         let result = match outcome {
             Outcome::Settled(all) if !all.contains(&Settled::Done) => return,
             Outcome::Removed(count) => *count,
             Outcome::Redrive(redrive) => redrive.id,
+            Outcome::Subscribed { id, .. } => *id,
             _ => 0,
         };
         let until = self.now.after_millis(self.window_millis);
-        self.calls.done.insert((name.to_owned(), call), (until, result));
-        self.pools.calls.add((until, at), (name.to_owned(), call), 1, self.dedup_expiry_time());
+        self.calls.done.insert(call.clone(), (until, result));
+        self.pools.calls.add((until, at), call, 1, self.dedup_expiry_time());
     }
 
     pub(super) fn note_deletion(&mut self, name: &str) {
@@ -115,7 +128,7 @@ impl QueueModel {
         (max, mode): (u32, ReceiveMode),
         call: Option<CallId>,
     ) -> Result<(Outcome, Vec<OutcomeDetail>), LimitReached> {
-        let call = call.map(|call| (name.to_owned(), call));
+        let call = call.map(|call| (CallScope::Queue(name.to_owned()), call));
         let queue = self.numbers.get(name).copied();
         let repeated = queue
             .zip(call.as_ref())
@@ -123,13 +136,12 @@ impl QueueModel {
         if call.is_some() && repeated.is_none() && mode != ReceiveMode::Take {
             self.admit_receive()?;
         }
-        // Look up where each message was dead-lettered from before receiving, because a receive without a lease deletes
-        // the messages.
-        let sources: BTreeMap<Position, String> = queue.map_or_else(BTreeMap::new, |queue| {
-            let letters = self.letters.keys().filter_map(|it| self.message(queue, *it));
-            letters
-                .filter_map(|it| Some((it.receipt.position, self.source_queue_name(queue, it)?)))
-                .collect()
+        // Look up where each message comes from before receiving, because a receive without a lease deletes the
+        // messages.
+        let sources: BTreeMap<_, _> = queue.map_or_else(BTreeMap::new, |queue| {
+            let all = self.queues[queue].messages.values();
+            let each = all.map(|it| (it.receipt.position, (self.source_queue_name(queue, it), it.origin)));
+            each.filter(|(_, (source, origin))| source.is_some() || origin.is_some()).collect()
         });
         let mut details = Vec::from_iter(repeated.as_ref().map(|_| OutcomeDetail::Repeated));
         let (token, until, handouts) =
@@ -142,22 +154,24 @@ impl QueueModel {
             self.calls.receives.insert(call, (until, token, positions.clone()));
         }
         let mut by_source = BTreeMap::<String, Vec<u32>>::new();
+        let mut origins = Vec::new();
         for (at, position) in (0..).zip(positions) {
-            if let Some(source) = sources.get(&position) {
-                by_source.entry(source.clone()).or_default().push(at);
-            }
+            let Some((source, origin)) = sources.get(&position) else { continue };
+            source.iter().for_each(|source| by_source.entry(source.clone()).or_default().push(at));
+            origins.extend(origin.map(|origin| (at, origin)));
         }
         details.extend(
             by_source
                 .into_iter()
                 .map(|(queue, handouts)| OutcomeDetail::Source { queue, handouts }),
         );
+        details.extend((!origins.is_empty()).then_some(OutcomeDetail::Origins(origins)));
         Ok((Outcome::Received { token, until, handouts }, details))
     }
 
     /// The name of the queue that dead-lettered a message which is now in `queue`.
     fn source_queue_name(&self, queue: QueueNumber, message: &QueuedMessage) -> Option<String> {
-        let source = message.source.or(message.name.1.filter(|_| message.attempts_before > 0));
+        let source = message.source.or(message.sent_to.filter(|_| message.attempts_before > 0));
         source.filter(|source| *source != queue).map(|source| self.queues[source].name.clone())
     }
 
@@ -178,7 +192,7 @@ impl QueueModel {
         if end <= self.now || self.queues[queue].settings.paused || !positions.iter().all(is_held) {
             return None;
         }
-        self.queues[queue].touch(self.now);
+        self.queues[queue].touch_as_receiver(self.now);
         let until = self.now.after_millis(millis);
         let hand_out = |position| {
             self.set_holder(queue, position, HoldState::Receiver { token, until });

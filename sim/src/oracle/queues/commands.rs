@@ -83,8 +83,8 @@ impl QueueModel {
             Command::Delete { queue, ids } => {
                 let queue = self.numbers.get(queue).copied();
                 let mut delete = |id| match queue.and_then(|queue| self.find(queue, id)) {
-                    Some(known) => {
-                        self.remove(known.queue, known.receipt.position);
+                    Some((queue, position)) => {
+                        self.remove(queue, position);
                         true
                     }
                     None => false,
@@ -164,27 +164,8 @@ impl QueueModel {
         if known.is_in_window {
             self.window.push_back((receipt.stamp, name));
         }
-        let waiting = QueuedMessage {
-            name,
-            receipt,
-            len,
-            attempts: 0,
-            attempts_before: 0,
-            arrival: receipt.stamp,
-            arrived_in: self.index,
-            holder: HoldState::Nobody,
-            group: options.group.clone(),
-            first_delivered: None,
-            lapsed: None,
-            previous: None,
-            is_seen: false,
-            source: None,
-            age_from: Hlc::ZERO,
-        };
         let at = room.unwrap_or(queue);
-        self.queues[at].sent_total += 1;
-        self.queues[at].insert(receipt.position, waiting);
-        self.journal_arrival(at, receipt.position);
+        self.insert(at, receipt.position, QueuedMessage::new(name, receipt, len, options));
         if room.is_some() {
             self.delay_for_reordering(at, &receipt, message.sent_at);
         } else if options.delay_millis > 0 {
@@ -218,15 +199,21 @@ impl QueueModel {
         (!self.are_ids_per_queue || !is_elsewhere).then_some(known)
     }
 
-    /// The first message with this id in a queue, even if it was originally sent to another queue.
-    pub(super) fn find(&self, queue: QueueNumber, id: &MessageId) -> Option<RememberedMessageId> {
+    /// The first message with this id in a queue, even if it was originally sent to another queue. Returns the
+    /// queue or its reorder buffer, and the position.
+    pub(super) fn find(&self, queue: QueueNumber, id: &MessageId) -> Option<(QueueNumber, Position)> {
         let sent_to = (0..self.queues.len()).map(Some).chain([None]);
         let known = sent_to.filter_map(|sent_to| self.ids.get(&(*id, sent_to)));
         let room = self.rooms.get(&queue);
         let here = known.filter(|known| {
             known.is_waiting && (known.queue == queue || Some(&known.queue) == room)
         });
-        here.min_by_key(|known| self.sort_key(known.receipt.position)).copied()
+        let it = &self.queues[queue];
+        let copies = it.messages.values().filter(|it| it.origin.is_some());
+        let copy = copies.take(it.counts.copies as usize).find(|it| it.name.0 == *id);
+        let sent = here.map(|known| (known.queue, known.receipt.position));
+        let all = sent.chain(copy.map(|copy| (queue, copy.receipt.position)));
+        all.min_by_key(|(_, position)| self.sort_key(*position))
     }
 
     /// Performs a receive. Returns the lease token, the leases' expiry time and the messages. With `notes_time` the
@@ -239,9 +226,10 @@ impl QueueModel {
         notes_time: bool,
     ) -> (LeaseToken, Hlc, Vec<DeliveryInfo>) {
         let Some(queue) = self.numbers.get(name).copied() else { return Default::default() };
-        self.queues[queue].touch(self.now);
+        self.queues[queue].touch_as_receiver(self.now);
         let (mut handouts, mut bytes) = (Vec::new(), 0);
-        for message in self.queues[queue].deliverable().take(max as usize) {
+        let alive = self.queues[queue].deliverable().take_while(|it| !self.has_expired(it));
+        for message in alive.take(max as usize) {
             let QueuedMessage { receipt: Receipt { position, stamp, .. }, len, attempts, .. } =
                 *message;
             bytes += len as usize;
@@ -279,14 +267,8 @@ impl QueueModel {
         let Some(queue) = self.numbers.get(name).copied() else { return 0 };
         self.queues[queue].keys.clear();
         self.queues[queue].key_scope = 0;
-        let mut count = 0;
-        for queue in self.rooms.get(&queue).copied().into_iter().chain([queue]) {
-            while let Some(first) = self.queues[queue].messages.values().next() {
-                self.remove(queue, first.receipt.position);
-                count += 1;
-            }
-        }
-        count
+        let both = self.rooms.get(&queue).copied().into_iter().chain([queue]);
+        both.map(|queue| self.remove_all(queue)).sum()
     }
 
     fn settle(

@@ -3,6 +3,7 @@
 
 use super::QueueModel;
 use super::queue::{HoldState, MessageCounts, QueueNumber};
+use engine::hlc::Hlc;
 use engine::ids::{MessageId, Position};
 use engine::queue::{QueueSettings, Retention};
 
@@ -13,6 +14,8 @@ pub(crate) enum MessageChange {
     Arrived {
         queue: QueueNumber,
         group: Option<String>,
+        /// For a copy in a queue, the position in the receipt of its publish.
+        published: Option<Position>,
     },
     Leased,
     Delayed,
@@ -33,6 +36,11 @@ pub(crate) struct RemovedMessage {
     pub(crate) bytes: u64,
     /// How often this queue has delivered the message.
     pub(crate) deliveries: u32,
+    /// Whether `queue` names a topic, which retained the message.
+    pub(crate) is_retained: bool,
+    /// The message's stamp plus its time to live.
+    pub(crate) expires: Option<Hlc>,
+    pub(crate) abandon_after_millis: Option<u64>,
 }
 
 impl QueueModel {
@@ -54,8 +62,10 @@ impl QueueModel {
 
     pub(super) fn journal_arrival(&mut self, queue: QueueNumber, position: Position) {
         self.journal_change(position, |model| {
-            let group = model.message(queue, position).and_then(|message| message.group.clone());
-            MessageChange::Arrived { queue, group }
+            let message = model.message(queue, position).expect("the caller found the message");
+            let origin = message.origin.filter(|_| !model.queues[queue].is_topic);
+            let published = origin.map(|origin| origin.position);
+            MessageChange::Arrived { queue, group: message.group.clone(), published }
         });
     }
 
@@ -80,6 +90,9 @@ impl QueueModel {
                 available,
                 bytes,
                 deliveries: message.attempts - message.attempts_before,
+                is_retained: queue.is_topic,
+                expires: message.ttl.map(|(_, millis)| message.receipt.stamp.after_millis(millis)),
+                abandon_after_millis: queue.settings.abandon_after_millis,
             }))
         });
     }

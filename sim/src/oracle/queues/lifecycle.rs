@@ -6,7 +6,7 @@ use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::limits::bounds::{ENDINGS_PER_ENTRY_MAX, MOVES_PER_ENTRY_MAX, REDRIVES_MAX};
 use engine::queue::{
-    Outcome, QueueSettings, Redrive, RedriveSkippedMessages, RedriveState, Refusal, Retention,
+    Outcome, QueueSettings, Redrive, RedriveSkippedMessages, RedriveState, Refusal, Retention, Target,
 };
 
 /// The minimum delay before an unused queue that still has messages is checked for expiry again.
@@ -16,7 +16,7 @@ impl QueueModel {
     /// The earliest time at which a redrive moves more messages or an unused queue expires.
     #[must_use]
     pub fn next_timer(&self) -> Option<Hlc> {
-        self.queues.iter().flat_map(|queue| [queue.redrive_at, queue.ends_at]).flatten().min()
+        self.queues.iter().flat_map(|queue| [queue.redrive_at, queue.ends_at, queue.abandon_at]).flatten().min()
     }
 
     pub(super) fn update(
@@ -48,7 +48,8 @@ impl QueueModel {
     /// Notes that a queue's settings have changed.
     pub(super) fn note_settings_changed(&mut self, number: QueueNumber) {
         self.limited.retain(|limited| *limited != number);
-        if self.queues[number].settings.retention != Retention::default() {
+        let queue = &self.queues[number];
+        if queue.settings.retention != Retention::default() || queue.counts.extra_bytes > 0 {
             self.limited.push(number);
         }
         self.find_reorder_buffers();
@@ -56,7 +57,8 @@ impl QueueModel {
             self.serial_last += 1;
             let queue = &mut self.queues[number];
             (queue.revision, queue.modified) = (self.serial_last, self.now);
-            queue.touch(self.now);
+            queue.touch_as_receiver(self.now);
+            queue.abandon_at = queue.settings.abandon_after_millis.map(|it| self.now.after_millis(it));
         }
     }
 
@@ -79,7 +81,7 @@ impl QueueModel {
             (other.settings.paused && Some(&other.name) == name)
                 || (other.settings.retention.dead_letter.as_ref() == name && !is_its_room)
                 || (other.redrive_at.is_some() && other.redrives[0].to.as_ref() == name)
-                || other.messages.values().any(|it| it.name.1 == queue || it.source == queue)
+                || other.messages.values().any(|it| it.sent_to == queue || it.source == queue)
         };
         self.queues.iter().any(needs_it)
     }
@@ -87,13 +89,14 @@ impl QueueModel {
     /// Counts the settling of a lease (such as an acknowledgement) as a use of this queue, which postpones its expiry.
     pub(super) fn record_settlement_as_use(&mut self, queue: QueueNumber) {
         if self.level_supports_idempotent_calls() {
-            self.queues[queue].touch(self.now);
+            self.queues[queue].touch_as_receiver(self.now);
         }
     }
 
-    /// Deletes a queue and its reorder buffer. Returns the number of their messages.
-    pub(super) fn delete(&mut self, queue: QueueNumber) -> u64 {
+    /// Deletes a queue and its reorder buffer. Returns the numbers of their messages and of the subscriptions that end.
+    pub(super) fn delete(&mut self, queue: QueueNumber) -> (u64, usize) {
         let (name, mut count) = (self.queues[queue].name.clone(), 0);
+        let subscriptions = self.unsubscribe_sources(&Target::Queue(name.clone()));
         for name in [format!("{REORDER_PREFIX}{name}"), name] {
             count += self.purge(&name);
             if let Some(number) = self.numbers.remove(&name) {
@@ -102,7 +105,7 @@ impl QueueModel {
             }
         }
         self.find_reorder_buffers();
-        count
+        (count, subscriptions)
     }
 
     pub(super) fn delete_unused_queues(&mut self) {
@@ -110,7 +113,12 @@ impl QueueModel {
         timed.sort_by_key(|queue| (self.queues[*queue].ends_at, self.queues[*queue].revision));
         timed.dedup();
         timed.retain(|queue| self.queues[*queue].ends_at.is_some());
-        for queue in timed.into_iter().take(ENDINGS_PER_ENTRY_MAX.get()) {
+        let mut spent = 0;
+        for queue in timed {
+            if spent >= ENDINGS_PER_ENTRY_MAX.get() {
+                return;
+            }
+            spent += 1;
             let is_due = |at: &Hlc| *at <= self.now && !self.leaps.postpones_expiry(*at);
             if let Some(at) = self.queues[queue].ends_at.filter(is_due) {
                 let (it, ages_from) = (&mut self.queues[queue], self.leaps.ages_from);
@@ -126,8 +134,32 @@ impl QueueModel {
                         && self.is_exempt_from_expiry(queue))
                 {
                     self.note_expiry(queue, at, millis);
-                    self.delete(queue);
+                    spent += self.delete(queue).1;
                 }
+            }
+        }
+    }
+
+    pub(super) fn delete_abandoned_queues(&mut self) {
+        let mut spent = 0;
+        while spent < ENDINGS_PER_ENTRY_MAX.get() {
+            let timers = self.timed.iter().filter_map(|number| {
+                let queue = &self.queues[*number];
+                Some((queue.abandon_at?, queue.revision, *number))
+            });
+            let is_due = |at: Hlc| at <= self.now && !self.leaps.postpones_expiry(at);
+            let Some((_, _, queue)) = timers.min().filter(|timer| is_due(timer.0)) else { return };
+            spent += 1;
+            let it = &mut self.queues[queue];
+            let millis = it.settings.abandon_after_millis.expect("it has a timer");
+            let end = it.received_at.max(self.leaps.ages_from).after_millis(millis);
+            if self.now < end {
+                it.abandon_at = Some(end);
+            } else if it.settings.paused || it.counts.leased > 0 {
+                it.abandon_at = Some(self.now.after_millis(millis.max(EXPIRY_RECHECK_MILLIS_MIN)));
+            } else {
+                self.note_expiry(queue, end, millis);
+                spent += self.delete(queue).1;
             }
         }
     }
@@ -193,7 +225,7 @@ impl QueueModel {
             .available()
             .filter(|it| Some(self.sort_key(it.receipt.position)) > queue.skipped_last);
         let left = later.take((total - moved - skipped) as usize);
-        let left: Vec<_> = left.map(|it| (it.receipt.position, it.source.or(it.name.1))).collect();
+        let left: Vec<_> = left.map(|it| (it.receipt.position, it.source.or(it.sent_to))).collect();
         let count =
             left.len().min(per_second.unwrap_or(u32::MAX).min(MOVES_PER_ENTRY_MAX.get()) as usize);
         for &(position, source) in &left[..count] {

@@ -1,9 +1,10 @@
 //! What each operation does to the reference model. Next: `lifecycle` for operations on whole queues.
 
+use super::calls::CallScope;
 use super::commands::{encoded_len, length_prefixed_len, varint_len};
 use super::queue::{HoldState, QueueNumber, REORDER_PREFIX};
 use super::{IdRetention, QueueModel};
-use engine::ids::Position;
+use engine::ids::{LeaseToken, MessageId, Position};
 use engine::queue::{
     Accepted, Action, CallOptions, Invalid, LeaseRef, Message, Operation, Outcome, OutcomeDetail,
     Precondition, Receipt, Refusal, Reply, SendOptions, Sent, Settled, Settlement,
@@ -15,7 +16,7 @@ use engine::usage::LimitReached;
 const SEND_HEADER_BYTES: usize = 3;
 
 /// The encoded size of a send's options; each optional value has a one-byte presence flag.
-fn options_len(options: &SendOptions) -> u32 {
+pub(super) fn options_len(options: &SendOptions) -> u32 {
     let group = options.group.as_ref().map_or(0, |group| length_prefixed_len(group.len()));
     let key = options
         .key
@@ -31,11 +32,12 @@ fn needs_idempotent_calls_level(operation: &Operation) -> bool {
     operation.options != CallOptions::default()
         || operation.action == Action::Touch
         || matches!(&operation.action, Action::Create(it) | Action::Update(it) if it.non_default_settings_mask() != 0)
+        || matches!(&operation.action, Action::Send(all) if all.iter().any(|(_, it)| it.priority > 0 || it.ttl_millis.is_some()))
         || matches!(&operation.action, Action::Settle(all) if all.iter().any(is_new))
 }
 
 /// The outcome of an operation that has no effect.
-struct Refused(Outcome);
+pub(super) struct Refused(pub(super) Outcome);
 
 impl From<Refusal> for Refused {
     fn from(refusal: Refusal) -> Self {
@@ -59,16 +61,10 @@ impl QueueModel {
         }
         let mut details = Vec::new();
         let call = options.once.filter(|_| !matches!(action, Action::Receive { .. }));
-        let outcome = call
-            .map_or(Ok(()), |call| self.refuse_repeated_call(name, call))
-            .map_err(Refused::from)
-            .and_then(|()| self.try_perform(context, operation, &mut details));
-        if let (Some(call), Ok(outcome)) = (call, &outcome) {
-            let at = Position { index: context.index, offset: context.offset };
-            self.remember_call(name, call, at, outcome);
-        }
+        let call = call.map(|call| (CallScope::Queue(name.clone()), call));
+        let outcome = self.once(call, |model| model.try_perform(context, operation, &mut details));
         details.retain(|_| options.is_detailed);
-        outcome.unwrap_or_else(|refused| refused.0).to_reply_with_details(&details)
+        outcome.to_reply_with_details(&details)
     }
 
     fn try_perform(
@@ -85,20 +81,14 @@ impl QueueModel {
         }
         let queue = self.numbers.get(name).copied().ok_or(Refusal::NoQueue);
         if *precondition != Precondition::None {
-            let revision = Precondition::Revision(self.queues[queue?].revision);
-            if ![Precondition::Exists, revision].contains(precondition) {
-                return Err(Refusal::Changed.into());
-            }
+            self.check_revision(queue?, *precondition)?;
         }
         if options.once.is_some() && !matches!(action, Action::Receive { .. }) {
-            self.admit_call(action)?;
+            self.admit_call(matches!(action, Action::Purge | Action::Delete))?;
         }
         Ok(match action {
             Action::Send(all) => {
-                let is_grouped = queue.is_ok_and(|queue| self.queues[queue].settings.grouped);
-                if !is_grouped && all.iter().any(|(_, options)| options.group.is_some()) {
-                    return Err(Refusal::NotGrouped.into());
-                }
+                all.iter().try_for_each(|(_, options)| self.check_grouping(queue.ok(), options))?;
                 all.iter().try_for_each(|(message, options)| {
                     self.admit_message(message, options, IdRetention::DedupWindow)
                 })?;
@@ -139,13 +129,13 @@ impl QueueModel {
                 kept.for_each(|(_, setting)| settings.set(setting));
                 self.update(queue?, &settings)?
             }
-            Action::Delete => Outcome::Removed(self.delete(queue?)),
+            Action::Delete => Outcome::Removed(self.delete(queue?).0),
             Action::StartRedrive { to, per_second } => {
                 self.start_redrive(queue?, to.clone(), *per_second)?
             }
             Action::CancelRedrive { id } => self.cancel_redrive(queue?, *id)?,
             Action::Touch => {
-                self.queues[queue?].touch(self.now);
+                self.queues[queue?].touch_as_receiver(self.now);
                 Outcome::Done
             }
             other => panic!("the reference model does not know {other:?}"),
@@ -159,44 +149,100 @@ impl QueueModel {
     ) -> Vec<Accepted> {
         let mut offset = context.offset + (SEND_HEADER_BYTES + varint_len(all.len() as u64)) as u32;
         let send = |(message, options): &(Message, SendOptions)| {
-            let (position, len) = (Position { index: context.index, offset }, encoded_len(message));
-            offset += len + options_len(options);
-            let queue = self.find_or_create(&message.to);
-            if options.key.is_some() {
-                self.key_scope(queue);
-            }
-            let keys = &mut self.queues[queue].keys;
-            keys.retain(|(_, until, ..)| self.now < *until);
-            if let Some((key, _)) = &options.key
-                && let Some(&(.., id, receipt)) = keys.iter().find(|(known, ..)| known == key)
-            {
-                return Accepted { id, sent: Sent { receipt, duplicate: true } };
-            }
-            let receipt = Receipt { position, term: context.term, stamp: self.now };
-            let sent = self.send_one(message, receipt, len, options, IdRetention::DedupWindow);
-            if let (Some((key, millis)), false) = (options.key.clone(), sent.duplicate) {
-                let until = self.now.after_millis(millis);
-                self.count_key(queue, &key, (until, position));
-                self.queues[queue].keys.push((key, until, message.id, receipt));
-            }
-            Accepted { id: message.id, sent }
+            let position = Position { index: context.index, offset };
+            offset += encoded_len(message) + options_len(options);
+            self.send_with_key(message, options, Receipt { position, term: context.term, stamp: self.now })
         };
         all.iter().map(send).collect()
     }
 
-    fn settle_one(&mut self, queue: QueueNumber, held: LeaseRef, how: Settlement) -> Settled {
-        let position = held.position;
-        let Some(message) = self.message(queue, position) else { return Settled::Gone };
+    pub(super) fn check_revision(&self, queue: QueueNumber, wanted: Precondition) -> Result<(), Refusal> {
+        match wanted {
+            Precondition::Revision(it) if it != self.queues[queue].revision => Err(Refusal::Changed),
+            _ => Ok(()),
+        }
+    }
+
+    /// Only a grouped queue takes groups, and only another one priorities.
+    pub(super) fn check_grouping(
+        &self,
+        queue: Option<QueueNumber>,
+        options: &SendOptions,
+    ) -> Result<(), Refusal> {
+        match queue.is_some_and(|queue| self.queues[queue].settings.grouped) {
+            false if options.group.is_some() => Err(Refusal::NotGrouped),
+            true if options.priority > 0 => Err(Refusal::PriorityInGroups),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn send_with_key(
+        &mut self,
+        message: &Message,
+        options: &SendOptions,
+        receipt: Receipt,
+    ) -> Accepted {
+        let queue = self.find_or_create(&message.to);
+        if options.key.is_some() {
+            self.key_scope(queue);
+        }
+        if let Some(earlier) = self.find_key(queue, options) {
+            return earlier;
+        }
+        let len = encoded_len(message);
+        let sent = self.send_one(message, receipt, len, options, IdRetention::DedupWindow);
+        if !sent.duplicate {
+            self.store_key(queue, options, message.id, receipt);
+        }
+        Accepted { id: message.id, sent }
+    }
+
+    /// The result of a send whose deduplication key the queue or topic knows.
+    pub(super) fn find_key(&self, queue: QueueNumber, options: &SendOptions) -> Option<Accepted> {
+        let ((key, _), mut keys) = (options.key.as_ref()?, self.queues[queue].keys.iter());
+        let &(.., id, receipt) = keys.find(|(known, until, ..)| known == key && self.now < *until)?;
+        Some(Accepted { id, sent: Sent { receipt, duplicate: true } })
+    }
+
+    pub(super) fn store_key(
+        &mut self,
+        queue: QueueNumber,
+        options: &SendOptions,
+        id: MessageId,
+        receipt: Receipt,
+    ) {
+        let Some((key, millis)) = options.key.clone() else { return };
+        let until = self.now.after_millis(millis);
+        self.count_key(queue, &key, (until, receipt.position));
+        self.queues[queue].keys.retain(|(_, until, ..)| self.now < *until);
+        self.queues[queue].keys.push((key, until, id, receipt));
+    }
+
+    /// The token of the lease that a settlement applies to, or why it does not count.
+    pub(super) fn lease_to_settle(
+        &self,
+        queue: QueueNumber,
+        held: LeaseRef,
+        how: Settlement,
+    ) -> Result<LeaseToken, Settled> {
+        let message = self.message(queue, held.position).ok_or(Settled::Gone)?;
         let is_grouped = self.queues[queue].settings.grouped;
         let last = match (message.holder, message.lapsed) {
             (HoldState::Receiver { token, .. }, _) => Some(token),
             // The message has no known lease in this queue, so it must have left the queue and come back.
-            (HoldState::Nobody, None) => return Settled::Gone,
+            (HoldState::Nobody, None) => return Err(Settled::Gone),
             (HoldState::Nobody | HoldState::Delay { .. }, last) => last.filter(|_| !is_grouped),
         };
         let takes_any = !is_grouped && matches!(how, Settlement::Remove | Settlement::Hide { .. });
-        let Some(token) = last.filter(|last| takes_any || *last == held.token) else {
-            return Settled::Expired;
+        let is_too_late = how == Settlement::Return && message.is_seen;
+        last.filter(|last| (takes_any || *last == held.token) && !is_too_late).ok_or(Settled::Expired)
+    }
+
+    pub(super) fn settle_one(&mut self, queue: QueueNumber, held: LeaseRef, how: Settlement) -> Settled {
+        let position = held.position;
+        let token = match self.lease_to_settle(queue, held, how) {
+            Ok(token) => token,
+            Err(refused) => return refused,
         };
         match how {
             Settlement::Acknowledge | Settlement::Remove => self.remove(queue, position),
@@ -206,7 +252,6 @@ impl QueueModel {
                 let until = self.now.after_millis(lease_millis);
                 self.set_holder(queue, position, HoldState::Receiver { token, until });
             }
-            Settlement::Return if message.is_seen => return Settled::Expired,
             Settlement::Return => {
                 let message = self.message_mut(queue, position);
                 message.attempts -= 1;

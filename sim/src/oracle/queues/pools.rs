@@ -4,12 +4,14 @@
 //! Recomputes all totals on every use. The keys and calls used for deduplication are stored elsewhere, for their whole
 //! window; the tables here only count the records that are not freed yet.
 
+use super::calls::CallKey;
+use super::routing::Route;
 use super::queue::{Queue, QueueNumber, REORDER_PREFIX};
 use super::{IdRetention, QueueModel};
 use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::limits::bounds::{CALLS_MAX, FORGOTTEN_PER_ENTRY_MAX, KEYS_MAX, REMEMBERED_IDS_MAX};
-use engine::queue::{Action, CallId, Message, QueueSettings, SendOptions};
+use engine::queue::{Condition, Message, Put, QueueSettings, SendOptions, SubscriptionSettings};
 use engine::usage::{LimitReached, Pool, PoolUse, QueueUsage, weight};
 use std::collections::BTreeMap;
 
@@ -55,17 +57,33 @@ pub(super) struct CapacityPools {
     /// stores its first key, and loses the scope when it is purged or deleted.
     keys: ExpiringRecords<(u64, String)>,
     scope_last: u64,
-    pub(super) calls: ExpiringRecords<(String, CallId)>,
-    pub(super) receives: ExpiringRecords<(String, CallId)>,
+    pub(super) calls: ExpiringRecords<CallKey>,
+    pub(super) receives: ExpiringRecords<CallKey>,
     pub(super) state_bytes_max: u64,
     pub(super) ids_max: u64,
     sessions_bytes: u64,
 }
 
-fn labels_bytes(settings: &QueueSettings) -> u64 {
-    let all = settings.tags.iter().chain(&settings.attributes);
-    all.map(|(name, value)| weight::LABEL_OVERHEAD_BYTES + name.len() as u64 + value.len() as u64)
-        .sum()
+fn label_bytes((name, value): (&String, &String)) -> u64 {
+    weight::LABEL_OVERHEAD_BYTES + name.len() as u64 + value.len() as u64
+}
+
+pub(super) fn labels_bytes(settings: &QueueSettings) -> u64 {
+    settings.tags.iter().chain(&settings.attributes).map(label_bytes).sum()
+}
+
+pub(super) fn subscription_bytes(topic: &str, it: &SubscriptionSettings) -> u64 {
+    let conditions = it.conditions.iter().map(|condition| match condition {
+        Condition::Equals(name, value) | Condition::Prefix(name, value) => name.len() + value.len(),
+        Condition::Present(name) | Condition::Absent(name) => name.len(),
+        other => panic!("the reference model does not know {other:?}"),
+    });
+    let texts = [it.fallback.as_ref(), it.pattern.as_ref(), it.filter.as_ref().map(|it| &it.policy)];
+    let texts = texts.into_iter().flatten().map(String::len).chain(conditions).sum::<usize>();
+    weight::SUBSCRIPTION_OVERHEAD_BYTES
+        + (topic.len() + it.target.name().len() + texts) as u64
+        + it.conditions.len() as u64 * weight::CONDITION_OVERHEAD_BYTES
+        + it.attributes.iter().map(label_bytes).sum::<u64>()
 }
 
 fn bytes_without_keys(queue: &Queue) -> u64 {
@@ -79,6 +97,7 @@ fn bytes_without_keys(queue: &Queue) -> u64 {
         + queue.name.len() as u64
         + labels_bytes(&queue.settings)
         + messages
+        + queue.counts.extra_bytes
 }
 
 fn capacity_without_reserve(max: u64) -> u64 {
@@ -167,14 +186,18 @@ impl QueueModel {
     }
 
     fn removed_id_count(&self) -> u64 {
-        self.ids.len() as u64 - self.message_count()
+        let copies: u64 = self.queues.iter().map(|queue| queue.counts.copies).sum();
+        // The id of a published message counts for its window, whether or not a copy is left.
+        self.ids.len() as u64 - (self.message_count() - copies) - self.topics.ids_beyond_window
     }
 
     fn state_usage(&self) -> PoolUse {
         let CapacityPools { keys, calls, receives, sessions_bytes, state_bytes_max, .. } =
             &self.pools;
-        let queues: u64 =
-            self.numbers.values().map(|it| bytes_without_keys(&self.queues[*it])).sum();
+        let all = self.numbers.values().chain(self.topics.by_name.values().map(|it| &it.queue));
+        let subscriptions = self.topics.subscriptions.values();
+        let queues = all.map(|it| bytes_without_keys(&self.queues[*it])).sum::<u64>()
+            + subscriptions.map(|it| subscription_bytes(&it.topic, &it.settings)).sum::<u64>();
         let records = keys.total_weight() * weight::DEDUP_KEY_BYTES
             + (calls.total_weight() + receives.total_weight()) * weight::CALL_RECORD_BYTES;
         let used =
@@ -209,27 +232,50 @@ impl QueueModel {
         ids: IdRetention,
     ) -> Result<(), LimitReached> {
         let queue = self.numbers.get(&message.to).copied();
-        let key = options.key.as_ref().map(|(key, _)| key);
-        let mut keys = queue.into_iter().flat_map(|queue| &self.queues[queue].keys);
         let own_id = self.queue_number(&message.to).map(|to| (message.id, Some(to)));
-        if keys.any(|(known, until, ..)| Some(known) == key && self.now < *until)
+        if queue.is_some_and(|queue| self.find_key(queue, options).is_some())
             || own_id.is_some_and(|name| self.ids.contains_key(&name))
             || self.find_duplicate_by_global_id(message).is_some()
         {
             return Ok(());
         }
-        let own = || queue.map(|queue| self.queue_use(queue));
-        if let Some((queue, max)) =
-            queue.and_then(|it| Some((it, self.queues[it].settings.share_bytes?)))
-        {
-            self.check(PoolUse::new(Pool::Share, self.queue_use(queue).bytes, max), own)?;
+        queue.into_iter().try_for_each(|queue| self.check_share(queue))?;
+        self.admit_new_id(queue, options, ids)
+    }
+
+    /// Like [`admit_message`](Self::admit_message), for a publish, which needs room in every queue that it reaches.
+    pub(super) fn admit_publish(&self, put: &Put, route: &Route) -> Result<(), LimitReached> {
+        if self.find_earlier_publish(put).is_some() {
+            return Ok(());
         }
+        route.copies.iter().try_for_each(|(_, queue)| self.check_share(*queue))?;
+        let topic = self.topics.by_name[&put.message.to].queue;
+        self.admit_new_id(Some(topic), &put.options, IdRetention::DedupWindow)
+    }
+
+    pub(super) fn check_share(&self, queue: QueueNumber) -> Result<(), LimitReached> {
+        let Some(max) = self.queues[queue].settings.share_bytes else { return Ok(()) };
+        let own = self.queue_use(queue);
+        self.check(PoolUse::new(Pool::Share, own.bytes, max), || Some(own.clone()))
+    }
+
+    pub(super) fn is_state_full_without_sessions(&self) -> bool {
+        self.state_usage().used - self.pools.sessions_bytes >= self.pools.state_bytes_max
+    }
+
+    fn admit_new_id(
+        &self,
+        queue: Option<QueueNumber>,
+        options: &SendOptions,
+        ids: IdRetention,
+    ) -> Result<(), LimitReached> {
+        let own = || queue.map(|queue| self.queue_use(queue));
         self.check_state_size_limit()?;
         let ids_max = self.pools.ids_max.min(REMEMBERED_IDS_MAX.get());
         if ids == IdRetention::DedupWindow {
             self.check(PoolUse::new(Pool::Ids, self.removed_id_count(), ids_max), || None)?;
         }
-        if key.is_some() {
+        if options.key.is_some() {
             let (used, max) = (queue.map_or(0, |queue| self.key_count(queue)), KEYS_MAX.get());
             self.check(PoolUse::new(Pool::QueueKeys, used, capacity_without_reserve(max)), own)?;
             self.check(PoolUse::new(Pool::Keys, self.pools.keys.total_weight(), max), || {
@@ -256,8 +302,8 @@ impl QueueModel {
         }
     }
 
-    pub(super) fn admit_call(&self, action: &Action) -> Result<(), LimitReached> {
-        let frees = matches!(action, Action::Purge | Action::Delete);
+    /// Refuses an idempotency key for which there is no room. A call that `frees` state may use a reserve.
+    pub(super) fn admit_call(&self, frees: bool) -> Result<(), LimitReached> {
         let max = if frees { self.calls_max() } else { capacity_without_reserve(self.calls_max()) };
         self.check(PoolUse::new(Pool::Calls, self.pools.calls.total_weight(), max), || None)
     }

@@ -2,8 +2,9 @@
 
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
-use engine::queue::{QueueSettings, Receipt, Redrive, RedriveSkippedMessages};
-use std::collections::BTreeMap;
+use engine::queue::{Origin, QueueSettings, Receipt, Redrive, RedriveSkippedMessages, SendOptions};
+use engine::usage::weight;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Name prefix of an ordered queue's reorder buffer. A listing shows reorder buffers only if it starts at or after
 /// `REORDER_BUFFER_LIST_CURSOR`.
@@ -27,7 +28,7 @@ impl HoldState {
     }
 }
 
-/// A message's dedup key: its id and, if ids are per queue, the queue that it was sent to.
+/// A message's dedup key: its id and, if ids are per queue, the queue or topic that it was sent to.
 pub(super) type DedupKey = (MessageId, Option<QueueNumber>);
 
 #[derive(Clone, Debug)]
@@ -55,6 +56,51 @@ pub(super) struct QueuedMessage {
     pub(super) source: Option<QueueNumber>,
     /// When the message's age was last reset; zero if it never was.
     pub(super) age_from: Hlc,
+    /// The queue that had the message first, if ids were per queue then.
+    pub(super) sent_to: Option<QueueNumber>,
+    pub(super) priority: u8,
+    /// When the time to live ends, and its length in milliseconds.
+    pub(super) ttl: Option<(Hlc, u64)>,
+    /// Where the message comes from, if it is a copy.
+    pub(super) origin: Option<Origin>,
+    /// The subject of a message that a topic retains; empty otherwise.
+    pub(super) subject: String,
+}
+
+impl QueuedMessage {
+    /// An available message that has just been sent.
+    pub(super) fn new(name: DedupKey, receipt: Receipt, len: u32, options: &SendOptions) -> Self {
+        Self {
+            name,
+            receipt,
+            len,
+            attempts: 0,
+            attempts_before: 0,
+            arrival: receipt.stamp,
+            arrived_in: receipt.position.index,
+            holder: HoldState::Nobody,
+            group: options.group.clone(),
+            first_delivered: None,
+            lapsed: None,
+            previous: None,
+            is_seen: false,
+            source: None,
+            age_from: Hlc::ZERO,
+            sent_to: name.1,
+            priority: options.priority,
+            ttl: options.ttl_millis.map(|millis| (receipt.stamp.after_millis(millis), millis)),
+            origin: None,
+            subject: String::new(),
+        }
+    }
+
+    /// The bytes of state that the message takes beyond those of a plain one.
+    fn extra_bytes(&self) -> u64 {
+        let subject = weight::SUBJECT_OVERHEAD_BYTES + self.subject.len() as u64;
+        u64::from(self.origin.is_some()) * weight::COPY_EXTRA_BYTES
+            + u64::from(!self.subject.is_empty()) * subject
+            + u64::from(self.priority > 0 || self.ttl.is_some()) * weight::URGENCY_BYTES
+    }
 }
 
 /// An index into the model's queues.
@@ -68,6 +114,11 @@ pub(super) struct MessageCounts {
     pub(super) bytes: u64,
     pub(super) leased: u64,
     pub(super) delayed: u64,
+    /// How many of all these are copies, and how many have a priority.
+    pub(super) copies: u64,
+    pub(super) prioritised: u64,
+    /// The bytes of state that copies, subjects, priorities and times to live add.
+    pub(super) extra_bytes: u64,
 }
 
 #[derive(Clone, Default, Debug)]
@@ -112,11 +163,22 @@ pub(super) struct Queue {
     pub(super) redrive_at: Option<Hlc>,
     /// Whether this is another queue's reorder buffer.
     pub(super) is_room: bool,
+    /// Whether this holds what the topic of this name retains.
+    pub(super) is_topic: bool,
+    /// The available and delayed messages that have a time to live, by its end and their sort key.
+    pub(super) expiring: BTreeSet<(Hlc, Position)>,
+    /// When a receiver last used the queue, and when that is next checked against `abandon_after`.
+    pub(super) received_at: Hlc,
+    pub(super) abandon_at: Option<Hlc>,
 }
 
 impl Queue {
     pub(super) fn with_name(name: &str) -> Self {
         Self { name: name.to_owned(), is_room: name.starts_with(REORDER_PREFIX), ..Self::default() }
+    }
+
+    pub(super) fn of_topic(name: &str) -> Self {
+        Self { name: name.to_owned(), is_topic: true, ..Self::default() }
     }
 
     pub(super) fn available(&self) -> impl Iterator<Item = &QueuedMessage> {
@@ -127,6 +189,11 @@ impl Queue {
     pub(super) fn deliverable(&self) -> Box<dyn Iterator<Item = &QueuedMessage> + '_> {
         match self.settings {
             QueueSettings { paused: true, .. } => Box::new(core::iter::empty()),
+            QueueSettings { grouped: false, .. } if self.counts.prioritised > 0 => {
+                let mut all: Vec<_> = self.available().collect();
+                all.sort_by_key(|message| core::cmp::Reverse(message.priority));
+                Box::new(all.into_iter())
+            }
             QueueSettings { grouped: false, .. } => Box::new(self.available()),
             _ => Box::new(self.ready.iter().flat_map(|(group, _)| {
                 let members = self.messages.values().filter(move |it| it.group == *group);
@@ -154,41 +221,62 @@ impl Queue {
         self.ends_at = self.settings.unused_millis_max.map(|millis| now.after_millis(millis));
     }
 
-    /// Adds `change` (1 or -1) to the count of available, leased or delayed messages, as selected by `holder`.
-    fn adjust_counts(&mut self, holder: HoldState, len: u32, change: i64) {
-        let MessageCounts { available, bytes, leased, delayed } = &mut self.counts;
-        let count = match holder {
-            HoldState::Nobody => {
-                *bytes = bytes.wrapping_add_signed(change * i64::from(len));
-                available
-            }
-            HoldState::Receiver { .. } => leased,
-            HoldState::Delay { .. } => delayed,
+    /// Records a use of the queue by a receiver, which also keeps it from being abandoned.
+    pub(super) fn touch_as_receiver(&mut self, now: Hlc) {
+        self.touch(now);
+        self.received_at = now;
+    }
+
+    /// Adds the message at `place` to the counts and to `expiring` if `change` is 1, or takes it out if that is -1.
+    fn adjust_counts(&mut self, place: Position, change: i64) {
+        let (message, counts) = (&self.messages[&place], &mut self.counts);
+        let add = |count: &mut u64, amount: u64| {
+            *count = count.wrapping_add_signed(change * amount.cast_signed());
         };
-        *count = count.wrapping_add_signed(change);
+        match message.holder {
+            HoldState::Nobody => {
+                add(&mut counts.available, 1);
+                add(&mut counts.bytes, message.len.into());
+            }
+            HoldState::Receiver { .. } => add(&mut counts.leased, 1),
+            HoldState::Delay { .. } => add(&mut counts.delayed, 1),
+        }
+        add(&mut counts.copies, message.origin.is_some().into());
+        add(&mut counts.prioritised, (message.priority > 0).into());
+        add(&mut counts.extra_bytes, message.extra_bytes());
+        let Some((end, _)) = message.ttl else { return };
+        if change > 0 && !self.is_room && !matches!(message.holder, HoldState::Receiver { .. }) {
+            self.expiring.insert((end, place));
+        } else {
+            self.expiring.remove(&(end, place));
+        }
+    }
+
+    /// Changes a message, and keeps the counts right.
+    pub(super) fn change_message(&mut self, place: Position, change: impl FnOnce(&mut QueuedMessage)) {
+        self.adjust_counts(place, -1);
+        change(self.messages.get_mut(&place).expect("the caller found the message"));
+        self.adjust_counts(place, 1);
     }
 
     pub(super) fn insert(&mut self, place: Position, message: QueuedMessage) {
-        self.adjust_counts(message.holder, message.len, 1);
         let group = message.group.clone();
         self.messages.insert(place, message);
+        self.adjust_counts(place, 1);
         self.update_ready_groups(group);
     }
 
     pub(super) fn remove(&mut self, place: Position) -> QueuedMessage {
+        self.adjust_counts(place, -1);
         let message = self.messages.remove(&place).expect("the caller found the message");
-        self.adjust_counts(message.holder, message.len, -1);
         self.update_ready_groups(message.group.clone());
         message
     }
 
     /// Makes a message leased, delayed or available, and returns its previous state.
     pub(super) fn set_lease_state(&mut self, place: Position, holder: HoldState) -> HoldState {
-        let message = self.messages.get_mut(&place).expect("the caller found the message");
-        let (before, len) = (core::mem::replace(&mut message.holder, holder), message.len);
-        let group = message.group.clone();
-        self.adjust_counts(before, len, -1);
-        self.adjust_counts(holder, len, 1);
+        let (before, group) = (self.messages[&place].holder, self.messages[&place].group.clone());
+        self.change_message(place, |message| message.holder = holder);
         self.update_ready_groups(group);
         before
     }

@@ -10,6 +10,7 @@ use engine::limits::bounds::DELIVERY_BYTES_TARGET;
 use engine::queue::{
     Browsed, Description, Invalid, Outcome, OutcomeDetail, Query, QueueInfo, Refusal, Reply,
 };
+use std::collections::BTreeSet;
 
 impl QueueModel {
     /// The expected reply to a read, or to the describe request in an [`envelope`].
@@ -18,32 +19,20 @@ impl QueueModel {
         if let Some(queue) = envelope::describe_target_queue(query) {
             return self.describe(queue, envelope::is_detailed_describe(query));
         }
+        if let Some(inquiry) = envelope::open_inquiry(query) {
+            return self.inquire(&inquiry);
+        }
         match query {
             Query::Get { queue, id } => {
                 let queue = self.numbers.get(queue);
-                let found = queue.and_then(|queue| self.find(*queue, id)).map(|known| {
-                    let place = self.sort_key(known.receipt.position);
-                    let queue = &self.queues[known.queue];
+                let found = queue.and_then(|queue| self.find(*queue, id)).map(|(queue, position)| {
+                    let (queue, place) = (&self.queues[queue], self.sort_key(position));
                     to_browsed_message(queue, place, &queue.messages[&place])
                 });
                 Reply::Got(found.map(Box::new))
             }
             Query::Browse { queue, after, max } => {
-                let mut found = Vec::new();
-                let mut bytes = 0;
-                let Some(queue) = self.queue(queue) else { return Reply::Browsed(found) };
-                for (place, message) in &queue.messages {
-                    if Some(*place) <= *after {
-                        continue;
-                    }
-                    bytes += message.len as usize;
-                    let is_full = bytes > DELIVERY_BYTES_TARGET.get() && !found.is_empty();
-                    if is_full || found.len() == *max as usize {
-                        break;
-                    }
-                    found.push(to_browsed_message(queue, *place, message));
-                }
-                Reply::Browsed(found)
+                self.queue(queue).map_or(Reply::Browsed(Vec::new()), |it| it.browse(*after, *max))
             }
             Query::List { after, max } => {
                 let shows_rooms =
@@ -87,7 +76,7 @@ impl QueueModel {
 
     fn info(&self, number: QueueNumber) -> QueueInfo {
         let queue = &self.queues[number];
-        let MessageCounts { available, bytes, leased, delayed } = queue.counts;
+        let MessageCounts { available, bytes, leased, delayed, .. } = queue.counts;
         let in_room = self.rooms.get(&number).map_or(0, |room| self.queues[*room].counts.delayed);
         QueueInfo {
             name: queue.name.clone(),
@@ -112,9 +101,39 @@ impl QueueModel {
         }
     }
 
+    /// The messages whose bodies are needed: those in a queue, and those with a copy, by the positions in their
+    /// receipts.
+    #[must_use]
+    pub fn live_bodies(&self) -> BTreeSet<Position> {
+        let all = self.queues.iter().flat_map(|queue| queue.messages.values());
+        all.map(|it| it.origin.map_or(it.receipt.position, |origin| origin.position)).collect()
+    }
+
+    /// The position in the receipt of the send or publish from which the message at `position` has its body.
+    #[must_use]
+    pub fn body_of(&self, position: Position) -> Option<Position> {
+        let it = (0..self.queues.len()).find_map(|queue| self.message(queue, position))?;
+        Some(it.origin.map_or(position, |origin| origin.position))
+    }
+
     /// Names of the queues, in order.
     pub fn queue_names(&self) -> impl Iterator<Item = &str> {
         self.numbers.keys().map(String::as_str)
+    }
+}
+
+impl Queue {
+    pub(super) fn browse(&self, after: Option<Position>, max: u32) -> Reply {
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        for (place, message) in self.messages.iter().filter(|(place, _)| Some(**place) > after) {
+            bytes += message.len as usize;
+            let is_full = bytes > DELIVERY_BYTES_TARGET.get() && !found.is_empty();
+            if is_full || found.len() == max as usize {
+                break;
+            }
+            found.push(to_browsed_message(self, *place, message));
+        }
+        Reply::Browsed(found)
     }
 }
 

@@ -5,6 +5,7 @@
 //! draws operations and converts them to requests.
 
 use super::task::Task;
+use super::topic_task::TopicTask;
 use crate::line_parser::Words;
 use core::fmt;
 use core::str::FromStr;
@@ -17,8 +18,8 @@ pub(crate) const REORDER_BUFFER_NUMBER_BASE: u64 = 1 << 63;
 /// An operation of a client. Queues are numbered: `q0`, `q1`, ...
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ClientOperation {
-    /// `send q0 m1.7 120 bytes and q1 m1.8`: messages, with their ids. Messages to queue `u64::MAX` encode the text of
-    /// a line that begins with `on`; see [`tape`](crate::scenario::tape).
+    /// `send q0 m1.7 120 bytes and q1 m1.8`: messages, with their ids. Messages to the two highest queue numbers encode
+    /// the text of a line that begins with `on`, `topic` or `transact`; see [`tape`](crate::scenario::tape).
     Send(Vec<MessageToSend>),
     /// `lease q0 3 for 200 ms` receives messages with a lease; `take q0 3` receives and deletes them.
     Receive(Receive),
@@ -262,6 +263,9 @@ impl fmt::Display for ClientOperation {
         if let Some(task) = Task::of(self) {
             return write!(f, "on {task}");
         }
+        if let Some(task) = TopicTask::of(self) {
+            return write!(f, "{task}");
+        }
         match self {
             Self::Send(letters) => {
                 let letters: Vec<String> = letters.iter().map(ToString::to_string).collect();
@@ -321,6 +325,9 @@ impl ClientOperation {
     /// # Errors
     /// The words are not an operation.
     pub fn read(words: &mut Words<'_>) -> Result<Self, String> {
+        if matches!(words.clone().word("what is asked")?, "topic" | "transact") {
+            return Ok(TopicTask::read(words)?.to_ask());
+        }
         Ok(match words.word("what is asked")? {
             "send" => {
                 let mut letters = vec![MessageToSend::read(words)?];
@@ -418,6 +425,15 @@ mod tests {
             "on q1 settle acknowledge and release after 0 ms and extend by 9 ms",
             "on q0 if-unchanged update grouped paused unused 300 ms limit 2 deliveries then q1",
             "on q0 redrive to q1 rate 5",
+            "on q0 send m0.3 priority 2 ttl 50 ms",
+            "on q0 create copy-delay 5 ms expired-to q1 abandon 300 ms limit 500 ms",
+            "topic t0 if-unchanged once 2 update limit 20 messages",
+            "topic t0 subscribe q1 match a.# where class is paid and kind absent any since last 5 ms",
+            "topic t0 change t1 filter paid fallback q2 wrapped outlives",
+            "topic t0 seek q1 receipt purge",
+            "topic t1 all-subscriptions",
+            "transact once 1 settle acknowledge and return twice",
+            "transact send q0 if-exists m0.1 9 bytes and t0 m0.2 priority 1 subject a.b class paid",
         ] {
             assert_eq!(
                 line.parse::<ClientOperation>().map(|ask| ask.to_string()),
@@ -437,6 +453,8 @@ mod tests {
             "lease q0 3",
             "list all",
             "on q0 sing",
+            "topic t0 sing",
+            "transact send m0.1",
         ] {
             let error = line.parse::<ClientOperation>().expect_err(line);
             assert!(error.starts_with(&format!("{line:?}: ")), "{error}");

@@ -6,7 +6,7 @@
 use super::ask::{Id, Limit, parse_millis_after};
 use crate::line_parser::Words;
 use core::fmt;
-use engine::queue::{SendOptions, Settlement};
+use engine::queue::{Precondition, SendOptions, Settlement};
 
 /// A scripted client operation on one queue.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -77,6 +77,9 @@ pub(crate) struct Settings {
     pub(crate) grouped: bool,
     pub(crate) paused: bool,
     pub(crate) unused_ms: Option<u64>,
+    pub(crate) copy_delay_ms: Option<u64>,
+    pub(crate) expired_to: Option<u64>,
+    pub(crate) abandon_ms: Option<u64>,
     pub(crate) limit: Option<Limit>,
 }
 
@@ -84,10 +87,7 @@ impl Task {
     /// Parses the rest of a tape line after the word `on`.
     pub(super) fn read(words: &mut Words<'_>) -> Result<Self, String> {
         let queue = words.number("q")?;
-        let guard = PRECONDITION_KEYWORDS
-            .iter()
-            .find(|(word, _)| words.takes(word))
-            .map_or(TaskPrecondition::None, |it| it.1);
+        let guard = TaskPrecondition::read(words);
         let call = TaskOptions {
             once: words.takes("once").then(|| words.number("")).transpose()?,
             as_of: words.takes("as-of").then(|| words.number("")).transpose()?,
@@ -120,7 +120,30 @@ impl Task {
 const PRECONDITION_KEYWORDS: [(&str, TaskPrecondition); 2] =
     [("if-exists", TaskPrecondition::Exists), ("if-unchanged", TaskPrecondition::Unchanged)];
 
-fn parse_list<T>(
+impl TaskPrecondition {
+    pub(super) fn read(words: &mut Words<'_>) -> Self {
+        PRECONDITION_KEYWORDS.iter().find(|(word, _)| words.takes(word)).map_or(Self::None, |it| it.1)
+    }
+
+    /// The precondition of a client that last saw this revision.
+    pub(crate) const fn at_revision(self, revision: u64) -> Precondition {
+        match self {
+            Self::None => Precondition::None,
+            Self::Exists => Precondition::Exists,
+            Self::Unchanged => Precondition::Revision(revision),
+        }
+    }
+}
+
+/// The keyword with a space before it, if there is one.
+impl fmt::Display for TaskPrecondition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let found = PRECONDITION_KEYWORDS.iter().find(|(_, guard)| guard == self);
+        found.map_or(Ok(()), |(word, _)| write!(f, " {word}"))
+    }
+}
+
+pub(super) fn parse_list<T>(
     words: &mut Words<'_>,
     read: fn(&mut Words<'_>) -> Result<T, String>,
 ) -> Result<Vec<T>, String> {
@@ -135,7 +158,7 @@ fn maybe_millis(words: &mut Words<'_>, word: &str) -> Result<Option<u64>, String
     words.clone().takes(word).then(|| parse_millis_after(words, word)).transpose()
 }
 
-fn read_settlement(words: &mut Words<'_>) -> Result<Settlement, String> {
+pub(super) fn read_settlement(words: &mut Words<'_>) -> Result<Settlement, String> {
     Ok(match words.word("a settlement")? {
         "acknowledge" => Settlement::Acknowledge,
         "release" => Settlement::Release { delay_millis: parse_millis_after(words, "after")? },
@@ -150,7 +173,7 @@ fn read_settlement(words: &mut Words<'_>) -> Result<Settlement, String> {
     })
 }
 
-fn settlement_text(settlement: &Settlement) -> String {
+pub(super) fn settlement_text(settlement: &Settlement) -> String {
     match settlement {
         Settlement::Acknowledge => "acknowledge".to_owned(),
         Settlement::Release { delay_millis } => format!("release after {delay_millis} ms"),
@@ -163,7 +186,7 @@ fn settlement_text(settlement: &Settlement) -> String {
 }
 
 impl SendSpec {
-    fn read(words: &mut Words<'_>) -> Result<Self, String> {
+    pub(super) fn read(words: &mut Words<'_>) -> Result<Self, String> {
         let (id, bytes) = (Id::read(words)?, words.maybe_number());
         if bytes.is_some() {
             words.expect("bytes")?;
@@ -177,10 +200,14 @@ impl SendSpec {
         if words.takes("key") {
             options = options.keyed(words.word("a key")?, parse_millis_after(words, "for")?);
         }
+        if words.takes("priority") {
+            options.priority = words.number("")?;
+        }
+        options.ttl_millis = maybe_millis(words, "ttl")?;
         Ok(Self { id, bytes: bytes.unwrap_or(0), is_wide, options })
     }
 
-    fn text(&self) -> String {
+    pub(super) fn text(&self) -> String {
         let Self { id, bytes, is_wide, options } = self;
         let size = text_if(*bytes > 0, format_args!(" {bytes} bytes"));
         format!("{id}{size}{}{}", text_if(*is_wide, format_args!(" wide")), options_text(options))
@@ -188,14 +215,17 @@ impl SendSpec {
 }
 
 /// Formats the send options that are set, each preceded by a space.
-pub(crate) fn options_text(SendOptions { delay_millis, group, key, .. }: &SendOptions) -> String {
+pub(crate) fn options_text(options: &SendOptions) -> String {
+    let SendOptions { delay_millis, group, key, priority, ttl_millis, .. } = options;
     let mut text = text_if(*delay_millis > 0, format_args!(" after {delay_millis} ms"));
     text.extend(group.as_ref().map(|group| format!(" group {group}")));
     text.extend(key.as_ref().map(|(key, millis)| format!(" key {key} for {millis} ms")));
+    text += &text_if(*priority > 0, format_args!(" priority {priority}"));
+    text.extend(ttl_millis.map(|millis| format!(" ttl {millis} ms")));
     text
 }
 
-fn text_if(is_there: bool, text: fmt::Arguments<'_>) -> String {
+pub(super) fn text_if(is_there: bool, text: fmt::Arguments<'_>) -> String {
     if is_there { text.to_string() } else { String::new() }
 }
 
@@ -205,6 +235,9 @@ impl Settings {
             grouped: words.takes("grouped"),
             paused: words.takes("paused"),
             unused_ms: maybe_millis(words, "unused")?,
+            copy_delay_ms: maybe_millis(words, "copy-delay")?,
+            expired_to: words.takes("expired-to").then(|| words.number("q")).transpose()?,
+            abandon_ms: maybe_millis(words, "abandon")?,
             limit: words.takes("limit").then(|| Limit::read(words)).transpose()?,
         })
     }
@@ -215,18 +248,16 @@ impl fmt::Display for Settings {
         f.write_str(if self.grouped { " grouped" } else { "" })?;
         f.write_str(if self.paused { " paused" } else { "" })?;
         self.unused_ms.map_or(Ok(()), |ms| write!(f, " unused {ms} ms"))?;
+        self.copy_delay_ms.map_or(Ok(()), |ms| write!(f, " copy-delay {ms} ms"))?;
+        self.expired_to.map_or(Ok(()), |to| write!(f, " expired-to q{to}"))?;
+        self.abandon_ms.map_or(Ok(()), |ms| write!(f, " abandon {ms} ms"))?;
         self.limit.map_or(Ok(()), |limit| write!(f, " limit {limit}"))
     }
 }
 
 impl fmt::Display for Task {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "q{} ", self.queue)?;
-        if let Some((word, _)) =
-            PRECONDITION_KEYWORDS.iter().find(|(_, guard)| *guard == self.guard)
-        {
-            write!(f, "{word} ")?;
-        }
+        write!(f, "q{}{} ", self.queue, self.guard)?;
         let TaskOptions { once, as_of, is_detailed } = self.call;
         once.map_or(Ok(()), |number| write!(f, "once {number} "))?;
         as_of.map_or(Ok(()), |back| write!(f, "as-of {back} "))?;
