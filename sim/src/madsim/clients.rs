@@ -5,17 +5,17 @@
 use super::calls::{Call, CallResult};
 use super::hosts::Subnet;
 use super::world::{SharedWorld, kind, options_with_clock};
-use crate::envelope;
+use crate::envelope::{self, Wrapped};
 use crate::history::Action;
 use crate::oracle::Rule;
 use crate::real_nodes::clients::{Caller, Clients};
 use crate::real_nodes::library::{self, Request};
-use crate::real_nodes::operations;
+use crate::real_nodes::{operations, topics};
 use crate::trace::{Party, TraceEventKind, format};
 use crate::workload::is_intact;
 use client::{CallError, Client, Options, Rejected};
 use engine::access::ADMINISTRATOR;
-use engine::queue::{Message, Reply};
+use engine::queue::{Message, Precondition, Put, Reply, Transaction};
 use madsim::runtime::{Handle, NodeHandle};
 use madsim_tokio::time::Instant;
 use std::sync::Arc;
@@ -73,6 +73,9 @@ impl Caller for RecordingCaller {
                 it.from = format!("{ADMINISTRATOR}/{}", it.from)
             });
         }
+        if let Some(publishes) = pipelined_publishes(&action) {
+            return Box::pin(self.enqueue_all(client, publishes)).await;
+        }
         let number = self.record_call_start(&action, !wait.is_zero());
         let check = |message: &Message| self.check_intact(message);
         let result = match action {
@@ -80,37 +83,21 @@ impl Caller for RecordingCaller {
                 library::command(client, command, wait, check).await.map(CallResult::Answered)
             }
             Action::Query(query) | Action::StaleQuery(query) => {
-                match envelope::describe_target_queue(&query) {
-                    Some(queue) => {
-                        operations::describe(client, queue).await.map(CallResult::Answered)
-                    }
-                    None => {
-                        let since_us = self.shared.lock().now_us();
-                        library::query(&client.reader(from), query, check).await.map(|read| {
-                            let life = self
-                                .shared
-                                .lock()
-                                .machine(read.node.0)
-                                .incarnation_if_started_by(since_us);
-                            CallResult::Read { read, life }
-                        })
-                    }
+                if let Some(queue) = envelope::describe_target_queue(&query) {
+                    operations::describe(client, queue).await.map(CallResult::Answered)
+                } else if let Some(inquiry) = envelope::open_inquiry(&query) {
+                    Box::pin(topics::inquire(client, inquiry, check)).await.map(CallResult::Answered)
+                } else {
+                    let since_us = self.shared.lock().now_us();
+                    library::query(&client.reader(from), query, check).await.map(|read| {
+                        let life =
+                            self.shared.lock().machine(read.node.0).incarnation_if_started_by(since_us);
+                        CallResult::Read { read, life }
+                    })
                 }
             }
         };
-        if let Err(
-            error @ (CallError::Unknown(_) | CallError::Rejected(Rejected::Deadline { .. })),
-        ) = &result
-        {
-            self.check_failure_allowed(number, error);
-        }
-        let end = result.unwrap_or_else(|error| match error {
-            CallError::Rejected(rejected) => CallResult::NoEffect(rejected.to_string()),
-            CallError::Unknown(_) => CallResult::Unknown,
-        });
-        let reply = end.reply().cloned();
-        self.record_call_result(number, end);
-        reply
+        self.end_call(number, result)
     }
 
     /// Kills and restarts the client's process. The outcomes of its pending calls stay unknown.
@@ -127,7 +114,63 @@ impl Caller for RecordingCaller {
     }
 }
 
+/// Half of the transactions that only publish several messages to one topic stand for as many pipelined publishes.
+fn pipelined_publishes(action: &Action) -> Option<Vec<Put>> {
+    let Action::Command(command) = action else { return None };
+    let Wrapped::Transaction(it) = envelope::unwrap(command)? else { return None };
+    let [first, _, ..] = &it.put[..] else { return None };
+    let is_plain = |put: &Put| {
+        put.publish.is_some() && put.message.to == first.message.to && put.precondition == Precondition::None
+    };
+    let is_pipelined = it.settle.is_empty() && it.once.is_none() && it.put.iter().all(is_plain);
+    (is_pipelined && first.message.id.0[15].is_multiple_of(2)).then_some(it.put)
+}
+
 impl RecordingCaller {
+    /// Enqueues each publish without waiting for the one before, and checks that they take effect in that order. Returns
+    /// no reply, because they are separate calls.
+    async fn enqueue_all(&self, client: &Client, publishes: Vec<Put>) -> Option<Reply> {
+        let (topic, mut pending) = (client.topic(&publishes[0].message.to), Vec::new());
+        for put in publishes {
+            let mut own = Transaction::default();
+            own.put.push(put.clone());
+            let number = self.record_call_start(&Action::Command(envelope::wrap_transaction(&own)), false);
+            pending.push((number, topic.enqueue(vec![(put.message.into(), put.options)]).await));
+        }
+        let mut last = None;
+        for (number, enqueued) in pending {
+            let result = async { enqueued?.await }.await;
+            let stored = result.iter().flatten().map(|it| it.accepted.sent).find(|it| !it.duplicate);
+            if let Some(position) = stored.map(|it| it.receipt.position)
+                && let Some(earlier) = last.replace(position).filter(|earlier| *earlier > position)
+            {
+                let what = format!("call {number} publishes at {position}, and was enqueued after {earlier}");
+                self.shared.lock().report_violation(Rule::QueueOrder, what);
+            }
+            self.end_call(number, topics::transaction_reply(result).map(CallResult::Answered));
+        }
+        None
+    }
+
+    /// Records how a call has ended, and returns its reply.
+    fn end_call(&self, number: usize, result: Result<CallResult, CallError>) -> Option<Reply> {
+        if let Err(error @ (CallError::Unknown(_) | CallError::Rejected(Rejected::Deadline { .. }))) = &result {
+            self.check_failure_allowed(number, error);
+        }
+        let mut end = result.unwrap_or_else(|error| match error {
+            CallError::Rejected(rejected) => CallResult::NoEffect(rejected.to_string()),
+            CallError::Unknown(_) => CallResult::Unknown,
+        });
+        let reply = end.reply().cloned();
+        if let (Action::Command(command), Some(reply)) = (&self.shared.lock().calls[number].action, &reply)
+            && topics::is_refusal_of_lookup(command, reply)
+        {
+            end = CallResult::NoEffect(format::reply(reply));
+        }
+        self.record_call_result(number, end);
+        reply
+    }
+
     /// Records the start of a call, and returns its number.
     fn record_call_start(&self, action: &Action, is_waiting: bool) -> usize {
         let mut world = self.shared.lock();

@@ -63,7 +63,7 @@ fn unexplained_call_violation(number: usize, call: &Call) -> Violation {
             (Rule::Linearizability, "this was not true there, or not new enough")
         }
     };
-    let operation = if let Action::Command(it) = action { envelope::open(it) } else { None };
+    let operation = if let Action::Command(it) = action { envelope::unwrap(it) } else { None };
     let action = operation.map_or_else(|| format!("{action:?}"), |it| format!("{it:?}"));
     let end = if let CallResult::Answered(it) = end {
         envelope::format_reply(it)

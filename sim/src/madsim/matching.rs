@@ -6,11 +6,12 @@
 //! Next: `explain`.
 
 use super::calls::{Call, EffectiveCommand, without_lengths};
-use crate::envelope;
+use crate::envelope::{self, Wrapped};
 use crate::history::Action;
 use crate::real_nodes::library::{self, is_placeholder};
+use crate::real_nodes::topics::is_refusal_of_lookup;
 use engine::hlc::Hlc;
-use engine::queue::{Action as QueueAction, Command, Invalid, Reply};
+use engine::queue::{Action as QueueAction, Command, FilterChoice, Invalid, Outcome, Reply};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The origin of a command that took effect in the log.
@@ -187,7 +188,7 @@ impl<'a> CallMatching<'a> {
 
 /// Whether the client library sent a command on its own: a placeholder for an abandoned command, a touch that keeps a
 /// queue alive during a wait, or a detailed receive that an older cluster rejected and that is repeated without
-/// details.
+/// details. So does a command that [`is_refusal_of_lookup`] describes.
 fn is_sent_by_library(EffectiveCommand { command, reply, .. }: &EffectiveCommand) -> bool {
     let is_too_new = *reply == Reply::Invalid(Invalid::Undecodable);
     let is_own = envelope::open(command).is_some_and(|it| match it.action {
@@ -196,16 +197,24 @@ fn is_sent_by_library(EffectiveCommand { command, reply, .. }: &EffectiveCommand
         }
         action => action == QueueAction::Touch,
     });
-    is_own || is_placeholder(command)
+    is_own || is_placeholder(command) || is_refusal_of_lookup(command, reply)
 }
 
 /// The key by which calls and log commands are matched: the command as its caller gave it, before the client library
-/// stamped its messages or added a request for delivery details.
+/// stamped its messages, chose among filter policies or added a request for delivery details.
 fn matching_key(command: &Command) -> Vec<u8> {
     let mut command = command.clone();
-    if let Some(mut operation) = envelope::open(&command) {
-        operation.options.is_detailed = false;
-        command = envelope::wrap(&operation);
+    match envelope::unwrap(&command) {
+        Some(Wrapped::Operation(mut operation)) => {
+            operation.options.is_detailed = false;
+            command = envelope::wrap(&operation);
+        }
+        Some(Wrapped::Transaction(mut transaction)) => {
+            let choices = transaction.put.iter_mut().filter_map(|put| put.publish.as_mut());
+            choices.for_each(|choice| *choice = FilterChoice::default());
+            command = envelope::wrap_transaction(&transaction);
+        }
+        Some(Wrapped::Topic(_)) | None => {}
     }
     envelope::change_messages(&mut command, |message| message.sent_at = Hlc::ZERO);
     envelope::encode(&command)
@@ -215,7 +224,12 @@ fn matching_key(command: &Command) -> Vec<u8> {
 fn as_seen_by_caller(reply: &Reply) -> Reply {
     match reply {
         Reply::Received { deliveries, .. } if deliveries.is_empty() => library::receive_reply(&[]),
-        other => without_lengths(other),
+        other => match Outcome::of(other) {
+            Some(Outcome::PutRefused { refusal, .. }) => {
+                Outcome::PutRefused { ordinal: 0, refusal }.to_reply()
+            }
+            _ => without_lengths(other),
+        },
     }
 }
 

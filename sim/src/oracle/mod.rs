@@ -32,6 +32,7 @@
 //! | nothing acknowledged is lost | `nothing_lost` | replayed model, final queues |
 //! | no message is removed without a reason, as `nothing-lost` | `conservation` | committed log, through `replay` |
 //! | the state stays within its bound, no id, key or call is forgotten early | `pools` | answers, through `replay` |
+//! | a body is kept while a message or a copy needs it, and no longer, as `nothing-lost` | `bodies` | replayed model, committed log, final state |
 //! | no lost wake-ups | `wake_ups` | watches, queues |
 //! | a node fails to open its disk only after injected damage | `excuses` | refusals, damage |
 //! | no needless election, quick fail-over | `timeliness::elections` | terms, leaders, process restarts |
@@ -42,6 +43,7 @@
 //! | progress after all faults have ended | `progress` | final states |
 
 mod asked;
+pub(crate) mod bodies;
 pub mod committed;
 mod conservation;
 pub mod digests;

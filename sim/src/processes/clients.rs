@@ -8,7 +8,7 @@ use crate::history::Action;
 use crate::real_nodes::clients::{Caller, WorkloadClient};
 use crate::real_nodes::library::{self, Request};
 use crate::real_nodes::lock;
-use crate::real_nodes::operations;
+use crate::real_nodes::{operations, topics};
 use crate::scenario::Scenario;
 use crate::scenario::tape::Operation;
 use crate::scenario::tape::task::{Task, TaskAction};
@@ -43,6 +43,9 @@ impl Caller for ProxiedCaller {
         match action {
             Action::Command(command) => library::command(client, command, wait, |_| ()).await.ok(),
             Action::Query(query) | Action::StaleQuery(query) => {
+                if let Some(inquiry) = envelope::open_inquiry(&query) {
+                    return topics::inquire(client, inquiry, |_| ()).await.ok();
+                }
                 if let Some(queue) = envelope::describe_target_queue(&query) {
                     return operations::describe(client, queue).await.ok();
                 }

@@ -6,15 +6,15 @@
     reason = "`Queue` shares their code, and they keep the errors that a history records"
 )]
 
-use super::operations;
-use crate::envelope;
+use super::{operations, topics};
+use crate::envelope::{self, Wrapped};
 use crate::history::Action;
 use crate::scenario::tape::Place;
 use crate::workload::Intent;
 use client::{CallError, Client, Delivery, Handle, Read, ReadFrom, Reader, ReceiveOptions, Stored};
 use engine::hlc::Hlc;
 use engine::ids::LeaseToken;
-use engine::queue::{Browsed, Command, Delivered, LeaseRef, Message, Outcome, Query, Reply};
+use engine::queue::{Browsed, Command, Delivered, LeaseRef, Message, Outcome, Query, Reply, TopicInquiry};
 use std::time::Duration;
 
 /// An action and the options of its call.
@@ -28,7 +28,8 @@ pub(crate) struct Request {
 
 impl Request {
     /// Converts a generated workload request into a library call. The node in `place` is ignored, because the library
-    /// chooses the node. Queue descriptions are always linearizable, because the library has no stale form of them.
+    /// chooses the node. Queue descriptions and reads of topics are always linearizable, because the library has no
+    /// stale form of them. It reads filter policies only on its own, so a description stands in for that read.
     pub(crate) fn new(intent: Intent, place: Place) -> Self {
         let from = match place {
             Place::Leader | Place::From(_) => ReadFrom::Leader,
@@ -37,6 +38,15 @@ impl Request {
         };
         let (action, wait_ms) = match intent {
             Intent::Command(command) => (Action::Command(command), 0),
+            Intent::Query(query) if envelope::open_inquiry(&query).is_some() => {
+                let query = match envelope::open_inquiry(&query) {
+                    Some(TopicInquiry::Filters { topic, .. }) => {
+                        envelope::wrap_inquiry(TopicInquiry::Describe { topic })
+                    }
+                    _ => query,
+                };
+                (Action::Query(query), 0)
+            }
             Intent::Query(query)
                 if from == ReadFrom::Stale && envelope::described(&query).is_none() =>
             {
@@ -62,10 +72,15 @@ pub(crate) async fn command(
     wait: Duration,
     inspect: impl Fn(&Message),
 ) -> Result<Reply, CallError> {
-    if let Some(operation) = envelope::open(&command) {
-        let (reply, messages) = Box::pin(operations::perform(client, operation, wait)).await?;
-        messages.iter().for_each(inspect);
-        return Ok(reply);
+    match envelope::unwrap(&command) {
+        Some(Wrapped::Operation(operation)) => {
+            let (reply, messages) = Box::pin(operations::perform(client, operation, wait)).await?;
+            messages.iter().for_each(inspect);
+            return Ok(reply);
+        }
+        Some(Wrapped::Transaction(it)) => return Box::pin(topics::transact(client, it)).await,
+        Some(Wrapped::Topic(it)) => return Box::pin(topics::perform(client, it)).await,
+        None => {}
     }
     let handles = |held: Vec<LeaseRef>| held.into_iter().map(Handle).collect::<Vec<Handle>>();
     let reply = match command {

@@ -19,6 +19,7 @@ pub(crate) mod cuts;
 pub(crate) mod library;
 pub(crate) mod operations;
 pub(crate) mod pause;
+pub(crate) mod topics;
 pub(crate) mod verdict;
 
 #[cfg(feature = "sim")]

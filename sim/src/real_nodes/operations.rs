@@ -73,7 +73,9 @@ fn receive_details(all: &[Received]) -> Vec<OutcomeDetail> {
     let sources =
         sources.into_iter().map(|(queue, handouts)| OutcomeDetail::Source { queue, handouts });
     let repeated = all.iter().any(|it| it.is_repeated).then_some(OutcomeDetail::Repeated);
-    repeated.into_iter().chain(sources).collect()
+    let origins = Vec::from_iter((0..).zip(all).filter_map(|(at, it)| Some((at, it.origin?))));
+    let origins = (!origins.is_empty()).then_some(OutcomeDetail::Origins(origins));
+    repeated.into_iter().chain(sources).chain(origins).collect()
 }
 
 fn receive_outcome(all: &[Received]) -> Outcome {
@@ -89,13 +91,13 @@ fn receive_outcome(all: &[Received]) -> Outcome {
     Outcome::Received { token, until, handouts }
 }
 
-fn reply(
+pub(super) fn reply(
     result: Result<Outcome, QueueError>,
     details: &[OutcomeDetail],
 ) -> Result<Reply, CallError> {
     match result {
         Ok(outcome) => Ok(outcome.to_reply_with_details(details)),
-        Err(QueueError::Refused { refusal, .. }) => Ok(Outcome::Refused(refusal).to_reply()),
+        Err(QueueError::Refused { refusal, .. } | QueueError::TopicRefused { refusal, .. } | QueueError::Aborted(refusal)) => Ok(Outcome::Refused(refusal).to_reply()),
         Err(QueueError::Full(full)) => Ok(Outcome::Full(full).to_reply()),
         Err(QueueError::TooOld) => Ok(Reply::Invalid(Invalid::Undecodable)),
         Err(QueueError::Call(error)) => Err(error),

@@ -17,7 +17,7 @@ use engine::backup::{Encoder, Header, State};
 use engine::host::{self, Host, Session};
 use engine::ids::{ClusterId, NodeId};
 use engine::limits::Limits;
-use engine::queue::{Command, Query, QueueInfo, Queues, Reply, Retention};
+use engine::queue::{Command, Inquiry, Outcome, Query, QueueInfo, Queues, Reply, Retention, SubscriptionsOf, TopicInquiry};
 use engine::raft::SnapshotMeta;
 use engine::replica::Input;
 use engine::state_machine::StateMachine;
@@ -56,7 +56,7 @@ impl World<'_, QueueTest> {
         let now =
             Now { wall: Micros::from_millis(header.meta.stamp.millis()) + late, ..Now::default() };
         let mut new = start_restored(&header, &file, &limits, now);
-        let (had, has) = (queues(&old), queues(&new));
+        let (had, has) = [&old, &new].map(|it| (queues(it), topics(it))).into();
         if had != has && old.replica.applied_index() == header.meta.last.index {
             return self.fail(Rule::NothingLost, format!("a backup of {had:?} restores {has:?}"));
         }
@@ -139,6 +139,13 @@ fn queues(host: &QueueHost) -> Vec<QueueInfo> {
         Reply::Queues(queues) => queues,
         other => unreachable!("a list is answered with {other:?}"),
     }
+}
+
+/// The topics, and the first page of subscriptions.
+fn topics(host: &QueueHost) -> [Option<Outcome>; 2] {
+    let (of, max) = (SubscriptionsOf::Cluster, 1_000);
+    [TopicInquiry::List { after: None, max }, TopicInquiry::Subscriptions { of, after: 0, max }]
+        .map(|it| Outcome::of(&host.replica.machine().query(&Inquiry::Topics(it).encode())))
 }
 
 /// Waits for the node to become leader and opens a session; `None` if it refuses anonymous callers.

@@ -12,7 +12,7 @@ use crate::oracle::pools;
 use crate::oracle::progress::{ClientState, no_progress_violation, obstacles};
 use crate::oracle::timeliness::Turn;
 use crate::oracle::true_time::ClockSample;
-use crate::oracle::{Rule, levels, nothing_lost, quorums};
+use crate::oracle::{Rule, bodies, levels, nothing_lost, quorums};
 use crate::scenario::IsolationTrigger as Turning;
 use crate::trace::{Party, format};
 use engine::agreement::LEVEL_WITH_TIME_EXCHANGE;
@@ -368,6 +368,7 @@ impl World<'_, QueueTest> {
                 Queues::tell(&mut reply);
                 reply
             })?;
+            bodies::check(self.now_us, (node, machine), self.committed.log(), &model.queues)?;
         }
         let last = self.committed.log().last_index();
         for pair in up.windows(2) {

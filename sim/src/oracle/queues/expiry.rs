@@ -50,6 +50,14 @@ impl QueueModel {
     /// Whether a message's time to live has ended, so that nobody may get it.
     pub(super) fn has_expired(&self, message: &QueuedMessage) -> bool {
         message.ttl.is_some_and(|(end, _)| end <= self.now && !self.leaps.postpones_expiry(end))
+            && self.renewed_ttl(message).is_none()
+    }
+
+    /// A message's time to live as it began anew after a leap of log time, unless that is over too.
+    fn renewed_ttl(&self, message: &QueuedMessage) -> Option<(Hlc, u64)> {
+        let ((_, millis), from) = (message.ttl?, self.leaps.ages_from);
+        let end = from.after_millis(millis);
+        (from != Hlc::ZERO && self.now < end).then_some((end, millis))
     }
 
     /// Removes the messages that are due, most overdue first, until the limit on drops per log entry is reached. Unless
@@ -66,11 +74,13 @@ impl QueueModel {
                 Cause::TimeToLive => message.ttl.map(|(_, millis)| millis),
             };
             let (position, to) = (message.receipt.position, millis.and(settings.expired_to.clone()));
-            let renewed = millis.map(|millis| (self.leaps.ages_from.after_millis(millis), millis));
-            if cause == Cause::TimeToLive && renewed.is_some_and(|(end, _)| at < end) {
-                self.queues[queue].change_message(place, |message| message.ttl = renewed);
-            } else if to.is_some() && !may_move {
+            if to.is_some() && !may_move {
                 return;
+            }
+            let renewed = self.renewed_ttl(message).filter(|_| cause == Cause::TimeToLive);
+            self.drops_left -= 1;
+            if renewed.is_some() {
+                self.queues[queue].change_message(place, |message| message.ttl = renewed);
             } else {
                 millis.into_iter().for_each(|millis| self.note_expiry(queue, at, millis));
                 if self.queues[queue].is_topic {
@@ -78,7 +88,6 @@ impl QueueModel {
                 }
                 self.dead_letter_or_drop(queue, position, to);
             }
-            self.drops_left -= 1;
         }
     }
 }

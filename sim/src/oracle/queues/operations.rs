@@ -109,6 +109,11 @@ impl QueueModel {
                 Some((queue, as_of)) => self.purge_as_of(queue, as_of),
                 None => self.purge(name),
             }),
+            Action::Create(it) | Action::Update(it)
+                if it.expired_to.as_ref().is_some_and(|to| to.starts_with(REORDER_PREFIX)) =>
+            {
+                return Err(Refusal::Reserved.into());
+            }
             Action::Create(_) if queue.is_ok() => return Err(Refusal::Exists.into()),
             Action::Create(settings) => {
                 self.check_state_size_limit()?;

@@ -72,7 +72,7 @@ pub(super) fn labels_bytes(settings: &QueueSettings) -> u64 {
     settings.tags.iter().chain(&settings.attributes).map(label_bytes).sum()
 }
 
-pub(super) fn subscription_bytes(topic: &str, it: &SubscriptionSettings) -> u64 {
+pub(super) fn subscription_bytes(it: &SubscriptionSettings) -> u64 {
     let conditions = it.conditions.iter().map(|condition| match condition {
         Condition::Equals(name, value) | Condition::Prefix(name, value) => name.len() + value.len(),
         Condition::Present(name) | Condition::Absent(name) => name.len(),
@@ -81,12 +81,12 @@ pub(super) fn subscription_bytes(topic: &str, it: &SubscriptionSettings) -> u64 
     let texts = [it.fallback.as_ref(), it.pattern.as_ref(), it.filter.as_ref().map(|it| &it.policy)];
     let texts = texts.into_iter().flatten().map(String::len).chain(conditions).sum::<usize>();
     weight::SUBSCRIPTION_OVERHEAD_BYTES
-        + (topic.len() + it.target.name().len() + texts) as u64
+        + (it.target.name().len() + texts) as u64
         + it.conditions.len() as u64 * weight::CONDITION_OVERHEAD_BYTES
         + it.attributes.iter().map(label_bytes).sum::<u64>()
 }
 
-fn bytes_without_keys(queue: &Queue) -> u64 {
+fn queue_bytes(queue: &Queue) -> u64 {
     let count = queue.messages.len() as u64;
     let grouped = if queue.settings.grouped { count } else { 0 };
     let held = queue.counts.leased + queue.counts.delayed + queue.returned;
@@ -162,27 +162,38 @@ impl QueueModel {
             as u64
     }
 
+    fn queues_and_topics(&self) -> impl Iterator<Item = &QueueNumber> {
+        self.numbers.values().chain(self.topics.by_name.values().map(|it| &it.queue))
+    }
+
+    fn bytes_without_keys(&self, queue: QueueNumber) -> u64 {
+        let queue = &self.queues[queue];
+        let subscriptions = self.topics.subscriptions_of(&queue.name).take_while(|_| queue.is_topic);
+        queue_bytes(queue) + subscriptions.map(|it| subscription_bytes(&it.settings)).sum::<u64>()
+    }
+
     fn bytes_with_keys(&self, queue: QueueNumber) -> u64 {
-        bytes_without_keys(&self.queues[queue]) + self.key_count(queue) * weight::DEDUP_KEY_BYTES
+        self.bytes_without_keys(queue) + self.key_count(queue) * weight::DEDUP_KEY_BYTES
     }
 
     /// The bytes of state that a queue uses, including its reorder buffer.
     pub(super) fn queue_use(&self, queue: QueueNumber) -> QueueUsage {
         let room = self.rooms.get(&queue).map_or(0, |room| self.bytes_with_keys(*room));
         let name = &self.queues[queue].name;
-        QueueUsage::new(
-            name.strip_prefix(REORDER_PREFIX).unwrap_or(name),
-            self.bytes_with_keys(queue) + room,
-        )
+        let name = name.strip_prefix(REORDER_PREFIX).unwrap_or(name);
+        let mut usage = QueueUsage::new(name, self.bytes_with_keys(queue) + room);
+        usage.is_topic = self.queues[queue].is_topic;
+        usage
     }
 
-    /// The largest queue. Sizes are compared by their four most significant bits, and the last name wins a tie.
+    /// The largest queue or topic. Sizes are compared by their four most significant bits. A tie goes to a topic, and
+    /// then to the last name.
     fn largest_queue(&self) -> Option<QueueUsage> {
         let rounded = |queue: &&QueueNumber| {
             let bytes = self.bytes_with_keys(**queue);
             bytes - bytes % (1 << (bytes.ilog2() - 3))
         };
-        self.numbers.values().max_by_key(rounded).map(|queue| self.queue_use(*queue))
+        self.queues_and_topics().max_by_key(rounded).map(|queue| self.queue_use(*queue))
     }
 
     fn removed_id_count(&self) -> u64 {
@@ -194,10 +205,7 @@ impl QueueModel {
     fn state_usage(&self) -> PoolUse {
         let CapacityPools { keys, calls, receives, sessions_bytes, state_bytes_max, .. } =
             &self.pools;
-        let all = self.numbers.values().chain(self.topics.by_name.values().map(|it| &it.queue));
-        let subscriptions = self.topics.subscriptions.values();
-        let queues = all.map(|it| bytes_without_keys(&self.queues[*it])).sum::<u64>()
-            + subscriptions.map(|it| subscription_bytes(&it.topic, &it.settings)).sum::<u64>();
+        let queues: u64 = self.queues_and_topics().map(|it| self.bytes_without_keys(*it)).sum();
         let records = keys.total_weight() * weight::DEDUP_KEY_BYTES
             + (calls.total_weight() + receives.total_weight()) * weight::CALL_RECORD_BYTES;
         let used =

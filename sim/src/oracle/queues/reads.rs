@@ -10,7 +10,7 @@ use engine::limits::bounds::DELIVERY_BYTES_TARGET;
 use engine::queue::{
     Browsed, Description, Invalid, Outcome, OutcomeDetail, Query, QueueInfo, Refusal, Reply,
 };
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 impl QueueModel {
     /// The expected reply to a read, or to the describe request in an [`envelope`].
@@ -101,19 +101,17 @@ impl QueueModel {
         }
     }
 
-    /// The messages whose bodies are needed: those in a queue, and those with a copy, by the positions in their
-    /// receipts.
+    /// The lengths of the messages that are in a queue or have a copy in one, by the positions in their receipts.
     #[must_use]
-    pub fn live_bodies(&self) -> BTreeSet<Position> {
+    pub fn live_bodies(&self) -> BTreeMap<Position, u32> {
         let all = self.queues.iter().flat_map(|queue| queue.messages.values());
-        all.map(|it| it.origin.map_or(it.receipt.position, |origin| origin.position)).collect()
+        all.map(|it| (it.origin.map_or(it.receipt.position, |origin| origin.position), it.len)).collect()
     }
 
-    /// The position in the receipt of the send or publish from which the message at `position` has its body.
-    #[must_use]
-    pub fn body_of(&self, position: Position) -> Option<Position> {
-        let it = (0..self.queues.len()).find_map(|queue| self.message(queue, position))?;
-        Some(it.origin.map_or(position, |origin| origin.position))
+    /// For each copy, the position in the receipt of its publish.
+    pub fn copies(&self) -> impl Iterator<Item = (Position, Position)> {
+        let all = self.queues.iter().flat_map(|queue| queue.messages.values());
+        all.filter_map(|it| Some((it.receipt.position, it.origin?.position)))
     }
 
     /// Names of the queues, in order.

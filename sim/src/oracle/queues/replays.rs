@@ -4,7 +4,7 @@ use super::QueueModel;
 use super::queue::{QueueNumber, QueuedMessage};
 use super::routing::{takes_subject, work_of_trying};
 use core::ops::Bound::{Excluded, Unbounded};
-use engine::ids::Position;
+use engine::ids::{LogIndex, Position};
 use engine::limits::bounds::{REPLAY_BACKLOG_TARGET, REPLAYED_PER_ENTRY_MAX, REPLAYS_MAX};
 use engine::queue::{Refusal, SeekTo, Subscription, SubscriptionSettings};
 
@@ -33,19 +33,26 @@ impl QueueModel {
         }
     }
 
-    /// Sets a subscription's cursor to the last retained message that it is to skip.
+    /// Sets a subscription's cursor to the last place that it is to skip.
     pub(super) fn seek(&mut self, id: u64, to: SeekTo) {
-        let is_skipped = |(place, it): &(&Position, &QueuedMessage)| match to {
-            SeekTo::Start | SeekTo::Now => false,
-            SeekTo::UnixMillis(millis) => it.arrival.millis() < millis + self.leaps.ahead_millis,
-            SeekTo::MillisAgo(millis) => it.arrival.millis() + millis < self.now.millis(),
-            SeekTo::Position(position) => **place < position,
+        let topic = &self.topics.by_name[&self.topics.subscriptions[&id].topic];
+        let last_before = |millis: u64| {
+            let retained = self.queues[topic.queue].messages.iter();
+            let skipped = retained.take_while(|(_, it)| it.arrival.millis() < millis);
+            Some(skipped.last().map(|(place, _)| *place).unwrap_or_default())
+        };
+        let cursor = match to {
+            SeekTo::Now => None,
+            SeekTo::Start => Some(Position::default()),
+            SeekTo::UnixMillis(millis) => last_before(millis + self.leaps.ahead_millis),
+            SeekTo::MillisAgo(millis) => last_before(self.now.millis().saturating_sub(millis)),
+            SeekTo::Position(Position { index, offset }) => Some(match offset.checked_sub(1) {
+                Some(offset) => Position { index, offset },
+                None => Position { index: LogIndex(index.0.saturating_sub(1)), offset: u32::MAX },
+            }),
             other => panic!("the reference model does not know {other:?}"),
         };
-        let topic = &self.topics.by_name[&self.topics.subscriptions[&id].topic];
-        let skipped = self.queues[topic.queue].messages.iter().take_while(is_skipped);
-        let cursor = skipped.last().map(|(place, _)| *place).unwrap_or_default();
-        self.topics.subscription_mut(id).replayed_to = (to != SeekTo::Now).then_some(cursor);
+        self.topics.subscription_mut(id).replayed_to = cursor;
     }
 
     fn is_replay_ready(&self, it: &Subscription) -> bool {
@@ -102,11 +109,14 @@ impl QueueModel {
         self.add_copy(copy, id, (queue, place), 0);
     }
 
-    /// Call before a topic drops a retained message: the replays that have not come to it yet miss it.
+    /// Call before a topic drops a retained message: the replays that have not come to it yet miss it. The work of
+    /// finding that out counts as drops.
     pub(super) fn note_missed_by_replays(&mut self, retained: QueueNumber, place: Position) {
         let (topic, subject) = (&self.queues[retained].name, &self.queues[retained].messages[&place].subject);
         let behind = self.replays().filter(|it| it.topic == *topic && it.replayed_to < Some(place));
+        let work: u64 = behind.clone().map(|it| work_of_trying(&it.settings, subject)).sum();
         let ids = behind.filter(|it| takes_subject(&it.settings, subject)).map(|it| it.id);
         Vec::from_iter(ids).into_iter().for_each(|id| self.topics.count_copy(id, false));
+        self.drops_left = self.drops_left.saturating_sub(work as u32);
     }
 }

@@ -30,7 +30,7 @@ impl QueueModel {
 
     fn try_inquire(&self, inquiry: &TopicInquiry) -> Result<Reply, Refusal> {
         let find = |name| self.check_topic(name, Precondition::None);
-        let bytes_of = |it: &&Subscription| subscription_bytes(&it.topic, &it.settings);
+        let bytes_of = |it: &&Subscription| subscription_bytes(&it.settings);
         let outcome = match inquiry {
             TopicInquiry::Describe { topic } => {
                 Outcome::Topic(Box::new(self.describe_topic(topic, find(topic)?)))
@@ -55,9 +55,9 @@ impl QueueModel {
             }
             TopicInquiry::Filters { topic, after } => {
                 let later = self.topics.subscriptions_of(topic).filter(|it| it.id > *after);
-                let found = page(later.filter(|it| it.settings.filter.is_some()), u32::MAX, bytes_of);
-                let filters = found.iter().filter_map(|it| Some((it.id, it.settings.filter.clone()?)));
-                Outcome::Filters { revision: find(topic)?.filters_revision, filters: filters.collect() }
+                let all = later.filter_map(|it| Some((it.id, it.settings.filter.clone()?)));
+                let filters = page(all, u32::MAX, |(_, filter)| filter.policy.len() as u64);
+                Outcome::Filters { revision: find(topic)?.filters_revision, filters }
             }
             TopicInquiry::Browse { topic, after, max } => {
                 return Ok(self.queues[find(topic)?.queue].browse(*after, *max));

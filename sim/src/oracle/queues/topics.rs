@@ -245,7 +245,10 @@ impl QueueModel {
         if found.replayed_to.is_some() && (new.filter.is_some() || !new.conditions.is_empty()) {
             return Err(Refusal::NeedsBodies.into());
         }
-        if subscription_bytes(topic, new) > subscription_bytes(topic, old) {
+        if !new.outlives_target && !self.target_exists(&new.target) {
+            return Err(Refusal::NoTarget.into());
+        }
+        if subscription_bytes(new) > subscription_bytes(old) {
             self.check_state_size_limit()?;
         }
         let has_other_filter = new.filter != old.filter;
