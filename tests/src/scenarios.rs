@@ -52,6 +52,25 @@ pub fn with_operations(seed: u64) -> Scenario {
     scenario
 }
 
+/// Scenarios like [`with_operations`] that use topics, with slow replays and by turns with other low bounds.
+pub fn scenarios_with_topics() -> impl Iterator<Item = Scenario> {
+    let slow_replays = [("REPLAYED_PER_ENTRY_MAX", 1), ("REPLAY_BACKLOG_TARGET", 2)];
+    let low: [&[(&str, u64)]; 3] = [
+        &[("REPLAYS_MAX", 1), ("FILTERS_PER_TOPIC_MAX", 1), ("PAGE_BYTES_TARGET", 1)],
+        &[("COMMAND_WORK_MAX", 24), ("ENTRY_WORK_MAX", 16), ("LISTED_PER_PAGE_MAX", 2)],
+        &[("SUBSCRIPTIONS_PER_TOPIC_MAX", 6), ("SUBSCRIPTIONS_PER_TARGET_MAX", 4)],
+    ];
+    (0..24).map(move |number| {
+        let mut scenario = with_operations(2_000_000_000 + number as u64);
+        scenario.workload.mix.set_topics(true);
+        for &(name, value) in slow_replays.iter().chain(low[number % low.len()]) {
+            let fault = Fault::LowerBound { name: name.to_owned(), value };
+            scenario.faults.insert(0, TimedFault { at_ms: 0, fault });
+        }
+        scenario
+    })
+}
+
 /// Scenarios from [`with_operations`]. Those at the newest feature level are repeated once per resource pool, with that
 /// pool's limit lowered.
 pub fn scenarios_for_all_outcomes() -> impl Iterator<Item = Scenario> {

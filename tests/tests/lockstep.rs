@@ -3,6 +3,7 @@
 
 use engine::record::EntryKind;
 use sim::cli::World;
+use sim::coverage::Coverage;
 use sim::damage::Decay;
 use sim::history::{Action, History, Outcome};
 use sim::lockstep::{Run, record, run_scenario, run_traced};
@@ -14,7 +15,7 @@ use sim::sweep::run_guarded;
 use sim::trace::Trace;
 use std::time::{Duration, Instant};
 use tests::scenarios::{
-    NOTHING, calm, run_lockstep, run_regressions, scenarios_for_all_outcomes, unseen,
+    NOTHING, calm, run_lockstep, run_regressions, scenarios_for_all_outcomes, scenarios_with_topics, unseen,
 };
 
 #[test]
@@ -28,6 +29,20 @@ fn drawn_clusters_keep_every_rule_and_recover() {
 fn operations_keep_every_rule_and_have_every_outcome() {
     let runs = scenarios_for_all_outcomes().map(|scenario| run_lockstep(&scenario).outcome);
     assert_eq!(unseen(runs), [""; 0]);
+}
+
+#[test]
+fn topics_keep_every_rule_and_have_every_outcome() {
+    let (mut coverage, mut scenarios) = (Coverage::default(), scenarios_with_topics());
+    loop {
+        let missing = coverage.topic_outcomes().filter(|(_, is_seen)| !is_seen);
+        let missing: Vec<_> = missing.map(|(name, _)| name).collect();
+        if missing.is_empty() {
+            return;
+        }
+        let scenario = scenarios.next().unwrap_or_else(|| panic!("never seen: {missing:?}"));
+        coverage.merge(&run_lockstep(&scenario).outcome.coverage);
+    }
 }
 
 /// The workload has large sends of which few messages stay queued, and many snapshots, so that bodies are relocated.

@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
 mod operations;
+mod topics;
 
 use engine::agreement::{Agreement, LEVEL_MAX};
 use engine::hlc::Hlc;
@@ -19,7 +20,7 @@ use engine::queue::{
 };
 use engine::state_machine::{BodyChanges, BodyRef, CommandContext, StateMachine, WatchOutcome};
 use proptest::prelude::*;
-use sim::envelope;
+use sim::envelope::{self, Wrapped};
 use sim::oracle::queues::QueueModel;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,25 +49,35 @@ struct Model {
     queues: QueueModel,
     /// Message bodies, keyed by the log position of their message.
     bodies: BTreeMap<Position, Body>,
-    /// Whether any queue was ever given limits.
+    /// For each copy that ever was in a queue, the position of its published message.
+    copies: BTreeMap<Position, Position>,
+    /// Whether any queue was ever given limits, or a message a time to live.
     is_configured: bool,
 }
 
 impl Model {
     fn new() -> Self {
         let queues = QueueModel::new(WINDOW_MILLIS);
-        Self { queues, bodies: BTreeMap::new(), is_configured: false }
+        Self { queues, bodies: BTreeMap::new(), copies: BTreeMap::new(), is_configured: false }
     }
 
     fn advance(&mut self, index: LogIndex, now: Hlc) {
         self.queues.advance(index, now);
+        self.copies.extend(self.queues.copies());
     }
 
     fn apply(&mut self, context: CommandContext, command: &Command) -> Reply {
         self.is_configured |= matches!(command, Command::Configure { .. });
         let reply = self.queues.apply(context, command);
-        let action = envelope::open(command).map(|operation| operation.action);
-        self.is_configured |= matches!(action, Some(Action::Create(_) | Action::Update(_)));
+        self.copies.extend(self.queues.copies());
+        let (action, put) = match envelope::unwrap(command) {
+            Some(Wrapped::Operation(operation)) => (Some(operation.action), Vec::new()),
+            Some(Wrapped::Transaction(transaction)) => (None, transaction.put),
+            _ => (None, Vec::new()),
+        };
+        self.is_configured |= !put.is_empty()
+            || matches!(action, Some(Action::Create(_) | Action::Update(_)))
+            || matches!(&action, Some(Action::Send(all)) if all[0].1.ttl_millis.is_some());
         let each: Vec<_> = match (command, &reply, &action, Outcome::of(&reply)) {
             (Command::Send { messages }, Reply::SentOne(sent), ..) => vec![(&messages[0], *sent)],
             (Command::Send { messages }, Reply::SentMany(each), ..) => {
@@ -74,6 +85,9 @@ impl Model {
             }
             (.., Some(Action::Send(all)), Some(Outcome::Sent(each))) => {
                 all.iter().zip(each).map(|((message, _), it)| (message, it.sent)).collect()
+            }
+            (.., Some(Outcome::Committed(each))) => {
+                put.iter().zip(each).map(|(put, it)| (&put.message, it.accepted.sent)).collect()
             }
             _ => Vec::new(),
         };
@@ -99,10 +113,9 @@ impl Model {
         }
     }
 
-    /// The positions of the messages in all queues.
+    /// The positions of the messages that are in a queue, or have a copy in one.
     fn queued(&self) -> BTreeSet<Position> {
-        let queued = self.queues.queue_names().flat_map(|queue| self.browse(queue));
-        queued.map(|it| it.receipt.position).collect()
+        self.queues.live_bodies().into_keys().collect()
     }
 
     fn live_entries(&self) -> BTreeSet<LogIndex> {
@@ -120,19 +133,21 @@ impl Model {
             _ => operations::leases(&reply).iter().map(|held| held.position).collect(),
         };
         let expected = named.iter().map(|position| {
-            let body = &self.bodies[position];
+            let body = &self.bodies[self.copies.get(position).unwrap_or(position)];
             BodyRef { position: body.position, len: body.encoded.len() as u32 }
         });
         assert_eq!(bodies, Vec::from_iter(expected), "{reply:?}");
         reply
     }
 
-    /// When the first lease or delay ends, an available message becomes too old, or a queue's timer is due.
+    /// When the first lease or delay ends, an available message becomes too old, or a queue's timer or a
+    /// replay is due.
     fn next_deadline(&self) -> Option<Hlc> {
         let all = self.list(Some(reorder_buffer_list_cursor())).into_iter();
         let holds =
             all.flat_map(|info| self.browse(&info.name)).filter_map(|it| it.unavailable_until);
-        holds.chain(self.queues.next_drop()).chain(self.queues.next_timer()).min()
+        let replay = self.queues.has_ready_replay().then_some(Hlc::ZERO);
+        holds.chain(self.queues.next_drop()).chain(self.queues.next_timer()).chain(replay).min()
     }
 }
 
@@ -177,6 +192,8 @@ enum Step {
     },
     /// A random queue operation or reorder buffer change, generated from this seed.
     Operate(u64),
+    /// Likewise a transaction, an operation on a topic, or one that uses priorities or expiry.
+    UseTopics(u64),
     /// Relocates these messages' bodies to a new entry. If the flag is set, the source is the original position, so a
     /// body that has already moved stays where it is.
     Relocate(Vec<(u8, bool)>),
@@ -326,6 +343,7 @@ impl Run {
                 Command::Configure { queue: name(queue), retention }
             }
             Step::Operate(seed) => operations::draw(self, *seed),
+            Step::UseTopics(seed) => topics::draw(self, *seed),
             Step::Wait { .. } | Step::Restore | Step::Agree { .. } | Step::Relocate(_) => {
                 return None;
             }
@@ -351,7 +369,7 @@ impl Run {
         let reply = self.machine.apply(self.context, &bytes);
         assert_eq!(self.twin.apply(self.context, &bytes), reply);
         let reply = self.model.client_reply(reply);
-        assert_eq!(reply, expected, "{command:?}");
+        assert_same(&reply, &expected, || format!("{:?}", envelope::unwrap(&command).ok_or(&command)));
         let leases = operations::leases(&reply).into_iter();
         self.received.extend(leases.filter(|held| held.token != LeaseToken::ZERO));
         self.context.offset += 4 + bytes.len() as u32;
@@ -441,7 +459,8 @@ impl Run {
         let infos = self.model.list(None);
         assert_eq!(self.machine.queue_count(), infos.len() as u64);
         let in_queues = |info: &QueueInfo| info.available + info.leased + info.delayed;
-        assert_eq!(self.machine.message_count(), infos.iter().map(in_queues).sum::<u64>());
+        let retained = self.machine.topics(None).map(|info| info.retained);
+        assert_eq!(self.machine.message_count(), infos.iter().map(in_queues).chain(retained).sum());
         check(Query::List { after: None, max: 10 });
         check(Query::List { after: Some(reorder_buffer_list_cursor()), max: 10 });
         check(Query::List { after: Some("a".into()), max: 1 });
@@ -479,7 +498,15 @@ impl Run {
 
     fn check(&self, query: Query) {
         let reply = self.model.client_reply(self.machine.query(&envelope::encode_query(&query)));
-        assert_eq!(reply, self.model.queues.query(&query), "{query:?}");
+        assert_same(&reply, &self.model.queues.query(&query), || format!("{query:?}"));
+    }
+}
+
+/// Compares the machine's reply with the model's, and shows the outcomes in them if they differ.
+fn assert_same(reply: &Reply, expected: &Reply, request: impl Fn() -> String) {
+    if reply != expected {
+        let [left, right] = [reply, expected].map(|it| Outcome::from_reply_with_details(it).ok_or(it));
+        panic!("{}\nthe machine: {left:?}\nthe model:   {right:?}", request());
     }
 }
 

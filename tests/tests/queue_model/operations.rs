@@ -88,7 +88,7 @@ fn uses_calls(stream: &mut Stream, run: &Run) -> bool {
     })
 }
 
-fn sending(
+pub(super) fn sending(
     stream: &mut Stream,
     run: &Run,
     queue: usize,
@@ -113,7 +113,7 @@ fn sending(
     (message, options)
 }
 
-fn settlement(stream: &mut Stream, run: &Run) -> (LeaseRef, Settlement) {
+pub(super) fn settlement(stream: &mut Stream, run: &Run) -> (LeaseRef, Settlement) {
     let received = &run.received;
     let never = LeaseRef { position: Position::default(), token: LeaseToken(1) };
     let mut held = *received.iter().rev().nth(stream.skewed(0, 15) as usize).unwrap_or(&never);
@@ -132,7 +132,7 @@ fn settlement(stream: &mut Stream, run: &Run) -> (LeaseRef, Settlement) {
     (held, stream.pick(&[Settlement::Acknowledge, release, release, extend]))
 }
 
-fn changed(stream: &mut Stream, queue: &str, mut settings: QueueSettings) -> Box<QueueSettings> {
+pub(super) fn changed(stream: &mut Stream, queue: &str, mut settings: QueueSettings) -> Box<QueueSettings> {
     settings.grouped ^= stream.one_in(3);
     settings.paused = stream.one_in(6);
     settings.unused_millis_max = stream.one_in(4).then(|| stream.pick(&[1, 20, 60, 1_000, 1_500]));
@@ -184,7 +184,7 @@ static WATCHES: LazyLock<[WatchOutcome; 3]> = LazyLock::new(|| {
 });
 
 /// Performs a step, and checks that it wakes a watcher for each further receiver that a queue can serve.
-fn perform_watched(run: &mut Run, step: &Step, new_entry: bool) {
+pub(super) fn perform_watched(run: &mut Run, step: &Step, new_entry: bool) {
     let before = QUEUES.map(|name| run.model.queues.ready_count(name));
     run.perform(step, new_entry);
     let mut woken = Vec::new();
