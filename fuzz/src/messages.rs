@@ -2,8 +2,8 @@
 //!
 //! Properties checked: a decoder never panics; an accepted value survives a round trip; the queues answer any command
 //! and any query, and `validate` rejects exactly the commands that `apply` answers as invalid. Below the feature level
-//! that introduced them, operations and sends with transient ids are undecodable to `apply`, as they are to older
-//! builds.
+//! that introduced them, operations, transactions and sends with transient ids are undecodable to `apply`, as they are
+//! to older builds.
 
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::{Bytes, BytesMut};
@@ -14,7 +14,7 @@ use engine::block::{Block, BlockBuilder, BlockKind};
 use engine::hlc::Hlc;
 use engine::ids::{ClusterId, GroupId, LogIndex, Term};
 use engine::limits::Limits;
-use engine::queue::{Invalid, Message, Queues, Reply};
+use engine::queue::{Invalid, Message, Queues, Reply, Transaction};
 use engine::record::{ChecksumSeed, EntryKind, Record, RecordBuilder};
 use engine::state_machine::{CommandContext, StateMachine};
 use engine::wire::access::{Credentials, read_denial};
@@ -30,6 +30,8 @@ const TAG_OPERATION: u8 = 9;
 /// The first byte of a send with transient ids: ids that are never reused, and so are forgotten once the message
 /// leaves.
 const TAG_SEND_TRANSIENT_IDS: u8 = 10;
+const TAG_TOPIC_OPERATION: u8 = 11;
+const TAG_TRANSACTION: u8 = 12;
 
 #[derive(Arbitrary, Debug)]
 enum Case {
@@ -209,7 +211,9 @@ fn check_queue_commands(commands: &[Vec<u8>], level: u16) {
         let context = CommandContext { term: Term(1), index, log_time, offset: 0 };
         let is_too_early = match command.first() {
             Some(&TAG_OPERATION) => level < LEVEL_OPERATIONS,
-            Some(&TAG_SEND_TRANSIENT_IDS) => level < LEVEL_IDEMPOTENT_CALLS,
+            Some(&(TAG_SEND_TRANSIENT_IDS | TAG_TOPIC_OPERATION | TAG_TRANSACTION)) => {
+                level < LEVEL_IDEMPOTENT_CALLS
+            }
             _ => false,
         };
         let too_early = is_too_early.then_some(Reply::Invalid(Invalid::Undecodable));
@@ -222,11 +226,18 @@ fn check_queue_commands(commands: &[Vec<u8>], level: u16) {
         } else {
             assert!(!matches!(reply, Reply::Invalid(_)), "validate let in what apply refuses");
         }
+        queues.check_invariants();
+        if let Ok(transaction) = Transaction::decode(command) {
+            let mut again = Vec::new();
+            transaction.encode_into(&mut again);
+            assert_eq!(Transaction::decode(&again), Ok(transaction));
+        }
     }
 }
 
 fn check_queue_query(query: &[u8]) {
-    let queues = Queues::new(&Limits::default());
+    let mut queues = Queues::new(&Limits::default());
+    queues.agree(LogIndex::ZERO, &Agreement::newest(&Limits::default()));
     let before = queues.digest();
     let reply = queues.query(query);
     assert_eq!(queues.query(query), reply, "a query changed its own answer");

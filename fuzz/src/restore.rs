@@ -3,6 +3,8 @@
 //! Properties checked: the bytes are rejected, or they yield a state that satisfies its invariants, survives a round
 //! trip through a snapshot, and handles further commands without a panic.
 
+mod topics;
+
 use arbitrary::{Arbitrary, Unstructured};
 use engine::agreement::Agreement;
 use engine::hlc::Hlc;
@@ -27,6 +29,13 @@ enum Case {
     /// once it is restored.
     Built {
         before: Vec<Step>,
+        after: Vec<Step>,
+    },
+    /// Likewise, with one byte of the snapshot replaced.
+    Damaged {
+        before: Vec<Step>,
+        at: u16,
+        value: u8,
         after: Vec<Step>,
     },
 }
@@ -61,6 +70,9 @@ enum Step {
         group: Option<bool>,
         key: Option<(bool, u8)>,
     },
+    Topics(topics::Step),
+    /// Any bytes as a command.
+    Raw(Vec<u8>),
 }
 
 fn pick_queue_name(which: bool) -> String {
@@ -74,6 +86,12 @@ pub fn run(bytes: &[u8]) {
         Case::Queues { snapshot, steps } => check_queues_restore(&snapshot, &steps),
         Case::Sessions { snapshot } => check_sessions_restore(&snapshot),
         Case::Built { before, after } => check_queues_restore(&build_snapshot(&before), &after),
+        Case::Damaged { before, at, value, after } => {
+            let mut snapshot = build_snapshot(&before);
+            let at = usize::from(at) % snapshot.len();
+            snapshot[at] = value;
+            check_queues_restore(&snapshot, &after);
+        }
     }
 }
 
@@ -145,6 +163,8 @@ fn perform(queues: &mut Queues, context: CommandContext, step: &Step) -> Option<
         }
         Step::Purge { queue } => Command::Purge { queue: queue.clone() },
         Step::Wait { .. } => return None,
+        Step::Topics(step) => return Some(queues.apply(context, &step.encode())),
+        Step::Raw(bytes) => return Some(queues.apply(context, bytes)),
         Step::Operation { queue, action } => {
             Operation::new(pick_queue_name(*queue), Action::Purge).encode_into(&mut bytes);
             // Replace the encoded action, which follows the tag byte and the version byte.

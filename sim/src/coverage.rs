@@ -387,7 +387,9 @@ impl Coverage {
             };
             report.push_str(&line);
         }
-        for (name, is_seen) in self.outcomes().chain(self.topic_outcomes()).chain(self.slow_events()) {
+        for (name, is_seen) in
+            self.outcomes().chain(self.topic_outcomes()).chain(self.slow_events())
+        {
             report.push_str(&format!("{:<10} {name}\n", if is_seen { "seen" } else { "unseen" }));
         }
         for name in bounds::all().map(|bound| bound.name) {

@@ -13,7 +13,6 @@ mod gateway;
 mod leaps;
 mod levels;
 mod mix;
-mod topics;
 mod mutate;
 mod network;
 mod physics;
@@ -21,6 +20,7 @@ mod plan;
 mod point;
 mod streams;
 pub mod tape;
+mod topics;
 
 #[doc(hidden)]
 pub use fault::LeaderFault as Blow;

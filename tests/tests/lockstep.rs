@@ -15,7 +15,8 @@ use sim::sweep::run_guarded;
 use sim::trace::Trace;
 use std::time::{Duration, Instant};
 use tests::scenarios::{
-    NOTHING, calm, run_lockstep, run_regressions, scenarios_for_all_outcomes, scenarios_with_topics, unseen,
+    NOTHING, calm, run_lockstep, run_regressions, scenarios_for_all_outcomes,
+    scenarios_with_topics, unseen,
 };
 
 #[test]

@@ -8,7 +8,10 @@
 
 use engine::hlc::Hlc;
 use engine::ids::{MessageId, Position};
-use engine::queue::{Action, Command, Inquiry, Invalid, Message, Operation, Outcome, Query, Reply, TopicInquiry, TopicOperation, Transaction};
+use engine::queue::{
+    Action, Command, Inquiry, Invalid, Message, Operation, Outcome, Query, Reply, TopicInquiry,
+    TopicOperation, Transaction,
+};
 
 /// The contents of an envelope.
 #[derive(Clone, PartialEq, Eq, Debug)]

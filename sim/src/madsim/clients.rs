@@ -86,12 +86,17 @@ impl Caller for RecordingCaller {
                 if let Some(queue) = envelope::describe_target_queue(&query) {
                     operations::describe(client, queue).await.map(CallResult::Answered)
                 } else if let Some(inquiry) = envelope::open_inquiry(&query) {
-                    Box::pin(topics::inquire(client, inquiry, check)).await.map(CallResult::Answered)
+                    Box::pin(topics::inquire(client, inquiry, check))
+                        .await
+                        .map(CallResult::Answered)
                 } else {
                     let since_us = self.shared.lock().now_us();
                     library::query(&client.reader(from), query, check).await.map(|read| {
-                        let life =
-                            self.shared.lock().machine(read.node.0).incarnation_if_started_by(since_us);
+                        let life = self
+                            .shared
+                            .lock()
+                            .machine(read.node.0)
+                            .incarnation_if_started_by(since_us);
                         CallResult::Read { read, life }
                     })
                 }
@@ -120,7 +125,9 @@ fn pipelined_publishes(action: &Action) -> Option<Vec<Put>> {
     let Wrapped::Transaction(it) = envelope::unwrap(command)? else { return None };
     let [first, _, ..] = &it.put[..] else { return None };
     let is_plain = |put: &Put| {
-        put.publish.is_some() && put.message.to == first.message.to && put.precondition == Precondition::None
+        put.publish.is_some()
+            && put.message.to == first.message.to
+            && put.precondition == Precondition::None
     };
     let is_pipelined = it.settle.is_empty() && it.once.is_none() && it.put.iter().all(is_plain);
     (is_pipelined && first.message.id.0[15].is_multiple_of(2)).then_some(it.put)
@@ -134,17 +141,21 @@ impl RecordingCaller {
         for put in publishes {
             let mut own = Transaction::default();
             own.put.push(put.clone());
-            let number = self.record_call_start(&Action::Command(envelope::wrap_transaction(&own)), false);
+            let number =
+                self.record_call_start(&Action::Command(envelope::wrap_transaction(&own)), false);
             pending.push((number, topic.enqueue(vec![(put.message.into(), put.options)]).await));
         }
         let mut last = None;
         for (number, enqueued) in pending {
             let result = async { enqueued?.await }.await;
-            let stored = result.iter().flatten().map(|it| it.accepted.sent).find(|it| !it.duplicate);
+            let stored =
+                result.iter().flatten().map(|it| it.accepted.sent).find(|it| !it.duplicate);
             if let Some(position) = stored.map(|it| it.receipt.position)
                 && let Some(earlier) = last.replace(position).filter(|earlier| *earlier > position)
             {
-                let what = format!("call {number} publishes at {position}, and was enqueued after {earlier}");
+                let what = format!(
+                    "call {number} publishes at {position}, and was enqueued after {earlier}"
+                );
                 self.shared.lock().report_violation(Rule::QueueOrder, what);
             }
             self.end_call(number, topics::transaction_reply(result).map(CallResult::Answered));
@@ -154,7 +165,10 @@ impl RecordingCaller {
 
     /// Records how a call has ended, and returns its reply.
     fn end_call(&self, number: usize, result: Result<CallResult, CallError>) -> Option<Reply> {
-        if let Err(error @ (CallError::Unknown(_) | CallError::Rejected(Rejected::Deadline { .. }))) = &result {
+        if let Err(
+            error @ (CallError::Unknown(_) | CallError::Rejected(Rejected::Deadline { .. })),
+        ) = &result
+        {
             self.check_failure_allowed(number, error);
         }
         let mut end = result.unwrap_or_else(|error| match error {
@@ -162,7 +176,8 @@ impl RecordingCaller {
             CallError::Unknown(_) => CallResult::Unknown,
         });
         let reply = end.reply().cloned();
-        if let (Action::Command(command), Some(reply)) = (&self.shared.lock().calls[number].action, &reply)
+        if let (Action::Command(command), Some(reply)) =
+            (&self.shared.lock().calls[number].action, &reply)
             && topics::is_refusal_of_lookup(command, reply)
         {
             end = CallResult::NoEffect(format::reply(reply));

@@ -48,7 +48,9 @@ pub(crate) fn check(
     log: &CommittedLog,
     model: &QueueModel,
 ) -> Result<(), Violation> {
-    let broken = |what: String| Err(Violation::new(Rule::NothingLost, at_us, format!("bodies: node {node} {what}")));
+    let broken = |what: String| {
+        Err(Violation::new(Rule::NothingLost, at_us, format!("bodies: node {node} {what}")))
+    };
     let (bodies, mut kept) = (locate(log, model), Vec::new());
     machine.live_entries(&mut kept);
     for (&position, &len) in &bodies {

@@ -13,7 +13,9 @@ use super::{Rule, Violation};
 use crate::envelope::{self, Wrapped};
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Position};
-use engine::queue::{Action, Command, Outcome, Published, ReceiveMode, Reply, Sent, Settled, Settlement, TopicAction};
+use engine::queue::{
+    Action, Command, Outcome, Published, ReceiveMode, Reply, Sent, Settled, Settlement, TopicAction,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Sorts messages by queue, then by message group, then by order of arrival.
@@ -89,13 +91,19 @@ impl Ledger {
         for (position, fact) in facts {
             let account = self.remove_entry(position);
             let account = match (fact, account) {
-                (MessageChange::Arrived { queue, group, .. }, _) => self.new_ledger_entry(queue, group),
+                (MessageChange::Arrived { queue, group, .. }, _) => {
+                    self.new_ledger_entry(queue, group)
+                }
                 (_, None) => {
                     return Err(self.violation_for(position, "changed, and is in no queue"));
                 }
                 (MessageChange::Leased, Some(it)) => {
                     self.leased_at.insert(it.seat.0, self.now);
-                    LedgerEntry { state: State::Leased, offered: it.offered.or(Some(self.now)), ..it }
+                    LedgerEntry {
+                        state: State::Leased,
+                        offered: it.offered.or(Some(self.now)),
+                        ..it
+                    }
                 }
                 (MessageChange::Delayed, Some(it)) => {
                     LedgerEntry { state: State::Delayed, offered: None, ..it }
@@ -134,7 +142,9 @@ impl Ledger {
         reply: &Reply,
         facts: &[(Position, MessageChange)],
     ) -> Result<(), Violation> {
-        let Some(Wrapped::Transaction(transaction)) = envelope::unwrap(command) else { return Ok(()) };
+        let Some(Wrapped::Transaction(transaction)) = envelope::unwrap(command) else {
+            return Ok(());
+        };
         let Some(Outcome::Committed(results)) = Outcome::of(reply) else {
             // A limit may drop messages after any command; the caller checks those.
             let changed = facts.iter().find(|(_, it)| !matches!(it, MessageChange::Departed(_)));
@@ -143,10 +153,13 @@ impl Ledger {
             });
         };
         let is_changed = |position| facts.iter().any(|(it, _)| *it == position);
-        if let Some((_, held, _)) = transaction.settle.iter().find(|it| !is_changed(it.1.position)) {
+        if let Some((_, held, _)) = transaction.settle.iter().find(|it| !is_changed(it.1.position))
+        {
             return Err(self.violation_for(held.position, "was settled, and has not changed"));
         }
-        for Published { accepted, copies, .. } in results.iter().filter(|it| !it.accepted.sent.duplicate) {
+        for Published { accepted, copies, .. } in
+            results.iter().filter(|it| !it.accepted.sent.duplicate)
+        {
             let own = accepted.sent.receipt.position;
             let queues = Vec::from_iter(facts.iter().filter_map(|(position, fact)| match *fact {
                 MessageChange::Arrived { queue, published, .. } => {
@@ -155,7 +168,8 @@ impl Ledger {
                 _ => None,
             }));
             if [queues.len(), BTreeSet::from_iter(&queues).len()] != [*copies as usize; 2] {
-                let what = format!("was to reach {copies} queues once each, and reached {queues:?}");
+                let what =
+                    format!("was to reach {copies} queues once each, and reached {queues:?}");
                 return Err(self.violation_for(own, &what));
             }
         }
@@ -236,7 +250,8 @@ impl Ledger {
         }
         let used = self.leased_at.get(&account.seat.0).copied().unwrap_or_default();
         let abandoned = departure.abandon_after_millis.map(|millis| used.after_millis(millis));
-        let has_ended = [departure.expires, abandoned].into_iter().flatten().any(|at| at <= self.now);
+        let has_ended =
+            [departure.expires, abandoned].into_iter().flatten().any(|at| at <= self.now);
         if has_ended && account.state != State::Leased {
             return Ok(());
         }
@@ -369,7 +384,8 @@ impl<'a> Removal<'a> {
     ) -> bool {
         let is_in = |queue: &str| {
             !departure.is_retained
-                && (departure.queue == queue || departure.queue.strip_prefix(REORDER_PREFIX) == Some(queue))
+                && (departure.queue == queue
+                    || departure.queue.strip_prefix(REORDER_PREFIX) == Some(queue))
         };
         match self {
             Self::Positions(all) => all.contains(&position),

@@ -28,8 +28,11 @@ pub(super) fn check(
             && !by_sent_at.contains(queue)
             && redriven_us.get(queue).is_none_or(|us| delivery.span.replied_us < *us)
         {
-            get_or_insert_list(&mut groups, (queue, &sending.options.group, sending.options.priority))
-                .insert(position, ordinal);
+            get_or_insert_list(
+                &mut groups,
+                (queue, &sending.options.group, sending.options.priority),
+            )
+            .insert(position, ordinal);
         }
     }
     for ((queue, group, _), firsts) in groups {

@@ -64,7 +64,8 @@ pub(crate) fn check_all_pages(
         let page = |after| TopicInquiry::Browse { topic: topic.to_owned(), after, max: PAGE_MAX };
         browse(&|after| envelope::wrap_inquiry(page(after)))?;
     }
-    let page = |after| TopicInquiry::Subscriptions { of: SubscriptionsOf::Cluster, after, max: PAGE_MAX };
+    let page =
+        |after| TopicInquiry::Subscriptions { of: SubscriptionsOf::Cluster, after, max: PAGE_MAX };
     let mut after = 0;
     while let Some(Outcome::Subscriptions(found)) = Outcome::of(&inquire(page(after))?)
         && let Some(last) = found.last()

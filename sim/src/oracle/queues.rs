@@ -30,6 +30,7 @@ pub(crate) use queue::REORDER_PREFIX;
 
 use crate::envelope::{self, Wrapped};
 use crate::fixed_hash::DeterministicHash;
+use calls::CallScope;
 use engine::agreement::{
     Agreement, LEVEL_IDEMPOTENT_CALLS, LEVEL_LEFTOVER_REORDER_BUFFERS, LEVEL_MIN, LEVEL_OPERATIONS,
     LEVEL_SETTINGS, LEVEL_WITH_TIME_EXCHANGE, ReplicatedSettings,
@@ -41,7 +42,6 @@ use engine::limits::bounds::{
 };
 use engine::queue::{Command, Invalid, Receipt, Reply, Retention};
 use engine::state_machine::CommandContext;
-use calls::CallScope;
 use queue::{DedupKey, HoldState, Queue, QueueNumber, QueuedMessage};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
@@ -186,7 +186,8 @@ impl QueueModel {
             self.window.pop_front();
             let known = self.ids.get_mut(&name).expect("ids in the window are known");
             known.is_in_window = false;
-            self.topics.ids_beyond_window += u64::from(known.is_waiting && self.queues[known.queue].is_topic);
+            self.topics.ids_beyond_window +=
+                u64::from(known.is_waiting && self.queues[known.queue].is_topic);
             if !known.is_waiting {
                 self.ids.remove(&name);
             }
@@ -394,7 +395,9 @@ impl QueueModel {
         self.place_next = Position { index: context.index, offset: context.offset };
         let reply = match envelope::unwrap(command) {
             Some(Wrapped::Operation(operation)) => self.perform(context, &operation),
-            Some(_) if !self.level_supports_idempotent_calls() => Reply::Invalid(Invalid::Undecodable),
+            Some(_) if !self.level_supports_idempotent_calls() => {
+                Reply::Invalid(Invalid::Undecodable)
+            }
             Some(Wrapped::Transaction(it)) => {
                 let call = it.once.map(|call| (CallScope::Cluster, call));
                 self.once(call, |model| model.transact(context, &it)).to_reply()

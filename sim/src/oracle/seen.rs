@@ -286,10 +286,17 @@ impl ClientObservations {
     }
 
     /// Records the operations on a topic that make it or a queue forget deduplication keys.
-    fn note_topic_operation(&mut self, span: EffectInterval, it: TopicOperation, reply: Option<&Reply>) {
+    fn note_topic_operation(
+        &mut self,
+        span: EffectInterval,
+        it: TopicOperation,
+        reply: Option<&Reply>,
+    ) {
         let change = match it.action {
             _ if reply.is_some_and(|reply| Outcome::of(reply) != Some(Outcome::Done)) => return,
-            TopicAction::Delete => Operation::new(name_apart_from_queues(&it.topic), Action::Delete),
+            TopicAction::Delete => {
+                Operation::new(name_apart_from_queues(&it.topic), Action::Delete)
+            }
             TopicAction::Seek { queue, purge: true, .. } => Operation::new(queue, Action::Purge),
             _ => return,
         };
@@ -341,11 +348,17 @@ impl ClientObservations {
 /// The messages that a request may have given to more than one receiver, or whose delivery it may have undone. The
 /// rules on leases and first deliveries do not hold for them; the reference model checks them instead.
 fn multi_receiver_positions(request: &history::Operation) -> Vec<Position> {
-    let is_sharing = |how| matches!(how, Settlement::Return | Settlement::Remove | Settlement::Hide { .. });
+    let is_sharing =
+        |how| matches!(how, Settlement::Return | Settlement::Remove | Settlement::Hide { .. });
     let operation = match command(request).and_then(envelope::unwrap) {
         Some(Wrapped::Operation(operation)) => operation,
         Some(Wrapped::Transaction(it)) => {
-            return it.settle.iter().filter(|it| is_sharing(it.2)).map(|it| it.1.position).collect();
+            return it
+                .settle
+                .iter()
+                .filter(|it| is_sharing(it.2))
+                .map(|it| it.1.position)
+                .collect();
         }
         Some(Wrapped::Topic(_)) | None => return Vec::new(),
     };
@@ -386,8 +399,8 @@ fn command(request: &history::Operation) -> Option<&Command> {
 pub(super) fn may_delete_queue(action: &Action) -> bool {
     match action {
         Action::Create(settings) | Action::Update(settings) => {
- settings.unused_millis_max.or(settings.abandon_after_millis).is_some()
-}
+            settings.unused_millis_max.or(settings.abandon_after_millis).is_some()
+        }
         action => *action == Action::Delete,
     }
 }

@@ -208,7 +208,9 @@ impl<C: Caller> Clients<C> {
             Arc::new(WorkloadClient {
                 number,
                 caller: caller(number),
-                generator: Mutex::new(Generator::new(scenario.seed, number, &workload).without_filters()),
+                generator: Mutex::new(
+                    Generator::new(scenario.seed, number, &workload).without_filters(),
+                ),
                 workload,
                 seeds: Mutex::new(Stream::of(scenario.seed, "client library", number)),
                 is_stopped: AtomicBool::new(false),

@@ -14,7 +14,9 @@ use crate::workload::Intent;
 use client::{CallError, Client, Delivery, Handle, Read, ReadFrom, Reader, ReceiveOptions, Stored};
 use engine::hlc::Hlc;
 use engine::ids::LeaseToken;
-use engine::queue::{Browsed, Command, Delivered, LeaseRef, Message, Outcome, Query, Reply, TopicInquiry};
+use engine::queue::{
+    Browsed, Command, Delivered, LeaseRef, Message, Outcome, Query, Reply, TopicInquiry,
+};
 use std::time::Duration;
 
 /// An action and the options of its call.

@@ -97,7 +97,11 @@ pub(super) fn reply(
 ) -> Result<Reply, CallError> {
     match result {
         Ok(outcome) => Ok(outcome.to_reply_with_details(details)),
-        Err(QueueError::Refused { refusal, .. } | QueueError::TopicRefused { refusal, .. } | QueueError::Aborted(refusal)) => Ok(Outcome::Refused(refusal).to_reply()),
+        Err(
+            QueueError::Refused { refusal, .. }
+            | QueueError::TopicRefused { refusal, .. }
+            | QueueError::Aborted(refusal),
+        ) => Ok(Outcome::Refused(refusal).to_reply()),
         Err(QueueError::Full(full)) => Ok(Outcome::Full(full).to_reply()),
         Err(QueueError::TooOld) => Ok(Reply::Invalid(Invalid::Undecodable)),
         Err(QueueError::Call(error)) => Err(error),

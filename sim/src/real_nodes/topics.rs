@@ -28,7 +28,9 @@ pub(super) async fn transact(client: &Client, steps: Transaction) -> Result<Repl
 }
 
 /// The reply to a transaction. The library names the queue or topic of a refused message, so its ordinal is 0 here.
-pub(crate) fn transaction_reply(result: Result<Vec<Published>, QueueError>) -> Result<Reply, CallError> {
+pub(crate) fn transaction_reply(
+    result: Result<Vec<Published>, QueueError>,
+) -> Result<Reply, CallError> {
     match result {
         Err(QueueError::Refused { refusal, .. } | QueueError::TopicRefused { refusal, .. }) => {
             Ok(Outcome::PutRefused { ordinal: 0, refusal }.to_reply())
@@ -37,7 +39,10 @@ pub(crate) fn transaction_reply(result: Result<Vec<Published>, QueueError>) -> R
     }
 }
 
-pub(super) async fn perform(client: &Client, operation: TopicOperation) -> Result<Reply, CallError> {
+pub(super) async fn perform(
+    client: &Client,
+    operation: TopicOperation,
+) -> Result<Reply, CallError> {
     let topic = client.topic(operation.topic).provided(operation.precondition);
     let topic = operation.once.into_iter().fold(topic, Topic::with_idempotency_key);
     let done = match operation.action {
@@ -67,7 +72,9 @@ pub(crate) async fn inquire(
         TopicInquiry::Describe { topic } => {
             client.topic(topic).describe().await.map(|it| Outcome::Topic(Box::new(it)))
         }
-        TopicInquiry::List { after, max } => client.topics_page(after, max).await.map(Outcome::Topics),
+        TopicInquiry::List { after, max } => {
+            client.topics_page(after, max).await.map(Outcome::Topics)
+        }
         TopicInquiry::Subscriptions { of, after, max } => {
             client.subscriptions_page(of, after, max).await.map(Outcome::Subscriptions)
         }

@@ -1,13 +1,13 @@
 //! The shrinker's simplification passes. Each is applied to the shortest failing scenario so far.
 
 use super::lines::{removable_events, with_only_events};
+use super::topic_tasks;
 use super::{Search, events, tasks, thin};
 use crate::outcome::Verdict;
 use crate::scenario::tape::task::Task;
+use crate::scenario::tape::topic_task::TopicTask;
 use crate::scenario::tape::{Operation, ReadTarget, Tape};
 use crate::scenario::{Admin, EngineSettings, Fault, PoorLink, Scenario};
-use super::topic_tasks;
-use crate::scenario::tape::topic_task::TopicTask;
 use crate::workload::{ClientOperation, MessageToSend, Receive};
 use std::collections::BTreeMap;
 
@@ -335,9 +335,11 @@ fn simpler_variants(operation: &Operation) -> Vec<Operation> {
         _ if task.is_some() => {
             task.iter().flat_map(tasks::simpler_variants).map(|it| it.to_ask()).collect()
         }
-        _ if topic_task.is_some() => {
-            topic_task.iter().flat_map(topic_tasks::simpler_variants).map(|it| it.to_ask()).collect()
-        }
+        _ if topic_task.is_some() => topic_task
+            .iter()
+            .flat_map(topic_tasks::simpler_variants)
+            .map(|it| it.to_ask())
+            .collect(),
         ClientOperation::Send(letters) => {
             let first = |letter: &MessageToSend| MessageToSend { bytes: 0, queue: 0, ..*letter };
             let calm: Vec<MessageToSend> = letters.iter().map(first).collect();

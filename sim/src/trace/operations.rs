@@ -3,7 +3,10 @@
 use super::format::{id, reply};
 use crate::envelope::Wrapped;
 use crate::scenario::tape::task::options_text;
-use engine::queue::{Action, Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Reply, SeekTo, TopicAction, TopicOperation, Transaction};
+use engine::queue::{
+    Action, Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Reply, SeekTo,
+    TopicAction, TopicOperation, Transaction,
+};
 
 pub(super) fn format_wrapped(wrapped: &Wrapped) -> String {
     match wrapped {
@@ -47,9 +50,7 @@ fn format_topic_operation(TopicOperation { topic, action, .. }: &TopicOperation)
     format!("on topic {topic} {what}")
 }
 
-fn format_operation(
-    Operation { action, queue, precondition, options, .. }: &Operation,
-) -> String {
+fn format_operation(Operation { action, queue, precondition, options, .. }: &Operation) -> String {
     let mut what = match action {
         Action::Send(all) => match &all[..] {
             [(message, options)] => format!("send {}{}", id(message.id), options_text(options)),
@@ -87,7 +88,9 @@ fn settings(settings: &QueueSettings) -> String {
     text.extend(settings.retention.dead_letter.as_ref().map(|to| format!(" dead letters to {to}")));
     text.extend(settings.share_bytes.map(|bytes| format!(" share {bytes} bytes")));
     text.extend(settings.expired_to.as_ref().map(|to| format!(" expired to {to}")));
-    text.extend(settings.abandon_after_millis.map(|millis| format!(" abandoned after {millis} ms")));
+    text.extend(
+        settings.abandon_after_millis.map(|millis| format!(" abandoned after {millis} ms")),
+    );
     text
 }
 
@@ -116,9 +119,13 @@ pub(super) fn outcome(outcome: &Outcome) -> String {
             let copies: u32 = all.iter().map(|it| it.copies).sum();
             format!("committed {}, to {copies} queues", reply(&sent))
         }
-        Outcome::PutRefused { ordinal, refusal } => format!("message {ordinal} refused: {refusal:?}"),
+        Outcome::PutRefused { ordinal, refusal } => {
+            format!("message {ordinal} refused: {refusal:?}")
+        }
         Outcome::Subscribed { id, .. } => format!("subscription {id}"),
-        Outcome::Topic(ref it) => format!("{} retained, revision {}", it.info.retained, it.revision),
+        Outcome::Topic(ref it) => {
+            format!("{} retained, revision {}", it.info.retained, it.revision)
+        }
         Outcome::Topics(ref all) => format!("{} topics", all.len()),
         Outcome::Subscriptions(ref all) => format!("{} subscriptions", all.len()),
         Outcome::Filters { revision, ref filters } => {

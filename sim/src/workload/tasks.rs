@@ -13,8 +13,8 @@ use crate::streams::Stream;
 use engine::ids::LogIndex;
 use engine::limits::bounds::STATE_BYTES_MAX;
 use engine::queue::{
-    Action, CallId, CallOptions, LeaseRef, Message, Operation, Outcome,
-    QueueSettings, ReceiveMode, Reply, SendOptions, Settlement,
+    Action, CallId, CallOptions, LeaseRef, Message, Operation, Outcome, QueueSettings, ReceiveMode,
+    Reply, SendOptions, Settlement,
 };
 use engine::usage::weight;
 use std::collections::hash_map::Entry;
@@ -234,7 +234,11 @@ impl Generator {
         })
     }
 
-    pub(super) fn message_with_options(&self, queue: u64, parcel: &SendSpec) -> (Message, SendOptions) {
+    pub(super) fn message_with_options(
+        &self,
+        queue: u64,
+        parcel: &SendSpec,
+    ) -> (Message, SendOptions) {
         let SendSpec { id, bytes, is_wide, options } = parcel.clone();
         let mut message = self.message(&MessageToSend { queue, id, bytes });
         if is_wide {
@@ -246,10 +250,7 @@ impl Generator {
         (message, options)
     }
 
-    fn queue_settings(
-        &self,
-        settings: Settings,
-    ) -> Box<QueueSettings> {
+    fn queue_settings(&self, settings: Settings) -> Box<QueueSettings> {
         let Settings { grouped, paused, unused_ms, limit, .. } = settings;
         let mut it = QueueSettings::default();
         (it.grouped, it.paused, it.unused_millis_max) = (grouped, paused, unused_ms);
@@ -267,9 +268,10 @@ impl Generator {
     }
 
     /// The random stream from which a queue's quota of state bytes is drawn; `None` unless `STATE_BYTES_MAX` is
-    /// lowered.
+    /// lowered, or the run is one of those with topics in which a full queue refuses publishes.
     fn quota_random_stream(&self) -> Option<Stream> {
-        let is_low = STATE_BYTES_MAX.get() < u64::from(u32::MAX);
+        let is_low = STATE_BYTES_MAX.get() < u64::from(u32::MAX)
+            || self.workload.mix.has_topics() && Stream::new(self.seed, "shares").one_in(4);
         is_low.then(|| Stream::decision(self.seed, "share", [self.client, self.operations]))
     }
 

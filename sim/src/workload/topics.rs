@@ -13,8 +13,8 @@ use crate::scenario::tape::topic_task::{
 };
 use crate::streams::Stream;
 use engine::queue::{
-    CallId, Condition, FilterChoice, FilterScope, Outcome, Precondition, Put, Receipt,
-    Refusal, SUBJECT_HEADER, SeekTo, SendOptions, SubscriptionSettings, SubscriptionsOf, Target,
+    CallId, Condition, FilterChoice, FilterScope, Outcome, Precondition, Put, Receipt, Refusal,
+    SUBJECT_HEADER, SeekTo, SendOptions, SubscriptionSettings, SubscriptionsOf, Target,
     TopicAction, TopicInquiry, TopicOperation, TopicSettings, Transaction,
 };
 use std::collections::BTreeMap;
@@ -143,9 +143,10 @@ impl Generator {
                 })
             }
             _ => match self.stream.pick(&TOPICS) {
-                other if other != topic && self.stream.one_in(3) => {
-                    TopicVerb::Subscribe(self.draw_subscription(Destination::Topic(other)), SeekSpec::Now)
-                }
+                other if other != topic && self.stream.one_in(3) => TopicVerb::Subscribe(
+                    self.draw_subscription(Destination::Topic(other)),
+                    SeekSpec::Now,
+                ),
                 _ => {
                     let target = Destination::Queue(self.draw_task_queue());
                     let from = if self.stream.one_in(4) { self.draw_seek() } else { SeekSpec::Now };
@@ -185,7 +186,9 @@ impl Generator {
             });
         }
         it.any_condition = stream.one_in(if it.conditions.is_empty() { 20 } else { 2 });
-        let has_filter = Stream::new(seed, "filter policies").one_in(2) && stream.one_in(5) && !self.topics.no_filters;
+        let has_filter = Stream::new(seed, "filter policies").one_in(2)
+            && stream.one_in(5)
+            && !self.topics.no_filters;
         it.filter = has_filter.then(|| stream.pick(&CLASSES).to_owned());
         it.outlives_target = stream.one_in(4);
         it.fallback = (it.outlives_target && stream.one_in(2)).then_some(fallback);
@@ -243,9 +246,10 @@ impl Generator {
             TopicVerb::Create(limit) => TopicAction::Create(self.topic_settings(limit)),
             TopicVerb::Update(limit) => TopicAction::Update(self.topic_settings(limit)),
             TopicVerb::Delete => TopicAction::Delete,
-            TopicVerb::Subscribe(ref it, from) => {
-                TopicAction::Subscribe { settings: subscription_settings(it), from: self.seek(from) }
-            }
+            TopicVerb::Subscribe(ref it, from) => TopicAction::Subscribe {
+                settings: subscription_settings(it),
+                from: self.seek(from),
+            },
             TopicVerb::Change(ref it) => {
                 TopicAction::Change { id: id_of(it.target), settings: subscription_settings(it) }
             }
@@ -377,7 +381,11 @@ impl Generator {
             }
             (_, Outcome::Subscriptions(all)) => {
                 for it in all {
-                    topics.entry(it.topic).or_default().subscriptions.insert(it.settings.target, it.id);
+                    topics
+                        .entry(it.topic)
+                        .or_default()
+                        .subscriptions
+                        .insert(it.settings.target, it.id);
                 }
             }
             (TopicInquiry::Filters { topic, .. }, Outcome::Filters { revision, filters }) => {

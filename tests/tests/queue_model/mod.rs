@@ -369,7 +369,9 @@ impl Run {
         let reply = self.machine.apply(self.context, &bytes);
         assert_eq!(self.twin.apply(self.context, &bytes), reply);
         let reply = self.model.client_reply(reply);
-        assert_same(&reply, &expected, || format!("{:?}", envelope::unwrap(&command).ok_or(&command)));
+        assert_same(&reply, &expected, || {
+            format!("{:?}", envelope::unwrap(&command).ok_or(&command))
+        });
         let leases = operations::leases(&reply).into_iter();
         self.received.extend(leases.filter(|held| held.token != LeaseToken::ZERO));
         self.context.offset += 4 + bytes.len() as u32;
@@ -460,7 +462,10 @@ impl Run {
         assert_eq!(self.machine.queue_count(), infos.len() as u64);
         let in_queues = |info: &QueueInfo| info.available + info.leased + info.delayed;
         let retained = self.machine.topics(None).map(|info| info.retained);
-        assert_eq!(self.machine.message_count(), infos.iter().map(in_queues).chain(retained).sum());
+        assert_eq!(
+            self.machine.message_count(),
+            infos.iter().map(in_queues).chain(retained).sum::<u64>()
+        );
         check(Query::List { after: None, max: 10 });
         check(Query::List { after: Some(reorder_buffer_list_cursor()), max: 10 });
         check(Query::List { after: Some("a".into()), max: 1 });
@@ -505,7 +510,8 @@ impl Run {
 /// Compares the machine's reply with the model's, and shows the outcomes in them if they differ.
 fn assert_same(reply: &Reply, expected: &Reply, request: impl Fn() -> String) {
     if reply != expected {
-        let [left, right] = [reply, expected].map(|it| Outcome::from_reply_with_details(it).ok_or(it));
+        let [left, right] =
+            [reply, expected].map(|it| Outcome::from_reply_with_details(it).ok_or(it));
         panic!("{}\nthe machine: {left:?}\nthe model:   {right:?}", request());
     }
 }

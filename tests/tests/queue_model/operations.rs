@@ -132,7 +132,11 @@ pub(super) fn settlement(stream: &mut Stream, run: &Run) -> (LeaseRef, Settlemen
     (held, stream.pick(&[Settlement::Acknowledge, release, release, extend]))
 }
 
-pub(super) fn changed(stream: &mut Stream, queue: &str, mut settings: QueueSettings) -> Box<QueueSettings> {
+pub(super) fn changed(
+    stream: &mut Stream,
+    queue: &str,
+    mut settings: QueueSettings,
+) -> Box<QueueSettings> {
     settings.grouped ^= stream.one_in(3);
     settings.paused = stream.one_in(6);
     settings.unused_millis_max = stream.one_in(4).then(|| stream.pick(&[1, 20, 60, 1_000, 1_500]));

@@ -76,7 +76,11 @@ pub(super) fn draw(run: &Run, seed: u64) -> Command {
     envelope::wrap(&Operation::new(QUEUES[queue], action))
 }
 
-fn queue_settings(stream: &mut Stream, queue: usize, old: Option<QueueSettings>) -> Box<QueueSettings> {
+fn queue_settings(
+    stream: &mut Stream,
+    queue: usize,
+    old: Option<QueueSettings>,
+) -> Box<QueueSettings> {
     let mut it = changed(stream, QUEUES[queue], old.unwrap_or_default());
     it.copy_delay_millis = stream.pick(&[0, 0, 0, 15]);
     let other = QUEUES[(queue + 1 + stream.below(2)) % QUEUES.len()];
@@ -134,7 +138,9 @@ fn put(stream: &mut Stream, run: &Run) -> Put {
         return Put::send(message, options);
     }
     message.to = pick_topic(stream);
-    message.headers.extend((!stream.one_in(6)).then(|| (SUBJECT_HEADER.into(), stream.pick(&SUBJECTS).into())));
+    message.headers.extend(
+        (!stream.one_in(6)).then(|| (SUBJECT_HEADER.into(), stream.pick(&SUBJECTS).into())),
+    );
     let mut it = Put::publish(message, options);
     it.precondition = precondition(stream, run, &it.message.to);
     let filters = inquire(run, TopicInquiry::Filters { topic: it.message.to.clone(), after: 0 });
@@ -184,7 +190,10 @@ fn topic_operation(stream: &mut Stream, run: &Run) -> TopicOperation {
             _ => {
                 let queue = if stream.one_in(50) { "\0sent at\0a" } else { stream.pick(&QUEUES) };
                 let from = if stream.one_in(4) { seek(stream, run) } else { SeekTo::Now };
-                TopicAction::Subscribe { settings: subscription(stream, Target::Queue(queue.into())), from }
+                TopicAction::Subscribe {
+                    settings: subscription(stream, Target::Queue(queue.into())),
+                    from,
+                }
             }
         },
     };
@@ -195,8 +204,8 @@ fn topic_operation(stream: &mut Stream, run: &Run) -> TopicOperation {
 
 fn topic_settings(stream: &mut Stream) -> Box<TopicSettings> {
     let mut it = TopicSettings::default();
-    [it.max_age_millis, it.max_bytes, it.max_messages] =
-        [(400, 3), (900, 6), (20, 2)].map(|(max, odds)| stream.one_in(odds).then(|| stream.between(1, max)));
+    [it.max_age_millis, it.max_bytes, it.max_messages] = [(400, 3), (900, 6), (20, 2)]
+        .map(|(max, odds)| stream.one_in(odds).then(|| stream.between(1, max)));
     it.tags.extend(stream.one_in(3).then(|| ("owner".into(), "shop".into())));
     Box::new(it)
 }
@@ -264,7 +273,8 @@ fn mixed(len_max: usize) -> impl Strategy<Value = Vec<Step>> {
 /// A few steps at the first level, which refuses all that is new, and then many at the newest.
 fn history() -> impl Strategy<Value = Vec<Step>> {
     let agree = Step::Agree { window_millis: WINDOW_MILLIS, level: LEVEL_MAX };
-    (mixed(8), mixed(160)).prop_map(move |(early, late)| [early, vec![agree.clone()], late].concat())
+    (mixed(8), mixed(160))
+        .prop_map(move |(early, late)| [early, vec![agree.clone()], late].concat())
 }
 
 /// Sends with transient ids and transactions once began with the same tag.

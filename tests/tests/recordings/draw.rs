@@ -8,10 +8,17 @@ use engine::queue::{
     Precondition, Query, QueueSettings, ReceiveMode, Reply, Retention, SendOptions, Settlement,
     order_by_sent_at, reorder_buffer_list_cursor,
 };
+use sim::envelope::{self, Wrapped};
+use sim::scenario::Workload;
 use sim::streams::Stream;
+use sim::workload::{Generator, Intent};
 
 pub(crate) fn record(level: u16, seed: u64) -> String {
+    let mut workload = Workload { body_bytes_max: 2, send_messages_max: 2, ..Workload::default() };
+    workload.mix.set_operations_percent(100);
+    workload.mix.set_topics(true);
     let mut recorder = Recorder {
+        generator: Generator::new(seed, 0, &workload),
         player: Player::new(),
         text: String::new(),
         stream: Stream::new(seed, "recording"),
@@ -32,6 +39,9 @@ pub(crate) fn record(level: u16, seed: u64) -> String {
             recorder.relocate();
         } else {
             (0..=recorder.below(3)).for_each(|_| recorder.request());
+            if level >= LEVEL_IDEMPOTENT_CALLS {
+                recorder.request_with_topics();
+            }
         }
     }
     recorder.step("snapshot".into());
@@ -40,6 +50,8 @@ pub(crate) fn record(level: u16, seed: u64) -> String {
 
 struct Recorder {
     player: Player,
+    /// Draws the requests that use topics, on queues of its own.
+    generator: Generator,
     text: String,
     stream: Stream,
     level: u16,
@@ -143,6 +155,27 @@ impl Recorder {
         }
         self.step(format!("apply {}", hex(&bytes)));
         self.learn(queue, sent);
+    }
+
+    fn request_with_topics(&mut self) {
+        self.generator.draw_pause_us();
+        let ask = self.generator.draw_any();
+        match self.generator.intent(&ask).expect("only held leases are settled") {
+            Intent::Query(query) => {
+                self.step(format!("query {}", hex(&envelope::encode_query(&query))));
+                self.generator.learn_from_read(&query, &self.player.reply);
+            }
+            Intent::Command(command) | Intent::Watch { then: command, .. } => {
+                self.step(format!("apply {}", hex(&envelope::encode(&command))));
+                self.generator.learn(&command, &self.player.reply);
+                if let (Some(Wrapped::Transaction(it)), Some(Outcome::Committed(all))) =
+                    (envelope::unwrap(&command), Outcome::of(&self.player.reply))
+                {
+                    let positions = all.iter().map(|it| it.accepted.sent.receipt.position);
+                    self.bodies.extend(positions.zip(it.put.into_iter().map(|put| put.message)));
+                }
+            }
+        }
     }
 
     /// Records the leases and bodies in the last reply, so that later requests can refer to them.

@@ -460,9 +460,10 @@ impl Client {
                 self.retry_with(Some(to.0), around.now_us);
             }
             // The leader takes only the first `command` commands of this block in one piece.
-            (Response::Invalid { command: command @ 1.., reply }, RequestKind::Block { first, .. })
-                if queue::Outcome::of(&reply) == Some(queue::Outcome::Refused(Refusal::Busy)) =>
-            {
+            (
+                Response::Invalid { command: command @ 1.., reply },
+                RequestKind::Block { first, .. },
+            ) if queue::Outcome::of(&reply) == Some(queue::Outcome::Refused(Refusal::Busy)) => {
                 if let Some(session) = &mut self.session {
                     session.end_blocks_before(Sequence(first.0 + u64::from(command)));
                 }

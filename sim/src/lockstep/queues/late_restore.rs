@@ -17,7 +17,10 @@ use engine::backup::{Encoder, Header, State};
 use engine::host::{self, Host, Session};
 use engine::ids::{ClusterId, NodeId};
 use engine::limits::Limits;
-use engine::queue::{Command, Inquiry, Outcome, Query, QueueInfo, Queues, Reply, Retention, SubscriptionsOf, TopicInquiry};
+use engine::queue::{
+    Command, Inquiry, Outcome, Query, QueueInfo, Queues, Reply, Retention, SubscriptionsOf,
+    TopicInquiry,
+};
 use engine::raft::SnapshotMeta;
 use engine::replica::Input;
 use engine::state_machine::StateMachine;

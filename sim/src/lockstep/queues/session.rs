@@ -78,7 +78,12 @@ impl Session {
         let action = Action::Command(command);
         let operation = history.invoke(client, now_us, Some((self.id, sequence)), action);
         let (is_answered, begins_block) = (false, false);
-        self.pending.push_back(PendingCommand { operation, is_answered, has_transient_ids, begins_block });
+        self.pending.push_back(PendingCommand {
+            operation,
+            is_answered,
+            has_transient_ids,
+            begins_block,
+        });
     }
 
     /// Makes the command with this sequence number the first of any block that has it.

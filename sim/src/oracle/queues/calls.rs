@@ -140,7 +140,8 @@ impl QueueModel {
         // messages.
         let sources: BTreeMap<_, _> = queue.map_or_else(BTreeMap::new, |queue| {
             let all = self.queues[queue].messages.values();
-            let each = all.map(|it| (it.receipt.position, (self.source_queue_name(queue, it), it.origin)));
+            let each =
+                all.map(|it| (it.receipt.position, (self.source_queue_name(queue, it), it.origin)));
             each.filter(|(_, (source, origin))| source.is_some() || origin.is_some()).collect()
         });
         let mut details = Vec::from_iter(repeated.as_ref().map(|_| OutcomeDetail::Repeated));

@@ -201,7 +201,11 @@ impl QueueModel {
 
     /// The first message with this id in a queue, even if it was originally sent to another queue. Returns the
     /// queue or its reorder buffer, and the position.
-    pub(super) fn find(&self, queue: QueueNumber, id: &MessageId) -> Option<(QueueNumber, Position)> {
+    pub(super) fn find(
+        &self,
+        queue: QueueNumber,
+        id: &MessageId,
+    ) -> Option<(QueueNumber, Position)> {
         let sent_to = (0..self.queues.len()).map(Some).chain([None]);
         let known = sent_to.filter_map(|sent_to| self.ids.get(&(*id, sent_to)));
         let room = self.rooms.get(&queue);

@@ -33,7 +33,8 @@ impl QueueModel {
 
     fn next_due(&self) -> Option<DueMessage> {
         let each = self.limited.iter().filter_map(|queue| self.next_due_in(*queue));
-        let first = each.min_by_key(|it| (it.at, self.queues[it.queue].is_topic, &self.queues[it.queue].name));
+        let first = each
+            .min_by_key(|it| (it.at, self.queues[it.queue].is_topic, &self.queues[it.queue].name));
         first.filter(|due| !self.leaps.postpones_expiry(due.at.0))
     }
 
@@ -43,7 +44,8 @@ impl QueueModel {
             DueMessage { at, queue, place, cause }
         });
         let ending = self.queues[queue].expiring.first();
-        let by_ttl = ending.map(|&at| DueMessage { at, queue, place: at.1, cause: Cause::TimeToLive });
+        let by_ttl =
+            ending.map(|&at| DueMessage { at, queue, place: at.1, cause: Cause::TimeToLive });
         by_ttl.into_iter().chain(by_limit).min_by_key(|due| due.at)
     }
 
@@ -67,13 +69,15 @@ impl QueueModel {
             && let Some(due) = self.next_due().filter(|due| due.at.0 <= self.now)
         {
             let DueMessage { at: (at, _), queue, place, cause } = due;
-            let (settings, message) = (&self.queues[queue].settings, &self.queues[queue].messages[&place]);
+            let (settings, message) =
+                (&self.queues[queue].settings, &self.queues[queue].messages[&place]);
             let millis = match cause {
                 Cause::Size => None,
                 Cause::Age => settings.retention.max_age_millis,
                 Cause::TimeToLive => message.ttl.map(|(_, millis)| millis),
             };
-            let (position, to) = (message.receipt.position, millis.and(settings.expired_to.clone()));
+            let (position, to) =
+                (message.receipt.position, millis.and(settings.expired_to.clone()));
             if to.is_some() && !may_move {
                 return;
             }

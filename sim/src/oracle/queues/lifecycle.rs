@@ -6,7 +6,8 @@ use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::limits::bounds::{ENDINGS_PER_ENTRY_MAX, MOVES_PER_ENTRY_MAX, REDRIVES_MAX};
 use engine::queue::{
-    Outcome, QueueSettings, Redrive, RedriveSkippedMessages, RedriveState, Refusal, Retention, Target,
+    Outcome, QueueSettings, Redrive, RedriveSkippedMessages, RedriveState, Refusal, Retention,
+    Target,
 };
 
 /// The minimum delay before an unused queue that still has messages is checked for expiry again.
@@ -16,7 +17,11 @@ impl QueueModel {
     /// The earliest time at which a redrive moves more messages or an unused queue expires.
     #[must_use]
     pub fn next_timer(&self) -> Option<Hlc> {
-        self.queues.iter().flat_map(|queue| [queue.redrive_at, queue.ends_at, queue.abandon_at]).flatten().min()
+        self.queues
+            .iter()
+            .flat_map(|queue| [queue.redrive_at, queue.ends_at, queue.abandon_at])
+            .flatten()
+            .min()
     }
 
     pub(super) fn update(
@@ -58,7 +63,8 @@ impl QueueModel {
             let queue = &mut self.queues[number];
             (queue.revision, queue.modified) = (self.serial_last, self.now);
             queue.touch_as_receiver(self.now);
-            queue.abandon_at = queue.settings.abandon_after_millis.map(|it| self.now.after_millis(it));
+            queue.abandon_at =
+                queue.settings.abandon_after_millis.map(|it| self.now.after_millis(it));
         }
     }
 

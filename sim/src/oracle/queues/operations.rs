@@ -156,14 +156,24 @@ impl QueueModel {
         let send = |(message, options): &(Message, SendOptions)| {
             let position = Position { index: context.index, offset };
             offset += encoded_len(message) + options_len(options);
-            self.send_with_key(message, options, Receipt { position, term: context.term, stamp: self.now })
+            self.send_with_key(
+                message,
+                options,
+                Receipt { position, term: context.term, stamp: self.now },
+            )
         };
         all.iter().map(send).collect()
     }
 
-    pub(super) fn check_revision(&self, queue: QueueNumber, wanted: Precondition) -> Result<(), Refusal> {
+    pub(super) fn check_revision(
+        &self,
+        queue: QueueNumber,
+        wanted: Precondition,
+    ) -> Result<(), Refusal> {
         match wanted {
-            Precondition::Revision(it) if it != self.queues[queue].revision => Err(Refusal::Changed),
+            Precondition::Revision(it) if it != self.queues[queue].revision => {
+                Err(Refusal::Changed)
+            }
             _ => Ok(()),
         }
     }
@@ -205,7 +215,8 @@ impl QueueModel {
     /// The result of a send whose deduplication key the queue or topic knows.
     pub(super) fn find_key(&self, queue: QueueNumber, options: &SendOptions) -> Option<Accepted> {
         let ((key, _), mut keys) = (options.key.as_ref()?, self.queues[queue].keys.iter());
-        let &(.., id, receipt) = keys.find(|(known, until, ..)| known == key && self.now < *until)?;
+        let &(.., id, receipt) =
+            keys.find(|(known, until, ..)| known == key && self.now < *until)?;
         Some(Accepted { id, sent: Sent { receipt, duplicate: true } })
     }
 
@@ -240,10 +251,16 @@ impl QueueModel {
         };
         let takes_any = !is_grouped && matches!(how, Settlement::Remove | Settlement::Hide { .. });
         let is_too_late = how == Settlement::Return && message.is_seen;
-        last.filter(|last| (takes_any || *last == held.token) && !is_too_late).ok_or(Settled::Expired)
+        last.filter(|last| (takes_any || *last == held.token) && !is_too_late)
+            .ok_or(Settled::Expired)
     }
 
-    pub(super) fn settle_one(&mut self, queue: QueueNumber, held: LeaseRef, how: Settlement) -> Settled {
+    pub(super) fn settle_one(
+        &mut self,
+        queue: QueueNumber,
+        held: LeaseRef,
+        how: Settlement,
+    ) -> Settled {
         let position = held.position;
         let token = match self.lease_to_settle(queue, held, how) {
             Ok(token) => token,

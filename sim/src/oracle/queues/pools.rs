@@ -5,8 +5,8 @@
 //! window; the tables here only count the records that are not freed yet.
 
 use super::calls::CallKey;
-use super::routing::Route;
 use super::queue::{Queue, QueueNumber, REORDER_PREFIX};
+use super::routing::Route;
 use super::{IdRetention, QueueModel};
 use engine::hlc::Hlc;
 use engine::ids::Position;
@@ -78,7 +78,8 @@ pub(super) fn subscription_bytes(it: &SubscriptionSettings) -> u64 {
         Condition::Present(name) | Condition::Absent(name) => name.len(),
         other => panic!("the reference model does not know {other:?}"),
     });
-    let texts = [it.fallback.as_ref(), it.pattern.as_ref(), it.filter.as_ref().map(|it| &it.policy)];
+    let texts =
+        [it.fallback.as_ref(), it.pattern.as_ref(), it.filter.as_ref().map(|it| &it.policy)];
     let texts = texts.into_iter().flatten().map(String::len).chain(conditions).sum::<usize>();
     weight::SUBSCRIPTION_OVERHEAD_BYTES
         + (it.target.name().len() + texts) as u64
@@ -168,7 +169,8 @@ impl QueueModel {
 
     fn bytes_without_keys(&self, queue: QueueNumber) -> u64 {
         let queue = &self.queues[queue];
-        let subscriptions = self.topics.subscriptions_of(&queue.name).take_while(|_| queue.is_topic);
+        let subscriptions =
+            self.topics.subscriptions_of(&queue.name).take_while(|_| queue.is_topic);
         queue_bytes(queue) + subscriptions.map(|it| subscription_bytes(&it.settings)).sum::<u64>()
     }
 

@@ -253,7 +253,11 @@ impl Queue {
     }
 
     /// Changes a message, and keeps the counts right.
-    pub(super) fn change_message(&mut self, place: Position, change: impl FnOnce(&mut QueuedMessage)) {
+    pub(super) fn change_message(
+        &mut self,
+        place: Position,
+        change: impl FnOnce(&mut QueuedMessage),
+    ) {
         self.adjust_counts(place, -1);
         change(self.messages.get_mut(&place).expect("the caller found the message"));
         self.adjust_counts(place, 1);

@@ -25,10 +25,11 @@ impl QueueModel {
         match query {
             Query::Get { queue, id } => {
                 let queue = self.numbers.get(queue);
-                let found = queue.and_then(|queue| self.find(*queue, id)).map(|(queue, position)| {
-                    let (queue, place) = (&self.queues[queue], self.sort_key(position));
-                    to_browsed_message(queue, place, &queue.messages[&place])
-                });
+                let found =
+                    queue.and_then(|queue| self.find(*queue, id)).map(|(queue, position)| {
+                        let (queue, place) = (&self.queues[queue], self.sort_key(position));
+                        to_browsed_message(queue, place, &queue.messages[&place])
+                    });
                 Reply::Got(found.map(Box::new))
             }
             Query::Browse { queue, after, max } => {
@@ -105,7 +106,8 @@ impl QueueModel {
     #[must_use]
     pub fn live_bodies(&self) -> BTreeMap<Position, u32> {
         let all = self.queues.iter().flat_map(|queue| queue.messages.values());
-        all.map(|it| (it.origin.map_or(it.receipt.position, |origin| origin.position), it.len)).collect()
+        all.map(|it| (it.origin.map_or(it.receipt.position, |origin| origin.position), it.len))
+            .collect()
     }
 
     /// For each copy, the position in the receipt of its publish.

@@ -112,7 +112,8 @@ impl QueueModel {
     /// Call before a topic drops a retained message: the replays that have not come to it yet miss it. The work of
     /// finding that out counts as drops.
     pub(super) fn note_missed_by_replays(&mut self, retained: QueueNumber, place: Position) {
-        let (topic, subject) = (&self.queues[retained].name, &self.queues[retained].messages[&place].subject);
+        let (topic, subject) =
+            (&self.queues[retained].name, &self.queues[retained].messages[&place].subject);
         let behind = self.replays().filter(|it| it.topic == *topic && it.replayed_to < Some(place));
         let work: u64 = behind.clone().map(|it| work_of_trying(&it.settings, subject)).sum();
         let ids = behind.filter(|it| takes_subject(&it.settings, subject)).map(|it| it.id);

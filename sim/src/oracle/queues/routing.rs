@@ -106,6 +106,9 @@ impl QueueModel {
     /// The subscription's target if that is a queue that exists, or else its fallback if that exists.
     pub(super) fn queue_for_copies(&self, settings: &SubscriptionSettings) -> Option<QueueNumber> {
         let target = if let Target::Queue(name) = &settings.target { Some(name) } else { None };
-        target.into_iter().chain(&settings.fallback).find_map(|name| self.numbers.get(name).copied())
+        target
+            .into_iter()
+            .chain(&settings.fallback)
+            .find_map(|name| self.numbers.get(name).copied())
     }
 }

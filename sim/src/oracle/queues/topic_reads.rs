@@ -37,7 +37,11 @@ impl QueueModel {
             }
             TopicInquiry::List { after, max } => {
                 let later = self.topics.by_name.iter().filter(|it| Some(it.0) > after.as_ref());
-                Outcome::Topics(page(later.map(|(name, it)| self.topic_info(name, it)), *max, |_| 0))
+                Outcome::Topics(page(
+                    later.map(|(name, it)| self.topic_info(name, it)),
+                    *max,
+                    |_| 0,
+                ))
             }
             TopicInquiry::Subscriptions { of, after, max } => {
                 if let SubscriptionsOf::Topic(name) = of {

@@ -82,7 +82,11 @@ fn queue_settings(topic: &TopicSettings) -> QueueSettings {
 fn refuse_reserved_names(settings: &SubscriptionSettings) -> Result<(), Refusal> {
     let target = if let Target::Queue(name) = &settings.target { Some(name) } else { None };
     let mut queues = target.into_iter().chain(&settings.fallback);
-    if queues.any(|name| name.starts_with(REORDER_PREFIX)) { Err(Refusal::Reserved) } else { Ok(()) }
+    if queues.any(|name| name.starts_with(REORDER_PREFIX)) {
+        Err(Refusal::Reserved)
+    } else {
+        Ok(())
+    }
 }
 
 impl QueueModel {
@@ -269,13 +273,19 @@ impl QueueModel {
         target: &Target,
     ) -> Result<&Subscription, Refusal> {
         let found = self.topics.subscriptions.get(&id);
-        found.filter(|it| it.topic == topic && it.settings.target == *target).ok_or(Refusal::NoSubscription)
+        found
+            .filter(|it| it.topic == topic && it.settings.target == *target)
+            .ok_or(Refusal::NoSubscription)
     }
 
     fn check_room_for_filter(&self, topic: &str) -> Result<(), Refusal> {
         let filters = self.topics.subscriptions_of(topic).filter(|it| it.settings.filter.is_some());
         let max = FILTERS_PER_TOPIC_MAX.get();
-        if filters.count() < max { Ok(()) } else { Err(Refusal::TooManyFilters { max: max as u64 }) }
+        if filters.count() < max {
+            Ok(())
+        } else {
+            Err(Refusal::TooManyFilters { max: max as u64 })
+        }
     }
 
     fn note_subscriptions_changed(&mut self, topic: &str, have_filters_changed: bool) {

@@ -78,7 +78,8 @@ impl QueueModel {
                 Some(choice) => self.check_publish(put, choice).map(Some),
                 None => self.check_send(put).map(|()| None),
             };
-            let route = route.map_err(|refusal| Refused(Outcome::PutRefused { ordinal, refusal }))?;
+            let route =
+                route.map_err(|refusal| Refused(Outcome::PutRefused { ordinal, refusal }))?;
             work += route.as_ref().map_or(0, |route| route.work);
             if work > COMMAND_WORK_MAX.get() {
                 return Err(Refusal::TooMuchWork { max: COMMAND_WORK_MAX.get() }.into());
@@ -113,7 +114,8 @@ impl QueueModel {
     }
 
     fn check_publish(&self, put: &Put, choice: &FilterChoice) -> Result<Route, Refusal> {
-        if self.check_topic(&put.message.to, put.precondition)?.filters_revision != choice.revision {
+        if self.check_topic(&put.message.to, put.precondition)?.filters_revision != choice.revision
+        {
             return Err(Refusal::NeedsChoice);
         }
         Ok(self.route(&put.message, &choice.chosen))
@@ -153,7 +155,8 @@ impl QueueModel {
         }
         route.missed.iter().for_each(|subscription| self.topics.count_copy(*subscription, false));
         for &queue in &route.retained {
-            let copy = QueuedMessage { subject: subject_of(message).to_owned(), ..original.clone() };
+            let copy =
+                QueuedMessage { subject: subject_of(message).to_owned(), ..original.clone() };
             self.add_copy(copy, 0, (queue, receipt.position), 0);
         }
         Accepted { id: message.id, sent: Sent { receipt, duplicate: false } }
@@ -173,12 +176,14 @@ impl QueueModel {
         *made += 1;
         *self.topics.copies_left.entry(published).or_default() += 1;
         self.ids.get_mut(&copy.name).expect("the publish has left its id").is_waiting = true;
-        let wrapped = self.topics.subscriptions.get(&subscription).is_some_and(|it| it.settings.wrapped);
+        let wrapped =
+            self.topics.subscriptions.get(&subscription).is_some_and(|it| it.settings.wrapped);
         copy.origin = Some(Origin::new(published, subscription, wrapped));
         (copy.receipt.position, copy.sent_to) = (position, Some(queue));
         let it = &self.queues[queue];
         copy.group = copy.group.filter(|_| it.settings.grouped || it.is_topic);
-        let delay_millis = if delay_millis > 0 { delay_millis } else { it.settings.copy_delay_millis };
+        let delay_millis =
+            if delay_millis > 0 { delay_millis } else { it.settings.copy_delay_millis };
         self.letters.insert(position, place);
         self.insert(queue, place, copy);
         if delay_millis > 0 {

@@ -122,7 +122,10 @@ const PRECONDITION_KEYWORDS: [(&str, TaskPrecondition); 2] =
 
 impl TaskPrecondition {
     pub(super) fn read(words: &mut Words<'_>) -> Self {
-        PRECONDITION_KEYWORDS.iter().find(|(word, _)| words.takes(word)).map_or(Self::None, |it| it.1)
+        PRECONDITION_KEYWORDS
+            .iter()
+            .find(|(word, _)| words.takes(word))
+            .map_or(Self::None, |it| it.1)
     }
 
     /// The precondition of a client that last saw this revision.

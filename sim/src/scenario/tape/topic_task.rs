@@ -176,7 +176,9 @@ impl TopicVerb {
             },
             word => match READ_KEYWORDS.iter().find(|(keyword, _)| *keyword == word) {
                 Some((_, read)) => Self::Read(*read),
-                None => return Err(words.wrong(&format!("no client knows how to {word:?} a topic"))),
+                None => {
+                    return Err(words.wrong(&format!("no client knows how to {word:?} a topic")));
+                }
             },
         })
     }
