@@ -208,9 +208,7 @@ impl<C: Caller> Clients<C> {
             Arc::new(WorkloadClient {
                 number,
                 caller: caller(number),
-                generator: Mutex::new(
-                    Generator::new(scenario.seed, number, &workload).without_filters(),
-                ),
+                generator: Mutex::new(Generator::new(scenario.seed, number, &workload)),
                 workload,
                 seeds: Mutex::new(Stream::of(scenario.seed, "client library", number)),
                 is_stopped: AtomicBool::new(false),

@@ -48,7 +48,6 @@ pub(super) struct TopicKnowledge {
     receipt: Option<Receipt>,
     /// A topic that refused a publish for its choice of filters.
     outdated: Option<String>,
-    no_filters: bool,
 }
 
 #[derive(Clone, Default, Debug)]
@@ -61,11 +60,6 @@ struct LastSeenTopic {
 }
 
 impl Generator {
-    pub(crate) fn without_filters(mut self) -> Self {
-        self.topics.no_filters = true;
-        self
-    }
-
     /// The random stream of what topics add to the current operation, apart from that of the operation itself.
     pub(super) fn topic_stream(&self, name: &str) -> Stream {
         Stream::decision(self.seed, name, [self.client, self.operations])
@@ -186,9 +180,7 @@ impl Generator {
             });
         }
         it.any_condition = stream.one_in(if it.conditions.is_empty() { 20 } else { 2 });
-        let has_filter = Stream::new(seed, "filter policies").one_in(2)
-            && stream.one_in(5)
-            && !self.topics.no_filters;
+        let has_filter = Stream::new(seed, "filter policies").one_in(2) && stream.one_in(5);
         it.filter = has_filter.then(|| stream.pick(&CLASSES).to_owned());
         it.outlives_target = stream.one_in(4);
         it.fallback = (it.outlives_target && stream.one_in(2)).then_some(fallback);

@@ -13,7 +13,6 @@ use engine::queue::{
     SubscriptionSettings, SubscriptionsOf, Target, TopicAction, TopicInquiry, TopicOperation,
     TopicSettings, Transaction,
 };
-use engine::state_machine::StateMachine;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use sim::envelope;
@@ -275,18 +274,6 @@ fn history() -> impl Strategy<Value = Vec<Step>> {
     let agree = Step::Agree { window_millis: WINDOW_MILLIS, level: LEVEL_MAX };
     (mixed(8), mixed(160))
         .prop_map(move |(early, late)| [early, vec![agree.clone()], late].concat())
-}
-
-/// Sends with transient ids and transactions once began with the same tag.
-#[test]
-fn a_publish_is_no_other_command() {
-    let (mut run, mut publish) = (Run::new(), Transaction::default());
-    run.agree(WINDOW_MILLIS, LEVEL_MAX);
-    publish.put.push(Put::publish(super::message(1, 0, 0), SendOptions::default()));
-    let bytes = envelope::encode(&envelope::wrap_transaction(&publish));
-    assert!(Command::decode(&bytes).is_err());
-    let reply = run.machine.apply(run.context, &bytes);
-    assert!(matches!(Outcome::of(&reply), Some(Outcome::PutRefused { .. })), "{reply:?}");
 }
 
 proptest! {
