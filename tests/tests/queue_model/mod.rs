@@ -361,7 +361,10 @@ impl Run {
             }
             _ => {}
         }
-        let Some(command) = self.command(step) else { return };
+        self.command(step).into_iter().for_each(|command| self.apply(command));
+    }
+
+    fn apply(&mut self, command: Command) {
         let bytes = envelope::encode(&command);
         assert_eq!(envelope::decode(&bytes), Ok(command.clone()));
         assert_eq!(self.machine.validate(&bytes), Ok(()));

@@ -276,6 +276,15 @@ fn history() -> impl Strategy<Value = Vec<Step>> {
         .prop_map(move |(early, late)| [early, vec![agree.clone()], late].concat())
 }
 
+#[test]
+fn the_first_topic_of_a_cluster_is_not_the_queue_of_its_name() {
+    let mut run = Run::new();
+    run.agree(WINDOW_MILLIS, LEVEL_MAX);
+    let create = TopicOperation::new(QUEUES[0], TopicAction::Create(Box::default()));
+    run.apply(envelope::wrap_topic_operation(&create));
+    run.compare();
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
