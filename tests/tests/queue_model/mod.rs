@@ -258,6 +258,8 @@ struct Run {
     context: CommandContext,
     /// Whether the current log entry is of a kind that holds no commands, such as a relocation.
     is_of_another_kind: bool,
+    /// Whether the machine was restored since the current log entry began.
+    is_restored: bool,
     received: Vec<LeaseRef>,
     agreement: Option<Agreement>,
 }
@@ -273,13 +275,14 @@ impl Run {
             live: [BTreeSet::new(), BTreeSet::new()],
             context,
             is_of_another_kind: false,
+            is_restored: false,
             received: Vec::new(),
             agreement: None,
         }
     }
 
     fn next_entry(&mut self, millis: u64) {
-        self.is_of_another_kind = false;
+        (self.is_of_another_kind, self.is_restored) = (false, false);
         let context = &mut self.context;
         context.index = context.index.next();
         context.term = Term(1 + context.index.0 / 7);
@@ -356,6 +359,8 @@ impl Run {
             Step::Restore => self.restore(),
             Step::Agree { window_millis, level } => self.agree(*window_millis, *level),
             Step::Relocate(bodies) => self.relocate(bodies),
+            // Nodes take snapshots between entries, so these hold neither an entry's work nor all its count of copies.
+            Step::UseTopics(_) if self.is_restored => self.next_entry(0),
             _ if new_entry || self.is_of_another_kind || self.context.index == LogIndex(0) => {
                 self.next_entry(0);
             }
@@ -435,6 +440,7 @@ impl Run {
     fn restore(&mut self) {
         std::mem::swap(&mut self.machine, &mut self.twin);
         self.live.swap(0, 1);
+        self.is_restored = true;
         tests::queues::restore_in_pieces(&mut self.machine, &snapshot(&self.twin));
         self.agreement.iter().for_each(|it| self.machine.agree(self.context.index, it));
         self.live[0] = live_entries(&self.machine);
