@@ -17,7 +17,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tests::scenarios::{
-    NOTHING, calm, run_regressions, run_well, scenarios_for_all_outcomes, unseen, with_operations,
+    NOTHING, calm, run_regressions, run_well, scenarios_for_all_outcomes, scenarios_with_topics,
+    unseen, with_operations,
 };
 
 /// Three nodes under a busy workload of `mix`; each fault comes with its start time in milliseconds.
@@ -356,6 +357,14 @@ fn operations_through_the_library_have_every_outcome_and_replay_to_the_bit() {
     let mut runs = scenarios_for_all_outcomes().map(|scenario| run(&scenario).outcome).peekable();
     assert_eq!(Some(&run_scenario(&with_operations(0))), runs.peek());
     assert_eq!(unseen(runs), [""; 0]);
+}
+
+#[test]
+fn topics_through_the_library_keep_every_rule() {
+    for scenario in scenarios_with_topics().take(2) {
+        let coverage = run(&scenario).outcome.coverage;
+        assert!(coverage.topic_outcomes().any(|seen| seen == ("copy delivered", true)));
+    }
 }
 
 #[test]

@@ -205,6 +205,11 @@ pub fn decode_query(bytes: &[u8]) -> Result<Query, Invalid> {
     }
 }
 
+/// Formats a query in full for a failure message, decoding the read of topics in it if there is one.
+pub(crate) fn format_query(query: &Query) -> String {
+    open_inquiry(query).map_or_else(|| format!("{query:?}"), |inquiry| format!("{inquiry:?}"))
+}
+
 /// Formats a reply in full for a failure message, decoding the operation outcome in it if there is one.
 pub(crate) fn format_reply(reply: &Reply) -> String {
     match Outcome::from_reply_with_details(reply) {

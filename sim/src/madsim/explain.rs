@@ -63,8 +63,13 @@ fn unexplained_call_violation(number: usize, call: &Call) -> Violation {
             (Rule::Linearizability, "this was not true there, or not new enough")
         }
     };
-    let operation = if let Action::Command(it) = action { envelope::unwrap(it) } else { None };
-    let action = operation.map_or_else(|| format!("{action:?}"), |it| format!("{it:?}"));
+    let action = match action {
+        Action::Command(it) => {
+            envelope::unwrap(it).map_or_else(|| format!("{it:?}"), |it| format!("{it:?}"))
+        }
+        Action::Query(it) => envelope::format_query(it),
+        Action::StaleQuery(_) => format!("{action:?}"),
+    };
     let end = if let CallResult::Answered(it) = end {
         envelope::format_reply(it)
     } else {

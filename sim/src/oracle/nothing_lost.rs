@@ -87,8 +87,9 @@ fn compare(
         return Ok(());
     }
     let (found, expected) = (envelope::format_reply(found), envelope::format_reply(&expected));
+    let question = envelope::format_query(question);
     let explanation = format!(
-        "node {node} answers {question:?} with {found}; what was committed gives {expected}; {}",
+        "node {node} answers {question} with {found}; what was committed gives {expected}; {}",
         first_difference(&found, &expected)
     );
     Err(Violation::new(Rule::NothingLost, at_us, explanation))

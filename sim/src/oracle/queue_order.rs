@@ -48,7 +48,6 @@ pub(super) fn check_with_observations(
             .iter()
             .filter(|it| it.options.delay_millis > 0 || it.options.priority > 0)
             .map(|it| (it.span, &it.queue));
-        // Dead letters keep their priority, but the rule does not look at those.
         let grouped = seen
             .changes
             .iter()

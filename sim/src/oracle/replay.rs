@@ -11,7 +11,7 @@ use super::conservation::Ledger;
 use super::model::{BlockReply, CommandReply, EffectiveCommand, Model, ReplyNumber};
 use super::queues::QueueModel;
 use super::{Rule, Violation, pools};
-use crate::envelope::format_reply;
+use crate::envelope::{format_query, format_reply};
 use crate::history::{
     Action, Answer, CommittedEntry, CommittedLog, History, Operation, OperationId, Outcome,
 };
@@ -158,8 +158,9 @@ impl State {
             return Ok(());
         }
         let explanation = format!(
-            "client {} read {query:?} after entry {} and got {}; the log gives {}",
+            "client {} read {} after entry {} and got {}; the log gives {}",
             operation.client,
+            format_query(query),
             self.last,
             format_reply(reply),
             format_reply(&expected)

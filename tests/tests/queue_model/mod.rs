@@ -483,6 +483,8 @@ impl Run {
         match (self.machine.next_deadline(), self.model.next_deadline()) {
             (None, None) => {}
             (Some(deadline), Some(expected)) => assert!(deadline <= expected),
+            // An entry that may drop no more does not look at such a timer; the next one does.
+            (Some(_), None) if self.model.queues.is_out_of_drops() => {}
             (Some(deadline), None) => assert!(deadline > self.context.log_time),
             (None, Some(_)) => panic!("a deadline is missed"),
         }

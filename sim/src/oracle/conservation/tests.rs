@@ -26,7 +26,9 @@ fn check_script(level: u16, script: &str) -> Result<(), String> {
         .try_for_each(|(step, line)| {
             let tasks = <[&str; 2]>::from(line.split_once(" => ").unwrap_or((line, line)));
             let [asked, done] = tasks.map(|task| {
-                match generator.intent(&format!("on q0 {task}").parse().expect(task)) {
+                let is_whole = task.starts_with("topic") || task.starts_with("transact");
+                let line = if is_whole { task.to_owned() } else { format!("on q0 {task}") };
+                match generator.intent(&line.parse().expect(task)) {
                     Some(Intent::Command(command)) => command,
                     other => panic!("{task}: {other:?}"),
                 }
@@ -73,8 +75,24 @@ fn a_removal_that_nobody_asked_for_is_noticed() {
         "send m0.1; receive 1 for 99 ms => receive 1",
         "send m0.1; receive 1 for 99 ms; settle release after 0 ms => settle acknowledge",
         "send m0.1; send m0.2; as-of 1 purge => purge",
+        "topic t0 subscribe q0; transact send t0 m0.1; topic t0 seek q0 now => topic t0 seek q0 now purge",
+        "send m0.1; receive 1 for 99 ms; transact settle return => transact settle acknowledge",
     ] {
         let explanation = check_script(LEVEL_IDEMPOTENT_CALLS, script).expect_err(script);
         assert!(explanation.contains("left \"q0\""), "{script}: {explanation}");
     }
+}
+
+#[test]
+fn a_transaction_that_does_half_of_its_work_is_noticed() {
+    let start = "send m0.1; receive 1 for 99 ms";
+    let whole = "transact settle acknowledge send q1 m0.2";
+    assert_eq!(check_script(LEVEL_IDEMPOTENT_CALLS, &format!("{start}; {whole}")), Ok(()));
+    let script = format!("{start}; {whole} => transact send q1 m0.2");
+    let explanation = check_script(LEVEL_IDEMPOTENT_CALLS, &script).expect_err("the input stays");
+    assert!(explanation.contains("was settled, and has not changed"), "{explanation}");
+    let script = "transact send t9 m0.1 => send m0.1";
+    let explanation =
+        check_script(LEVEL_IDEMPOTENT_CALLS, script).expect_err("nothing was committed");
+    assert!(explanation.contains("a transaction that was refused"), "{explanation}");
 }

@@ -31,6 +31,12 @@ impl QueueModel {
         self.next_due().map(|due| due.at.0)
     }
 
+    /// Whether the current log entry has dropped as many messages as one may.
+    #[must_use]
+    pub const fn is_out_of_drops(&self) -> bool {
+        self.drops_left == 0
+    }
+
     fn next_due(&self) -> Option<DueMessage> {
         let each = self.limited.iter().filter_map(|queue| self.next_due_in(*queue));
         let first = each
