@@ -21,12 +21,13 @@ impl Scenario {
     /// Adds topics to two thirds of the scenarios whose clients use operations.
     pub(super) fn with_topics(mut self) -> Self {
         let (stream, mix) = (&mut Stream::new(self.seed, "topics"), &mut self.workload.mix);
-        if TOPIC_SEEDS.contains(&self.seed) {
-            mix.set_operations_percent(mix.operations_percent().max(60));
-        } else if mix.operations_percent() == 0 || stream.one_in(3) {
+        if !TOPIC_SEEDS.contains(&self.seed) && (mix.operations_percent() == 0 || stream.one_in(3))
+        {
             return self;
         }
         mix.set_topics(true);
+        // A replay or a shared body needs a history, so these runs spend most of their requests on operations.
+        mix.set_operations_percent(mix.operations_percent().max(60));
         // With its real bound a replay ends in its first entry, before any publish can overtake it.
         if stream.one_in(2) && !self.has_only_restart_faults() {
             self.lower_bound_to("REPLAYED_PER_ENTRY_MAX", stream.between(1, 4));

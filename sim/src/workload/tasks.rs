@@ -271,7 +271,7 @@ impl Generator {
     /// lowered, or the run is one of those with topics in which a full queue refuses publishes.
     fn quota_random_stream(&self) -> Option<Stream> {
         let is_low = STATE_BYTES_MAX.get() < u64::from(u32::MAX)
-            || self.workload.mix.has_topics() && Stream::new(self.seed, "shares").one_in(4);
+            || self.workload.mix.has_topics() && Stream::new(self.seed, "shares").one_in(3);
         is_low.then(|| Stream::decision(self.seed, "share", [self.client, self.operations]))
     }
 

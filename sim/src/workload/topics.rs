@@ -46,8 +46,8 @@ pub(super) struct TopicKnowledge {
     topics: BTreeMap<String, LastSeenTopic>,
     /// The newest receipt of a publish.
     receipt: Option<Receipt>,
-    /// A topic that refused a publish for its choice of filters.
-    outdated: Option<String>,
+    /// A topic that has refused a request, and what the client does next so that such requests succeed.
+    remedy: Option<(String, TopicVerb)>,
 }
 
 #[derive(Clone, Default, Debug)]
@@ -85,14 +85,15 @@ impl Generator {
     }
 
     pub(super) fn draw_topic_task(&mut self) -> ClientOperation {
-        let outdated = self.topics.outdated.take().map(Target::Topic);
-        if let Some(Destination::Topic(topic)) = outdated.as_ref().and_then(Destination::of) {
-            let (guard, verb) = (TaskPrecondition::None, TopicVerb::Read(TopicRead::Filters));
-            return TopicTask::On { topic, guard, once: None, verb }.to_ask();
+        if let Some((name, verb)) = self.topics.remedy.take()
+            && let Some(Destination::Topic(topic)) = Destination::of(&Target::Topic(name))
+        {
+            return TopicTask::On { topic, guard: TaskPrecondition::None, once: None, verb }
+                .to_ask();
         }
         let topic = self.stream.pick(&TOPICS);
         let is_known = self.topics.topics.contains_key(&topic_name(topic));
-        if self.stream.chance(if is_known { 650_000 } else { 250_000 }) {
+        if self.stream.chance(if is_known { 600_000 } else { 300_000 }) {
             return TopicTask::Transaction(self.draw_transaction(topic)).to_ask();
         }
         let verb = match !is_known && self.stream.one_in(2) {
@@ -118,7 +119,7 @@ impl Generator {
         let known = self.topics.topics.get(&topic_name(topic)).map(|it| it.subscriptions.keys());
         let known: Vec<_> = known.into_iter().flatten().filter_map(Destination::of).collect();
         let target = (!known.is_empty()).then(|| self.stream.pick(&known));
-        match (self.stream.weighted(&[1, 4, 1, 4, 5, 12, 14, 10]), target) {
+        match (self.stream.weighted(&[1, 3, 1, 4, 4, 18, 14, 10]), target) {
             (0, _) => TopicVerb::Create(self.draw_topic_limit()),
             (1, _) => TopicVerb::Update(self.draw_topic_limit()),
             (2, _) => TopicVerb::Delete,
@@ -153,11 +154,11 @@ impl Generator {
     fn draw_topic_limit(&mut self) -> Option<Limit> {
         let limits = [
             None,
-            Some(Limit::Messages(self.stream.skewed(1, 60))),
+            Some(Limit::Messages(self.stream.between(1, 60))),
             Some(Limit::Millis(self.stream.skewed(20, 10_000))),
             Some(Limit::Bytes(self.stream.skewed(100, 20_000))),
         ];
-        limits[self.stream.weighted(&[3, 4, 2, 1])]
+        limits[self.stream.weighted(&[2, 5, 2, 1])]
     }
 
     fn draw_seek(&mut self) -> SeekSpec {
@@ -335,7 +336,10 @@ impl Generator {
             Outcome::PutRefused { ordinal, refusal } => {
                 let topic = &transaction.put[ordinal as usize].message.to;
                 match refusal {
-                    Refusal::NeedsChoice => self.topics.outdated = Some(topic.clone()),
+                    Refusal::NeedsChoice => {
+                        self.topics.remedy =
+                            Some((topic.clone(), TopicVerb::Read(TopicRead::Filters)));
+                    }
                     Refusal::NoTopic => drop(self.topics.topics.remove(topic)),
                     _ => {}
                 }
@@ -352,6 +356,9 @@ impl Generator {
             }
             (TopicAction::Subscribe { settings, .. }, Outcome::Subscribed { id, .. }) => {
                 topics.entry(it.topic).or_default().subscriptions.insert(settings.target, id);
+            }
+            (_, Outcome::Refused(Refusal::NotRetained)) => {
+                self.topics.remedy = Some((it.topic, TopicVerb::Update(Some(Limit::Messages(40)))));
             }
             (TopicAction::Create(_), _) => drop(topics.entry(it.topic).or_default()),
             (TopicAction::Unsubscribe { id, .. }, _)
