@@ -3,12 +3,11 @@
 use super::*;
 use crate::NewMessage;
 use engine::ids::MessageId;
-use engine::queue::SubscriptionSettings;
 use proptest::prelude::*;
 use serde_json::json;
 
 fn parse(policy: &str, scope: FilterScope) -> Result<Policy, BadValue> {
-    Policy::parse(&SubscriptionSettings::to_queue("q").filtered(policy, scope).filter.unwrap())
+    Policy::parse(&Filter::new(policy, scope))
 }
 
 fn message(body: &str, headers: &[(&str, &str)]) -> Message {

@@ -287,6 +287,14 @@ impl Message {
     }
 }
 
+impl Filter {
+    /// The filter with these fields.
+    #[must_use]
+    pub fn new(policy: impl Into<String>, scope: FilterScope) -> Self {
+        Self { policy: policy.into(), scope }
+    }
+}
+
 impl Origin {
     /// The origin with these fields.
     #[doc(hidden)]
@@ -411,7 +419,7 @@ impl SubscriptionSettings {
     /// Sets [`filter`](Self::filter).
     #[must_use]
     pub fn filtered(self, policy: impl Into<String>, scope: FilterScope) -> Self {
-        Self { filter: Some(Filter { policy: policy.into(), scope }), ..self }
+        Self { filter: Some(Filter::new(policy, scope)), ..self }
     }
 
     /// Whether a match depends on more than the subject.
