@@ -35,12 +35,12 @@ def free_port():
             return port
 
 
-def connect(url, keys=("any", "any"), attempts=1, region="us-east-1", verify=None):
+def connect(url, keys=("any", "any"), attempts=1, region="us-east-1", verify=None, service="sqs"):
     """A client that leaves all validation to the server."""
     assert url.split("://")[1].startswith(("127.0.0.1:", "localhost:"))
     config = Config(parameter_validation=False, retries={"total_max_attempts": attempts})
     return boto3.client(
-        "sqs", region, endpoint_url=url, aws_access_key_id=keys[0], aws_secret_access_key=keys[1],
+        service, region, endpoint_url=url, aws_access_key_id=keys[0], aws_secret_access_key=keys[1],
         config=config, verify=verify,
     )
 
@@ -135,8 +135,8 @@ class Secured(Cluster):
         keys = json.loads(run("posthaste", f"--pass={self.home}/new.pass", "--json", "pass", "aws"))
         return keys["AccessKeyId"], keys["SecretAccessKey"]
 
-    def connect(self, keys, node=1):
-        return connect(self.url(node, "https"), keys, region="eu-west-3", verify=str(self.authority))
+    def connect(self, keys, node=1, service="sqs"):
+        return connect(self.url(node, "https"), keys, region="eu-west-3", verify=str(self.authority), service=service)
 
 
 class Balancer(socketserver.ThreadingTCPServer):

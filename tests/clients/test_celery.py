@@ -26,6 +26,7 @@ TASKS_PER_SECOND = 100
 OPEN = block("sqs.md", "Celery", "python")
 SECURED = block("sqs.md", "Celery and JavaScript in a secured cluster", "python")
 SURVIVING = block("sqs.md", "Celery and broken connections", "python")
+CONTROLLED = block("sns.md", "Celery's remote control", "python")
 
 
 class Shop(contextlib.ExitStack):
@@ -140,6 +141,15 @@ def test_a_worker_gets_tasks_from_a_secured_node(tmp_path):
             shop.until(shop.has_sent)
             shop.until(lambda: len(shop.done()) >= 5)
             shop.assert_each_ran_once(5, "no faults")
+
+
+def test_a_ping_is_answered_by_all_workers(cluster, tmp_path):
+    with Shop(tmp_path, cluster.url(1), OPEN + CONTROLLED, dict(os.environ)) as shop:
+        shop.start()
+        ping = [sys.executable, "-c", "import shop; print(*(name for it in shop.app.control.ping() for name in it))"]
+        everybody = {f"celery@{log.stem}" for log in shop.logs}
+        # A ping waits for only a second, which a busy machine may miss.
+        until(lambda: set(subprocess.check_output(ping, env=shop.variables, text=True, timeout=60).split()) == everybody)
 
 
 def test_each_task_has_its_effect_once_while_nodes_are_killed(cluster, balancer, tmp_path):

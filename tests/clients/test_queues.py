@@ -186,3 +186,9 @@ def test_lists_come_in_pages(sqs, queue):
     for wrong in [{"MaxResults": 0}, {"MaxResults": 1001}, {"NextToken": "made-up"}]:
         with fails(INVALID):
             sqs.list_queues(**wrong)
+
+
+def test_an_empty_value_removes_a_queues_share(sqs):
+    queue = Queue.create(sqs, PosthasteShareBytes="1024")
+    queue.set(PosthasteShareBytes="")
+    assert "PosthasteShareBytes" not in queue.attributes()

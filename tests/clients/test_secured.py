@@ -12,6 +12,7 @@ from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 from cluster import Secured, connect, run, until
 from support import Queue, bodies, fails
+from topics import Topic, refused
 
 MISMATCH = ("SignatureDoesNotMatch", "posthaste pass aws", 403)
 
@@ -42,6 +43,30 @@ def test_a_user_has_their_own_name_and_rights_on_every_node(cluster, queue):
     assert own.receive() == []
     with fails("AccessDenied", "`shop` may not send", 403):
         own.send()
+
+
+def test_sns_checks_signatures_and_needs_rights_on_the_topic(cluster, queue):
+    def user(*rights):
+        keys = cluster.keys("add", f"user{len(rights)}", *rights)
+        return Topic(cluster.connect(keys, 2, "sns"), topic.arn), cluster.connect(keys, 3, "sts")
+
+    topic = Topic.create(cluster.connect(cluster.admin_keys, service="sns"))
+    publisher, sts = user(f"--publish={topic.name}")
+    subscriber, _ = user(f"--subscribe={topic.name}", f"--manage={queue.name}")
+    assert sts.get_caller_identity()["Arn"] == "arn:aws:iam::000000000000:user/user1"
+    subscription = subscriber.add(queue, RawMessageDelivery="true", FilterPolicy='{"a": [1]}', FilterPolicyScope="MessageBody")
+    publisher.send('{"a": 1}')
+    assert queue.receive()[0]["Attributes"]["SenderId"] == "user1"
+    for call in [
+        subscriber.send, subscriber.delete_topic, lambda: subscriber.add(Queue(None, "other")), publisher.sns.list_topics,
+        lambda: publisher.add(queue), lambda: publisher.set("DisplayName", "mine"),
+        lambda: publisher.sns.unsubscribe(SubscriptionArn=subscription),
+    ]:
+        with refused("may not", "AuthorizationError", 403):
+            call()
+    subscriber.sns.unsubscribe(SubscriptionArn=subscription)
+    with refused("posthaste pass aws", "SignatureDoesNotMatch", 403):
+        cluster.connect((cluster.admin_keys[0], "0" * 64), service="sns").list_topics()
 
 
 def test_keys_end_with_their_token(cluster, queue):

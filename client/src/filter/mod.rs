@@ -1,4 +1,4 @@
-//! Filter policies of SNS, which publishers evaluate.
+//! Filter policies of SNS, which publishers evaluate. See docs/guide/sns.md#filter-policies.
 //!
 //! A message is read once for all policies of its topic, and each rule is a look-up among sorted values. So the work is
 //! about the size of the message plus that of the policies, and never their product.

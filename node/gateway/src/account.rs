@@ -5,6 +5,7 @@
 
 use crate::budget::SMALL_BODY_BYTES;
 use crate::ports::Environment;
+use crate::sns::TopicCache;
 use crate::traffic::QueueTraffic;
 use client::{Client, ConnectError, Description, Options, Pass, QueueError};
 use engine::access::User;
@@ -54,6 +55,7 @@ pub(crate) struct UserConnections {
     pub(crate) user: Option<User>,
     /// The user's name; empty for unauthenticated callers.
     pub(crate) name: String,
+    pub(crate) topics: TopicCache,
     dial: ConnectParams,
     /// A separate client for receives, used while the main client has too many in flight.
     receiver: OnceCell<Client>,
@@ -91,6 +93,7 @@ impl UserConnections {
             name: dial.pass.as_ref().map(|pass| pass.user.clone()).unwrap_or_default(),
             client,
             user,
+            topics: TopicCache::default(),
             dial,
             cache: RefCell::default(),
             cache_bytes: Cell::new(0),

@@ -70,6 +70,11 @@ impl Caller {
         *self.resources.level.borrow() >= LEVEL_IDEMPOTENT_CALLS
     }
 
+    /// Whether the cluster's protocol level has topics, which came with the same level as call ids.
+    pub(crate) fn supports_topics(&self) -> bool {
+        self.supports_call_ids()
+    }
+
     /// Converts a log timestamp or deadline to Unix time in milliseconds.
     pub(crate) fn utc_millis(&self, stamp: Hlc) -> u64 {
         self.resources.timeline.borrow().utc(stamp).millis()

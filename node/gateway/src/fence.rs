@@ -2,7 +2,7 @@
 //!
 //! A command that is on the wire cannot be taken back, and may be applied long after its caller has gone, repeated the
 //! call elsewhere, and sent new messages. So the command carries a log index from the time when its caller was still
-//! connected, and affects nothing committed after that index. Next: `sqs::invocation` for calls that have an id as
+//! connected, and affects nothing committed after that index. Next: `aws::invocation` for calls that have an id as
 //! well.
 
 use crate::account::CALL_TIMEOUT;

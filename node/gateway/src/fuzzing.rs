@@ -1,10 +1,10 @@
 //! The gateway's parsers, for the fuzz targets in fuzz/src, which hold the assertions. Errors are returned as the
 //! messages that HTTP callers would get.
 
-pub use crate::rest::fuzzing::{parse_batch_body, parse_handles, parse_parameters, settings};
-pub use crate::sqs::fuzzing::{
-    decode_receipt, encode_receipt_handle, is_signed_by, json, parse_form,
+pub use crate::aws::fuzzing::{
+    decode_receipt, encode_receipt_handle, is_signed_by, json, parse_form, parse_sns_form,
 };
+pub use crate::rest::fuzzing::{parse_batch_body, parse_handles, parse_parameters, settings};
 
 use crate::proxy::Network;
 use crate::proxy::forwarded::Forwarded;

@@ -1,4 +1,4 @@
-//! The HTTP side of a node: SQS, plain HTTP and the console on one port, metrics on another.
+//! The HTTP side of a node: SQS, SNS, plain HTTP and the console on one port, metrics on another.
 //!
 //! Reaches the cluster as a client, so any node can answer and a request survives a fail-over. Keeps no state that has
 //! to survive a restart. Time, entropy and sockets come through [`Ports`], so the simulator runs the same code.
@@ -7,7 +7,7 @@
 //! | for | read |
 //! |---|---|
 //! | start and stop; readiness | `service`, `lifecycle`; `reach`, `health` |
-//! | the path of a request | `listener`, `connection`, `routes`, then `sqs`, `rest` or [`console`] |
+//! | the path of a request | `listener`, `connection`, `routes`, then `aws` with `sqs` and `sns`, `rest` or [`console`] |
 //! | authentication | `gateway`, `account`, `caller` |
 //! | calls whose caller may disconnect | `poll`, `receive`, `fence` |
 //! | bounds on memory | `budget`, `pool`, `traffic` |
@@ -16,6 +16,7 @@
 extern crate madsim_tokio as tokio;
 
 mod account;
+mod aws;
 mod budget;
 mod caller;
 mod config;
@@ -45,6 +46,7 @@ mod receive;
 mod rest;
 mod routes;
 mod service;
+mod sns;
 mod sqs;
 #[doc(hidden)]
 pub mod topic_forms;

@@ -3,13 +3,13 @@
 //! Retention, redrive policy, FIFO and the memory share map to the engine's own settings, so SQS and native clients see
 //! the same values. Other attributes are kept under their names in [`QueueSettings::attributes`].
 
-use super::call::Call;
-use super::error::{Error, Kind, Result};
-use super::input::Value;
-use super::names::queue_name_from_url_or_arn;
+use crate::aws::call::Call;
+use crate::aws::error::{Error, Kind, Result};
+use crate::aws::input::Value;
+use crate::aws::names::queue_name_from_url_or_arn;
+use crate::aws::permissions::{POLICY, is_json_object};
 use client::{Description, QueueSettings};
 use engine::hlc::Hlc;
-use engine::limits::QUEUE_LABELS_BYTES_MAX;
 use std::ops::RangeInclusive;
 
 pub(super) const VISIBILITY_TIMEOUT: NumericAttribute =
@@ -22,7 +22,6 @@ pub(super) const MAX_MESSAGE_SIZE_ATTRIBUTE: NumericAttribute =
     NumericAttribute::new("MaximumMessageSize", 1_024, 1 << 20, 1 << 20);
 pub(super) const CONTENT_DEDUPLICATION: &str = "ContentBasedDeduplication";
 pub(super) const DEDUPLICATION_SCOPE: &str = "DeduplicationScope";
-pub(super) const POLICY: &str = "Policy";
 pub(super) const REDRIVE_POLICY: &str = "RedrivePolicy";
 pub(super) const REDRIVE_ALLOW_POLICY: &str = "RedriveAllowPolicy";
 const THROUGHPUT_LIMIT: &str = "FifoThroughputLimit";
@@ -92,8 +91,8 @@ const COMMON_ATTRIBUTES: &[(&str, AttributeRule)] = &[
     (MAX_MESSAGE_SIZE_ATTRIBUTE.name, AttributeRule::Number(MAX_MESSAGE_SIZE_ATTRIBUTE)),
     (RETENTION.name, AttributeRule::Retention),
     (REDRIVE_POLICY, AttributeRule::Redrive),
-    (REDRIVE_ALLOW_POLICY, AttributeRule::Optional(is_json)),
-    (POLICY, AttributeRule::Optional(is_json)),
+    (REDRIVE_ALLOW_POLICY, AttributeRule::Optional(is_json_object)),
+    (POLICY, AttributeRule::Optional(is_json_object)),
     (KMS_KEY, AttributeRule::Optional(|_| true)),
     (
         KMS_KEY_REUSE_PERIOD.name,
@@ -109,11 +108,6 @@ const FIFO_ATTRIBUTES: &[(&str, AttributeRule)] = &[
     (DEDUPLICATION_SCOPE, AttributeRule::Choice(["queue", "messageGroup"])),
     (THROUGHPUT_LIMIT, AttributeRule::Choice(["perQueue", "perMessageGroupId"])),
 ];
-
-fn is_json(text: &str) -> bool {
-    text.len() <= QUEUE_LABELS_BYTES_MAX
-        && serde_json::from_str::<serde_json::Map<_, _>>(text).is_ok()
-}
 
 fn rules(settings: &QueueSettings) -> impl Iterator<Item = (&'static str, AttributeRule)> {
     COMMON_ATTRIBUTES.iter().chain(if settings.grouped { FIFO_ATTRIBUTES } else { &[] }).copied()
@@ -159,7 +153,7 @@ fn value(call: &Call<'_>, queue: &Description, name: &str, rule: AttributeRule) 
         AttributeRule::Optional(_) => kept?,
         AttributeRule::ReadOnly(read) => read(queue).to_string(),
         AttributeRule::Timestamp(read) => (call.caller.utc_millis(read(queue)) / 1_000).to_string(),
-        AttributeRule::Arn => call.arn(&queue.info.name),
+        AttributeRule::Arn => call.queue_arn(&queue.info.name),
         AttributeRule::Fifo => queue.settings.grouped.to_string(),
         AttributeRule::Retention => retention.max_age_millis?.div_ceil(1_000).to_string(),
         AttributeRule::Share => queue.settings.share_bytes?.to_string(),
@@ -169,7 +163,7 @@ fn value(call: &Call<'_>, queue: &Description, name: &str, rule: AttributeRule) 
             // as it matches the current redrive policy.
             let written = kept.filter(|text| parse_redrive(text).is_ok_and(|it| it == policy));
             written.unwrap_or_else(|| {
-                let (arn, count) = (call.arn(&policy.0), policy.1);
+                let (arn, count) = (call.queue_arn(&policy.0), policy.1);
                 serde_json::json!({"deadLetterTargetArn": arn, "maxReceiveCount": count})
                     .to_string()
             })
@@ -199,7 +193,16 @@ pub(super) fn set(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
             "You can use one type of server-side encryption (SSE) at one time. You can either enable KMS SSE or SQS SSE.",
         ));
     }
-    pairs.into_iter().try_for_each(|(name, text)| write(settings, name, text))
+    pairs.iter().try_for_each(|(name, text)| write(settings, name, text))?;
+    if call.caller.supports_topics() && pairs.iter().any(|it| it.0 == DELAY_SECONDS_ATTRIBUTE.name)
+    {
+        settings.copy_delay_millis = delay_millis(settings);
+    }
+    Ok(())
+}
+
+pub(super) fn delay_millis(settings: &QueueSettings) -> u64 {
+    u64::from(DELAY_SECONDS_ATTRIBUTE.value_in(settings)) * 1_000
 }
 
 /// The first of the request's attributes whose value differs from the queue's.

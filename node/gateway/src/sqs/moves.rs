@@ -1,12 +1,13 @@
 //! Message move tasks, which are the engine's redrives: they are driven by the replicated log, and survive the failure
 //! of any node.
 
-use super::call::Call;
-use super::error::{Error, Kind, Result};
-use super::invocation::{ChangeOutcome, change_outcome, with_retry_deduplication};
-use super::names::queue_name_from_url_or_arn;
-use super::output::Output;
 use crate::account::CachedQueue;
+use crate::aws::Service;
+use crate::aws::call::Call;
+use crate::aws::error::{Error, Kind, Result};
+use crate::aws::invocation::{ChangeOutcome, change_outcome, with_retry_deduplication};
+use crate::aws::names::queue_name_from_url_or_arn;
+use crate::aws::output::Output;
 use crate::fence;
 use client::{Description, Redrive, RedriveState};
 use std::rc::Rc;
@@ -105,10 +106,10 @@ fn write(call: &Call<'_>, output: &mut Output<'_>, queue: &Description, redrive:
         }
     };
     output.text("Status", status);
-    output.text("SourceArn", &call.arn(source));
+    output.text("SourceArn", &call.queue_arn(source));
     output.write_optional_text(
         "DestinationArn",
-        redrive.to.as_ref().map(|to| call.arn(to)).as_deref(),
+        redrive.to.as_ref().map(|to| call.queue_arn(to)).as_deref(),
     );
     redrive.per_second.into_iter().for_each(|rate| output.literal(MAX_RATE_FIELD, rate));
     output.literal(MESSAGES_MOVED_FIELD, redrive.moved);
@@ -120,7 +121,7 @@ fn write(call: &Call<'_>, output: &mut Output<'_>, queue: &Description, redrive:
 fn failure_reason(queue: &Description, redrive: &Redrive) -> String {
     let skipped = queue.redrive_skipped.iter().find(|skipped| skipped.redrive == redrive.id);
     match (&redrive.to, skipped.and_then(|it| Some((it.count, it.source.as_ref()?)))) {
-        (Some(_), _) => Kind::QueueDoesNotExist.code(),
+        (Some(_), _) => Kind::QueueDoesNotExist.code(Service::Sqs),
         (None, None) => "CouldNotDetermineMessageSource".to_owned(),
         (None, Some((count, source))) => format!(
             "CouldNotDetermineMessageSource: {count} message(s) stay in {}, as their source, such as {source}, does not \

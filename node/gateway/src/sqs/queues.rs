@@ -1,23 +1,21 @@
 //! The actions on queues themselves. All read linearizably and use no cache.
 
 use super::attributes::{self, REDRIVE_ALLOW_POLICY, REDRIVE_POLICY};
-use super::call::Call;
-use super::error::{Error, Kind, Result};
-use super::input::Value;
-use super::invocation::{
-    change_outcome, ignore_refusal_if_already_applied, with_retry_deduplication,
+use crate::aws::call::Call;
+use crate::aws::error::{Error, Kind, Result};
+use crate::aws::input::Value;
+use crate::aws::invocation::{
+    change_outcome, earlier_result_or, update_outcome, with_retry_deduplication,
 };
-use super::names::{SQS_NAME_BYTES_MAX, is_valid_sqs_name, queue_name_from_url_or_arn};
-use super::output::Output;
+use crate::aws::names::{SQS_NAME_BYTES_MAX, is_valid_sqs_name, queue_name_from_url_or_arn};
+use crate::aws::output::Output;
+use crate::aws::{permissions, tags};
 use crate::fence;
-use client::{Precondition, QueueError, QueueSettings, ReadFrom, Refusal};
+use client::{Precondition, QueueSettings, ReadFrom};
 use engine::limits;
 use engine::queue::QueueInfo;
 
 const RESULTS_MAX: u32 = 1_000;
-const TAGS_MAX: usize = 50;
-const TAG_KEY_CHARACTERS_MAX: usize = 128;
-const TAG_VALUE_CHARACTERS_MAX: usize = 256;
 
 /// Handles `CreateQueue`. It is idempotent, so an SDK's retry gets the queue's URL and changes nothing.
 pub(super) async fn create<'a>(call: &Call<'a>) -> Result<Output<'a>> {
@@ -29,7 +27,7 @@ pub(super) async fn create<'a>(call: &Call<'a>) -> Result<Output<'a>> {
         let mut settings = attributes::initial_settings(call)?;
         check_name(name, settings.grouped)?;
         check_dead_letter_queue(call, name, &settings).await?;
-        add_tags(call, &mut settings)?;
+        tags::add(call, &mut settings.tags)?;
         let queue = with_retry_deduplication(call, fence::fenced_queue(call.caller, name).await?);
         match change_outcome(call, queue.create(settings).await) {
             Err(error) if call.should_retry(&error) => {}
@@ -134,15 +132,8 @@ pub(super) async fn update<'a>(
     call: &Call<'a>,
     change: fn(&Call<'_>, &mut QueueSettings) -> Result<()>,
 ) -> Result<Output<'a>> {
-    loop {
-        match try_update(call, change).await {
-            Ok(()) => break,
-            Err(error) if call.should_retry(&error) => {}
-            Err(refusal) => {
-                break ignore_refusal_if_already_applied(call, &call.queue_name()?, refusal)
-                    .await?;
-            }
-        }
+    if let Err(refusal) = call.retry_on_conflict(async || try_update(call, change).await).await {
+        ignore_refusal_if_already_applied(call, &call.queue_name()?, refusal).await?;
     }
     Ok(call.empty_output())
 }
@@ -160,50 +151,40 @@ async fn try_update(
     change(call, &mut settings)?;
     check_dead_letter_queue(call, queue.name(), &settings).await?;
     let is_so_already = settings == known.description.settings;
-    match queue.provided(Precondition::Revision(known.description.revision)).set(settings).await {
-        // The queue already has the requested settings, so this is a success even if another caller used the same
-        // invocation id, as forked workers do when each sets up the queue.
-        Err(QueueError::Refused { refusal: Refusal::Repeated { .. }, .. }) if is_so_already => {
-            Ok(())
-        }
-        set => change_outcome(call, set).map(drop),
+    let resets = known.description.settings.non_default_settings_mask()
+        & !settings.non_default_settings_mask();
+    let queue = queue
+        .provided(Precondition::Revision(known.description.revision))
+        .with_settings_reset(resets);
+    update_outcome(call, queue.set(settings).await, is_so_already)
+}
+
+async fn ignore_refusal_if_already_applied(
+    call: &Call<'_>,
+    queue: &str,
+    refusal: Error,
+) -> Result<()> {
+    let queue = with_retry_deduplication(call, call.caller.client.queue(queue));
+    let probe = async |never| queue.provided(never).set(QueueSettings::default()).await;
+    earlier_result_or(call, refusal, probe).await.map(drop)
+}
+
+/// Makes copies wait for the `DelaySeconds` of a queue that got this attribute before level 8.
+pub(crate) async fn apply_delay_to_copies(call: &Call<'_>, name: &str) -> Result<()> {
+    let Some(known) = call.find(name).await? else { return Ok(()) };
+    let mut settings = known.description.settings.clone();
+    if settings.copy_delay_millis > 0 || attributes::delay_millis(&settings) == 0 {
+        return Ok(());
+    }
+    settings.copy_delay_millis = attributes::delay_millis(&settings);
+    match call.queue_at_revision(&known.description).set(settings).await.map_err(Error::from) {
+        Err(error) if error.kind == Kind::QueueDoesNotExist => Ok(()),
+        set => set,
     }
 }
 
-pub(super) fn tag_queue(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
-    call.input.map("Tags")?.first().ok_or_else(|| Error::missing("Tags"))?;
-    add_tags(call, settings)
-}
-
-fn add_tags(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
-    // Other clients may have set more tags than SQS allows; those can still be changed.
-    let count_max = TAGS_MAX.max(settings.tags.len());
-    for (key, value) in [call.input.pairs("tags")?, call.input.pairs("Tags")?].concat() {
-        if !(1..=TAG_KEY_CHARACTERS_MAX).contains(&key.chars().count()) || key.starts_with("aws:") {
-            return Err(Error::invalid(format!(
-                "The key of a tag must have 1 to {TAG_KEY_CHARACTERS_MAX} characters, and not begin with 'aws:'."
-            )));
-        }
-        if value.chars().count() > TAG_VALUE_CHARACTERS_MAX {
-            return Err(Error::invalid(format!(
-                "The value of a tag must have at most {TAG_VALUE_CHARACTERS_MAX} characters."
-            )));
-        }
-        settings.tags.insert(key.to_owned(), value.to_owned());
-        if settings.tags.len() > count_max {
-            return Err(Error::invalid(format!(
-                "Too many tags added for the queue. It may have {TAGS_MAX}."
-            )));
-        }
-    }
-    Ok(())
-}
-
-pub(super) fn untag(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
-    let keys = call.input.text_list("TagKeys")?;
-    keys.first().ok_or_else(|| Error::missing("TagKeys"))?;
-    keys.into_iter().for_each(|key| drop(settings.tags.remove(key)));
-    Ok(())
+pub(super) fn add_permission(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
+    permissions::add(call, "SQS", &call.queue_arn(&call.queue_name()?), &mut settings.attributes)
 }
 
 pub(super) async fn tags<'a>(call: &Call<'a>) -> Result<Output<'a>> {

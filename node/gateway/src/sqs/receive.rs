@@ -1,22 +1,17 @@
 //! `ReceiveMessage`: long-polls for messages, leases them, and returns each with the requested attributes.
 
 use super::attributes::{RECEIVE_WAIT_SECONDS, VISIBILITY_TIMEOUT};
-use super::call::Call;
-use super::content::{self, Attribute, DEDUPLICATION_HEADER, Digest, TRACE_HEADER};
-use super::error::Result;
-use super::invocation::hash_to_call_id;
-use super::names::{AWS_ACCOUNT_ID, Receipt, TokenCodec, check_id, sequence_number};
-use super::output::Output;
-use crate::poll;
+use crate::aws::call::Call;
+use crate::aws::content::{self, DEDUPLICATION_HEADER, Digest, TRACE_HEADER};
+use crate::aws::error::Result;
+use crate::aws::invocation::hash_to_call_id;
+use crate::aws::names::{AWS_ACCOUNT_ID, Receipt, TokenCodec, check_id, sequence_number, uuid_of};
+use crate::aws::output::Output;
 use crate::receive::{Receive, settle};
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
+use crate::{poll, sns};
 use client::{Delivery, Description, Precondition, ReceiveMode, Received, Settlement};
-use std::borrow::Cow;
+use engine::ids::Position;
 use std::time::Duration;
-
-/// Marks a body that SQS cannot express as text. This attribute is returned even if it was not requested.
-const ENCODING_ATTRIBUTE: &str = "posthaste.encoding";
 
 /// Writes received messages with the attributes that the request asked for.
 struct MessageFormatter<'a> {
@@ -72,19 +67,17 @@ pub(super) async fn receive<'a>(call: &Call<'a>, queue: &Description) -> Result<
 impl MessageFormatter<'_> {
     fn write(&self, output: &mut Output<'_>, received: &Received) {
         let message = &received.delivery.message;
-        let mut attributes = Vec::new();
-        let body = match str::from_utf8(&message.body) {
-            Ok(text) if content::check_characters(text).is_ok() => Cow::Borrowed(text),
-            Ok(_) | Err(_) => {
-                attributes.push(Attribute::string(ENCODING_ATTRIBUTE, "base64"));
-                Cow::Owned(BASE64_STANDARD.encode(&message.body))
+        let (body, attributes) = match received.origin.filter(|origin| origin.wrapped) {
+            Some(origin) => (sns::wrap(self.call, received, origin).into(), Vec::new()),
+            None => {
+                let text = str::from_utf8(&message.body).ok();
+                let text = text.filter(|text| content::check_characters(text).is_ok());
+                content::body_and_attributes(message, text, |name| {
+                    self.is_attribute_requested(name)
+                })
             }
         };
-        let wanted = message.headers.iter().filter(|(name, _)| self.is_attribute_requested(name));
-        attributes.extend(wanted.filter_map(|it| Attribute::from_header(it, &message.headers)));
-        let attributes = content::sorted(attributes);
-
-        output.text("MessageId", &uuid::Uuid::from_bytes(message.id.0).to_string());
+        output.text("MessageId", &message_id(received));
         output.text("ReceiptHandle", &self.receipt_handle(&received.delivery));
         output.text("MD5OfBody", Digest::of_body(&body).as_str());
         output.text("Body", &body);
@@ -121,11 +114,11 @@ impl MessageFormatter<'_> {
     }
 
     fn system_attributes(&self, received: &Received) -> Vec<(&'static str, String)> {
-        let Received { delivery, stamp, first_delivered, .. } = received;
+        let Received { delivery, stamp, first_delivered, origin, .. } = received;
         let Delivery { handle, message, attempt, .. } = delivery;
         let header = |name| message.headers.iter().find(|it| it.0 == name).map(|it| it.1.clone());
         let sender = if message.from.is_empty() { AWS_ACCOUNT_ID } else { &message.from };
-        let source = match self.call.caller.supports_call_ids() {
+        let source = match self.call.caller.supports_call_ids() || origin.is_some() {
             true => received.source.as_ref(),
             false => Some(&message.to).filter(|to| **to != self.queue.info.name),
         };
@@ -143,15 +136,28 @@ impl MessageFormatter<'_> {
         });
         add("ApproximateReceiveCount", &|| Some(attempt.to_string()));
         add("AWSTraceHeader", &|| header(TRACE_HEADER));
-        add("DeadLetterQueueSourceArn", &|| source.map(|source| self.call.arn(source)));
+        add("DeadLetterQueueSourceArn", &|| source.map(|source| self.call.queue_arn(source)));
         add("MessageGroupId", &|| message.group().map(Into::into));
         add("MessageDeduplicationId", &|| match source.is_some() && is_fifo {
             // For a FIFO dead letter, report the message id as its deduplication id: tools resend a dead letter under
             // this value, and its source queue might drop it as a duplicate under the original deduplication id.
-            true => Some(uuid::Uuid::from_bytes(message.id.0).to_string()),
-            false => header(DEDUPLICATION_HEADER),
+            true => Some(message_id(received)),
+            false => header(DEDUPLICATION_HEADER).filter(|_| is_fifo || origin.is_none()),
         });
-        add("SequenceNumber", &|| is_fifo.then(|| sequence_number(handle.0.position)));
+        let position = origin.map_or(handle.0.position, |origin| origin.position);
+        add("SequenceNumber", &|| is_fifo.then(|| sequence_number(position)));
         all
     }
+}
+
+/// Each copy has an id of its own. Copies of one publish can meet in a dead-letter queue, and clients name the entries
+/// of a batch by these ids.
+fn message_id(received: &Received) -> String {
+    let Delivery { message, handle, .. } = &received.delivery;
+    if received.origin.is_none() {
+        return uuid::Uuid::from_bytes(message.id.0).to_string();
+    }
+    let Position { index, offset } = handle.0.position;
+    let parts = [&message.id.0[..], &index.0.to_le_bytes(), &offset.to_le_bytes()];
+    uuid_of(hash_to_call_id(parts).0).to_string()
 }

@@ -1,24 +1,21 @@
 //! `SendMessage` and `SendMessageBatch`: the valid entries go into the log as one operation.
 
 use super::attributes::{self, DELAY_SECONDS_ATTRIBUTE, MAX_MESSAGE_SIZE_ATTRIBUTE};
-use super::call::{Call, Entry};
-use super::content::{Attribute, DEDUPLICATION_HEADER, Digest, TRACE_HEADER, check_characters};
-use super::error::{Error, Kind, Result};
-use super::input::Value;
-use super::invocation::Invocation;
-use super::names::{check_id, sequence_number};
-use super::output::Output;
-use crate::exchange::header;
+use crate::aws::call::Call;
+use crate::aws::content::{
+    Attribute, Digest, TRACE_HEADER, add_trace_header, check_characters, fifo_options,
+};
+use crate::aws::error::{Error, Result};
+use crate::aws::input::Value;
+use crate::aws::invocation::{Invocation, store_under_fresh_ids};
+use crate::aws::names::{check_id, sequence_number};
+use crate::aws::output::Output;
 use client::{
     Accepted, Description, Message, NewMessage, Precondition, QueueSettings, SendOptions,
 };
-use engine::ids::MessageId;
-use ring::digest::{SHA256, digest};
 
+const ATTRIBUTES_MAX: usize = 10;
 const BATCH_BYTES_MAX: usize = 1 << 20;
-const DEDUPLICATION_WINDOW_MILLIS: u64 = 5 * 60 * 1_000;
-/// A longer `X-Amzn-Trace-Id` is ignored, since each message of a batch would repeat it.
-const TRACE_BYTES_MAX: usize = 1_024;
 const WRONG_QUEUE_TYPE_MESSAGE: &str =
     "The request include parameter that is not valid for this queue type.";
 
@@ -52,24 +49,28 @@ pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Out
                 message.id = invocation.map(|invocation| invocation.message_id(names, &message));
                 // Add the trace header after the message id is computed: tracers and load balancers give each attempt a
                 // different header.
-                add_trace_header(call, &mut message);
-                valid.push((entry, message.id));
+                add_trace_header(call.request, &mut message);
+                valid.push((entry.input, message.id));
                 messages.push((message, options));
                 Ok(digests)
             },
         ));
     }
     if call.is_batch() && bytes > BATCH_BYTES_MAX {
-        return Err(Kind::BatchRequestTooLong.with_message(format!(
-            "Batch requests cannot be longer than {BATCH_BYTES_MAX} bytes. You have sent {bytes} bytes."
-        )));
+        return Err(Error::batch_too_long(bytes, BATCH_BYTES_MAX));
     }
     let mut accepted = match messages.is_empty() {
         true => call.check_revision_is_current(queue).await.map(|()| Vec::new())?,
         false => call.queue_at_revision(queue).send_many(messages).await?,
     };
     if invocation.is_some_and(|it| it.is_first) && accepted.iter().any(|it| it.sent.duplicate) {
-        Box::pin(store_under_fresh_ids(call, queue, &valid, &mut accepted)).await?;
+        let parse = |input: &Value<'_>| {
+            let (mut message, _) = rules.parse_content(input, &mut 0)?;
+            rules.parse_send_options(input, &mut message).map(|options| (message, options))
+        };
+        let queue = call.caller.client.queue(&queue.info.name).provided(Precondition::Exists);
+        let store = async |messages| queue.send_many(messages).await;
+        Box::pin(store_under_fresh_ids(call, &valid, &mut accepted, parse, store)).await?;
     }
     let mut accepted = accepted.into_iter();
     let mut with_receipt = |digests| (digests, accepted.next().expect("one for each message"));
@@ -80,44 +81,6 @@ pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Out
     let mut output = call.output();
     rules.write(&mut output, &results.remove(0)?);
     Ok(output)
-}
-
-/// Resends, with fresh message ids, the entries of a first attempt that were reported as duplicates. The caller is
-/// still waiting and so has not retried, which means that a different call has used the same ids.
-async fn store_under_fresh_ids(
-    call: &Call<'_>,
-    queue: &Description,
-    entries: &[(&Entry<'_>, Option<MessageId>)],
-    accepted: &mut [Accepted],
-) -> Result<()> {
-    let (rules, mut messages, mut places) =
-        (SendRules::from_settings(&queue.settings), Vec::new(), Vec::new());
-    for ((entry, id), place) in entries.iter().zip(accepted) {
-        if place.sent.duplicate && Some(place.id) == *id {
-            let (mut message, _) = rules.parse_content(entry.input, &mut 0)?;
-            let options = rules.parse_send_options(entry.input, &mut message)?;
-            add_trace_header(call, &mut message);
-            messages.push((message, options));
-            places.push(place);
-        }
-    }
-    if !messages.is_empty() {
-        let queue = call.caller.client.queue(&queue.info.name).provided(Precondition::Exists);
-        let stored = queue.send_many(messages).await?;
-        places.into_iter().zip(stored).for_each(|(place, stored)| *place = stored);
-    }
-    Ok(())
-}
-
-/// `X-Amzn-Trace-Id` becomes the `AWSTraceHeader` of a message that has none.
-fn add_trace_header(call: &Call<'_>, message: &mut NewMessage) {
-    let trace = header(call.request, "x-amzn-trace-id")
-        .filter(|it| (1..=TRACE_BYTES_MAX).contains(&it.len()));
-    if let Some(trace) =
-        trace.filter(|_| message.headers.iter().all(|(name, _)| name != TRACE_HEADER))
-    {
-        message.headers.push((TRACE_HEADER.to_owned(), trace.to_owned()));
-    }
 }
 
 impl SendRules {
@@ -156,7 +119,7 @@ impl SendRules {
         batch_bytes: &mut usize,
     ) -> Result<(NewMessage, Digests)> {
         let body = input.required("MessageBody")?;
-        let attributes = Attribute::from_input(input.map("MessageAttributes")?)?;
+        let attributes = Attribute::from_input(input.map("MessageAttributes")?, ATTRIBUTES_MAX)?;
         let bytes = body.len() + attributes.iter().map(Attribute::bytes).sum::<usize>();
         *batch_bytes += bytes;
         if bytes > self.bytes_max {
@@ -168,7 +131,8 @@ impl SendRules {
         check_characters(body)?;
         let mut message = NewMessage::default().body(body);
         attributes.iter().for_each(|attribute| attribute.add_to(&mut message.headers));
-        let system_attributes = Attribute::from_input(input.map("MessageSystemAttributes")?)?;
+        let system_attributes =
+            Attribute::from_input(input.map("MessageSystemAttributes")?, ATTRIBUTES_MAX)?;
         for Attribute { name, kind, text, .. } in &system_attributes {
             if (*name, *kind) != ("AWSTraceHeader", "String") {
                 let rule = "The only system attribute is AWSTraceHeader, of the type String.";
@@ -213,11 +177,8 @@ impl SendRules {
                 WRONG_QUEUE_TYPE_MESSAGE,
             ));
         }
-        let id = id.map_or_else(|| hex::encode(digest(&SHA256, &message.body)), str::to_owned);
-        // No id contains a space, so the joined key is unambiguous.
-        let key = if self.deduplicates_by_group { format!("{group} {id}") } else { id.clone() };
-        message.headers.push((DEDUPLICATION_HEADER.to_owned(), id));
-        Ok(delayed(self.delay_seconds).in_group(group).keyed(key, DEDUPLICATION_WINDOW_MILLIS))
+        let options = fifo_options(message, group, id, self.deduplicates_by_group);
+        Ok(options.delayed(u64::from(self.delay_seconds) * 1_000))
     }
 
     fn write(&self, output: &mut Output<'_>, (digests, accepted): &(Digests, Accepted)) {

@@ -1,11 +1,11 @@
 //! `DeleteMessage`, `ChangeMessageVisibility` and their batches: the valid entries are settled in one operation.
 
 use super::attributes::VISIBILITY_TIMEOUT;
-use super::call::{Call, Entry};
-use super::error::{Error, Result};
-use super::invocation::Invocation;
-use super::names::Receipt;
-use super::output::Output;
+use crate::aws::call::{Call, Entry};
+use crate::aws::error::{Error, Result};
+use crate::aws::invocation::Invocation;
+use crate::aws::names::Receipt;
+use crate::aws::output::Output;
 use client::{Description, Handle, QueueError, Refusal, Settled, Settlement};
 
 pub(super) async fn settle<'a>(call: &Call<'a>, queue: &Description) -> Result<Output<'a>> {

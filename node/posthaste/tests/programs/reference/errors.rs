@@ -49,8 +49,8 @@ pub(super) fn page() -> String {
     ] {
         page += &format!("\n### {name}\n{}", table(["variant", "meaning"], variants(path, name)));
     }
-    let names = variants("node/gateway/src/sqs/error.rs", "Kind").into_iter();
+    let names = variants("node/gateway/src/aws/error.rs", "Kind").into_iter();
     let names: String = names.map(|[name, _]| format!("- {name}\n")).collect();
-    page + "\n## SQS\n\nThe errors have the names that Amazon's JSON protocol gives them:\n\n"
+    page + "\n## SQS\n\nThe errors of SQS and SNS have the names that Amazon gives them:\n\n"
         + &names
 }

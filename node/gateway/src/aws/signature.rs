@@ -3,6 +3,7 @@
 //! An unsecured cluster reads only the access key and the region. In a secured one the access key names a user, and the
 //! secret key is one that every node derives; see `security::access_keys`.
 
+use super::Service;
 use super::error::{Error, Kind, Result};
 use super::names::{PERCENT_ENCODED_CHARACTERS, escaped};
 use crate::caller::Caller;
@@ -33,7 +34,7 @@ const ACCESS_KEY_HINT: &str =
 
 /// The signature fields of a request. Missing parts are empty.
 #[derive(Default)]
-pub(super) struct Signature<'a> {
+pub(crate) struct Signature<'a> {
     /// The access key and credential scope: `KEY/DAY/REGION/SERVICE/aws4_request`.
     credential: Cow<'a, str>,
     signed_headers: Cow<'a, str>,
@@ -45,7 +46,7 @@ pub(super) struct Signature<'a> {
 }
 
 impl<'a> Signature<'a> {
-    pub(super) fn from_request(request: &'a Request) -> Self {
+    pub(crate) fn from_request(request: &'a Request) -> Self {
         let mut signature = Self::default();
         let authorization = header(request, AUTHORIZATION);
         if let Some(parts) = authorization.and_then(|value| value.strip_prefix(ALGORITHM)) {
@@ -82,23 +83,27 @@ impl<'a> Signature<'a> {
         }
     }
 
-    pub(super) fn access_key(&self) -> &str {
+    pub(crate) fn access_key(&self) -> &str {
         self.credential.split('/').next().unwrap_or_default()
     }
 
-    pub(super) fn region(&self) -> &str {
+    pub(crate) fn region(&self) -> &str {
         let region = self.credential.rsplit('/').nth(2);
         region.filter(|it| (1..=REGION_BYTES_MAX).contains(&it.len())).unwrap_or("us-east-1")
     }
 
-    /// Whether the signature is for the Security Token Service; any other must be for SQS.
-    pub(super) fn is_for_sts(&self) -> bool {
-        self.credential.rsplit('/').nth(1) == Some("sts")
+    /// The service in the signature's scope. One that names no other must be for SQS.
+    pub(crate) fn service(&self) -> Service {
+        match self.credential.rsplit('/').nth(1) {
+            Some("sns") => Service::Sns,
+            Some("sts") => Service::Sts,
+            _ => Service::Sqs,
+        }
     }
 
     /// Authenticates the caller by the request's signature. While unauthenticated callers are admitted, an access key
     /// that is not of this cluster's form counts as unauthenticated.
-    pub(super) async fn authenticate(
+    pub(crate) async fn authenticate(
         &self,
         gateway: &Gateway,
         request: &Request,
@@ -147,7 +152,7 @@ impl<'a> Signature<'a> {
         Error { kind: Kind::InvalidSignatureException, message }
     }
 
-    pub(super) fn check_time(&self, now: u64) -> Result<()> {
+    pub(crate) fn check_time(&self, now: u64) -> Result<()> {
         let age_max = match self.valid_seconds {
             0 => SKEW_SECONDS_MAX,
             seconds => seconds.min(PRESIGNED_SECONDS_MAX),
@@ -179,7 +184,7 @@ impl<'a> Signature<'a> {
     }
 
     /// Finds which of these secret keys signed the request.
-    pub(super) fn signer(
+    pub(crate) fn signer(
         &self,
         request: &Request,
         secrets: impl IntoIterator<Item = Zeroizing<[u8; 32]>>,
@@ -195,7 +200,11 @@ impl<'a> Signature<'a> {
     }
 
     fn scope(&self) -> String {
-        let service = if self.is_for_sts() { "sts" } else { "sqs" };
+        let service = match self.service() {
+            Service::Sqs => "sqs",
+            Service::Sns => "sns",
+            Service::Sts => "sts",
+        };
         format!("{:.8}/{}/{service}/aws4_request", self.time, self.region())
     }
 

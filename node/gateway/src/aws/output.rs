@@ -1,5 +1,6 @@
 //! Writes answers as JSON or XML, straight into the response's buffer.
 
+use super::Service;
 use super::content::is_xml_character;
 use super::error::{Error, Kind};
 use super::identity;
@@ -10,11 +11,12 @@ use hyper::header::HeaderValue;
 use std::fmt::Display;
 
 const XML_DECLARATION: &str = r#"<?xml version="1.0"?>"#;
-const NAMESPACE: &str = r#" xmlns="http://queue.amazonaws.com/doc/2012-11-05/">"#;
+const SQS_NAMESPACE: &str = r#" xmlns="http://queue.amazonaws.com/doc/2012-11-05/">"#;
+const SNS_NAMESPACE: &str = r#" xmlns="http://sns.amazonaws.com/doc/2010-03-31/">"#;
 const STS_NAMESPACE: &str = r#" xmlns="https://sts.amazonaws.com/doc/2011-06-15/">"#;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Protocol {
+pub(crate) enum Protocol {
     Json,
     Query,
     /// A Query call that accepts JSON. Its answer has the envelope of the XML, maps as lists of pairs, and `null` for
@@ -22,21 +24,32 @@ pub(super) enum Protocol {
     QueryWithJson,
 }
 
-/// The answer to an action. Lists and maps have one name in JSON, and another for each item in XML.
-pub(super) struct Output<'a> {
+/// The answer to an action. Lists and maps have one name in JSON, and another for each item in the XML of SQS. That
+/// of SNS has the first name around them all, and calls each item `member` or `entry`.
+pub(crate) struct Output<'a> {
+    service: Service,
     protocol: Protocol,
     action: &'a str,
     has_result: bool,
     bytes: Vec<u8>,
     /// The leases of the messages in this answer.
-    pub(super) leases: Leases,
+    pub(crate) leases: Leases,
 }
 
 impl<'a> Output<'a> {
-    pub(super) fn new(protocol: Protocol, action: &'a str, has_result: bool) -> Self {
+    pub(crate) fn new(
+        service: Service,
+        protocol: Protocol,
+        action: &'a str,
+        has_result: bool,
+    ) -> Self {
         let (bytes, leases) = (Vec::with_capacity(2_048), Leases::default());
-        let mut output = Self { protocol, action, has_result, bytes, leases };
-        let namespace = if action == identity::ACTION { STS_NAMESPACE } else { NAMESPACE };
+        let mut output = Self { service, protocol, action, has_result, bytes, leases };
+        let namespace = match service {
+            _ if action == identity::ACTION => STS_NAMESPACE,
+            Service::Sns => SNS_NAMESPACE,
+            Service::Sqs | Service::Sts => SQS_NAMESPACE,
+        };
         output.write_json_or_xml(&["{"], &[XML_DECLARATION, "<", action, "Response", namespace]);
         output.envelope(&["\"", action, "Response\":{"], &[]);
         if has_result {
@@ -45,11 +58,11 @@ impl<'a> Output<'a> {
         output
     }
 
-    pub(super) fn text(&mut self, name: &str, value: &str) {
+    pub(crate) fn text(&mut self, name: &str, value: &str) {
         self.member(name, |output| output.string(value));
     }
 
-    pub(super) fn write_optional_text(&mut self, name: &str, value: Option<&str>) {
+    pub(crate) fn write_optional_text(&mut self, name: &str, value: Option<&str>) {
         match value {
             Some(value) => self.text(name, value),
             None => self.envelope(&[self.comma(), "\"", name, "\":null"], &[]),
@@ -57,16 +70,19 @@ impl<'a> Output<'a> {
     }
 
     /// Writes a number or a boolean.
-    pub(super) fn literal(&mut self, name: &str, value: impl Display) {
+    pub(crate) fn literal(&mut self, name: &str, value: impl Display) {
         self.member(name, |output| output.bytes.extend(value.to_string().as_bytes()));
     }
 
-    pub(super) fn list<T>(
+    pub(crate) fn list<T>(
         &mut self,
         [json, xml]: [&str; 2],
         items: impl IntoIterator<Item = T>,
         mut write: impl FnMut(&mut Self, T),
     ) {
+        if self.service == Service::Sns {
+            return self.members(json, items, write);
+        }
         let json = match (self.protocol, json) {
             (Protocol::QueryWithJson, "Messages") => "messages",
             (Protocol::QueryWithJson, "QueueUrls") => "queueUrls",
@@ -79,8 +95,22 @@ impl<'a> Output<'a> {
         });
     }
 
-    /// Writes a map. In XML, `key` is the name of the element that holds each entry's key.
-    pub(super) fn map<'k, T>(
+    /// Writes a list of SNS, even an empty one.
+    pub(crate) fn members<T>(
+        &mut self,
+        name: &str,
+        items: impl IntoIterator<Item = T>,
+        mut write: impl FnMut(&mut Self, T),
+    ) {
+        self.member(name, |output| {
+            items
+                .into_iter()
+                .for_each(|item| output.member("member", |output| write(output, item)));
+        });
+    }
+
+    /// Writes a map of SQS. In XML, `key` is the name of the element that holds each entry's key.
+    pub(crate) fn map<'k, T>(
         &mut self,
         [json, xml, key]: [&str; 3],
         items: impl IntoIterator<Item = (&'k str, T)>,
@@ -103,19 +133,29 @@ impl<'a> Output<'a> {
         });
     }
 
-    /// The attributes of a queue, or the system attributes of a message.
-    pub(super) fn attributes(&mut self, items: Vec<(&str, String)>) {
+    /// The attributes of a queue, topic or subscription, or the system attributes of a message.
+    pub(crate) fn attributes(&mut self, items: Vec<(&str, String)>) {
+        if self.service == Service::Sns {
+            return self.member("Attributes", |output| {
+                for (key, value) in items {
+                    output.member("entry", |output| {
+                        output.text("key", key);
+                        output.text("value", &value);
+                    });
+                }
+            });
+        }
         self.map(["Attributes", "Attribute", "Name"], items, |output, value| output.string(&value));
     }
 
     /// Writes an object, whose members `write` adds.
-    pub(super) fn object(&mut self, write: impl FnOnce(&mut Self)) {
+    pub(crate) fn object(&mut self, write: impl FnOnce(&mut Self)) {
         self.write_json_or_xml(&["{"], &[]);
         write(self);
         self.write_json_or_xml(&["}"], &[]);
     }
 
-    pub(super) fn string(&mut self, text: &str) {
+    pub(crate) fn string(&mut self, text: &str) {
         if self.protocol != Protocol::Query {
             return serde_json::to_writer(&mut self.bytes, text).expect("a vector takes any text");
         }
@@ -137,7 +177,7 @@ impl<'a> Output<'a> {
         self.write_json_or_xml(&[], &[&text[written..]]);
     }
 
-    pub(super) fn finish(mut self, request_id: &str) -> Response {
+    pub(crate) fn finish(mut self, request_id: &str) -> Response {
         if self.has_result {
             self.envelope(&["}"], &["</", self.action, "Result>"]);
         }
@@ -209,10 +249,15 @@ impl<'a> Output<'a> {
 }
 
 /// The answer to an action that failed.
-pub(super) fn failure(protocol: Protocol, error: &Error, request_id: &str) -> Response {
-    let (status, code) = (error.kind.status(), error.kind.code());
+pub(crate) fn failure(
+    service: Service,
+    protocol: Protocol,
+    error: &Error,
+    request_id: &str,
+) -> Response {
+    let (status, code) = (error.kind.status(), error.kind.code(service));
     let fault = if status.is_server_error() { "Receiver" } else { "Sender" };
-    let mut output = Output::new(protocol, "Error", false);
+    let mut output = Output::new(service, protocol, "Error", false);
     if protocol == Protocol::Json {
         output.text("__type", &error.kind.name());
         output.text("message", &error.message);

@@ -1,4 +1,4 @@
-//! SQS identifiers: URLs, ARNs, ids and receipt handles.
+//! Identifiers: URLs, ARNs, ids and receipt handles.
 
 use super::error::{Error, Kind, Result};
 use base64::Engine;
@@ -12,64 +12,69 @@ use std::fmt::Display;
 use uuid::{Builder, Uuid};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-pub(super) const AWS_ACCOUNT_ID: &str = "000000000000";
+pub(crate) const AWS_ACCOUNT_ID: &str = "000000000000";
 /// The characters to percent-encode: all but the unreserved characters of RFC 3986.
-pub(super) const PERCENT_ENCODED_CHARACTERS: &AsciiSet =
+pub(crate) const PERCENT_ENCODED_CHARACTERS: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 /// The longest name of a queue, a batch entry or a permission.
-pub(super) const SQS_NAME_BYTES_MAX: usize = 80;
+pub(crate) const SQS_NAME_BYTES_MAX: usize = 80;
 
-pub(super) fn is_valid_sqs_name(text: &str) -> bool {
-    (1..=SQS_NAME_BYTES_MAX).contains(&text.len())
+pub(crate) fn is_valid_sqs_name(text: &str) -> bool {
+    text.len() <= SQS_NAME_BYTES_MAX && is_valid_name(text)
+}
+
+/// Whether a text is not empty, and has only the characters of names.
+pub(crate) fn is_valid_name(text: &str) -> bool {
+    !text.is_empty()
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
 }
 
 /// Percent-encodes a text, since queues created through the native API may have any characters in their names.
-pub(super) fn escaped(text: &str) -> impl Display {
+pub(crate) fn escaped(text: &str) -> impl Display {
     utf8_percent_encode(text, PERCENT_ENCODED_CHARACTERS)
 }
 
 /// The queue that the last part of a URL or an ARN names.
-pub(super) fn queue_name_from_url_or_arn(text: &str, separator: char) -> Cow<'_, str> {
+pub(crate) fn queue_name_from_url_or_arn(text: &str, separator: char) -> Cow<'_, str> {
     let last = text.trim_end_matches('/').rsplit(separator).next().unwrap_or_default();
     percent_decode_str(last).decode_utf8_lossy()
 }
 
-pub(super) fn uuid_of(random: [u8; 16]) -> Uuid {
+pub(crate) fn uuid_of(random: [u8; 16]) -> Uuid {
     Builder::from_random_bytes(random).into_uuid()
 }
 
 /// The SQS sequence number of a message: twenty digits that increase with its position in the log.
-pub(super) fn sequence_number(Position { index, offset }: Position) -> String {
+pub(crate) fn sequence_number(Position { index, offset }: Position) -> String {
     let entry = u128::from(index.0) * limits::RECORD_PAYLOAD_BYTES_MAX as u128;
     format!("{:020}", entry + u128::from(offset))
 }
 
 /// The decoded contents of an SQS receipt handle.
 #[derive(Clone, Copy)]
-pub(super) struct Receipt {
-    pub(super) handle: Handle,
+pub(crate) struct Receipt {
+    pub(crate) handle: Handle,
     /// The cluster's time at the receive. Older nodes neither write this field nor accept a handle that contains it.
-    pub(super) received_millis: Option<u64>,
+    pub(crate) received_millis: Option<u64>,
 }
 
 /// Encodes and decodes opaque tokens, such as receipt handles. Their checksum only catches mistakes: access control is
 /// left to user rights.
-pub(super) struct TokenCodec(u64);
+pub(crate) struct TokenCodec(u64);
 
 impl TokenCodec {
     /// A codec that accepts only tokens that were encoded for the same cluster and scope.
-    pub(super) fn new(cluster: ClusterId, scope: &str) -> Self {
+    pub(crate) fn new(cluster: ClusterId, scope: &str) -> Self {
         Self(xxh3_64_with_seed(scope.as_bytes(), xxh3_64(&cluster.0)))
     }
 
-    pub(super) fn encode_token(&self, content: String) -> String {
+    pub(crate) fn encode_token(&self, content: String) -> String {
         let mut bytes = content.into_bytes();
         bytes.extend(xxh3_64_with_seed(&bytes, self.0).to_le_bytes());
         BASE64_URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    pub(super) fn decode_token(&self, sealed: &str) -> Option<String> {
+    pub(crate) fn decode_token(&self, sealed: &str) -> Option<String> {
         let mut bytes = BASE64_URL_SAFE_NO_PAD.decode(sealed).ok()?;
         let (content, checksum) = bytes.split_last_chunk()?;
         let is_intact = xxh3_64_with_seed(content, self.0).to_le_bytes() == *checksum;
@@ -78,14 +83,14 @@ impl TokenCodec {
     }
 
     /// Encodes a receipt handle. The codec's scope must be the message's queue.
-    pub(super) fn encode_receipt(&self, Receipt { handle, received_millis }: Receipt) -> String {
+    pub(crate) fn encode_receipt(&self, Receipt { handle, received_millis }: Receipt) -> String {
         self.encode_token(
             received_millis
                 .map_or_else(|| handle.to_string(), |millis| format!("{handle} {millis}")),
         )
     }
 
-    pub(super) fn decode_receipt(&self, sealed: &str) -> Result<Receipt> {
+    pub(crate) fn decode_receipt(&self, sealed: &str) -> Result<Receipt> {
         let parse = |text: String| {
             let (handle, millis) =
                 text.split_once(' ').map_or((&*text, None), |it| (it.0, Some(it.1)));
@@ -103,7 +108,7 @@ impl TokenCodec {
 }
 
 /// Validates a message group id, deduplication id or receive attempt id.
-pub(super) fn check_id(parameter: &str, id: Option<&str>) -> Result<()> {
+pub(crate) fn check_id(parameter: &str, id: Option<&str>) -> Result<()> {
     let is_valid =
         |id: &str| (1..=128).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_graphic());
     let Some(id) = id.filter(|id| !is_valid(id)) else { return Ok(()) };

@@ -1,21 +1,23 @@
 //! Errors with Amazon's exact names, codes and messages, because clients match on them.
 
+use super::Service;
 use crate::exchange::{Rejection, truncate_middle};
 use client::{CallError, QueueError, Refusal, Rejected};
 use hyper::StatusCode;
 use std::fmt::Display;
 
-pub(super) type Result<T, E = Error> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Each variant is spelled as its name in the JSON protocol.
+/// Each variant is spelled as its name in the JSON protocol of SQS, or as its code if only SNS has it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     AccessDeniedException,
     BatchEntryIdsNotDistinct,
     BatchRequestTooLong,
-    /// The queue's settings have changed. The action is retried, and returns this error only if they keep changing.
+    /// The settings of a queue or topic have changed. The action is retried, and returns this error only if they keep changing.
     ConcurrentModification,
     EmptyBatchRequest,
+    FilterPolicyLimitExceeded,
     InvalidAttributeName,
     InvalidAttributeValue,
     InvalidBatchEntryId,
@@ -25,6 +27,8 @@ pub(super) enum Kind {
     MissingAction,
     MissingAuthenticationTokenException,
     MissingRequiredParameterException,
+    NotFound,
+    ParameterValueInvalid,
     QueueDoesNotExist,
     QueueNameExists,
     ReceiptHandleIsInvalid,
@@ -33,6 +37,8 @@ pub(super) enum Kind {
     ResourceNotFoundException,
     SerializationException,
     ServiceUnavailable,
+    SubscriptionLimitExceeded,
+    TagLimitExceeded,
     TooManyEntriesInBatchRequest,
     UnknownOperationException,
     UnrecognizedClientException,
@@ -56,8 +62,20 @@ impl Kind {
         })
     }
 
+    /// The error code of SNS, if it is not the variant's name.
+    fn sns_code(self) -> Option<&'static str> {
+        match self {
+            Self::AccessDeniedException => Some("AuthorizationError"),
+            Self::InvalidParameterValueException | Self::MissingRequiredParameterException => {
+                Some("InvalidParameter")
+            }
+            Self::ResourceNotFoundException => Some("ResourceNotFound"),
+            _ => self.common_code(),
+        }
+    }
+
     /// The `__type` of the JSON protocol.
-    pub(super) fn name(self) -> String {
+    pub(crate) fn name(self) -> String {
         match self.common_code() {
             Some(_) => format!("com.amazon.coral.service#{self:?}"),
             None => format!("com.amazonaws.sqs#{self:?}"),
@@ -65,8 +83,11 @@ impl Kind {
     }
 
     /// The error code in the Query protocol; JSON clients get it too.
-    pub(super) fn code(self) -> String {
+    pub(crate) fn code(self, service: Service) -> String {
         match self {
+            _ if service == Service::Sns => {
+                self.sns_code().map_or_else(|| format!("{self:?}"), str::to_owned)
+            }
             Self::QueueDoesNotExist => "AWS.SimpleQueueService.NonExistentQueue".to_owned(),
             Self::QueueNameExists => "QueueAlreadyExists".to_owned(),
             Self::BatchEntryIdsNotDistinct
@@ -79,13 +100,17 @@ impl Kind {
         }
     }
 
-    pub(super) fn status(self) -> StatusCode {
+    pub(crate) fn status(self) -> StatusCode {
         match self {
             Self::AccessDeniedException
+            | Self::FilterPolicyLimitExceeded
             | Self::InvalidSignatureException
             | Self::MissingAuthenticationTokenException
+            | Self::SubscriptionLimitExceeded
             | Self::UnrecognizedClientException => StatusCode::FORBIDDEN,
-            Self::ReceiptHandleIsInvalid | Self::ResourceNotFoundException => StatusCode::NOT_FOUND,
+            Self::NotFound | Self::ReceiptHandleIsInvalid | Self::ResourceNotFoundException => {
+                StatusCode::NOT_FOUND
+            }
             Self::RequestEntityTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Self::ConcurrentModification | Self::ServiceUnavailable => {
                 StatusCode::SERVICE_UNAVAILABLE
@@ -94,59 +119,78 @@ impl Kind {
         }
     }
 
-    pub(super) fn with_message(self, message: impl Into<String>) -> Error {
+    pub(crate) fn with_message(self, message: impl Into<String>) -> Error {
         Error { kind: self, message: truncate_middle(message.into()) }
     }
 }
 
 /// Why an action, or an entry of a batch, failed.
 #[derive(Clone, Debug)]
-pub(super) struct Error {
-    pub(super) kind: Kind,
-    pub(super) message: String,
+pub(crate) struct Error {
+    pub(crate) kind: Kind,
+    pub(crate) message: String,
 }
 
 impl Error {
-    pub(super) fn invalid(message: impl Into<String>) -> Self {
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
         Kind::InvalidParameterValueException.with_message(message)
     }
 
-    pub(super) fn invalid_parameter_value(parameter: &str, value: &str, reason: &str) -> Self {
+    pub(crate) fn invalid_parameter_value(parameter: &str, value: &str, reason: &str) -> Self {
         Self::invalid(format!(
             "Value {value:.256} for parameter {parameter} is invalid. Reason: {reason}"
         ))
     }
 
-    pub(super) fn missing(parameter: &str) -> Self {
+    /// A wrong parameter, in the words of SNS.
+    pub(crate) fn invalid_parameter(what: impl Display) -> Self {
+        Self::invalid(format!("Invalid parameter: {what}"))
+    }
+
+    pub(crate) fn missing(parameter: &str) -> Self {
         let message = format!("The request must contain the parameter {parameter}.");
         Kind::MissingRequiredParameterException.with_message(message)
     }
 
-    pub(super) fn malformed(reason: impl Display) -> Self {
+    pub(crate) fn batch_too_long(bytes: usize, bytes_max: usize) -> Self {
+        Kind::BatchRequestTooLong.with_message(format!(
+            "Batch requests cannot be longer than {bytes_max} bytes. You have sent {bytes} bytes."
+        ))
+    }
+
+    pub(crate) fn malformed(reason: impl Display) -> Self {
         Kind::SerializationException.with_message(format!("The request cannot be read: {reason}."))
     }
 
-    pub(super) fn unsupported(message: impl Into<String>) -> Self {
+    pub(crate) fn unsupported(message: impl Into<String>) -> Self {
         Kind::UnsupportedOperation.with_message(message)
     }
 
-    pub(super) fn unknown_action(action: &str) -> Self {
+    pub(crate) fn unknown_action(action: &str) -> Self {
         let message = format!("The action {action:.256} is not valid for this endpoint.");
         Kind::UnknownOperationException.with_message(message)
     }
 
-    pub(super) fn queue_not_found() -> Self {
+    pub(crate) fn queue_not_found() -> Self {
         Kind::QueueDoesNotExist.with_message("The specified queue does not exist.")
     }
 
-    pub(super) fn resource_not_found(parameter: &str) -> Self {
+    pub(crate) fn topic_not_found() -> Self {
+        Kind::NotFound.with_message("Topic does not exist")
+    }
+
+    pub(crate) fn subscription_not_found() -> Self {
+        Kind::NotFound.with_message("Subscription does not exist")
+    }
+
+    pub(crate) fn resource_not_found(parameter: &str) -> Self {
         Kind::ResourceNotFoundException.with_message(format!(
             "The resource that you specified for the {parameter} parameter doesn't exist."
         ))
     }
 
-    pub(super) fn concurrent_modification() -> Self {
-        Kind::ConcurrentModification.with_message("The queue's settings keep changing. Try again.")
+    pub(crate) fn concurrent_modification() -> Self {
+        Kind::ConcurrentModification.with_message("The settings keep changing. Try again.")
     }
 }
 
@@ -190,6 +234,23 @@ impl From<QueueError> for Error {
                 ),
                 _ => Self::unsupported(error.to_string()),
             },
+            QueueError::TopicRefused { refusal, .. } | QueueError::Aborted(refusal) => {
+                match refusal {
+                    Refusal::NoTopic => Self::topic_not_found(),
+                    Refusal::NoSubscription => Self::subscription_not_found(),
+                    Refusal::Changed | Refusal::Exists | Refusal::NeedsChoice => {
+                        Self::concurrent_modification()
+                    }
+                    Refusal::Busy => Kind::ServiceUnavailable.with_message(error.to_string()),
+                    Refusal::TooManyFilters { .. } => {
+                        Kind::FilterPolicyLimitExceeded.with_message(error.to_string())
+                    }
+                    Refusal::TooManySubscriptions { .. } | Refusal::TooManySources { .. } => {
+                        Kind::SubscriptionLimitExceeded.with_message(error.to_string())
+                    }
+                    _ => Self::invalid_parameter(error),
+                }
+            }
             // The same error as for a full disk: SDKs retry it after a pause.
             QueueError::Full(_) | QueueError::TooOld => {
                 Kind::ServiceUnavailable.with_message(error.to_string())

@@ -1,5 +1,6 @@
-//! The SQS API's parsers, exposed for fuzzing through [`crate::fuzzing`].
+//! The parsers of SQS and SNS, exposed for fuzzing through [`crate::fuzzing`].
 
+use super::Service;
 use super::input::Value;
 use super::names::{Receipt, TokenCodec};
 use super::signature::Signature;
@@ -7,9 +8,14 @@ use crate::exchange::Request;
 use client::Handle;
 use engine::ids::ClusterId;
 
-/// The parameters of a Query call.
+/// The parameters of a Query call of SQS.
 pub fn parse_form(bytes: &[u8]) -> Result<serde_json::Value, String> {
-    super::form::parse(&[bytes]).map(to_json_value).map_err(|error| error.message)
+    super::form::parse(Service::Sqs, &[bytes]).map(to_json_value).map_err(|error| error.message)
+}
+
+/// The parameters of a call of SNS.
+pub fn parse_sns_form(bytes: &[u8]) -> Result<serde_json::Value, String> {
+    super::form::parse(Service::Sns, &[bytes]).map(to_json_value).map_err(|error| error.message)
 }
 
 /// The parameters of a JSON call.

@@ -8,13 +8,17 @@ pub(super) const ACTION: &str = "GetCallerIdentity";
 
 /// The caller's identity. Unauthenticated callers are reported as the AWS account itself, as in `SenderId`.
 pub(super) fn get_caller_identity<'a>(call: &Call<'a>) -> Output<'a> {
-    let (id, resource) = match call.caller.name.as_str() {
-        "" => (AWS_ACCOUNT_ID, "root".to_owned()),
-        name => (name, format!("user/{name}")),
-    };
+    let id = if call.caller.name.is_empty() { AWS_ACCOUNT_ID } else { &call.caller.name };
     let mut output = call.output();
-    output.text("Arn", &format!("arn:aws:iam::{AWS_ACCOUNT_ID}:{resource}"));
+    output.text("Arn", &caller_arn(call));
     output.text("UserId", id);
     output.text("Account", AWS_ACCOUNT_ID);
     output
+}
+
+pub(crate) fn caller_arn(call: &Call<'_>) -> String {
+    match call.caller.name.as_str() {
+        "" => format!("arn:aws:iam::{AWS_ACCOUNT_ID}:root"),
+        name => format!("arn:aws:iam::{AWS_ACCOUNT_ID}:user/{name}"),
+    }
 }

@@ -10,14 +10,14 @@ use std::cell::Cell;
 use std::fmt;
 use std::ops::RangeInclusive;
 
-/// The maximum number of names and values in a request; the largest valid batch has about 1,300. A long poll keeps its
+/// The maximum number of names and values in a request; the largest valid batch has about 1,600. A long poll keeps its
 /// parsed request in memory, and this bounds it to about the size of a connection's buffer.
-pub(super) const NAMES_AND_VALUES_MAX: usize = 2_048;
+pub(crate) const NAMES_AND_VALUES_MAX: usize = 2_048;
 
-pub(super) type Member<'a> = (Cow<'a, str>, Value<'a>);
+pub(crate) type Member<'a> = (Cow<'a, str>, Value<'a>);
 
 #[derive(PartialEq, Eq, Debug)]
-pub(super) enum Value<'a> {
+pub(crate) enum Value<'a> {
     Null,
     Text(Cow<'a, str>),
     List(Vec<Value<'a>>),
@@ -25,7 +25,7 @@ pub(super) enum Value<'a> {
 }
 
 impl<'a> Value<'a> {
-    pub(super) fn from_json(json: &'a [u8]) -> Result<Self> {
+    pub(crate) fn from_json(json: &'a [u8]) -> Result<Self> {
         let json = str::from_utf8(json).map_err(Error::malformed)?;
         // PHP encodes an empty map as a list.
         let json = if matches!(json, "" | "[]") { "{}" } else { json };
@@ -39,7 +39,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    pub(super) fn member(&self, name: &str) -> &Self {
+    pub(crate) fn member(&self, name: &str) -> &Self {
         let Self::Map(members) = self else { return &Value::Null };
         members.iter().find(|(key, _)| key == name).map_or(&Value::Null, |(_, value)| value)
     }
@@ -52,16 +52,16 @@ impl<'a> Value<'a> {
         }
     }
 
-    pub(super) fn text(&self, name: &str) -> Result<Option<&str>> {
+    pub(crate) fn text(&self, name: &str) -> Result<Option<&str>> {
         self.member(name).as_text(name)
     }
 
     /// The string parameter `name`; an error if it is absent or empty.
-    pub(super) fn required(&self, name: &str) -> Result<&str> {
+    pub(crate) fn required(&self, name: &str) -> Result<&str> {
         self.text(name)?.filter(|text| !text.is_empty()).ok_or_else(|| Error::missing(name))
     }
 
-    pub(super) fn number(&self, name: &str, range: RangeInclusive<u32>) -> Result<Option<u32>> {
+    pub(crate) fn number(&self, name: &str, range: RangeInclusive<u32>) -> Result<Option<u32>> {
         let Some(text) = self.text(name)? else { return Ok(None) };
         let number = text.parse().ok().filter(|number| range.contains(number));
         number.map(Some).ok_or_else(|| {
@@ -73,7 +73,7 @@ impl<'a> Value<'a> {
         })
     }
 
-    pub(super) fn list(&self, name: &str) -> Result<&[Self]> {
+    pub(crate) fn list(&self, name: &str) -> Result<&[Self]> {
         match self.member(name) {
             Self::Null => Ok(&[]),
             Self::List(items) => Ok(items),
@@ -81,11 +81,11 @@ impl<'a> Value<'a> {
         }
     }
 
-    pub(super) fn text_list(&self, name: &str) -> Result<Vec<&str>> {
+    pub(crate) fn text_list(&self, name: &str) -> Result<Vec<&str>> {
         self.list(name)?.iter().filter_map(|item| item.as_text(name).transpose()).collect()
     }
 
-    pub(super) fn map(&self, name: &str) -> Result<&[Member<'a>]> {
+    pub(crate) fn map(&self, name: &str) -> Result<&[Member<'a>]> {
         match self.member(name) {
             Self::Map(members) => Ok(members),
             Self::Null => Ok(&[]),
@@ -95,7 +95,7 @@ impl<'a> Value<'a> {
     }
 
     /// The parameter `name` as a map from strings to strings.
-    pub(super) fn pairs(&self, name: &str) -> Result<Vec<(&str, &str)>> {
+    pub(crate) fn pairs(&self, name: &str) -> Result<Vec<(&str, &str)>> {
         let members = self.map(name)?.iter();
         members.map(|(key, value)| Ok((&**key, value.as_text(key)?.unwrap_or_default()))).collect()
     }

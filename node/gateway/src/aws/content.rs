@@ -5,23 +5,31 @@
 
 use super::error::{Error, Kind, Result};
 use super::input::{Member, Value};
+use crate::exchange::{Request, header};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use client::filter::ATTRIBUTE_TYPE_PREFIX;
+use client::{Message, NewMessage, SendOptions};
+use engine::limits::OPERATION_HEADERS_MAX;
+use ring::digest::{SHA256, digest};
 use std::borrow::Cow;
 
-pub(super) const TRACE_HEADER: &str = "sqs:trace";
-pub(super) const DEDUPLICATION_HEADER: &str = "sqs:deduplication-id";
-const TYPE_PREFIX: &str = "sqs:type:";
-const ATTRIBUTES_MAX: usize = 10;
+pub(crate) const TRACE_HEADER: &str = "sqs:trace";
+pub(crate) const DEDUPLICATION_HEADER: &str = "sqs:deduplication-id";
+/// Marks a body that SQS cannot express as text. This attribute is returned even if it was not requested.
+const ENCODING_ATTRIBUTE: &str = "posthaste.encoding";
+const DEDUPLICATION_WINDOW_MILLIS: u64 = 5 * 60 * 1_000;
+/// A longer `X-Amzn-Trace-Id` is ignored, since each message of a batch would repeat it.
+const TRACE_BYTES_MAX: usize = 1_024;
 /// The maximum length of a message attribute's name or type.
 const NAME_CHARACTERS_MAX: usize = 256;
 
 /// Whether XML 1.0 allows this character.
-pub(super) fn is_xml_character(character: char) -> bool {
+pub(crate) fn is_xml_character(character: char) -> bool {
     matches!(character, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..)
 }
 
-pub(super) fn check_characters(text: &str) -> Result<()> {
+pub(crate) fn check_characters(text: &str) -> Result<()> {
     // Fast path: every forbidden character begins with a control byte or 0xef. Without an early exit the loop is
     // vectorised.
     if !text.bytes().fold(false, |found, byte| found | (byte < b' ') | (byte == 0xef)) {
@@ -35,16 +43,43 @@ pub(super) fn check_characters(text: &str) -> Result<()> {
     )))
 }
 
+/// `X-Amzn-Trace-Id` becomes the `AWSTraceHeader` of a message that has none, and has room for it beside a group.
+pub(crate) fn add_trace_header(request: &Request, message: &mut NewMessage) {
+    let trace =
+        header(request, "x-amzn-trace-id").filter(|it| (1..=TRACE_BYTES_MAX).contains(&it.len()));
+    if let Some(trace) = trace
+        && message.headers.len() + 2 <= OPERATION_HEADERS_MAX
+        && message.headers.iter().all(|(name, _)| name != TRACE_HEADER)
+    {
+        message.headers.push((TRACE_HEADER.to_owned(), trace.to_owned()));
+    }
+}
+
+/// The options of a FIFO message, whose deduplication id is the digest of its body if it has no other. Adds the header
+/// from which receivers get that id back.
+pub(crate) fn fifo_options(
+    message: &mut NewMessage,
+    group: &str,
+    id: Option<&str>,
+    deduplicates_by_group: bool,
+) -> SendOptions {
+    let id = id.map_or_else(|| hex::encode(digest(&SHA256, &message.body)), str::to_owned);
+    // No id contains a space, so the joined key is unambiguous.
+    let key = if deduplicates_by_group { format!("{group} {id}") } else { id.clone() };
+    message.headers.push((DEDUPLICATION_HEADER.to_owned(), id));
+    SendOptions::default().in_group(group).keyed(key, DEDUPLICATION_WINDOW_MILLIS)
+}
+
 /// An MD5 digest in lower-case hexadecimal digits.
-pub(super) struct Digest([u8; 32]);
+pub(crate) struct Digest([u8; 32]);
 
 impl Digest {
-    pub(super) fn of_body(body: &str) -> Self {
+    pub(crate) fn of_body(body: &str) -> Self {
         Self::new(md5::compute(body))
     }
 
     /// The digest of `attributes`, which must be sorted by name.
-    pub(super) fn from_attributes(attributes: &[Attribute<'_>]) -> Option<Self> {
+    pub(crate) fn from_attributes(attributes: &[Attribute<'_>]) -> Option<Self> {
         attributes.first()?;
         let mut md5 = md5::Context::new();
         let field = |md5: &mut md5::Context, bytes: &[u8]| {
@@ -66,23 +101,23 @@ impl Digest {
         Self(digits)
     }
 
-    pub(super) fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         str::from_utf8(&self.0).expect("digits are ASCII")
     }
 }
 
 /// A valid attribute of a message.
-pub(super) struct Attribute<'a> {
-    pub(super) name: &'a str,
-    pub(super) kind: &'a str,
+pub(crate) struct Attribute<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) kind: &'a str,
     /// The value as text, as in requests, responses and headers: base64 if it is binary.
-    pub(super) text: &'a str,
+    pub(crate) text: &'a str,
     /// The decoded value, from which digests and sizes are computed.
     value: Cow<'a, [u8]>,
 }
 
 impl<'a> Attribute<'a> {
-    pub(super) fn string(name: &'a str, text: &'a str) -> Self {
+    fn string(name: &'a str, text: &'a str) -> Self {
         Self { name, kind: "String", text, value: text.as_bytes().into() }
     }
 
@@ -122,10 +157,10 @@ impl<'a> Attribute<'a> {
     }
 
     /// The attributes of a request, sorted by name.
-    pub(super) fn from_input(members: &'a [Member<'_>]) -> Result<Vec<Self>> {
-        if members.len() > ATTRIBUTES_MAX {
+    pub(crate) fn from_input(members: &'a [Member<'_>], count_max: usize) -> Result<Vec<Self>> {
+        if members.len() > count_max {
             return Err(Error::invalid(format!(
-                "Number of message attributes [{}] exceeds the allowed maximum [{ATTRIBUTES_MAX}].",
+                "Number of message attributes [{}] exceeds the allowed maximum [{count_max}].",
                 members.len()
             )));
         }
@@ -154,36 +189,50 @@ impl<'a> Attribute<'a> {
     }
 
     /// The attribute that a header stands for, if SQS can express it.
-    pub(super) fn from_header(
+    fn from_header(
         (name, text): &'a (String, String),
         headers: &'a [(String, String)],
     ) -> Option<Self> {
-        let kind = headers.iter().find(|(key, _)| key.strip_prefix(TYPE_PREFIX) == Some(name));
+        let kind =
+            headers.iter().find(|(key, _)| key.strip_prefix(ATTRIBUTE_TYPE_PREFIX) == Some(name));
         Self::new(name, kind.map_or("String", |(_, kind)| kind), text).ok()
     }
 
-    pub(super) fn add_to(&self, headers: &mut Vec<(String, String)>) {
+    pub(crate) fn add_to(&self, headers: &mut Vec<(String, String)>) {
         headers.push((self.name.to_owned(), self.text.to_owned()));
         if self.kind != "String" {
-            headers.push(([TYPE_PREFIX, self.name].concat(), self.kind.to_owned()));
+            headers.push(([ATTRIBUTE_TYPE_PREFIX, self.name].concat(), self.kind.to_owned()));
         }
     }
 
     /// What the attribute adds to the size of its message.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.name.len() + self.kind.len() + self.value.len()
     }
 }
 
+/// A stored message as a receiver gets it: `text`, or else its body in base64, and the wanted attributes by name.
+pub(crate) fn body_and_attributes<'a>(
+    message: &'a Message,
+    text: Option<&'a str>,
+    is_wanted: impl Fn(&str) -> bool,
+) -> (Cow<'a, str>, Vec<Attribute<'a>>) {
+    let encoding = text.is_none().then(|| Attribute::string(ENCODING_ATTRIBUTE, "base64"));
+    let wanted = message.headers.iter().filter(|(name, _)| is_wanted(name));
+    let attributes = wanted.filter_map(|it| Attribute::from_header(it, &message.headers));
+    let body = text.map_or_else(|| BASE64_STANDARD.encode(&message.body).into(), Cow::Borrowed);
+    (body, sorted(encoding.into_iter().chain(attributes).collect()))
+}
+
 /// Sorts by name, and keeps the first of each name.
-pub(super) fn sorted(mut attributes: Vec<Attribute<'_>>) -> Vec<Attribute<'_>> {
+fn sorted(mut attributes: Vec<Attribute<'_>>) -> Vec<Attribute<'_>> {
     attributes.sort_by_key(|attribute| attribute.name);
     attributes.dedup_by_key(|attribute| attribute.name);
     attributes
 }
 
 /// The name of the SQS field that holds an attribute value of this data type.
-pub(super) fn value_field_name(kind: &str) -> &'static str {
+pub(crate) fn value_field_name(kind: &str) -> &'static str {
     if is_binary(kind) { "BinaryValue" } else { "StringValue" }
 }
 

@@ -1,21 +1,34 @@
 //! `AddPermission` and `RemovePermission` edit the attribute `Policy`. It grants nothing: the users' rights decide.
 
-use super::attributes::POLICY;
 use super::call::Call;
 use super::error::{Error, Result};
 use super::names::is_valid_sqs_name;
-use client::QueueSettings;
+use engine::limits::QUEUE_LABELS_BYTES_MAX;
 use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 
-pub(super) fn add(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
-    let (label, arn) = (call.input.required("Label")?, call.arn(&call.queue_name()?));
+pub(crate) const POLICY: &str = "Policy";
+
+/// Whether an attribute can hold this text as a policy of any kind.
+pub(crate) fn is_json_object(text: &str) -> bool {
+    text.len() <= QUEUE_LABELS_BYTES_MAX && serde_json::from_str::<Map<_, _>>(text).is_ok()
+}
+
+/// Adds a statement about the resource `arn`. `service` is the prefix of its actions.
+pub(crate) fn add(
+    call: &Call<'_>,
+    service: &str,
+    arn: &str,
+    attributes: &mut BTreeMap<String, String>,
+) -> Result<()> {
+    let label = call.input.required("Label")?;
     if !is_valid_sqs_name(label) {
         let rule = "Must be 1 to 80 alphanumeric characters, hyphens or underscores.";
         return Err(Error::invalid_parameter_value("Label", label, rule));
     }
     let accounts = one_or_many(call, "AWSAccountIds", |id| format!("arn:aws:iam::{id}:root"))?;
-    let actions = one_or_many(call, "Actions", |action| format!("SQS:{action}"))?;
-    let (mut policy, mut statements) = take_policy(settings);
+    let actions = one_or_many(call, "Actions", |action| format!("{service}:{action}"))?;
+    let (mut policy, mut statements) = take_policy(attributes);
     let statement = json!({
         "Sid": label, "Effect": "Allow", "Principal": {"AWS": accounts}, "Action": actions, "Resource": arn,
     });
@@ -24,23 +37,24 @@ pub(super) fn add(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
     }
     statements.push(statement);
     policy.entry("Version").or_insert("2008-10-17".into());
-    policy.entry("Id").or_insert(format!("{arn}/SQSDefaultPolicy").into());
-    store_policy(settings, policy, statements);
+    policy.entry("Id").or_insert(format!("{arn}/{service}DefaultPolicy").into());
+    store_policy(attributes, policy, statements);
     Ok(())
 }
 
-pub(super) fn remove(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
-    let (label, (policy, mut statements)) = (call.input.required("Label")?, take_policy(settings));
+pub(crate) fn remove(call: &Call<'_>, attributes: &mut BTreeMap<String, String>) -> Result<()> {
+    let (label, (policy, mut statements)) =
+        (call.input.required("Label")?, take_policy(attributes));
     let at = statements.iter().position(|statement| statement["Sid"] == label);
     statements.remove(
         at.ok_or_else(|| Error::invalid_parameter_value("Label", label, "can't find label."))?,
     );
-    store_policy(settings, policy, statements);
+    store_policy(attributes, policy, statements);
     Ok(())
 }
 
 /// A list parameter as JSON. In a policy, a single item is written without brackets.
-fn one_or_many(call: &Call<'_>, parameter: &str, spell: fn(&str) -> String) -> Result<Value> {
+fn one_or_many(call: &Call<'_>, parameter: &str, spell: impl Fn(&str) -> String) -> Result<Value> {
     match call.input.text_list(parameter)?.as_slice() {
         [] => Err(Error::missing(parameter)),
         [one] => Ok(spell(one).into()),
@@ -48,9 +62,9 @@ fn one_or_many(call: &Call<'_>, parameter: &str, spell: fn(&str) -> String) -> R
     }
 }
 
-/// Takes the policy out of the settings, and returns it and its statements separately.
-fn take_policy(settings: &mut QueueSettings) -> (Map<String, Value>, Vec<Value>) {
-    let text = settings.attributes.remove(POLICY).unwrap_or_default();
+/// Takes the policy out of the attributes, and returns it and its statements separately.
+fn take_policy(attributes: &mut BTreeMap<String, String>) -> (Map<String, Value>, Vec<Value>) {
+    let text = attributes.remove(POLICY).unwrap_or_default();
     let mut policy: Map<_, _> = serde_json::from_str(&text).unwrap_or_default();
     let statements = match policy.remove("Statement") {
         Some(Value::Array(statements)) => statements,
@@ -60,12 +74,12 @@ fn take_policy(settings: &mut QueueSettings) -> (Map<String, Value>, Vec<Value>)
 }
 
 fn store_policy(
-    settings: &mut QueueSettings,
+    attributes: &mut BTreeMap<String, String>,
     mut policy: Map<String, Value>,
     statements: Vec<Value>,
 ) {
     if !statements.is_empty() {
         policy.insert("Statement".to_owned(), statements.into());
-        settings.attributes.insert(POLICY.to_owned(), Value::from(policy).to_string());
+        attributes.insert(POLICY.to_owned(), Value::from(policy).to_string());
     }
 }

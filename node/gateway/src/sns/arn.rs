@@ -1,0 +1,64 @@
+//! The ARNs of topics and subscriptions. Their partition, region and account are not looked at.
+
+use crate::aws::error::{Error, Result};
+use crate::aws::input::Value;
+use crate::aws::names::uuid_of;
+use engine::limits::{NAME_BYTES_MAX, TOPIC_NAME_BYTES_MAX};
+use percent_encoding::percent_decode_str;
+use uuid::Uuid;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The bits of a UUID's second half that its variant leaves free.
+const ID_MASK: u64 = u64::MAX >> 2;
+
+/// The name of the topic whose ARN is in this parameter.
+pub(super) fn topic(input: &Value<'_>, parameter: &str) -> Result<String> {
+    let name = resource(parameter, required(input, parameter)?, "sns")?;
+    decode(name, TOPIC_NAME_BYTES_MAX).ok_or_else(|| Error::invalid_parameter(parameter))
+}
+
+/// The topic in `SubscriptionArn`, and the subscription's id unless the ARN was never given out.
+pub(super) fn subscription(input: &Value<'_>) -> Result<(String, Option<u64>)> {
+    let parameter = "SubscriptionArn";
+    let parts = resource(parameter, required(input, parameter)?, "sns")?.split_once(':');
+    let parsed = parts.and_then(|(topic, uuid)| {
+        Some((decode(topic, TOPIC_NAME_BYTES_MAX)?, Uuid::try_parse(uuid).ok()?))
+    });
+    let (topic, uuid) = parsed.ok_or_else(|| Error::invalid_parameter(parameter))?;
+    let id = uuid.as_u64_pair().1 & ID_MASK;
+    let is_ours = subscription_uuid(&topic, id) == uuid;
+    Ok((topic, is_ours.then_some(id)))
+}
+
+/// The name of the queue with this ARN.
+pub(super) fn queue(arn: &str) -> Option<String> {
+    decode(resource("", arn, "sqs").ok()?, NAME_BYTES_MAX)
+}
+
+/// The last element of a subscription's ARN. It holds the id, so no table is needed to find the subscription.
+pub(super) fn subscription_uuid(topic: &str, id: u64) -> Uuid {
+    uuid_of(Uuid::from_u64_pair(xxh3_64(topic.as_bytes()), id).into_bytes())
+}
+
+fn required<'a>(input: &'a Value<'_>, parameter: &str) -> Result<&'a str> {
+    let reason = "no value for required parameter";
+    let missing = || Error::invalid_parameter(format_args!("{parameter} Reason: {reason}"));
+    input.text(parameter)?.ok_or_else(missing)
+}
+
+/// What follows the account in an ARN of this service.
+fn resource<'a>(parameter: &str, arn: &'a str, service: &str) -> Result<&'a str> {
+    match Vec::from_iter(arn.splitn(6, ':'))[..] {
+        ["arn", _, named, _, _, resource] if named == service => Ok(resource),
+        [_, _, _, _, _, _] => Err(Error::invalid_parameter(parameter)),
+        ref fewer => Err(Error::invalid_parameter(format_args!(
+            "{parameter} Reason: An ARN must have at least 6 elements, not {}",
+            fewer.len()
+        ))),
+    }
+}
+
+fn decode(escaped: &str, bytes_max: usize) -> Option<String> {
+    let name = percent_decode_str(escaped).decode_utf8().ok()?;
+    ((1..=bytes_max).contains(&name.len()) && !escaped.contains(':')).then(|| name.into_owned())
+}

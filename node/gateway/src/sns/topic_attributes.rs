@@ -1,0 +1,180 @@
+//! The attributes of a topic, which are kept under their names in [`TopicSettings::attributes`].
+
+use crate::aws::call::Call;
+use crate::aws::error::{Error, Result};
+use crate::aws::names::AWS_ACCOUNT_ID;
+use crate::aws::permissions::{self, POLICY, is_json_object};
+use client::{TopicDescription, TopicSettings};
+use serde_json::json;
+
+const FIFO: &str = "FifoTopic";
+const CONTENT_DEDUPLICATION: &str = "ContentBasedDeduplication";
+const THROUGHPUT_SCOPE: &str = "FifoThroughputScope";
+const MESSAGE_SIZE: &str = "MaximumMessageSize";
+const DISPLAY_NAME: &str = "DisplayName";
+const DELIVERY_POLICY: &str = "DeliveryPolicy";
+const MESSAGE_BYTES_DEFAULT: usize = 1 << 18;
+const DISPLAY_NAME_CHARACTERS_MAX: usize = 100;
+/// The protocols whose names begin the attributes about delivery logs.
+const LOGGED_PROTOCOLS: [&str; 5] = ["Application", "Firehose", "HTTP", "Lambda", "SQS"];
+const DEFAULT_DELIVERY_POLICY: &str = r#"{"http":{"defaultHealthyRetryPolicy":{"minDelayTarget":20,"maxDelayTarget":20,"numRetries":3,"numMaxDelayRetries":0,"numNoDelayRetries":0,"numMinDelayRetries":0,"backoffFunction":"linear"},"disableSubscriptionOverrides":false}}"#;
+
+pub(super) fn is_fifo(settings: &TopicSettings) -> bool {
+    has(settings, FIFO, "true")
+}
+
+pub(super) fn deduplicates_by_content(settings: &TopicSettings) -> bool {
+    has(settings, CONTENT_DEDUPLICATION, "true")
+}
+
+pub(super) fn deduplicates_by_group(settings: &TopicSettings) -> bool {
+    has(settings, THROUGHPUT_SCOPE, "MessageGroup")
+}
+
+/// Other clients can store any text; an invalid one counts as the default.
+pub(super) fn message_bytes_max(settings: &TopicSettings) -> usize {
+    settings
+        .attributes
+        .get(MESSAGE_SIZE)
+        .and_then(|it| parse_size(it))
+        .unwrap_or(MESSAGE_BYTES_DEFAULT)
+}
+
+fn has(settings: &TopicSettings, name: &str, value: &str) -> bool {
+    settings.attributes.get(name).is_some_and(|kept| kept == value)
+}
+
+fn parse_size(text: &str) -> Option<usize> {
+    text.parse().ok().filter(|bytes| (1 << 10..=1 << 20).contains(bytes))
+}
+
+/// All attributes that are set or have a default.
+pub(super) fn read<'a>(call: &Call<'_>, topic: &'a TopicDescription) -> Vec<(&'a str, String)> {
+    let (kept, arn) = (&topic.settings.attributes, call.topic_arn(&topic.info.name));
+    let delivery_policy = kept.get(DELIVERY_POLICY).map_or(DEFAULT_DELIVERY_POLICY, |it| it);
+    let mut all = vec![
+        ("TopicArn", arn.clone()),
+        ("Owner", AWS_ACCOUNT_ID.to_owned()),
+        ("SubscriptionsConfirmed", topic.info.subscriptions.to_string()),
+        ("SubscriptionsPending", "0".to_owned()),
+        ("SubscriptionsDeleted", "0".to_owned()),
+        ("EffectiveDeliveryPolicy", delivery_policy.to_owned()),
+    ];
+    all.extend(kept.iter().map(|(name, value)| (&**name, value.clone())));
+    all.extend([(POLICY, default_policy(&arn)), (DISPLAY_NAME, String::new())]);
+    all.extend(is_fifo(&topic.settings).then(|| (CONTENT_DEDUPLICATION, "false".to_owned())));
+    // The first of each name counts.
+    all.sort_by_key(|(name, _)| *name);
+    all.dedup_by_key(|(name, _)| *name);
+    all
+}
+
+/// The settings of a new topic with the request's attributes.
+pub(super) fn initial_settings(call: &Call<'_>) -> Result<TopicSettings> {
+    let mut settings = TopicSettings::default();
+    if call.input.member("Attributes").text(FIFO)?.is_some_and(|it| it.eq_ignore_ascii_case("true"))
+    {
+        settings.attributes.insert(FIFO.to_owned(), "true".to_owned());
+    }
+    let mut pairs = call.input.pairs("Attributes")?.into_iter();
+    pairs.try_for_each(|(name, text)| write(&mut settings, name, text)).map(|()| settings)
+}
+
+/// Checks that the request's attributes would change nothing in a topic.
+pub(super) fn check_are_equal(call: &Call<'_>, topic: &TopicDescription) -> Result<()> {
+    let mut changed = topic.clone();
+    let mut pairs = call.input.pairs("Attributes")?.into_iter();
+    let written = pairs.try_for_each(|(name, text)| write(&mut changed.settings, name, text));
+    if written.is_ok() && read(call, &changed) == read(call, topic) {
+        return Ok(());
+    }
+    // An attribute that no topic may have is not reported as a conflict.
+    written.or_else(|_| initial_settings(call).map(drop))?;
+    Err(Error::invalid_parameter(
+        "Attributes Reason: Topic already exists with different attributes",
+    ))
+}
+
+pub(super) fn set(call: &Call<'_>, topic: &mut TopicDescription) -> Result<()> {
+    let [name, text] = ["AttributeName", "AttributeValue"].map(|it| call.input.text(it));
+    write(&mut topic.settings, name?.unwrap_or_default(), text?.unwrap_or_default())
+}
+
+pub(super) fn add_permission(call: &Call<'_>, topic: &mut TopicDescription) -> Result<()> {
+    let (attributes, arn) = (&mut topic.settings.attributes, call.topic_arn(&topic.info.name));
+    attributes.entry(POLICY.to_owned()).or_insert_with(|| default_policy(&arn));
+    permissions::add(call, "SNS", &arn, attributes)
+}
+
+pub(super) fn remove_permission(call: &Call<'_>, topic: &mut TopicDescription) -> Result<()> {
+    permissions::remove(call, &mut topic.settings.attributes)
+}
+
+/// Sets an attribute. An empty text removes it.
+fn write(settings: &mut TopicSettings, name: &str, text: &str) -> Result<()> {
+    let one_of =
+        |choices: [&'static str; 2]| choices.into_iter().find(|it| it.eq_ignore_ascii_case(text));
+    let provided = |is_valid: bool| is_valid.then_some(text);
+    let of_logs = LOGGED_PROTOCOLS.into_iter().find_map(|protocol| name.strip_prefix(protocol));
+    let is_fifo = is_fifo(settings);
+    let kept = match (name, of_logs) {
+        (FIFO, _) if text.eq_ignore_ascii_case(&is_fifo.to_string()) => return Ok(()),
+        (FIFO, _) => {
+            return Err(invalid_value(
+                name,
+                "The type of a topic is true or false, and never changes",
+            ));
+        }
+        (CONTENT_DEDUPLICATION, _) if !is_fifo && text.eq_ignore_ascii_case("false") => {
+            return Ok(());
+        }
+        (CONTENT_DEDUPLICATION | THROUGHPUT_SCOPE, _) if !is_fifo => {
+            return Err(invalid_value(name, "Only a FIFO topic has it"));
+        }
+        (CONTENT_DEDUPLICATION, _) => one_of(["false", "true"]),
+        (THROUGHPUT_SCOPE, _) => one_of(["Topic", "MessageGroup"]),
+        (MESSAGE_SIZE, _) => provided(parse_size(text).is_some()),
+        (DISPLAY_NAME, _) => provided(text.chars().count() <= DISPLAY_NAME_CHARACTERS_MAX),
+        (POLICY | DELIVERY_POLICY, _) => provided(is_json_object(text)),
+        ("SignatureVersion", _) => one_of(["1", "2"]),
+        ("TracingConfig", _) => one_of(["PassThrough", "Active"]),
+        ("KmsMasterKeyId", _) | (_, Some("SuccessFeedbackRoleArn" | "FailureFeedbackRoleArn")) => {
+            Some(text)
+        }
+        (_, Some("SuccessFeedbackSampleRate")) => {
+            provided(text.parse().is_ok_and(|it: u8| it <= 100))
+        }
+        _ => return Err(Error::invalid_parameter("AttributeName")),
+    };
+    match kept {
+        _ if text.is_empty() => settings.attributes.remove(name),
+        Some(kept) => settings.attributes.insert(name.to_owned(), kept.to_owned()),
+        None => return Err(invalid_value(name, &format!("Invalid value [{text:.256}]"))),
+    };
+    Ok(())
+}
+
+pub(super) fn invalid_value(name: &str, reason: &str) -> Error {
+    Error::invalid_parameter(format_args!("Attributes Reason: {name}: {reason}"))
+}
+
+/// The policy of a new topic at Amazon. Tools read it, and add their statements.
+fn default_policy(arn: &str) -> String {
+    let actions = [
+        "GetTopicAttributes",
+        "SetTopicAttributes",
+        "AddPermission",
+        "RemovePermission",
+        "DeleteTopic",
+        "Subscribe",
+        "ListSubscriptionsByTopic",
+        "Publish",
+    ];
+    let statement = json!({
+        "Sid": "__default_statement_ID", "Effect": "Allow", "Principal": {"AWS": "*"},
+        "Action": actions.map(|action| format!("SNS:{action}")), "Resource": arn,
+        "Condition": {"StringEquals": {"AWS:SourceOwner": AWS_ACCOUNT_ID}},
+    });
+    json!({"Version": "2008-10-17", "Id": "__default_policy_ID", "Statement": [statement]})
+        .to_string()
+}
