@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub mod cluster;
+mod filters;
 pub mod forms;
 pub mod forwarded;
 pub mod frames;
