@@ -45,6 +45,15 @@ fn calls_at_a_node_that_is_cut_off_take_no_effect_after_their_answer() {
     assert!(counts.answered > 20, "only {} calls were answered", counts.answered);
 }
 
+#[test]
+fn publishes_at_nodes_that_are_cut_off_reach_the_matching_queues_once() {
+    let has_cuts =
+        |it: &Scenario| it.faults.iter().any(|it| matches!(it.fault, Fault::Mute { .. }));
+    let mut scenarios = (0..200).map(Scenario::for_gateway);
+    let scenario = scenarios.find(|it| it.has_topic() && has_cuts(it)).expect("one seed in 15 is");
+    assert!(run(&scenario).counts.answered > 20);
+}
+
 /// Regression seeds: a restarted leader resumed the log's clock from the last timestamp on its disk, and the clock
 /// jumped forward later.
 #[test]

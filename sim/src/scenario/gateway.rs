@@ -41,7 +41,22 @@ impl Scenario {
         scenario.draw_bounds();
         // Keep the default limit on client connections: each gateway opens several, and cannot serve requests if one is
         // refused.
-        scenario.without_capacity_bounds().without_bounds(&["CLIENT_CONNECTIONS_MAX"])
+        let scenario =
+            scenario.without_capacity_bounds().without_bounds(&["CLIENT_CONNECTIONS_MAX"]);
+        // Keep these too: every call of SNS is valid, so none may be refused.
+        scenario.without_bounds(&[
+            "COMMAND_WORK_MAX",
+            "ENTRY_WORK_MAX",
+            "SUBSCRIPTIONS_PER_TOPIC_MAX",
+            "FILTERS_PER_TOPIC_MAX",
+        ])
+    }
+
+    /// Whether the gateway runner adds clients that publish through SNS.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_topic(&self) -> bool {
+        Stream::new(self.seed, "topic").one_in(3)
     }
 
     /// Whether this seed has a client that requests 100 MB at once, which makes the run several times as expensive.

@@ -9,7 +9,7 @@ use super::super::{process, time_servers};
 use super::context::{Context, Phase};
 use super::sdk::{ClientBehaviour, HttpApi, Sdk};
 use super::workload::Workload;
-use super::{balancer, crowd, greedy, judge};
+use super::{balancer, crowd, fan_out, greedy, judge};
 use crate::outcome::Outcome;
 use crate::scenario::Scenario;
 use crate::streams::Stream;
@@ -63,7 +63,12 @@ fn start_clients(context: &Context, scenario: &Scenario) -> Vec<NodeHandle> {
     let mut hosts = Vec::from_iter((0..count).map(host));
     let workload = Workload::new(context, scenario);
     let work = |(client, host): (u64, &NodeHandle)| host.spawn(workload.clone().run_client(client));
-    let workers = Vec::from_iter((0..).zip(&hosts).map(work));
+    let mut workers = Vec::from_iter((0..).zip(&hosts).map(work));
+    if scenario.has_topic() {
+        let publishers = host(count + 2);
+        workers.push(publishers.spawn(fan_out::run(workload.clone(), count + 2)));
+        hosts.push(publishers);
+    }
 
     let (owner, greedy) = (host(count), host(count + 1));
     let mut sdk = Sdk::new(context, count, ClientBehaviour::well_behaved(HttpApi::Plain));

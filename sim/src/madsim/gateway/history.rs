@@ -25,10 +25,27 @@ pub(super) enum TestQueue {
     DeadLetters,
     /// Drops a message after [`Limits::age_us`].
     Aging,
+    /// Gets its messages from the run's topic.
+    Subscriber(Subscriber),
+}
+
+/// The queues that subscribe to the run's topic.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Subscriber {
+    /// Takes every message, in the envelope of SNS.
+    Everything,
+    /// Its filter policy never changes.
+    Steady,
+    /// Its filter policy changes while clients publish.
+    Changing,
+}
+
+impl Subscriber {
+    pub(super) const ALL: [Self; 3] = [Self::Everything, Self::Steady, Self::Changing];
 }
 
 impl TestQueue {
-    /// All queues; each comes before its dead-letter queue.
+    /// All queues that clients send to; each comes before its dead-letter queue.
     pub(super) const ALL: [Self; 7] = [
         Self::Standard,
         Self::Purged,
@@ -48,6 +65,9 @@ impl TestQueue {
             Self::Redriven => "redriven",
             Self::DeadLetters => "dead-letters",
             Self::Aging => "aging",
+            Self::Subscriber(Subscriber::Everything) => "everything",
+            Self::Subscriber(Subscriber::Steady) => "steady",
+            Self::Subscriber(Subscriber::Changing) => "changing",
         }
     }
 
@@ -142,6 +162,28 @@ pub(super) enum Action {
     /// Sets `MaximumMessageSize`, which is too high to affect any test message, to a value unique to this call.
     SetAttribute(u64),
     Describe,
+    Topic(TopicAction),
+}
+
+/// A call of SNS. One that concerns all subscribers has the queue [`Subscriber::Everything`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum TopicAction {
+    Create,
+    /// Subscribes the call's queue, with a filter policy that passes one customer, or without any.
+    Subscribe {
+        customer: Option<u64>,
+    },
+    SetFilter {
+        subscription_arn: String,
+        customer: u64,
+    },
+    Publish(Vec<Content>),
+}
+
+impl Action {
+    pub(super) const fn stores_messages(&self) -> bool {
+        matches!(self, Self::Send(_) | Self::Topic(TopicAction::Publish(_)))
+    }
 }
 
 /// The result of a call: a response that the client does not retry.
@@ -153,6 +195,8 @@ pub(super) enum Reply {
     /// Whether each entry succeeded.
     Settled(Vec<bool>),
     Described(QueueDescription),
+    /// The subscription's ARN.
+    Subscribed(String),
     Done,
     NoQueue,
     /// The call has no effect, since its invocation id was used before.

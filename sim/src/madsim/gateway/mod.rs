@@ -4,13 +4,14 @@
 //! callers are checked using only the responses that they got. Sockets here have no send window, so a caller who does
 //! not read never blocks the gateway's writes.
 //!
-//! Next: `course` for the phases of a run, `workload` for what clients ask, `sdk` for how they ask it, `history` for
+//! Next: `course` for the phases of a run, `workload` and `fan_out` for what clients ask, `sdk` for how they ask it, `history` for
 //! what is recorded, `judge` for the rules.
 
 mod balancer;
 mod context;
 mod course;
 mod crowd;
+mod fan_out;
 mod greedy;
 mod history;
 mod http;
@@ -18,6 +19,7 @@ mod judge;
 mod plain;
 mod sdk;
 mod signature;
+mod sns;
 mod sqs;
 mod workload;
 

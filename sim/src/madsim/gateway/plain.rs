@@ -40,8 +40,8 @@ pub(super) fn request(
             ("PUT", String::new(), json!({"max_age_ms": limits.age_us / 1_000}))
         }
         Action::Describe => return Request::new("GET", path_of(queue), String::new()),
-        Action::CreateQueue | Action::DeleteQueue | Action::SetAttribute(_) => {
-            unreachable!("{action} is for SQS")
+        Action::CreateQueue | Action::DeleteQueue | Action::SetAttribute(_) | Action::Topic(_) => {
+            unreachable!("{action} is for SQS or SNS")
         }
     };
     Request::new(method, path_of(queue) + &path, body.to_string())

@@ -1,6 +1,6 @@
 //! A client that behaves as an SDK does: it keeps connections alive, and repeats a call that gets no final answer.
 //!
-//! Records every call with its attempts. Next: `sqs` and `plain` for the requests, `judge` for what the record means.
+//! Records every call with its attempts. Next: `sqs`, `sns` and `plain` for the requests, `judge` for what the record means.
 
 use super::super::world::kind;
 use super::context::Context;
@@ -9,7 +9,7 @@ use super::history::{
 };
 use super::http::{Connection, Request, Response};
 use super::sqs::Protocol;
-use super::{balancer, judge, plain, signature, sqs};
+use super::{balancer, judge, plain, signature, sns, sqs};
 use crate::lockstep::clock::EPOCH_US;
 use crate::oracle::Rule;
 use crate::real_nodes::pause::pause_us;
@@ -56,6 +56,19 @@ pub(super) struct ClientBehaviour {
 }
 
 impl ClientBehaviour {
+    pub(super) fn draw(stream: &mut Stream, dialect: HttpApi) -> Self {
+        Self {
+            dialect,
+            uses_balancer: stream.one_in(2),
+            keeps_alive: !stream.one_in(6),
+            attempts_max: stream.pick(&[1, 3, 3, 5, 5]),
+            timeout_us: stream.pick(&[300_000, 300_000, 1_200_000, 1_200_000, 7 * SECOND_US]),
+            hang_up_ppm: stream.pick(&[0, 0, 20_000, 200_000]),
+            linger_ppm: stream.pick(&[0, 0, 300_000]),
+            slow_upload_ppm: stream.pick(&[0, 0, 50_000]),
+        }
+    }
+
     /// A client that uses the load balancer, has a long timeout, and injects no faults of its own.
     pub(super) const fn well_behaved(dialect: HttpApi) -> Self {
         Self {
@@ -221,8 +234,11 @@ impl Sdk {
             let request = plain::request(call.queue, &call.action, call.invocation, limits);
             return request.with_host_of(node).with_bearer_token(pass.as_deref());
         };
-        let mut request =
-            sqs::request(protocol, call.queue, &call.action, limits).with_host_of(node);
+        let (service, request) = match &call.action {
+            Action::Topic(action) => ("sns", sns::request(call.queue, action)),
+            action => ("sqs", sqs::request(protocol, call.queue, action, limits)),
+        };
+        let mut request = request.with_host_of(node);
         if let Some(Invocation { id, is_numbered }) = call.invocation {
             request = request.header("amz-sdk-invocation-id", format!("{id:032x}"));
             if is_numbered {
@@ -236,16 +252,17 @@ impl Sdk {
             // The administrator's token also serves as the secret key for signing.
             Some(pass) => {
                 let access_key = format!("{ACCESS_KEY_PREFIX}{}", pass.user);
-                signature::sign(request, &access_key, &pass.token(), now_ms)
+                signature::sign(request, service, &access_key, &pass.token(), now_ms)
             }
-            None => signature::sign(request, "any", "any", now_ms),
+            None => signature::sign(request, service, "any", "any", now_ms),
         }
     }
 
     fn reply(&self, call: &Call, response: &Response) -> Option<Reply> {
-        let reply = match self.habits.dialect {
-            HttpApi::Sqs(protocol) => sqs::reply(protocol, &call.action, response),
-            HttpApi::Plain => plain::parse_reply(&call.action, response),
+        let reply = match (&call.action, self.habits.dialect) {
+            (Action::Topic(action), _) => sns::reply(action, response),
+            (action, HttpApi::Sqs(protocol)) => sqs::reply(protocol, action, response),
+            (action, HttpApi::Plain) => plain::parse_reply(action, response),
         };
         if reply.is_none() {
             let what =

@@ -6,9 +6,15 @@ use ring::digest::{SHA256, digest};
 use ring::hmac::{self, HMAC_SHA256, Key};
 
 /// Signs all headers and the body of a request for `/`.
-pub(super) fn sign(request: Request, access_key: &str, secret_key: &str, now_ms: u64) -> Request {
+pub(super) fn sign(
+    request: Request,
+    service: &str,
+    access_key: &str,
+    secret_key: &str,
+    now_ms: u64,
+) -> Request {
     let time = Hlc::from_millis(now_ms).to_rfc3339()[..19].replace(['-', ':'], "") + "Z";
-    let scope = format!("{}/us-east-1/sqs/aws4_request", &time[..8]);
+    let scope = format!("{}/us-east-1/{service}/aws4_request", &time[..8]);
     let mut request = request.header("x-amz-date", &time);
     request.headers.sort();
     let names = Vec::from_iter(request.headers.iter().map(|(name, _)| *name)).join(";");

@@ -8,7 +8,7 @@ use super::history::{
 use super::http::{Request, Response};
 use serde_json::{Map, Value, json};
 
-const ACCOUNT: &str = "000000000000";
+pub(super) const ACCOUNT: &str = "000000000000";
 const TESTED_QUEUE_ATTRIBUTE: &str = "MaximumMessageSize";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,6 +34,10 @@ pub(super) fn request(
     }
     let mut pairs = vec![("Action".to_owned(), name.clone())];
     flatten(&name, "", &input, &mut pairs);
+    form_request(pairs)
+}
+
+pub(super) fn form_request(pairs: Vec<(String, String)>) -> Request {
     let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish();
     Request::new("POST", "/", form).header("content-type", "application/x-www-form-urlencoded")
 }
@@ -77,6 +81,7 @@ fn action_and_parameters(queue: TestQueue, action: &Action, limits: Limits) -> (
             json!({"Attributes": {TESTED_QUEUE_ATTRIBUTE: value.to_string()}}),
         ),
         Action::Describe => ("GetQueueAttributes", json!({"AttributeNames": ["All"]})),
+        Action::Topic(_) => unreachable!("{action} is for SNS"),
     };
     (name.to_owned(), input)
 }
@@ -91,7 +96,11 @@ fn attributes(queue: TestQueue, limits: Limits) -> Value {
             json!({"RedrivePolicy": policy.to_string()})
         }
         TestQueue::Aging => unreachable!("SQS has no age limit below a minute"),
-        TestQueue::Standard | TestQueue::Purged | TestQueue::Recreated | TestQueue::DeadLetters => {
+        TestQueue::Standard
+        | TestQueue::Purged
+        | TestQueue::Recreated
+        | TestQueue::DeadLetters
+        | TestQueue::Subscriber(_) => {
             json!({})
         }
     }
@@ -156,7 +165,7 @@ pub(super) fn reply(protocol: Protocol, action: &Action, response: &Response) ->
             _ if has(&["QueueDoesNotExist", "NonExistentQueue"]) => Some(Reply::NoQueue),
             Action::Settle(_, deliveries) => (deliveries.len() == 1 && has(&STALE_HANDLE_CODES))
                 .then(|| Reply::Settled(vec![false])),
-            Action::Send(_) | Action::Receive { .. } | Action::Describe => None,
+            Action::Send(_) | Action::Receive { .. } | Action::Describe | Action::Topic(_) => None,
             Action::Purge | Action::DeleteQueue | Action::CreateQueue | Action::SetAttribute(_) => {
                 has(&["InvalidParameterValue"]).then_some(Reply::Refused)
             }
@@ -202,6 +211,7 @@ pub(super) fn reply(protocol: Protocol, action: &Action, response: &Response) ->
         Action::Purge | Action::DeleteQueue | Action::CreateQueue | Action::SetAttribute(_) => {
             Reply::Done
         }
+        Action::Topic(_) => return None,
     })
 }
 
@@ -209,11 +219,16 @@ pub(super) fn reply(protocol: Protocol, action: &Action, response: &Response) ->
 const STALE_HANDLE_CODES: [&str; 2] = ["InvalidParameterValue", "MessageNotInflight"];
 
 fn delivery(message: &Value) -> Option<Delivery> {
-    let customer = message["MessageAttributes"]["customer"]["StringValue"].as_str()?;
+    let body = message["Body"].as_str()?;
+    let envelope = serde_json::from_str::<Value>(body).ok();
+    let (body, customer) = match &envelope {
+        Some(it) => (it["Message"].as_str()?, &it["MessageAttributes"]["customer"]["Value"]),
+        None => (body, &message["MessageAttributes"]["customer"]["StringValue"]),
+    };
     let group = message["Attributes"]["MessageGroupId"].as_str();
     Some(Delivery {
         id: text(&message["MessageId"])?,
-        content: Content::parse(message["Body"].as_str()?, customer, group)?,
+        content: Content::parse(body, customer.as_str()?, group)?,
         handle: text(&message["ReceiptHandle"])?,
         receive_count: number(&message["Attributes"]["ApproximateReceiveCount"])?,
     })

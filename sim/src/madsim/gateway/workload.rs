@@ -5,7 +5,7 @@
 
 use super::context::{Context, Phase};
 use super::history::{
-    Action, Content, Delivery, Invocation, Reply, SECOND_US, SendEntry, Settlement, TestQueue,
+    Action, Content, Delivery, Invocation, Reply, SendEntry, Settlement, TestQueue,
 };
 use super::sdk::{ClientBehaviour, HttpApi, Sdk};
 use super::sqs::Protocol;
@@ -25,11 +25,11 @@ const MESSAGE_SIZE_LIMIT_MIN: u64 = 10_000;
 /// The workload settings and state that all HTTP clients of a run share.
 #[derive(Clone, Debug)]
 pub(super) struct Workload {
-    context: Context,
+    pub(super) context: Context,
     /// The queues in use; each comes before its dead-letter queue.
     queues: Vec<TestQueue>,
     /// Mean pause between two calls of a client.
-    pause_us: u64,
+    pub(super) pause_us: u64,
     /// Relative frequencies of the calls: send, receive, describe, set attribute, and purge or delete queue.
     weights: [u32; 5],
     /// Probability that a client reuses another client's invocation id, as a forked process would, in parts per
@@ -73,7 +73,7 @@ impl Workload {
         }
     }
 
-    fn next_number(&self) -> u64 {
+    pub(super) fn next_number(&self) -> u64 {
         let mut latest = lock(&self.latest);
         latest.number += 1;
         latest.number
@@ -108,25 +108,11 @@ impl Workload {
         self.context.enter(Phase::Working);
     }
 
-    /// Receives and deletes messages until each queue reports that it is empty.
+    /// Empties all queues.
     pub(super) async fn drain(&self, sdk: &mut Sdk) {
         sdk.habits.dialect = HttpApi::Sqs(Protocol::Json);
         for queue in self.queues.iter().copied() {
-            loop {
-                match sdk.call(queue, Action::Describe, None).await {
-                    Some(Reply::NoQueue) => break,
-                    Some(Reply::Described(it)) if it.total() == 0 => break,
-                    _ => {}
-                }
-                let receive = Action::Receive { max: 10, visibility_s: 2, wait_s: 0 };
-                while let Some(Reply::Received(deliveries)) =
-                    sdk.call(queue, receive.clone(), None).await
-                    && !deliveries.is_empty()
-                {
-                    sdk.call(queue, Action::Settle(Settlement::Delete, deliveries), None).await;
-                }
-                pause_us(DRAIN_PAUSE_US).await;
-            }
+            drain_queue(sdk, queue).await;
         }
         self.context.enter(Phase::Drained);
     }
@@ -139,6 +125,24 @@ impl Workload {
             pause_us(worker.stream.between(0, 2 * worker.workload.pause_us)).await;
             worker.step().await;
         }
+    }
+}
+
+/// Receives and deletes messages until the queue reports that it is empty.
+pub(super) async fn drain_queue(sdk: &mut Sdk, queue: TestQueue) {
+    loop {
+        match sdk.call(queue, Action::Describe, None).await {
+            Some(Reply::NoQueue) => break,
+            Some(Reply::Described(it)) if it.total() == 0 => break,
+            _ => {}
+        }
+        let receive = Action::Receive { max: 10, visibility_s: 2, wait_s: 0 };
+        while let Some(Reply::Received(deliveries)) = sdk.call(queue, receive.clone(), None).await
+            && !deliveries.is_empty()
+        {
+            sdk.call(queue, Action::Settle(Settlement::Delete, deliveries), None).await;
+        }
+        pause_us(DRAIN_PAUSE_US).await;
     }
 }
 
@@ -158,16 +162,8 @@ impl Worker {
         let mut stream = Stream::of(workload.context.seed, "http client", client);
         let (json, query) = (HttpApi::Sqs(Protocol::Json), HttpApi::Sqs(Protocol::Query));
         let dialect = stream.pick(&[json, json, json, query, HttpApi::Plain]);
-        let habits = ClientBehaviour {
-            dialect: if workload.queues == [TestQueue::Recreated] { json } else { dialect },
-            uses_balancer: stream.one_in(2),
-            keeps_alive: !stream.one_in(6),
-            attempts_max: stream.pick(&[1, 3, 3, 5, 5]),
-            timeout_us: stream.pick(&[300_000, 300_000, 1_200_000, 1_200_000, 7 * SECOND_US]),
-            hang_up_ppm: stream.pick(&[0, 0, 20_000, 200_000]),
-            linger_ppm: stream.pick(&[0, 0, 300_000]),
-            slow_upload_ppm: stream.pick(&[0, 0, 50_000]),
-        };
+        let dialect = if workload.queues == [TestQueue::Recreated] { json } else { dialect };
+        let habits = ClientBehaviour::draw(&mut stream, dialect);
         let sdk = Sdk::new(&workload.context, client, habits);
         let (sends_id, numbers_attempts) = (!stream.one_in(4), !stream.one_in(4));
         Self { workload, client, sdk, stream, sends_id, numbers_attempts, held: Vec::new() }

@@ -60,7 +60,7 @@ impl<'a> Effect<'a> {
         self.invocation.is_some()
             && self.is_acknowledged()
             && !self.is_first_disconnect_delayed()
-            && !(self.has_twin && matches!(self.action, Action::Send(_)))
+            && !(self.has_twin && self.action.stores_messages())
     }
 
     /// The latest time at which the call may take effect.
@@ -145,7 +145,7 @@ impl Call {
 
     fn is_first_disconnect_delayed(&self) -> bool {
         let first = &self.attempts[0];
-        matches!(self.action, Action::Send(_))
+        self.action.stores_messages()
             && self.invocation.is_some_and(|it| it.is_numbered)
             && first.end == AttemptResult::GaveUp
             && first.written_us.is_some()

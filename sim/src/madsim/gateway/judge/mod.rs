@@ -10,6 +10,7 @@
 //! | `conservation`, `counts` of messages, `visibility` of what is available | `conservation` |
 //! | `visibility` of what is hidden, `counts` of deliveries, `queue-order` | `deliveries` |
 //! | `no-late-effect` and `linearizability` of queues and attributes | `queues` |
+//! | `conservation`, `exactly-once` and `integrity` of copies from a topic | `fan_out` |
 //! | `orderly-stop`, `ready-serves`, `isolation` | `service` |
 //!
 //! Next: `effects` for when a call can take effect, `model` for what follows for a message.
@@ -17,6 +18,7 @@
 mod conservation;
 mod deliveries;
 mod effects;
+mod fan_out;
 mod model;
 mod queues;
 mod sends;
@@ -26,13 +28,18 @@ mod tests;
 
 pub(super) use service::check_served;
 
-use super::history::{FaultSummary, History};
+use super::history::{FaultSummary, History, TestQueue};
 use crate::oracle::Violation;
 use model::Model;
 
 /// Checks all rules over a whole run.
 pub(super) fn check(history: &History, conditions: &FaultSummary) -> Result<(), Violation> {
-    let model = Model::new(history, conditions);
+    let calls = history.calls.iter().cloned();
+    let (of_topic, calls): (Vec<_>, _) =
+        calls.partition(|call| matches!(call.queue, TestQueue::Subscriber(_)));
+    fan_out::check(&of_topic)?;
+    let of_queues = History { limits: history.limits, calls, probes: history.probes.clone() };
+    let model = Model::new(&of_queues, conditions);
     sends::check(&model)?;
     conservation::check(&model)?;
     deliveries::check(&model)?;

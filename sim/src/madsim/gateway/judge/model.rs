@@ -163,7 +163,11 @@ impl<'a> Model<'a> {
             }
             (Action::Purge | Action::DeleteQueue, _) => self.removals.push(effect),
             (
-                Action::Send(_) | Action::CreateQueue | Action::SetAttribute(_) | Action::Describe,
+                Action::Send(_)
+                | Action::CreateQueue
+                | Action::SetAttribute(_)
+                | Action::Describe
+                | Action::Topic(_),
                 _,
             ) => {}
         }

@@ -392,3 +392,68 @@ fn an_overloading_client_does_not_delay_other_clients() {
         run.fail(100, if is_doctored { 1_200 } else { 300 }, AttemptResult::GaveUp);
     });
 }
+
+impl Run {
+    /// A topic whose queues take everything, the customer 0, and the customer 1.
+    fn subscribe_all(&mut self) {
+        for (subscriber, customer) in Subscriber::ALL.into_iter().zip([None, Some(0), Some(1)]) {
+            let subscribe = Action::Topic(TopicAction::Subscribe { customer });
+            self.call(20, subscribe, Reply::Subscribed(String::new())).queue =
+                TestQueue::Subscriber(subscriber);
+        }
+    }
+
+    /// Publishes for the customer 0.
+    fn publish(&mut self, at_ms: u64) -> &mut Call {
+        let Delivery { id, content, .. } = delivery(1, self.queue, 0);
+        self.call(at_ms, Action::Topic(TopicAction::Publish(vec![content])), Reply::Sent(vec![id]))
+    }
+
+    fn copy_to(&mut self, subscriber: Subscriber, id: &str) {
+        let copy = Delivery { id: id.to_owned(), ..delivery(1, self.queue, 1) };
+        self.receive(9_000, &[copy]).queue = TestQueue::Subscriber(subscriber);
+    }
+}
+
+const EVERYTHING: TestQueue = TestQueue::Subscriber(Subscriber::Everything);
+
+#[test]
+fn a_publish_without_an_answer_reaches_all_matching_queues_or_none() {
+    assert_detects(EVERYTHING, Rule::Conservation, |run, is_doctored| {
+        run.subscribe_all();
+        run.publish(100).reply = None;
+        if is_doctored {
+            run.copy_to(Subscriber::Everything, "a");
+        }
+    });
+}
+
+#[test]
+fn a_publish_is_stored_twice_only_without_an_invocation_id() {
+    assert_detects(EVERYTHING, Rule::ExactlyOnce, |run, is_doctored| {
+        run.subscribe_all();
+        run.publish(200)
+            .after_hang_up(100)
+            .with_invocation(NUMBERED_INVOCATION.filter(|_| is_doctored));
+        for (everything, steady) in [("a", "b"), ("c", "d")] {
+            run.copy_to(Subscriber::Everything, everything);
+            run.copy_to(Subscriber::Steady, steady);
+        }
+    });
+}
+
+#[test]
+fn a_filter_policy_counts_only_from_its_change_on() {
+    assert_detects(EVERYTHING, Rule::Integrity, |run, is_doctored| {
+        run.subscribe_all();
+        run.publish(200);
+        let change =
+            Action::Topic(TopicAction::SetFilter { subscription_arn: String::new(), customer: 0 });
+        run.call(if is_doctored { 220 } else { 205 }, change, Reply::Done).queue =
+            TestQueue::Subscriber(Subscriber::Changing);
+        Subscriber::ALL
+            .into_iter()
+            .zip(["a", "b", "c"])
+            .for_each(|(queue, id)| run.copy_to(queue, id));
+    });
+}
