@@ -13,7 +13,8 @@ use std::time::{Duration, Instant};
 const NAME: &str = "pipeline::each_input_has_one_output_however_late_its_workers_are";
 const LEASE_MILLIS: u64 = 300;
 const STAGES: u64 = 3;
-const KILLS: u64 = 3;
+/// The inputs are spread over this many periods between two kills.
+const FEEDING_PERIODS: u32 = 4;
 
 fn setting(name: &str) -> Option<u64> {
     Some(std::env::var(name).ok()?.parse().unwrap())
@@ -80,7 +81,7 @@ async fn each_input_has_one_output_however_late_its_workers_are() {
     let (start, output) = (Instant::now(), format!("stage-{STAGES}"));
     let (mut fed, mut kills, mut beat) =
         (0, 0, tokio::time::interval(Duration::from_millis(2 * LEASE_MILLIS)));
-    let feeding = between_kills * (KILLS as u32 + 1);
+    let (feeding, mut killed_last) = (between_kills * FEEDING_PERIODS, start);
     while count(&client, &output).await < inputs || count(&client, "lost").await == 0 {
         assert!(start.elapsed() < 10 * (feeding + TEST_TIMEOUT), "the pipeline is stuck");
         beat.tick().await;
@@ -92,11 +93,11 @@ async fn each_input_has_one_output_however_late_its_workers_are() {
             client.send_many(messages.collect()).await.unwrap();
         }
         fed = due;
-        if fed < inputs && start.elapsed() > between_kills * (kills + 1) {
+        if killed_last.elapsed() > between_kills {
             let leader: NodeId = cluster.leader(&client).await;
             cluster.kill(leader);
             cluster.start_node(leader, &[]);
-            kills += 1;
+            (kills, killed_last) = (kills + 1, Instant::now());
         }
     }
     for stage in 0..STAGES {
