@@ -43,10 +43,13 @@ const BOUNDS: [(&str, u64, u64); 13] = [
 
 fn lower_bounds(seed: u64) -> LoweredBoundsGuard {
     let stream = &mut Stream::new(seed, "bounds");
-    let lowered = BOUNDS.into_iter().filter_map(|(name, low, high)| {
-        (seed.is_multiple_of(2) && stream.one_in(3)).then(|| (name, stream.between(low, high)))
-    });
-    LoweredBoundsGuard::new(Vec::from_iter(lowered))
+    let mut lowered = Vec::new();
+    for (name, low, high) in BOUNDS {
+        if seed.is_multiple_of(2) && stream.one_in(3) {
+            lowered.push((name, stream.between(low, high)));
+        }
+    }
+    LoweredBoundsGuard::new(lowered)
 }
 
 fn inquire(run: &Run, inquiry: TopicInquiry) -> Option<Outcome> {

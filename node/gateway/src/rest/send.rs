@@ -163,12 +163,13 @@ pub(super) async fn publish_batch(call: Call<'_>) -> Answer {
 }
 
 pub(super) type Messages = Vec<(NewMessage, SendOptions)>;
+type Parser<T> = fn(&[u8]) -> Result<(T, Messages), Rejection>;
 
 /// Parses a body with messages and something else, gives the messages their ids and trace headers, and reserves the
 /// memory that they take.
 pub(super) async fn read_messages<'a, T>(
     call: &Call<'a>,
-    parse: fn(&[u8]) -> Result<(T, Messages), Rejection>,
+    parse: Parser<T>,
 ) -> Result<(T, Messages, Option<SemaphorePermit<'a>>), Rejection> {
     let trace = headers::trace_headers(call.request);
     let mut parsed = call.parse(parse)?;
