@@ -4,6 +4,7 @@
 
 use super::calls::{Call, CallResult};
 use super::hosts::Subnet;
+use super::matching::is_refusal_of_lookup;
 use super::world::{SharedWorld, kind, options_with_clock};
 use crate::envelope::{self, Wrapped};
 use crate::history::Action;
@@ -178,7 +179,7 @@ impl RecordingCaller {
         let reply = end.reply().cloned();
         if let (Action::Command(command), Some(reply)) =
             (&self.shared.lock().calls[number].action, &reply)
-            && topics::is_refusal_of_lookup(command, reply)
+            && is_refusal_of_lookup(command, reply)
         {
             end = CallResult::NoEffect(format::reply(reply));
         }

@@ -9,9 +9,10 @@ use super::calls::{Call, EffectiveCommand, without_lengths};
 use crate::envelope::{self, Wrapped};
 use crate::history::Action;
 use crate::real_nodes::library::{self, is_placeholder};
-use crate::real_nodes::topics::is_refusal_of_lookup;
 use engine::hlc::Hlc;
-use engine::queue::{Action as QueueAction, Command, FilterChoice, Invalid, Outcome, Reply};
+use engine::queue::{
+    Action as QueueAction, Command, FilterChoice, Invalid, Outcome, Refusal, Reply, TopicAction,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The origin of a command that took effect in the log.
@@ -198,6 +199,21 @@ fn is_sent_by_library(EffectiveCommand { command, reply, .. }: &EffectiveCommand
         action => action == QueueAction::Touch,
     });
     is_own || is_placeholder(command) || is_refusal_of_lookup(command, reply)
+}
+
+/// Whether this is a refusal that the library may also get from a read of its own, or that makes it send the command
+/// again. A call that ends with it has had no effect, and may have left any number of such commands in the log.
+pub(super) fn is_refusal_of_lookup(command: &Command, reply: &Reply) -> bool {
+    match (Outcome::of(reply), || envelope::unwrap(command)) {
+        (Some(Outcome::PutRefused { refusal, .. }), _) => {
+            matches!(refusal, Refusal::NeedsChoice | Refusal::NoTopic)
+        }
+        (Some(Outcome::Refused(Refusal::NoTopic | Refusal::NoSubscription)), unwrap) => {
+            matches!(unwrap(), Some(Wrapped::Topic(it))
+                if matches!(it.action, TopicAction::Unsubscribe { .. } | TopicAction::Seek { .. }))
+        }
+        _ => false,
+    }
 }
 
 /// The key by which calls and log commands are matched: the command as its caller gave it, before the client library

@@ -3,11 +3,10 @@
 //! Next: `operations`, which does the same for queues.
 
 use super::operations::reply;
-use crate::envelope::{self, Wrapped};
 use client::{CallError, Client, Handle, QueueError, Stored, Subscribed, Topic};
 use engine::queue::{
-    Browsed, Command, Message, Outcome, Published, Refusal, Reply, TopicAction, TopicInquiry,
-    TopicOperation, Transaction,
+    Browsed, Message, Outcome, Published, Reply, TopicAction, TopicInquiry, TopicOperation,
+    Transaction,
 };
 
 pub(super) async fn transact(client: &Client, steps: Transaction) -> Result<Reply, CallError> {
@@ -91,19 +90,4 @@ pub(crate) async fn inquire(
         other => unreachable!("only the library sends {other:?}"),
     };
     reply(outcome, &[])
-}
-
-/// Whether this is a refusal that the library may also get from a read of its own, or that makes it send the command
-/// again. A call that ends with it has had no effect, and may have left any number of such commands in the log.
-pub(crate) fn is_refusal_of_lookup(command: &Command, reply: &Reply) -> bool {
-    match (Outcome::of(reply), || envelope::unwrap(command)) {
-        (Some(Outcome::PutRefused { refusal, .. }), _) => {
-            matches!(refusal, Refusal::NeedsChoice | Refusal::NoTopic)
-        }
-        (Some(Outcome::Refused(Refusal::NoTopic | Refusal::NoSubscription)), unwrap) => {
-            matches!(unwrap(), Some(Wrapped::Topic(it))
-                if matches!(it.action, TopicAction::Unsubscribe { .. } | TopicAction::Seek { .. }))
-        }
-        _ => false,
-    }
 }
