@@ -11,6 +11,7 @@ use crate::error::{
     CallError, ConnectError, Rejected, client_closed_error, entropy_unavailable_error,
     full_or_unexpected_error, invalid,
 };
+use crate::filter::cache::PolicyCache;
 use crate::handover::{
     CommandCall, IdempotentRequest, Payload, ReplySize, ReplyWithBodies, WaitingCaller,
 };
@@ -19,7 +20,6 @@ use crate::message::{NewMessage, check_count, encoded_bytes_max};
 use crate::options::{Cluster, Options};
 use crate::pass::Pass;
 use crate::peers::DIAL_TIMEOUT;
-use crate::topic::choice::PolicyCache;
 use crate::transient::TransientIdSupport;
 use crate::unfinished::{InFlightRequest, ResumableRequests};
 use crate::withdrawal::Withdrawal;

@@ -10,7 +10,7 @@ import sys
 import time
 
 import pytest
-from cluster import Secured, connect, until
+from cluster import Cluster, Secured, connect, until
 from manual import block, variables_of_a_client
 from proxies import SET_UPS, behind
 from support import Queue
@@ -143,8 +143,8 @@ def test_a_worker_gets_tasks_from_a_secured_node(tmp_path):
             shop.assert_each_ran_once(5, "no faults")
 
 
-def test_a_ping_is_answered_by_all_workers(cluster, tmp_path):
-    with Shop(tmp_path, cluster.url(1), OPEN + CONTROLLED, dict(os.environ)) as shop:
+def test_a_ping_is_answered_by_all_workers(tmp_path):
+    with Cluster(tmp_path) as cluster, Shop(tmp_path, cluster.url(1), OPEN + CONTROLLED, dict(os.environ)) as shop:
         shop.start()
         ping = [sys.executable, "-c", "import shop; print(*(name for it in shop.app.control.ping() for name in it))"]
         everybody = {f"celery@{log.stem}" for log in shop.logs}

@@ -5,6 +5,7 @@
 //!
 //! Next: `parse` for the grammar, `fields` for what is read of a message, `rule` for the comparisons.
 
+pub(crate) mod cache;
 mod fields;
 mod parse;
 mod rule;

@@ -2,8 +2,8 @@
 //!
 //! Next: `crate::transaction`, of which a publish is the simplest; `choice` and `pipeline` for filter policies.
 
-pub(crate) mod choice;
 mod pipeline;
+mod policies;
 
 use crate::api::Client;
 use crate::error::{client_closed_error, unexpected};

@@ -3,8 +3,8 @@
 //! The cluster refuses every publish that was chosen by outdated policies. A task follows the answers in order. At such a
 //! refusal it holds new publishes back, reads the policies, and submits the refused ones again before it lets them go on.
 
-use super::choice::Policies;
 use crate::api::{Answer, Client};
+use crate::filter::cache::Policies;
 use crate::queue::QueueError;
 use crate::transaction::{read_committed, topic_with_changed_policies};
 use engine::queue::{Published, Transaction};

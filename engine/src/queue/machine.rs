@@ -2,8 +2,8 @@
 
 use super::compat::v1::{Command, Query, Reply};
 use super::compat::{self, carrier, reorder, v1_codec};
+use super::protocol::inquiry::Inquiry;
 use super::protocol::invalid::Invalid;
-use super::protocol::operation::Inquiry;
 use super::protocol::outcome::{Outcome, Refusal};
 use super::protocol::request::{Request, RequestKind};
 use super::protocol::response::Page;

@@ -43,11 +43,13 @@ pub use compat::reorder::{
 };
 pub use compat::v1::{Command, Query, Reply};
 pub use machine::Queues;
+pub use protocol::inquiry::Inquiry;
 pub use protocol::invalid::{BadValue, Invalid};
 pub use protocol::message::{Browsed, Delivered, LeaseRef, Message, Receipt, ReceiveMode, Sent};
 pub use protocol::operation::{
-    Action, CallId, CallOptions, Inquiry, Operation, Precondition, SendOptions, Settlement,
+    Action, CallId, CallOptions, Operation, Precondition, SendOptions, Settlement,
 };
+pub use protocol::outcome::Published;
 pub use protocol::outcome::{
     Accepted, DeliveryInfo, Description, Lease, Outcome, OutcomeDetail, QueueInfo, Redrive,
     RedriveSkippedMessages, RedriveState, Refusal, Settled,
@@ -61,7 +63,6 @@ pub use protocol::topic::{
 };
 #[doc(hidden)]
 pub use protocol::topic::{TopicAction, TopicInquiry, TopicOperation, is_copy};
-pub use protocol::transaction::Published;
 #[doc(hidden)]
 pub use protocol::transaction::{FilterChoice, Put, Transaction};
 pub use protocol::views::{HeadersView, MessageView};

@@ -5,7 +5,7 @@
 
 use crate::budget::SMALL_BODY_BYTES;
 use crate::ports::Environment;
-use crate::sns::TopicCache;
+use crate::topic_cache::TopicCache;
 use crate::traffic::QueueTraffic;
 use client::{Client, ConnectError, Description, Options, Pass, QueueError};
 use engine::access::User;

@@ -7,7 +7,7 @@
 //! | for | read |
 //! |---|---|
 //! | start and stop; readiness | `service`, `lifecycle`; `reach`, `health` |
-//! | the path of a request | `listener`, `connection`, `routes`, then `aws` with `sqs` and `sns`, `rest` or [`console`] |
+//! | the path of a request | `listener`, `connection`, `routes`, then `aws_dispatch` with `sqs` and `sns`, `rest` or [`console`] |
 //! | authentication | `gateway`, `account`, `caller` |
 //! | calls whose caller may disconnect | `poll`, `receive`, `fence` |
 //! | bounds on memory | `budget`, `pool`, `traffic` |
@@ -17,6 +17,7 @@ extern crate madsim_tokio as tokio;
 
 mod account;
 mod aws;
+mod aws_dispatch;
 mod budget;
 mod caller;
 mod config;
@@ -48,6 +49,7 @@ mod routes;
 mod service;
 mod sns;
 mod sqs;
+mod topic_cache;
 #[doc(hidden)]
 pub mod topic_forms;
 mod traffic;

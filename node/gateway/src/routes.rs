@@ -8,7 +8,7 @@ use crate::guard::CrossSiteGuard;
 use crate::listener::ConnectionSlot;
 use crate::pool::MemoryReservation;
 use crate::proxy::Ingress;
-use crate::{aws, health, rest};
+use crate::{aws_dispatch, health, rest};
 use bytes::Bytes;
 use client::Withdrawal;
 use hyper::body::{Body, Incoming};
@@ -86,7 +86,7 @@ impl Routes {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         match request.uri().path() {
             // In an SQS request, `/healthz` and `/readyz` are the names of queues.
-            _ if !is_read || aws::is_aws_request(request) => None,
+            _ if !is_read || aws_dispatch::is_aws_request(request) => None,
             "/healthz" => Some(health::liveness(node).await),
             "/readyz" => Some(health::readiness(node, &resources.lifecycle).await),
             _ => None,
@@ -106,14 +106,16 @@ impl Routes {
             );
             return Err(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, reason));
         }
-        let bytes_max = match aws::is_aws_request(head) {
+        let bytes_max = match aws_dispatch::is_aws_request(head) {
             true => BODY_BYTES_MAX,
             false => rest::body_bytes_max(head.method(), head.uri().path()),
         };
         if body.size_hint().upper().is_none_or(|bytes| bytes > SMALL_BODY_BYTES as u64) {
             Box::pin(
-                self.gateway
-                    .check_header_credentials(head, aws::signing_user_name(head).as_deref()),
+                self.gateway.check_header_credentials(
+                    head,
+                    aws_dispatch::signing_user_name(head).as_deref(),
+                ),
             )
             .await?;
         }
@@ -141,11 +143,11 @@ impl Routes {
 
     /// Dispatches a request. If `read` is an error, responds with it in the format of the request's protocol.
     async fn route(&self, request: &Request, read: Result<(), Rejection>) -> Response {
-        let is_aws = aws::is_aws_request(request);
+        let is_aws = aws_dispatch::is_aws_request(request);
         let admitted = read.and_then(|()| self.guard.check(request, is_aws));
         if is_aws {
             let admitted = admitted.and_then(|()| self.gateway.check_not_removed());
-            return aws::answer(&self.gateway, request, admitted).await;
+            return aws_dispatch::answer(&self.gateway, request, admitted).await;
         }
         let answer = async {
             admitted?;

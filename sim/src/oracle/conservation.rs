@@ -248,8 +248,9 @@ impl Ledger {
         if is_spent && limits.dead_letter.is_none() && just_freed.is_some() {
             return Ok(());
         }
-        let used = self.leased_at.get(&account.seat.0).copied().unwrap_or_default();
-        let abandoned = departure.abandon_after_millis.map(|millis| used.after_millis(millis));
+        let abandoned = departure.abandon_after_millis.map(|(millis, queue)| {
+            self.leased_at.get(&queue).copied().unwrap_or_default().after_millis(millis)
+        });
         let has_ended =
             [departure.expires, abandoned].into_iter().flatten().any(|at| at <= self.now);
         if has_ended && account.state != State::Leased {

@@ -5,8 +5,7 @@
 
 use super::message::{LeaseRef, Message, ReceiveMode};
 use super::settings::QueueSettings;
-use super::topic::TopicInquiry;
-use crate::ids::{LogIndex, Position};
+use crate::ids::LogIndex;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -236,34 +235,4 @@ pub enum Settlement {
         /// How long to hide the message, counted from now; at most 12 h.
         millis: u64,
     },
-}
-
-/// A read-only request that is answered with an [`Outcome`](crate::queue::Outcome). It is not written to the log.
-#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-#[non_exhaustive]
-pub enum Inquiry {
-    /// Gives [`Outcome::Described`](crate::queue::Outcome::Described), or
-    /// [`Refusal::NoQueue`](crate::queue::Refusal::NoQueue). Allowed for users with any right to the queue, and for
-    /// observers.
-    Describe {
-        /// The queue's name.
-        queue: String,
-    },
-    /// Gives [`Outcome::Leases`](crate::queue::Outcome::Leases). Allowed for users who may receive from the queue or
-    /// manage it.
-    Leases {
-        /// The queue's name.
-        queue: String,
-        /// The positions of messages, as in their receipts; any beyond the first 4,096 are ignored.
-        positions: Vec<Position>,
-    },
-    /// Like `Describe`, with [`OutcomeDetail`](crate::queue::OutcomeDetail)s. Since level 8.
-    #[doc(hidden)]
-    DescribeInDetail {
-        /// The queue's name.
-        queue: String,
-    },
-    /// A read of topics. Since level 8.
-    #[doc(hidden)]
-    Topics(TopicInquiry),
 }

@@ -8,9 +8,10 @@
 //!
 //! An operation's options are encoded in the precondition's field, under a tag that older builds refuse.
 
+use super::inquiry::Inquiry;
 use super::invalid::Invalid;
 use super::operation::{
-    Action, CallId, CallOptions, Inquiry, Operation, Precondition, SendOptions, Settlement,
+    Action, CallId, CallOptions, Operation, Precondition, SendOptions, Settlement,
 };
 use super::outcome::Description;
 use super::request::{

@@ -4,7 +4,6 @@ use super::invalid::BadValue;
 use super::message::{Delivered, Sent};
 use super::settings::{QueueSettings, Retention, Setting};
 use super::topic::{Filter, Origin, Subscription, TopicDescription, TopicInfo};
-use super::transaction::Published;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId};
 use crate::usage::LimitReached;
@@ -256,6 +255,25 @@ pub struct Accepted {
     pub id: MessageId,
     /// The message's receipt, and whether it was a duplicate by id or deduplication key.
     pub sent: Sent,
+}
+
+/// The outcome for one message of a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct Published {
+    /// The id and receipt, and whether the message was a duplicate.
+    pub accepted: Accepted,
+    /// The number of queues that got the message; 0 for a duplicate.
+    pub copies: u32,
+}
+
+impl Published {
+    /// The outcome with these fields.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(accepted: Accepted, copies: u32) -> Self {
+        Self { accepted, copies }
+    }
 }
 
 /// A delivered message, with the times of its send and its first delivery.

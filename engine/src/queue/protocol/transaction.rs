@@ -11,7 +11,6 @@
 use super::invalid::{BadValue, Invalid};
 use super::message::{LeaseRef, Message};
 use super::operation::{CallId, Precondition, SendOptions, Settlement};
-use super::outcome::Accepted;
 use super::request::{MessageWithOptions, check_settlement};
 use super::topic::{SUBJECT_HEADER, check_topic_name};
 use super::views::headers_of;
@@ -67,16 +66,6 @@ pub struct FilterChoice {
     pub chosen: Vec<u64>,
 }
 
-/// The outcome for one message of a transaction.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
-#[non_exhaustive]
-pub struct Published {
-    /// The id and receipt, and whether the message was a duplicate.
-    pub accepted: Accepted,
-    /// The number of queues that got the message; 0 for a duplicate.
-    pub copies: u32,
-}
-
 /// A qualifier of a put. The list can grow.
 #[derive(Encode, Decode)]
 enum Term {
@@ -100,15 +89,6 @@ pub(crate) struct PutView<'a> {
     pub(crate) encoded: &'a [u8],
     pub(crate) precondition: Precondition,
     pub(crate) publish: Option<FilterChoice>,
-}
-
-impl Published {
-    /// The outcome with these fields.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn new(accepted: Accepted, copies: u32) -> Self {
-        Self { accepted, copies }
-    }
 }
 
 impl FilterChoice {

@@ -93,3 +93,9 @@ pub(crate) fn attempts_shift(features: Features) -> u32 {
 
 /// The bit of the attempts field that says that an `Extension` follows. Only in version 7.
 pub(crate) const HAS_EXTENSION: u32 = 0b1000;
+
+/// No counter reaches this in a cluster's lifetime. A greater value means a damaged snapshot, so restored counters
+/// cannot overflow.
+pub(super) const COUNTER_MAX: u64 = 1 << 62;
+/// An upper bound on restored stamps. No clock reaches it, and it leaves room for greater stamps after a restore.
+pub(super) const STAMP_MAX: u64 = 1 << 62;

@@ -3,7 +3,9 @@
 mod digest;
 mod format;
 mod invariants;
+mod previous_message;
 mod read;
+mod read_topics;
 mod restore;
 mod write;
 

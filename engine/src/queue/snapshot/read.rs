@@ -2,16 +2,16 @@
 //! invariants.
 //! Next: `format`, and `restore` for the caller.
 
-mod topics;
-
 use super::format::{
-    FLAG_ENTRY_CHANGED, FLAG_HAS_ATTEMPTS, FLAG_IN_DEDUP_WINDOW, FLAG_LEASE_OR_DELAY_CHANGED,
-    FLAG_LEN_CHANGED, FLAG_QUEUE_CHANGED, HAS_EXTENSION, STATE_MASK, VERSION,
-    VERSION_WITH_IDEMPOTENT_CALLS, VERSION_WITH_OPERATIONS, VERSION_WITH_PER_QUEUE_IDS,
-    attempts_shift,
+    COUNTER_MAX, FLAG_ENTRY_CHANGED, FLAG_HAS_ATTEMPTS, FLAG_IN_DEDUP_WINDOW,
+    FLAG_LEASE_OR_DELAY_CHANGED, FLAG_LEN_CHANGED, FLAG_QUEUE_CHANGED, HAS_EXTENSION, STAMP_MAX,
+    STATE_MASK, VERSION, VERSION_WITH_IDEMPOTENT_CALLS, VERSION_WITH_OPERATIONS,
+    VERSION_WITH_PER_QUEUE_IDS, attempts_shift,
 };
+use super::previous_message::PreviousMessage;
+use super::read_topics;
 use crate::hlc::Hlc;
-use crate::ids::{LeaseToken, LogIndex, Position, Term};
+use crate::ids::{LeaseToken, LogIndex, Position};
 use crate::limits;
 use crate::queue::compat::reorder::queue_of_buffer;
 use crate::queue::protocol::message::Receipt;
@@ -19,26 +19,18 @@ use crate::queue::protocol::settings::{Retention, Setting};
 use crate::queue::state::State;
 use crate::queue::state::meta::{QueueHistory, QueueMeta};
 use crate::queue::state::subscribers::TopicCounters;
-use crate::queue::store::entries::ENTRY_BYTES_MAX;
 use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable};
+use crate::queue::store::extension::{Extension, Role};
 use crate::queue::store::holds::LeaseOrDelay;
 use crate::queue::store::key::{IdScope, MessageKey, PerQueueIdParams};
 use crate::queue::store::message::{
     ATTEMPTS_MAX, DeadLetter, MessageState, NO_SLOT, OptionalMessageFields, QueueId, QueuedMessage,
     Slot,
 };
-use crate::queue::store::messages::copies::{Extension, Role};
 use crate::state_machine::{CommandContext, RestoreError, SnapshotReader};
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bincode::BorrowDecode;
-
-/// No counter reaches this in a cluster's lifetime. A greater value means a damaged snapshot, so restored counters
-/// cannot overflow.
-const COUNTER_MAX: u64 = 1 << 62;
-/// An upper bound on restored stamps. No clock reaches it, and it leaves room for greater stamps after a restore.
-const STAMP_MAX: u64 = 1 << 62;
 
 pub(super) const INCONSISTENT_MESSAGE_ERROR: &str =
     "a message's state fits neither its attempts nor its place";
@@ -69,26 +61,6 @@ pub(super) struct RestoredQueue<'a> {
     retention: Retention,
     meta: Option<QueueMeta>,
     history: Option<QueueHistory>,
-}
-
-/// The state carried from one message to the next: the base for deltas and omitted fields.
-#[derive(Default, Debug)]
-pub(super) struct PreviousMessage {
-    receipt: Receipt,
-    queue: QueueId,
-    len: u32,
-    hold: (Hlc, LeaseToken),
-    is_remembered: bool,
-    /// Dead letters that are not linked into their queues yet, by queue and position in it.
-    pub(super) letters: BTreeMap<(QueueId, Position), Slot>,
-    /// For each queue, the first and last slot of a linked list (through `next`) of its messages, excluding dead
-    /// letters.
-    pub(super) chains: Vec<(Slot, Slot)>,
-    /// The end offset of the previous queued message in its entry.
-    end: u32,
-    /// For each log entry that holds relocated bodies, the index of its record in `Messages`.
-    pub(super) moved_to: BTreeMap<LogIndex, u32>,
-    publications: topics::EntryPublications,
 }
 
 impl State {
@@ -180,7 +152,7 @@ impl State {
             == meta.as_ref().and_then(QueueMeta::abandon_after_millis).is_some();
         reader.check(is_timed, "a queue's settings contradict each other")?;
         let counters = match meta.as_ref().filter(|_| is_topic) {
-            Some(meta) => topics::read_counters(reader, meta, &retention)?,
+            Some(meta) => read_topics::read_counters(reader, meta, &retention)?,
             None => None,
         };
         Ok(RestoredQueue {
@@ -300,7 +272,7 @@ impl State {
                 as u32,
         };
         let extension = match self.features.calls && attempts & HAS_EXTENSION != 0 {
-            true => topics::read_extension(reader)?,
+            true => read_topics::read_extension(reader)?,
             false => Extension::default(),
         };
         let letter = match attempts & 1 {
@@ -528,41 +500,4 @@ fn read_retention(reader: &mut SnapshotReader<'_>) -> Result<Retention, RestoreE
     let dead_letter = reader.text("a dead-letter queue's name")?;
     let dead_letter = (!dead_letter.is_empty()).then(|| dead_letter.into());
     Ok(Retention { max_age_millis, max_bytes, max_messages, max_deliveries, dead_letter })
-}
-
-impl PreviousMessage {
-    /// Reads the next message's receipt.
-    fn read_receipt(
-        &mut self,
-        reader: &mut SnapshotReader<'_>,
-        is_new_entry: bool,
-    ) -> Result<(), RestoreError> {
-        let Receipt { position: Position { index, offset }, term, stamp } = &mut self.receipt;
-        if is_new_entry {
-            let step = reader.number(COUNTER_MAX - index.0, "an entry's index")?;
-            reader.check(step > 0, "entries are not in log order")?;
-            *index = LogIndex(index.0 + step);
-            *term = Term(term.0 + reader.number(COUNTER_MAX - term.0, "an entry's term")?);
-            *stamp = Hlc(stamp.0 + reader.number(STAMP_MAX - stamp.0, "an entry's stamp")?);
-            *offset = reader.number(u64::from(u32::MAX), "a message's offset")? as u32;
-            self.end = 0;
-            return Ok(());
-        }
-        reader.check(*index != LogIndex::ZERO, "the first message has no entry")?;
-        let step = reader.number(u64::from(u32::MAX - *offset), "a message's offset")? as u32;
-        reader.check(step > 0, "messages of an entry are not in their order")?;
-        *offset += step;
-        Ok(())
-    }
-
-    /// Validates the byte range of a queued message and records its end.
-    fn check_message_range(&mut self, reader: &SnapshotReader<'_>) -> Result<(), RestoreError> {
-        self.check_is_before_copies(reader)?;
-        let offset = self.receipt.position.offset;
-        reader.check(self.len > 0, "a message is empty")?;
-        reader.check(offset >= self.end, "messages of an entry overlap")?;
-        let end = offset.checked_add(self.len).filter(|end| *end < ENTRY_BYTES_MAX);
-        self.end = end.ok_or_else(|| reader.damaged("a message ends beyond its entry"))?;
-        Ok(())
-    }
 }

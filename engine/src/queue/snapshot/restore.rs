@@ -2,9 +2,8 @@
 //!
 //! This module sequences the stages. No step takes time in proportion to the state. Next: `read` for what a step reads.
 
-use super::read::{
-    HeaderCounts, INCONSISTENT_MESSAGE_ERROR, MESSAGE_BYTES_MAX, PreviousMessage, read_record,
-};
+use super::previous_message::PreviousMessage;
+use super::read::{HeaderCounts, INCONSISTENT_MESSAGE_ERROR, MESSAGE_BYTES_MAX, read_record};
 use crate::hlc::Hlc;
 use crate::ids::Position;
 use crate::limits::PREFETCH_MAX;

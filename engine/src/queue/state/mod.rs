@@ -18,13 +18,14 @@ pub(crate) mod quotas;
 pub(crate) mod send_keys;
 pub(crate) mod subscribers;
 pub(crate) mod subscriptions;
+mod urgency;
 
 use super::features::Features;
+use super::store::extension::Sharing;
 use super::store::garbage::Garbage;
 use super::store::key::IdScope;
 use super::store::message::{QueueId, QueuedMessage, Slot};
 use super::store::messages::Messages;
-use super::store::messages::copies::Sharing;
 use super::store::slab::StateVersion;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};

@@ -5,13 +5,12 @@
 //! available before the cursor keeps its place, and is noted as *returned*. Does not depend on the current time.
 //! Next: `leases` for when messages return, `verbs::settle` for messages from another queue.
 
-mod urgency;
-
 use super::cursor::{Cursor, MessageFilter};
 use super::drops::DropDeadline;
 use super::groups::{GroupMemberKey, Groups};
 use super::meta::{QueueHistory, QueueMeta, SortKey, Timer};
 use super::subscribers::Topic;
+use super::urgency::{KeptIndexes, UrgencyIndex};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position};
 use crate::queue::compat::reorder;
@@ -24,7 +23,6 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use core::ops::Bound;
-use urgency::UrgencyIndex;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// One in this many messages is in the browse index.
@@ -676,5 +674,38 @@ impl Queue {
         assert!(bytes == self.bytes, "counts_agree");
         assert!(browse_index.next().is_none(), "milestones_are_in_the_list");
         unremembered
+    }
+
+    fn kept_indexes(&self) -> KeptIndexes {
+        KeptIndexes {
+            priority: self.kind == QueueKind::Ordinary && self.groups.is_none(),
+            expiry: self.kind != QueueKind::ReorderBuffer,
+        }
+    }
+
+    /// Indexes a message that has just entered this queue.
+    #[inline(never)]
+    pub(crate) fn index_extension(&mut self, messages: &Messages, slot: Slot) {
+        self.urgency.insert(self.kept_indexes(), messages, slot);
+    }
+
+    /// Updates the indexes after a message has changed its state.
+    #[inline(never)]
+    pub(crate) fn reindex_urgency(&mut self, messages: &Messages, slot: Slot) {
+        self.urgency.update(self.kept_indexes(), messages, slot, messages[slot].state());
+    }
+
+    /// Removes a message from the indexes, before it leaves this queue or its urgency changes.
+    #[inline(never)]
+    pub(crate) fn unindex_extension(&mut self, messages: &Messages, slot: Slot) {
+        self.urgency.remove(self.kept_indexes(), messages, slot);
+    }
+
+    pub(crate) fn check_urgency_index(&self, messages: &Messages) {
+        let mut rebuilt = UrgencyIndex::default();
+        for slot in self.messages_after(messages, None).filter(|it| messages.may_be_extended(*it)) {
+            rebuilt.insert(self.kept_indexes(), messages, slot);
+        }
+        assert!(rebuilt == self.urgency, "priorities_and_expiries_are_indexed");
     }
 }

@@ -16,9 +16,10 @@
 //!
 //! A relocated body costs 8 more bytes, allocated for its whole chunk of 1,024 messages.
 
-pub(crate) mod copies;
+mod copies;
 
 use super::entries::LogEntryInfo;
+use super::extension::{Sharing, Urgency};
 use super::garbage::Garbage;
 use super::key::MessageKey;
 use super::message::{
@@ -34,7 +35,6 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
-use copies::{Sharing, Urgency};
 use core::ops::{Index, IndexMut, Range};
 
 /// A message's key and log position, kept for as long as its id is known.

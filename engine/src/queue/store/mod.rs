@@ -3,6 +3,7 @@
 pub(crate) mod deadlines;
 pub(crate) mod entries;
 pub(crate) mod expiring;
+pub(crate) mod extension;
 mod extras;
 pub(crate) mod garbage;
 pub(crate) mod holds;

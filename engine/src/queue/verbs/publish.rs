@@ -4,10 +4,11 @@
 use super::route::{Match, Route};
 use crate::ids::{MessageId, Position};
 use crate::queue::protocol::message::Sent;
-use crate::queue::protocol::transaction::{Published, PutView};
+use crate::queue::protocol::outcome::Published;
+use crate::queue::protocol::transaction::PutView;
 use crate::queue::state::State;
+use crate::queue::store::extension::{CopyOf, Sharing, Urgency};
 use crate::queue::store::message::{DeadLetter, QueueId, Slot};
-use crate::queue::store::messages::copies::{CopyOf, Sharing, Urgency};
 use crate::state_machine::CommandContext;
 use alloc::sync::Arc;
 use hashbrown::hash_table::Entry;

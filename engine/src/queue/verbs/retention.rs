@@ -13,8 +13,8 @@ use crate::limits::bounds::{CORRECTED_PER_STEP_MAX, DROPS_PER_ENTRY_MAX};
 use crate::queue::protocol::settings::Retention;
 use crate::queue::state::State;
 use crate::queue::state::drops::DropDeadline;
+use crate::queue::store::extension::Urgency;
 use crate::queue::store::message::{QueueId, Slot};
-use crate::queue::store::messages::copies::Urgency;
 use alloc::string::String;
 use alloc::vec::Vec;
 

@@ -3,6 +3,7 @@
 //! Only leaders check them, before a command enters the log. Messages are parsed with [`MessageView`], so the check
 //! sees the same sender as receivers do. Next: `crate::access` for users.
 
+mod send;
 mod topics;
 
 use crate::access::{Denied, Right, User};
@@ -10,10 +11,10 @@ use crate::limits;
 use crate::queue::compat::reorder::public_name;
 use crate::queue::compat::v1::Query;
 use crate::queue::compat::{self, noop};
-use crate::queue::protocol::operation::Inquiry;
+use crate::queue::protocol::inquiry::Inquiry;
 use crate::queue::protocol::request::RequestKind;
 use crate::queue::protocol::views::MessageView;
-use alloc::format;
+use send::check_send;
 
 /// Checks that a user may issue a command. An undecodable command passes here; validation rejects it.
 pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
@@ -48,29 +49,6 @@ pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
         .into_iter()
         .chain(destination)
         .try_for_each(|name| user.check(Right::Manage, public_name(name)))
-}
-
-fn check_send<'a>(
-    user: &User,
-    messages: impl Iterator<Item = MessageView<'a>>,
-) -> Result<(), Denied> {
-    let mut checked = None;
-    for message in messages {
-        let addresses = (message.from, message.to);
-        // Consecutive messages usually have the same sender and queue, so check only when these change.
-        if checked != Some(addresses) {
-            let [from, to] = [message.from, message.to].map(str::from_utf8);
-            let (Ok(from), Ok(to)) = (from, to) else { return Ok(()) };
-            // Every user may delete from this queue, so it must not hold messages.
-            if noop::is_reserved_queue_name(to) {
-                return Err(user.denied(&format!("send to `{to}`, nor may anybody else")));
-            }
-            user.check(Right::Send, public_name(to))?;
-            user.check_sender(from)?;
-            checked = Some(addresses);
-        }
-    }
-    Ok(())
 }
 
 fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {

@@ -6,9 +6,9 @@
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 use crate::queue::state::State;
+use crate::queue::store::extension::{CopyOf, Urgency};
 use crate::queue::store::holds::LeaseOrDelay;
 use crate::queue::store::message::{DeadLetter, MessageState, QueueId, QueuedMessage, Slot};
-use crate::queue::store::messages::copies::{CopyOf, Urgency};
 
 impl State {
     /// Appends a message that was just sent.

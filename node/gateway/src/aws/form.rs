@@ -20,7 +20,7 @@ struct ParameterTree<'a> {
 }
 
 /// Reads the parameters of all these forms.
-pub(super) fn parse<'a>(service: Service, forms: &[&'a [u8]]) -> Result<Value<'a>> {
+pub(crate) fn parse<'a>(service: Service, forms: &[&'a [u8]]) -> Result<Value<'a>> {
     let (mut root, mut nodes) = (ParameterTree::default(), 0);
     for form in forms {
         // The form parser would replace invalid UTF-8, and so change a message.

@@ -4,10 +4,10 @@ use super::call::Call;
 use super::names::AWS_ACCOUNT_ID;
 use super::output::Output;
 
-pub(super) const ACTION: &str = "GetCallerIdentity";
+pub(crate) const ACTION: &str = "GetCallerIdentity";
 
 /// The caller's identity. Unauthenticated callers are reported as the AWS account itself, as in `SenderId`.
-pub(super) fn get_caller_identity<'a>(call: &Call<'a>) -> Output<'a> {
+pub(crate) fn get_caller_identity<'a>(call: &Call<'a>) -> Output<'a> {
     let id = if call.caller.name.is_empty() { AWS_ACCOUNT_ID } else { &call.caller.name };
     let mut output = call.output();
     output.text("Arn", &caller_arn(call));

@@ -44,6 +44,11 @@ pub(crate) fn uuid_of(random: [u8; 16]) -> Uuid {
     Builder::from_random_bytes(random).into_uuid()
 }
 
+/// The last element of a subscription's ARN. It holds the id, so no table is needed to find the subscription.
+pub(crate) fn subscription_uuid(topic: &str, id: u64) -> Uuid {
+    uuid_of(Uuid::from_u64_pair(xxh3_64(topic.as_bytes()), id).into_bytes())
+}
+
 /// The SQS sequence number of a message: twenty digits that increase with its position in the log.
 pub(crate) fn sequence_number(Position { index, offset }: Position) -> String {
     let entry = u128::from(index.0) * limits::RECORD_PAYLOAD_BYTES_MAX as u128;

@@ -2,11 +2,10 @@
 
 use crate::aws::error::{Error, Result};
 use crate::aws::input::Value;
-use crate::aws::names::uuid_of;
+use crate::aws::names::subscription_uuid;
 use engine::limits::{NAME_BYTES_MAX, TOPIC_NAME_BYTES_MAX};
 use percent_encoding::percent_decode_str;
 use uuid::Uuid;
-use xxhash_rust::xxh3::xxh3_64;
 
 /// The bits of a UUID's second half that its variant leaves free.
 const ID_MASK: u64 = u64::MAX >> 2;
@@ -33,11 +32,6 @@ pub(super) fn subscription(input: &Value<'_>) -> Result<(String, Option<u64>)> {
 /// The name of the queue with this ARN.
 pub(super) fn queue(arn: &str) -> Option<String> {
     decode(resource("", arn, "sqs").ok()?, NAME_BYTES_MAX)
-}
-
-/// The last element of a subscription's ARN. It holds the id, so no table is needed to find the subscription.
-pub(super) fn subscription_uuid(topic: &str, id: u64) -> Uuid {
-    uuid_of(Uuid::from_u64_pair(xxh3_64(topic.as_bytes()), id).into_bytes())
 }
 
 fn required<'a>(input: &'a Value<'_>, parameter: &str) -> Result<&'a str> {

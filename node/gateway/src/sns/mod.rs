@@ -1,19 +1,15 @@
 //! The actions of Amazon SNS, with queues as the only subscribers. See docs/guide/sns.md.
 //!
 //! Only translates requests: topics and subscriptions are the engine's, and the client library evaluates filter
-//! policies. Never connects to an endpoint. Next: `publish` and `envelope` for the path of a message.
+//! policies. Never connects to an endpoint. Next: `publish` and `aws::envelope` for the path of a message.
 
 mod arn;
-mod envelope;
 mod listing;
 mod publish;
 mod subscription_attributes;
 mod subscriptions;
 mod topic_attributes;
 mod topics;
-
-pub(crate) use envelope::wrap;
-pub(crate) use publish::TopicCache;
 
 use crate::aws::call::Call;
 use crate::aws::error::{Error, Result};

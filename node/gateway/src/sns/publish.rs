@@ -1,37 +1,20 @@
 //! `Publish` and `PublishBatch`: the valid entries go into the log as one transaction.
 
-use super::{arn, envelope, topic_attributes, topics};
+use super::{arn, topic_attributes, topics};
 use crate::aws::call::Call;
 use crate::aws::content::{Attribute, add_trace_header, fifo_options};
+use crate::aws::envelope;
 use crate::aws::error::{Error, Kind, Result};
 use crate::aws::input::Value;
 use crate::aws::invocation::{Invocation, store_under_fresh_ids};
 use crate::aws::names::{check_id, sequence_number};
 use crate::aws::output::Output;
+use crate::topic_cache::PublishRules;
 use client::{Accepted, NewMessage, Precondition, QueueError, SendOptions, TopicDescription};
-use engine::limits::bounds::gateway::DESCRIPTION_CACHE_BYTES_MAX;
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 
 /// With their types they take 60 of a message's 64 headers.
 const ATTRIBUTES_MAX: usize = 30;
 const SUBJECT_CHARACTERS_MAX: usize = 100;
-/// The most memory of one topic in a [`TopicCache`].
-const CACHED_TOPIC_BYTES: usize = 512;
-
-/// The rules of the topics to which one user has published. They may be stale; see [`Call::run_with_settings`].
-#[derive(Default)]
-pub(crate) struct TopicCache(RefCell<BTreeMap<String, PublishRules>>);
-
-/// The rules for validating and deduplicating publishes, derived from the topic's settings.
-#[derive(Clone, Copy)]
-struct PublishRules {
-    revision: u64,
-    is_fifo: bool,
-    deduplicates_by_content: bool,
-    deduplicates_by_group: bool,
-    bytes_max: usize,
-}
 
 pub(super) async fn publish<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     let has_target =
@@ -104,20 +87,6 @@ async fn store(
     let published =
         call.caller.client.topic(topic).provided(precondition).publish_many(messages).await?;
     Ok(published.into_iter().map(|it| it.accepted).collect())
-}
-
-impl TopicCache {
-    fn find(&self, topic: &str) -> Option<PublishRules> {
-        self.0.borrow().get(topic).copied()
-    }
-
-    fn insert(&self, topic: &str, rules: PublishRules) {
-        let mut all = self.0.borrow_mut();
-        if DESCRIPTION_CACHE_BYTES_MAX.is_exceeded_by((all.len() + 1) * CACHED_TOPIC_BYTES) {
-            all.clear();
-        }
-        all.insert(topic.to_owned(), rules);
-    }
 }
 
 impl PublishRules {

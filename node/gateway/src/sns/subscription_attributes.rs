@@ -10,6 +10,7 @@ use crate::aws::error::{Error, Result};
 use crate::aws::identity::caller_arn;
 use crate::aws::input::Value;
 use crate::aws::names::AWS_ACCOUNT_ID;
+use crate::aws::names::subscription_uuid;
 use crate::aws::permissions::is_json_object;
 use client::filter::Policy;
 use client::{Filter, FilterScope, Subscription, SubscriptionSettings, Target};
@@ -27,7 +28,7 @@ const BODY_SCOPE: &str = "MessageBody";
 const ATTRIBUTES_SCOPE: &str = "MessageAttributes";
 
 pub(super) fn subscription_arn(call: &Call<'_>, topic: &str, id: u64) -> String {
-    format!("{}:{}", call.topic_arn(topic), arn::subscription_uuid(topic, id))
+    format!("{}:{}", call.topic_arn(topic), subscription_uuid(topic, id))
 }
 
 /// What a list shows of a subscription.

@@ -3,12 +3,13 @@
 use super::attributes::{RECEIVE_WAIT_SECONDS, VISIBILITY_TIMEOUT};
 use crate::aws::call::Call;
 use crate::aws::content::{self, DEDUPLICATION_HEADER, Digest, TRACE_HEADER};
+use crate::aws::envelope;
 use crate::aws::error::Result;
 use crate::aws::invocation::hash_to_call_id;
 use crate::aws::names::{AWS_ACCOUNT_ID, Receipt, TokenCodec, check_id, sequence_number, uuid_of};
 use crate::aws::output::Output;
+use crate::poll;
 use crate::receive::{Receive, settle};
-use crate::{poll, sns};
 use client::{Delivery, Description, Precondition, ReceiveMode, Received, Settlement};
 use engine::ids::Position;
 use std::time::Duration;
@@ -68,7 +69,7 @@ impl MessageFormatter<'_> {
     fn write(&self, output: &mut Output<'_>, received: &Received) {
         let message = &received.delivery.message;
         let (body, attributes) = match received.origin.filter(|origin| origin.wrapped) {
-            Some(origin) => (sns::wrap(self.call, received, origin).into(), Vec::new()),
+            Some(origin) => (envelope::wrap(self.call, received, origin).into(), Vec::new()),
             None => {
                 let text = str::from_utf8(&message.body).ok();
                 let text = text.filter(|text| content::check_characters(text).is_ok());

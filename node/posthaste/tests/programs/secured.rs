@@ -140,8 +140,15 @@ fn a_member_with_another_secret_or_none_is_kept_out_and_its_neighbours_say_why()
     assert!(secure(1).status.success() && secure(2).status.success());
     cluster.start_all(&[]);
     let first = cluster.process(NodeId(1));
-    first.wait_for_line("it has another secret; put the same line into `secret` on both");
-    first.wait_for_line("it speaks no TLS; it needs the secret of this cluster");
+    // In either order.
+    let mut expected = vec![
+        "it has another secret; put the same line into `secret` on both",
+        "it speaks no TLS; it needs the secret of this cluster",
+    ];
+    while !expected.is_empty() {
+        let line = first.wait_for_line("secret");
+        expected.retain(|it| !line.contains(it));
+    }
     cluster.process(NodeId(3)).wait_for_line("nodes the cluster's secret");
 }
 

@@ -40,7 +40,8 @@ pub(crate) struct RemovedMessage {
     pub(crate) is_retained: bool,
     /// The message's stamp plus its time to live.
     pub(crate) expires: Option<Hlc>,
-    pub(crate) abandon_after_millis: Option<u64>,
+    /// The queue's `abandon_after` and its number; for a reorder buffer those of the queue that it feeds.
+    pub(crate) abandon_after_millis: Option<(u64, QueueNumber)>,
 }
 
 impl QueueModel {
@@ -80,6 +81,9 @@ impl QueueModel {
     pub(super) fn journal_removal(&mut self, queue: QueueNumber, position: Position) {
         self.journal_change(position, |model| {
             let message = model.message(queue, position).expect("the caller found the message");
+            let owner =
+                model.rooms.iter().find(|(_, room)| **room == queue).map_or(queue, |it| *it.0);
+            let abandon_after_millis = model.queues[owner].settings.abandon_after_millis;
             let queue = &model.queues[queue];
             let MessageCounts { available, bytes, .. } = queue.counts;
             MessageChange::Departed(Box::new(RemovedMessage {
@@ -92,7 +96,7 @@ impl QueueModel {
                 deliveries: message.attempts - message.attempts_before,
                 is_retained: queue.is_topic,
                 expires: message.ttl.map(|(_, millis)| message.receipt.stamp.after_millis(millis)),
-                abandon_after_millis: queue.settings.abandon_after_millis,
+                abandon_after_millis: abandon_after_millis.map(|millis| (millis, owner)),
             }))
         });
     }

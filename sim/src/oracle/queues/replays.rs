@@ -73,6 +73,10 @@ impl QueueModel {
 
     /// Continues the replay whose turn it is.
     pub(super) fn continue_replay(&mut self) {
+        if self.replays().next().is_some() {
+            // A replay's room is judged by what the queues hold after this entry's drops and moves.
+            self.cap_requeued_message_counts();
+        }
         let ready = self.replays().filter(|it| self.is_replay_ready(it));
         let next = ready.min_by_key(|it| (it.id <= self.topics.replayed_last, it.id));
         let Some(Subscription { id, topic, settings, replayed_to, .. }) = next.cloned() else {

@@ -3,7 +3,7 @@
 //! Publishing needs the right to send on the topic alone, wherever it leads. Who routes a topic's messages somewhere needs
 //! the right to receive on the topic, and to manage that place.
 
-use super::check_send;
+use super::send::check_send;
 use crate::access::{Denied, Right, User};
 use crate::queue::compat::noop;
 use crate::queue::compat::reorder::public_name;

@@ -1,7 +1,6 @@
 //! A queue's indexes of the messages that have a priority or a time to live, and the count of what its messages weigh
 //! beyond the usual. Next: `verbs::retention` for the end of a time to live.
 
-use super::{Queue, QueueKind};
 use crate::hlc::Hlc;
 use crate::ids::Position;
 use crate::queue::store::garbage::Garbage;
@@ -20,6 +19,13 @@ pub(crate) struct UrgencyIndex {
     pub(crate) extension_bytes: u64,
     /// The number of messages with a time to live, leased ones included.
     with_ttl: u64,
+}
+
+/// Which of the two indexes a queue keeps.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct KeptIndexes {
+    pub(super) priority: bool,
+    pub(super) expiry: bool,
 }
 
 fn has_ttl(messages: &Messages, slot: Slot) -> u64 {
@@ -58,9 +64,21 @@ impl UrgencyIndex {
         garbage.add(self.by_expiry);
     }
 
-    fn update(
+    pub(super) fn insert(&mut self, kept: KeptIndexes, messages: &Messages, slot: Slot) {
+        self.extension_bytes += messages.extension_bytes(slot);
+        self.with_ttl += has_ttl(messages, slot);
+        self.update(kept, messages, slot, messages[slot].state());
+    }
+
+    pub(super) fn remove(&mut self, kept: KeptIndexes, messages: &Messages, slot: Slot) {
+        self.extension_bytes -= messages.extension_bytes(slot);
+        self.with_ttl -= has_ttl(messages, slot);
+        self.update(kept, messages, slot, MessageState::Gone);
+    }
+
+    pub(super) fn update(
         &mut self,
-        (kind, is_grouped): (QueueKind, bool),
+        kept: KeptIndexes,
         messages: &Messages,
         slot: Slot,
         state: MessageState,
@@ -68,7 +86,7 @@ impl UrgencyIndex {
         let Some(urgency) = messages.urgency(slot) else { return };
         let (place, is_available) =
             (messages.queue_position(slot), state == MessageState::Available);
-        if urgency.priority > 0 && kind == QueueKind::Ordinary && !is_grouped {
+        if urgency.priority > 0 && kept.priority {
             set_member(
                 &mut self.by_priority,
                 (Reverse(urgency.priority), place),
@@ -76,53 +94,9 @@ impl UrgencyIndex {
                 is_available,
             );
         }
-        if let Some(end) = urgency.expiry().filter(|_| kind != QueueKind::ReorderBuffer) {
+        if let Some(end) = urgency.expiry().filter(|_| kept.expiry) {
             let waits = is_available || state == MessageState::Delayed;
             set_member(&mut self.by_expiry, (end, place), slot, waits);
         }
-    }
-}
-
-impl Queue {
-    /// Indexes a message that has just entered this queue.
-    #[inline(never)]
-    pub(crate) fn index_extension(&mut self, messages: &Messages, slot: Slot) {
-        self.urgency.extension_bytes += messages.extension_bytes(slot);
-        self.urgency.with_ttl += has_ttl(messages, slot);
-        self.reindex_urgency(messages, slot);
-    }
-
-    /// Updates the indexes after a message has changed its state.
-    #[inline(never)]
-    pub(crate) fn reindex_urgency(&mut self, messages: &Messages, slot: Slot) {
-        self.urgency.update(
-            (self.kind, self.groups.is_some()),
-            messages,
-            slot,
-            messages[slot].state(),
-        );
-    }
-
-    /// Removes a message from the indexes, before it leaves this queue or its urgency changes.
-    #[inline(never)]
-    pub(crate) fn unindex_extension(&mut self, messages: &Messages, slot: Slot) {
-        self.urgency.extension_bytes -= messages.extension_bytes(slot);
-        self.urgency.with_ttl -= has_ttl(messages, slot);
-        self.urgency.update((self.kind, self.groups.is_some()), messages, slot, MessageState::Gone);
-    }
-
-    pub(crate) fn check_urgency_index(&self, messages: &Messages) {
-        let mut rebuilt = UrgencyIndex::default();
-        for slot in self.messages_after(messages, None).filter(|it| messages.may_be_extended(*it)) {
-            rebuilt.extension_bytes += messages.extension_bytes(slot);
-            rebuilt.with_ttl += has_ttl(messages, slot);
-            rebuilt.update(
-                (self.kind, self.groups.is_some()),
-                messages,
-                slot,
-                messages[slot].state(),
-            );
-        }
-        assert!(rebuilt == self.urgency, "priorities_and_expiries_are_indexed");
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! A message is stored once for all its queues, so the envelope is made at each receive, from headers of the publish.
 
-use super::arn::subscription_uuid;
 use crate::aws::call::Call;
 use crate::aws::content::{DEDUPLICATION_HEADER, body_and_attributes};
 use crate::aws::names::sequence_number;
+use crate::aws::names::subscription_uuid;
 use crate::proxy;
 use client::{Message, NewMessage, Origin, Received};
 use engine::hlc::Hlc;
@@ -56,7 +56,7 @@ struct TypedValue<'a> {
 }
 
 /// Adds the headers that the envelope needs.
-pub(super) fn with_headers(
+pub(crate) fn with_headers(
     message: NewMessage,
     topic_arn: &str,
     subject: Option<&str>,

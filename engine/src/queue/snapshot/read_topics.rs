@@ -1,7 +1,8 @@
 //! Reads and checks the parts of a snapshot that belong to topics: their counters and subscriptions, publications and
 //! copies.
 
-use super::{COUNTER_MAX, PreviousMessage, STAMP_MAX};
+use super::format::{COUNTER_MAX, STAMP_MAX};
+use super::previous_message::PreviousMessage;
 use crate::ids::Position;
 use crate::limits;
 use crate::queue::protocol::message::Receipt;
@@ -11,22 +12,10 @@ use crate::queue::state::State;
 use crate::queue::state::meta::QueueMeta;
 use crate::queue::state::subscribers::{Subscriber, TopicCounters};
 use crate::queue::state::subscriptions::is_possible;
+use crate::queue::store::extension::{CopyOf, ENTRY_COPIES_END, Extension, Role, Sharing, Urgency};
 use crate::queue::store::key::MessageKey;
 use crate::queue::store::message::{DeadLetter, QueueId, Slot};
-use crate::queue::store::messages::copies::{
-    CopyOf, ENTRY_COPIES_END, Extension, Role, Sharing, Urgency,
-};
 use crate::state_machine::{CommandContext, RestoreError, SnapshotReader};
-use alloc::vec::Vec;
-
-/// The publications of the entry that is being read.
-#[derive(Default, Debug)]
-pub(super) struct EntryPublications {
-    /// Their offsets, ascending, and their slots.
-    slots: Vec<(u32, Slot)>,
-    without_copies: usize,
-    copies_of_entry: u32,
-}
 
 /// The counters of a topic, unless it is deleted. Checks that it has no setting that only queues have.
 pub(super) fn read_counters(
@@ -73,26 +62,6 @@ pub(super) fn read_extension(reader: &mut SnapshotReader<'_>) -> Result<Extensio
         is_urgency_possible && is_subject_possible && is_bare && extension != Extension::default();
     reader.check(is_possible, "a message's extension contradicts itself")?;
     Ok(extension)
-}
-
-impl PreviousMessage {
-    /// To be called after the last message of each entry.
-    pub(in crate::queue::snapshot) fn finish_entry(
-        &mut self,
-        reader: &SnapshotReader<'_>,
-    ) -> Result<(), RestoreError> {
-        self.publications.slots.clear();
-        reader.check(self.publications.without_copies == 0, "a publication has no copy")
-    }
-
-    /// In an entry with publications, only copies may have the offsets of copies.
-    pub(super) fn check_is_before_copies(
-        &self,
-        reader: &SnapshotReader<'_>,
-    ) -> Result<(), RestoreError> {
-        let is_before = self.publications.slots.is_empty() || !is_copy(self.receipt.position);
-        reader.check(is_before, "a message has the position of a copy")
-    }
 }
 
 impl State {
@@ -163,7 +132,7 @@ impl State {
     }
 
     /// Reads one subscription. All queues must have been restored. Changes nothing if it fails.
-    pub(in crate::queue::snapshot) fn read_subscription(
+    pub(super) fn read_subscription(
         &mut self,
         reader: &mut SnapshotReader<'_>,
     ) -> Result<(), RestoreError> {

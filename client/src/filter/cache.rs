@@ -1,10 +1,7 @@
 //! The filter policies of topics as this client last read them, and the choice that they make for a message.
 
-use crate::api::Client;
-use crate::error::unexpected;
-use crate::filter::Policy;
-use crate::queue::QueueError;
-use engine::queue::{FilterChoice, Message, Outcome, TopicInquiry};
+use super::Policy;
+use engine::queue::{FilterChoice, Message};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -16,9 +13,9 @@ const CACHED_POLICY_BYTES_MAX: usize = 16 << 20;
 /// The policies of one topic. The default suits a topic that never had any.
 #[derive(Default, Debug)]
 pub(crate) struct Policies {
-    revision: u64,
-    by_subscription: Vec<(u64, Policy)>,
-    json_bytes: usize,
+    pub(crate) revision: u64,
+    pub(crate) by_subscription: Vec<(u64, Policy)>,
+    pub(crate) json_bytes: usize,
 }
 
 /// The policies of the topics that have or had any; shared by a client and its clones.
@@ -38,7 +35,7 @@ impl PolicyCache {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(topic).cloned()
     }
 
-    fn insert(&self, topic: &str, policies: Arc<Policies>) {
+    pub(crate) fn insert(&self, topic: &str, policies: Arc<Policies>) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.remove(topic);
         let mut bytes = all.values().chain([&policies]).map(|it| it.json_bytes).sum::<usize>();
@@ -47,41 +44,6 @@ impl PolicyCache {
             bytes -= forgotten.json_bytes;
         }
         all.insert(topic.to_owned(), policies);
-    }
-}
-
-impl Client {
-    /// Reads a topic's policies, and remembers them. If they change between two pages, the result has the older
-    /// revision, so the cluster refuses what it chooses.
-    pub(crate) async fn read_policies(&self, topic: &str) -> Result<Arc<Policies>, QueueError> {
-        let (mut first_revision, mut by_subscription, mut after) = (None, Vec::new(), 0);
-        let mut json_bytes = 0;
-        loop {
-            let page = self
-                .topic(topic)
-                .inquire(TopicInquiry::Filters { topic: topic.into(), after })
-                .await?;
-            let Outcome::Filters { revision, filters } = page else {
-                return Err(unexpected(&page).into());
-            };
-            let revision = *first_revision.get_or_insert(revision);
-            let Some((last, _)) = filters.last() else {
-                let policies = Arc::new(Policies { revision, by_subscription, json_bytes });
-                self.policies.insert(topic, Arc::clone(&policies));
-                return Ok(policies);
-            };
-            after = *last;
-            for (id, filter) in filters {
-                json_bytes += filter.policy.len();
-                match Policy::parse(&filter) {
-                    Ok(policy) => by_subscription.push((id, policy)),
-                    // One subscriber must not be able to stop all publishers.
-                    Err(error) => {
-                        tracing::warn!(topic, subscription = id, %error, "a filter policy passes nothing")
-                    }
-                }
-            }
-        }
     }
 }
 

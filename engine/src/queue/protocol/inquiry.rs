@@ -1,0 +1,37 @@
+//! Inquiries: the reads that go with operations. Next: `outcome` for the replies.
+
+use super::topic::TopicInquiry;
+use crate::ids::Position;
+use alloc::string::String;
+use alloc::vec::Vec;
+use bincode::{Decode, Encode};
+
+/// A read-only request that is answered with an [`Outcome`](crate::queue::Outcome). It is not written to the log.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub enum Inquiry {
+    /// Gives [`Outcome::Described`](crate::queue::Outcome::Described), or
+    /// [`Refusal::NoQueue`](crate::queue::Refusal::NoQueue). Allowed for users with any right to the queue, and for
+    /// observers.
+    Describe {
+        /// The queue's name.
+        queue: String,
+    },
+    /// Gives [`Outcome::Leases`](crate::queue::Outcome::Leases). Allowed for users who may receive from the queue or
+    /// manage it.
+    Leases {
+        /// The queue's name.
+        queue: String,
+        /// The positions of messages, as in their receipts; any beyond the first 4,096 are ignored.
+        positions: Vec<Position>,
+    },
+    /// Like `Describe`, with [`OutcomeDetail`](crate::queue::OutcomeDetail)s. Since level 8.
+    #[doc(hidden)]
+    DescribeInDetail {
+        /// The queue's name.
+        queue: String,
+    },
+    /// A read of topics. Since level 8.
+    #[doc(hidden)]
+    Topics(TopicInquiry),
+}

@@ -1,0 +1,74 @@
+//! What only some messages have: a shared body, a priority or a time to live. Next: `messages::copies`, which stores it.
+
+use super::message::Slot;
+use crate::hlc::Hlc;
+use crate::queue::protocol::topic::COPY_OFFSET_FIRST;
+use alloc::sync::Arc;
+use bincode::{Decode, Encode};
+
+/// Whether a message shares its body.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) enum Sharing {
+    #[default]
+    None,
+    /// The count includes copies that are purged and not freed yet, so it may differ between members.
+    Publication {
+        copies: u32,
+    },
+    Copy(CopyOf),
+}
+
+/// Where a copy comes from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct CopyOf {
+    pub(crate) publication: Slot,
+    /// 0 for a copy that its topic retains.
+    pub(crate) subscription: u64,
+    pub(crate) wrapped: bool,
+}
+
+/// A message's priority and time to live. Part of the snapshot format.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Encode, Decode)]
+pub(crate) struct Urgency {
+    pub(crate) priority: u8,
+    /// 0 for none.
+    pub(crate) ttl_millis: u64,
+    pub(crate) expires_at: Hlc,
+}
+
+/// What snapshots and digests hold of the columns in this module.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
+pub(crate) struct Extension {
+    pub(crate) role: Role,
+    pub(crate) urgency: Urgency,
+    pub(crate) subject: Option<Arc<str>>,
+}
+
+/// [`Sharing`] in terms that are the same on every member.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Encode, Decode)]
+pub(crate) enum Role {
+    #[default]
+    Plain,
+    Publication {
+        copies_of_entry: u32,
+    },
+    Copy {
+        publication_offset: u32,
+        subscription: u64,
+        wrapped: bool,
+    },
+}
+
+/// The most copies of one log entry's messages that can ever be made.
+pub(crate) const ENTRY_COPIES_END: u32 = u32::MAX - COPY_OFFSET_FIRST;
+
+impl Urgency {
+    pub(crate) fn new(priority: u8, ttl_millis: Option<u64>, stamp: Hlc) -> Self {
+        let expires_at = ttl_millis.map_or(Hlc::ZERO, |millis| stamp.after_millis(millis));
+        Self { priority, ttl_millis: ttl_millis.unwrap_or(0), expires_at }
+    }
+
+    pub(crate) fn expiry(&self) -> Option<Hlc> {
+        (self.ttl_millis > 0).then_some(self.expires_at)
+    }
+}

@@ -1,0 +1,30 @@
+//! The rights that a user needs to send messages to queues.
+
+use crate::access::{Denied, Right, User};
+use crate::queue::compat::noop;
+use crate::queue::compat::reorder::public_name;
+use crate::queue::protocol::views::MessageView;
+use alloc::format;
+
+pub(super) fn check_send<'a>(
+    user: &User,
+    messages: impl Iterator<Item = MessageView<'a>>,
+) -> Result<(), Denied> {
+    let mut checked = None;
+    for message in messages {
+        let addresses = (message.from, message.to);
+        // Consecutive messages usually have the same sender and queue, so check only when these change.
+        if checked != Some(addresses) {
+            let [from, to] = [message.from, message.to].map(str::from_utf8);
+            let (Ok(from), Ok(to)) = (from, to) else { return Ok(()) };
+            // Every user may delete from this queue, so it must not hold messages.
+            if noop::is_reserved_queue_name(to) {
+                return Err(user.denied(&format!("send to `{to}`, nor may anybody else")));
+            }
+            user.check(Right::Send, public_name(to))?;
+            user.check_sender(from)?;
+            checked = Some(addresses);
+        }
+    }
+    Ok(())
+}
