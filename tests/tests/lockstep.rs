@@ -88,9 +88,7 @@ fn a_run_goes_the_same_way_from_its_tape() {
         let taped = Scenario::parse(&drawn.with_tape(tape).to_text()).expect("a scenario");
         let (from_tape, same_tape) = record(&taped);
         assert_eq!(from_tape.verdict, outcome.verdict, "seed {seed}");
-        let lines = [&taped.clone(), &taped.with_tape(same_tape.clone())].map(|it| it.to_text());
-        let differing = lines[0].lines().zip(lines[1].lines()).find(|(one, other)| one != other);
-        assert!(taped.tape.as_ref() == Some(&same_tape), "seed {seed}: {differing:?}");
+        assert!(taped.tape.as_ref() == Some(&same_tape), "seed {seed}");
         let [first, second] = [&drawn, &taped].map(|it| run_traced(it, Trace::hash_only()));
         assert!(first.history == second.history && first.log == second.log, "seed {seed}");
     }

@@ -118,6 +118,7 @@ impl Client {
         });
         let mut stream = Stream::of(scenario.seed, "client", id);
         let mut generator = Generator::new(scenario.seed, id, &scenario.workload);
+        let first_pause_us = generator.draw_pause_us();
         Self {
             id,
             machines: scenario.machines(),
@@ -130,7 +131,7 @@ impl Client {
             next_request: 1,
             next_operation_us: match &tape {
                 Some(tape) => tape.front().map(|next| next.at_us),
-                None => Some(generator.draw_pause_us()),
+                None => Some(first_pause_us),
             },
             tape,
             recorder: recorder.clone(),
@@ -218,12 +219,14 @@ impl Client {
 
     /// The next operation, from the replay tape or generated randomly.
     fn next_operation(&mut self, now_us: u64) -> Operation {
+        // Also with a tape: the shares of queues, which it does not hold, follow the count of these draws.
+        let pause_us = self.generator.draw_pause_us();
         if let Some(tape) = &mut self.tape {
             let operation = tape.pop_front().expect("a scheduled operation is on the tape");
             self.next_operation_us = tape.front().map(|next| next.at_us);
             return operation;
         }
-        self.next_operation_us = Some(now_us + 1 + self.generator.draw_pause_us());
+        self.next_operation_us = Some(now_us + 1 + pause_us);
         let ask = self.generator.draw_churn().unwrap_or_else(|| self.generator.draw_any());
         let is_read = matches!(
             ask,
