@@ -359,8 +359,8 @@ impl Run {
             Step::Restore => self.restore(),
             Step::Agree { window_millis, level } => self.agree(*window_millis, *level),
             Step::Relocate(bodies) => self.relocate(bodies),
-            // Nodes take snapshots between entries, so these hold neither an entry's work nor all its count of copies.
-            Step::UseTopics(_) if self.is_restored => self.next_entry(0),
+            // Nodes take snapshots between entries, so these do not hold how much of its bounds an entry has used.
+            _ if self.is_restored => self.next_entry(0),
             _ if new_entry || self.is_of_another_kind || self.context.index == LogIndex(0) => {
                 self.next_entry(0);
             }
