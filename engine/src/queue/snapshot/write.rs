@@ -509,11 +509,13 @@ impl SnapshotWriter {
 
     #[inline(always)]
     fn write_message(&mut self, state: &State, row: &MessageMetadata<'_>, out: &mut Vec<u8>) {
-        let MessageMetadata { slot, key, receipt, message, extras } = *row;
+        let MessageMetadata { slot, key, receipt, message, extras, may_be_extended } = *row;
         // All purged messages were freed before the state was frozen, so only a snapshot of the live state must skip
         // them.
-        let is_purged = || state.is_detached(slot) || self.purged_publications.contains(&slot);
-        let message = message.filter(|_| self.at == StateVersion::Freeze || !is_purged());
+        let is_purged = self.at == StateVersion::Now
+            && message.is_some()
+            && (state.is_detached(slot) || self.purged_publications.contains(&slot));
+        let message = if is_purged { None } else { message };
         let message_state = message.map_or(MessageState::Gone, QueuedMessage::state);
         let last = &mut self.last;
         let flags_at = out.len();
@@ -544,7 +546,8 @@ impl SnapshotWriter {
             put_if_changed(FLAG_LEN_CHANGED, message.len, &mut last.len, &mut flags, out);
             let what =
                 u32::from(message.is_dead_letter()) | u32::from(message.is_body_relocated()) << 1;
-            let extension = state.messages.extension_at(self.at, slot);
+            let extension =
+                if may_be_extended { state.messages.extension_at(self.at, slot) } else { None };
             let what = what | u32::from(extras.is_some()) << 2;
             let what = what | if extension.is_some() { HAS_EXTENSION } else { 0 };
             let attempts = message.attempts() << attempts_shift(self.features);

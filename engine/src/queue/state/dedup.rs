@@ -39,6 +39,8 @@ pub(crate) struct Dedup {
 }
 
 fn hasher(messages: &Messages) -> impl Fn(&Slot) -> Option<u64> + Copy {
+    // Inlined, the cache misses of a table's rebuilding overlap.
+    #[inline(always)]
     |slot| Some(messages.find_key(*slot)?.hash())
 }
 

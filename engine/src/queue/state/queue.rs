@@ -318,7 +318,7 @@ impl Queue {
     }
 
     /// Links a message at the end of the list. Its `previous` must already be set.
-    #[inline]
+    #[inline(always)]
     fn append(&mut self, messages: &mut Messages, slot: Slot) {
         match self.last {
             NO_SLOT => self.first = slot,

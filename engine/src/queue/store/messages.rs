@@ -194,7 +194,7 @@ impl Messages {
     }
 
     /// Like [`key`](Self::key), but returns `None` for a free slot, and for a copy, whose id is never a duplicate.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn find_key(&self, slot: Slot) -> Option<MessageKey> {
         (self.numbers.is_used(slot) && self.copy_of(slot).is_none()).then(|| self.key(slot))
     }
@@ -582,6 +582,8 @@ pub(crate) struct MessageMetadata<'a> {
     /// The message's queue record; `None` if it has left the queues.
     pub(crate) message: Option<&'a QueuedMessage>,
     pub(crate) extras: Option<&'a OptionalMessageFields>,
+    /// False if no message of the chunk has an extension.
+    pub(crate) may_be_extended: bool,
 }
 
 /// Read access for snapshots, to the current state or to the state when the snapshot began.
@@ -645,6 +647,8 @@ impl Messages {
         let (chunk, first) = (chunk_of(numbers.start), numbers.start as usize % CHUNK_LEN);
         let known = self.known.chunk_at(at, chunk).expect("the number was in use");
         let (queued, extras) = (self.queued.chunk_at(at, chunk), self.extras.chunk_at(at, chunk));
+        let may_be_extended = self.sharing.chunk_at(at, chunk).is_some()
+            || self.urgencies.chunk_at(at, chunk).is_some();
         let mut entry_number = known[first].entry;
         let mut entry = self.entry_at(at, entry_number);
         numbers.zip(first..CHUNK_LEN).map(
@@ -664,6 +668,7 @@ impl Messages {
                     extras: extras
                         .map(|extras| &extras[place])
                         .filter(|it| **it != OptionalMessageFields::default()),
+                    may_be_extended,
                 }
             },
         )

@@ -49,7 +49,7 @@ impl State {
     }
 
     /// Groups need a grouped queue, and priorities any other.
-    #[inline]
+    #[inline(always)]
     pub(super) fn check_grouping(
         &self,
         name: &str,

@@ -166,7 +166,6 @@ impl Messages {
     }
 
     /// The extension of a message that is not gone, if it has one.
-    #[inline]
     pub(crate) fn extension_at(&self, at: StateVersion, slot: Slot) -> Option<Extension> {
         let (sharing, urgency) =
             (self.sharing.get_at_version(at, slot), self.urgencies.get_at_version(at, slot));
