@@ -146,8 +146,12 @@ async fn a_message_timestamp_is_in_the_past_after_the_commit_wait() {
     }
 
     // Show that `wait_until_past` is needed: some receipts arrive while their timestamp may still be in the future.
+    // On a busy machine few do, because a commit takes longer than the time is uncertain.
     let mut early = 0;
-    for _ in 0..20 {
+    for round in 0..2_000 {
+        if round >= 20 && early > 0 {
+            break;
+        }
         let receipt = client.send(NewMessage::to("q")).await.unwrap().receipt;
         let has_passed = async || {
             let now = client.time().await.unwrap().cluster.unwrap().claim.earliest;
