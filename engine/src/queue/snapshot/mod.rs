@@ -7,6 +7,7 @@ mod previous_message;
 mod read;
 mod read_topics;
 mod restore;
+mod runs;
 mod write;
 
 use super::state::State;

@@ -5,6 +5,7 @@ use super::format::{
     FLAG_LEN_CHANGED, FLAG_QUEUE_CHANGED, HAS_EXTENSION, VERSION, VERSION_WITH_IDEMPOTENT_CALLS,
     VERSION_WITH_OPERATIONS, VERSION_WITH_PER_QUEUE_IDS, attempts_shift,
 };
+use super::runs::{RunSearch, Walk, next_in_run};
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};
@@ -18,6 +19,7 @@ use crate::queue::state::meta::{QueueHistory, QueueMeta};
 use crate::queue::state::queue::Queue;
 use crate::queue::state::subscribers::{Subscriber, TopicCounters};
 use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable, Expiry};
+use crate::queue::store::extension::CopyOf;
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::id_expiry::Cursor;
 use crate::queue::store::key::PerQueueIdParams;
@@ -178,8 +180,8 @@ enum Stage {
     Names(usize),
     /// Collects the first message of each queue, starting at this id.
     Firsts(usize),
-    /// Collects all messages of a queue with dead letters, starting at this slot.
-    DeadLetters(usize, Slot),
+    /// Collects the starts of the runs in a queue with dead letters.
+    Runs(RunSearch),
     /// The messages in log order, merging those within the dedup window with the other queued ones.
     Messages,
     /// The deduplication keys, continuing after this expiry.
@@ -222,9 +224,11 @@ pub(crate) struct SnapshotWriter {
     /// members.
     ordinals: Vec<u32>,
     /// The heap for merging queues into log order: each queue's next message to visit, while it has messages whose ids
-    /// are outside the dedup window. A queue with dead letters is not in log order, so it contributes all such messages
-    /// at once.
-    heads: BinaryHeap<Reverse<(Position, Slot)>>,
+    /// are outside the dedup window. A queue with dead letters is not in log order, so it has an element for each of its
+    /// [runs](super::runs).
+    heads: BinaryHeap<Reverse<(Position, Slot, Walk)>>,
+    /// The steps of the current piece, in bytes; see [`COST_BYTES_PER_STEP`].
+    cost_bytes: usize,
     remembered: (Cursor, u64),
     last: PreviousMessage,
 }
@@ -245,6 +249,9 @@ const COST_BYTES_PER_QUEUE_HEADER: usize = 128;
 
 /// The cost charged per step, so that steps that write nothing also use up the byte budget.
 const COST_BYTES_PER_STEP: usize = 4;
+
+/// The added cost of a step along a run, whose next message is seldom in the processor's cache.
+const COST_BYTES_PER_RUN_STEP: usize = 28;
 
 impl SnapshotWriter {
     pub(crate) fn new(state: &State, at: StateVersion, heads: QueueHeaders) -> Self {
@@ -272,6 +279,7 @@ impl SnapshotWriter {
             purged_publications,
             ordinals: vec![0; state.queues.id_count()],
             heads: BinaryHeap::new(),
+            cost_bytes: 0,
             remembered: (state.dedup.remembered.front(), state.dedup.remembered.len()),
             last: PreviousMessage::default(),
         }
@@ -283,23 +291,15 @@ impl SnapshotWriter {
 
     /// Writes about `bytes_max` bytes, or does equivalent work. Returns whether the snapshot is complete.
     pub(crate) fn write(&mut self, state: &State, bytes_max: usize, out: &mut Vec<u8>) -> bool {
-        let (start, mut steps) = (out.len(), 0);
-        let len_max = start.saturating_add(bytes_max);
-        while out.len() - start + steps * COST_BYTES_PER_STEP < bytes_max {
-            steps += 1;
+        let (start, len_max) = (out.len(), out.len().saturating_add(bytes_max));
+        self.cost_bytes = 0;
+        while out.len() - start + self.cost_bytes < bytes_max {
+            self.cost_bytes += COST_BYTES_PER_STEP;
             self.stage = match core::mem::replace(&mut self.stage, Stage::Done) {
                 Stage::Head => self.write_header(out),
                 Stage::Names(ordinal) => self.write_queue(ordinal, out),
                 Stage::Firsts(queue) => self.collect_first_message(state, queue),
-                Stage::DeadLetters(queue, NO_SLOT) => Stage::Firsts(queue + 1),
-                Stage::DeadLetters(queue, slot) => {
-                    let message = state.messages.queued_at(self.at, slot).expect("it is queued");
-                    if !message.is_in_dedup_window() {
-                        self.push_merge_candidate(state, slot);
-                        self.push_publication_of(state, slot);
-                    }
-                    Stage::DeadLetters(queue, message.next)
-                }
+                Stage::Runs(search) => self.collect_run(state, search),
                 Stage::Messages => self.write_consecutive_messages(state, len_max, out),
                 Stage::Keys(last) => self
                     .write_record(0, &state.send_keys.records, last, out)
@@ -392,28 +392,53 @@ impl SnapshotWriter {
         match self.headers.get(queue) {
             None => return Stage::Messages,
             Some(head) if head.unremembered == 0 => {}
-            Some(head) if head.has_dead_letters => return Stage::DeadLetters(queue, head.first),
+            Some(head) if head.has_dead_letters => {
+                return Stage::Runs(RunSearch::new(queue, head.first));
+            }
             Some(head) => self.push_merge_candidate(state, head.first),
         }
         Stage::Firsts(queue + 1)
     }
 
     fn push_merge_candidate(&mut self, state: &State, slot: Slot) {
-        self.heads.push(Reverse((state.messages.position_at(self.at, slot), slot)));
+        self.heads.push(Reverse((state.messages.position_at(self.at, slot), slot, Walk::Messages)));
     }
 
-    /// A publication outside the dedup window is in no list, and so is found through each of its copies.
-    fn push_publication_of(&mut self, state: &State, slot: Slot) {
-        let Some(copy) = state.messages.copy_of_at(self.at, slot) else { return };
-        let publication =
-            state.messages.queued_at(self.at, copy.publication).expect("it has a copy");
-        if !publication.is_in_dedup_window() {
-            self.push_merge_candidate(state, copy.publication);
+    fn push_walk(&mut self, state: &State, slot: Slot, walk: Walk) {
+        self.heads.push(Reverse((walk.position(&state.messages, self.at, slot), slot, walk)));
+    }
+
+    fn collect_run(&mut self, state: &State, mut search: RunSearch) -> Stage {
+        self.cost_bytes += COST_BYTES_PER_RUN_STEP;
+        let Some((slot, walks)) = search.step(&state.messages, self.at) else {
+            return Stage::Firsts(search.queue + 1);
+        };
+        walks.for_each(|walk| self.push_walk(state, slot, walk));
+        Stage::Runs(search)
+    }
+
+    fn continue_run(&mut self, state: &State, slot: Slot, walk: Walk) {
+        self.cost_bytes += COST_BYTES_PER_RUN_STEP;
+        if let Some(next) = next_in_run(&state.messages, self.at, slot) {
+            self.push_walk(state, next, walk);
+        }
+    }
+
+    /// Writes the publication of the message in `slot`, unless it has none or that is written elsewhere.
+    fn write_publication_of(&mut self, state: &State, slot: Slot, out: &mut Vec<u8>) {
+        let Some(CopyOf { publication, .. }) = state.messages.copy_of_at(self.at, slot) else {
+            return;
+        };
+        let mut rows = state.messages.metadata_in_chunk(self.at, publication..NO_SLOT);
+        let row = rows.next().expect("the range is not empty");
+        let is_remembered = row.message.expect("it has a copy").is_in_dedup_window();
+        if !is_remembered && row.receipt.position != self.last.receipt.position {
+            self.write_message(state, &row, out);
         }
     }
 
     fn next_position_past_dedup_window(&self) -> Position {
-        self.heads.peek().map_or(POSITION_MAX, |Reverse((position, _))| *position)
+        self.heads.peek().map_or(POSITION_MAX, |Reverse((position, ..))| *position)
     }
 
     /// Handles the next message in log order, and its successors in consecutive slots, until `out` is `len_max` bytes
@@ -438,8 +463,16 @@ impl SnapshotWriter {
         let remembered = slots.as_ref().map_or(POSITION_MAX, position);
         if let Some(slots) = slots.filter(|_| remembered < self.next_position_past_dedup_window()) {
             self.write_messages_in_dedup_window(state, slots, len_max, out);
-        } else if let Some(Reverse((_, slot))) = self.heads.pop() {
-            self.write_messages_past_dedup_window(state, slot, remembered, len_max, out);
+        } else if let Some(Reverse((_, slot, walk))) = self.heads.pop() {
+            match walk {
+                Walk::Messages => {
+                    self.write_messages_past_dedup_window(state, slot, remembered, len_max, out)
+                }
+                Walk::Publications => {
+                    self.write_publication_of(state, slot, out);
+                    self.continue_run(state, slot, walk);
+                }
+            }
         } else {
             return Stage::Keys(None);
         }
@@ -485,19 +518,16 @@ impl SnapshotWriter {
                 break;
             }
             let message = row.message.expect("the message is queued");
-            if message.queue == QueueId::NONE {
-                if row.receipt.position != self.last.receipt.position {
-                    self.write_message(state, &row, out);
-                }
-                return;
-            }
             if !message.is_in_dedup_window() {
                 self.write_message(state, &row, out);
             }
             let queue = &mut self.headers[message.queue.index()];
             queue.unremembered -= u64::from(!message.is_in_dedup_window());
-            if queue.unremembered == 0 || queue.has_dead_letters {
+            if queue.unremembered == 0 {
                 return;
+            }
+            if queue.has_dead_letters {
+                return self.continue_run(state, row.slot, Walk::Messages);
             }
             next = message.next;
             if next != row.slot + 1 || out.len() >= len_max {
