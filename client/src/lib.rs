@@ -93,6 +93,7 @@ pub use engine::queue::{
     QueueInfo, QueueSettings, Receipt, ReceiveMode, Redrive, RedriveSkippedMessages, RedriveState,
     Refusal, Retention, SendOptions, Sent, Settled, Settlement,
 };
+pub use engine::queue::{Backoff, Failure, FailureCause};
 pub use engine::queue::{
     BadValue, Condition, Filter, FilterScope, Origin, Published, SUBJECT_HEADER, SeekTo,
     Subscription, SubscriptionSettings, SubscriptionsOf, Target, TopicDescription, TopicInfo,
@@ -123,7 +124,7 @@ pub use message::{Delivery, Handle, HandleError, NewMessage, Order, ReceiveOptio
 pub use operate::OperateError;
 pub use options::{Cluster, Node, Options};
 pub use pass::{Pass, PassError};
-pub use queue::{Queue, QueueError, Received};
+pub use queue::{NackOptions, Queue, QueueError, Received};
 pub use reader::Reader;
 pub use topic::{Subscribed, Topic};
 pub use transaction::Transaction;

@@ -25,6 +25,13 @@ pub const OPERATION_HEADERS_MAX: usize = 64;
 pub const OPERATION_HEADERS_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The maximum length of a message group's name, and of a deduplication key, in bytes.
 pub const KEY_BYTES_MAX: usize = 512;
+/// The longest reason of a nack, in bytes.
+pub const REASON_BYTES_MAX: usize = 512;
+/// While the state is at its bound, a dead letter keeps only this much of its reason, and so weighs no more than it did
+/// under its lease.
+pub const REASON_BYTES_WHEN_FULL_MAX: usize = 96;
+/// Most dead letters whose failures one read returns.
+pub const FAILURES_PER_READ_MAX: usize = 256;
 /// Most deduplication keys in all queues; beyond it, sends with new keys are refused. Below level 8 the key that would
 /// expire first is forgotten instead.
 pub const KEYS_MAX: usize = 10_000_000;

@@ -38,6 +38,8 @@ pub mod weight {
     pub const SUBJECT_OVERHEAD_BYTES: u64 = 48;
     /// The additional accounted size of a message with a priority or a time to live.
     pub const URGENCY_BYTES: u64 = 128;
+    /// The accounted size of the cause of a dead letter's failure, not counting the bytes of a reason.
+    pub const FAILURE_OVERHEAD_BYTES: u64 = 64;
     /// The accounted size of a subscription, not counting its texts, conditions and attributes.
     pub const SUBSCRIPTION_OVERHEAD_BYTES: u64 = 512;
     /// The accounted size of a subscription's condition, not counting its texts.

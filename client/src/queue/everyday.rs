@@ -40,8 +40,9 @@ impl Queue {
         Ok(self.require_no_precondition("ack")?.ack_v1(&self.name, handles).await?)
     }
 
-    /// Returns delivered messages to the queue, to become available after `delay` (at most 12 h). Returns for each
-    /// whether its lease was still held.
+    /// Returns delivered messages to the queue, to become available after `delay` (at most 12 h), or with zero after
+    /// the queue's back-off. Returns for each whether its lease was still held. [`nack_with`](Self::nack_with) gives a
+    /// reason.
     pub async fn nack(&self, handles: &[Handle], delay: Duration) -> Result<Vec<bool>, QueueError> {
         Ok(self.require_no_precondition("nack")?.nack_v1(&self.name, handles, delay).await?)
     }

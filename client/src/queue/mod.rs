@@ -4,6 +4,9 @@
 //! calls that work at every level.
 
 mod everyday;
+mod failures;
+
+pub use failures::NackOptions;
 
 use crate::api::{Answer, Client, millis};
 use crate::error::compat;
@@ -109,7 +112,8 @@ pub struct Received {
     pub stamp: Hlc,
     /// When [`Queue::receive`] first delivered it.
     pub first_delivered: Hlc,
-    /// For a dead letter, the queue in which it last failed. Always `None` in a cluster below level 8.
+    /// For a dead letter, the queue in which it last failed; [`Queue::failures`] says why. Always `None` in a cluster
+    /// below level 8.
     pub source: Option<String>,
     /// Whether an earlier attempt of the same call also received this message; see [`Queue::with_idempotency_key`].
     #[doc(hidden)]
@@ -546,6 +550,7 @@ impl Queue {
                 ReplySize::Deliveries(REPLY_ITEMS_PER_MESSAGE * *max as usize)
             }
             Action::Settle(held) => ReplySize::Items(held.len()),
+            Action::Nack { leases, .. } => ReplySize::Items(leases.len()),
             _ => ReplySize::Items(REPLY_ITEMS_WITH_QUEUE_NAME),
         };
         let operation =

@@ -206,7 +206,10 @@ impl Queues {
                     .answer_topic_inquiry(inquiry)
                     .unwrap_or_else(|it| carrier::refusal(it.into()));
             }
-            Inquiry::DescribeInDetail { .. } | Inquiry::Topics(_) => {
+            Inquiry::Failures { queue, ids } if self.state.features.calls => {
+                return Outcome::Failures(self.state.find_failures(queue, ids)).wrap_in_reply();
+            }
+            Inquiry::DescribeInDetail { .. } | Inquiry::Topics(_) | Inquiry::Failures { .. } => {
                 return Reply::Invalid(Invalid::Undecodable);
             }
         };

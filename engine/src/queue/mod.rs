@@ -43,6 +43,9 @@ pub use compat::reorder::{
 };
 pub use compat::v1::{Command, Query, Reply};
 pub use machine::Queues;
+#[doc(hidden)]
+pub use protocol::failure::truncate_reason;
+pub use protocol::failure::{Backoff, Failure, FailureCause};
 pub use protocol::inquiry::Inquiry;
 pub use protocol::invalid::{BadValue, Invalid};
 pub use protocol::message::{Browsed, Delivered, LeaseRef, Message, Receipt, ReceiveMode, Sent};

@@ -136,6 +136,7 @@ impl Service for QueueService {
                 Action::Create(_) => "creates",
                 Action::Delete => "deletes",
                 Action::StartRedrive { .. } => "redrives",
+                Action::RedriveMessage { .. } => "redrives a message of",
                 Action::CancelRedrive { .. } => "cancels the redrive of",
                 _ => "configures",
             };

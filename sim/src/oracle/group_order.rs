@@ -83,7 +83,9 @@ pub(super) fn earliest_redrive_us<'a>(
     mut origins: Vec<&'a str>,
 ) -> BTreeMap<&'a str, u64> {
     let redrives = seen.changes.iter().filter_map(|(span, it)| match &it.action {
-        Action::StartRedrive { to, .. } => Some((span.invoked_us, &*it.queue, to.as_deref())),
+        Action::StartRedrive { to, .. } | Action::RedriveMessage { to, .. } => {
+            Some((span.invoked_us, &*it.queue, to.as_deref()))
+        }
         _ => None,
     });
     origins.extend(redrives.clone().filter_map(|(_, from, to)| to.and(Some(from))));

@@ -11,6 +11,7 @@ mod age;
 mod calls;
 mod commands;
 mod expiry;
+mod failures;
 mod journal;
 mod leaps;
 mod lifecycle;
@@ -40,7 +41,7 @@ use engine::ids::{LeaseToken, LogIndex, Position};
 use engine::limits::bounds::{
     DROPS_PER_ENTRY_MAX, EXPIRIES_PER_ADVANCE_MAX, FORGET_PER_ADVANCE_MIN,
 };
-use engine::queue::{Command, Invalid, Receipt, Reply, Retention};
+use engine::queue::{Command, FailureCause, Invalid, Receipt, Reply, Retention};
 use engine::state_machine::CommandContext;
 use queue::{DedupKey, HoldState, Queue, QueueNumber, QueuedMessage};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -164,7 +165,10 @@ impl QueueModel {
                     self.set_holder(queue, position, HoldState::Nobody);
                     self.queues[queue].returned += 1;
                 }
-                _ => self.release(queue, position, 0),
+                HoldState::Receiver { .. } => {
+                    self.fail(queue, position, 0, FailureCause::LeaseExpired)
+                }
+                _ => self.release(queue, position, 0, FailureCause::LimitLowered),
             }
         }
         self.continue_redrive();
@@ -295,7 +299,13 @@ impl QueueModel {
 
     /// Ends a lease or delay: the message becomes available after `delay_millis`, or at its delivery limit is
     /// dead-lettered or dropped.
-    fn release(&mut self, queue: QueueNumber, position: Position, delay_millis: u64) {
+    fn release(
+        &mut self,
+        queue: QueueNumber,
+        position: Position,
+        delay_millis: u64,
+        cause: FailureCause,
+    ) {
         let level_supports_operations = self.level_supports_operations();
         let message = self.message_mut(queue, position);
         if let HoldState::Receiver { token, .. } = message.holder {
@@ -315,10 +325,16 @@ impl QueueModel {
             return;
         }
         let dead_letter = self.queues[queue].settings.retention.dead_letter.clone();
-        self.dead_letter_or_drop(queue, position, dead_letter);
+        self.dead_letter_or_drop(queue, position, dead_letter, cause);
     }
 
-    fn dead_letter_or_drop(&mut self, queue: QueueNumber, position: Position, to: Option<String>) {
+    fn dead_letter_or_drop(
+        &mut self,
+        queue: QueueNumber,
+        position: Position,
+        to: Option<String>,
+        cause: FailureCause,
+    ) {
         let from = &mut self.queues[queue];
         let Some(dead_letter) = to else {
             from.dropped_total += 1;
@@ -329,11 +345,22 @@ impl QueueModel {
             self.message_mut(queue, position).source = Some(queue);
         }
         let to = self.find_or_create(&dead_letter);
-        self.move_to_end(queue, position, to);
+        self.move_to_end(
+            queue,
+            position,
+            to,
+            self.level_supports_idempotent_calls().then_some(cause),
+        );
     }
 
     /// Moves an available or delayed message to the end of the queue `to`.
-    fn move_to_end(&mut self, queue: QueueNumber, position: Position, to: QueueNumber) {
+    fn move_to_end(
+        &mut self,
+        queue: QueueNumber,
+        position: Position,
+        to: QueueNumber,
+        cause: Option<FailureCause>,
+    ) {
         self.restart_age_of_next_in_group(queue, position);
         let place = self.letters.insert(position, self.place_next).unwrap_or(position);
         let mut message = self.queues[queue].remove(place);
@@ -342,7 +369,7 @@ impl QueueModel {
             message.attempts = 0;
             message.source = None;
         } else {
-            message.ttl = None;
+            (message.ttl, message.cause) = (None, cause);
         }
         if let Some(until) = message.holder.held_until() {
             self.deadlines.remove(&(until, position, queue));

@@ -209,6 +209,12 @@ impl ClientObservations {
         reply: Option<&Reply>,
     ) -> Option<(Command, Reply)> {
         let Operation { action, queue, options, .. } = operation;
+        let action = match action {
+            Action::Nack { leases, delay_millis, .. } => Action::Settle(
+                leases.iter().map(|it| (*it, Settlement::Release { delay_millis })).collect(),
+            ),
+            other => other,
+        };
         match (action, reply.map(Outcome::of)) {
             (_, Some(None | Some(Outcome::Refused(_) | Outcome::Full(_)))) => {}
             (Action::Send(all), Some(Some(Outcome::Sent(each)))) => {

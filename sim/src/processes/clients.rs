@@ -91,8 +91,10 @@ async fn replay_operations(
             ClientOperation::Acknowledge { .. }
                 | ClientOperation::Nack { .. }
                 | ClientOperation::Extend { .. }
-        ) || matches!(Task::of(&ask), Some(Task { verb: TaskAction::Settle(_), .. }))
-        {
+        ) || matches!(
+            Task::of(&ask),
+            Some(Task { verb: TaskAction::Settle(_) | TaskAction::Nack { .. }, .. })
+        ) {
             while calls.join_next().await.is_some() {}
         }
         let Some(intent) = lock(&actor.generator).intent(&ask) else { continue };

@@ -5,7 +5,8 @@
 
 use client::{CallError, Client, Delivery, Handle, Queue, QueueError, Received};
 use engine::queue::{
-    Action, Delivered, DeliveryInfo, Invalid, Message, Operation, Outcome, OutcomeDetail, Reply,
+    Action, Delivered, DeliveryInfo, Invalid, Message, Operation, Outcome, OutcomeDetail, Refusal,
+    Reply,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -52,6 +53,14 @@ async fn run_action(
         Action::Settle(all) => {
             let all: Vec<_> = all.into_iter().map(|(held, how)| (Handle(held), how)).collect();
             queue.settle(&all).await.map(Outcome::Settled)
+        }
+        Action::Nack { leases, delay_millis, reason } => {
+            let handles = Vec::from_iter(leases.into_iter().map(Handle));
+            queue.nack_with_reason(&handles, delay_millis, &reason).await.map(Outcome::Settled)
+        }
+        Action::RedriveMessage { id, to } => {
+            let is_moved = queue.redrive_message(id, to.as_deref()).await?;
+            Ok(if is_moved { Outcome::Done } else { Outcome::Refused(Refusal::NoMessage) })
         }
         Action::Purge => queue.purge_as_operation().await.map(Outcome::Removed),
         Action::Create(settings) => queue.create(*settings).await.map(|()| Outcome::Done),

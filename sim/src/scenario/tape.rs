@@ -26,7 +26,9 @@
 //! | `send m0.3 [9 bytes] [wide] [after 5 ms] [group a] [key k for 50 ms] [priority 2] [ttl 50 ms] [and m0.4]` | `wide` adds many and long headers |
 //! | `receive 3 [for 200 ms] [within 50 ms]` | a take or a lease, and how long to watch first |
 //! | `settle acknowledge [and release after 0 ms] [and extend by 9 ms]` | one for each lease, the newest first; also `return`, `remove` and `hide for 9 ms` |
-//! | `create [grouped] [paused] [unused 300 ms] [copy-delay 5 ms] [expired-to q1] [abandon 300 ms] [limit 2 deliveries then q1]` | likewise `update` |
+//! | `nack 2 after 0 ms reason 9` | the two newest leases, with a reason of 9 bytes |
+//! | `create [grouped] [paused] [unused 300 ms] [copy-delay 5 ms] [expired-to q1] [abandon 300 ms] [backoff 5 ms to 40 ms] [limit 2 deliveries then q1]` | likewise `update` |
+//! | `redrive-message m0.3 [to q1]` | moves one message |
 //! | `redrive [to q1] [rate 5]`, `cancel` | the rate is in messages a second |
 //! | `purge`, `delete`, `describe` | |
 //!

@@ -15,7 +15,7 @@ const SETTINGS_SIMPLIFIERS: [fn(&mut Settings); 6] = [
     |it| it.grouped = false,
     |it| it.paused = false,
     |it| (it.unused_ms, it.abandon_ms) = (None, None),
-    |it| it.copy_delay_ms = None,
+    |it| (it.copy_delay_ms, it.backoff_ms) = (None, None),
     |it| it.expired_to = None,
     |it| it.limit = None,
 ];

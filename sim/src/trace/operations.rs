@@ -64,6 +64,16 @@ fn format_operation(Operation { action, queue, precondition, options, .. }: &Ope
             [(held, how)] => format!("settle {} by token {}: {how:?}", held.position, held.token),
             many => format!("settle {}", many.len()),
         },
+        Action::Nack { leases, delay_millis, reason } => {
+            format!(
+                "nack {} for {delay_millis} ms with a reason of {} bytes",
+                leases.len(),
+                reason.len()
+            )
+        }
+        Action::RedriveMessage { id: message, to } => {
+            format!("redrive {} to {}", id(*message), to.as_deref().unwrap_or("its origin"))
+        }
         Action::Create(it) => format!("create{}", settings(it)),
         Action::Update(it) => format!("update{}", settings(it)),
         Action::StartRedrive { to, .. } => {
@@ -87,6 +97,9 @@ fn settings(settings: &QueueSettings) -> String {
     text.extend(settings.unused_millis_max.map(|millis| format!(" unused {millis} ms")));
     text.extend(settings.retention.dead_letter.as_ref().map(|to| format!(" dead letters to {to}")));
     text.extend(settings.share_bytes.map(|bytes| format!(" share {bytes} bytes")));
+    text.extend(
+        settings.backoff.map(|it| format!(" back-off {} to {} ms", it.first_millis, it.max_millis)),
+    );
     text.extend(settings.expired_to.as_ref().map(|to| format!(" expired to {to}")));
     text.extend(
         settings.abandon_after_millis.map(|millis| format!(" abandoned after {millis} ms")),

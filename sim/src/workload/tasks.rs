@@ -13,8 +13,8 @@ use crate::streams::Stream;
 use engine::ids::LogIndex;
 use engine::limits::bounds::STATE_BYTES_MAX;
 use engine::queue::{
-    Action, CallId, CallOptions, LeaseRef, Message, Operation, Outcome, QueueSettings, ReceiveMode,
-    Reply, SendOptions, Settlement,
+    Action, Backoff, CallId, CallOptions, LeaseRef, Message, Operation, Outcome, QueueSettings,
+    ReceiveMode, Reply, SendOptions, Settlement,
 };
 use engine::usage::weight;
 use std::collections::hash_map::Entry;
@@ -52,7 +52,34 @@ impl Generator {
         if has_topics {
             self.add_topic_features(&mut task);
         }
+        if Stream::new(self.seed, "failures").one_in(3) {
+            self.add_failure_features(&mut task.verb);
+        }
         task.to_ask()
+    }
+
+    /// Adds back-offs and reasons, and redrives single messages.
+    fn add_failure_features(&self, verb: &mut TaskAction) {
+        let stream = &mut Stream::decision(self.seed, "failure", [self.client, self.operations]);
+        match *verb {
+            TaskAction::Create(ref mut it) | TaskAction::Update(ref mut it) if stream.one_in(2) => {
+                let first = stream.skewed(1, 200);
+                it.backoff_ms = Some((first, first * stream.pick(&[1, 3, 8])));
+            }
+            TaskAction::Settle(ref all) if stream.one_in(2) => {
+                let (delay_ms, reason_bytes) =
+                    (stream.pick(&[0, 0, 30]), stream.pick(&[1, 20, 512]));
+                *verb = TaskAction::Nack { count: all.len(), delay_ms, reason_bytes };
+            }
+            TaskAction::Redrive { .. } | TaskAction::Cancel
+                if !self.sent.is_empty() && stream.one_in(2) =>
+            {
+                let (queue, id) = self.sent[stream.below(self.sent.len())];
+                let to = stream.one_in(2).then(|| stream.pick(&[queue, 0, self.workload.queues]));
+                *verb = TaskAction::RedriveMessage { id, to };
+            }
+            _ => {}
+        }
     }
 
     /// Adds the options that gateways use, and age limits shorter than delays and leases. Call ids come from a small
@@ -199,6 +226,14 @@ impl Generator {
                 let held = Some(self.leases_of(&queue)).filter(|held| !held.is_empty())?;
                 Action::Settle(held.into_iter().zip(all.iter().copied()).collect())
             }
+            TaskAction::Nack { count, delay_ms, reason_bytes } => {
+                let mut leases = Some(self.leases_of(&queue)).filter(|held| !held.is_empty())?;
+                leases.truncate(count);
+                Action::Nack { leases, delay_millis: delay_ms, reason: "r".repeat(reason_bytes) }
+            }
+            TaskAction::RedriveMessage { id, to } => {
+                Action::RedriveMessage { id: id.minted(), to: to.map(queue_name) }
+            }
             TaskAction::Purge => Action::Purge,
             TaskAction::Create(settings) => Action::Create(self.queue_settings(settings)),
             TaskAction::Update(settings) => Action::Update(self.queue_settings(settings)),
@@ -257,6 +292,7 @@ impl Generator {
         it.copy_delay_millis = settings.copy_delay_ms.unwrap_or(0);
         it.expired_to = settings.expired_to.map(queue_name);
         it.abandon_after_millis = settings.abandon_ms;
+        it.backoff = settings.backoff_ms.map(|(first, max)| Backoff::new(first, max));
         it.retention = limit.map(Limit::retention).unwrap_or_default();
         it.tags.insert("by".to_owned(), self.client.to_string());
         it.share_bytes = self.quota_random_stream().and_then(|mut stream| {
@@ -293,6 +329,9 @@ impl Generator {
                 self.forget_settled_leases(
                     &ended.map(|(held, _)| *held).collect::<Vec<LeaseRef>>(),
                 );
+            }
+            (Action::Nack { leases, .. }, Some(Outcome::Settled(_))) => {
+                self.forget_settled_leases(&leases)
             }
             (_, Some(Outcome::Sent(all))) => {
                 let indexes = all.iter().map(|it| it.sent.receipt.position.index);

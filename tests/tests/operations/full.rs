@@ -230,3 +230,20 @@ fn receives_count_with_all_their_messages_and_a_repeated_one_is_served_at_the_bo
     it.queues.wait(RECEIVE_RETRY_WINDOW_MILLIS);
     assert_eq!(count(it.perform(&receive(2))), 2);
 }
+
+#[test]
+fn a_full_cluster_keeps_only_the_beginning_of_a_reason() {
+    let mut it = Subject::with(|it| {
+        it.retention.max_deliveries = Some(1);
+        it.retention.dead_letter = Some("dead".into());
+    });
+    it.send_each([plain(), plain()]);
+    let (held, reason) = (it.receive(2).1, "é".repeat(256));
+    it.nack(held[0], &reason);
+    let before = it.used(Pool::State);
+    let _low = LoweredBoundsGuard::new([("STATE_BYTES_MAX", before)]);
+    it.nack(held[1], &reason);
+    assert_eq!(it.used(Pool::State), before);
+    let kept = it.failures("dead").into_iter().flatten().map(|it| it.cause.to_string().len());
+    assert_eq!(Vec::from_iter(kept), [512, 96]);
+}

@@ -509,6 +509,13 @@ impl Run {
         for name in QUEUES {
             (0..60)
                 .for_each(|number| self.check(Query::Get { queue: name.into(), id: id(number) }));
+            let ids = Vec::from_iter((0..=u8::MAX).map(id));
+            let expected = Vec::from_iter(ids.iter().map(|id| self.model.queues.failure(name, id)));
+            let inquiry = engine::queue::Inquiry::Failures { queue: name.into(), ids };
+            match Outcome::of(&self.machine.query(&inquiry.encode())) {
+                Some(found) => assert_eq!(found, Outcome::Failures(expected)),
+                None => assert!(expected.iter().all(Option::is_none), "{expected:?}"),
+            }
         }
     }
 

@@ -7,8 +7,9 @@ use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_LEFTOVER_REORDER_BUFFERS, 
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
 use engine::queue::{
-    Action, CallId, CallOptions, Command, LeaseRef, Message, Operation, Outcome, Precondition,
-    Query, QueueSettings, Queues, ReceiveMode, Reply, SendOptions, Settlement, order_by_sent_at,
+    Action, Backoff, CallId, CallOptions, Command, LeaseRef, Message, Operation, Outcome,
+    Precondition, Query, QueueSettings, Queues, ReceiveMode, Reply, SendOptions, Settlement,
+    order_by_sent_at,
 };
 use engine::state_machine::{StateMachine, WatchOutcome};
 use proptest::collection::vec;
@@ -44,7 +45,7 @@ pub(super) fn draw(run: &Run, seed: u64) -> Command {
         _ => Default::default(),
     };
     let count = 0..stream.between(1, 4);
-    let action = match stream.weighted(&[24, 24, 20, 2, 1, 9, 3, 6, 2, 1, 2]) {
+    let action = match stream.weighted(&[24, 24, 20, 2, 1, 9, 3, 6, 2, 1, 6, 4, 2]) {
         0 => Action::Send(count.map(|_| sending(stream, run, queue, settings.grouped)).collect()),
         1 => {
             let lease = ReceiveMode::Lease { millis: stream.skewed(1, 60) };
@@ -62,6 +63,21 @@ pub(super) fn draw(run: &Run, seed: u64) -> Command {
         },
         8 => Action::CancelRedrive { id: redrive.map_or(0, |it| it.id - stream.between(0, 1)) },
         9 => Action::Touch,
+        10 => Action::Nack {
+            leases: count.map(|_| settlement(stream, run).0).collect(),
+            delay_millis: stream.pick(&[0, 0, 3]),
+            reason: "é".repeat(stream.pick(&[1, 49, 256])),
+        },
+        11 => Action::RedriveMessage {
+            id: match &run.model.browse(name)[..] {
+                [] => super::id(0),
+                all => {
+                    let position = all[stream.below(all.len())].receipt.position;
+                    run.model.bodies[run.model.copies.get(&position).unwrap_or(&position)].id
+                }
+            },
+            to: stream.one_in(3).then(|| stream.pick(&QUEUES).to_owned()),
+        },
         _ => return order_by_sent_at(name, stream.pick(&[None, Some(5), Some(30)])),
     };
     let revision = Precondition::Revision(revision + stream.pick(&[0, 0, 1]));
@@ -150,6 +166,8 @@ pub(super) fn changed(
         retention.max_deliveries = Some(stream.pick(&[1, 1, 2, 3]));
         retention.dead_letter = Some(stream.pick(&QUEUES).to_owned()).filter(|it| it != queue);
     }
+    settings.backoff =
+        stream.one_in(8).then(|| Backoff::new(stream.pick(&[1, 5]), stream.pick(&[5, 30])));
     Box::new(settings)
 }
 

@@ -1,7 +1,7 @@
 //! Inquiries: the reads that go with operations. Next: `outcome` for the replies.
 
 use super::topic::TopicInquiry;
-use crate::ids::Position;
+use crate::ids::{MessageId, Position};
 use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
@@ -34,4 +34,8 @@ pub enum Inquiry {
     /// A read of topics. Since level 8.
     #[doc(hidden)]
     Topics(TopicInquiry),
+    /// Gives [`Outcome::Failures`](crate::queue::Outcome::Failures) for the first 256 ids. Allowed for users who may
+    /// browse the queue or receive from it. Since level 8.
+    #[doc(hidden)]
+    Failures { queue: String, ids: Vec<MessageId> },
 }

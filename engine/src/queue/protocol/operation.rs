@@ -5,7 +5,7 @@
 
 use super::message::{LeaseRef, Message, ReceiveMode};
 use super::settings::QueueSettings;
-use crate::ids::LogIndex;
+use crate::ids::{LogIndex, MessageId};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -148,6 +148,18 @@ pub enum Action {
     /// [`Outcome::Done`](crate::queue::Outcome::Done). Since level 8.
     #[doc(hidden)]
     Touch,
+    /// Like `Settle` with [`Settlement::Release`] for each lease, and with a reason that a dead letter keeps. Since
+    /// level 8, like all below.
+    #[doc(hidden)]
+    Nack {
+        leases: Vec<LeaseRef>,
+        delay_millis: u64,
+        /// 1 to 512 bytes.
+        reason: String,
+    },
+    /// Moves one available message as a redrive would. Gives [`Outcome::Done`](crate::queue::Outcome::Done).
+    #[doc(hidden)]
+    RedriveMessage { id: MessageId, to: Option<String> },
 }
 
 /// How one message is sent.
@@ -211,7 +223,7 @@ pub enum Settlement {
     Acknowledge,
     /// Returns the message to its queue, as [`Command::Nack`](crate::queue::Command::Nack) does.
     Release {
-        /// The redelivery delay, at most 12 h; 0 for none.
+        /// The redelivery delay, at most 12 h; 0 for the queue's [back-off](QueueSettings::backoff), or none.
         delay_millis: u64,
     },
     /// Extends the lease, keeping its token.

@@ -251,7 +251,11 @@ impl Operation {
         let operation = (!Self::is_send(bytes)).then(|| Self::decode(bytes).ok())??;
         let is_of_messages = matches!(
             operation.action,
-            Action::Send(_) | Action::Receive { .. } | Action::Settle(_) | Action::Touch
+            Action::Send(_)
+                | Action::Receive { .. }
+                | Action::Settle(_)
+                | Action::Nack { .. }
+                | Action::Touch
         );
         (!is_of_messages).then_some(operation)
     }
@@ -302,6 +306,10 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
         Action::StartRedrive { to, per_second } => RequestKind::StartRedrive { to, per_second },
         Action::CancelRedrive { id } => RequestKind::CancelRedrive { id },
         Action::Touch => RequestKind::Touch,
+        Action::Nack { leases, delay_millis, reason } => {
+            RequestKind::Nack { leases, delay_millis, reason }
+        }
+        Action::RedriveMessage { id, to } => RequestKind::RedriveMessage { id, to },
     };
     Some(Request { level, queue, terms: Some(CallParameters { precondition, options }), verb })
 }
@@ -326,7 +334,9 @@ fn required_cluster_level(action: &Action) -> u16 {
         matches!(it, Settlement::Return | Settlement::Remove | Settlement::Hide { .. })
     };
     match action {
-        Action::Touch => LEVEL_IDEMPOTENT_CALLS,
+        Action::Touch | Action::Nack { .. } | Action::RedriveMessage { .. } => {
+            LEVEL_IDEMPOTENT_CALLS
+        }
         Action::Settle(all) if all.iter().any(|(_, settlement)| is_new(*settlement)) => {
             LEVEL_IDEMPOTENT_CALLS
         }

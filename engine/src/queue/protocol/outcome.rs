@@ -1,5 +1,6 @@
 //! The responses to operations and to inquiries (read-only requests).
 
+use super::failure::Failure;
 use super::invalid::BadValue;
 use super::message::{Delivered, Sent};
 use super::settings::{QueueSettings, Retention, Setting};
@@ -76,6 +77,8 @@ pub enum Outcome {
         /// The policies with the ids of their subscriptions, ascending.
         filters: Vec<(u64, Filter)>,
     },
+    /// For each id, why that message of the queue became a dead letter, if it is one.
+    Failures(Vec<Option<Failure>>),
 }
 
 /// Extra information that follows an [`Outcome`] if the client has asked for it.
@@ -246,6 +249,9 @@ pub enum Refusal {
     /// A subscription whose target does not exist has to outlive it.
     #[error("the subscription's target does not exist; create it first")]
     NoTarget,
+    /// The queue has no available message with this id.
+    #[error("it has no available message with this id; the message is gone, leased or delayed")]
+    NoMessage,
 }
 
 /// The outcome for one message of a send.

@@ -72,6 +72,15 @@ pub(crate) enum RequestKind<'a> {
         id: u64,
     },
     Touch,
+    Nack {
+        leases: Vec<LeaseRef>,
+        delay_millis: u64,
+        reason: String,
+    },
+    RedriveMessage {
+        id: MessageId,
+        to: Option<String>,
+    },
 }
 
 /// The messages of a send.
@@ -154,6 +163,14 @@ impl RequestKind<'_> {
             Self::Settle { leases: LeaseSettlements::Each(all), .. } => {
                 check_messages(all.len())?;
                 all.iter().try_for_each(|(_, settlement)| check_settlement(*settlement))
+            }
+            Self::Nack { leases, delay_millis, reason } => {
+                check_messages(leases.len())?;
+                check_duration(*delay_millis)?;
+                check_count(reason.len() as u64, limits::REASON_BYTES_MAX)
+            }
+            Self::RedriveMessage { to, .. } => {
+                to.iter().try_for_each(|to| check_queue_name(to.as_bytes()))
             }
             Self::Remove(ids) => check_messages(ids.count),
             Self::Configure(retention) => check_retention(queue, retention),

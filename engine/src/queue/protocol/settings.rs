@@ -4,6 +4,7 @@
 //! encoded separately in requests, descriptions and snapshots. An update keeps the tagged settings that it omits, so an
 //! older client cannot erase a setting that it does not know.
 
+use super::failure::Backoff;
 use super::invalid::{Invalid, check_at_most, check_millis, check_queue_name};
 use crate::limits;
 use alloc::collections::BTreeMap;
@@ -96,6 +97,8 @@ pub struct QueueSettings {
     /// The queue is deleted, with its messages and subscriptions, once nobody has received from it, waited at it or
     /// settled for this long: 1 ms to 100 years. The time begins anew while it is paused or has leased messages.
     pub abandon_after_millis: Option<u64>,
+    /// Delays a message that comes back because its lease ran out, or by a nack that names no delay.
+    pub backoff: Option<Backoff>,
 }
 
 macro_rules! tagged_settings {
@@ -153,6 +156,7 @@ tagged_settings! {
     1: CopyDelay(copy_delay_millis: u64),
     2: ExpiredTo(expired_to: Option<String>),
     3: AbandonAfter(abandon_after_millis: Option<u64>),
+    4: Backoff(backoff: Option<Backoff>),
 }
 
 impl QueueSettings {
@@ -165,6 +169,7 @@ impl QueueSettings {
             check_millis(millis.unwrap_or(1), 1, limits::RETENTION_MILLIS_MAX)?;
         }
         check_millis(self.copy_delay_millis, 0, limits::DELAY_MILLIS_MAX)?;
+        self.backoff.map_or(Ok(()), Backoff::check)?;
         self.expired_to.iter().try_for_each(|name| check_queue_name(name.as_bytes()))?;
         if self.expired_to.as_deref() == Some(queue) {
             return Err(Invalid::OwnDeadLetters);

@@ -48,7 +48,8 @@
 //! Version 7 also holds topics. The header then ends with the last replay and the number of subscriptions, whose records
 //! come last, each behind the number of its topic and its id. Each queue begins with whether it is a topic, and a topic
 //! that exists ends with its `TopicCounters`; topics are numbered after the queues. The attempts field is
-//! `attempts * 16 + 8x + 4e + 2m + d`; if x is 1, the message's `Extension` follows it at once. A publication has no queue.
+//! `attempts * 16 + 8x + 4e + 2m + d`; if x is 1, the message's `Extension` follows it at once, which also has
+//! the cause of a dead letter's failure. A publication has no queue.
 //! Its copies come behind all other messages of its entry, as their offsets say, and are written like dead letters.
 //!
 //! Numbers without a size are bincode's varints. A queue has the count of messages that have left it, how many of those

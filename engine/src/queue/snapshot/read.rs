@@ -136,6 +136,9 @@ impl State {
             let read: &QueueHistory = history.insert(reader.value("a queue's history")?);
             let is_counted = read.skipped.iter().all(|it| it.count <= COUNTER_MAX);
             reader.check(is_counted, "a redrive has skipped too many messages")?;
+            let greatest =
+                read.delivered_total.max(read.acknowledged_total).max(read.expired_leases_total);
+            reader.check(greatest <= COUNTER_MAX, "a queue has counted too far")?;
             let is_deleted = meta.as_ref().is_some_and(|meta| meta.is_deleted);
             reader.check(
                 !is_deleted || *read == QueueHistory::default(),
@@ -279,6 +282,9 @@ impl State {
             0 => None,
             _ => Some(self.read_dead_letter(reader, last, extension.role)?),
         };
+        let has_failed = letter.is_some_and(|letter| letter.source().is_some());
+        reader
+            .check(has_failed || extension.cause.is_none(), "a message has failed in no queue")?;
         let slot = match extension.role {
             Role::Plain => {
                 reader.check(
@@ -313,6 +319,7 @@ impl State {
             }
         };
         self.messages.set_urgency(slot, extension.urgency);
+        self.messages.set_failure_cause(slot, extension.cause);
         if let Some(letter) = letter {
             self.messages.become_dead_letter(slot, last.queue, letter);
             self.dead_letters.insert(&self.messages, &mut self.queues, slot);

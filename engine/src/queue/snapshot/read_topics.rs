@@ -46,7 +46,7 @@ pub(super) fn read_counters(
 
 pub(super) fn read_extension(reader: &mut SnapshotReader<'_>) -> Result<Extension, RestoreError> {
     let extension: Extension = reader.value("a message's extension")?;
-    let Extension { role, urgency, subject } = &extension;
+    let Extension { role, urgency, subject, cause } = &extension;
     let is_urgency_possible = match urgency.ttl_millis {
         0 => *urgency == Urgency { priority: urgency.priority, ..Urgency::default() },
         millis => {
@@ -58,8 +58,12 @@ pub(super) fn read_extension(reader: &mut SnapshotReader<'_>) -> Result<Extensio
         (1..=limits::SUBJECT_BYTES_MAX).contains(&it.len()) && matches!(role, Role::Copy { .. })
     });
     let is_bare = !matches!(role, Role::Publication { .. }) || *urgency == Urgency::default();
-    let is_possible =
-        is_urgency_possible && is_subject_possible && is_bare && extension != Extension::default();
+    let reason = cause.as_ref().and_then(|cause| cause.reason());
+    let is_possible = reason.is_none_or(|it| (1..=limits::REASON_BYTES_MAX).contains(&it.len()))
+        && is_urgency_possible
+        && is_subject_possible
+        && is_bare
+        && extension != Extension::default();
     reader.check(is_possible, "a message's extension contradicts itself")?;
     Ok(extension)
 }

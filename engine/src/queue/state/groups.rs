@@ -24,6 +24,8 @@ pub(crate) struct Groups {
     members: BTreeMap<GroupMemberKey, Slot>,
     /// The first message of each group that can be received from, keyed by the group's rank in delivery order.
     ready: BTreeMap<u64, Slot>,
+    /// The number of groups that have messages.
+    count: u64,
 }
 
 fn group_member_key(messages: &Messages, slot: Slot) -> GroupMemberKey {
@@ -33,6 +35,24 @@ fn group_member_key(messages: &Messages, slot: Slot) -> GroupMemberKey {
 impl Groups {
     pub(crate) fn ready_count(&self) -> u64 {
         self.ready.len() as u64
+    }
+
+    /// The number of groups whose first message is leased or delayed.
+    pub(crate) fn blocked_count(&self) -> u64 {
+        self.count - self.ready_count()
+    }
+
+    fn insert_member(&mut self, member: GroupMemberKey, slot: Slot) {
+        if self.members.insert(member, slot).is_none() {
+            let mut group = self.members.range((member.0, Position::default())..);
+            self.count += u64::from(group.nth(1).is_none_or(|((group, _), _)| *group != member.0));
+        }
+    }
+
+    fn remove_member(&mut self, member: GroupMemberKey) {
+        if self.members.remove(&member).is_some() {
+            self.count -= u64::from(self.first(member.0).is_none());
+        }
     }
 
     /// Adds a queue's next message while rebuilding the groups. Returns whether it is the first of a ready group;
@@ -46,7 +66,7 @@ impl Groups {
         {
             return None;
         }
-        self.members.insert((extras.group, messages.queue_position(slot)), slot);
+        self.insert_member((extras.group, messages.queue_position(slot)), slot);
         Some(is_ready)
     }
 
@@ -54,7 +74,7 @@ impl Groups {
     /// group.
     pub(crate) fn add_with_stored_rank(&mut self, messages: &Messages, slot: Slot) -> bool {
         let extras = messages.extras(slot);
-        self.members.insert((extras.group, messages.queue_position(slot)), slot);
+        self.insert_member((extras.group, messages.queue_position(slot)), slot);
         if extras.turn != 0 {
             self.ready.insert(extras.turn, slot);
         }
@@ -116,9 +136,9 @@ impl Groups {
         stays: bool,
     ) -> bool {
         match stays {
-            true => self.members.insert(group_member_key(messages, slot), slot),
-            false => self.members.remove(&group_member_key(messages, slot)),
-        };
+            true => self.insert_member(group_member_key(messages, slot), slot),
+            false => self.remove_member(group_member_key(messages, slot)),
+        }
         let had_turn = self.ready.remove(&messages.extras(slot).turn).is_some();
         if had_turn {
             messages.change_extras(slot, |extras| extras.turn = 0);

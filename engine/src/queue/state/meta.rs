@@ -3,6 +3,7 @@
 
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position};
+use crate::queue::protocol::failure::Backoff;
 use crate::queue::protocol::outcome::{Redrive, RedriveSkippedMessages, RedriveState};
 use crate::queue::protocol::settings::{QueueSettings, Retention, Setting};
 use crate::queue::store::message::QueueId;
@@ -57,6 +58,10 @@ pub(crate) struct QueueHistory {
     pub(crate) abandoned_at: Option<Hlc>,
     /// When a receiver last used the queue; noted only while `abandoned_at` is set.
     pub(crate) received_at: Hlc,
+    /// See [`Summary`](crate::queue::Summary) for these three counters.
+    pub(crate) delivered_total: u64,
+    pub(crate) acknowledged_total: u64,
+    pub(crate) expired_leases_total: u64,
 }
 
 impl QueueMeta {
@@ -95,6 +100,10 @@ impl QueueMeta {
 
     pub(crate) fn copy_delay_millis(&self) -> u64 {
         self.settings.as_ref().map_or(0, |settings| settings.copy_delay_millis)
+    }
+
+    pub(crate) fn backoff(&self) -> Option<Backoff> {
+        self.settings.as_ref()?.backoff
     }
 
     pub(crate) fn expired_to(&self) -> Option<&str> {

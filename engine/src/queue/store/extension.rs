@@ -1,7 +1,9 @@
-//! What only some messages have: a shared body, a priority or a time to live. Next: `messages::copies`, which stores it.
+//! What only some messages have: a shared body, a priority, a time to live or the cause of a failure.
+//! Next: `messages::copies`, which stores it.
 
 use super::message::Slot;
 use crate::hlc::Hlc;
+use crate::queue::protocol::failure::FailureCause;
 use crate::queue::protocol::topic::COPY_OFFSET_FIRST;
 use alloc::sync::Arc;
 use bincode::{Decode, Encode};
@@ -42,6 +44,7 @@ pub(crate) struct Extension {
     pub(crate) role: Role,
     pub(crate) urgency: Urgency,
     pub(crate) subject: Option<Arc<str>>,
+    pub(crate) cause: Option<FailureCause>,
 }
 
 /// [`Sharing`] in terms that are the same on every member.

@@ -28,6 +28,7 @@ use super::message::{
 use super::slab::{CHUNK_LEN, Column, SlotAllocator, StateVersion, chunk_of};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, Term, term_in_runs};
+use crate::queue::protocol::failure::FailureCause;
 use crate::queue::protocol::message::Receipt;
 use crate::state_machine::{BodyChanges, CommandContext};
 use crate::work::WorkMeter;
@@ -90,6 +91,7 @@ pub(crate) struct Messages {
     sharing: Column<Sharing>,
     subjects: Column<Option<Arc<str>>>,
     urgencies: Column<Urgency>,
+    causes: Column<Option<FailureCause>>,
     /// For each record in `entries`: how many copies of its publications were ever made.
     copies_of_entry: Column<u32>,
     /// The messages whose last lease has ended but can still be settled, by log position.
@@ -172,6 +174,7 @@ impl Messages {
         self.moved.release(chunk);
         self.extras.release(chunk);
         self.urgencies.release(chunk);
+        self.causes.release(chunk);
     }
 
     /// Reassigns a message to `queue` as a dead letter. The caller links it there.
@@ -325,6 +328,9 @@ impl Messages {
         let message = &mut self.queued[slot];
         let before = message.clone();
         message.set_state(MessageState::Gone);
+        if before.is_dead_letter() {
+            self.set_failure_cause(slot, None);
+        }
         let KeyAndPosition { entry, offset, .. } = self.known[slot];
         let position = if before.is_body_relocated() {
             self.release_relocated_body(slot, before.len);
@@ -552,6 +558,7 @@ impl Messages {
         self.sharing.discard(garbage);
         self.subjects.discard(garbage);
         self.urgencies.discard(garbage);
+        self.causes.discard(garbage);
         self.copies_of_entry.discard(garbage);
         garbage.add(self.lapsed);
     }
@@ -600,6 +607,7 @@ impl Messages {
         self.sharing.freeze();
         self.subjects.freeze();
         self.urgencies.freeze();
+        self.causes.freeze();
         self.copies_of_entry.freeze();
     }
 
@@ -615,6 +623,7 @@ impl Messages {
             & self.sharing.unfreeze_incrementally(budget)
             & self.subjects.unfreeze_incrementally(budget)
             & self.urgencies.unfreeze_incrementally(budget)
+            & self.causes.unfreeze_incrementally(budget)
             & self.copies_of_entry.unfreeze_incrementally(budget)
     }
 
@@ -648,7 +657,8 @@ impl Messages {
         let known = self.known.chunk_at(at, chunk).expect("the number was in use");
         let (queued, extras) = (self.queued.chunk_at(at, chunk), self.extras.chunk_at(at, chunk));
         let may_be_extended = self.sharing.chunk_at(at, chunk).is_some()
-            || self.urgencies.chunk_at(at, chunk).is_some();
+            || self.urgencies.chunk_at(at, chunk).is_some()
+            || self.causes.chunk_at(at, chunk).is_some();
         let mut entry_number = known[first].entry;
         let mut entry = self.entry_at(at, entry_number);
         numbers.zip(first..CHUNK_LEN).map(

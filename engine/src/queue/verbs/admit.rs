@@ -162,6 +162,10 @@ impl State {
         self.state_size_usage(0).is_full()
     }
 
+    pub(super) fn is_state_full(&self) -> bool {
+        self.state_size_usage(self.accounts.sessions_bytes).is_full()
+    }
+
     /// Admission check for new settings: refuses them if the state is at its size limit and they add a queue, tags or
     /// attributes. Retention limits and quotas can always be set.
     pub(super) fn admit_settings(&self, name: &str, settings: &QueueSettings) -> AdmissionResult {

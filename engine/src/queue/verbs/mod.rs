@@ -104,6 +104,13 @@ impl State {
             RequestKind::Settle { leases, counts_late } => {
                 Response::Settled(self.settle(queue, leases, *counts_late))
             }
+            RequestKind::Nack { leases, delay_millis, reason } => {
+                Response::Settled(self.nack(queue, leases, *delay_millis, reason))
+            }
+            RequestKind::RedriveMessage { id, to } => {
+                self.redrive_message(existing?, *id, to.as_deref())?;
+                Response::Done
+            }
             RequestKind::Remove(ids) => Response::Found(self.remove_by_id(queue, ids.iter())),
             RequestKind::Purge => {
                 Response::Removed(queue.map_or(0, |queue| self.purge(queue, options.as_of)))

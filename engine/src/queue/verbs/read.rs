@@ -3,12 +3,14 @@
 use crate::hlc::Hlc;
 use crate::ids::{MessageId, Position};
 use crate::limits::{self, bounds};
+use crate::queue::protocol::failure::Failure;
 use crate::queue::protocol::message::Browsed;
 use crate::queue::protocol::outcome::{Description, Lease, OutcomeDetail, QueueInfo};
 use crate::queue::protocol::response::Page;
 use crate::queue::protocol::settings::{QueueSettings, Retention};
 use crate::queue::state::State;
 use crate::queue::store::message::{MessageState, QueueId, Slot};
+use crate::queue::store::slab::StateVersion;
 use alloc::vec::Vec;
 
 /// A borrowed summary of a queue's counters and settings; see [`Queues::summaries`](crate::queue::Queues::summaries).
@@ -29,6 +31,14 @@ pub struct Summary<'a> {
     pub paused: bool,
     /// When the oldest available message came to the queue.
     pub oldest: Option<Hlc>,
+    /// All deliveries, repeated ones too. Counted since level 8, like the next two.
+    pub delivered_total: u64,
+    /// The messages that were acknowledged, or taken without a lease.
+    pub acknowledged_total: u64,
+    /// The leases that ran out before they were settled.
+    pub expired_leases_total: u64,
+    /// The groups whose first message is leased or delayed, so that the others wait.
+    pub blocked_groups: u64,
 }
 
 impl Summary<'_> {
@@ -76,6 +86,10 @@ impl State {
             grouped: queue.meta.is_grouped(),
             paused: queue.meta.is_paused(),
             oldest: queue.first_available().map(|slot| self.messages.enqueued_at(slot)),
+            delivered_total: queue.history.delivered_total,
+            acknowledged_total: queue.history.acknowledged_total,
+            expired_leases_total: queue.history.expired_leases_total,
+            blocked_groups: queue.groups.as_ref().map_or(0, |groups| groups.blocked_count()),
         }
     }
 
@@ -116,6 +130,19 @@ impl State {
             is_leased.then_some(Lease { token: hold.token, until: hold.until })
         };
         positions.iter().take(limits::MESSAGES_PER_RECEIVE_MAX).map(lease).collect()
+    }
+
+    /// For each id, why that message of the queue became a dead letter.
+    pub(crate) fn find_failures(&self, name: &str, ids: &[MessageId]) -> Vec<Option<Failure>> {
+        let queue = self.queues.find(name);
+        let failure = |id: &MessageId| {
+            let slot = self.find_by_id(queue?, *id)?;
+            let cause = self.messages.failure_cause(slot)?.clone();
+            let letter = self.messages.dead_letter_at(StateVersion::Now, slot)?;
+            let source = &*self.queues[letter.source()?].name;
+            Some(Failure::new(source.into(), letter.stamp, letter.deliveries, cause))
+        };
+        ids.iter().take(limits::FAILURES_PER_READ_MAX).map(failure).collect()
     }
 
     /// The queue of this name, if a receive would get a message from it now.

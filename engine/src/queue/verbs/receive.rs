@@ -80,8 +80,12 @@ impl State {
             }
             deliveries.push(self.deliver(queue, slot, *token, *until));
         }
-        let returned = &mut self.queues[queue].history.returned;
-        *returned = returned.saturating_sub(deliveries.len() as u64);
+        let (history, count) = (&mut self.queues[queue].history, deliveries.len() as u64);
+        history.returned = history.returned.saturating_sub(count);
+        if self.features.calls {
+            history.delivered_total += count;
+            history.acknowledged_total += if mode == ReceiveMode::Take { count } else { 0 };
+        }
     }
 
     /// Leases an available message, or takes it if `token` is zero.

@@ -4,11 +4,12 @@
 //! before the entry's commands run. Next: `settle` for how a moved message gets its position in the new queue.
 
 use crate::hlc::Hlc;
+use crate::ids::MessageId;
 use crate::limits::bounds::{MOVES_PER_ENTRY_MAX, REDRIVES_MAX};
 use crate::queue::protocol::outcome::{Redrive, RedriveSkippedMessages, RedriveState, Refusal};
 use crate::queue::state::State;
 use crate::queue::state::queue::{Queue, QueueKind};
-use crate::queue::store::message::{DeadLetter, QueueId, Slot};
+use crate::queue::store::message::{DeadLetter, MessageState, QueueId, Slot};
 use crate::queue::store::slab::StateVersion;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -52,6 +53,28 @@ impl State {
         Ok(redrive)
     }
 
+    /// Moves one available message to the queue `to`, or back to the one in which it failed.
+    pub(super) fn redrive_message(
+        &mut self,
+        queue: QueueId,
+        id: MessageId,
+        to: Option<&str>,
+    ) -> Result<(), Refusal> {
+        self.messages.work.charge_with_limit(1, 1);
+        let is_available = |slot: &Slot| self.messages[*slot].state() == MessageState::Available;
+        let slot = self.find_by_id(queue, id).filter(is_available).ok_or(Refusal::NoMessage)?;
+        let to = to.map_or_else(|| self.redrive_origin(slot), |to| self.queues.find(to));
+        let to = self.valid_destination(queue, to).ok_or(Refusal::NoDestination)?;
+        self.move_and_reset_deliveries(slot, to, self.original_queue(slot));
+        Ok(())
+    }
+
+    /// The queue in which a message last failed, or else the one that it was sent to.
+    fn redrive_origin(&self, slot: Slot) -> Option<QueueId> {
+        let letter = self.messages.dead_letter_at(StateVersion::Now, slot);
+        letter.and_then(|it| it.source()).or_else(|| self.original_queue(slot))
+    }
+
     /// Continues the most overdue redrive, if any is due.
     pub(super) fn continue_redrive(&mut self) {
         let Some(queue) = self.queues.most_overdue_redrive(self.now) else { return };
@@ -71,10 +94,7 @@ impl State {
                 break RedriveState::Running;
             }
             budget -= 1;
-            let sent_to = self.original_queue(slot);
-            let failed_in =
-                self.messages.dead_letter_at(StateVersion::Now, slot).and_then(|it| it.source());
-            let source = failed_in.or(sent_to);
+            let (sent_to, source) = (self.original_queue(slot), self.redrive_origin(slot));
             if let Some(to) = self.valid_destination(queue, named.unwrap_or(source)) {
                 self.move_and_reset_deliveries(slot, to, sent_to);
                 redrive.moved += 1;
@@ -107,7 +127,7 @@ impl State {
             .and_then(|letter| letter.source());
         let letter =
             DeadLetter::new(self.place_next, 0, self.now, sent_to).with_source_queue(source);
-        self.move_hidden_message(slot, to, letter);
+        self.move_hidden_message(slot, to, letter, None);
     }
 
     /// Records that a redrive skips a message, because its `source` queue was deleted or it has none.

@@ -44,6 +44,8 @@ impl State {
             | RequestKind::Purge
             | RequestKind::Configure(_)
             | RequestKind::Touch
+            | RequestKind::Nack { .. }
+            | RequestKind::RedriveMessage { .. }
             | RequestKind::CancelRedrive { .. } => LogIndex::ZERO,
         };
         if changed > as_of { Err(Refusal::Changed) } else { Ok(()) }

@@ -10,6 +10,7 @@
 
 use crate::hlc::Hlc;
 use crate::limits::bounds::{CORRECTED_PER_STEP_MAX, DROPS_PER_ENTRY_MAX};
+use crate::queue::protocol::failure::FailureCause;
 use crate::queue::protocol::settings::Retention;
 use crate::queue::state::State;
 use crate::queue::state::drops::DropDeadline;
@@ -186,7 +187,7 @@ impl State {
         {
             let to = self.find_or_create(&name);
             self.prepare_state_change(slot);
-            return self.move_as_dead_letter(slot, to);
+            return self.move_as_dead_letter(slot, to, FailureCause::Expired);
         }
         if self.queues[queue].is_topic() {
             let work = self.count_misses_of_replays(queue, slot);

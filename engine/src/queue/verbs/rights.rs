@@ -29,7 +29,10 @@ pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
                 .map_while(|(sent, _)| MessageView::parse(&command[sent.span()]).ok());
             return check_send(user, each);
         }
-        RequestKind::Receive { .. } | RequestKind::Settle { .. } | RequestKind::Touch => {
+        RequestKind::Receive { .. }
+        | RequestKind::Settle { .. }
+        | RequestKind::Nack { .. }
+        | RequestKind::Touch => {
             return user.check(Right::Receive, public_name(request.queue));
         }
         _ if noop::is_noop(&request) => return Ok(()),
@@ -42,7 +45,9 @@ pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
             settings.expired_to.iter().try_for_each(|name| user.check(Right::Manage, name))?;
             settings.retention.dead_letter.as_deref()
         }
-        RequestKind::StartRedrive { to, .. } => to.as_deref(),
+        RequestKind::StartRedrive { to, .. } | RequestKind::RedriveMessage { to, .. } => {
+            to.as_deref()
+        }
     };
     // A request that routes messages to another queue needs the manage right on that queue too.
     [request.queue]
@@ -62,6 +67,7 @@ fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
             (queue, Right::Browse, &[Right::Send, Right::Receive, Right::Manage][..])
         }
         Inquiry::Leases { queue, .. } => (queue, Right::Receive, &[Right::Manage][..]),
+        Inquiry::Failures { queue, .. } => (queue, Right::Browse, &[Right::Receive][..]),
         Inquiry::Topics(inquiry) => return topics::check_inquiry(user, inquiry),
     };
     let has_other = enough.iter().any(|right| user.check(*right, queue).is_ok());
@@ -154,6 +160,8 @@ mod tests {
     fn each_operation_and_inquiry_needs_a_right_to_every_queue_that_it_names() {
         let send = |from, to| Action::Send(vec![(message(from, to), Default::default())]);
         let redrive = |to: &str| Action::StartRedrive { to: Some(to.into()), per_second: None };
+        let redrive_one =
+            |to: &str| Action::RedriveMessage { id: MessageId([1; 16]), to: Some(to.into()) };
         let mut to_other = QueueSettings::default();
         to_other.retention.dead_letter = Some("b".into());
         for (right, queue) in RIGHTS.into_iter().flat_map(|right| [(right, "a"), (right, "b")]) {
@@ -162,6 +170,12 @@ mod tests {
                 (Some(Right::Receive), Action::Receive { max: 1, mode: ReceiveMode::Take }),
                 (Some(Right::Receive), Action::Settle(Vec::new())),
                 (Some(Right::Receive), Action::Touch),
+                (
+                    Some(Right::Receive),
+                    Action::Nack { leases: Vec::new(), delay_millis: 0, reason: "a".into() },
+                ),
+                (Some(Right::Manage), redrive_one("a2")),
+                (None, redrive_one("b")),
                 (Some(Right::Manage), Action::Purge),
                 (Some(Right::Manage), Action::Delete),
                 (Some(Right::Manage), Action::Create(Default::default())),
@@ -187,6 +201,8 @@ mod tests {
             assert_eq!(may(Inquiry::DescribeInDetail { queue: queue.into() }), is_own);
             let leases = Inquiry::Leases { queue: queue.into(), positions: Vec::new() };
             assert_eq!(may(leases), is_own && matches!(right, Right::Receive | Right::Manage));
+            let failures = Inquiry::Failures { queue: queue.into(), ids: Vec::new() };
+            assert_eq!(may(failures), is_own && matches!(right, Right::Receive | Right::Browse));
         }
     }
 

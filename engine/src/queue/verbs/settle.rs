@@ -13,6 +13,7 @@
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, MessageId, Position};
 use crate::limits;
+use crate::queue::protocol::failure::{FailureCause, truncate_reason};
 use crate::queue::protocol::message::LeaseRef;
 use crate::queue::protocol::operation::Settlement;
 use crate::queue::protocol::outcome::Settled;
@@ -20,12 +21,18 @@ use crate::queue::protocol::request::LeaseSettlements;
 use crate::queue::state::State;
 use crate::queue::store::holds::LeaseOrDelay;
 use crate::queue::store::message::{DeadLetter, QueueId, Slot};
+use crate::usage::weight;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// An offset past the end of any entry's payload.
 const OFFSET_PAST_PAYLOAD: u32 = 1 << 31;
 
 const _: () = assert!(limits::RECORD_PAYLOAD_BYTES_MAX < OFFSET_PAST_PAYLOAD as usize);
+const _: () = assert!(
+    weight::FAILURE_OVERHEAD_BYTES + limits::REASON_BYTES_WHEN_FULL_MAX as u64
+        <= weight::LEASE_OR_DELAY_BYTES
+);
 
 /// A queue position after all messages of earlier log entries, and before those of the entry at `index`. Dead letters
 /// created at the start of that entry are numbered from it.
@@ -78,17 +85,46 @@ impl State {
         results
     }
 
+    /// Releases leases, also ended ones. A message that becomes a dead letter keeps the reason.
+    pub(super) fn nack(
+        &mut self,
+        queue: Option<QueueId>,
+        leases: &[LeaseRef],
+        delay_millis: u64,
+        reason: &str,
+    ) -> Vec<Settled> {
+        self.messages.work.charge_with_limit(leases.len() as u64, leases.len() as u64);
+        let bytes_max =
+            if self.is_state_full() { limits::REASON_BYTES_WHEN_FULL_MAX } else { reason.len() };
+        let reason = Arc::<str>::from(truncate_reason(reason, bytes_max));
+        let nack = |lease: &LeaseRef| {
+            let hold = self.end_current_or_lapsed_lease(
+                queue,
+                *lease,
+                Settlement::Release { delay_millis },
+            )?;
+            self.queues.touch_by_receiver(self.messages[hold.slot].queue, self.now);
+            self.release(hold, delay_millis, FailureCause::Nacked { reason: Some(reason.clone()) });
+            Ok(Settled::Done)
+        };
+        leases.iter().map(nack).map(|result| result.unwrap_or_else(|refused| refused)).collect()
+    }
+
     /// Settles a leased message whose lease record was just removed.
     #[inline(always)]
     fn apply_settlement(&mut self, hold: LeaseOrDelay, settlement: Settlement) -> Settled {
         if self.features.calls {
             // A settlement counts as use of the queue: its receiver may be about to ask for the next message.
-            self.queues.touch_by_receiver(self.messages[hold.slot].queue, self.now);
+            let queue = self.messages[hold.slot].queue;
+            self.queues.touch_by_receiver(queue, self.now);
+            let is_done = matches!(settlement, Settlement::Acknowledge | Settlement::Remove);
+            self.queues[queue].history.acknowledged_total += u64::from(is_done);
         }
+        let nacked = || FailureCause::Nacked { reason: None };
         match settlement {
             Settlement::Acknowledge | Settlement::Remove => drop(self.remove_hidden(hold.slot)),
-            Settlement::Release { delay_millis } => self.release(hold, delay_millis),
-            Settlement::Hide { millis: 0 } => self.release(hold, 0),
+            Settlement::Release { delay_millis } => self.release(hold, delay_millis, nacked()),
+            Settlement::Hide { millis: 0 } => self.release(hold, 0, nacked()),
             Settlement::Extend { lease_millis } | Settlement::Hide { millis: lease_millis } => {
                 self.leases
                     .insert(LeaseOrDelay { until: self.now.after_millis(lease_millis), ..hold });
@@ -197,11 +233,17 @@ impl State {
         self.make_available(slot);
     }
 
-    fn release(&mut self, hold: LeaseOrDelay, delay_millis: u64) {
+    /// Ends a delivery that has failed. Without a delay of its own, the message waits for its queue's back-off.
+    fn release(&mut self, hold: LeaseOrDelay, delay_millis: u64, cause: FailureCause) {
         self.record_lapsed_lease(hold);
+        let message = &self.messages[hold.slot];
+        let delay_millis = match self.queues[message.queue].meta.backoff() {
+            Some(backoff) if delay_millis == 0 => backoff.millis_after(message.attempts()),
+            Some(_) | None => delay_millis,
+        };
         // Ignore the delay if the message has no deliveries left: there is no next delivery to postpone.
         if delay_millis == 0 || self.has_no_delivery_left(hold.slot) {
-            return self.end_delivery(hold.slot);
+            return self.end_delivery(hold.slot, cause);
         }
         self.start_lease_or_delay(LeaseOrDelay {
             until: self.now.after_millis(delay_millis),
@@ -213,28 +255,31 @@ impl State {
     /// Ends a lease or delay whose time is over. If a forward jump of log time ended the lease, the message is not
     /// dropped even if it has no deliveries left.
     pub(super) fn expire(&mut self, hold: LeaseOrDelay) {
-        self.record_lapsed_lease(hold);
+        if hold.token == LeaseToken::ZERO {
+            return self.end_delivery(hold.slot, FailureCause::LimitLowered);
+        }
         let is_leapt = self.timeline.leap().is_some_and(|leap| hold.until <= leap.to);
-        let queue = &self.queues[self.messages[hold.slot].queue];
-        if is_leapt && hold.token != LeaseToken::ZERO && queue.dead_letter.is_none() {
+        let queue = &mut self.queues[self.messages[hold.slot].queue];
+        queue.history.expired_leases_total += u64::from(self.features.calls);
+        if is_leapt && queue.dead_letter.is_none() {
+            self.record_lapsed_lease(hold);
             self.make_available(hold.slot);
         } else {
-            self.end_delivery(hold.slot);
+            self.release(hold, 0, FailureCause::LeaseExpired);
         }
     }
 
-    /// Records the token of a lease that ended unacknowledged, so that it can still be settled. Does nothing for a
-    /// delay.
+    /// Records the token of a lease that ended unacknowledged, so that it can still be settled.
     fn record_lapsed_lease(&mut self, hold: LeaseOrDelay) {
-        if self.features.operations && hold.token != LeaseToken::ZERO {
+        if self.features.operations {
             self.messages.set_lapsed_lease(hold.slot, hold.token);
         }
     }
 
     /// Ends a delivery: the message becomes available again, or a dead letter.
-    fn end_delivery(&mut self, slot: Slot) {
+    fn end_delivery(&mut self, slot: Slot, cause: FailureCause) {
         if self.has_no_delivery_left(slot) {
-            self.dead_letter(slot);
+            self.dead_letter(slot, cause);
         } else {
             self.make_available(slot);
         }
@@ -246,7 +291,7 @@ impl State {
         max.is_some_and(|max| message.attempts() >= max)
     }
 
-    fn dead_letter(&mut self, slot: Slot) {
+    fn dead_letter(&mut self, slot: Slot, cause: FailureCause) {
         let from = self.messages[slot].queue;
         let queue = &mut self.queues[from];
         let Some(to) = queue.dead_letter else {
@@ -254,11 +299,11 @@ impl State {
             self.remove_hidden(slot);
             return;
         };
-        self.move_as_dead_letter(slot, to);
+        self.move_as_dead_letter(slot, to, cause);
     }
 
     /// Moves a hidden message that has failed or expired to the end of the queue `to`.
-    pub(super) fn move_as_dead_letter(&mut self, slot: Slot, to: QueueId) {
+    pub(super) fn move_as_dead_letter(&mut self, slot: Slot, to: QueueId, cause: FailureCause) {
         let from = self.messages[slot].queue;
         let queue = &mut self.queues[from];
         queue.dead_lettered_total += 1;
@@ -275,7 +320,7 @@ impl State {
             .with_source_queue(self.features.calls.then_some(from))
         };
         self.create_from_tombstone(to);
-        self.move_hidden_message(slot, to, letter);
+        self.move_hidden_message(slot, to, letter, letter.source().map(|_| cause));
     }
 
     /// Removes messages by id, whatever their state. Returns, for each id, whether a message was found.

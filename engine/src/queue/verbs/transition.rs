@@ -5,6 +5,7 @@
 
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
+use crate::queue::protocol::failure::FailureCause;
 use crate::queue::state::State;
 use crate::queue::store::extension::{CopyOf, Urgency};
 use crate::queue::store::holds::LeaseOrDelay;
@@ -101,7 +102,13 @@ impl State {
     }
 
     /// Moves a hidden message to the end of the queue `to`. `letter` must have `place_next` as its queue position.
-    pub(super) fn move_hidden_message(&mut self, slot: Slot, to: QueueId, letter: DeadLetter) {
+    pub(super) fn move_hidden_message(
+        &mut self,
+        slot: Slot,
+        to: QueueId,
+        letter: DeadLetter,
+        cause: Option<FailureCause>,
+    ) {
         self.leave_indexes(slot);
         self.messages.reset_for_move(slot);
         let message = self.messages[slot].clone();
@@ -118,6 +125,7 @@ impl State {
             self.dead_letters.remove(&self.messages, &mut self.queues, slot, message.queue);
         }
         self.messages.become_dead_letter(slot, to, letter);
+        self.messages.set_failure_cause(slot, cause);
         self.dead_letters.insert(&self.messages, &mut self.queues, slot);
         self.queues[to].push_dead_letter(&mut self.messages, slot);
         self.update_group(to, slot);

@@ -2,13 +2,15 @@
 
 use super::output::{Printer, format_timestamp};
 use super::queues::{self, LimitArgs, SetArgs};
-use super::values::{escape, millis, parse_duration, parse_header, parse_size};
+use super::values::{escape, millis, parse_duration, parse_header, parse_id, parse_size};
 use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
 use client::{
-    Client, Description, Queue, QueueError, QueueSettings, Redrive, RedriveState, Refusal,
+    Backoff, Client, Description, MessageId, Queue, QueueError, QueueSettings, Redrive,
+    RedriveState, Refusal,
 };
 use engine::hlc::Hlc;
+use engine::limits::LEASE_MILLIS_MAX;
 use node::settings::{Size, Span};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -30,7 +32,7 @@ pub(super) enum QueueCommand {
     /// A message that was delivered --max-deliveries times under a lease and comes back goes to the end of
     /// the queue that --dead-letter names; without one it is dropped.
     Set(SetArgs),
-    /// Change where expired messages go, the delay of copies, or when the queue is abandoned; the rest stays
+    /// Change the back-off, where expired messages go, the delay of copies, or when the queue is abandoned; the rest stays
     Change(ChangeArgs),
     /// Add, change or remove tags
     Tag(TagArgs),
@@ -80,6 +82,9 @@ pub(super) struct CreateArgs {
 #[derive(Args, Debug)]
 #[group(id = "changeable")]
 struct ChangeableArgs {
+    /// Delay each redelivery twice as long as the one before, like 1s..5m; 10s is a constant delay
+    #[arg(long, value_name = "FIRST..LONGEST", value_parser = parse_backoff)]
+    backoff: Option<Backoff>,
     /// Queue that gets what --max-age or a time to live removes
     #[arg(long, value_name = "QUEUE")]
     expired_to: Option<String>,
@@ -104,6 +109,7 @@ pub(super) struct ChangeArgs {
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 enum Changeable {
+    Backoff,
     ExpiredTo,
     CopyDelay,
     AbandonAfter,
@@ -111,6 +117,7 @@ enum Changeable {
 
 impl ChangeableArgs {
     fn apply(&self, settings: &mut QueueSettings) {
+        settings.backoff = self.backoff.or(settings.backoff);
         settings.expired_to = self.expired_to.clone().or(settings.expired_to.take());
         settings.copy_delay_millis = self.copy_delay.map_or(settings.copy_delay_millis, millis);
         settings.abandon_after_millis =
@@ -152,6 +159,9 @@ pub(super) struct RedriveArgs {
     /// Move at most this many messages a second
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=4_096))]
     per_second: Option<u32>,
+    /// Move only the message with this id
+    #[arg(long, value_parser = parse_id, conflicts_with_all = ["cancel", "per_second"])]
+    id: Option<MessageId>,
     /// Stop the running redrive
     #[arg(long, conflicts_with_all = ["to", "per_second"])]
     cancel: bool,
@@ -159,6 +169,17 @@ pub(super) struct RedriveArgs {
 
 pub(super) fn parse_tag(text: &str) -> Result<(String, String), String> {
     parse_header(text).map_err(|_| format!("`{text}` is not a tag; write it like key=value"))
+}
+
+fn parse_backoff(text: &str) -> Result<Backoff, String> {
+    let (first, max) = text.split_once("..").unwrap_or((text, text));
+    let (first, max) = (millis(parse_duration(first)?), millis(parse_duration(max)?));
+    if first == 0 || first > max || max > LEASE_MILLIS_MAX {
+        return Err(format!(
+            "`{text}` is not a back-off; write it like 1s..5m, rising, and between 1ms and 12h"
+        ));
+    }
+    Ok(Backoff::new(first, max))
 }
 
 pub(super) async fn run(client: &Client, command: QueueCommand, printer: Printer) -> Outcome {
@@ -222,6 +243,7 @@ async fn change(client: &Client, args: ChangeArgs, printer: Printer) -> Outcome 
     let change = |settings: &mut QueueSettings| {
         for setting in &args.unset {
             match setting {
+                Changeable::Backoff => settings.backoff = None,
                 Changeable::ExpiredTo => settings.expired_to = None,
                 Changeable::CopyDelay => settings.copy_delay_millis = 0,
                 Changeable::AbandonAfter => settings.abandon_after_millis = None,
@@ -288,6 +310,14 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
     value["copy_delay_ms"] = json!(settings.copy_delay_millis);
     value["abandon_after_ms"] = json!(settings.abandon_after_millis);
     let span = |millis| Span::from(Duration::from_millis(millis));
+    value["backoff"] = json!(
+        settings.backoff.map(|it| json!({"first_ms": it.first_millis, "max_ms": it.max_millis}))
+    );
+    rows.extend(
+        settings
+            .backoff
+            .map(|it| ("backoff", format!("{}..{}", span(it.first_millis), span(it.max_millis)))),
+    );
     rows.extend(
         (settings.copy_delay_millis > 0)
             .then(|| ("copy_delay", span(settings.copy_delay_millis).to_string())),
@@ -308,6 +338,21 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
 
 async fn redrive(client: &Client, args: RedriveArgs, printer: Printer) -> Outcome {
     let queue = client.queue(&args.queue);
+    if let Some(id) = args.id {
+        if !queue.redrive_message(id, args.to.as_deref()).await? {
+            return Err(Failure::Nothing(format!(
+                "queue `{}`: {}",
+                args.queue,
+                Refusal::NoMessage
+            )));
+        }
+        return print_queue_result(
+            printer,
+            &args.queue,
+            json!({"moved": 1}),
+            &format!("redrive moved {id}"),
+        );
+    }
     let ended = if args.cancel {
         let last = queue.describe().await?.redrives.first().map_or(0, |redrive| redrive.id);
         queue.cancel_redrive(last).await?

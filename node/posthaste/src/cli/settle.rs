@@ -4,7 +4,7 @@ use super::output::Printer;
 use super::values::{millis, parse_duration};
 use super::{Failure, Outcome};
 use clap::Args;
-use client::{Client, Handle, Settled, Settlement};
+use client::{Client, Handle, NackOptions, Settled, Settlement};
 use serde_json::json;
 use std::time::Duration;
 
@@ -24,9 +24,12 @@ pub(super) struct SettleArgs {
 pub(super) struct NackArgs {
     #[command(flatten)]
     settle: SettleArgs,
-    /// Delay redelivery for this long
+    /// Delay redelivery for this long; with 0s the queue's back-off applies
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse_duration)]
     delay: Duration,
+    /// Why the messages failed; one that becomes a dead letter keeps the first 512 bytes. Implies --late
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
 }
 
 #[derive(Args, Debug)]
@@ -47,11 +50,16 @@ pub(super) async fn ack(client: &Client, args: SettleArgs, printer: Printer) -> 
 }
 
 pub(super) async fn nack(client: &Client, args: NackArgs, printer: Printer) -> Outcome {
-    let NackArgs { settle, delay } = args;
+    let NackArgs { settle, delay, reason } = args;
     let release = Settlement::Release { delay_millis: millis(delay) };
-    let held = match settle.late {
-        true => settle.settle_allowing_expired_leases(client, release).await?,
-        false => client.queue(&settle.queue).nack(&settle.handles, delay).await?,
+    let queue = client.queue(&settle.queue);
+    let held = match reason {
+        Some(reason) => {
+            let options = NackOptions::default().delay(delay).reason(reason);
+            are_done(&queue.nack_with(&settle.handles, options).await?)
+        }
+        None if settle.late => settle.settle_allowing_expired_leases(client, release).await?,
+        None => queue.nack(&settle.handles, delay).await?,
     };
     print_settlement(printer, "given back", &settle.handles, &held)
 }
@@ -73,9 +81,12 @@ impl SettleArgs {
         how: Settlement,
     ) -> Result<Vec<bool>, Failure> {
         let all: Vec<_> = self.handles.iter().map(|handle| (*handle, how)).collect();
-        let settled = client.queue(&self.queue).settle(&all).await?;
-        Ok(settled.iter().map(|settled| *settled == Settled::Done).collect())
+        Ok(are_done(&client.queue(&self.queue).settle(&all).await?))
     }
+}
+
+fn are_done(settled: &[Settled]) -> Vec<bool> {
+    settled.iter().map(|settled| *settled == Settled::Done).collect()
 }
 
 fn print_settlement(printer: Printer, done: &str, handles: &[Handle], held: &[bool]) -> Outcome {

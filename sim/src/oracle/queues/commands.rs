@@ -70,7 +70,7 @@ impl QueueModel {
             }
             Command::Nack { queue, held, delay_millis } => {
                 self.settle(now, queue, held, |model, queue, held| {
-                    model.release(queue, held.position, *delay_millis);
+                    model.nack(queue, held.position, *delay_millis);
                 })
             }
             Command::Extend { queue, held, lease_millis } => {

@@ -5,6 +5,7 @@ use super::QueueModel;
 use super::queue::{QueueNumber, QueuedMessage};
 use engine::hlc::Hlc;
 use engine::ids::Position;
+use engine::queue::FailureCause;
 
 /// Why a message is due.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -96,7 +97,7 @@ impl QueueModel {
                 if self.queues[queue].is_topic {
                     self.note_missed_by_replays(queue, place);
                 }
-                self.dead_letter_or_drop(queue, position, to);
+                self.dead_letter_or_drop(queue, position, to, FailureCause::Expired);
             }
         }
     }

@@ -213,7 +213,7 @@ impl QueueModel {
     }
 
     /// The queue `to`, if it exists and is neither `from` nor a reorder buffer.
-    fn destination(&self, from: QueueNumber, to: &str) -> Option<QueueNumber> {
+    pub(super) fn destination(&self, from: QueueNumber, to: &str) -> Option<QueueNumber> {
         self.numbers.get(to).copied().filter(|to| *to != from && !self.queues[*to].is_room)
     }
 
@@ -237,9 +237,7 @@ impl QueueModel {
         for &(position, source) in &left[..count] {
             let name = to.clone().or_else(|| source.map(|queue| self.queues[queue].name.clone()));
             if let Some(to) = name.as_ref().and_then(|name| self.destination(from, name)) {
-                let message = self.message_mut(from, position);
-                (message.attempts, message.first_delivered) = (0, None);
-                self.move_to_end(from, position, to);
+                self.move_to_be_tried_anew(from, position, to);
                 self.queues[from].redrives[0].moved += 1;
             } else if to.is_none() && self.level_supports_idempotent_calls() {
                 self.skip_in_redrive(

@@ -30,7 +30,10 @@ fn needs_idempotent_calls_level(operation: &Operation) -> bool {
         matches!(how, Settlement::Return | Settlement::Remove | Settlement::Hide { .. })
     };
     operation.options != CallOptions::default()
-        || operation.action == Action::Touch
+        || matches!(
+            operation.action,
+            Action::Touch | Action::Nack { .. } | Action::RedriveMessage { .. }
+        )
         || matches!(&operation.action, Action::Create(it) | Action::Update(it) if it.non_default_settings_mask() != 0)
         || matches!(&operation.action, Action::Send(all) if all.iter().any(|(_, it)| it.priority > 0 || it.ttl_millis.is_some()))
         || matches!(&operation.action, Action::Settle(all) if all.iter().any(is_new))
@@ -104,6 +107,13 @@ impl QueueModel {
                 let settle =
                     |&(held, how)| queue.map_or(Settled::Gone, |it| self.settle_one(it, held, how));
                 Outcome::Settled(all.iter().map(settle).collect())
+            }
+            Action::Nack { leases, delay_millis, reason } => {
+                Outcome::Settled(self.nack_with_reason(queue.ok(), leases, *delay_millis, reason))
+            }
+            Action::RedriveMessage { id, to } => {
+                self.redrive_message(queue?, id, to.as_deref())?;
+                Outcome::Done
             }
             Action::Purge => Outcome::Removed(match queue.ok().zip(as_of) {
                 Some((queue, as_of)) => self.purge_as_of(queue, as_of),
@@ -268,8 +278,8 @@ impl QueueModel {
         };
         match how {
             Settlement::Acknowledge | Settlement::Remove => self.remove(queue, position),
-            Settlement::Release { delay_millis } => self.release(queue, position, delay_millis),
-            Settlement::Hide { millis: 0 } => self.release(queue, position, 0),
+            Settlement::Release { delay_millis } => self.nack(queue, position, delay_millis),
+            Settlement::Hide { millis: 0 } => self.nack(queue, position, 0),
             Settlement::Extend { lease_millis } | Settlement::Hide { millis: lease_millis } => {
                 let until = self.now.after_millis(lease_millis);
                 self.set_holder(queue, position, HoldState::Receiver { token, until });

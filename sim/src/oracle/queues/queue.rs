@@ -2,7 +2,9 @@
 
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
-use engine::queue::{Origin, QueueSettings, Receipt, Redrive, RedriveSkippedMessages, SendOptions};
+use engine::queue::{
+    FailureCause, Origin, QueueSettings, Receipt, Redrive, RedriveSkippedMessages, SendOptions,
+};
 use engine::usage::weight;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,6 +56,8 @@ pub(super) struct QueuedMessage {
     pub(super) is_seen: bool,
     /// The queue that last dead-lettered the message.
     pub(super) source: Option<QueueNumber>,
+    /// Why, if the message came to its queue as a dead letter.
+    pub(super) cause: Option<FailureCause>,
     /// When the message's age was last reset; zero if it never was.
     pub(super) age_from: Hlc,
     /// The queue that had the message first, if ids were per queue then.
@@ -85,6 +89,7 @@ impl QueuedMessage {
             previous: None,
             is_seen: false,
             source: None,
+            cause: None,
             age_from: Hlc::ZERO,
             sent_to: name.1,
             priority: options.priority,
@@ -97,9 +102,11 @@ impl QueuedMessage {
     /// The bytes of state that the message takes beyond those of a plain one.
     fn extra_bytes(&self) -> u64 {
         let subject = weight::SUBJECT_OVERHEAD_BYTES + self.subject.len() as u64;
+        let reason = self.cause.as_ref().map(|cause| cause.reason().unwrap_or_default());
         u64::from(self.origin.is_some()) * weight::COPY_EXTRA_BYTES
             + u64::from(!self.subject.is_empty()) * subject
             + u64::from(self.priority > 0 || self.ttl.is_some()) * weight::URGENCY_BYTES
+            + reason.map_or(0, |reason| weight::FAILURE_OVERHEAD_BYTES + reason.len() as u64)
     }
 }
 
@@ -117,7 +124,7 @@ pub(super) struct MessageCounts {
     /// How many of all these are copies, and how many have a priority.
     pub(super) copies: u64,
     pub(super) prioritised: u64,
-    /// The bytes of state that copies, subjects, priorities and times to live add.
+    /// The bytes of state that copies, subjects, priorities, times to live and failures add.
     pub(super) extra_bytes: u64,
 }
 

@@ -49,6 +49,16 @@ pub(crate) enum TaskAction {
     /// Applies these settlements (acknowledge, release and so on) to the client's leases in the queue, one per lease,
     /// starting with the newest lease.
     Settle(Vec<Settlement>),
+    /// Gives back the client's newest leases in the queue, with a reason of this length.
+    Nack {
+        count: usize,
+        delay_ms: u64,
+        reason_bytes: usize,
+    },
+    RedriveMessage {
+        id: Id,
+        to: Option<u64>,
+    },
     Purge,
     Create(Settings),
     Update(Settings),
@@ -80,6 +90,8 @@ pub(crate) struct Settings {
     pub(crate) copy_delay_ms: Option<u64>,
     pub(crate) expired_to: Option<u64>,
     pub(crate) abandon_ms: Option<u64>,
+    /// The first and the longest delay.
+    pub(crate) backoff_ms: Option<(u64, u64)>,
     pub(crate) limit: Option<Limit>,
 }
 
@@ -101,6 +113,15 @@ impl Task {
                 watch_ms: maybe_millis(words, "within")?,
             },
             "settle" => TaskAction::Settle(parse_list(words, read_settlement)?),
+            "nack" => TaskAction::Nack {
+                count: words.number("")?,
+                delay_ms: parse_millis_after(words, "after")?,
+                reason_bytes: words.expect("reason").and_then(|()| words.number(""))?,
+            },
+            "redrive-message" => TaskAction::RedriveMessage {
+                id: Id::read(words)?,
+                to: words.takes("to").then(|| words.number("q")).transpose()?,
+            },
             "purge" => TaskAction::Purge,
             "create" => TaskAction::Create(Settings::read(words)?),
             "update" => TaskAction::Update(Settings::read(words)?),
@@ -241,6 +262,9 @@ impl Settings {
             copy_delay_ms: maybe_millis(words, "copy-delay")?,
             expired_to: words.takes("expired-to").then(|| words.number("q")).transpose()?,
             abandon_ms: maybe_millis(words, "abandon")?,
+            backoff_ms: maybe_millis(words, "backoff")?
+                .map(|first| parse_millis_after(words, "to").map(|max| (first, max)))
+                .transpose()?,
             limit: words.takes("limit").then(|| Limit::read(words)).transpose()?,
         })
     }
@@ -254,6 +278,8 @@ impl fmt::Display for Settings {
         self.copy_delay_ms.map_or(Ok(()), |ms| write!(f, " copy-delay {ms} ms"))?;
         self.expired_to.map_or(Ok(()), |to| write!(f, " expired-to q{to}"))?;
         self.abandon_ms.map_or(Ok(()), |ms| write!(f, " abandon {ms} ms"))?;
+        self.backoff_ms
+            .map_or(Ok(()), |(first, max)| write!(f, " backoff {first} ms to {max} ms"))?;
         self.limit.map_or(Ok(()), |limit| write!(f, " limit {limit}"))
     }
 }
@@ -277,6 +303,13 @@ impl fmt::Display for Task {
             }
             TaskAction::Settle(all) => {
                 write!(f, "settle {}", joined(all.iter().map(settlement_text).collect()))
+            }
+            TaskAction::Nack { count, delay_ms, reason_bytes } => {
+                write!(f, "nack {count} after {delay_ms} ms reason {reason_bytes}")
+            }
+            TaskAction::RedriveMessage { id, to } => {
+                write!(f, "redrive-message {id}")?;
+                to.map_or(Ok(()), |to| write!(f, " to q{to}"))
             }
             TaskAction::Purge => f.write_str("purge"),
             TaskAction::Create(settings) => write!(f, "create{settings}"),

@@ -1,11 +1,12 @@
-//! Publications, their copies, and the priorities and times to live of messages. The columns for them are allocated only
-//! for chunks of messages that use them.
+//! Publications, their copies, and the priorities, times to live and causes of failure of messages. The columns for them
+//! are allocated only for chunks of messages that use them.
 //!
 //! A *publication* is in no queue and owns a body. A *copy* is in a queue, has a position of its own in the
 //! publication's entry, and is not in the table of ids. Next: docs/internals/topics.md.
 
 use super::{KeyAndPosition, Messages};
 use crate::ids::Position;
+use crate::queue::protocol::failure::FailureCause;
 use crate::queue::protocol::topic::{COPY_OFFSET_FIRST, Origin};
 use crate::queue::store::extension::{CopyOf, ENTRY_COPIES_END, Extension, Role, Sharing, Urgency};
 use crate::queue::store::key::MessageKey;
@@ -152,10 +153,23 @@ impl Messages {
         }
     }
 
+    pub(crate) fn failure_cause(&self, slot: Slot) -> Option<&FailureCause> {
+        self.causes.find(slot)?.as_ref()
+    }
+
+    /// Sets why a message that is in no index of its queue became a dead letter.
+    pub(crate) fn set_failure_cause(&mut self, slot: Slot, cause: Option<FailureCause>) {
+        if cause.is_some() || self.failure_cause(slot).is_some() {
+            self.causes.put(slot, cause);
+        }
+    }
+
     /// False if the message is sure to have no [`Extension`].
     #[inline]
     pub(crate) fn may_be_extended(&self, slot: Slot) -> bool {
-        self.sharing.find(slot).is_some() || self.urgencies.find(slot).is_some()
+        self.sharing.find(slot).is_some()
+            || self.urgencies.find(slot).is_some()
+            || self.causes.find(slot).is_some()
     }
 
     /// The bytes of state that a queued message's [`Extension`] accounts for.
@@ -163,18 +177,23 @@ impl Messages {
         self.copy_of(slot).map_or(0, |_| weight::COPY_EXTRA_BYTES)
             + self.urgency(slot).map_or(0, |_| weight::URGENCY_BYTES)
             + self.subject(slot).map_or(0, |it| weight::SUBJECT_OVERHEAD_BYTES + it.len() as u64)
+            + self.failure_cause(slot).map_or(0, |it| {
+                weight::FAILURE_OVERHEAD_BYTES + it.reason().map_or(0, str::len) as u64
+            })
     }
 
     /// The extension of a message that is not gone, if it has one.
     pub(crate) fn extension_at(&self, at: StateVersion, slot: Slot) -> Option<Extension> {
         let (sharing, urgency) =
             (self.sharing.get_at_version(at, slot), self.urgencies.get_at_version(at, slot));
-        if sharing.is_none() && urgency.is_none() {
+        let cause = self.causes.get_at_version(at, slot).cloned().flatten();
+        if sharing.is_none() && urgency.is_none() && cause.is_none() {
             return None;
         }
         let role = self.role_at(at, slot, sharing.copied().unwrap_or_default());
         let subject = self.subjects.get_at_version(at, slot).cloned().flatten();
-        let extension = Extension { role, urgency: urgency.copied().unwrap_or_default(), subject };
+        let extension =
+            Extension { role, urgency: urgency.copied().unwrap_or_default(), subject, cause };
         (extension != Extension::default()).then_some(extension)
     }
 

@@ -46,6 +46,7 @@ pub(super) fn page() -> String {
         ("headers, from a `Queue`, HTTP or SQS", count(OPERATION_HEADERS_MAX), ""),
         ("all such headers", bytes(OPERATION_HEADERS_BYTES_MAX), ""),
         ("group, or deduplication key", bytes(KEY_BYTES_MAX), ""),
+        ("reason of a nack", bytes(REASON_BYTES_MAX), "The rest is cut off."),
     ])
     + &section("A batch", [
         ("messages of one send", count(MESSAGES_PER_SEND_MAX), "All are stored, or none."),
@@ -69,7 +70,7 @@ pub(super) fn page() -> String {
     + &section("Times", [
         ("delay of a send", format_duration(DELAY_MILLIS_MAX), ""),
         ("window of a deduplication key", format_duration(DELAY_MILLIS_MAX), ""),
-        ("lease, or delay of a nack", format_duration(LEASE_MILLIS_MAX), "A lease can be extended any number of times."),
+        ("lease, delay of a nack, or back-off", format_duration(LEASE_MILLIS_MAX), "A lease can be extended any number of times."),
         ("lease, by default", format_duration(LEASE_MILLIS_DEFAULT), ""),
         ("age limit of a queue, or time to live", format_duration(RETENTION_MILLIS_MAX), "Without one, a message waits for ever."),
         ("window in which an id is known, by default", format_duration(DEDUP_WINDOW_MILLIS_DEFAULT), "The setting `dedup_window` changes it. A later repetition is stored anew."),

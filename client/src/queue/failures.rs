@@ -1,0 +1,104 @@
+//! Deliveries that fail: nacks with a reason, why a dead letter failed, and its way back.
+
+use super::{Queue, QueueError};
+use crate::api::millis;
+use crate::error::unexpected;
+use crate::message::Handle;
+use engine::ids::MessageId;
+use engine::limits::{FAILURES_PER_READ_MAX, REASON_BYTES_MAX};
+use engine::queue::{
+    Action, Failure, Inquiry, Outcome, Refusal, Settled, Settlement, truncate_reason,
+};
+use std::time::Duration;
+
+/// How [`Queue::nack_with`] gives messages back.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[non_exhaustive]
+pub struct NackOptions {
+    /// The messages are available again after this long, at most 12 h. With zero, the queue's
+    /// [back-off](crate::QueueSettings::backoff) applies if it has one.
+    pub delay: Duration,
+    /// Why the messages failed; empty for no reason. A message that becomes a dead letter keeps the first 512 bytes.
+    pub reason: String,
+}
+
+impl NackOptions {
+    /// Sets [`delay`](Self::delay).
+    #[must_use]
+    pub fn delay(self, delay: Duration) -> Self {
+        Self { delay, ..self }
+    }
+
+    /// Sets [`reason`](Self::reason).
+    #[must_use]
+    pub fn reason(self, reason: impl Into<String>) -> Self {
+        Self { reason: reason.into(), ..self }
+    }
+}
+
+impl Queue {
+    /// Gives deliveries back and says why. Like [`settle`](Self::settle), it accepts a lease after its end. A cluster
+    /// below level 8 keeps no reason.
+    pub async fn nack_with(
+        &self,
+        handles: &[Handle],
+        options: NackOptions,
+    ) -> Result<Vec<Settled>, QueueError> {
+        let delay_millis = millis(options.delay);
+        if !options.reason.is_empty() {
+            match self.nack_with_reason(handles, delay_millis, &options.reason).await {
+                Err(QueueError::TooOld) => {}
+                answered => return answered,
+            }
+        }
+        let release = |handle: &Handle| (*handle, Settlement::Release { delay_millis });
+        self.settle(&Vec::from_iter(handles.iter().map(release))).await
+    }
+
+    /// Like [`nack_with`](Self::nack_with), but refused below level 8.
+    #[doc(hidden)]
+    pub async fn nack_with_reason(
+        &self,
+        handles: &[Handle],
+        delay_millis: u64,
+        reason: &str,
+    ) -> Result<Vec<Settled>, QueueError> {
+        let leases = handles.iter().map(|handle| handle.0).collect();
+        let reason = truncate_reason(reason, REASON_BYTES_MAX).to_owned();
+        match self.perform(Action::Nack { leases, delay_millis, reason }).await? {
+            (Outcome::Settled(settled), _) if settled.len() == handles.len() => Ok(settled),
+            (other, _) => Err(unexpected(&other).into()),
+        }
+    }
+
+    /// For each id, why that message of this queue became a dead letter. It is `None` if the message is not in the queue,
+    /// did not come as a dead letter, or failed before the cluster reached level 8. Ask before you acknowledge.
+    pub async fn failures(&self, ids: &[MessageId]) -> Result<Vec<Option<Failure>>, QueueError> {
+        let mut all = Vec::with_capacity(ids.len());
+        for some in ids.chunks(FAILURES_PER_READ_MAX) {
+            match self
+                .run_query(Inquiry::Failures { queue: self.name.clone(), ids: some.to_vec() })
+                .await
+            {
+                Ok((Outcome::Failures(found), _)) if found.len() == some.len() => all.extend(found),
+                Ok((other, _)) => return Err(unexpected(&other).into()),
+                Err(QueueError::TooOld) => return Ok(vec![None; ids.len()]),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(all)
+    }
+
+    /// Moves one available message to the end of the queue `to`, or back to the queue in which it failed, as
+    /// [`redrive`](Self::redrive) does with all. Returns whether there was such a message. Needs cluster level 8.
+    pub async fn redrive_message(
+        &self,
+        id: MessageId,
+        to: Option<&str>,
+    ) -> Result<bool, QueueError> {
+        match self.perform(Action::RedriveMessage { id, to: to.map(Into::into) }).await {
+            Err(QueueError::Refused { refusal: Refusal::NoMessage, .. }) => Ok(false),
+            moved => moved.map(|_| true),
+        }
+    }
+}

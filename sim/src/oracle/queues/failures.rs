@@ -1,0 +1,99 @@
+//! The reference model of failed deliveries: back-off, reasons, and the redrive of one message.
+
+use super::QueueModel;
+use super::queue::{HoldState, QueueNumber};
+use engine::ids::{MessageId, Position};
+use engine::limits::REASON_BYTES_WHEN_FULL_MAX;
+use engine::queue::{Failure, FailureCause, LeaseRef, Refusal, Settled, Settlement};
+
+impl QueueModel {
+    /// Ends a delivery that has failed. Without a delay, the queue's back-off applies.
+    pub(super) fn fail(
+        &mut self,
+        queue: QueueNumber,
+        position: Position,
+        mut delay_millis: u64,
+        cause: FailureCause,
+    ) {
+        if let (0, Some(backoff)) = (delay_millis, self.queues[queue].settings.backoff) {
+            let message = self.message_mut(queue, position);
+            let doublings = 1..message.attempts - message.attempts_before;
+            delay_millis =
+                doublings.fold(backoff.first_millis, |it, _| backoff.max_millis.min(2 * it));
+        }
+        self.release(queue, position, delay_millis, cause);
+    }
+
+    pub(super) fn nack(&mut self, queue: QueueNumber, position: Position, delay_millis: u64) {
+        self.fail(queue, position, delay_millis, FailureCause::Nacked { reason: None });
+    }
+
+    pub(super) fn nack_with_reason(
+        &mut self,
+        queue: Option<QueueNumber>,
+        leases: &[LeaseRef],
+        delay_millis: u64,
+        reason: &str,
+    ) -> Vec<Settled> {
+        let mut reason = reason.to_owned();
+        while self.check_state_size_limit().is_err() && reason.len() > REASON_BYTES_WHEN_FULL_MAX {
+            reason.pop();
+        }
+        let nack = |held: &LeaseRef| {
+            let Some(queue) = queue else { return Settled::Gone };
+            if let Err(refused) =
+                self.lease_to_settle(queue, *held, Settlement::Release { delay_millis })
+            {
+                return refused;
+            }
+            self.fail(
+                queue,
+                held.position,
+                delay_millis,
+                FailureCause::Nacked { reason: Some(reason.as_str().into()) },
+            );
+            self.record_settlement_as_use(queue);
+            Settled::Done
+        };
+        leases.iter().map(nack).collect()
+    }
+
+    pub(super) fn redrive_message(
+        &mut self,
+        from: QueueNumber,
+        id: &MessageId,
+        to: Option<&str>,
+    ) -> Result<(), Refusal> {
+        let found = self.find(from, id).and_then(|(queue, position)| self.message(queue, position));
+        let message =
+            found.filter(|it| it.holder == HoldState::Nobody).ok_or(Refusal::NoMessage)?;
+        let origin = message.source.or(message.sent_to).map(|queue| &*self.queues[queue].name);
+        let to = to.or(origin).and_then(|to| self.destination(from, to));
+        self.move_to_be_tried_anew(
+            from,
+            message.receipt.position,
+            to.ok_or(Refusal::NoDestination)?,
+        );
+        Ok(())
+    }
+
+    pub(super) fn move_to_be_tried_anew(
+        &mut self,
+        from: QueueNumber,
+        position: Position,
+        to: QueueNumber,
+    ) {
+        let message = self.message_mut(from, position);
+        (message.attempts, message.first_delivered) = (0, None);
+        self.move_to_end(from, position, to, None);
+    }
+
+    /// Why the message with this id in a queue became a dead letter.
+    #[must_use]
+    pub fn failure(&self, queue: &str, id: &MessageId) -> Option<Failure> {
+        let (queue, position) = self.find(*self.numbers.get(queue)?, id)?;
+        let message = self.message(queue, position)?;
+        let source = self.queues[message.source?].name.clone();
+        Some(Failure::new(source, message.arrival, message.attempts_before, message.cause.clone()?))
+    }
+}
