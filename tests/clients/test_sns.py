@@ -342,6 +342,16 @@ def test_a_topic_has_two_hundred_filter_policies(topic):
         topic.add(Queue(None, "last"), FilterPolicy='{"a": [1]}')
 
 
+def test_a_queue_subscribes_to_1024_topics(sns):
+    queue = Queue(None, "insatiable")
+    with ThreadPoolExecutor(8) as pool:
+        topics = list(pool.map(lambda _: Topic.create(sns), range(1025)))
+        list(pool.map(lambda topic: topic.add(queue), topics[1:]))
+        with refused("1024", "SubscriptionLimitExceeded", 403):
+            topics[0].add(queue)
+        list(pool.map(lambda topic: topic.delete_topic(), topics))
+
+
 def test_a_subscription_outlives_its_queue_and_falls_back_meanwhile(sns, sqs, topic, queue):
     fallback = Queue.create(sqs)
     policy = json.dumps({"deadLetterTargetArn": fallback.arn})
