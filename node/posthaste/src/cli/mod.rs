@@ -5,6 +5,7 @@
 
 mod backup;
 mod bench;
+mod definitions;
 mod doctor;
 mod failure;
 mod input;
@@ -28,6 +29,7 @@ mod top;
 mod topic;
 mod users;
 mod values;
+mod work;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use client::{Client, ConnectError, Options, Pass};
@@ -115,6 +117,8 @@ enum Command {
     Publish(send::PublishArgs),
     /// Receive messages, oldest first
     Receive(receive::ReceiveArgs),
+    /// Run a program for each message: it gets the body on standard input, and exit code 0 acknowledges
+    Work(work::WorkArgs),
     /// Acknowledge received messages: they are removed
     Ack(settle::SettleArgs),
     /// Give received messages back, for others to receive
@@ -143,6 +147,10 @@ enum Command {
     /// Create, show, configure, browse or delete a topic
     #[command(subcommand)]
     Topic(topic::TopicCommand),
+    /// Make queues, topics, subscriptions, rights and settings what a file of definitions says
+    Apply(definitions::ApplyArgs),
+    /// Print queues, topics, subscriptions, rights and settings as a file of definitions
+    Export(definitions::ExportArgs),
     /// Delete messages by id
     Delete(inspect::DeleteArgs),
     /// Delete all messages of a queue
@@ -250,6 +258,9 @@ async fn run(shared: &GlobalArgs, command: Command, printer: Printer) -> Outcome
         Command::Pass(command) => users::run_pass_command(shared, &command, printer).await,
         Command::Send(args) => send(shared, args.into(), printer).await,
         Command::Publish(args) => send(shared, args.into(), printer).await,
+        Command::Work(args) => work::work(shared, args, printer).await,
+        Command::Apply(args) => definitions::apply(shared, args, printer).await,
+        Command::Export(args) => definitions::export(shared, args, printer).await,
         command => {
             let client = shared.connect(Options::default()).await?;
             let outcome = run_with_client(&client, shared, command, printer).await;
@@ -317,13 +328,16 @@ async fn run_with_client(
         Command::Users => users::users(client, printer).await,
         Command::Whoami => users::whoami(client, printer).await,
         Command::Security(args) => users::security(client, args, printer).await,
-        Command::Bench(_)
+        Command::Apply(_)
+        | Command::Bench(_)
         | Command::Completions(_)
+        | Command::Export(_)
         | Command::Man(_)
         | Command::Pass(_)
         | Command::Publish(_)
         | Command::Send(_)
-        | Command::Version => unreachable!("`run` handles these commands"),
+        | Command::Version
+        | Command::Work(_) => unreachable!("`run` handles these commands"),
     }
 }
 
