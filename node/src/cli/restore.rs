@@ -17,9 +17,10 @@ use server::claims::set_machine;
 use server::program::program;
 use server::shell::quoted;
 use server::time_findings::RESUME_EXPIRY_ADVICE;
-use std::fs::File;
-use std::io::{self, Read};
-use std::path::PathBuf;
+use std::fs::{File, Metadata};
+use std::io::{self, IsTerminal, Read, Seek, Write};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// Make a new cluster of one node out of a backup.
@@ -29,7 +30,7 @@ use std::process::ExitCode;
 /// id. The other nodes use `join`, each with an empty directory. The whole file is checked before anything is written.
 #[derive(Debug, clap::Args)]
 pub(super) struct Restore {
-    /// The backup.
+    /// The backup; `-` for standard input. What comes from a pipe needs room on the disk of --data meanwhile.
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Directory to make; must be empty or not there yet.
@@ -44,9 +45,10 @@ pub(super) struct Restore {
 
 impl Restore {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
-        let (file, data) = (self.file.display(), self.data.display());
         check_is_empty(&self.data)?;
-        let (contents, state) = self.verify_backup_file()?;
+        let source = Source::open(&self.file, &self.data)?;
+        let (file, data) = (&source.name, self.data.display());
+        let (contents, state) = source.verify()?;
         let header = &contents.header;
         let node = restored_node(header);
         let members = vec![(node, self.address.clone())];
@@ -60,11 +62,11 @@ impl Restore {
         if let Some(machine) = state.custom_machine() {
             set_machine(&self.data, &identity, machine)?;
         }
-        let bar = progress_bar("writing", contents.file_bytes)?;
+        let bar = progress_bar("writing", Some(contents.file_bytes))?;
         let tell = |at| bar.set_position(at);
-        restore(target.recovery(), &identity, self.open_backup_reader()?, tell).map_err(
-            |error| format!("what is in {data} is not complete, and of no use: {error}; delete it"),
-        )?;
+        restore(target.recovery(), &identity, source.read_again()?, tell).map_err(|error| {
+            format!("what is in {data} is not complete, and of no use: {error}; delete it")
+        })?;
         bar.finish_and_clear();
         let Contents { queues, messages, .. } = &contents;
         let (last, of, at) = (
@@ -121,31 +123,78 @@ impl Restore {
             program = program()
         );
     }
+}
 
-    fn verify_backup_file(&self) -> Result<(Contents, State), Failure> {
-        let file = self.file.display();
-        let len = File::open(&self.file).and_then(|file| file.metadata()).map(|meta| meta.len());
-        let bar = progress_bar("checking", len.unwrap_or_default())?;
-        let contents = check_with_state(self.open_backup_reader()?, |at| bar.set_position(at));
-        bar.finish_and_clear();
-        contents.map_err(|error| format!("{file}: {error}; nothing was written").into())
+/// A backup that can be read twice: to check it, and to restore it.
+struct Source {
+    /// What messages call it.
+    name: String,
+    input: File,
+    /// What was read from `input`, if that cannot be rewound. The file has no name, so nothing is left behind.
+    copy: Option<File>,
+}
+
+impl Source {
+    fn open(path: &Path, data: &Path) -> Result<Self, Failure> {
+        let (name, input) = if path == Path::new("-") {
+            ("standard input".to_owned(), io::stdin().as_fd().try_clone_to_owned().map(File::from))
+        } else {
+            (path.display().to_string(), File::open(path))
+        };
+        let mut input = input.map_err(|error| format!("cannot read {name}: {error}"))?;
+        if input.is_terminal() {
+            return Err(format!("{name} is a terminal; name a backup, or pipe one in").into());
+        }
+        let can_rewind = input.stream_position().is_ok_and(|position| position == 0);
+        let copy = (!can_rewind).then(|| temporary_file_near(data)).transpose()?;
+        Ok(Self { name, input, copy })
     }
 
-    fn open_backup_reader(
-        &self,
-    ) -> Result<impl FnMut(usize) -> io::Result<Bytes> + use<>, Failure> {
-        let shown = self.file.display();
-        let mut file =
-            File::open(&self.file).map_err(|error| format!("cannot read {shown}: {error}"))?;
-        Ok(move |len: usize| {
-            let mut bytes = Vec::new();
-            (&mut file).take(len as u64).read_to_end(&mut bytes).map(|_| Bytes::from(bytes))
-        })
+    fn verify(&self) -> Result<(Contents, State), Failure> {
+        let len = self.input.metadata().ok().filter(Metadata::is_file).map(|meta| meta.len());
+        let bar = progress_bar("checking", len)?;
+        let read = |len| {
+            let bytes = read_up_to(&self.input, len)?;
+            if let Some(mut copy) = self.copy.as_ref() {
+                copy.write_all(&bytes).map_err(|error| {
+                    io::Error::other(format!("its temporary copy cannot be written: {error}"))
+                })?;
+            }
+            Ok::<_, io::Error>(bytes)
+        };
+        let contents = check_with_state(read, |at| bar.set_position(at));
+        bar.finish_and_clear();
+        contents.map_err(|error| format!("{}: {error}; nothing was written", self.name).into())
+    }
+
+    /// A reader of the verified backup, from its beginning.
+    fn read_again(&self) -> Result<impl FnMut(usize) -> io::Result<Bytes>, Failure> {
+        let mut file = self.copy.as_ref().unwrap_or(&self.input);
+        file.rewind().map_err(|error| format!("cannot read {} again: {error}", self.name))?;
+        Ok(move |len| read_up_to(file, len))
     }
 }
 
-/// A progress bar over the bytes of the file.
-fn progress_bar(what: &'static str, bytes: u64) -> Result<ProgressBar, Failure> {
-    let style = ProgressStyle::with_template("{msg} {bar:40} {bytes}/{total_bytes}, {eta} left")?;
-    Ok(ProgressBar::new(bytes).with_style(style).with_message(what))
+fn read_up_to(file: &File, len: usize) -> io::Result<Bytes> {
+    let mut bytes = Vec::new();
+    file.take(len as u64).read_to_end(&mut bytes).map(|_| Bytes::from(bytes))
+}
+
+/// A temporary file on the disk that will hold `data`: the system's folder for those is often small, or in memory.
+fn temporary_file_near(data: &Path) -> Result<File, Failure> {
+    let folder = data.ancestors().find(|folder| folder.is_dir()).unwrap_or(Path::new("."));
+    tempfile::tempfile_in(folder).map_err(|error| {
+        format!("cannot keep a copy of the backup in {}: {error}", folder.display()).into()
+    })
+}
+
+/// A progress bar over the bytes of the backup, or a counter if their number is unknown.
+fn progress_bar(what: &'static str, bytes: Option<u64>) -> Result<ProgressBar, Failure> {
+    let (bar, template) = match bytes {
+        Some(bytes) => {
+            (ProgressBar::new(bytes), "{msg} {bar:40} {bytes}/{total_bytes}, {eta} left")
+        }
+        None => (ProgressBar::no_length(), "{msg} {bytes}"),
+    };
+    Ok(bar.with_style(ProgressStyle::with_template(template)?).with_message(what))
 }

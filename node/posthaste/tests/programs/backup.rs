@@ -1,8 +1,9 @@
 //! Backups of a running cluster, under load and while the serving node dies, and restores from them.
 
+use crate::shell::sh;
 use crate::support::{
-    Cluster, TEST_TIMEOUT, assert_contains, posthaste, run, stderr_of, stderr_of_failure,
-    stdout_of_success,
+    Cluster, TEST_TIMEOUT, assert_contains, connect_to, posthaste, run, stderr_of,
+    stderr_of_failure, stdout_of_success,
 };
 use crate::{QUEUE, Sends, receive_all};
 use bytes::Bytes;
@@ -131,6 +132,30 @@ async fn a_damaged_backup_is_refused_before_anything_is_written() {
     let refused = run(&["restore", &backup, "--data", &data, "--address", "127.0.0.1:7400"]);
     assert_contains(&stderr_of_failure(1, &refused), "damaged at byte");
     assert!(!std::path::Path::new(&data).exists());
+}
+
+#[tokio::test]
+async fn a_backup_is_restored_from_a_pipe_unless_it_is_cut_short() {
+    let (cluster, client) = Cluster::with_client(1, &[]).await;
+    let waiting = send_and_consume(&client, 50, 10).await;
+    let mut restored = Cluster::init(1);
+    let (data, address) = (restored.data(NodeId(1)), &restored.addresses[0]);
+    let restore = async |filter: &str, file: &str| {
+        let restore = format!("posthasted restore {file} --data {data} --address {address}");
+        sh(&cluster.addresses, &format!("posthaste backup - | {filter} | {restore}")).await
+    };
+    std::fs::remove_dir_all(&data).unwrap();
+    let refused = restore("head -c 1000", "-").await.expect_code(1);
+    assert_contains(&refused.err, "error: standard input: ");
+    assert!(!std::path::Path::new(&data).exists());
+
+    for file in ["/dev/stdin", "-"] {
+        let _ = std::fs::remove_dir_all(&data);
+        assert_contains(&restore("cat", file).await.expect_code(0).out, "Restored 40 messages");
+    }
+    restored.start_all(&[]);
+    let received = receive_all(&connect_to(&restored.addresses, None).await).await;
+    assert_eq!(Vec::from_iter(received.iter().map(|(id, _)| *id)), waiting);
 }
 
 #[tokio::test]

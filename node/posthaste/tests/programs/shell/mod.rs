@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// Runs a line of shell in which `posthaste` is the program under test, configured for these nodes.
-async fn sh(nodes: &[String], line: &str) -> ShellOutput {
+pub(crate) async fn sh(nodes: &[String], line: &str) -> ShellOutput {
     let program = Path::new(env!("CARGO_BIN_EXE_posthaste"));
     let path = std::env::var("PATH").unwrap();
     let mut command = Command::new("sh");
