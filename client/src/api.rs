@@ -20,6 +20,7 @@ use crate::message::{NewMessage, check_count, encoded_bytes_max};
 use crate::options::{Cluster, Options};
 use crate::pass::Pass;
 use crate::peers::DIAL_TIMEOUT;
+use crate::tls::HandshakeFailure;
 use crate::transient::TransientIdSupport;
 use crate::unfinished::{InFlightRequest, ResumableRequests};
 use crate::withdrawal::Withdrawal;
@@ -323,6 +324,14 @@ impl Client {
     #[must_use]
     pub fn nodes(&self) -> Cluster {
         self.ports.published.borrow().cluster.clone()
+    }
+
+    /// Why this client has no connection to `node`, if something does answer at its address.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn handshake_failure(&self, node: NodeId) -> Option<HandshakeFailure> {
+        let failures = &self.ports.published.borrow().handshake_failures;
+        failures.iter().find(|(failed, _)| *failed == node).map(|(_, failure)| *failure)
     }
 
     /// Waits until the client's view of the cluster differs from `known`, and returns the new view.

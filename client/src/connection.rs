@@ -5,7 +5,7 @@
 //! ends the connection. Next: `peers` for who dials again and when.
 
 use crate::pass::Pass;
-use crate::tls::{MIN_BYTES_PROVING_LIVENESS, ProgressReportingStream, Wire};
+use crate::tls::{HandshakeFailure, MIN_BYTES_PROVING_LIVENESS, ProgressReportingStream, Wire};
 use bytes::{Buf, Bytes, BytesMut};
 use engine::ids::ClusterId;
 use engine::limits::bounds::network as bounds;
@@ -59,15 +59,22 @@ pub(crate) struct DialError {
     pub(crate) is_nobody_there: bool,
     /// The node denied access, because the credentials are missing or invalid.
     pub(crate) is_denial: bool,
+    /// Set if something answered, so that the node is not simply down.
+    pub(crate) handshake: Option<HandshakeFailure>,
 }
 
 impl DialError {
     pub(crate) fn permanent(words: String) -> Self {
-        Self { words, is_nobody_there: true, is_denial: false }
+        Self { words, is_nobody_there: true, is_denial: false, handshake: None }
     }
 
     pub(crate) fn denial(words: String) -> Self {
-        Self { words, is_nobody_there: true, is_denial: true }
+        let handshake = Some(HandshakeFailure::Denied);
+        Self { words, is_nobody_there: true, is_denial: true, handshake }
+    }
+
+    pub(crate) fn caused_by(self, failure: HandshakeFailure) -> Self {
+        Self { handshake: Some(failure), ..self }
     }
 
     fn timed_out(waited: Duration) -> Self {
@@ -100,7 +107,7 @@ impl DialError {
 
 impl From<String> for DialError {
     fn from(words: String) -> Self {
-        Self { words, is_nobody_there: false, is_denial: false }
+        Self { words, is_nobody_there: false, is_denial: false, handshake: None }
     }
 }
 
@@ -131,6 +138,7 @@ pub(crate) async fn dial(
             words: format!("cannot connect: {error}"),
             is_nobody_there: error.kind() == io::ErrorKind::ConnectionRefused,
             is_denial: false,
+            handshake: None,
         })?;
     let connected_in = begun_at.elapsed();
     // Disable Nagle's algorithm, so that small frames do not wait for the acknowledgement of earlier ones.
@@ -176,10 +184,11 @@ async fn perform_handshake(
     let frame = loop {
         if inbound.starts_with(b"HTTP/") {
             let words = "this is HTTP, not a node; is it the metrics port?".to_owned();
-            return Err(DialError::permanent(words));
+            return Err(DialError::permanent(words).caused_by(HandshakeFailure::Foreign));
         }
         let taken = wire::take_frame(&mut inbound).map_err(|error| {
             DialError::permanent(format!("whoever answers there is not a node: {error}"))
+                .caused_by(HandshakeFailure::Foreign)
         })?;
         if let Some(frame) = taken {
             break frame;
@@ -197,7 +206,7 @@ async fn perform_handshake(
         }
         Greeting::Refused(refusal) => Err(match read_denial(&frame) {
             Some(denial) => DialError::denial(denial.to_string()),
-            None => refusal.to_string().into(),
+            None => DialError::from(refusal.to_string()).caused_by(HandshakeFailure::Foreign),
         }),
     }
 }

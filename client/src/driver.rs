@@ -19,6 +19,7 @@ use crate::pass::Pass;
 use crate::peers::{LinkId, PeerEvent, Peers};
 use crate::sending_clock::SendTimestampClock;
 use crate::session::{CommandOutcome, Window};
+use crate::tls::HandshakeFailure;
 use bytes::Bytes;
 use engine::api::{AskError, Rejection, Response};
 use engine::ids::{LogIndex, NodeId};
@@ -48,6 +49,8 @@ pub(crate) struct DriverStatus {
     pub(crate) cluster: Cluster,
     /// Each failing address with its last error.
     pub(crate) troubles: Vec<(String, String)>,
+    /// The members that cannot be talked to, although something answers at their address.
+    pub(crate) handshake_failures: Vec<(NodeId, HandshakeFailure)>,
     /// Every address has failed in a way that an immediate retry will not fix.
     pub(crate) is_nobody_there: bool,
     /// A name lookup is pending.
@@ -511,8 +514,13 @@ impl Driver {
     }
 
     fn publish_status(&mut self) {
-        let is_connecting = self.published.borrow().cluster.cluster.is_none();
-        if !std::mem::take(&mut self.needs_publish) && !is_connecting {
+        let published = self.published.borrow();
+        let is_connecting = published.cluster.cluster.is_none();
+        // A failed dial is no event, so it does not set `needs_publish`.
+        let has_new_failure =
+            !self.peers.handshake_failures().eq(published.handshake_failures.iter().copied());
+        drop(published);
+        if !std::mem::take(&mut self.needs_publish) && !is_connecting && !has_new_failure {
             return;
         }
         let leader = self.leadership.leader();
@@ -534,6 +542,7 @@ impl Driver {
                 nodes,
             },
             troubles: self.peers.dial_errors().collect(),
+            handshake_failures: self.peers.handshake_failures().collect(),
             is_nobody_there: self.peers.all_failed_permanently(),
             is_resolving: self.peers.is_resolving(),
             denial: self.peers.denial().map(|denial| denial.words.to_owned()),

@@ -235,11 +235,11 @@ impl Pass {
             tls::TlsError::NoTls => DialError::permanent(format!(
                 "{address} speaks no TLS, and a pass is shown only to nodes that do; check the address, or leave the \
                  pass out if that cluster is open"
-            )),
+            )).caused_by(tls::HandshakeFailure::NoTls),
             tls::TlsError::OtherAuthority => DialError::denial(format!(
                 "{address} belongs to another cluster than this pass, or its secret was replaced; check the address, or \
                  take a new pass"
-            )),
+            )).caused_by(tls::HandshakeFailure::OtherSecret),
             tls::TlsError::Other => format!("cannot encrypt the connection: {error}").into(),
         })
     }

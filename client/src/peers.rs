@@ -10,6 +10,7 @@ use crate::entropy::Entropy;
 use crate::options::Options;
 use crate::pass::Pass;
 use crate::resolver::Resolver;
+use crate::tls::HandshakeFailure;
 use engine::ids::{ClusterId, NodeId};
 use engine::state_machine::MachineName;
 use engine::wire::Frame;
@@ -254,6 +255,16 @@ impl Peers {
         self.list.iter().filter_map(of)
     }
 
+    /// The unconnected members at whose address the last handshake failed.
+    pub(crate) fn handshake_failures(&self) -> impl Iterator<Item = (NodeId, HandshakeFailure)> {
+        self.list.iter().filter_map(|peer| {
+            let failure = peer.trouble.as_ref()?.handshake?;
+            let member = self.members().iter().find(|member| member.address == peer.address);
+            let node = member.map(|member| member.node).or(peer.node)?;
+            self.link_to(node).is_none().then_some((node, failure))
+        })
+    }
+
     /// Describes why the leader has not answered.
     pub(crate) fn describe_leader_failure(&self, leader: Option<NodeId>) -> String {
         match leader {
@@ -414,7 +425,8 @@ impl Peers {
         if *self.handshake.cluster.get_or_insert(welcome.cluster) != welcome.cluster {
             // Concurrent connection attempts reached two different clusters: keep the cluster that answered first.
             let trouble = format!("belongs to another cluster, {}", welcome.cluster);
-            return peer.fail(trouble.into(), now, &self.entropy);
+            let trouble = DialError::from(trouble).caused_by(HandshakeFailure::Foreign);
+            return peer.fail(trouble, now, &self.entropy);
         }
         peer.node = Some(welcome.node);
         peer.trouble = None;
@@ -635,7 +647,8 @@ fn combine_dial_errors(mut troubles: Vec<(String, DialError)>) -> DialError {
     let is_nobody_there = troubles.iter().all(|(_, trouble)| trouble.is_nobody_there);
     let words: Vec<String> =
         troubles.iter().map(|(address, trouble)| format!("{address}: {}", trouble.words)).collect();
-    DialError { words: words.join(", "), is_nobody_there, is_denial: false }
+    let handshake = troubles.iter().find_map(|(_, trouble)| trouble.handshake);
+    DialError { words: words.join(", "), is_nobody_there, is_denial: false, handshake }
 }
 
 #[cfg(all(test, not(feature = "sim")))]

@@ -177,6 +177,20 @@ impl TlsError {
     }
 }
 
+/// Why a client has no connection to a node, although something answers at its address.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum HandshakeFailure {
+    /// The client has a pass, and the node speaks no TLS.
+    NoTls,
+    /// The node's certificate is not from the secret of the client's pass.
+    OtherSecret,
+    /// The node does not admit the client.
+    Denied,
+    /// What answers is no node, belongs to another cluster, or shares no protocol with the client.
+    Foreign,
+}
+
 macro_rules! either {
     ($wire:expr, $stream:ident => $do:expr) => {
         match $wire.get_mut() {
