@@ -1,8 +1,16 @@
 //! What can be wrong with a cluster, and how to fix it: the rules of `posthaste doctor` and of the console.
 //!
-//! Queries the cluster as an ordinary client. A check that cannot run is a finding too.
+//! Queries the cluster as an ordinary client. A check that cannot run is a finding too; see `unanswered`.
+
+mod unanswered;
+
+pub use unanswered::query_failed_finding;
+#[doc(hidden)]
+pub use unanswered::query_failed_finding as unseen;
+pub(crate) use unanswered::{no_answer_finding, no_leader_finding};
 
 use Urgency::{Later, Now, Soon};
+use client::tls::HandshakeFailure;
 use client::{CallError, Client, Members, Node, OperateError};
 use engine::agreement::AgreementStatus;
 use engine::divergence::StateChecks;
@@ -75,6 +83,8 @@ pub(crate) struct NodeReport {
     pub(crate) node: NodeId,
     pub(crate) address: String,
     pub(crate) status: Result<NodeStatus, CallError>,
+    /// Why the client has no connection, if something does answer at the node's address.
+    handshake_failure: Option<HandshakeFailure>,
     pub(crate) console: Option<String>,
     security: Result<SecurityStatus, OperateError>,
     /// The node's election timeout; `None` also if its build is too old to report it.
@@ -121,6 +131,7 @@ impl Examination {
                     node,
                     address,
                     status,
+                    handshake_failure: client.handshake_failure(node),
                     console: url.ok().flatten(),
                     security,
                     timeout: timeout.ok(),
@@ -144,35 +155,6 @@ impl Examination {
             usage,
             is_embedded: client.custom_machine().is_some(),
         }
-    }
-
-    /// A finding for each query that got no answer.
-    pub fn of_failures(&self) -> Vec<Finding> {
-        let silent = |it: &NodeReport| {
-            let mut finding =
-                no_answer_finding(it.node, &it.address).with_cause(it.status.as_ref().err()?);
-            if self.is_embedded {
-                finding.remedy = format!(
-                    "start its program; if its disk is lost, `posthaste members remove {}`, and let it join",
-                    it.node
-                );
-            }
-            // A node whose state has diverged must not be started, and has a finding of its own.
-            self.diverged().iter().all(|(node, _)| *node != it.node).then_some(finding)
-        };
-        let of_leader = [
-            self.members.as_ref().err().map(|error| no_leader_finding().with_cause(error)),
-            self.time.as_ref().err().map(|error| query_failed_finding("the time", error)),
-            self.agreement
-                .as_ref()
-                .err()
-                .map(|error| query_failed_finding("what the nodes speak", error)),
-            self.usage
-                .as_ref()
-                .err()
-                .map(|error| query_failed_finding("how full the cluster is", error)),
-        ];
-        self.nodes.iter().map(silent).chain(of_leader).flatten().collect()
     }
 
     /// The problems that the nodes' answers show. Certificate expiry is checked against `now_millis` (Unix time).
@@ -228,26 +210,6 @@ impl Examination {
         named.chain(disputed).collect()
     }
 }
-
-pub(crate) fn no_answer_finding(node: NodeId, address: &str) -> Finding {
-    Soon.new_finding(
-        format!("node {node} does not answer at {address}"),
-        format!("start it: `posthasted start --data DIR`; if its disk is lost, `posthaste members replace {node} HOST:PORT`"),
-    )
-}
-
-pub(crate) fn no_leader_finding() -> Finding {
-    let what = "nobody leads, so nothing is taken or delivered".to_owned();
-    Now.new_finding(what, "start more nodes: a majority has to reach each other")
-}
-
-pub fn query_failed_finding(what: &str, error: &dyn Display) -> Finding {
-    let what = format!("{what} cannot be seen: {error}");
-    Later.new_finding(what, "ask as somebody who may (`--observe`), or upgrade the nodes")
-}
-
-#[doc(hidden)]
-pub use query_failed_finding as unseen;
 
 fn node_findings(status: &NodeStatus) -> Vec<Finding> {
     let (node, room, wear) = (status.node, &status.room, &status.wear);

@@ -6,16 +6,30 @@ use super::Outcome;
 use super::failure::Failure;
 use super::inspect::wait_for_connections;
 use super::output::Printer;
+use clap::{Args, ValueEnum};
 use client::Client;
-use node::cli::doctor::Urgency::Now;
 use node::cli::doctor::{
-    Examination, Finding, HEALTHY_RESPONSE_TIME_MAX, dead_letter_finding, query_failed_finding,
+    Examination, Finding, HEALTHY_RESPONSE_TIME_MAX, Urgency, dead_letter_finding,
 };
 use node::cli::escape::Escaped;
 use serde_json::json;
 use std::time::UNIX_EPOCH;
 
-pub(super) async fn doctor(client: &Client, printer: Printer) -> Outcome {
+#[derive(Args, Debug)]
+pub(super) struct DoctorArgs {
+    /// Exit with 1 if a finding is this urgent or more; one dead node of three is `soon`
+    #[arg(long, value_name = "URGENCY", default_value = "now")]
+    fail_on: Threshold,
+}
+
+#[derive(ValueEnum, Clone, Copy, Debug)]
+enum Threshold {
+    Now,
+    Soon,
+    Later,
+}
+
+pub(super) async fn doctor(client: &Client, args: DoctorArgs, printer: Printer) -> Outcome {
     let client = &client.with_timeout(client.extend_timeout_for_latency(HEALTHY_RESPONSE_TIME_MAX));
     let mut found = collect_findings(client).await;
     found.sort_by_key(|finding| finding.urgency);
@@ -32,9 +46,14 @@ pub(super) async fn doctor(client: &Client, printer: Printer) -> Outcome {
         )
     });
     printer.table_multiline(&["mend", "what is wrong, and what mends it"], rows)?;
-    match found.iter().filter(|finding| finding.urgency == Now).count() {
+    let (least_urgent, verdict) = match args.fail_on {
+        Threshold::Now => (Urgency::Now, "cannot wait"),
+        Threshold::Soon => (Urgency::Soon, "must be mended now or soon"),
+        Threshold::Later => (Urgency::Later, "must be mended"),
+    };
+    match found.iter().filter(|finding| finding.urgency <= least_urgent).count() {
         0 => Ok(()),
-        count => Err(Failure::Refused(format!("{count} of these cannot wait"))),
+        count => Err(Failure::Refused(format!("{count} of these {verdict}"))),
     }
 }
 
@@ -54,7 +73,7 @@ async fn collect_findings(client: &Client) -> Vec<Finding> {
                 it.dead_lettered_total,
             )
         })),
-        Err(error) => found.push(query_failed_finding("the queues", &error)),
+        Err(error) => found.extend(examination.of_failed_query("the queues", &error.into())),
     }
     found
 }

@@ -32,6 +32,8 @@ pub(super) enum Failure {
         what: String,
         exit_code: u8,
     },
+    /// A line of a script failed; lines count from 1.
+    AtLine(u64, Box<Self>),
     /// The operation has started, but may not have completed.
     InPart(String),
     /// A backup failed, or did not pass verification.
@@ -97,6 +99,7 @@ impl Failure {
             Self::Usage(_) => 2,
             Self::InPart(_) => EXIT_PARTIAL_SUCCESS,
             Self::Lines { exit_code, .. } => *exit_code,
+            Self::AtLine(_, failure) => failure.exit_code(),
             Self::Input(_) | Self::Backup(_) | Self::Io(_) => EXIT_IO_ERROR,
         }
     }
@@ -116,6 +119,7 @@ impl Failure {
             | Self::Input(what)
             | Self::Backup(what) => what.clone(),
             Self::Lines { what, .. } => what.clone(),
+            Self::AtLine(line, failure) => format!("line {line}: {}", failure.description()),
             Self::Io(error) => format!("input or output failed: {error}"),
         }
     }
@@ -126,6 +130,7 @@ impl Failure {
                 Some(format!("send it again with --id {id}, which is safe: it is stored once"))
             }
             Self::Call(error) | Self::Send(error, _) => Some(error.remedy().to_owned()),
+            Self::AtLine(_, failure) => failure.remedy(),
             // The node's access-denied message already includes the remedy.
             Self::Connect(error) if error.denied().is_some() => None,
             Self::Connect(_) => Some(
@@ -140,13 +145,19 @@ impl Failure {
             | Self::Nothing(_)
             | Self::Usage(_)
             | Self::Input(_)
-| Self::InPart(_) | Self::Lines { .. }
+            | Self::InPart(_)
+            | Self::Lines { .. }
             | Self::Backup(_)
             | Self::Io(_) => None,
         }
     }
 
     pub(super) fn to_json(&self) -> Value {
+        if let Self::AtLine(line, failure) = self {
+            let mut value = failure.to_json();
+            value["line"] = json!(line);
+            return value;
+        }
         let mut value = json!({"error": self.description(), "remedy": self.remedy(), "exit_code": self.exit_code()});
         if let Self::Send(_, id) = self {
             value["id"] = json!(id.to_string());

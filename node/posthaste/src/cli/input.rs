@@ -5,11 +5,14 @@
 
 use engine::limits::BODY_BYTES_MAX;
 use std::io::{self, BufRead, Read};
+use tokio::sync::mpsc;
 
 /// One byte over the body limit: enough to detect an oversized body, and a bound on endless input.
 const READ_BYTES_MAX: u64 = BODY_BYTES_MAX as u64 + 1;
 /// Bytes examined to detect UTF-16 without a byte order mark.
 const ENCODING_SNIFF_BYTES: usize = 64;
+/// How many lines may be read ahead of their use.
+const READ_AHEAD_LINES: usize = 1_024;
 
 /// Reads all of the input as one message body.
 pub(super) fn read_whole(input: impl Read) -> io::Result<Vec<u8>> {
@@ -29,15 +32,33 @@ pub(super) fn without_line_end(mut text: Vec<u8>) -> Vec<u8> {
     text
 }
 
-/// The lines of a text, without their line endings.
+/// Reads the lines of standard input in a thread of its own, as reading it blocks.
+pub(super) fn read_stdin_lines() -> mpsc::Receiver<io::Result<Vec<u8>>> {
+    let (lines, read) = mpsc::channel(READ_AHEAD_LINES);
+    std::thread::spawn(move || {
+        for line in Lines::new(io::stdin().lock()) {
+            let is_last = line.is_err();
+            if lines.blocking_send(line).is_err() || is_last {
+                return;
+            }
+        }
+    });
+    read
+}
+
+/// The lines of a text, without their line endings. Empty lines at its end, such as editors leave, do not count.
 pub(super) struct Lines<R> {
     input: R,
     is_first: bool,
+    /// How many empty lines come before `held`.
+    empty_count: u64,
+    /// What was read to learn that the empty lines are not the last.
+    held: Option<io::Result<Vec<u8>>>,
 }
 
 impl<R: BufRead> Lines<R> {
     pub(super) fn new(input: R) -> Self {
-        Self { input, is_first: true }
+        Self { input, is_first: true, empty_count: 0, held: None }
     }
 
     /// The next line; `None` at the end.
@@ -69,7 +90,17 @@ impl<R: BufRead> Iterator for Lines<R> {
     type Item = io::Result<Vec<u8>>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.read().transpose()
+        while self.held.is_none() {
+            match self.read().transpose()? {
+                Ok(line) if line.is_empty() => self.empty_count += 1,
+                line => self.held = Some(line),
+            }
+        }
+        if self.empty_count == 0 {
+            return self.held.take();
+        }
+        self.empty_count -= 1;
+        Some(Ok(Vec::new()))
     }
 }
 

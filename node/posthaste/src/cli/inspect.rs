@@ -2,7 +2,9 @@
 //! Next: `status` for the details of one node.
 
 use super::metadata::{Metadata, MetadataText};
-use super::output::{Printer, format_timestamp, message_json};
+use super::output::{
+    Printer, format_brief_time, format_message, format_sender, format_timestamp, message_json,
+};
 use super::values::{escape, parse_id};
 use super::{Failure, Outcome};
 use clap::Args;
@@ -15,6 +17,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The maximum number of characters of a message body shown in a table.
 const PREVIEW_CHARS: usize = 60;
+/// The maximum number of characters of a sender shown in a table.
+const SENDER_CHARS: usize = 20;
+/// The narrowest terminal on which a table with sender and time has room for bodies.
+const BROWSE_TABLE_WIDTH_MIN: u16 = 110;
 /// The number of messages requested per browse call.
 const BROWSE_PAGE_SIZE: usize = 256;
 
@@ -46,7 +52,7 @@ pub(super) struct ListArgs {
 
 /// Which node answers a read.
 #[derive(Args, Debug)]
-struct ReadArgs {
+pub(super) struct ReadArgs {
     /// Let any node answer, with data as fresh as the leader's
     #[arg(long, conflicts_with = "stale")]
     here: bool,
@@ -93,6 +99,12 @@ pub(super) struct BrowseArgs {
     max: usize,
     #[command(flatten)]
     read: ReadArgs,
+}
+
+impl BrowseArgs {
+    pub(super) fn new(queue: String, max: usize, read: ReadArgs) -> Self {
+        Self { queue, max, read }
+    }
 }
 
 #[derive(Args, Debug)]
@@ -193,6 +205,11 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
     if found.is_empty() {
         return Err(Failure::Nothing(format!("`{}` holds no messages", args.queue)));
     }
+    match printer.terminal_width() {
+        Some(BROWSE_TABLE_WIDTH_MIN..) => return print_table_with_senders(&found, printer),
+        Some(width) => return print_two_lines_each(&found, width, printer),
+        None => {}
+    }
     // Only JSON output shows the metadata; the table has no column for it.
     let metadata =
         if printer.is_json() { Metadata::fetch(client).await } else { Metadata::default() };
@@ -200,12 +217,52 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
         let cells = vec![
             stored.message.id.to_string(),
             stored.attempts.to_string(),
-            stored.unavailable_until.map_or("available".to_owned(), format_deadline_without_date),
+            format_state(stored),
             escape(&stored.message.body).chars().take(PREVIEW_CHARS).collect(),
         ];
         (stored_message_json(&args.queue, stored, &metadata).0, cells)
     });
     Ok(printer.table_truncated(&["id", "attempts", "state", "body"], rows)?)
+}
+
+fn format_state(stored: &Stored) -> String {
+    stored.unavailable_until.map_or("available".to_owned(), format_deadline_without_date)
+}
+
+/// Prints browsed messages on a wide terminal.
+fn print_table_with_senders(found: &[Stored], printer: Printer) -> Outcome {
+    let rows = found.iter().map(|stored| {
+        let cells = vec![
+            stored.message.id.to_string(),
+            stored.attempts.to_string(),
+            format_state(stored),
+            format_brief_time(stored.message.sent_at),
+            shortened(&format_sender(&stored.message), SENDER_CHARS),
+            shortened(&escape(&stored.message.body), PREVIEW_CHARS),
+        ];
+        (Value::Null, cells)
+    });
+    Ok(printer.table_truncated(&["id", "attempts", "state", "sent", "from", "body"], rows)?)
+}
+
+/// Prints browsed messages on a narrow terminal.
+fn print_two_lines_each(found: &[Stored], width: u16, printer: Printer) -> Outcome {
+    for stored in found {
+        let Stored { message, attempts, .. } = stored;
+        let line = shortened(&format!("  {}", format_message(message)), width.into());
+        let text =
+            format!("{}  {}, attempts: {attempts}\n{line}", message.id, format_state(stored));
+        printer.print_result(&Value::Null, &text)?;
+    }
+    Ok(())
+}
+
+/// Cuts a text to at most `chars_max` characters, of which the last then marks the cut.
+fn shortened(text: &str, chars_max: usize) -> String {
+    if text.chars().nth(chars_max).is_none() {
+        return text.to_owned();
+    }
+    text.chars().take(chars_max.saturating_sub(1)).chain(['…']).collect()
 }
 
 pub(super) async fn list(client: &Client, args: ListArgs, printer: Printer) -> Outcome {

@@ -22,6 +22,7 @@ mod receive;
 mod send;
 mod settings;
 mod settle;
+mod shell;
 mod status;
 mod subscribe;
 mod time;
@@ -83,6 +84,7 @@ struct Cli {
 }
 
 #[derive(Args, Debug)]
+#[command(next_help_heading = "Global options")]
 struct GlobalArgs {
     /// Nodes to ask, as host:port; one that answers is enough, the others are learned from it [default: those of the
     /// pass, or 127.0.0.1:7400]
@@ -90,7 +92,7 @@ struct GlobalArgs {
         long,
         env = "POSTHASTE_NODES",
         value_delimiter = ',',
-        value_parser = values::parse_address,
+        value_parser = values::parse_listed_address,
         global = true
     )]
     nodes: Vec<String>,
@@ -119,6 +121,8 @@ enum Command {
     Receive(receive::ReceiveArgs),
     /// Run a program for each message: it gets the body on standard input, and exit code 0 acknowledges
     Work(work::WorkArgs),
+    /// Send, receive and list interactively; what arrives for you is shown as it comes
+    Shell(shell::ShellArgs),
     /// Acknowledge received messages: they are removed
     Ack(settle::SettleArgs),
     /// Give received messages back, for others to receive
@@ -158,7 +162,7 @@ enum Command {
     /// Show who leads, and which nodes this client reaches
     Nodes(inspect::NodesArgs),
     /// Show what is wrong with the cluster, and how to fix it
-    Doctor,
+    Doctor(doctor::DoctorArgs),
     /// Watch nodes and queues live; needs a node that was started with --http
     Top,
     /// Show the status that each node reports
@@ -206,10 +210,23 @@ fn definition() -> clap::Command {
     if is_empty { definition.mut_arg("nodes", |nodes| nodes.env(None)) } else { definition }
 }
 
+fn parse_arguments() -> Result<Cli, clap::Error> {
+    let mut definition = definition();
+    let mut cli =
+        Cli::from_arg_matches(&definition.try_get_matches_from_mut(std::env::args_os())?)?;
+    let nodes = &mut cli.shared.nodes;
+    // An unset variable in `--nodes "$NODES"` must not lead to the default node.
+    if !nodes.is_empty() && nodes.iter().all(String::is_empty) {
+        let what = format!("--nodes names no address; write it like {DEFAULT_NODE_ADDRESS}");
+        return Err(definition.error(clap::error::ErrorKind::ValueValidation, what));
+    }
+    nodes.retain(|address| !address.is_empty());
+    Ok(cli)
+}
+
 /// Parses the arguments, runs the command and reports the outcome.
 pub(crate) fn main() -> ExitCode {
-    let parsed = definition().try_get_matches();
-    let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
+    let cli = match parse_arguments() {
         Ok(cli) => cli,
         Err(error) => return report_usage_error(&error),
     };
@@ -259,6 +276,7 @@ async fn run(shared: &GlobalArgs, command: Command, printer: Printer) -> Outcome
         Command::Send(args) => send(shared, args.into(), printer).await,
         Command::Publish(args) => send(shared, args.into(), printer).await,
         Command::Work(args) => work::work(shared, args, printer).await,
+        Command::Shell(args) => shell::shell(shared, args, printer).await,
         Command::Apply(args) => definitions::apply(shared, args, printer).await,
         Command::Export(args) => definitions::export(shared, args, printer).await,
         command => {
@@ -319,7 +337,7 @@ async fn run_with_client(
         Command::Status(args) => status::status(client, args, shared.timeout, printer).await,
         Command::Members(args) => members::members(client, args, shared.timeout, printer).await,
         Command::Settings(args) => settings::settings(client, args, printer).await,
-        Command::Doctor => doctor::doctor(client, printer).await,
+        Command::Doctor(args) => doctor::doctor(client, args, printer).await,
         Command::Top => top::top(client, shared.read_pass()?, printer).await,
         Command::Time(args) => time::time(client, args, printer).await,
         Command::Transfer(args) => members::transfer(client, args, printer).await,
@@ -336,6 +354,7 @@ async fn run_with_client(
         | Command::Pass(_)
         | Command::Publish(_)
         | Command::Send(_)
+        | Command::Shell(_)
         | Command::Version
         | Command::Work(_) => unreachable!("`run` handles these commands"),
     }
@@ -441,6 +460,8 @@ mod tests {
             "settings set dedup_window=1h sessions_max=5",
             "time",
             "doctor",
+            "doctor --fail-on soon",
+            "shell --as ann --no-follow --no-history",
             "top",
             "pass update",
             "queue set chat --order sent-at --window 300ms",

@@ -1,6 +1,6 @@
 //! How things are printed: tables and colours for people, one JSON object a line for programs.
 
-use super::values::{base64, escape};
+use super::values::{base64, escape, millis};
 use anstream::{AutoStream, ColorChoice};
 use anstyle::{AnsiColor, Style};
 use comfy_table::{ColumnConstraint, ContentArrangement, Row, Table, Width, presets};
@@ -13,7 +13,7 @@ use node::cli::escape::needs_escaping;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::io::{self, IsTerminal, Write};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 const ERROR: Style = AnsiColor::Red.on_default().bold();
 const DIM: Style = Style::new().dimmed();
@@ -116,7 +116,15 @@ impl Printer {
         )
     }
 
-    /// A delivery on one line, as it is to be written to standard output.
+    /// The width of the terminal, if a person reads standard output.
+    pub(super) fn terminal_width(self) -> Option<u16> {
+        const UNKNOWN_WIDTH: u16 = 80;
+        let is_for_person = !self.json && io::stdout().is_terminal();
+        is_for_person.then(|| Table::new().width().filter(|it| *it > 0).unwrap_or(UNKNOWN_WIDTH))
+    }
+
+    /// A delivery on one line, as it is to be written to standard output. Only a terminal gets sender and time, as
+    /// scripts rely on the columns.
     pub(super) fn format_delivery(self, value: &Value, handle: &str, message: &Message) -> Vec<u8> {
         if self.json {
             return (terminal_safe_json(value) + "\n").into();
@@ -124,6 +132,9 @@ impl Printer {
         let (id, body) = (message.id, escape(&message.body));
         let is_plain = AutoStream::choice(&io::stdout()) == ColorChoice::Never;
         let dim = if is_plain { Style::new() } else { DIM };
+        if io::stdout().is_terminal() {
+            return format!("{dim}{handle}  {id}{dim:#}  {}\n", format_message(message)).into();
+        }
         format!("{dim}{handle}\t{id}{dim:#}\t{body}\n").into()
     }
 
@@ -297,6 +308,29 @@ pub(super) fn message_json(message: &Message, position: Position, queue: Option<
     value
 }
 
+/// A message on one line, for people: when it was sent, by whom, and its body.
+pub(super) fn format_message(message: &Message) -> String {
+    let Message { sent_at, body, .. } = message;
+    format!("{}  {}: {}", format_brief_time(*sent_at), format_sender(message), escape(body))
+}
+
+pub(super) fn format_sender(message: &Message) -> String {
+    if message.from.is_empty() { "(anonymous)".to_owned() } else { escape(message.from.as_bytes()) }
+}
+
+/// Formats a timestamp as UTC to the second, and without its date if that is today.
+pub(super) fn format_brief_time(stamp: Hlc) -> String {
+    let now = Hlc::from_millis(millis(UNIX_EPOCH.elapsed().unwrap_or_default()));
+    format_brief_time_at(stamp, now)
+}
+
+fn format_brief_time_at(stamp: Hlc, now: Hlc) -> String {
+    let (text, now) = (format_timestamp(stamp), format_timestamp(now));
+    let seconds = text.split('.').next().unwrap_or(&text);
+    let today = now.split_inclusive('T').next().unwrap_or_default();
+    format!("{}Z", seconds.strip_prefix(today).unwrap_or(seconds))
+}
+
 /// Formats a timestamp as UTC with millisecond precision (RFC 3339).
 pub(super) fn format_timestamp(stamp: Hlc) -> String {
     stamp.to_rfc3339()
@@ -317,6 +351,14 @@ mod tests {
         for (millis, text) in known {
             assert_eq!(format_timestamp(Hlc::from_millis(millis)), text);
         }
+    }
+
+    #[test]
+    fn a_brief_time_has_its_date_unless_that_is_today() {
+        let [stamp, soon, next_day] =
+            [0, 1, 2].map(|hours| Hlc::from_millis(1_700_000_000_000 + hours * 3_600_000));
+        assert_eq!(format_brief_time_at(stamp, soon), "22:13:20Z");
+        assert_eq!(format_brief_time_at(stamp, next_day), "2023-11-14T22:13:20Z");
     }
 
     #[test]

@@ -6,7 +6,7 @@
 
 use super::metadata::Metadata;
 use super::outlet::StdoutMonitor;
-use super::output::{Printer, format_timestamp, message_json};
+use super::output::{Printer, format_message, format_timestamp, message_json};
 use super::settle::check_all_leases_held;
 use super::values::parse_duration;
 use super::{Failure, Outcome};
@@ -30,6 +30,7 @@ const LEASE_EXTEND_INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// The batch size grows with the number of messages that the pipe's reader has promptly consumed, divided by this
 /// value. So only a small fraction is in flight when the reader exits.
 const BATCH_GROWTH_DIVISOR: usize = 16;
+const PREFETCH_DEFAULT: u16 = 64;
 
 #[derive(Args, Debug)]
 pub(super) struct ReceiveArgs {
@@ -58,7 +59,7 @@ pub(super) struct ReceiveArgs {
     #[arg(
         long,
         value_name = "COUNT",
-        default_value_t = 64,
+        default_value_t = PREFETCH_DEFAULT,
         requires = "follow",
         value_parser = clap::value_parser!(u16).range(1..=limits::MESSAGES_PER_RECEIVE_MAX as i64)
     )]
@@ -66,9 +67,28 @@ pub(super) struct ReceiveArgs {
     /// Print only the bodies, byte for byte; with --max or --follow, a newline after each
     #[arg(long, conflicts_with = "json")]
     raw: bool,
+    /// Whether text output has time, sender and body, and no handle or id, wherever it goes.
+    #[arg(skip)]
+    is_brief: bool,
 }
 
 impl ReceiveArgs {
+    /// The `receive` of the shell, which acknowledges what it has shown.
+    pub(super) fn for_shell(queue: String, max: u32, wait: Duration) -> Self {
+        Self {
+            queue,
+            max: Some(max),
+            follow: false,
+            lease: Duration::from_millis(limits::LEASE_MILLIS_DEFAULT),
+            take: false,
+            ack: true,
+            wait,
+            prefetch: PREFETCH_DEFAULT,
+            raw: false,
+            is_brief: true,
+        }
+    }
+
     fn mode(&self) -> ReceiveMode {
         if self.take {
             return ReceiveMode::Take;
@@ -265,6 +285,9 @@ impl<'a> DeliveryPrinter<'a> {
                 bytes.push(b'\n');
             }
             return bytes;
+        }
+        if self.args.is_brief && !self.printer.is_json() {
+            return (format_message(message) + "\n").into();
         }
         let mut value = message_json(message, handle.0.position, Some(&self.args.queue));
         value["position"] = json!(handle.0.position.to_string());

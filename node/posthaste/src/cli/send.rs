@@ -4,7 +4,7 @@
 //! outcome, so that the user knows which lines to resend. Next: `input` for how input is read.
 
 use super::failure::{EXIT_IO_ERROR, EXIT_PARTIAL_SUCCESS};
-use super::input::{Lines, read_whole, without_line_end};
+use super::input::{read_stdin_lines, read_whole, without_line_end};
 use super::output::{Printer, format_timestamp};
 use super::time::{annotate_error_bound, stamp_bounds};
 use super::values::{millis, parse_duration, parse_header, parse_id};
@@ -25,10 +25,7 @@ use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::time::Duration;
-use tokio::sync::mpsc;
 
-/// How many input lines may be read ahead of sending.
-const READ_AHEAD_LINES: usize = 1_024;
 /// Maximum messages in flight.
 const PENDING_MAX: usize = 1_024;
 
@@ -51,10 +48,10 @@ pub(super) struct PublishArgs {
     message: MessageArgs,
 }
 
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 struct MessageArgs {
-    /// Body of the message; `-` sends one message for each line of standard input. Without it, all of standard input is
-    /// one message, less the line end that `echo` adds
+    /// Body of the message; `-` sends one message for each line of standard input, except empty lines at its end.
+    /// Without it, all of standard input is one message, less the line end that `echo` adds
     body: Option<String>,
     /// File to send as the body, byte for byte; `-` for standard input
     #[arg(long, value_name = "FILE", conflicts_with = "body")]
@@ -119,6 +116,11 @@ impl From<PublishArgs> for Sending {
 }
 
 impl Sending {
+    /// A message without options.
+    pub(super) fn plain(to: Target, from: &str, id: MessageId) -> Self {
+        Self { to, args: MessageArgs { id: Some(id), from: from.to_owned(), ..Default::default() } }
+    }
+
     pub(super) fn load(&self) -> Result<SendInput, Failure> {
         self.args.load()
     }
@@ -311,7 +313,7 @@ fn print(
 
 async fn send_lines(client: &Client, sending: &Sending, printer: Printer) -> Outcome {
     let sender = sending.sender(client);
-    let mut lines = read_lines();
+    let mut lines = read_stdin_lines();
     let mut tally = LineOutcomes { printer, ..LineOutcomes::default() };
     let progress = printer.progress(None);
     let mut pending: VecDeque<PendingLine<'_>> = VecDeque::new();
@@ -456,20 +458,6 @@ fn format_number_ranges(numbers: &[u64]) -> String {
         _ => run[0].to_string(),
     });
     runs.collect::<Vec<String>>().join(", ")
-}
-
-/// Reads standard input in a thread of its own, as reading it blocks.
-fn read_lines() -> mpsc::Receiver<io::Result<Vec<u8>>> {
-    let (lines, read) = mpsc::channel(READ_AHEAD_LINES);
-    std::thread::spawn(move || {
-        for line in Lines::new(io::stdin().lock()) {
-            let is_last = line.is_err();
-            if lines.blocking_send(line).is_err() || is_last {
-                return;
-            }
-        }
-    });
-    read
 }
 
 #[cfg(test)]

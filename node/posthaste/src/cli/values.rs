@@ -22,15 +22,25 @@ pub(super) fn parse_size(text: &str) -> Result<u64, String> {
     text.parse::<Size>().map(|size| size.0)
 }
 
-/// Checks that an address has a host and a port.
+/// Reads `HOST:PORT`, also from a URL that says no more than that.
 pub(super) fn parse_address(text: &str) -> Result<String, String> {
-    let is_address = text
+    let address = match text.trim().split_once("://") {
+        Some((_scheme, rest)) => rest.strip_suffix('/').unwrap_or(rest),
+        None => text.trim(),
+    };
+    let is_host = |host: &str| !host.is_empty() && !host.contains(['/', '@', ',', ' ']);
+    let is_address = address
         .rsplit_once(':')
-        .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+        .is_some_and(|(host, port)| is_host(host) && port.parse::<u16>().is_ok());
     if !is_address {
         return Err(format!("`{text}` is not an address; write it like 127.0.0.1:7400"));
     }
-    Ok(text.to_owned())
+    Ok(address.to_owned())
+}
+
+/// Reads an item of a list of addresses. A spare comma leaves an empty item, which the caller drops.
+pub(super) fn parse_listed_address(text: &str) -> Result<String, String> {
+    if text.trim().is_empty() { Ok(String::new()) } else { parse_address(text) }
 }
 
 /// Reads the id of a message, a UUID.
@@ -88,7 +98,8 @@ mod tests {
     fn addresses_need_a_host_and_a_port() {
         assert!(parse_address("node-1:7400").is_ok());
         assert!(parse_address("[::1]:7400").is_ok());
-        for text in ["", "host", ":7400", "host:", "host:99999"] {
+        assert_eq!(parse_address(" https://[::1]:7400/").as_deref(), Ok("[::1]:7400"));
+        for text in ["", "host", ":7400", "host:", "host:99999", "http://me@host:1", "a:1 b:2"] {
             assert!(parse_address(text).is_err(), "{text}");
         }
     }

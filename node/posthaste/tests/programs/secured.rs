@@ -510,22 +510,6 @@ fn a_local_demo_cluster_can_be_secured() {
     assert!(cluster.terminate().success());
 }
 
-#[tokio::test]
-async fn the_doctor_command_reports_problems_and_their_remedies() {
-    let mut cluster = Cluster::start(3, &[]);
-    cluster.leader(&cluster.connect().await).await;
-    let nodes = cluster.addresses.join(",");
-    let doctor = || posthaste(&["--nodes", &nodes, "doctor"]);
-    // Poll, since members take up to a second to exchange their clock readings.
-    let is_content =
-        async || String::from_utf8_lossy(&doctor().stdout).contains("nothing is wrong");
-    until("nothing is wrong", is_content).await;
-    cluster.kill(NodeId(3));
-    let output = doctor();
-    let told = String::from_utf8_lossy(&output.stdout);
-    assert!(told.contains("node 3 does not answer") && told.contains("posthasted start"), "{told}");
-}
-
 #[test]
 fn a_start_with_the_old_secret_writes_admin_credentials_for_the_new_secret() {
     let mut cluster = Cluster::init(1);

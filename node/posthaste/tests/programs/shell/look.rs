@@ -25,6 +25,32 @@ async fn an_empty_environment_variable_counts_as_unset() {
 }
 
 #[tokio::test]
+async fn nodes_may_be_written_as_urls_and_with_spare_commas() {
+    let cluster = FakeCluster::start().await;
+    for form in ["NODE,", ",NODE", "NODE, NODE ", "http://NODE", "https://NODE/,"] {
+        let nodes = form.replace("NODE", &cluster.addresses[0]);
+        sh(&[], &format!("posthaste nodes --nodes '{nodes}'")).await.expect_code(0);
+        sh(&[nodes], "posthaste nodes").await.expect_code(0);
+    }
+    for nodes in ["", ",", "http://127.0.0.1:1/queues", "http://127.0.0.1"] {
+        let refused = sh(&[], &format!("posthaste version --nodes '{nodes}'")).await.expect_code(2);
+        assert_contains(&refused.err, "like 127.0.0.1:7400");
+    }
+}
+
+#[tokio::test]
+async fn global_options_stand_apart_in_the_help_of_every_command() {
+    for command in ["", "send", "queue create"] {
+        let help = sh(&[], &format!("posthaste {command} --help")).await.expect_code(0).out;
+        let (own, global) = help.split_once("\nGlobal options:\n").expect(&help);
+        let flags = global.lines().filter_map(|line| line.strip_prefix("      --"));
+        let flags = Vec::from_iter(flags.filter_map(|line| line.split(' ').next()));
+        assert_eq!(flags, ["nodes", "pass", "timeout", "connect-timeout", "json"], "{help}");
+        assert!(!own.contains("--nodes <"), "{help}");
+    }
+}
+
+#[tokio::test]
 async fn the_connect_timeout_flag_waits_for_a_starting_cluster() {
     let mut cluster = Cluster::init(1);
     let nodes = cluster.addresses.clone();

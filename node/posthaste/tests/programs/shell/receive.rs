@@ -57,3 +57,14 @@ async fn a_reader_that_reads_only_after_the_command_exits_gets_everything() {
     assert_eq!(received.out.lines().count(), 5, "{}", received.err);
     assert_eq!(cluster.shared_state().bodies("q").len(), 0);
 }
+
+#[tokio::test]
+async fn a_pipe_gets_the_columns_that_scripts_rely_on() {
+    let cluster = FakeCluster::start().await;
+    let id = "8590d130-3b5b-4025-9360-d9fcb5734fc5";
+    run(&cluster, &format!("posthaste send q boots --from ann --id {id}")).await.expect_code(0);
+    let browsed = run(&cluster, "posthaste browse q").await.out;
+    let words = Vec::from_iter(browsed.split_whitespace());
+    assert_eq!(words, ["id", "attempts", "state", "body", id, "0", "available", "boots"]);
+    assert_eq!(run(&cluster, "posthaste receive q --take").await.out, format!("-\t{id}\tboots\n"));
+}

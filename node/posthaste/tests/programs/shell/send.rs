@@ -47,6 +47,15 @@ async fn windows_line_endings_are_accepted_and_utf_16_is_refused_by_name() {
 }
 
 #[tokio::test]
+async fn blank_lines_at_the_end_are_no_messages() {
+    let cluster = FakeCluster::start().await;
+    for text in [r"a\n\nb\n\n", r"c\r\n\r\n\r\n", r"\n"] {
+        run(&cluster, &format!("printf '{text}' | posthaste send q -")).await.expect_code(0);
+    }
+    assert_eq!(cluster.shared_state().bodies("q"), ["a", "", "b", "c"]);
+}
+
+#[tokio::test]
 async fn a_line_that_is_refused_is_named_and_all_others_are_stored_with_their_receipts() {
     let cluster = FakeCluster::start().await;
     let lines = "(echo 1; head -c 2000000 /dev/zero | tr '\\0' x; echo; echo 3; echo 4)";

@@ -1,0 +1,160 @@
+//! Findings for the queries that got no answer. The remedy follows from the cause: a node that is down, one that runs
+//! and cannot be talked to, a missing leader, a missing right, or an old build.
+
+use super::Urgency::{Later, Now, Soon};
+use super::{Examination, Finding, NodeReport};
+use client::tls::HandshakeFailure;
+use client::{AskError, CallError, OperateError, Rejected};
+use engine::ids::NodeId;
+use std::fmt::Display;
+
+const RIGHTS_REMEDY: &str = "ask as somebody who may (`--observe`)";
+
+impl Examination {
+    /// A finding for each query that got no answer, unless another finding explains that.
+    pub fn of_failures(&self) -> Vec<Finding> {
+        let of_nodes = self.nodes.iter().map(|it| self.of_silent_node(it));
+        let queries = [
+            ("the time", self.time.as_ref().err()),
+            ("what the nodes speak", self.agreement.as_ref().err()),
+            ("how full the cluster is", self.usage.as_ref().err()),
+        ];
+        let of_queries = queries.map(|(what, error)| self.of_failed_query(what, error?));
+        of_nodes.chain([self.of_silent_leader()]).chain(of_queries).flatten().collect()
+    }
+
+    /// The finding for a query to the leader about `what`; `None` if the query for the members failed alike, whose
+    /// finding says it all.
+    pub fn of_failed_query(&self, what: &str, error: &OperateError) -> Option<Finding> {
+        let cause = Cause::of(error);
+        if self.members.as_ref().is_err_and(|it| Cause::of_call(it) == cause) {
+            return None;
+        }
+        let remedy = match cause {
+            Cause::Denied => RIGHTS_REMEDY,
+            Cause::NoAnswer => "ask again; if that does not help, the leader's log says why",
+            Cause::Unsupported => "upgrade the nodes",
+        };
+        Some(Later.new_finding(format!("{what} cannot be seen: {error}"), remedy))
+    }
+
+    fn of_silent_leader(&self) -> Option<Finding> {
+        let error = self.members.as_ref().err()?;
+        if error.denied().is_some() {
+            let what = format!("the cluster cannot be examined: {error}");
+            return Some(Now.new_finding(what, RIGHTS_REMEDY));
+        }
+        let mut finding = no_leader_finding().with_cause(error);
+        if self.nodes.iter().any(|it| it.handshake_failure.is_some()) {
+            finding.remedy =
+                "mend the nodes that are named here: a majority has to reach each other".to_owned();
+        }
+        Some(finding)
+    }
+
+    fn of_silent_node(&self, report: &NodeReport) -> Option<Finding> {
+        let (node, error) = (report.node, report.status.as_ref().err()?);
+        // A node whose state has diverged must not be started, and has a finding of its own.
+        if self.diverged().iter().any(|(diverged, _)| *diverged == node) {
+            return None;
+        }
+        if let Some(finding) = report.handshake_finding(self.is_embedded) {
+            return Some(finding.with_cause(error));
+        }
+        // A node that refuses the query has answered.
+        if error.denied().is_some() {
+            return None;
+        }
+        let mut finding = no_answer_finding(node, &report.address).with_cause(error);
+        if self.is_embedded {
+            finding.remedy = format!(
+                "start its program; if its disk is lost, `posthaste members remove {node}`, and let it join"
+            );
+        }
+        Some(finding)
+    }
+}
+
+impl NodeReport {
+    /// The finding for a node at whose address something runs that the client cannot talk to.
+    pub(crate) fn handshake_finding(&self, is_embedded: bool) -> Option<Finding> {
+        let (node, address) = (self.node, &self.address);
+        let (what, remedy) = match self.handshake_failure? {
+            HandshakeFailure::NoTls => (
+                format!("node {node} runs without the cluster's secret at {address}"),
+                if is_embedded {
+                    "restart its program with the secret of the others"
+                } else {
+                    "stop it, run `posthasted secure --data DIR --secret-file FILE` with the file `secret` of another \
+                     node, and start it again"
+                },
+            ),
+            HandshakeFailure::OtherSecret => (
+                format!("node {node} runs with another secret at {address}"),
+                "put the secret of the others into its file `secret`, and restart it; if the secret is being \
+                 replaced, `posthaste pass update`",
+            ),
+            HandshakeFailure::Denied => (
+                format!("node {node} runs, and does not let this client in at {address}"),
+                "ask with a pass that it knows (`--pass FILE`); a node that lags may not know a new one yet",
+            ),
+            _ => (
+                format!("what answers at {address} is not node {node}, or is of an unfit release"),
+                "see what listens there; `posthaste members --help` says how a node gets another address",
+            ),
+        };
+        Some(Soon.new_finding(what, remedy))
+    }
+}
+
+/// Why a query failed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Cause {
+    Denied,
+    NoAnswer,
+    /// The nodes, or the cluster's level, are too old for the query.
+    Unsupported,
+}
+
+impl Cause {
+    fn of(error: &OperateError) -> Self {
+        match error {
+            OperateError::Call(error) => Self::of_call(error),
+            OperateError::Refused(AskError::Denied(_)) => Self::Denied,
+            OperateError::Refused(AskError::Level { .. } | AskError::Unknown)
+            | OperateError::TooOld { .. } => Self::Unsupported,
+            _ => Self::NoAnswer,
+        }
+    }
+
+    fn of_call(error: &CallError) -> Self {
+        match error {
+            _ if error.denied().is_some() => Self::Denied,
+            CallError::Rejected(Rejected::Invalid(_) | Rejected::Malformed { .. }) => {
+                Self::Unsupported
+            }
+            _ => Self::NoAnswer,
+        }
+    }
+}
+
+pub(crate) fn no_answer_finding(node: NodeId, address: &str) -> Finding {
+    Soon.new_finding(
+        format!("node {node} does not answer at {address}"),
+        format!(
+            "start it: `posthasted start --data DIR`; if it runs, see its log and the network; if its disk is lost, \
+             `posthaste members replace {node} HOST:PORT`"
+        ),
+    )
+}
+
+pub(crate) fn no_leader_finding() -> Finding {
+    let what = "nobody leads, so nothing is taken or delivered".to_owned();
+    Now.new_finding(what, "start more nodes: a majority has to reach each other")
+}
+
+/// The finding for a query that failed for an unknown cause. [`Examination::of_failed_query`] tells causes apart.
+pub fn query_failed_finding(what: &str, error: &dyn Display) -> Finding {
+    let what = format!("{what} cannot be seen: {error}");
+    Later.new_finding(what, format!("{RIGHTS_REMEDY}, or upgrade the nodes"))
+}
