@@ -9,6 +9,7 @@ mod http;
 mod memory;
 mod ranges;
 mod security;
+mod startup;
 mod time;
 
 #[doc(hidden)]
@@ -19,6 +20,8 @@ pub use memory::MemorySettings;
 pub use security::SecuritySettings;
 #[doc(inline)]
 pub use server::quantities::{self, Drift, Size, Span};
+#[doc(hidden)]
+pub use startup::StartupSettings;
 pub use time::TimeSettings;
 
 use crate::NodeConfig;
@@ -168,7 +171,9 @@ pub enum SettingsError {
 fn suggestion(nearest: Option<&str>) -> String {
     match nearest {
         Some(nearest) => format!("did you mean `{nearest}`?"),
-        None => format!("known keys are {}", MergedSettings::keys().collect::<Vec<_>>().join(", ")),
+        None => {
+            format!("known keys are {}", MergedSettings::file_keys().collect::<Vec<_>>().join(", "))
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use crate::budget::{Budget, PARSED_BYTES_MAX};
 use crate::caller::{Caller, SharedResources};
 use crate::config::Config;
 use crate::exchange::{Rejection, Request, bearer_token, is_encrypted};
+use crate::lifecycle::DefinitionsState;
 use crate::ports::Environment;
 use crate::view::NodeView;
 use client::{Pass, ReadFrom};
@@ -129,13 +130,17 @@ impl Gateway {
         }
     }
 
-    /// Delays a request until a new cluster has agreed on its protocol level.
+    /// Delays a request until a new cluster has agreed on its protocol level, and the node has applied its definitions.
     pub(crate) async fn await_level_agreement(&self) {
-        if *self.node.level.borrow() < LEVEL_OPERATIONS {
+        let is_starting = || {
+            *self.node.level.borrow() < LEVEL_OPERATIONS
+                || self.resources.lifecycle.definitions_state() == DefinitionsState::Pending
+        };
+        if is_starting() {
             // Poll instead of awaiting the `watch` channel, whose random wake-up order would make simulations
             // nondeterministic.
             let agreed = timeout(LEVEL_AGREEMENT_TIMEOUT, async {
-                while *self.node.level.borrow() < LEVEL_OPERATIONS {
+                while is_starting() {
                     tokio::time::sleep(LEVEL_AGREEMENT_POLL_INTERVAL).await;
                 }
             });

@@ -3,7 +3,7 @@
 //! Next: docs/guide/operating.md, which describes them for operators.
 
 use crate::exchange::{Response, respond};
-use crate::lifecycle::{LeaderReachability, Lifecycle, Phase};
+use crate::lifecycle::{DefinitionsState, LeaderReachability, Lifecycle, Phase};
 use crate::view::NodeView;
 use hyper::StatusCode;
 use server::monitor::{LEADER_UNREACHABLE, NODE_LOOP_TIMEOUT, check_readiness};
@@ -38,6 +38,9 @@ pub(crate) async fn readiness(node: &NodeView, gateway: &Lifecycle) -> Response 
                 || gateway.leader_reachability() != LeaderReachability::Reached =>
         {
             not_ready(LEADER_UNREACHABLE)
+        }
+        Ok(Some(Ok(_))) if gateway.definitions_state() != DefinitionsState::Applied => {
+            not_ready("the node has not applied its definitions; see its log")
         }
         Ok(Some(Ok(remark))) => text_response(StatusCode::OK, &format!("ready{remark}")),
     }

@@ -10,6 +10,7 @@
 //! | the path of a request | `listener`, `connection`, `routes`, then `aws_dispatch` with `sqs` and `sns`, `rest` or [`console`] |
 //! | authentication | `gateway`, `account`, `caller` |
 //! | calls whose caller may disconnect | `poll`, `receive`, `fence` |
+//! | the file of queues, topics and users | `definitions` |
 //! | bounds on memory | `budget`, `pool`, `traffic` |
 
 #[cfg(feature = "sim")]
@@ -23,6 +24,8 @@ mod caller;
 mod config;
 mod connection;
 pub mod console;
+#[doc(hidden)]
+pub mod definitions;
 #[doc(hidden)]
 pub mod doctor;
 mod exchange;
@@ -56,6 +59,8 @@ mod traffic;
 mod view;
 
 pub use config::{Config, url};
+#[doc(hidden)]
+pub use lifecycle::DefinitionsState;
 pub use lifecycle::Lifecycle;
 pub use ports::Ports;
 #[cfg(not(feature = "sim"))]

@@ -1,4 +1,5 @@
-//! A gateway's current state: whether it reaches a leader, and its shutdown phase.
+//! A gateway's current state: whether it reaches a leader, whether the node's definitions are applied, and its
+//! shutdown phase.
 //!
 //! Next: `service` for the shutdown sequence, `reach` for the probe, `health` for what load balancers see.
 
@@ -27,6 +28,20 @@ pub(crate) enum LeaderReachability {
     CutOff,
 }
 
+/// How far a node is with the file of `--definitions`.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum DefinitionsState {
+    /// They are applied, or there are none.
+    #[default]
+    Applied,
+    /// The node is not ready, and requests wait.
+    Pending,
+    /// The cluster has refused them. The node is not ready, and requests do not wait.
+    Refused,
+}
+
 /// The shutdown phase and leader reachability of a node's gateway, shared between threads. A node without a gateway
 /// keeps the default.
 #[derive(Clone, Debug, Default)]
@@ -38,6 +53,7 @@ pub struct Lifecycle(Arc<Channels>);
 struct Channels {
     phase: Signal<Phase>,
     reach: Signal<LeaderReachability>,
+    definitions: Signal<DefinitionsState>,
 }
 
 /// A value that tasks can wait for. Tokio's `watch` wakes its waiters in a random order, which would make simulations
@@ -75,6 +91,16 @@ impl<T: Copy + PartialEq> Signal<T> {
 }
 
 impl Lifecycle {
+    /// Records how far the node is with its definitions.
+    #[doc(hidden)]
+    pub fn set_definitions_state(&self, state: DefinitionsState) {
+        self.0.definitions.update(|_| state);
+    }
+
+    pub(crate) fn definitions_state(&self) -> DefinitionsState {
+        *self.0.definitions.lock()
+    }
+
     pub(crate) fn phase(&self) -> Phase {
         *self.0.phase.lock()
     }

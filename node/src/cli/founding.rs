@@ -12,6 +12,7 @@ use super::{Failure, data};
 use crate::claims::{ClaimError, DirectoryIdRegistry, read_or_make_claim};
 use crate::disk::{DirectoryError, FileDisk};
 use crate::security::{Secret, Security};
+use crate::settings::MergedSettings;
 use engine::ids::{ClusterId, NodeId};
 use engine::raft::Claim;
 use engine::storage::Identity;
@@ -32,6 +33,22 @@ const NAME_BYTES_MAX: usize = 100;
 /// `POSTHASTE_NODES` is the client's.
 pub(super) const VARIABLES: [&str; 4] =
     ["POSTHASTE_CLUSTER", "POSTHASTE_MEMBERS", "POSTHASTE_NODE_NUMBER", "POSTHASTE_ADDRESS"];
+
+/// The text that the environment, or else the settings file, has for one of the [`VARIABLES`], behind its place.
+pub(super) fn look_up(name: &str, settings: &MergedSettings) -> Option<(String, String)> {
+    if let Some(text) = variable(name) {
+        return Some((name.to_owned(), text));
+    }
+    let file = settings.startup.clone();
+    let keys = [
+        ("cluster", file.cluster),
+        ("member", file.member.map(|members| members.join(","))),
+        ("node", file.node),
+        ("address", file.address),
+    ];
+    let (_, (key, text)) = VARIABLES.into_iter().zip(keys).find(|(known, _)| *known == name)?;
+    Some((format!("{}: {key}", settings.place_of(key)?), text?))
+}
 
 /// With these flags, `start` creates a missing data directory once all founders are up. At later starts they give the
 /// members' current addresses.
@@ -129,38 +146,38 @@ pub(super) struct MemberAddresses {
 }
 
 impl BootstrapArgs {
-    /// Merges flags and environment, where flags win; `None` if neither sets anything. Reports all errors.
+    /// Merges the flags with what [`look_up`] finds, where flags win; `None` if nothing is set. Reports all errors.
     pub(super) fn read(
         mut self,
-        variable: impl Fn(&str) -> Option<String>,
+        look_up: impl Fn(&str) -> Option<(String, String)>,
     ) -> Result<Option<Founders>, Vec<String>> {
         let mut errors = Vec::new();
         let mut note = |name: &str, error: String| errors.push(format!("{name}: {error}"));
         let [cluster, members, node, address] = VARIABLES;
         if self.cluster.is_none()
-            && let Some(text) = variable(cluster)
+            && let Some((place, text)) = look_up(cluster)
         {
-            self.cluster = text.parse().map_err(|error| note(cluster, error)).ok();
+            self.cluster = text.parse().map_err(|error| note(&place, error)).ok();
         }
         if self.members.is_empty()
-            && let Some(text) = variable(members)
+            && let Some((place, text)) = look_up(members)
         {
             for member in text.split(',').map(str::trim).filter(|member| !member.is_empty()) {
-                self.members.extend(member.parse::<Member>().map_err(|error| note(members, error)));
+                self.members.extend(member.parse::<Member>().map_err(|error| note(&place, error)));
             }
         }
         if self.node.is_none()
-            && let Some(text) = variable(node)
+            && let Some((place, text)) = look_up(node)
         {
             match text.parse() {
                 Ok(number @ 1..) => self.node = Some(number),
-                _ => note(node, format!("`{text}` is not the number of a node, like 1")),
+                _ => note(&place, format!("`{text}` is not the number of a node, like 1")),
             }
         }
         if self.address.is_none()
-            && let Some(text) = variable(address)
+            && let Some((place, text)) = look_up(address)
         {
-            self.address = parse_address(text.trim()).map_err(|error| note(address, error)).ok();
+            self.address = parse_address(text.trim()).map_err(|error| note(&place, error)).ok();
         }
         if !errors.is_empty() {
             return Err(errors);
@@ -449,7 +466,7 @@ mod tests {
     fn read(variables: &[(&str, &str)]) -> Result<Option<Founders>, Vec<String>> {
         let find = |name: &str| {
             let found = variables.iter().find(|(known, _)| *known == name);
-            found.map(|(_, value)| (*value).to_owned())
+            found.map(|(_, value)| (name.to_owned(), (*value).to_owned()))
         };
         BootstrapArgs::default().read(find)
     }

@@ -10,6 +10,7 @@ use super::start::RunArgs;
 use super::{Failure, data, runtime};
 use crate::claims::{address_of, read_or_make_claim};
 use crate::disk::FileDisk;
+use crate::settings::MergedSettings;
 use client::{CallError, Client, MemberRole, Options, Rejected};
 use engine::ids::NodeId;
 use engine::raft::ChangeError;
@@ -36,9 +37,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// this again to resume.
 #[derive(Debug, clap::Args)]
 pub(super) struct Join {
-    /// Where the others and the clients will reach this node, HOST:PORT.
+    /// Where the others and the clients will reach this node, HOST:PORT; or `address` in the file of --config.
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
-    address: String,
+    #[arg(required_unless_present = "config")]
+    address: Option<String>,
     /// Members of the cluster to ask; one that answers is enough.
     #[arg(
         long = "cluster-address",
@@ -58,9 +60,11 @@ pub(super) struct Join {
 impl Join {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
         let Self { address, cluster_addresses, learner, run_args } = self;
+        let gathered = run_args.merge_settings();
+        let address = address.map_or_else(|| configured_address(&gathered), Ok)?;
         let addresses = cluster_addresses.iter().chain([&address]);
         check_no_loopback_mix(addresses.map(String::as_str))?;
-        let setup = run_args.setup("any empty directory will do")?;
+        let setup = run_args.setup(gathered, "any empty directory will do", false)?;
         let mut disk = FileDisk::create(&setup.data)?;
         let known = existing_identity(&mut disk, &setup.data, &address)?;
         runtime()?.block_on(async {
@@ -91,6 +95,16 @@ impl Join {
             setup.serve(disk, identity, stop).await
         })
     }
+}
+
+fn configured_address(settings: &MergedSettings) -> Result<String, Failure> {
+    let Some((address, place)) =
+        settings.startup.address.as_ref().zip(settings.place_of("address"))
+    else {
+        let missing = "no address: give --address HOST:PORT, or `address` in the file of --config";
+        return Err(settings.errors.first().map_or(missing.into(), |it| it.to_string().into()));
+    };
+    Ok(parse_address(address.trim()).map_err(|error| format!("{place}: address: {error}"))?)
 }
 
 /// The identity that the directory has from an earlier run, if any.

@@ -12,6 +12,7 @@ mod children;
 mod cluster;
 mod cluster_time;
 mod data;
+mod definitions_file;
 mod demo;
 mod founding;
 mod init;
@@ -41,7 +42,7 @@ pub use addresses::check_reach;
 pub use addresses::{check_no_loopback_mix, parse_address};
 pub use cluster_time::{describe_span, describe_time};
 #[doc(hidden)]
-pub use gateway::{console::state as console, doctor, topic_forms};
+pub use gateway::{console::state as console, definitions, doctor, topic_forms};
 pub use pages::write_pages;
 #[doc(hidden)]
 pub use server::escape;

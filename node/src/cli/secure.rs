@@ -9,6 +9,7 @@ mod watch;
 
 use super::{BOLD_STYLE, Failure, data};
 use crate::security::{Secret, Security};
+use crate::settings::MergedSettings;
 pub(super) use check::{check, open_with_a_secret, open_with_certificates};
 use engine::storage::Identity;
 use replace::RotationStep;
@@ -31,6 +32,13 @@ pub(super) struct SecretArgs {
 }
 
 impl SecretArgs {
+    /// Takes the settings file's `secret_file`, unless the flag or the environment gives a secret.
+    pub(super) fn or_configured(&self, settings: &MergedSettings) -> Self {
+        let configured =
+            || settings.startup.secret_file.clone().filter(|_| variable(SECRET_ENV_VAR).is_none());
+        Self { secret_file: self.secret_file.clone().or_else(configured) }
+    }
+
     pub(super) fn read(&self) -> Result<Option<Secret>, Failure> {
         Ok(self.read_all()?.into_iter().next())
     }

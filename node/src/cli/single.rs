@@ -19,7 +19,6 @@ use engine::time::Micros;
 use server::address_book::host_of;
 use server::directory::GROUP;
 use server::program::program;
-use server::shell::variable;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -46,13 +45,13 @@ pub(super) struct SingleNodeArgs {
 impl SingleNodeArgs {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
         let mut gathered = self.run_args.merge_settings();
-        let secret = self.run_args.secret.read()?;
+        let secret = self.run_args.secret.or_configured(&gathered).read()?;
         let data = gathered.settings.data.as_deref();
         // A member that joined later has none of the environment variables that bootstrap a cluster. If its volume is
         // missing, a secret or an HTTP address is the only sign that it is a member.
         let may_be_lost =
             !data.is_some_and(has_node) && (secret.is_some() || gathered.http.sqs.is_some());
-        match cluster_membership_evidence(data) {
+        match cluster_membership_evidence(&gathered) {
             sign if self.or_start && (sign.is_some() || may_be_lost) => {
                 return StartArgs::from(self.run_args).run();
             }
@@ -70,7 +69,7 @@ impl SingleNodeArgs {
             gathered.settings.data = Some(temporary.insert(made).path().to_owned());
         }
         let address = self.add_defaults(&mut gathered);
-        let mut setup = self.run_args.setup_with_settings(gathered, "or leave it out")?;
+        let mut setup = self.run_args.setup(gathered, "or leave it out", true)?;
         let address = parse_address(&address)?;
         runtime()?.block_on(async {
             let stop = stop_signal()?;
@@ -108,11 +107,16 @@ fn has_node(data: &Path) -> bool {
 }
 
 /// Describes the evidence, if any, that the node is a member of a real cluster.
-fn cluster_membership_evidence(data: Option<&Path>) -> Option<String> {
-    if let Some(name) = founding::VARIABLES.into_iter().find(|name| variable(name).is_some()) {
-        return Some(format!("{name} is set, which is for a member of a cluster"));
+fn cluster_membership_evidence(settings: &MergedSettings) -> Option<String> {
+    let mut variables = founding::VARIABLES.into_iter();
+    if let Some((place, _)) = variables.find_map(|name| founding::look_up(name, settings)) {
+        return Some(format!("{place} is set, which is for a member of a cluster"));
     }
-    let data = data.filter(|data| has_node(data) && !data.join(MARKER_FILE).exists())?;
+    let data = settings
+        .settings
+        .data
+        .as_deref()
+        .filter(|data| has_node(data) && !data.join(MARKER_FILE).exists())?;
     Some(format!("the node in {} was not made by `single`", data.display()))
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Collects the node's settings from their sources. Next: `founding` for the first start, `server` for what runs.
 
+use super::definitions_file::DefinitionsFile;
 use super::founding::{self, BootstrapArgs, Founders, MemberAddresses};
 use super::log::start_log;
 use super::secure::{self, SecretArgs, set_up_security, watch};
@@ -18,9 +19,8 @@ use crate::settings::{
 use crate::{NodeConfig, Observer, Ports};
 use engine::state_machine::MachineName;
 use engine::storage::Identity;
-use gateway::Lifecycle;
+use gateway::{DefinitionsState, Lifecycle};
 use server::program::program;
-use server::shell::variable;
 use server::task::AbortOnDrop;
 use std::env;
 use std::ffi::OsString;
@@ -61,6 +61,10 @@ pub(super) struct RunArgs {
     /// TOML file with any of the settings below, named with underscores; flags win.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// TOML file with queues, topics, subscriptions, users and the cluster's settings, as for `posthaste apply`. The
+    /// node applies it at every start, and is ready after that; it deletes nothing.
+    #[arg(long, value_name = "FILE")]
+    definitions: Option<PathBuf>,
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
@@ -95,6 +99,7 @@ pub(super) struct ValidatedSettings {
     /// Tells the health endpoint whether the gateway is ready.
     lifecycle: Lifecycle,
     pub(super) places: MemberAddresses,
+    definitions: Option<DefinitionsFile>,
 }
 
 impl From<RunArgs> for StartArgs {
@@ -105,14 +110,16 @@ impl From<RunArgs> for StartArgs {
 
 impl StartArgs {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
-        let founders = self.founding.read(variable);
+        let gathered = self.run_args.merge_settings();
+        let founders = self.founding.read(|name| founding::look_up(name, &gathered));
         if self.check {
-            return self.run_args.check(founders);
+            return self.run_args.check(&gathered, founders);
         }
-        let founders = founders.map_err(combine_errors)?;
+        let founders =
+            founders.map_err(|errors| combine_errors([errors, gathered.check()].concat()))?;
         let how_to_get_a_directory =
             "make one with `init` or `join`, or by naming the cluster with --cluster and --member";
-        let mut setup = self.run_args.setup(how_to_get_a_directory)?;
+        let mut setup = self.run_args.setup(gathered, how_to_get_a_directory, false)?;
         runtime()?.block_on(async {
             let mut stop = Box::pin(stop_signal()?);
             let opened = match founders {
@@ -149,8 +156,11 @@ impl RunArgs {
     }
 
     /// Reports all errors in the settings and the member flags.
-    fn check(&self, founders: Result<Option<Founders>, Vec<String>>) -> Result<ExitCode, Failure> {
-        let gathered = self.merge_settings();
+    fn check(
+        &self,
+        gathered: &MergedSettings,
+        founders: Result<Option<Founders>, Vec<String>>,
+    ) -> Result<ExitCode, Failure> {
         let in_the_way = |founders: Option<Founders>| -> Option<String> {
             founders?.check_directory(gathered.settings.data.as_ref()?)
         };
@@ -161,7 +171,8 @@ impl RunArgs {
         errors.extend(gathered.check());
         errors.extend(misspelt_variable_warnings());
         let (data, files) = (gathered.settings.data.as_deref(), gathered.security.own_files());
-        errors.extend(secure::check(data, &self.secret, &files));
+        errors.extend(secure::check(data, &self.secret.or_configured(gathered), &files));
+        errors.extend(self.read_definitions(gathered, false).err().into_iter().flatten());
         // After a parse error, `data` may be set in the part of the settings that could not be read.
         if gathered.errors.is_empty() && gathered.settings.data.is_none() {
             let ways = "give --data DIR, POSTHASTE_DATA, or `data` in the file of --config";
@@ -174,24 +185,37 @@ impl RunArgs {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Reads the settings and begins to log.
-    pub(super) fn setup(self, how_to_get_a_directory: &str) -> Result<ValidatedSettings, Failure> {
-        let gathered = self.merge_settings();
-        self.setup_with_settings(gathered, how_to_get_a_directory)
+    fn read_definitions(
+        &self,
+        gathered: &MergedSettings,
+        is_for_tests: bool,
+    ) -> Result<Option<DefinitionsFile>, Vec<String>> {
+        let path = self.definitions.as_ref().or(gathered.startup.definitions.as_ref());
+        let Some(path) = path else { return Ok(None) };
+        let is_open = matches!(self.secret.or_configured(gathered).read(), Ok(None))
+            && gathered.settings.data.iter().all(|data| matches!(Secret::of(data), Ok(None)));
+        DefinitionsFile::read(path, is_open, is_for_tests).map(Some)
     }
 
-    /// Like `setup`, for a command that has added its own defaults to the settings.
-    pub(super) fn setup_with_settings(
+    /// Checks the settings and the definitions, and begins to log. `is_for_tests` is set by `single`.
+    pub(super) fn setup(
         self,
         gathered: MergedSettings,
         how_to_get_a_directory: &str,
+        is_for_tests: bool,
     ) -> Result<ValidatedSettings, Failure> {
         let errors = gathered.check();
         if !errors.is_empty() {
             return Err(combine_errors(errors));
         }
+        start_log(gathered.settings.log.unwrap_or_default());
+        let definitions = self.read_definitions(&gathered, is_for_tests).map_err(combine_errors)?;
+        let lifecycle = Lifecycle::default();
+        if definitions.is_some() {
+            lifecycle.set_definitions_state(DefinitionsState::Pending);
+        }
+        let secret = self.secret.or_configured(&gathered);
         let MergedSettings { settings, memory, http, time, security, .. } = gathered;
-        start_log(settings.log.unwrap_or_default());
         misspelt_variable_warnings().for_each(|line| tracing::warn!("{line}"));
         let data = settings.data.clone().ok_or_else(|| {
             format!(
@@ -207,12 +231,13 @@ impl RunArgs {
             http,
             time,
             security,
-            secret: self.secret,
+            secret,
             stop_with_parent,
             observer: None,
             secured: Arc::default(),
-            lifecycle: Lifecycle::default(),
+            lifecycle,
             places: MemberAddresses::default(),
+            definitions,
         })
     }
 }
@@ -334,6 +359,8 @@ impl ValidatedSettings {
         let parent_is_gone = async { Some(input?.await) };
         let _collecting =
             AbortOnDrop(tokio::spawn(super::allocator::release_free_memory_periodically()));
+        let (_applying, given_up) = self.start_applying_definitions(&config.identity);
+        let (fail, mut failure) = oneshot::channel();
         // Wait in a separate task, so that the node's loop does not poll the signals and standard input in every
         // iteration.
         let watching = tokio::spawn(async move {
@@ -341,6 +368,10 @@ impl ValidatedSettings {
                 biased;
                 signal = stop => signal,
                 Some(_) = parent_is_gone => "end of standard input",
+                Ok(why) = given_up => {
+                    let _ = fail.send(why);
+                    "the definitions cannot be applied"
+                }
             };
             tracing::info!("stopping: {reason}");
         });
@@ -370,7 +401,25 @@ impl ValidatedSettings {
         let ended = server::spawn(config, ports, options).await;
         ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))?;
         tracing::info!("stopped");
-        Ok(ExitCode::SUCCESS)
+        failure.try_recv().map_or(Ok(ExitCode::SUCCESS), |why| Err(why.into()))
+    }
+
+    /// Applies the definitions in a task, which sends its reason if it gives up.
+    fn start_applying_definitions(
+        &mut self,
+        identity: &Identity,
+    ) -> (impl Sized + use<>, oneshot::Receiver<String>) {
+        let (give_up, given_up) = oneshot::channel();
+        let task = self.definitions.take().map(|file| {
+            let applied = file.apply(self.data.clone(), identity.clone(), self.lifecycle.clone());
+            AbortOnDrop(tokio::spawn(async move {
+                if let Err(why) = applied.await {
+                    // Fails only if the node is stopping already.
+                    let _ = give_up.send(why);
+                }
+            }))
+        });
+        (task, given_up)
     }
 }
 

@@ -4,11 +4,13 @@
 //! Never stops at the first error, so that a file can be fixed in one pass.
 
 use super::{
-    HttpSettings, MemorySettings, SecuritySettings, Settings, SettingsError, TimeSettings,
+    HttpSettings, MemorySettings, SecuritySettings, Settings, SettingsError, StartupSettings,
+    TimeSettings,
 };
 use crate::NodeConfig;
 use engine::ids::{ClusterId, GroupId, NodeId};
 use engine::storage::Identity;
+use gateway::definitions::decode_text;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use toml::de::{DeTable, Error as TomlError};
@@ -30,6 +32,9 @@ pub struct MergedSettings {
     pub http: HttpSettings,
     /// The settings of memory.
     pub memory: MemorySettings,
+    /// The settings that only the command line reads.
+    #[doc(hidden)]
+    pub startup: StartupSettings,
     /// Parse errors, in source order.
     pub errors: Vec<SettingsError>,
     /// The source of each key: a flag, a variable, or a file and line.
@@ -84,7 +89,7 @@ impl MergedSettings {
         self
     }
 
-    /// The names of all settings, as written in a file.
+    /// The names of the settings that have a [`variable`](Self::variable), as written in a file.
     pub fn keys() -> impl Iterator<Item = &'static str> {
         let others = TimeSettings::KEYS.into_iter().chain(SecuritySettings::KEYS);
         Settings::keys()
@@ -93,13 +98,26 @@ impl MergedSettings {
             .chain(others)
             .chain(HttpSettings::KEYS)
             .chain(MemorySettings::KEYS)
+            .chain(StartupSettings::KEYS)
+    }
+
+    /// All keys that a file may have.
+    pub(super) fn file_keys() -> impl Iterator<Item = &'static str> {
+        Self::keys().chain(StartupSettings::FILE_KEYS)
+    }
+
+    /// Where a key was set: a flag, a variable, or a file and line.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn place_of(&self, key: &str) -> Option<&str> {
+        self.places.get(key).map(String::as_str)
     }
 
     /// Reads a TOML file; `file` is its name for errors.
     #[must_use]
     pub fn from_file(file: &str, bytes: &[u8]) -> Self {
         let mut gathered = Self::default();
-        let text = match decode(bytes) {
+        let text = match decode_text(bytes) {
             Ok(text) => text,
             Err((line, reason)) => {
                 gathered.add_parse_error(format_location(file, line), reason);
@@ -119,13 +137,13 @@ impl MergedSettings {
         keys.sort_unstable();
         for (at, key) in keys {
             let line = line_at(at);
-            match Self::keys().find(|known| *known == key) {
+            match Self::file_keys().find(|known| *known == key) {
                 Some(key) => gathered.set(key, format_location(file, line), values[key].clone()),
                 None => gathered.errors.push(SettingsError::UnknownKey {
                     file: file.to_owned(),
                     line,
                     key: key.to_owned(),
-                    nearest: most_similar_key(key).map(str::to_owned),
+                    nearest: most_similar_key(key, Self::file_keys()).map(str::to_owned),
                 }),
             }
         }
@@ -172,7 +190,7 @@ impl MergedSettings {
         variables.into_iter().filter_map(|name| {
             let name = name.into_string().ok()?;
             let key = name.strip_prefix(VARIABLE_PREFIX)?.to_lowercase();
-            let meant = most_similar_key(&key)?;
+            let meant = most_similar_key(&key, Self::keys())?;
             // Allow only a letter or two of difference, so that names like `PORT` do not match.
             let distance = strsim::damerau_levenshtein(&key, meant);
             ((1..=2).contains(&distance) && key.len() > 5).then(|| (name, Self::variable(meant)))
@@ -187,6 +205,7 @@ impl MergedSettings {
         self.security = self.security.or(lower.security);
         self.http = self.http.with_fallback(lower.http);
         self.memory = self.memory.or(lower.memory);
+        self.startup = self.startup.or(lower.startup);
         self.errors.extend(lower.errors);
         for (key, place) in lower.places {
             self.places.entry(key).or_insert(place);
@@ -227,6 +246,9 @@ impl MergedSettings {
             table.try_into().map(|set| self.security = std::mem::take(&mut self.security).or(set))
         } else if MemorySettings::KEYS.contains(&key) {
             table.try_into().map(|set| self.memory = std::mem::take(&mut self.memory).or(set))
+        } else if StartupSettings::KEYS.contains(&key) || StartupSettings::FILE_KEYS.contains(&key)
+        {
+            table.try_into().map(|set| self.startup = std::mem::take(&mut self.startup).or(set))
         } else if HttpSettings::KEYS.contains(&key) {
             table
                 .try_into()
@@ -258,25 +280,9 @@ fn line_number_after(before: &[u8]) -> usize {
     1 + before.iter().filter(|byte| **byte == b'\n').count()
 }
 
-/// Decodes a file as UTF-8, allowing a byte order mark. The error has the invalid line's number and a remedy.
-fn decode(bytes: &[u8]) -> Result<&str, (usize, String)> {
-    // Detect UTF-16: each Latin letter in it has a zero byte, which valid TOML never contains.
-    if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) || bytes.contains(&0) {
-        return Err((1, "this is UTF-16, or no text at all; save it as UTF-8".to_owned()));
-    }
-    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-    std::str::from_utf8(bytes).map_err(|error| {
-        let at = error.valid_up_to();
-        let byte = bytes[at];
-        let reason =
-            format!("the byte {byte:#04x} is not UTF-8, but Latin-1 perhaps; save it as UTF-8");
-        (line_number_after(&bytes[..at]), reason)
-    })
-}
-
-fn most_similar_key(key: &str) -> Option<&'static str> {
+fn most_similar_key(key: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
     let distance = |candidate: &&str| strsim::damerau_levenshtein(key, candidate);
-    let best = MergedSettings::keys().min_by_key(distance)?;
+    let best = known.min_by_key(distance)?;
     // A key with more than half of its letters wrong is not a typo of the known one.
     (distance(&best) * 2 <= key.len().max(2)).then_some(best)
 }

@@ -26,6 +26,9 @@ const DELIVERY_POLICY: &str = "DeliveryPolicy";
 const ROLE: &str = "SubscriptionRoleArn";
 const BODY_SCOPE: &str = "MessageBody";
 const ATTRIBUTES_SCOPE: &str = "MessageAttributes";
+/// The names of the attributes that can be set.
+pub(crate) const WRITABLE_NAMES: [&str; 6] =
+    [RAW, FILTER_POLICY, FILTER_SCOPE, REDRIVE_POLICY, DELIVERY_POLICY, ROLE];
 
 pub(super) fn subscription_arn(call: &Call<'_>, topic: &str, id: u64) -> String {
     format!("{}:{}", call.topic_arn(topic), subscription_uuid(topic, id))
@@ -79,12 +82,26 @@ pub(super) fn read(call: &Call<'_>, subscription: &Subscription) -> Vec<(&'stati
 pub(super) fn initial_settings(call: &Call<'_>) -> Result<SubscriptionSettings> {
     let endpoint = call.input.text(ENDPOINT)?.unwrap_or_default();
     let queue = arn::queue(endpoint).ok_or_else(|| Error::invalid_parameter("SQS endpoint ARN"))?;
-    let mut settings = SubscriptionSettings::to_queue(queue);
-    (settings.wrapped, settings.outlives_target) = (true, true);
+    let mut settings = defaults(Target::Queue(queue));
     settings.attributes.insert(ENDPOINT.to_owned(), endpoint.to_owned());
     settings.attributes.insert(PRINCIPAL.to_owned(), caller_arn(call));
-    write_all(&mut settings, &call.input.pairs("Attributes")?)?;
-    check_filter(&settings).map(|()| settings)
+    write_checked(&mut settings, &call.input.pairs("Attributes")?).map(|()| settings)
+}
+
+/// The settings of a subscription without attributes.
+pub(crate) fn defaults(target: Target) -> SubscriptionSettings {
+    let mut settings = SubscriptionSettings::to(target);
+    (settings.wrapped, settings.outlives_target) = (true, true);
+    settings
+}
+
+/// Applies attributes, and checks the filter policy that results.
+pub(crate) fn write_checked(
+    settings: &mut SubscriptionSettings,
+    pairs: &[(&str, &str)],
+) -> Result<()> {
+    write_all(settings, pairs)?;
+    check_filter(settings)
 }
 
 /// Checks that the request's attributes would change nothing in a subscription. JSON may be written differently.

@@ -13,13 +13,19 @@ const THROUGHPUT_SCOPE: &str = "FifoThroughputScope";
 const MESSAGE_SIZE: &str = "MaximumMessageSize";
 const DISPLAY_NAME: &str = "DisplayName";
 const DELIVERY_POLICY: &str = "DeliveryPolicy";
+const SIGNATURE_VERSION: &str = "SignatureVersion";
+const TRACING: &str = "TracingConfig";
+const KMS_KEY: &str = "KmsMasterKeyId";
+const SUCCESS_ROLE: &str = "SuccessFeedbackRoleArn";
+const FAILURE_ROLE: &str = "FailureFeedbackRoleArn";
+const SAMPLE_RATE: &str = "SuccessFeedbackSampleRate";
 const MESSAGE_BYTES_DEFAULT: usize = 1 << 18;
 const DISPLAY_NAME_CHARACTERS_MAX: usize = 100;
 /// The protocols whose names begin the attributes about delivery logs.
 const LOGGED_PROTOCOLS: [&str; 5] = ["Application", "Firehose", "HTTP", "Lambda", "SQS"];
 const DEFAULT_DELIVERY_POLICY: &str = r#"{"http":{"defaultHealthyRetryPolicy":{"minDelayTarget":20,"maxDelayTarget":20,"numRetries":3,"numMaxDelayRetries":0,"numNoDelayRetries":0,"numMinDelayRetries":0,"backoffFunction":"linear"},"disableSubscriptionOverrides":false}}"#;
 
-pub(super) fn is_fifo(settings: &TopicSettings) -> bool {
+pub(crate) fn is_fifo(settings: &TopicSettings) -> bool {
     has(settings, FIFO, "true")
 }
 
@@ -72,12 +78,25 @@ pub(super) fn read<'a>(call: &Call<'_>, topic: &'a TopicDescription) -> Vec<(&'a
 /// The settings of a new topic with the request's attributes.
 pub(super) fn initial_settings(call: &Call<'_>) -> Result<TopicSettings> {
     let mut settings = TopicSettings::default();
-    if call.input.member("Attributes").text(FIFO)?.is_some_and(|it| it.eq_ignore_ascii_case("true"))
-    {
+    write_initial(&mut settings, &call.input.pairs("Attributes")?).map(|()| settings)
+}
+
+/// Applies the attributes of a new topic, which may say whether it is FIFO.
+pub(crate) fn write_initial(settings: &mut TopicSettings, pairs: &[(&str, &str)]) -> Result<()> {
+    if pairs.iter().any(|(name, text)| *name == FIFO && text.eq_ignore_ascii_case("true")) {
         settings.attributes.insert(FIFO.to_owned(), "true".to_owned());
     }
-    let mut pairs = call.input.pairs("Attributes")?.into_iter();
-    pairs.try_for_each(|(name, text)| write(&mut settings, name, text)).map(|()| settings)
+    pairs.iter().try_for_each(|(name, text)| write(settings, name, text))
+}
+
+/// The names of the attributes that can be set.
+pub(crate) fn writable_names() -> impl Iterator<Item = String> {
+    let of_logs = LOGGED_PROTOCOLS.into_iter().flat_map(|protocol| {
+        [SUCCESS_ROLE, FAILURE_ROLE, SAMPLE_RATE].map(|ending| format!("{protocol}{ending}"))
+    });
+    let own = [FIFO, CONTENT_DEDUPLICATION, THROUGHPUT_SCOPE, MESSAGE_SIZE, DISPLAY_NAME];
+    let stored = [POLICY, DELIVERY_POLICY, SIGNATURE_VERSION, TRACING, KMS_KEY];
+    own.into_iter().chain(stored).map(str::to_owned).chain(of_logs)
 }
 
 /// Checks that the request's attributes would change nothing in a topic.
@@ -136,14 +155,10 @@ fn write(settings: &mut TopicSettings, name: &str, text: &str) -> Result<()> {
         (MESSAGE_SIZE, _) => provided(parse_size(text).is_some()),
         (DISPLAY_NAME, _) => provided(text.chars().count() <= DISPLAY_NAME_CHARACTERS_MAX),
         (POLICY | DELIVERY_POLICY, _) => provided(is_json_object(text)),
-        ("SignatureVersion", _) => one_of(["1", "2"]),
-        ("TracingConfig", _) => one_of(["PassThrough", "Active"]),
-        ("KmsMasterKeyId", _) | (_, Some("SuccessFeedbackRoleArn" | "FailureFeedbackRoleArn")) => {
-            Some(text)
-        }
-        (_, Some("SuccessFeedbackSampleRate")) => {
-            provided(text.parse().is_ok_and(|it: u8| it <= 100))
-        }
+        (SIGNATURE_VERSION, _) => one_of(["1", "2"]),
+        (TRACING, _) => one_of(["PassThrough", "Active"]),
+        (KMS_KEY, _) | (_, Some(SUCCESS_ROLE | FAILURE_ROLE)) => Some(text),
+        (_, Some(SAMPLE_RATE)) => provided(text.parse().is_ok_and(|it: u8| it <= 100)),
         _ => return Err(Error::invalid_parameter("AttributeName")),
     };
     match kept {

@@ -120,6 +120,30 @@ fn attribute_rule(settings: &QueueSettings, name: &str) -> Result<AttributeRule>
         .ok_or_else(|| unknown_attribute_error(name))
 }
 
+/// The names of the attributes that can be set.
+pub(crate) fn writable_names() -> impl Iterator<Item = &'static str> {
+    let all = COMMON_ATTRIBUTES.iter().chain(FIFO_ATTRIBUTES);
+    all.filter_map(|(name, rule)| match rule {
+        AttributeRule::ReadOnly(_) | AttributeRule::Timestamp(_) | AttributeRule::Arn => None,
+        _ => Some(*name),
+    })
+}
+
+/// The values that an attribute takes, in words, where Amazon's error texts do not give them.
+pub(crate) fn accepted_values(name: &str) -> Option<String> {
+    let range = |number: NumericAttribute| format!("{} to {}", number.min, number.max);
+    let (_, rule) = COMMON_ATTRIBUTES.iter().chain(FIFO_ATTRIBUTES).find(|it| it.0 == name)?;
+    Some(match rule {
+        AttributeRule::Number(number) => range(*number),
+        AttributeRule::Retention => range(RETENTION),
+        AttributeRule::Choice([first, second]) => format!("{first} or {second}"),
+        AttributeRule::Share => "a number of bytes".to_owned(),
+        _ if name == KMS_KEY_REUSE_PERIOD.name => range(KMS_KEY_REUSE_PERIOD),
+        _ if [POLICY, REDRIVE_ALLOW_POLICY].contains(&name) => "a JSON object".to_owned(),
+        _ => return None,
+    })
+}
+
 fn unknown_attribute_error(name: &str) -> Error {
     Kind::InvalidAttributeName.with_message(format!("Unknown Attribute {name:.256}."))
 }
@@ -182,7 +206,15 @@ pub(super) fn initial_settings(call: &Call<'_>) -> Result<QueueSettings> {
 
 /// Applies the request's attributes.
 pub(super) fn set(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
-    let pairs = call.input.pairs("Attributes")?;
+    write_all(settings, &call.input.pairs("Attributes")?, call.caller.supports_topics())
+}
+
+/// Applies attributes. With `delays_copies`, `DelaySeconds` holds for copies from topics too.
+pub(crate) fn write_all(
+    settings: &mut QueueSettings,
+    pairs: &[(&str, &str)],
+    delays_copies: bool,
+) -> Result<()> {
     let has_key = pairs.iter().any(|(name, text)| *name == KMS_KEY && !text.is_empty());
     if has_key
         && pairs
@@ -194,8 +226,7 @@ pub(super) fn set(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
         ));
     }
     pairs.iter().try_for_each(|(name, text)| write(settings, name, text))?;
-    if call.caller.supports_topics() && pairs.iter().any(|it| it.0 == DELAY_SECONDS_ATTRIBUTE.name)
-    {
+    if delays_copies && pairs.iter().any(|it| it.0 == DELAY_SECONDS_ATTRIBUTE.name) {
         settings.copy_delay_millis = delay_millis(settings);
     }
     Ok(())

@@ -11,7 +11,8 @@ mod receive;
 mod send;
 mod settle;
 
-pub(crate) use queues::apply_delay_to_copies;
+pub(crate) use attributes::{accepted_values, writable_names, write_all as write_attributes};
+pub(crate) use queues::{apply_delay_to_copies, check_redrive_target};
 
 use crate::aws::call::Call;
 use crate::aws::error::{Error, Result};

@@ -66,15 +66,26 @@ async fn check_dead_letter_queue(
     let Some((policy, target)) = policy.zip(settings.retention.dead_letter.as_ref()) else {
         return Ok(());
     };
-    let reason = match call.find(target).await? {
-        Some(target) if target.description.settings.grouped != settings.grouped => {
-            "Dead-letter queue must be same type of queue as the source."
-        }
-        Some(target) if allows_source(&target.description.settings, source) => return Ok(()),
-        Some(_) => "The RedriveAllowPolicy of the dead-letter queue does not allow this source.",
-        None => "Dead letter target does not exist.",
+    let checked = match call.find(target).await? {
+        Some(target) => check_redrive_target(source, settings, &target.description.settings),
+        None => Err("Dead letter target does not exist."),
     };
-    Err(Error::invalid_parameter_value(REDRIVE_POLICY, policy, reason))
+    checked.map_err(|reason| Error::invalid_parameter_value(REDRIVE_POLICY, policy, reason))
+}
+
+/// Checks that the queue `source` may name a queue with the settings `target` in its redrive policy.
+pub(crate) fn check_redrive_target(
+    source: &str,
+    settings: &QueueSettings,
+    target: &QueueSettings,
+) -> std::result::Result<(), &'static str> {
+    if target.grouped != settings.grouped {
+        return Err("Dead-letter queue must be same type of queue as the source.");
+    }
+    if !allows_source(target, source) {
+        return Err("The RedriveAllowPolicy of the dead-letter queue does not allow this source.");
+    }
+    Ok(())
 }
 
 /// Whether the queue `source` may name a queue with these settings as its dead-letter queue.

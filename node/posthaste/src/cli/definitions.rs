@@ -1,19 +1,143 @@
-//! `posthaste apply` and `export`.
+//! `posthaste apply` and `export`. Next: `gateway::definitions`, which reads the file and plans the changes.
 
+use super::failure::{EXIT_PARTIAL_SUCCESS, Failure};
 use super::output::Printer;
-use super::{GlobalArgs, Outcome};
+use super::{CALL_TIMEOUT, CLOSE_TIMEOUT, GlobalArgs, Outcome};
 use clap::Args;
+use client::{CallError, Client, Options};
+use node::cli::definitions::{self, Change, Definitions, Error, PlanOptions, Problem};
+use serde_json::json;
+use std::fs::File;
+use std::path::PathBuf;
 
 #[derive(Args, Debug)]
-pub(super) struct ApplyArgs {}
-
-pub(super) async fn apply(_: &GlobalArgs, _: ApplyArgs, _: Printer) -> Outcome {
-    unimplemented!()
+pub(super) struct ApplyArgs {
+    /// TOML file of definitions, or - for standard input; `export` prints an example
+    file: PathBuf,
+    /// Show the changes, and make none
+    #[arg(long)]
+    dry_run: bool,
+    /// Also delete the queues, topics, subscriptions and users that the file does not name
+    #[arg(long)]
+    prune: bool,
+    /// Allow deleting a queue or topic that holds messages, and ending a topic's retention
+    #[arg(long)]
+    delete_messages: bool,
 }
 
 #[derive(Args, Debug)]
 pub(super) struct ExportArgs {}
 
-pub(super) async fn export(_: &GlobalArgs, _: ExportArgs, _: Printer) -> Outcome {
-    unimplemented!()
+pub(super) async fn apply(shared: &GlobalArgs, args: ApplyArgs, printer: Printer) -> Outcome {
+    let file = args.read(printer)?;
+    let mut options = PlanOptions::default();
+    (options.prune, options.delete_messages) = (args.prune, args.delete_messages);
+    let client = shared.connect(Options::default()).await?;
+    let patience = shared.timeout.unwrap_or(CALL_TIMEOUT);
+    let outcome = match definitions::plan(&client, &file, options, patience).await {
+        Ok(plan) => args.perform(&client, &plan.changes, printer).await,
+        Err(Error::Problems(problems)) => Err(args.report(&problems, printer)),
+        Err(error) => Err(failure_of(error)),
+    };
+    client.close(CLOSE_TIMEOUT).await;
+    outcome
+}
+
+impl ApplyArgs {
+    fn is_standard_input(&self) -> bool {
+        self.file.as_os_str() == "-"
+    }
+
+    fn name(&self) -> String {
+        match self.is_standard_input() {
+            true => "standard input".to_owned(),
+            false => self.file.display().to_string(),
+        }
+    }
+
+    fn read(&self, printer: Printer) -> Result<Definitions, Failure> {
+        let bytes = match self.is_standard_input() {
+            true => definitions::read_bounded(std::io::stdin()),
+            false => File::open(&self.file).and_then(definitions::read_bounded),
+        };
+        let bytes = bytes
+            .map_err(|error| Failure::Input(format!("cannot read {}: {error}", self.name())))?;
+        Definitions::parse(&bytes).map_err(|problems| self.report(&problems, printer))
+    }
+
+    fn report(&self, problems: &[Problem], printer: Printer) -> Failure {
+        let file = self.name();
+        for problem in problems {
+            let value = json!({"error": problem.message, "file": file, "line": problem.line});
+            printer.print_error(&value, &problem.located_in(&file));
+        }
+        Failure::Refused("nothing is applied".to_owned())
+    }
+
+    async fn perform(&self, client: &Client, changes: &[Change], printer: Printer) -> Outcome {
+        // A closed or full standard output does not stop the changes.
+        let mut printed = Ok(());
+        for (made, change) in changes.iter().enumerate() {
+            if !self.dry_run {
+                let performed = change.perform(client).await;
+                performed.map_err(|error| self.stopped_at(changes, made, error))?;
+            }
+            printed =
+                printed.and_then(|()| printer.print_result(&change.to_json(), &change.to_string()));
+        }
+        let summary = match (changes.len(), self.dry_run) {
+            (0, _) => "nothing to change".to_owned(),
+            (count, true) => format!("{} would be made", counted(count)),
+            (count, false) => format!("{} made", counted(count)),
+        };
+        printed?;
+        Ok(printer
+            .print_result(&json!({"changes": changes.len(), "dry_run": self.dry_run}), &summary)?)
+    }
+
+    /// The failure of the change after the first `made`.
+    fn stopped_at(&self, changes: &[Change], made: usize, error: Error) -> Failure {
+        let (change, count) = (&changes[made], changes.len());
+        let line = change.line().map(|line| format!(", line {line}")).unwrap_or_default();
+        let fate = match error {
+            Error::Call(CallError::Unknown(_)) => "may or may not be made",
+            _ => "is not made",
+        };
+        let what = format!(
+            "{}{line}: cannot {}: {error}. This change {fate}; made before it: {made} of {count}; not tried: {}. \
+             Applying the file again makes the rest",
+            self.name(),
+            change.title(),
+            count - made - 1,
+        );
+        let exit_code = if made > 0 { EXIT_PARTIAL_SUCCESS } else { failure_of(error).exit_code() };
+        match exit_code {
+            EXIT_PARTIAL_SUCCESS => Failure::InPart(what),
+            exit_code => Failure::Lines { what, exit_code },
+        }
+    }
+}
+
+fn counted(changes: usize) -> String {
+    if changes == 1 { "1 change".to_owned() } else { format!("{changes} changes") }
+}
+
+fn failure_of(error: Error) -> Failure {
+    match error {
+        Error::Call(error) => Failure::Call(error),
+        error => Failure::Refused(error.to_string()),
+    }
+}
+
+pub(super) async fn export(shared: &GlobalArgs, _: ExportArgs, printer: Printer) -> Outcome {
+    let client = shared.connect(Options::default()).await?;
+    let export = definitions::export(&client, shared.timeout.unwrap_or(CALL_TIMEOUT)).await;
+    client.close(CLOSE_TIMEOUT).await;
+    let export = export.map_err(failure_of)?;
+    if export.lacks_users {
+        let note = "users are left out: only an administrator sees them";
+        printer.print_note(&json!({"note": note}), note);
+    }
+    let text = export.definitions.to_string();
+    Ok(printer.print_result(&json!({"definitions": text}), text.trim_end())?)
 }

@@ -10,6 +10,8 @@
 //! | `4 stopped` | on machine 4, whose node is stopped before |
 //! | `untested` | not at all: it builds or installs something |
 //!
+//! A block that is marked `toml NAME` is written to a file of that name first.
+//!
 //! Placeholders such as addresses and paths are replaced; see [`DocsRunner::replace_placeholders`].
 
 use crate::support::{Process, free_addresses};
@@ -32,6 +34,7 @@ fn the_commands_of_the_pages_for_operators_do_what_they_say() {
         ("operating", include_str!("../../../../docs/guide/operating.md")),
         ("queues", include_str!("../../../../docs/guide/queues.md")),
         ("topics", include_str!("../../../../docs/guide/topics.md")),
+        ("definitions", include_str!("../../../../docs/guide/definitions.md")),
         ("failures", include_str!("../../../../docs/guide/failures.md")),
         ("backup", include_str!("../../../../docs/guide/backup.md")),
     ]);
@@ -41,6 +44,9 @@ fn the_commands_of_the_pages_for_operators_do_what_they_say() {
 fn run_pages(pages: &[(&str, &str)]) {
     let mut story = DocsRunner::begin();
     for (page, text) in pages {
+        for (name, contents) in toml_files(text) {
+            std::fs::write(story.home.path().join(name), contents).unwrap();
+        }
         let blocks = blocks(text);
         assert!(!blocks.is_empty(), "{page} shows no commands");
         for block in blocks {
@@ -48,6 +54,11 @@ fn run_pages(pages: &[(&str, &str)]) {
             story.run(&block);
         }
     }
+}
+
+/// The files that a page shows, each with its name.
+pub(crate) fn toml_files(page: &str) -> impl Iterator<Item = (&str, &str)> {
+    page.split("```toml ").skip(1).filter_map(|rest| rest.split("```").next()?.split_once('\n'))
 }
 
 /// One fenced block of commands.

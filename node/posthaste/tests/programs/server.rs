@@ -1,6 +1,7 @@
 //! The server's command line: settings, first starts, and the commands that it prints for users to copy. Health and
 //! metrics are in `metrics`.
 
+mod config_file;
 mod first_start;
 mod printed;
 mod settings;

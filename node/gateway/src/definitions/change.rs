@@ -1,0 +1,317 @@
+//! One change of a cluster: how it is shown, who may make it, and the calls that make it.
+//!
+//! A change is safe to repeat, and succeeds if another client has just made it. So several nodes can apply one file at
+//! once.
+
+use super::cluster::{is_missing, refusal_of};
+use super::entries::Difference;
+use super::error::Error;
+use super::queue::{self, QueueDefinition};
+use super::subscription::{subscribe_action, target_key};
+use client::{
+    AccessError, AskError, Client, OperateError, Order, QueueError, QueueSettings, Refusal, Rights,
+    SettingsChange, SubscriptionSettings, Target, TopicSettings, User,
+};
+use engine::access::{Denied, Right};
+use engine::queue::{Queues, TopicAction, TopicOperation};
+use engine::state_machine::StateMachine;
+use serde_json::{Value, json};
+use server::escape::Escaped;
+use std::fmt;
+use std::time::Duration;
+
+/// The pause before a change of settings or users is asked for again, while another is under way.
+const PENDING_PAUSE: Duration = Duration::from_millis(20);
+const PENDING_ATTEMPTS_MAX: usize = 500;
+
+/// One change. It displays as a title, and a line for each setting.
+#[derive(Clone, Debug)]
+pub struct Change {
+    pub(super) action: Action,
+    pub(super) step: Step,
+    pub(super) line: Option<usize>,
+    pub(super) differences: Vec<Difference>,
+    /// A consequence that the user should know of.
+    pub(super) note: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Action {
+    Create,
+    Change,
+    Delete,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Step {
+    Settings(SettingsChange),
+    StateBytesMax(Option<u64>),
+    /// Creates a queue or topic that the file only refers to.
+    Require(Target),
+    Queue {
+        name: String,
+        queue: Box<QueueDefinition>,
+    },
+    Order {
+        name: String,
+        window_millis: Option<u64>,
+    },
+    Topic {
+        name: String,
+        settings: TopicSettings,
+    },
+    /// Adds a subscription, or changes that with the id.
+    Subscription {
+        topic: String,
+        id: Option<u64>,
+        settings: Box<SubscriptionSettings>,
+    },
+    User {
+        name: String,
+        rights: Box<Rights>,
+    },
+    Unsubscribe {
+        topic: String,
+        id: u64,
+        target: Target,
+    },
+    Delete {
+        target: Target,
+        with_messages: bool,
+    },
+    RemoveUser {
+        name: String,
+    },
+}
+
+impl Change {
+    /// The line of the file that asks for this change.
+    #[must_use]
+    pub fn line(&self) -> Option<usize> {
+        self.line
+    }
+
+    /// What is done to what, on one line.
+    #[must_use]
+    pub fn title(&self) -> String {
+        let subject = match self.subject() {
+            (kind, Some(topic), Some(target)) => format!("{kind} of {target} to topic `{topic}`"),
+            (kind, Some(name), None) => format!("{kind} `{name}`"),
+            (kind, None, _) => kind.to_owned(),
+        };
+        Escaped(format!("{} {subject}", self.verb())).to_string()
+    }
+
+    /// The change for programs. The values of its settings are TOML.
+    #[must_use]
+    pub fn to_json(&self) -> Value {
+        let (kind, name, target) = self.subject();
+        let settings = self.differences.iter();
+        let settings = settings.map(|it| json!({"key": it.key, "from": it.from, "to": it.to}));
+        let mut value = json!({
+            "action": self.verb(),
+            "kind": kind,
+            "line": self.line,
+            "settings": Value::from_iter(settings),
+            "note": self.note,
+        });
+        match target {
+            Some(to) => (value["topic"], value[target_key(to)]) = (name.into(), to.name().into()),
+            None => value["name"] = name.into(),
+        }
+        value
+    }
+
+    fn verb(&self) -> &'static str {
+        match self.action {
+            Action::Create => "create",
+            Action::Change => "change",
+            Action::Delete => "delete",
+        }
+    }
+
+    /// The kind of thing and its name; for a subscription, its topic and its target.
+    fn subject(&self) -> (&'static str, Option<&str>, Option<&Target>) {
+        match &self.step {
+            Step::Settings(_) | Step::StateBytesMax(_) => ("settings", None, None),
+            Step::Require(target) | Step::Delete { target, .. } => {
+                let kind = if matches!(target, Target::Queue(_)) { "queue" } else { "topic" };
+                (kind, Some(target.name()), None)
+            }
+            Step::Queue { name, .. } | Step::Order { name, .. } => ("queue", Some(name), None),
+            Step::Topic { name, .. } => ("topic", Some(name), None),
+            Step::Subscription { topic, settings, .. } => {
+                ("subscription", Some(topic), Some(&settings.target))
+            }
+            Step::Unsubscribe { topic, target, .. } => ("subscription", Some(topic), Some(target)),
+            Step::User { name, .. } | Step::RemoveUser { name } => ("user", Some(name), None),
+        }
+    }
+
+    /// Checks the user's rights as the leader will.
+    pub(super) fn check_rights(&self, user: &User) -> Result<(), Denied> {
+        let on_topic = |topic: &str, action: TopicAction| {
+            let mut command = Vec::new();
+            TopicOperation::new(topic, action).encode_into(&mut command);
+            Queues::permits(user, &command)
+        };
+        match &self.step {
+            Step::Settings(_)
+            | Step::StateBytesMax(_)
+            | Step::User { .. }
+            | Step::RemoveUser { .. } => user.check_administer(),
+            Step::Require(target) | Step::Delete { target, .. } => match target {
+                Target::Queue(name) => user.check(Right::Manage, name),
+                topic => user.check_topic(Right::Manage, topic.name()),
+            },
+            Step::Queue { name, queue } => {
+                Queues::permits(user, &queue::command(name, &queue.settings))
+            }
+            Step::Order { name, .. } => user.check(Right::Manage, name),
+            Step::Topic { name, .. } => user.check_topic(Right::Manage, name),
+            Step::Subscription { topic, settings, .. } => {
+                on_topic(topic, subscribe_action(settings))
+            }
+            Step::Unsubscribe { topic, id, target } => {
+                on_topic(topic, TopicAction::Unsubscribe { id: *id, target: target.clone() })
+            }
+        }
+    }
+
+    /// Makes the change, with one command that takes effect.
+    ///
+    /// # Errors
+    /// The cluster refused it, or did not answer.
+    pub async fn perform(&self, client: &Client) -> Result<(), Error> {
+        let is_new = self.action == Action::Create;
+        match &self.step {
+            Step::Settings(change) => ask(|| client.change_settings(*change)).await?,
+            Step::StateBytesMax(bytes) => ask(|| client.set_state_bytes_max(*bytes)).await?,
+            Step::Require(Target::Queue(name)) => {
+                was_created(client.queue(name).create(QueueSettings::default()).await)?;
+            }
+            Step::Require(topic) => {
+                was_created(client.topic(topic.name()).create(TopicSettings::default()).await)?;
+            }
+            Step::Queue { name, queue: wanted } => {
+                let queue = client.queue(name);
+                if !(is_new && was_created(queue.create(wanted.settings.clone()).await)?) {
+                    queue.update(|settings| *settings = wanted.settings_over(settings)).await?;
+                }
+            }
+            Step::Order { name, window_millis } => {
+                let window = window_millis.map(Duration::from_millis);
+                let order = window.map_or(Order::Log, |window| Order::SentAt { window });
+                client.queue(name).set_order(order).await?;
+            }
+            Step::Topic { name, settings } => {
+                let topic = client.topic(name);
+                if !(is_new && was_created(topic.create(settings.clone()).await)?) {
+                    topic.set(settings.clone()).await?;
+                }
+            }
+            Step::Subscription { topic, id: None, settings } => {
+                client.topic(topic).subscribe((**settings).clone()).await?;
+            }
+            Step::Subscription { topic, id: Some(id), settings } => {
+                client.topic(topic).change(*id, (**settings).clone()).await?;
+            }
+            Step::User { name, rights } => put_user(client, name, rights, is_new).await?,
+            Step::Unsubscribe { topic, id, .. } => {
+                if_found(client.topic(topic).unsubscribe(*id).await)?;
+            }
+            Step::Delete { target, with_messages } => {
+                delete(client, target, *with_messages).await?;
+            }
+            Step::RemoveUser { name } => ask(|| client.remove_user(name)).await?,
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.title())?;
+        for Difference { key, from, to } in &self.differences {
+            match to {
+                Some(to) => write!(f, "\n  {key} = {to}")?,
+                None => write!(f, "\n  {key} is removed")?,
+            }
+            from.iter().try_for_each(|from| write!(f, " (was {from})"))?;
+        }
+        self.note.iter().try_for_each(|note| write!(f, "\n  note: {}", Escaped(note)))
+    }
+}
+
+/// `false` if the queue or topic exists already.
+fn was_created(created: Result<(), QueueError>) -> Result<bool, QueueError> {
+    match created {
+        Err(error) if refusal_of(&error) == Some(Refusal::Exists) => Ok(false),
+        created => created.map(|()| true),
+    }
+}
+
+fn if_found<T>(result: Result<T, QueueError>) -> Result<Option<T>, QueueError> {
+    match result {
+        Err(error) if is_missing(&error) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Asks for a change of settings or users, of which the leader takes one at a time.
+async fn ask<T, Call>(call: impl Fn() -> Call) -> Result<(), OperateError>
+where
+    Call: Future<Output = Result<T, OperateError>>,
+{
+    for _ in 1..PENDING_ATTEMPTS_MAX {
+        match call().await {
+            Err(OperateError::Refused(AskError::Pending)) => {}
+            answer => return answer.map(drop),
+        }
+        tokio::time::sleep(PENDING_PAUSE).await;
+    }
+    call().await.map(drop)
+}
+
+async fn put_user(
+    client: &Client,
+    name: &str,
+    rights: &Rights,
+    is_new: bool,
+) -> Result<(), OperateError> {
+    if is_new {
+        // The pass is dropped: nobody knows the token until an administrator renews it.
+        match ask(|| client.add_user(name, rights.clone())).await {
+            Err(OperateError::Refused(AskError::Access(AccessError::Exists { .. }))) => {}
+            added => return added,
+        }
+    }
+    ask(|| client.set_rights(name, rights.clone())).await
+}
+
+async fn delete(client: &Client, target: &Target, with_messages: bool) -> Result<(), Error> {
+    let (queue, topic) = (client.queue(target.name()), client.topic(target.name()));
+    let is_queue = matches!(target, Target::Queue(_));
+    let count = match is_queue {
+        _ if with_messages => None,
+        true => if_found(queue.describe().await)?.map(|it| queue::message_count(&it.info)),
+        false => if_found(topic.describe().await)?.map(|it| it.info.retained),
+    };
+    if let Some(count @ 1..) = count {
+        return Err(Error::Refused(holds_messages(target, count)));
+    }
+    if_found(if is_queue { queue.delete().await.map(drop) } else { topic.delete().await })?;
+    Ok(())
+}
+
+/// The refusal of a change that would delete messages.
+pub(super) fn holds_messages(target: &Target, count: u64) -> String {
+    format!(
+        "{target} holds {}, which would be deleted; `posthaste apply --delete-messages` allows that",
+        messages(count)
+    )
+}
+
+pub(super) fn messages(count: u64) -> String {
+    if count == 1 { "1 message".to_owned() } else { format!("{count} messages") }
+}

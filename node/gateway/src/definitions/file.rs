@@ -1,0 +1,206 @@
+//! A whole file of definitions: parsing it, and writing it.
+
+use super::entries::{Entries, key};
+use super::error::Problem;
+use super::field::Field;
+use super::queue::QueueDefinition;
+use super::settings::SettingsDefinition;
+use super::source::{Source, decode_text};
+use super::subscription::SubscriptionDefinition;
+use super::topic::TopicDefinition;
+use super::user::UserDefinition;
+use client::Target;
+use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
+use engine::limits::Limits;
+use engine::queue::Queues;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use toml::de::{DeTable, DeValue};
+
+const SECTIONS: &[&str] = &["settings", "queues", "topics", "subscriptions", "users"];
+
+/// The contents of a file of definitions. It displays as such a file.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Definitions {
+    pub(super) settings: SettingsDefinition,
+    pub(super) queues: BTreeMap<String, QueueDefinition>,
+    pub(super) topics: BTreeMap<String, TopicDefinition>,
+    /// Ordered by topic and target, and then as in the file.
+    pub(super) subscriptions: Vec<SubscriptionDefinition>,
+    pub(super) users: BTreeMap<String, UserDefinition>,
+}
+
+impl Definitions {
+    /// Reads a file, and checks all that can be checked without a cluster.
+    ///
+    /// # Errors
+    /// The file's mistakes, in the order of their lines.
+    pub fn parse(bytes: &[u8]) -> Result<Self, Vec<Problem>> {
+        let text = decode_text(bytes).map_err(|(line, why)| vec![Problem::new(line, why)])?;
+        // A policy of several lines must not depend on how a checkout ends its lines.
+        let text = text.replace("\r\n", "\n");
+        let source = Source::new(&text);
+        // What follows the first syntax error cannot be trusted, and neither can the errors in it.
+        let root = DeTable::parse(&text).map_err(|error| {
+            let at = error.span().map_or(0, |span| span.start);
+            vec![Problem::new(source.line_at(at), syntax_error(&text, at, error.message()))]
+        })?;
+        let root = DeValue::Table(root.into_inner());
+        let mut file = Self::default();
+        for section in Field::root(&source, &root).known_fields(SECTIONS) {
+            file.read_section(section);
+        }
+        source.check()?;
+        file.subscriptions.sort_by(|a, b| a.ends().cmp(&b.ends()));
+        file.duplicates().chain(file.redrive_problems(None)).for_each(|it| source.report(it));
+        source.check().map(|()| file)
+    }
+
+    fn read_section(&mut self, section: Field<'_>) {
+        let name = |table: Field<'_>| table.key.to_owned();
+        match section.key {
+            "settings" => self.settings = SettingsDefinition::read(section),
+            "subscriptions" => {
+                let tables = section.items().into_iter();
+                self.subscriptions.extend(tables.filter_map(SubscriptionDefinition::read));
+            }
+            key if !section.is_table() => {
+                section.report(format!("{key}: give each a table of its own, as [{key}.NAME]"));
+            }
+            "queues" => {
+                let engine = Queues::new(&Limits::default());
+                let tables = section.fields().into_iter();
+                self.queues.extend(tables.map(|it| (name(it), QueueDefinition::read(it, &engine))));
+            }
+            "topics" => {
+                let tables = section.fields().into_iter();
+                self.topics.extend(tables.map(|it| (name(it), TopicDefinition::read(it))));
+            }
+            _ => {
+                let tables = section.fields().into_iter();
+                self.users.extend(tables.map(|it| (name(it), UserDefinition::read(it))));
+            }
+        }
+    }
+
+    /// The line of the first user, if the file has users.
+    #[must_use]
+    pub fn users_line(&self) -> Option<usize> {
+        self.users.values().filter_map(|user| user.line).min()
+    }
+
+    /// Drops the users.
+    pub fn skip_users(&mut self) {
+        self.users.clear();
+    }
+
+    /// Whether it has nothing but settings.
+    pub(super) fn names_nothing(&self) -> bool {
+        self.queues.len() + self.topics.len() + self.subscriptions.len() + self.users.len() == 0
+    }
+
+    /// The cluster level that the file needs.
+    pub(super) fn level(&self) -> u16 {
+        let needs_newest = !self.topics.is_empty()
+            || !self.subscriptions.is_empty()
+            || self.settings.state_bytes_max.is_some()
+            || self.queues.values().any(|it| it.settings.non_default_settings_mask() != 0);
+        if needs_newest { LEVEL_IDEMPOTENT_CALLS } else { LEVEL_OPERATIONS }
+    }
+
+    /// The queues and topics that have to exist because the file refers to them, each with a line that does.
+    pub(super) fn required(&self) -> BTreeMap<Target, Option<usize>> {
+        let mut required = BTreeMap::new();
+        for queue in self.queues.values() {
+            let dead_letter = queue.settings.retention.dead_letter.clone();
+            required.extend(dead_letter.map(|name| (Target::Queue(name), queue.line)));
+        }
+        for SubscriptionDefinition { line, topic, settings } in &self.subscriptions {
+            required.insert(Target::Topic(topic.clone()), *line);
+            required.extend((!settings.outlives_target).then(|| (settings.target.clone(), *line)));
+        }
+        required
+    }
+
+    /// All queues and topics that the file defines or refers to.
+    pub(super) fn named(&self) -> BTreeSet<Target> {
+        let mut named = BTreeSet::from_iter(self.required().into_keys());
+        named.extend(self.topics.keys().cloned().map(Target::Topic));
+        for (name, queue) in &self.queues {
+            let names = [name].into_iter().chain(&queue.settings.expired_to);
+            named.extend(names.cloned().map(Target::Queue));
+        }
+        for SubscriptionDefinition { settings, .. } in &self.subscriptions {
+            named.insert(settings.target.clone());
+            named.extend(settings.fallback.clone().map(Target::Queue));
+        }
+        named
+    }
+
+    fn duplicates(&self) -> impl Iterator<Item = Problem> {
+        let mut seen = BTreeMap::new();
+        self.subscriptions.iter().filter_map(move |it| {
+            let earlier = seen.insert(it.export().to_string(), it.line)??;
+            Some(Problem::new(it.line, format!("this subscription is in line {earlier} already")))
+        })
+    }
+
+    /// The redrive policies whose target SQS would refuse. A target outside the file is checked only with `cluster`.
+    pub(super) fn redrive_problems(&self, cluster: Option<&Self>) -> Vec<Problem> {
+        let new = QueueDefinition::default();
+        let problems = self.queues.iter().filter_map(|(name, queue)| {
+            let (line, target) =
+                (queue.redrive_line?, queue.settings.retention.dead_letter.as_ref()?);
+            let outside = || Some(cluster?.queues.get(target).unwrap_or(&new));
+            let target = self.queues.get(target).or_else(outside)?;
+            Some(Problem::new(line, queue.check_redrive(name, &target.settings).err()?))
+        });
+        problems.collect()
+    }
+}
+
+/// The parser's message, and advice on the mistakes of editors and word processors.
+fn syntax_error(text: &str, at: usize, message: &str) -> String {
+    let start = text.as_bytes()[..at.min(text.len())].iter().rposition(|byte| *byte == b'\n');
+    let line = text[start.map_or(0, |end| end + 1)..].split('\n').next().unwrap_or_default();
+    let advice = if line.contains('\r') {
+        "; end the lines with LF or CR LF"
+    } else if line.contains(['“', '”', '„', '‘', '’']) {
+        "; the line has typographic quotes, where TOML takes \" and '"
+    } else if line.contains(['\u{a0}', '\u{200b}', '\u{feff}']) {
+        "; the line has a no-break space or an invisible character"
+    } else {
+        ""
+    };
+    format!("{}{advice}", message.trim_end())
+}
+
+impl fmt::Display for Definitions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "[settings]\n{}{}",
+            self.settings.agreed_entries(),
+            self.settings.state_entries()
+        )?;
+        let mut table = |head: String, entries: Entries| write!(f, "\n[{head}]\n{entries}");
+        for (name, queue) in &self.queues {
+            let dead_letter = queue.settings.retention.dead_letter.as_ref();
+            let dead_letter = dead_letter.and_then(|name| self.queues.get(name));
+            table(format!("queues.{}", key(name)), queue.export(name, dead_letter))?;
+        }
+        for (name, topic) in &self.topics {
+            table(format!("topics.{}", key(name)), topic.export(name))?;
+        }
+        // Changes can make two subscriptions equal, but equal ones cannot be created.
+        let mut seen = BTreeSet::new();
+        for entries in self.subscriptions.iter().map(SubscriptionDefinition::export) {
+            if seen.insert(entries.to_string()) {
+                table("[subscriptions]".to_owned(), entries)?;
+            }
+        }
+        self.users
+            .iter()
+            .try_for_each(|(name, it)| table(format!("users.{}", key(name)), it.export()))
+    }
+}

@@ -1,0 +1,80 @@
+//! `[settings]`: the settings of the whole cluster.
+
+use super::entries::{Entries, span};
+use super::field::{Field, Parsed};
+use client::{ReplicatedSettings, SettingsChange};
+use engine::limits::Limits;
+use server::quantities::Size;
+use std::ops::RangeInclusive;
+
+const KEYS: &[&str] = &["dedup_window", "sessions_max", "remembered_ids_max", "state_bytes_max"];
+/// What [`client::Client::set_state_bytes_max`] takes.
+const STATE_BYTES_RANGE: RangeInclusive<u64> = 64 << 10..=128 << 30;
+
+/// Settings that are `None` stay as they are.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(super) struct SettingsDefinition {
+    pub(super) line: Option<usize>,
+    pub(super) agreed: SettingsChange,
+    /// `Some(None)` is `"auto"`.
+    pub(super) state_bytes_max: Option<Option<u64>>,
+}
+
+impl SettingsDefinition {
+    pub(super) fn read(table: Field<'_>) -> Self {
+        let mut settings = Self { line: Some(table.line), ..Self::default() };
+        for field in table.known_fields(KEYS) {
+            settings = field.ok(settings.with(field)).unwrap_or(settings);
+        }
+        settings
+    }
+
+    fn with(mut self, field: Field<'_>) -> Parsed<Self> {
+        match field.key {
+            "dedup_window" => self.agreed.dedup_window_millis = Some(field.millis()?),
+            "sessions_max" => self.agreed.sessions_max = Some(field.count()?),
+            "remembered_ids_max" => self.agreed.remembered_ids_max = Some(field.count()?),
+            _ if field.text()? == "auto" => self.state_bytes_max = Some(None),
+            _ if STATE_BYTES_RANGE.contains(&field.bytes()?) => {
+                self.state_bytes_max = Some(Some(field.bytes()?));
+            }
+            _ => {
+                let (min, max) = (Size(*STATE_BYTES_RANGE.start()), Size(*STATE_BYTES_RANGE.end()));
+                return Err(format!("it must be from {min} to {max}, or \"auto\""));
+            }
+        }
+        let changed = ReplicatedSettings::of(&Limits::default()).changed(&self.agreed);
+        changed.map(|_| self).map_err(|wrong| match field.key {
+            "dedup_window" => format!("it must be from {} to {}", span(wrong.min), span(wrong.max)),
+            _ => format!("it must be from {} to {}", wrong.min, wrong.max),
+        })
+    }
+
+    pub(super) fn of_cluster(
+        now: &ReplicatedSettings,
+        state_bytes_max: Option<Option<u64>>,
+    ) -> Self {
+        let mut agreed = SettingsChange::default();
+        agreed.dedup_window_millis = Some(now.dedup_window_millis);
+        agreed.sessions_max = Some(now.sessions_max);
+        agreed.remembered_ids_max = Some(now.remembered_ids_max);
+        Self { line: None, agreed, state_bytes_max }
+    }
+
+    pub(super) fn agreed_entries(&self) -> Entries {
+        let mut entries = Entries::default();
+        entries.millis("dedup_window", self.agreed.dedup_window_millis);
+        entries.count("sessions_max", self.agreed.sessions_max);
+        entries.count("remembered_ids_max", self.agreed.remembered_ids_max);
+        entries
+    }
+
+    pub(super) fn state_entries(&self) -> Entries {
+        let mut entries = Entries::default();
+        match self.state_bytes_max {
+            Some(None) => entries.text("state_bytes_max", Some("auto")),
+            bytes => entries.bytes("state_bytes_max", bytes.flatten()),
+        }
+        entries
+    }
+}

@@ -1,0 +1,71 @@
+//! The text of a TOML file: its size, its encoding, its lines, and the problems that are found in it.
+
+use super::error::{Problem, check_none};
+use std::cell::RefCell;
+use std::io::{self, Read};
+
+/// The largest file of definitions.
+const FILE_BYTES_MAX: u64 = 256 << 20;
+
+/// Reads a file of definitions to its end.
+///
+/// # Errors
+/// It cannot be read, or is too large.
+pub fn read_bounded(file: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
+        let mebibytes = FILE_BYTES_MAX >> 20;
+        return Err(io::Error::other(format!("it has more than {mebibytes} MiB; split it")));
+    }
+    Ok(bytes)
+}
+
+/// Decodes a file as UTF-8, allowing a byte order mark.
+///
+/// # Errors
+/// The number of the invalid line, and a remedy.
+pub fn decode_text(bytes: &[u8]) -> Result<&str, (usize, String)> {
+    // Detect UTF-16: each Latin letter in it has a zero byte, which valid TOML never contains.
+    if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) || bytes.contains(&0) {
+        return Err((1, "this is UTF-16, or no text at all; save it as UTF-8".to_owned()));
+    }
+    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+    std::str::from_utf8(bytes).map_err(|error| {
+        let at = error.valid_up_to();
+        let byte = bytes[at];
+        let reason =
+            format!("the byte {byte:#04x} is not UTF-8, but Latin-1 perhaps; save it as UTF-8");
+        (1 + bytes[..at].iter().filter(|byte| **byte == b'\n').count(), reason)
+    })
+}
+
+/// The lines of a file that is being read, and the problems so far.
+pub(super) struct Source {
+    line_ends: Vec<usize>,
+    problems: RefCell<Vec<Problem>>,
+}
+
+impl Source {
+    pub(super) fn new(text: &str) -> Self {
+        let line_ends = text.match_indices('\n').map(|(at, _)| at).collect();
+        Self { line_ends, problems: RefCell::default() }
+    }
+
+    /// The number of the line that has this byte, from 1.
+    pub(super) fn line_at(&self, offset: usize) -> usize {
+        1 + self.line_ends.partition_point(|end| *end < offset)
+    }
+
+    pub(super) fn report(&self, problem: Problem) {
+        self.problems.borrow_mut().push(problem);
+    }
+
+    pub(super) fn problem_count(&self) -> usize {
+        self.problems.borrow().len()
+    }
+
+    /// Takes the problems so far.
+    pub(super) fn check(&self) -> Result<(), Vec<Problem>> {
+        check_none(self.problems.take())
+    }
+}

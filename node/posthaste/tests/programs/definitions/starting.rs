@@ -1,0 +1,106 @@
+//! Nodes that are started with `--definitions`.
+
+use super::sqs;
+use crate::secured::curl;
+use crate::support::{
+    Cluster, Process, assert_contains, command, connect_to, free_addresses, output_of, run,
+    stderr_of_failure, until,
+};
+use client::NewMessage;
+use engine::ids::NodeId;
+use serde_json::json;
+
+fn readiness(address: &str) -> String {
+    curl(&[&format!("http://{address}/readyz")])
+}
+
+/// Enough queues that a node could answer a request while it is creating them.
+fn many_queues() -> String {
+    (100..200).map(|number| format!("[queues.q{number}]\n")).collect()
+}
+
+#[test]
+fn a_single_node_answers_its_first_request_with_the_queues_of_its_file() {
+    let (home, addresses) = (tempfile::tempdir().unwrap(), free_addresses(2));
+    let file = home.path().join("shop.toml");
+    std::fs::write(&file, many_queues() + "[users.shop]").unwrap();
+    let mut single = command(&["single", "--listen", &addresses[0], "--http", &addresses[1]]);
+    single.env("POSTHASTE_DEFINITIONS", &file).env("TMPDIR", home.path());
+    let node = Process::spawn(single);
+    node.wait_for_line("line 101: an open cluster has no users, so they are skipped");
+    node.wait_for_line("serving SQS and HTTP");
+    let listed = sqs(&addresses[1], "ListQueues", json!({}));
+    assert_eq!(listed["QueueUrls"].as_array().map(Vec::len), Some(100));
+}
+
+#[test]
+fn a_wrong_file_is_refused_before_anything_starts() {
+    let (home, addresses) = (tempfile::tempdir().unwrap(), free_addresses(2));
+    let [file, data] = ["shop.toml", "data"].map(|it| home.path().join(it).display().to_string());
+    let members = format!("--member=1={},2={}", addresses[0], addresses[1]);
+    let start = ["start", "--cluster=shop", "--node=1", &members];
+    let refusal = |command: &[&str]| {
+        let told = stderr_of_failure(
+            1,
+            &run(&[command, &["--data", &data, "--definitions", &file]].concat()),
+        );
+        assert!(!home.path().join("data").exists());
+        told
+    };
+    assert_contains(&refusal(&start), "cannot read ");
+    std::fs::write(&file, "[queues.a]\nmax_age = 'long'").unwrap();
+    let single = ["single", "--listen", &addresses[0], "--http", &addresses[1]];
+    for command in [&start[..], &single, &["start", "--check"]] {
+        assert_contains(&refusal(command), "shop.toml, line 2: max_age: `long` is not a span");
+    }
+    std::fs::write(&file, "[users.shop]").unwrap();
+    assert_contains(&refusal(&start), "shop.toml, line 1: an open cluster has no users");
+}
+
+#[tokio::test]
+async fn a_member_whose_file_is_refused_runs_and_is_ready_once_it_could_apply_it() {
+    let (mut cluster, client) = Cluster::with_client(1, &[]).await;
+    client.queue("orders").push(NewMessage::default()).await.unwrap();
+    cluster.kill_all();
+    let (file, metrics) = (cluster.file("shop.toml"), free_addresses(1).remove(0));
+    std::fs::write(&file, "[queues.orders]\ngrouped = true").unwrap();
+    cluster.start_all(&["--definitions", &file, "--metrics", &metrics]);
+    cluster.process(NodeId(1)).wait_for_line("line 1: queue `orders`: it has messages");
+    let is_refused = async || readiness(&metrics).contains("has not applied its definitions");
+    until("only the definitions are missing", is_refused).await;
+
+    client.queue("orders").purge().await.unwrap();
+    cluster.process(NodeId(1)).wait_for_line("definitions applied");
+    until("it is ready", async || readiness(&metrics).ends_with(" 200")).await;
+    assert!(client.queue("orders").describe().await.unwrap().settings.grouped);
+}
+
+#[tokio::test]
+async fn a_single_node_whose_file_is_refused_exits() {
+    let (home, addresses) = (tempfile::tempdir().unwrap(), free_addresses(2));
+    let [file, data] = ["shop.toml", "data"].map(|it| home.path().join(it).display().to_string());
+    let single = [
+        "single",
+        "--listen",
+        &addresses[0],
+        "--http",
+        &addresses[1],
+        "--data",
+        &data,
+        "--definitions",
+        &file,
+    ];
+    std::fs::write(&file, "[queues.orders]").unwrap();
+    let mut node = Process::start(&single, &[]);
+    node.wait_for_line("definitions applied");
+    connect_to(&addresses[..1], None)
+        .await
+        .queue("orders")
+        .push(NewMessage::default())
+        .await
+        .unwrap();
+    node.kill();
+    std::fs::write(&file, "[queues.orders]\ngrouped = true").unwrap();
+    let told = stderr_of_failure(1, &output_of(command(&single)));
+    assert_contains(told.lines().last().unwrap(), "line 1: queue `orders`: it has messages");
+}

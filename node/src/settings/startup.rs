@@ -1,0 +1,49 @@
+//! The settings that only the command line reads: a node's definitions, its place in its cluster, and its secret's file.
+
+use super::quantities::{deserialize_string_list, deserialize_string_or_number};
+use serde::{Deserialize, Deserializer};
+use std::path::PathBuf;
+
+/// What a node is started with, all optional. The command line checks the values, as it does those of its flags.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct StartupSettings {
+    /// As `--definitions`.
+    pub definitions: Option<PathBuf>,
+    /// As `--cluster`.
+    pub cluster: Option<String>,
+    /// As `--member`.
+    #[serde(deserialize_with = "deserialize_string_list")]
+    pub member: Option<Vec<String>>,
+    /// As `--node`.
+    #[serde(deserialize_with = "deserialize_node")]
+    pub node: Option<String>,
+    /// As `--address`.
+    pub address: Option<String>,
+    /// As `--secret-file`.
+    pub secret_file: Option<PathBuf>,
+}
+
+impl StartupSettings {
+    pub(super) const KEYS: [&'static str; 1] = ["definitions"];
+    /// The keys whose environment variables are not named after them, and are read by the command line.
+    pub(super) const FILE_KEYS: [&'static str; 5] =
+        ["cluster", "member", "node", "address", "secret_file"];
+
+    pub(super) fn or(self, lower: Self) -> Self {
+        Self {
+            definitions: self.definitions.or(lower.definitions),
+            cluster: self.cluster.or(lower.cluster),
+            member: self.member.or(lower.member),
+            node: self.node.or(lower.node),
+            address: self.address.or(lower.address),
+            secret_file: self.secret_file.or(lower.secret_file),
+        }
+    }
+}
+
+fn deserialize_node<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    deserialize_string_or_number(from, "the number of a node, like 1").map(Some)
+}
