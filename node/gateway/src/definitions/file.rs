@@ -37,6 +37,10 @@ impl Definitions {
     /// The file's mistakes, in the order of their lines.
     pub fn parse(bytes: &[u8]) -> Result<Self, Vec<Problem>> {
         let text = decode_text(bytes).map_err(|(line, why)| vec![Problem::new(line, why)])?;
+        if text.trim().is_empty() {
+            let why = "it is empty, as after an export that failed; if that is meant, write a comment into it";
+            return Err(vec![Problem::new(None, why)]);
+        }
         // A policy of several lines must not depend on how a checkout ends its lines.
         let text = text.replace("\r\n", "\n");
         let source = Source::new(&text);
@@ -169,6 +173,10 @@ fn syntax_error(text: &str, at: usize, message: &str) -> String {
         "; the line has typographic quotes, where TOML takes \" and '"
     } else if line.contains(['\u{a0}', '\u{200b}', '\u{feff}']) {
         "; the line has a no-break space or an invisible character"
+    } else if line.starts_with("```") {
+        "; remove the fences of Markdown"
+    } else if message.contains("must be quoted") {
+        "; names, times and sizes need quotes, as in max_age = \"1h\""
     } else {
         ""
     };

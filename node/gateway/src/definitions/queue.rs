@@ -2,9 +2,9 @@
 
 use super::attributes::{self, Attributes, AwsSettings, Tables};
 use super::entries::{Entries, quoted, span};
-use super::field::{Field, Parsed};
+use super::field::{Field, Parsed, parse_millis};
 use crate::sqs;
-use client::{Invalid, QueueInfo, QueueSettings, Refusal};
+use client::{Backoff, Invalid, QueueInfo, QueueSettings, Refusal};
 use engine::limits::QUEUE_LABELS_BYTES_MAX;
 use engine::queue::{
     Action, ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, Operation, Queues, Reply,
@@ -18,6 +18,7 @@ const KEYS: &[&str] = &[
     "max_messages",
     "max_deliveries",
     "dead_letter",
+    "backoff",
     "order",
     "window",
     "grouped",
@@ -138,6 +139,7 @@ fn read_setting(field: Field<'_>, settings: &mut QueueSettings) -> Parsed<()> {
         "max_messages" => retention.max_messages = Some(field.count()?),
         "max_deliveries" => retention.max_deliveries = Some(field.count()?),
         "dead_letter" => retention.dead_letter = Some(read_name(field)?),
+        "backoff" => settings.backoff = Some(read_backoff(field)?),
         "grouped" => settings.grouped = field.flag()?,
         "paused" => settings.paused = field.flag()?,
         "max_unused" => settings.unused_millis_max = Some(field.millis()?),
@@ -149,6 +151,18 @@ fn read_setting(field: Field<'_>, settings: &mut QueueSettings) -> Parsed<()> {
         _ => {}
     }
     Ok(())
+}
+
+/// Reads `FIRST..LONGEST`, or one span for a constant delay.
+fn read_backoff(field: Field<'_>) -> Parsed<Backoff> {
+    let text = field.text()?;
+    let (first, longest) = text.split_once("..").unwrap_or((&text, &text));
+    match (parse_millis(first)?, parse_millis(longest)?) {
+        (first, longest) if first <= longest => Ok(Backoff::new(first, longest)),
+        _ => {
+            Err(format!("`{text}` falls; write the first delay and then the longest, like 1s..5m"))
+        }
+    }
 }
 
 /// Reads `order` and `window`, and returns the window.
@@ -252,6 +266,9 @@ impl AwsSettings for QueueSettings {
         entries.count("max_messages", retention.max_messages);
         entries.count("max_deliveries", retention.max_deliveries.map(u64::from));
         entries.text("dead_letter", retention.dead_letter.as_deref());
+        let backoff =
+            self.backoff.map(|it| format!("{}..{}", span(it.first_millis), span(it.max_millis)));
+        entries.text("backoff", backoff.as_deref());
         entries.millis("max_unused", self.unused_millis_max);
         entries.bytes("share", self.share_bytes);
         entries.text("expired_to", self.expired_to.as_deref());

@@ -94,7 +94,10 @@ async fn only_prune_deletes_and_only_a_second_flag_deletes_messages() {
         &refused(SHOP, &["--prune"]),
         "queue `full` holds 1 message, which would be deleted",
     );
-    assert_contains(&refused("", &["--prune", "--delete-messages"]), "--prune would delete all");
+    assert_contains(
+        &refused("# nothing", &["--prune", "--delete-messages"]),
+        "--prune would delete all",
+    );
     assert_contains(&refused("\n[topics.sales]", &[]), "line 2: topic `sales` holds 1 message");
     assert_eq!(site.export(), before);
 
@@ -175,7 +178,10 @@ async fn what_the_cluster_would_refuse_is_told_with_its_line_before_the_first_ch
         &stderr_of_failure(6, &site.run(&["apply", "/nowhere.toml"])),
         "cannot read /nowhere.toml",
     );
-    assert_eq!(stdout_of_success(&site.run(&["apply", "-"])), "nothing to change\n");
+    assert_contains(
+        &stderr_of_failure(1, &site.run(&["apply", "-"])),
+        "standard input: it is empty",
+    );
 }
 
 #[tokio::test]

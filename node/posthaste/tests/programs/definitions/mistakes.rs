@@ -38,6 +38,8 @@ const MISTAKES: &[(&str, &str)] = &[
         "2: max_deliveries: `-1` is not a whole number from 0 to 4294967295",
     ),
     ("[queues.a]|copy_delay = '15d'", "2: copy_delay: it must be at most 14d"),
+    ("[queues.a]|backoff = '5m..1s'", "2: backoff: `5m..1s` falls"),
+    ("[queues.a]|backoff = '1s..13h'", "2: backoff: it must be at most 12h"),
     ("[queues.a]|dead_letter = 'b'", "2: dead_letter: it needs `max_deliveries`"),
     ("[queues.a]|expired_to = 'a'", "2: expired_to: a queue cannot be its own dead-letter queue"),
     ("[queues.a]|window = '1s'", "2: window: it needs `order = \"sent-at\"`"),
@@ -139,6 +141,8 @@ fn a_file_means_the_same_however_an_editor_saves_it() {
         assert_eq!(normalised(&saved), normalised(&text));
     }
     let utf16 = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    assert_contains(&errors("```toml\n[queues.a]\n```")[0], "remove the fences");
+    assert_contains(&errors("[queues.a]\nmax_age = 1h")[0], "times and sizes need quotes");
     assert_contains(&errors(utf16)[0], "save it as UTF-8");
     assert_contains(&errors("[queues.a]\nmax_age = “1h”")[0], "typographic quotes");
     assert_contains(&errors("[queues.a]\nmax_age\u{a0}= '1h'")[0], "no-break space");
