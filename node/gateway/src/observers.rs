@@ -1,5 +1,6 @@
 //! Combines several observers of a node into one.
 
+use engine::api::Token;
 use engine::engine::Status;
 use engine::queue::{Queues, Reply};
 use engine::replica::{Effect, Input, Replica};
@@ -17,6 +18,10 @@ pub(crate) fn combine(observers: Vec<Box<dyn Observer>>) -> Box<dyn Observer> {
 impl Observer for CombinedObserver {
     fn on_input(&mut self, now: Now, input: &Input) {
         self.0.iter_mut().for_each(|observer| observer.on_input(now, input));
+    }
+
+    fn on_watch(&mut self, token: Token, query: &[u8]) {
+        self.0.iter_mut().for_each(|observer| observer.on_watch(token, query));
     }
 
     fn on_effect(&mut self, now: Now, effect: &Effect<Reply>) {

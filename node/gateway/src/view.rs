@@ -9,7 +9,7 @@ use engine::replica::{Effect, Event, Input, Replica};
 use engine::time::{Micros, Now};
 use engine::timekeeping::Timeline;
 use server::Observer;
-use server::monitor::{is_flush, leader_commit_in};
+use server::monitor::leader_commit_in;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -39,7 +39,6 @@ struct LoopState {
     is_removed: AtomicBool,
     is_leader_link_down: AtomicBool,
     leader_commit: AtomicU64,
-    flushes: AtomicU64,
     bytes_moved_at_us: AtomicU64,
     distance_allowance_us: AtomicU64,
 }
@@ -104,10 +103,6 @@ impl NodeView {
         LogIndex(self.facts.leader_commit.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn flush_count(&self) -> u64 {
-        self.facts.flushes.load(Ordering::Relaxed)
-    }
-
     /// When the transfer of a large message between the node and another member last made progress, on the node's
     /// clock.
     pub(crate) fn long_message_progress_at(&self) -> Micros {
@@ -138,12 +133,8 @@ impl Observer for Publisher {
     }
 
     fn on_effect(&mut self, _: Now, effect: &Effect<Reply>) {
-        match effect {
-            _ if is_flush(effect) => _ = self.facts.flushes.fetch_add(1, Ordering::Relaxed),
-            Effect::Event(Event::Removed { .. }) => {
-                self.facts.is_removed.store(true, Ordering::Relaxed)
-            }
-            _ => {}
+        if let Effect::Event(Event::Removed { .. }) = effect {
+            self.facts.is_removed.store(true, Ordering::Relaxed);
         }
     }
 

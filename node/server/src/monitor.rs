@@ -2,14 +2,13 @@
 //!
 //! Next: `metrics` for the values. The gateway serves both for the queues.
 
-use crate::metrics::{self, Format, Sample};
+use crate::metrics::{self, Format, Recorder, Sample};
 use crate::security::Security;
 use engine::engine::Status;
 use engine::ids::LogIndex;
 use engine::raft::{Body, Message};
 use engine::replica::{Effect, Input, Replica};
 use engine::state_machine::StateMachine;
-use engine::storage::disk::{DiskOp, Lane};
 use engine::time::Now;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +45,7 @@ impl Monitor {
         let (probes, pending) = mpsc::channel(PROBES_MAX);
         let monitored = Monitored {
             probes: pending,
-            flushes: 0,
+            recorder: Recorder::default(),
             leader_commit: LogIndex::ZERO,
             is_leader_link_up: true,
         };
@@ -89,33 +88,35 @@ impl Monitor {
 #[derive(Debug)]
 pub(crate) struct Monitored {
     probes: mpsc::Receiver<oneshot::Sender<Report>>,
-    flushes: u64,
+    recorder: Recorder,
     leader_commit: LogIndex,
     pub(crate) is_leader_link_up: bool,
 }
 
 impl Monitored {
-    pub(crate) fn on_input(&mut self, input: &Input) {
+    pub(crate) fn on_input(&mut self, now: Now, input: &Input) {
+        self.recorder.on_input(now, input);
         self.leader_commit = self.leader_commit.max(leader_commit_in(input).unwrap_or_default());
     }
 
-    pub(crate) fn on_effect<R>(&mut self, effect: &Effect<R>) {
-        self.flushes += u64::from(is_flush(effect));
+    pub(crate) fn on_effect<R>(&mut self, now: Now, effect: &Effect<R>) {
+        self.recorder.on_effect(now, effect);
     }
 
-    pub(crate) fn answer_probes(
+    pub(crate) fn on_turn(
         &mut self,
         now: Now,
         replica: &Replica<impl StateMachine>,
         security: Option<&Security>,
     ) {
+        self.recorder.on_turn(now, replica.raft());
         for _ in 0..PROBES_MAX {
             let Ok(answer) = self.probes.try_recv() else { return };
             let readiness = check_readiness(&replica.status(), self.leader_commit).and_then(|_| {
                 self.is_leader_link_up.then_some(()).ok_or_else(|| LEADER_UNREACHABLE.to_owned())
             });
             let _gone = answer.send((
-                Sample::of(now, replica, self.flushes, security),
+                Sample::of(now, replica, &self.recorder, security),
                 readiness.map_err(NotReady),
             ));
         }
@@ -130,12 +131,6 @@ pub fn leader_commit_in(input: &Input) -> Option<LogIndex> {
         return None;
     };
     Some(*commit)
-}
-
-/// Whether an effect makes writes durable.
-#[must_use]
-pub fn is_flush<R>(effect: &Effect<R>) -> bool {
-    matches!(effect, Effect::Disk(job) if job.lane == Lane::Write && job.ops.iter().any(|op| matches!(op, DiskOp::Sync { .. })))
 }
 
 /// Returns a remark to append to "ready", or as an error the reason why the node is not ready. `leader_commit` is the

@@ -5,6 +5,7 @@
 
 use crate::claims::DirectoryIdRegistry;
 use crate::monitor::{Monitor, Monitored};
+use engine::api::Token;
 use engine::engine::Status;
 use engine::queue::{Queues, Reply};
 use engine::replica::{Effect, Input, Replica};
@@ -75,6 +76,13 @@ pub trait Observer: Send + 'static {
     /// Called before the replica gets an input.
     fn on_input(&mut self, now: Now, input: &Input) {
         let _ = (now, input);
+    }
+
+    /// Called before the replica gets a watch (a long poll). Unlike [`on_input`](Self::on_input), also for the users of
+    /// a secured cluster.
+    #[doc(hidden)]
+    fn on_watch(&mut self, token: Token, query: &[u8]) {
+        let _ = (token, query);
     }
 
     /// Called before the driver performs an effect.

@@ -7,7 +7,7 @@ use crate::monitor::Monitored;
 use crate::ports::Observer;
 use crate::security::Security;
 use bytes::BytesMut;
-use engine::api::Response;
+use engine::api::{Response, Token};
 use engine::engine::Status;
 use engine::hlc::Hlc;
 use engine::ids::Position;
@@ -69,6 +69,9 @@ pub(crate) trait Service: Send + 'static {
 
     /// See [`Observer::on_input`].
     fn on_input(&mut self, _now: Now, _input: &Input) {}
+
+    /// See [`Observer::on_watch`].
+    fn on_watch(&mut self, _token: Token, _query: &[u8]) {}
 
     /// See [`Observer::on_effect`].
     fn on_effect(&mut self, _now: Now, _effect: &Effect<ReplyOf<Self>>) {}
@@ -161,6 +164,12 @@ impl Service for QueueService {
         }
     }
 
+    fn on_watch(&mut self, token: Token, query: &[u8]) {
+        if let Some(observer) = &mut self.0 {
+            observer.on_watch(token, query);
+        }
+    }
+
     fn on_effect(&mut self, now: Now, effect: &Effect<Reply>) {
         if let Some(observer) = &mut self.0 {
             observer.on_effect(now, effect);
@@ -212,12 +221,12 @@ impl<M: StateMachine<Reply: Send> + Send + 'static> Service for MachineService<M
         wire::machine::write_response::<M>(out, request, response);
     }
 
-    fn on_input(&mut self, _: Now, input: &Input) {
-        self.monitored.iter_mut().for_each(|it| it.on_input(input));
+    fn on_input(&mut self, now: Now, input: &Input) {
+        self.monitored.iter_mut().for_each(|it| it.on_input(now, input));
     }
 
-    fn on_effect(&mut self, _: Now, effect: &Effect<M::Reply>) {
-        self.monitored.iter_mut().for_each(|it| it.on_effect(effect));
+    fn on_effect(&mut self, now: Now, effect: &Effect<M::Reply>) {
+        self.monitored.iter_mut().for_each(|it| it.on_effect(now, effect));
     }
 
     fn on_leader_link(&mut self, is_up: bool) {
@@ -225,8 +234,6 @@ impl<M: StateMachine<Reply: Send> + Send + 'static> Service for MachineService<M
     }
 
     fn on_turn(&mut self, now: Now, replica: &Replica<M>) {
-        self.monitored
-            .iter_mut()
-            .for_each(|it| it.answer_probes(now, replica, self.security.as_ref()));
+        self.monitored.iter_mut().for_each(|it| it.on_turn(now, replica, self.security.as_ref()));
     }
 }

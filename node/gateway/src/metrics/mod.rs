@@ -1,15 +1,18 @@
 //! The endpoint for metrics and probes, on a port of its own.
 //!
 //! In a secured cluster metrics require HTTPS and the right to observe; the probes are public. Next: `server::metrics`
-//! for the metrics, `accept` for their format, `health` for the probes.
+//! for the metrics, `sampler` for how they are taken, `accept` for their format,
+//! `health` for the probes.
 
 mod accept;
+mod sampler;
 
 use crate::connection::HEAD_BYTES_MAX;
 use crate::exchange::{Response, bearer_token};
 use crate::health::{self, stopping_response, text_response};
 use crate::lifecycle::Lifecycle;
 use crate::listener::{ConnectionSlot, ConnectionSlots};
+use crate::observers;
 use crate::view::{self, NodeView};
 use accept::format_for;
 use client::tls::Wire;
@@ -20,6 +23,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
+use sampler::Sampler;
 use server::Observer;
 use server::metrics::{self, Format, Sample};
 use server::security::{Security, matches_any_token_hash};
@@ -43,6 +47,7 @@ const PROMETHEUS: HeaderValue =
 /// The HTTP endpoint that serves one node's metrics and health probes.
 pub struct Endpoint {
     node: NodeView,
+    sampler: Sampler,
     /// The node's keys, set when a secured node starts to run; before that there are no metrics to protect.
     security: Arc<OnceLock<Security>>,
     lifecycle: Lifecycle,
@@ -55,8 +60,9 @@ impl Endpoint {
         security: Arc<OnceLock<Security>>,
         lifecycle: Lifecycle,
     ) -> (Self, Box<dyn Observer>) {
-        let (node, observer) = view::new_view_and_observer();
-        (Self { node, security, lifecycle }, observer)
+        let (node, publisher) = view::new_view_and_observer();
+        let (sampler, recorder) = sampler::new_sampler_and_observer();
+        (Self { node, sampler, security, lifecycle }, observers::combine(vec![publisher, recorder]))
     }
 
     /// Serves for ever. Spawns local tasks, so real tokio must run it in a `LocalSet`.
@@ -125,11 +131,12 @@ impl Endpoint {
 
     async fn metrics(&self, headers: &HeaderMap) -> Response {
         let (format, token) = (format_for(headers), bearer_token(headers));
-        let (security, flushes) = (self.security.clone(), self.node.flush_count());
-        let sample = self.node.inspect(move |now, replica| {
+        let security = self.security.clone();
+        let sample = self.sampler.sample(move |now, replica, recorder| {
             let may = security.get().is_none_or(|it| may_observe(it, replica.access(), token));
             may.then(|| {
-                Sample::of(now, replica, flushes, security.get()).with_queues(replica.machine())
+                Sample::of(now, replica, recorder, security.get())
+                    .with_queues(now, replica, recorder)
             })
         });
         let Some(sample) = sample.await else { return stopping_response() };

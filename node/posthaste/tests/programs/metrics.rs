@@ -1,14 +1,16 @@
 //! The metrics of a real node, as a scraper gets them.
 
 use crate::membership::change;
+use crate::secured;
 use crate::support::{Cluster, TEST_TIMEOUT, assert_contains, free_addresses, until};
-use client::{NewMessage, SubscriptionSettings};
+use client::{NewMessage, QueueSettings, ReceiveOptions, SendOptions, SubscriptionSettings};
 use engine::ids::NodeId;
+use engine::queue::ReceiveMode;
 use engine::raft::Step;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The head and body of the response to `GET path`.
 fn get(address: &str, path: &str) -> (String, String) {
@@ -37,7 +39,7 @@ struct Page {
     /// The help text, by sample name.
     meanings: BTreeMap<String, String>,
     /// The values, by name and labels as written.
-    samples: BTreeMap<String, i64>,
+    samples: BTreeMap<String, f64>,
 }
 
 impl Page {
@@ -56,12 +58,12 @@ impl Page {
             let kind = lines.next().unwrap().strip_prefix(&format!("# TYPE {name} ")).unwrap();
             let name = match kind {
                 "counter" => format!("{name}_total"),
-                "gauge" => name.to_owned(),
+                "gauge" | "histogram" => name.to_owned(),
                 kind => panic!("{name} is a {kind}"),
             };
             while let Some(sample) = lines.next_if(|line| !line.starts_with('#')) {
                 let (key, value) = sample.rsplit_once(' ').unwrap();
-                assert_eq!(key.split('{').next(), Some(&*name));
+                assert_eq!(family(key), name);
                 assert_eq!(page.samples.insert(key.to_owned(), value.parse().unwrap()), None);
             }
             assert_eq!(page.meanings.insert(name, meaning.to_owned()), None);
@@ -70,8 +72,18 @@ impl Page {
     }
 
     fn value(&self, key: &str) -> i64 {
-        *self.samples.get(key).unwrap_or_else(|| panic!("no {key} in {:?}", self.samples))
+        *self.samples.get(key).unwrap_or_else(|| panic!("no {key} in {:?}", self.samples)) as i64
     }
+
+    fn of_queue(&self, queue: &str, name: &str) -> i64 {
+        self.value(&format!(r#"posthaste_queue_{name}{{queue="{queue}"}}"#))
+    }
+}
+
+/// The name of the metric to which a sample belongs.
+fn family(sample: &str) -> &str {
+    let name = sample.split('{').next().unwrap();
+    ["_bucket", "_sum", "_count"].iter().find_map(|part| name.strip_suffix(part)).unwrap_or(name)
 }
 
 #[tokio::test]
@@ -91,11 +103,113 @@ async fn metrics_can_be_scraped_and_have_help_texts() {
     // The sends were sequential, so each needed its own flush.
     assert!(risen("posthaste_flushes_total") >= 3);
     assert!(after.value("posthaste_elections_total") > 0);
+    assert_eq!(after.value("posthaste_term"), after.value("posthaste_elections_total"));
+    let version = env!("CARGO_PKG_VERSION");
+    assert_eq!(after.value(&format!(r#"posthaste_build_info{{version="{version}"}}"#)), 1);
     assert_eq!(after.value("posthaste_is_leader"), 1);
     assert_eq!(after.value("posthaste_damaged_total"), 0);
     assert!(after.value("posthaste_clock_error_microseconds") > 0);
     // Every metric has a help text.
     assert!(after.meanings.values().all(|meaning| meaning.len() > 10), "{:?}", after.meanings);
+}
+
+#[tokio::test]
+async fn commits_and_fsyncs_are_timed_per_batch() {
+    let address = free_addresses(1).remove(0);
+    let (_cluster, client) = Cluster::with_client(1, &["--metrics", &address]).await;
+    client.send(NewMessage::to("orders")).await.unwrap();
+    let before = Page::scrape(&address);
+    for _ in 0..3 {
+        client.send_many(vec![NewMessage::to("orders"); 1_000]).await.unwrap();
+    }
+    let after = Page::scrape(&address);
+    for histogram in ["posthaste_commit_duration_seconds", "posthaste_fsync_duration_seconds"] {
+        let [count, sum] = ["count", "sum"].map(|part| format!("{histogram}_{part}"));
+        let batches = after.value(&count) - before.value(&count);
+        assert!((3..1_000).contains(&batches), "{histogram}: {batches}");
+        assert!(after.samples[&sum] > before.samples[&sum], "{histogram}");
+        let all = after.value(&format!(r#"{histogram}_bucket{{le="+Inf"}}"#));
+        assert_eq!(all, after.value(&count));
+    }
+}
+
+#[tokio::test]
+async fn a_queue_shows_what_its_receivers_do() {
+    let address = free_addresses(1).remove(0);
+    let (_cluster, client) = Cluster::with_client(1, &["--metrics", &address]).await;
+    let (orders, mut settings) = (client.queue("orders"), QueueSettings::default());
+    settings.grouped = true;
+    settings.retention.max_deliveries = Some(9);
+    settings.retention.dead_letter = Some("dead".to_owned());
+    // Deliveries are counted from the level on that has topics.
+    let any = SubscriptionSettings::to_queue("any");
+    until("topics work", async || client.topic("t").subscribe(any.clone()).await.is_ok()).await;
+    orders.create(settings).await.unwrap();
+    for _ in 0..3 {
+        orders.send(NewMessage::to("orders"), SendOptions::default().in_group("g")).await.unwrap();
+    }
+    let shown = |name| Page::scrape(&address).of_queue("orders", name);
+    let lease =
+        |millis| ReceiveOptions { mode: ReceiveMode::Lease { millis }, ..Default::default() };
+    orders.pull(lease(1)).await.unwrap();
+    until("the lease has run out", async || shown("expired_leases_total") == 1).await;
+    let first = orders.pull(lease(3_600_000)).await.unwrap().remove(0);
+    orders.ack(&[first.handle]).await.unwrap();
+    assert_eq!(["blocked_groups", "is_paused"].map(shown), [0, 0]);
+    orders.pull(lease(3_600_000)).await.unwrap();
+    orders.update(|settings| settings.paused = true).await.unwrap();
+    let names = ["delivered_total", "acknowledged_total", "blocked_groups", "is_paused"];
+    assert_eq!(names.map(shown), [3, 1, 1, 1]);
+    let page = Page::scrape(&address);
+    assert_eq!(["orders", "dead"].map(|it| page.of_queue(it, "takes_dead_letters")), [0, 1]);
+}
+
+#[tokio::test]
+async fn the_oldest_message_ages_while_nothing_is_written() {
+    let address = free_addresses(1).remove(0);
+    let (_cluster, client) = Cluster::with_client(1, &["--metrics", &address]).await;
+    let age = || Page::scrape(&address).of_queue("orders", "oldest_message_age_seconds");
+    let began = Instant::now();
+    client.send(NewMessage::to("orders")).await.unwrap();
+    until("the message is a second old", async || age() >= 1).await;
+    assert!(age().cast_unsigned() <= began.elapsed().as_secs() + 1);
+    client.purge("orders").await.unwrap();
+    assert_eq!(age(), 0);
+}
+
+/// In a secured cluster, whose requests reach the engine another way, and with a gateway, which shares the observer.
+#[tokio::test]
+async fn a_receiver_counts_as_waiting_until_it_is_woken_or_leaves() {
+    let (mut cluster, addresses) = (Cluster::init(1), free_addresses(2));
+    secured::secure(&cluster);
+    cluster.start_all(&["--metrics", &addresses[0], "--http", &addresses[1]]);
+    let print = |part| secured::run_ok_as_user(&secured::pass_file(&cluster), &["pass", part]);
+    let (authority, bearer) =
+        (cluster.file("authority.pem"), format!("Authorization: Bearer {}", print("token").trim()));
+    std::fs::write(&authority, print("authority")).unwrap();
+    let url = format!("https://{}/metrics", addresses[0]);
+    let waiting = async || {
+        // Lets the receivers' tasks run.
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        let accept = "Accept: application/openmetrics-text";
+        let page = secured::curl(&["--cacert", &authority, "-H", &bearer, "-H", accept, &url]);
+        let page = Page::parse(page.strip_suffix("# EOF\n 200").expect("a whole page"));
+        ["a", "b"].map(|queue| page.of_queue(queue, "waiting_receivers"))
+    };
+    let (client, leaver) = (secured::connect(&cluster).await, secured::connect(&cluster).await);
+    for queue in ["a", "b"] {
+        client.queue(queue).create(QueueSettings::default()).await.unwrap();
+    }
+    let wait = |queue: client::Queue| {
+        tokio::spawn(async move { queue.wait(Duration::from_secs(600)).await })
+    };
+    let (_stays, _woken) = (wait(client.queue("a")), wait(client.queue("b")));
+    let leaves = wait(leaver.queue("a"));
+    until("three receivers wait", async || waiting().await == [2, 1]).await;
+    client.send(NewMessage::to("b")).await.unwrap();
+    leaves.abort();
+    drop(leaver);
+    until("one receiver waits", async || waiting().await == [1, 0]).await;
 }
 
 #[tokio::test]
@@ -149,8 +263,12 @@ fn accepting_plain_text_selects_the_prometheus_format_with_help_for_every_sample
             ["#", "HELP", name, ..] => _ = described.insert(name, ""),
             ["#", "TYPE", name, kind] => *described.get_mut(name).unwrap() = kind,
             [sample, _] => {
-                let name = sample.split('{').next().unwrap();
-                let expected = if name.ends_with("_total") { "counter" } else { "gauge" };
+                let name = family(sample);
+                let expected = match name {
+                    _ if name.ends_with("_total") => "counter",
+                    _ if name.ends_with("_duration_seconds") => "histogram",
+                    _ => "gauge",
+                };
                 assert_eq!(described.get(name), Some(&expected), "{name}");
                 samples += 1;
             }

@@ -47,6 +47,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             // The client then picks another node from the members that it knows.
             return self.respond(token, Response::Rejected(Rejection::ShuttingDown));
         }
+        if let Request::Watch { query, .. } = &asked {
+            self.service.on_watch(token, query);
+        }
         self.audit(connection, &AuditEvent::Request(&asked));
         let who = self.clients.principal(connection);
         if who == Who::Anybody && self.dialling.security.is_none() {

@@ -70,8 +70,9 @@ fn the_page_of_errors_is_current() {
 /// A node omits metrics that have no value yet, so the full list is read from the source code.
 #[tokio::test]
 async fn the_page_of_metrics_is_current_and_has_all_that_a_node_shows() {
-    let code = source("node/server/src/metrics.rs");
-    let rows = code.split("mod tests").next().unwrap().split("(\"posthaste_").skip(1).map(|row| {
+    let code = ["sample", "queues"].map(|it| source(&format!("node/server/src/metrics/{it}.rs")));
+    let code = code.concat();
+    let rows = code.split("(\"posthaste_").skip(1).map(|row| {
         let texts: Vec<&str> = row.split('"').collect();
         [format!("`posthaste_{}`", texts[0]), texts[2].to_owned()]
     });
@@ -79,8 +80,9 @@ async fn the_page_of_metrics_is_current_and_has_all_that_a_node_shows() {
     rows.sort();
     let page = "# Metrics\n\n\
         A node that was started with `--metrics` shows these at `/metrics`, and leaves out those whose values it does not know.\n\
-        Names that end in `_total` are counters, and all others are gauges. Those of a queue have the label `queue`, those of a\n\
-        pool `pool`, and refused connections `reason`. [Monitoring](../guide/monitoring.md) says what to alert on.\n"
+        Names that end in `_total` are counters, those in `_duration_seconds` are histograms, and all others are gauges. Those of a\n\
+        queue have the label `queue`, those of a topic `topic`, those of a pool `pool`, and refused connections `reason`.\n\
+        [Monitoring](../guide/monitoring.md) has the alerts and the dashboard.\n"
         .to_owned()
         + &table(["metric", "meaning"], rows);
     check("metrics", &page);
@@ -94,5 +96,9 @@ async fn the_page_of_metrics_is_current_and_has_all_that_a_node_shows() {
     let names = shown.lines().filter(|line| line.starts_with("posthaste_"));
     let names = Vec::from_iter(names.filter_map(|line| line.split([' ', '{']).next()));
     assert!(names.contains(&"posthaste_queue_sent_total"), "{shown}");
-    names.iter().for_each(|name| assert!(page.contains(&format!("`{name}`")), "{name}"));
+    for name in names {
+        let of_histogram = ["_bucket", "_sum", "_count"].map(|part| name.strip_suffix(part));
+        let name = of_histogram.into_iter().flatten().next().unwrap_or(name);
+        assert!(page.contains(&format!("`{name}`")), "{name}");
+    }
 }

@@ -1,0 +1,122 @@
+//! The metrics of queues and topics: their values in one scrape, their names and their help texts.
+
+use super::encoding::{Metric, encode_labelled};
+use super::watches::Watches;
+use engine::queue::{Queues, Summary, TopicInfo};
+use engine::replica::Replica;
+use engine::time::Now;
+use prometheus_client::encoding::DescriptorEncoder;
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// Only this many queues, and as many topics, the first by name, get their own metrics: a scraper stores each series for weeks.
+const QUEUES_MAX: usize = 1_000;
+/// A scrape runs on the node's loop, and so looks for the fullest queues among at most this many subscriptions.
+const SUBSCRIPTIONS_SEARCHED_MAX: u64 = 20_000;
+
+/// The queues and topics in one scrape.
+#[derive(Debug)]
+pub(super) struct QueuesSample {
+    pub(super) message_count: u64,
+    pub(super) queue_count: u64,
+    pub(super) topic_count: u64,
+    queues: Vec<(String, [Metric; QUEUE_METRICS])>,
+    /// Each topic with the number of messages in its fullest queue.
+    topics: Vec<(TopicInfo, Option<u64>)>,
+}
+
+const QUEUE_METRICS: usize = 17;
+
+/// What a scrape knows of a queue besides its [`Summary`].
+struct QueueDetails {
+    state_bytes: u64,
+    share_bytes: Option<u64>,
+    oldest_age_millis: u64,
+    waiting_receivers: u64,
+    takes_dead_letters: bool,
+}
+
+impl QueuesSample {
+    pub(super) fn of(now: Now, replica: &Replica<Queues>, watches: &Watches) -> Self {
+        let (machine, now_millis) = (replica.machine(), utc_millis(now, replica));
+        let summaries = Vec::from_iter(machine.summaries(None).take(QUEUES_MAX));
+        let dead_letter_queues: BTreeSet<&str> =
+            summaries.iter().filter_map(|it| it.retention.dead_letter.as_deref()).collect();
+        let queues = summaries.iter().map(|queue| {
+            let (state_bytes, share_bytes) = machine.state_bytes_of(queue.name).unwrap_or_default();
+            let oldest_millis = queue.oldest.map(|stamp| replica.timeline().utc(stamp).millis());
+            let details = QueueDetails {
+                state_bytes,
+                share_bytes,
+                oldest_age_millis: oldest_millis.map_or(0, |then| now_millis.saturating_sub(then)),
+                waiting_receivers: watches.count(queue.name),
+                takes_dead_letters: dead_letter_queues.contains(queue.name),
+            };
+            (queue.name.to_owned(), queue_metrics(queue, &details))
+        });
+        let mut searched = 0;
+        let topics = machine.topics(None).take(QUEUES_MAX).map(|topic| {
+            searched += topic.subscriptions;
+            let fullest = (searched <= SUBSCRIPTIONS_SEARCHED_MAX)
+                .then(|| machine.fullest_queue_len(&topic.name));
+            (topic, fullest)
+        });
+        Self {
+            message_count: machine.message_count(),
+            queue_count: machine.queue_count(),
+            topic_count: machine.topic_count(),
+            queues: queues.collect(),
+            topics: topics.collect(),
+        }
+    }
+
+    pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let queues = self.queues.iter().map(|(name, metrics)| (name, *metrics));
+        encode_labelled(encoder, "queue", queues)?;
+        let topics = self.topics.iter().map(|topic| (&topic.0.name, topic_metrics(topic)));
+        encode_labelled(encoder, "topic", topics)
+    }
+}
+
+/// The time up to which ages count. The last stamp alone would not do: an idle cluster seldom writes an entry.
+fn utc_millis(now: Now, replica: &Replica<Queues>) -> u64 {
+    let time = replica.cluster_time(now).map_or(now.wall, |time| time.claim.middle());
+    time.as_millis().max(replica.timeline().utc(replica.raft().last_stamp()).millis())
+}
+
+#[rustfmt::skip] // A table: a metric a line.
+fn queue_metrics(queue: &Summary<'_>, details: &QueueDetails) -> [Metric; QUEUE_METRICS] {
+    [
+        ("posthaste_queue_available_messages", "messages that a receive would get now", Some(queue.available)),
+        ("posthaste_queue_available_bytes", "bytes of the messages that a receive would get now", Some(queue.bytes)),
+        ("posthaste_queue_leased_messages", "messages under a lease", Some(queue.leased)),
+        ("posthaste_queue_delayed_messages", "messages that a send or a nack put off", Some(queue.delayed)),
+        ("posthaste_queue_sent_total", "messages that ever came to the queue, dead letters too", Some(queue.sent_total)),
+        ("posthaste_queue_dropped_total", "messages that were dropped because the queue exceeded its limits", Some(queue.dropped_total)),
+        ("posthaste_queue_dead_lettered_total", "messages that went on to a dead-letter queue", Some(queue.dead_lettered_total)),
+        ("posthaste_queue_delivered_total", "deliveries to receivers, repeated ones too", Some(queue.delivered_total)),
+        ("posthaste_queue_acknowledged_total", "messages that were acknowledged, or taken without a lease", Some(queue.acknowledged_total)),
+        ("posthaste_queue_expired_leases_total", "leases that ran out before they were settled", Some(queue.expired_leases_total)),
+        ("posthaste_queue_oldest_message_age_seconds", "since the oldest available message came to the queue; 0 if there is none", Some(details.oldest_age_millis / 1_000)),
+        ("posthaste_queue_waiting_receivers", "on the leader: receivers that wait for a message; one user's long polls over HTTP count as one for each node", Some(details.waiting_receivers)),
+        ("posthaste_queue_blocked_groups", "groups that deliver nothing because their first message is leased or delayed", Some(queue.blocked_groups)),
+        ("posthaste_queue_is_paused", "1 if deliveries are paused", Some(queue.paused.into())),
+        ("posthaste_queue_takes_dead_letters", "1 if it is the dead-letter queue of a queue that has metrics", Some(details.takes_dead_letters.into())),
+        ("posthaste_queue_state_bytes", "what the queue's messages, keys and settings count in the bytes of state", Some(details.state_bytes)),
+        ("posthaste_queue_share_bytes", "with this many bytes of state the queue refuses sends", details.share_bytes),
+    ]
+}
+
+#[rustfmt::skip] // As above.
+fn topic_metrics((topic, fullest): &(TopicInfo, Option<u64>)) -> [Metric; 8] {
+    [
+        ("posthaste_topic_subscriptions", "subscriptions of the topic", Some(topic.subscriptions)),
+        ("posthaste_topic_replaying_subscriptions", "subscriptions that are replaying", Some(topic.replaying)),
+        ("posthaste_topic_published_total", "messages that were ever published to the topic", Some(topic.published_total)),
+        ("posthaste_topic_copies_total", "copies that its subscriptions ever made", Some(topic.copies_total)),
+        ("posthaste_topic_missed_total", "copies that had no queue to go to, or were dropped before a replay came to them", Some(topic.missed_total)),
+        ("posthaste_topic_retained_messages", "messages that the topic retains for replay", Some(topic.retained)),
+        ("posthaste_topic_retained_bytes", "bytes of the messages that it retains", Some(topic.retained_bytes)),
+        ("posthaste_topic_fullest_queue_messages", "messages in the subscribed queue that holds most", *fullest),
+    ]
+}

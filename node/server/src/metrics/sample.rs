@@ -1,0 +1,226 @@
+//! The values of one scrape, and the names and help texts of the node's own metrics.
+//!
+//! Next: `queues` for the metrics of queues and topics, `engine::api` for what is counted.
+
+use super::encoding::{Metric, describe, write_value};
+use super::histogram::Histogram;
+use super::queues::QueuesSample;
+use super::recorder::Recorder;
+use crate::security::{Security, SecurityCountsSnapshot};
+use engine::api::DamageStats;
+use engine::divergence::StateChecks;
+use engine::engine::{RoleName, Status};
+use engine::queue::Queues;
+use engine::raft::TimeoutStatus;
+use engine::replica::Replica;
+use engine::state_machine::StateMachine;
+use engine::time::{Micros, Now};
+use engine::timekeeping::ClusterTime;
+use engine::usage::{Pool, PoolUse, Usage};
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use std::fmt;
+
+/// The name and help text of the metric of refused connections.
+#[rustfmt::skip] // As the tables below.
+const REFUSED_CONNECTIONS: (&str, &str) = ("posthaste_refused_connections_total", "connections of callers that may not come in");
+#[rustfmt::skip] // As the tables below.
+const BUILD_INFO: (&str, &str) = ("posthaste_build_info", "always 1; its label is the version of the node's program");
+
+/// The values of one scrape.
+#[derive(Debug)]
+pub struct Sample {
+    status: Status,
+    wear: DamageStats,
+    checks: StateChecks,
+    segments: u64,
+    log_bytes: u64,
+    flushes: u64,
+    fsyncs: Histogram,
+    commits: Histogram,
+    uptime: Micros,
+    level: u16,
+    timeout: TimeoutStatus,
+    clocks: [ClockMetric; 10],
+    /// `None` for another state machine.
+    queues: Option<QueuesSample>,
+    usage: Usage,
+    /// The resident memory of the process; read outside the node's thread.
+    resident_bytes: Option<u64>,
+    /// The counts of refused connections and denied calls; `None` in an unsecured cluster.
+    turned_away: Option<SecurityCountsSnapshot>,
+    /// Seconds until the operator-supplied certificate expires.
+    certificate_seconds: Option<u64>,
+}
+
+/// A metric's name, its help text, and its value if the node knows it.
+type ClockMetric = (&'static str, &'static str, Option<i64>);
+
+impl Sample {
+    /// The metrics that a node of any state machine has.
+    #[must_use]
+    pub fn of(
+        now: Now,
+        replica: &Replica<impl StateMachine>,
+        recorder: &Recorder,
+        security: Option<&Security>,
+    ) -> Self {
+        let (segments, log_bytes) = replica.store_size();
+        Self {
+            status: replica.status(),
+            wear: replica.wear(),
+            checks: replica.state_checks(),
+            segments,
+            log_bytes,
+            flushes: recorder.flushes,
+            fsyncs: recorder.fsyncs,
+            commits: recorder.commits,
+            uptime: now.monotonic,
+            level: replica.agreement().level,
+            timeout: replica.raft().timeout_status(),
+            clocks: clock_metrics(now, replica),
+            queues: None,
+            usage: replica.usage(),
+            resident_bytes: None,
+            turned_away: security.map(|security| security.counters().read()),
+            certificate_seconds: security
+                .and_then(Security::certificate_ends_at)
+                .map(|end| end.saturating_sub(now.wall.as_millis() / 1_000)),
+        }
+    }
+
+    /// Adds the metrics of the queues and topics.
+    #[must_use]
+    pub fn with_queues(self, now: Now, replica: &Replica<Queues>, recorder: &Recorder) -> Self {
+        Self { queues: Some(QueuesSample::of(now, replica, &recorder.watches)), ..self }
+    }
+
+    #[cfg(not(feature = "sim"))]
+    pub(super) fn with_resident_bytes(self) -> Self {
+        let resident_bytes = crate::memory::resident_memory_bytes(&crate::memory::SystemMemory);
+        Self { resident_bytes, ..self }
+    }
+
+    #[rustfmt::skip] // A table: a metric a line.
+    fn node_metrics(&self) -> Vec<Metric> {
+        let Self { status, wear, .. } = self;
+        let (room, queues) = (&status.room, self.queues.as_ref());
+        let memory = self.usage.memory.iter().find(|(node, _)| *node == status.node).map(|(_, bytes)| *bytes);
+        vec![
+            ("posthaste_uptime_seconds", "since the process started", Some(self.uptime.as_millis() / 1_000)),
+            ("posthaste_is_leader", "1 if the node leads", Some((status.role == RoleName::Leader).into())),
+            ("posthaste_has_leader", "1 if the node knows who leads", Some(status.leader.is_some().into())),
+            ("posthaste_is_fit", "1 if the node keeps up and lacks nothing, so that it may lead", Some(status.is_fit.into())),
+            ("posthaste_is_removed", "1 if the node was removed from the cluster", Some(status.is_removed.into())),
+            ("posthaste_level", "the level on which the cluster's members have agreed; see upgrades in the manual", Some(self.level.into())),
+            ("posthaste_term", "the node's Raft term, which rises with every election", Some(status.term.0)),
+            ("posthaste_elections_total", "elections of the cluster that the node has heard of: its term", Some(status.term.0)),
+            ("posthaste_election_timeout_microseconds", "the shortest election timeout in force", Some(self.timeout.election_timeout.0)),
+            ("posthaste_round_trip_microseconds", "the round trip to the farthest voter", self.timeout.farthest().map(|(_, round_trip)| round_trip.0)),
+            ("posthaste_flushes_total", "writes that the disk was to make durable, each of many messages if many came", Some(self.flushes)),
+            ("posthaste_last_index", "last entry in the log", Some(status.last_index.0)),
+            ("posthaste_durable_index", "last entry that is durable on the node", Some(status.durable_index.0)),
+            ("posthaste_commit_index", "last entry that the node knows to be committed", Some(status.commit_index.0)),
+            ("posthaste_applied_index", "last entry that the node's queues have taken in", Some(status.applied_index.0)),
+            ("posthaste_snapshot_index", "last entry in the newest snapshot", Some(status.snapshot_index.0)),
+            ("posthaste_confirmed_index", "last entry after which the node's state was that of a majority; 0 before the first comparison", Some(self.checks.confirmed_at.0)),
+            ("posthaste_diverged_members", "members whose state differs from that of a majority", Some(self.checks.diverged.len() as u64)),
+            ("posthaste_is_state_disputed", "1 if the states of the voters differ, and no majority has the same", Some(self.checks.disputed_at.is_some().into())),
+            ("posthaste_messages", "messages that wait or are leased, over all queues, and those that topics retain", queues.map(|it| it.message_count)),
+            ("posthaste_queues", "queues that there are", queues.map(|it| it.queue_count)),
+            ("posthaste_topics", "topics that there are", queues.map(|it| it.topic_count)),
+            ("posthaste_sessions", "open sessions of clients", Some(status.sessions as u64)),
+            ("posthaste_waiting_requests", "requests that wait for their answer", Some(status.waiting_requests as u64)),
+            ("posthaste_segments", "segment files", Some(self.segments)),
+            ("posthaste_log_bytes", "bytes in the segment files", Some(self.log_bytes)),
+            ("posthaste_damaged_total", "places that were found damaged, by the start and since", Some(wear.damaged_at_start + wear.damaged_since)),
+            ("posthaste_repaired_entries_total", "entries that the node lacked, because of damage or behind a snapshot, and has again", Some(wear.repaired)),
+            ("posthaste_torn_bytes_total", "what the start cut off of an unfinished write: no damage", Some(wear.torn_bytes)),
+            ("posthaste_missing_entries", "entries that the node lacks and gets from the others", Some(status.missing)),
+            ("posthaste_lost_entries", "entries with messages that no node has any more", Some(status.lost)),
+            ("posthaste_free_bytes", "bytes that the node may still write", room.free_bytes),
+            ("posthaste_reserve_bytes", "with fewer free bytes than this the node is short of space", Some(room.reserve_bytes)),
+            ("posthaste_is_short_of_space", "1 if the node is short of disk space", Some(room.is_short.into())),
+            ("posthaste_memory_bytes", "memory that the node may use", memory),
+            ("posthaste_resident_bytes", "memory that the node's process has now", self.resident_bytes),
+            ("posthaste_is_full", "1 if the cluster refuses sends because its state is at its bound", self.usage.pool(Pool::State).map(|it| it.is_full().into())),
+            ("posthaste_is_open", "1 if whoever reaches the node may read and delete everything", Some(self.turned_away.is_none().into())),
+            ("posthaste_certificate_seconds_left", "until the certificate of tls_certificate ends", self.certificate_seconds),
+            ("posthaste_denied_calls_total", "what users asked for and may not have", self.turned_away.as_ref().map(|it| it.denied)),
+            ("posthaste_unidentified_clients", "clients that are connected and have shown no pass; they are sent away when one is required", self.turned_away.as_ref().map(|it| it.strangers)),
+            ("posthaste_is_refusing_sends", "1 if the cluster refuses sends for want of disk space", Some(room.shortage.is_some().into())),
+        ]
+    }
+
+    #[rustfmt::skip] // As above.
+    fn histograms(&self) -> [(&'static str, &'static str, &Histogram); 2] {
+        [
+            ("posthaste_commit_duration_seconds", "on the leader: from appending a batch of commands until a majority has it on disk", &self.commits),
+            ("posthaste_fsync_duration_seconds", "from handing a batch of writes to the disk until the node learns that they are durable", &self.fsyncs),
+        ]
+    }
+}
+
+#[rustfmt::skip] // As above.
+fn clock_metrics(now: Now, replica: &Replica<impl StateMachine>) -> [ClockMetric; 10] {
+    let (cluster, report) = (replica.cluster_time(now), replica.time_report(now));
+    let micros = |time: Micros| time.0.cast_signed();
+    let offset = |time: ClusterTime| micros(report.wall.middle()) - micros(time.claim.middle());
+    let stamps = replica.time_status(now).stamps.within_millis;
+    let log = replica.timeline_status(now);
+    let held_millis = log.timeline.hold().map_or(0, |leap| leap.millis());
+    let faulty = log.server_faults.iter().flatten().count();
+    [
+        ("posthaste_is_holding_back_drops", "1 while drops for age and the end of unused queues are held back after a leap of time", Some(log.timeline.hold().is_some().into())),
+        ("posthaste_held_leap_seconds", "how far log time has leapt, while drops are held back for that", Some((held_millis / 1_000).cast_signed())),
+        ("posthaste_log_time_ahead_microseconds", "on the leader: how far stamps are ahead of the cluster's time, behind if negative; 0 within a second", log.log_ahead_micros),
+        ("posthaste_is_time_disputed", "1 if the clocks of all nodes contradict the only time server", Some(log.lone_server_ahead_micros.is_some().into())),
+        ("posthaste_time_servers_faulty", "time servers that deny access, are not synchronised or serve a wrong clock of their own", i64::try_from(faulty).ok()),
+        ("posthaste_clock_offset_microseconds", "how far the node's wall clock is ahead of the cluster's time; behind if negative", cluster.map(offset)),
+        ("posthaste_clock_error_microseconds", "how far the cluster's time may be off", cluster.map(|time| micros(time.claim.error()))),
+        ("posthaste_clock_drift_ppm", "by how much true time passes faster than the node's own clock measures", report.drift_ppb.map(|ppb| i64::from(ppb / 1_000))),
+        ("posthaste_time_servers_answering", "time servers that answer the node", Some(report.servers_answering.into())),
+        ("posthaste_stamp_error_microseconds", "how far the stamps of the latest messages may be off", stamps.map(|millis| i64::from(millis) * 1_000)),
+    ]
+}
+
+impl Collector for Sample {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        for (name, meaning, value) in self.node_metrics() {
+            let (mut metric, kind) = describe(&mut encoder, name, meaning)?;
+            value.map_or(Ok(()), |value| write_value(&mut metric, kind, value))?;
+        }
+        for (name, meaning, value) in &self.clocks {
+            let (mut metric, _) = describe(&mut encoder, name, meaning)?;
+            value.map_or(Ok(()), |value| metric.encode_gauge(&value))?;
+        }
+        for (name, meaning, histogram) in self.histograms() {
+            histogram.encode(&mut encoder, name, meaning)?;
+        }
+        let (name, meaning) = BUILD_INFO;
+        let (mut metric, kind) = describe(&mut encoder, name, meaning)?;
+        let version = [("version", env!("CARGO_PKG_VERSION"))];
+        write_value(&mut metric.encode_family(&version)?, kind, 1)?;
+        if let Some(SecurityCountsSnapshot { refused, .. }) = &self.turned_away {
+            let (name, meaning) = REFUSED_CONNECTIONS;
+            let (mut metric, kind) = describe(&mut encoder, name, meaning)?;
+            for (reason, count) in refused {
+                write_value(&mut metric.encode_family(&[("reason", *reason)])?, kind, *count)?;
+            }
+        }
+        type PoolMetricGetter = fn(&PoolUse) -> u64;
+        let of_pools: [(_, _, PoolMetricGetter); 2] = [
+            ("posthaste_pool_used", "how much of a bounded pool is in use", |it| it.used),
+            ("posthaste_pool_max", "the pool's bound, in the same unit", |it| it.max),
+        ];
+        for (name, meaning, value) in of_pools {
+            let (mut metric, kind) = describe(&mut encoder, name, meaning)?;
+            // Skip unlimited values: below protocol level 8, the size of the state has no limit.
+            for pool in self.usage.pools.iter().filter(|it| value(it) != u64::MAX) {
+                let label = [("pool", pool.pool.name())];
+                write_value(&mut metric.encode_family(&label)?, kind, value(pool))?;
+            }
+        }
+        self.queues.iter().try_for_each(|queues| queues.encode(&mut encoder))
+    }
+}
