@@ -2,7 +2,7 @@
 
 use crate::membership::change;
 use crate::secured;
-use crate::support::{Cluster, TEST_TIMEOUT, assert_contains, free_addresses, until};
+use crate::support::{Cluster, KillOnDrop, TEST_TIMEOUT, assert_contains, free_addresses, until};
 use client::{NewMessage, QueueSettings, ReceiveOptions, SendOptions, SubscriptionSettings};
 use engine::ids::NodeId;
 use engine::queue::ReceiveMode;
@@ -10,6 +10,7 @@ use engine::raft::Step;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// The head and body of the response to `GET path`.
@@ -196,7 +197,7 @@ async fn a_receiver_counts_as_waiting_until_it_is_woken_or_leaves() {
         let page = Page::parse(page.strip_suffix("# EOF\n 200").expect("a whole page"));
         ["a", "b"].map(|queue| page.of_queue(queue, "waiting_receivers"))
     };
-    let (client, leaver) = (secured::connect(&cluster).await, secured::connect(&cluster).await);
+    let client = secured::connect(&cluster).await;
     for queue in ["a", "b"] {
         client.queue(queue).create(QueueSettings::default()).await.unwrap();
     }
@@ -204,10 +205,11 @@ async fn a_receiver_counts_as_waiting_until_it_is_woken_or_leaves() {
         tokio::spawn(async move { queue.wait(Duration::from_secs(600)).await })
     };
     let (_stays, _woken) = (wait(client.queue("a")), wait(client.queue("b")));
-    let leaves = wait(leaver.queue("a"));
+    let mut receive = Command::new(env!("CARGO_BIN_EXE_posthaste"));
+    receive.args(["--pass", &secured::pass_file(&cluster), "receive", "a", "--wait", "10m"]);
+    let leaver = KillOnDrop(receive.env_remove("POSTHASTE_NODES").spawn().unwrap());
     until("three receivers wait", async || waiting().await == [2, 1]).await;
     client.send(NewMessage::to("b")).await.unwrap();
-    leaves.abort();
     drop(leaver);
     until("one receiver waits", async || waiting().await == [1, 0]).await;
 }
