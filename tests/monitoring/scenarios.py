@@ -3,7 +3,7 @@
 import json
 
 from faults import MARK, damage_log, damage_memory, slow_disk, wrong_clock
-from nodes import Cluster, free_address, run
+from nodes import TIMEOUT_SECONDS, Cluster, free_address, run
 from recording import Recording
 
 # Each takes a directory, and returns the alerts that promtool has seen fire. The slowest come first.
@@ -89,7 +89,7 @@ def a_bit_flips_in_the_memory_of_a_node(cluster, recording):
     cluster.wait_for(follower, "applied_index", lambda index: index >= applied)
     damage_memory(cluster.processes[follower])
     cluster.wait_for(leader, "diverged_members")
-    cluster.processes[follower].wait()
+    cluster.processes[follower].wait(TIMEOUT_SECONDS)
     recording.minutes(4)
     recording.expect("StatesDiffer", "NodeDown")
 
@@ -151,10 +151,21 @@ def one_node_dies_and_then_a_second(cluster, recording):
 def a_node_listens_at_the_wrong_address(cluster, recording):
     begin(cluster, recording)
     follower = cluster.followers()[0]
-    # The node's queues stay as they are now, and must raise nothing.
-    cluster.send("orders")
     cluster.kill(follower)
     cluster.start(follower, f"--listen={free_address()}")
+    recording.minutes(4, lambda: work(cluster))
+    recording.expect("NodeCutOff")
+
+
+@scenario(nodes=3)
+def a_removed_node_is_left_running(cluster, recording):
+    begin(cluster, recording)
+    follower = cluster.followers()[0]
+    # The node goes on showing this message, which nobody takes from its copy of the queue.
+    cluster.send("orders")
+    cluster.wait_for(follower, 'queue_available_messages{queue="orders"}')
+    cluster.posthaste("members", "remove", str(follower))
+    cluster.wait_for(follower, "has_leader", lambda has_leader: not has_leader)
     recording.minutes(10, lambda: work(cluster))
     recording.expect("NodeCutOff")
 
