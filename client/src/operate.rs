@@ -17,7 +17,7 @@ use engine::raft::TimeoutStatus;
 use engine::time::Micros;
 use engine::timekeeping::{TimeRequest, TimeStatus, TimelineStatus};
 use engine::usage::Usage;
-use engine::wire::operator::{AdminRequest, AdminResponse, Holder};
+use engine::wire::operator::{AdminRequest, AdminResponse, Holder, Receivers};
 use std::fmt::Debug;
 use std::time::Duration;
 use thiserror::Error;
@@ -140,6 +140,18 @@ impl Client {
     ) -> Result<Vec<Option<Holder>>, OperateError> {
         match self.admin_query(AdminRequest::Holders(tokens.to_vec()), None).await? {
             AdminResponse::Holders(holders) if holders.len() == tokens.len() => Ok(holders),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
+    /// The connections that wait for a queue's messages or hold leases on them. Needs the right to observe.
+    ///
+    /// # Errors
+    /// See [`CallError`]. Also, the leader's release may be too old.
+    #[doc(hidden)]
+    pub async fn receivers(&self, queue: &str) -> Result<Receivers, OperateError> {
+        match self.admin_query(AdminRequest::Receivers(queue.to_owned()), None).await? {
+            AdminResponse::Receivers(receivers) => Ok(receivers),
             other => Err(OperateError::unexpected(&other)),
         }
     }

@@ -670,6 +670,12 @@ impl<S: StateMachine> Replica<S> {
         self.engine.machine()
     }
 
+    /// The requests that wait on this key of the state machine, oldest first.
+    #[doc(hidden)]
+    pub fn watchers(&self, key: u64) -> impl Iterator<Item = Token> {
+        self.engine.watchers(key)
+    }
+
     /// The number of segment files, and their total size in bytes.
     #[must_use]
     pub fn store_size(&self) -> (u64, u64) {

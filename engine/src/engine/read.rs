@@ -227,6 +227,10 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
+    pub(crate) fn watchers(&self, key: u64) -> impl Iterator<Item = Token> {
+        self.reads.watchers.get(&key).into_iter().flatten().copied()
+    }
+
     /// Whether another turn could answer a query at once.
     pub(super) fn can_answer_more_queries(&self) -> bool {
         self.is_between_entries()

@@ -21,6 +21,7 @@
 
 mod compat;
 mod features;
+mod leased;
 mod machine;
 mod protocol;
 #[cfg(test)]
@@ -42,6 +43,8 @@ pub use compat::reorder::{
     reorder_buffer_list_cursor,
 };
 pub use compat::v1::{Command, Query, Reply};
+#[doc(hidden)]
+pub use leased::QueueLeases;
 pub use machine::Queues;
 pub use protocol::inquiry::Inquiry;
 pub use protocol::invalid::{BadValue, Invalid};

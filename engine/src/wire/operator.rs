@@ -53,6 +53,8 @@ pub const PROTOCOL_USAGE: u16 = 8;
 pub const PROTOCOL_WITH_TIME_JUMPS: u16 = 8;
 /// The first protocol version with the request for the results of comparing states.
 pub const PROTOCOL_WITH_STATE_CHECKS: u16 = 8;
+/// The first protocol version with the request for a queue's receivers.
+pub const PROTOCOL_WITH_RECEIVERS: u16 = 8;
 
 const ADMIN_REQUEST_TAG: u8 = 2;
 const ADMIN_RESPONSE_TAG: u8 = 4;
@@ -113,6 +115,8 @@ pub enum AdminRequest {
     Timeline,
     /// What the node knows from comparing states; any node answers. Since protocol [`PROTOCOL_WITH_STATE_CHECKS`].
     StateChecks,
+    /// The receivers of this queue; sent to the leader. Since protocol [`PROTOCOL_WITH_RECEIVERS`].
+    Receivers(String),
 }
 
 impl AdminRequest {
@@ -135,6 +139,7 @@ impl AdminRequest {
             Self::Unwatch { .. } => PROTOCOL_WITH_UNWATCH,
             Self::Timeout => PROTOCOL_WITH_TIMEOUT_QUERY,
             Self::StateChecks => PROTOCOL_WITH_STATE_CHECKS,
+            Self::Receivers(_) => PROTOCOL_WITH_RECEIVERS,
         }
     }
 }
@@ -182,6 +187,8 @@ pub enum AdminResponse {
     Timeline(Box<TimelineStatus>),
     /// What the node knows from comparing states.
     StateChecks(StateChecks),
+    /// The receivers of a queue.
+    Receivers(Receivers),
 }
 
 /// The client that received a message and so holds its lease.
@@ -192,6 +199,30 @@ pub struct Holder {
     /// The remote address of the client's connection. For SQS and HTTP clients it is that of the node that relayed the
     /// receive.
     pub address: String,
+}
+
+/// The connections that wait for a queue's messages or hold leases on them.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct Receivers {
+    /// The first 100, by address.
+    pub listed: Vec<(Holder, Receiver)>,
+    /// How many were found.
+    pub total: u64,
+    /// The leased messages whose receiver the leader does not know, or did not look up.
+    pub leased_by_unknown: u64,
+}
+
+/// What one connection does with a queue.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct Receiver {
+    /// Its calls that wait for a message.
+    pub waiting: u64,
+    /// The messages that it has leased.
+    pub leased: u64,
+    /// When the first of these leases ends, in log time.
+    pub first_expiry: Option<Hlc>,
 }
 
 /// Appends an [`AdminRequest`] with the client's number for it.

@@ -21,6 +21,7 @@ mod links;
 mod memory;
 mod opener;
 mod place;
+mod receivers;
 mod stop;
 mod time;
 

@@ -12,7 +12,7 @@ use engine::engine::Status;
 use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::queue::{
-    Action, Command, LeaseRef, Operation, Queues, Reply, TopicAction, TopicOperation,
+    Action, Command, LeaseRef, Operation, QueueLeases, Queues, Reply, TopicAction, TopicOperation,
 };
 use engine::replica::{Effect, Input, Replica};
 use engine::state_machine::StateMachine;
@@ -51,6 +51,11 @@ pub(crate) trait Service: Send + 'static {
 
     /// The timestamp of the log entry of a leased or delayed message.
     fn leased_or_delayed_timestamp(_machine: &Self::Machine, _position: Position) -> Option<Hlc> {
+        None
+    }
+
+    /// The leases of a queue; `None` for custom state machines.
+    fn leases_of(_machine: &Self::Machine, _queue: &str) -> Option<QueueLeases> {
         None
     }
 
@@ -103,6 +108,10 @@ impl Service for QueueService {
 
     fn leased_or_delayed_timestamp(machine: &Queues, position: Position) -> Option<Hlc> {
         machine.stamp_of_held(position)
+    }
+
+    fn leases_of(machine: &Queues, queue: &str) -> Option<QueueLeases> {
+        Some(machine.leases_of(queue))
     }
 
     fn last_lease(reply: &Reply) -> Option<LeaseRef> {

@@ -244,6 +244,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             }
             AdminRequest::Security
             | AdminRequest::Holders(_)
+            | AdminRequest::Receivers(_)
             | AdminRequest::Timeout
             | AdminRequest::StateChecks
             | AdminRequest::Usage => self.replica.check(who, User::check_observe),

@@ -83,6 +83,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             | AdminRequest::Me
             | AdminRequest::Stamps(_)
             | AdminRequest::Holders(_)
+            | AdminRequest::Receivers(_)
                 if !self.replica.raft().is_leader() =>
             {
                 let leader = self.replica.raft().leader();
@@ -100,6 +101,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 let tokens = tokens.iter().take(limits::MESSAGES_PER_RECEIVE_MAX);
                 AdminResponse::Holders(tokens.map(|token| self.holder(*token)).collect())
             }
+            AdminRequest::Receivers(queue) => AdminResponse::Receivers(self.receivers(queue)),
             // Cancelling a watch has no response.
             AdminRequest::Unwatch { request } => {
                 let forgotten = self.clients.forget(connection, *request);

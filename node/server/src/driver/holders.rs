@@ -63,6 +63,10 @@ impl Holders {
         }
     }
 
+    pub(super) fn client_of(&self, token: LeaseToken) -> Option<(Who, SocketAddr)> {
+        self.find(token).map(|it| (it.who, it.address))
+    }
+
     fn find(&self, token: LeaseToken) -> Option<&LeaseHolderRecord> {
         let mut lists = [&self.recent, &self.lasting].into_iter();
         lists.find_map(|list| list.get(list.binary_search_by_key(&token, |it| it.last.token).ok()?))
