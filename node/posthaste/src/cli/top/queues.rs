@@ -14,7 +14,7 @@ use ratatui::widgets::{Paragraph, Row, Table, Wrap};
 use serde_json::Value;
 
 const TITLES: [&str; SORTS.len()] =
-    ["QUEUE", "WAITING", "HELD", "DELAYED", "OLDEST", "DEAD", "IN/s", "OUT/s"];
+    ["QUEUE", "AVAILABLE", "LEASED", "DELAYED", "OLDEST", "DEAD", "IN/s", "OUT/s"];
 
 pub(super) fn draw_queue_list(frame: &mut Frame<'_>, view: &mut View, area: Rect) {
     view.request_page_at_cursor(area.height.saturating_sub(2).into());
@@ -79,19 +79,21 @@ fn table(rows: Vec<Row<'static>>, View { wanted, .. }: &View, area: Rect) -> Tab
     let mut titles = TITLES.map(str::to_owned);
     titles[wanted.sort].push(if (wanted.sort == 0) == wanted.reverse { '↓' } else { '↑' });
     let flow = sparkline_width(area) + 6;
-    let widths = [Fill(1)].into_iter().chain([8, 5, 8, 7, 5, flow, flow].map(Length));
+    let widths = [Fill(1)].into_iter().chain([10, 7, 8, 7, 5, flow, flow].map(Length));
     Table::new(rows, widths).header(right_aligned_row(titles.into_iter()).reversed())
 }
 
 fn row(name: String, it: &QueueStats, view: &View, area: Rect) -> Row<'static> {
     let (top, width) = (peak(&it.curve_in).max(peak(&it.curve_out)), sparkline_width(area).into());
+    // The sum of all queues has no name.
+    let has_dead_letter_queue = it.dead_letter.is_some() || it.queue.is_empty();
     let cells = [
         name,
         count(it.available),
         count(it.leased),
         count(it.delayed),
         it.oldest_millis.map_or("-".to_owned(), |oldest| age(view.state.now_millis, oldest)),
-        count(it.dead_letters),
+        if has_dead_letter_queue { count(it.dead_letters) } else { "-".to_owned() },
         format!("{}{:>6}", sparkline(&it.curve_in, top, width), rate(it.rate_in)),
         format!("{}{:>6}", sparkline(&it.curve_out, top, width), rate(it.rate_out)),
     ];

@@ -49,7 +49,7 @@ fn assert_shows(view: &mut View, keys: &[KeyCode], parts: &[&str]) {
 
 #[test]
 fn nodes_and_queues_fit_eighty_columns_and_no_size_is_too_small() {
-    let row = r">a\u{1b}[2J 250k 0 0 45s 0 ▁▄█ 8.0 0";
+    let row = r">a\u{1b}[2J 250k 0 0 45s - ▁▄█ 8.0 0";
     assert_shows(&mut view(), &[], &["1 leads >30s", "xxxxxxxxx■■■■■■■■■", row]);
     for (width, height) in [(0, 0), (1, 1), (30, 5), (300, 2)] {
         screen(&mut view(), width, height);
@@ -59,10 +59,14 @@ fn nodes_and_queues_fit_eighty_columns_and_no_size_is_too_small() {
 #[test]
 fn keys_search_sort_and_turn_pages() {
     let view = &mut view();
-    assert_shows(view, &[Char('/'), Char('q'), Enter, Char('s'), End], &["/q 100 of", "WAITING↓"]);
+    assert_shows(
+        view,
+        &[Char('/'), Char('q'), Enter, Char('s'), End],
+        &["/q 100 of", "AVAILABLE↓"],
+    );
     let (offset, max) = (view.wanted.offset, view.wanted.max.unwrap());
     assert!((offset..offset + max).contains(&99));
-    assert_shows(view, &[Esc, Char('r')], &["WAITING↑"]);
+    assert_shows(view, &[Esc, Char('r')], &["AVAILABLE↑"]);
     assert_eq!((&*view.wanted.search, view.wanted.offset), ("", 0));
     assert!(view.on_key(Char('q').into()).is_break());
 }
