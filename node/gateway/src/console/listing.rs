@@ -5,11 +5,15 @@ use super::rates::{RateHistory, Rates};
 use super::state::{QueuePage, QueueStats, SORTS};
 use crate::exchange::Rejection;
 use crate::rest::Parameters;
+use engine::access::compat::as_topic_pattern;
 use engine::access::{Right, Rights};
 use hyper::StatusCode;
+use serde::Serialize;
 
 /// The maximum number of result pages cached for repeated requests; a new one evicts the oldest.
 const PAGES_MAX: usize = 32;
+/// The maximum number of queues that are named as the sources of a dead-letter queue.
+const SOURCES_NAMED_MAX: usize = 5;
 const RIGHTS: [(Right, &str); 4] = [
     (Right::Send, "send"),
     (Right::Receive, "receive"),
@@ -51,6 +55,19 @@ impl Query {
         self.rights.as_ref().is_none_or(|rights| rights.observe || rights.administer)
     }
 
+    /// What the caller may do beyond single queues. `create` means that it may manage queues of some name.
+    pub(super) fn general_rights(&self) -> Vec<&'static str> {
+        let may = |check: fn(&Rights) -> bool| {
+            self.rights.as_ref().is_none_or(|rights| rights.administer || check(rights))
+        };
+        let all = [
+            ("create", may(|it| it.manage.iter().any(|name| as_topic_pattern(name).is_none()))),
+            ("observe", self.may_observe()),
+            ("administer", may(|_| false)),
+        ];
+        all.into_iter().filter_map(|(name, may)| may.then_some(name)).collect()
+    }
+
     fn has_right(&self, right: Right, queue: &str) -> bool {
         self.rights.as_ref().is_none_or(|rights| rights.allow(right, queue))
     }
@@ -60,10 +77,18 @@ impl Query {
     }
 }
 
+/// The queues whose dead letters go to one queue.
+#[derive(Default, Serialize)]
+pub(super) struct DeadLetterSources {
+    /// The first of them by name.
+    queues: Vec<String>,
+    total: usize,
+}
+
 /// One sample of all queues, and the result pages cached from it.
 pub(super) struct Listing {
     pub(super) census: QueueStatsSample,
-    sampled_millis: u64,
+    pub(super) sampled_millis: u64,
     pages: Vec<(Query, QueuePage)>,
 }
 
@@ -95,6 +120,18 @@ impl Listing {
             .find(name)
             .filter(|_| query.can_see_queue(name))
             .map(|at| self.queue_stats(at, query, rates))
+    }
+
+    pub(super) fn dead_letter_sources(&self, name: &str, query: &Query) -> DeadLetterSources {
+        let census = &self.census;
+        if census.find(name).is_none_or(|at| !census.rows[at].takes_dead_letters) {
+            return DeadLetterSources::default();
+        }
+        let rows =
+            census.rows.iter().filter(|row| census.dead_letter_queue_name(row) == Some(name));
+        let mut names = rows.map(|row| census.name(row)).filter(|it| query.can_see_queue(it));
+        let queues = Vec::from_iter(names.by_ref().take(SOURCES_NAMED_MAX).map(str::to_owned));
+        DeadLetterSources { total: queues.len() + names.count(), queues }
     }
 
     fn select(&self, query: &Query, rates: &Rates) -> QueuePage {

@@ -1,11 +1,12 @@
 //! The console: a web page, and the cluster state that the page and `posthaste top` show.
 //!
 //! Two background tasks keep the state current, so a request waits for no other node and many readers cost little more
-//! than one. While the console is not in use, only the rates are updated, and less often. This module is read-only: the
-//! page makes changes through `rest`. Next: `census`, `rates` and `listing` for the queues, `timeline` and `health` for
+//! than one. While the console is not in use, only rates and depths are updated, and less often. This module is read-only: the
+//! page makes changes through `rest`. Next: `census`, `rates`, `depths` and `listing` for the queues, `timeline` and `health` for
 //! the nodes.
 
 mod census;
+mod depths;
 mod health;
 mod listing;
 mod page;
@@ -19,10 +20,12 @@ use crate::gateway::Gateway;
 use crate::proxy;
 use crate::rest::Parameters;
 use census::QueueStatsSample;
+use depths::Depths;
 use health::HealthChecks;
 use hyper::{Method, StatusCode};
-use listing::{Listing, Query};
+use listing::{DeadLetterSources, Listing, Query};
 use rates::Rates;
+use serde::Serialize;
 use server::Observer;
 use state::State;
 use std::cell::{Cell, RefCell};
@@ -46,6 +49,17 @@ const IDLE_PAUSE_FACTOR: u32 = 10;
 
 pub(crate) const PARAMETERS: &[&str] = &["search", "sort", "reverse", "offset", "max", "queue"];
 
+/// The answer of `/console/state`: what `posthaste top` reads too, and what only the page needs.
+#[derive(Default, Serialize)]
+struct PageState {
+    #[serde(flatten)]
+    shared: State,
+    may: Vec<&'static str>,
+    /// The times and depths of the selected queue.
+    depth: Vec<[u64; 2]>,
+    dead_letter_sources: DeadLetterSources,
+}
+
 pub(crate) struct Console {
     gateway: Rc<Gateway>,
     timeline: watch::Receiver<Timeline>,
@@ -58,6 +72,7 @@ pub(crate) struct Console {
     /// Wakes the requests that wait for the first queue counters and health checks.
     updated: Notify,
     rates: RefCell<Rates>,
+    depths: RefCell<Depths>,
     listing: RefCell<Option<Listing>>,
     observed: RefCell<HealthChecks>,
 }
@@ -77,6 +92,7 @@ pub(crate) fn create_observer_and_starter()
             wanted: Notify::new(),
             updated: Notify::new(),
             rates: RefCell::default(),
+            depths: RefCell::default(),
             listing: RefCell::default(),
             observed: RefCell::default(),
         });
@@ -109,7 +125,7 @@ impl Console {
         )
     }
 
-    async fn state(&self, request: &Request) -> Result<State, Rejection> {
+    async fn state(&self, request: &Request) -> Result<PageState, Rejection> {
         let caller = self.gateway.caller(request).await?;
         let parameters = Parameters::of(request, PARAMETERS)?;
         let query = Query::parse(&parameters, caller.user.as_ref().map(|it| it.rights.clone()))?;
@@ -125,12 +141,18 @@ impl Console {
         state.node = self.gateway.identity.node.0;
         state.user = Some(caller.name.clone()).filter(|name| !name.is_empty());
         state.topic_count = if query.may_observe() { self.topic_count.get() } else { 0 };
-        if let Some(listing) = &mut *self.listing.borrow_mut() {
-            state.queues = listing.page(&query, &rates);
-            state.selected =
-                parameters.text("queue").and_then(|it| listing.queue_figures(it, &query, &rates));
+        let mut page =
+            PageState { shared: state, may: query.general_rights(), ..PageState::default() };
+        let Some(listing) = &mut *self.listing.borrow_mut() else { return Ok(page) };
+        page.shared.queues = listing.page(&query, &rates);
+        page.shared.selected =
+            parameters.text("queue").and_then(|it| listing.queue_figures(it, &query, &rates));
+        if let Some(it) = &page.shared.selected {
+            let depth = (it.available + it.leased + it.delayed) as u32;
+            page.depth = self.depths.borrow_mut().series(&it.queue, depth, listing.sampled_millis);
+            page.dead_letter_sources = listing.dead_letter_sources(&it.queue, &query);
         }
-        Ok(state)
+        Ok(page)
     }
 
     /// Marks the console as in use, and waits until it has data to show.
@@ -172,7 +194,10 @@ impl Console {
             self.clock.set(clock);
             self.topic_count.set(topic_count);
             let mut census = spare.take().unwrap_or_default().refresh(node).await?;
-            self.rates.borrow_mut().record_sample(&mut census, start.elapsed().as_millis() as u64);
+            let at_millis = start.elapsed().as_millis() as u64;
+            let moved = self.rates.borrow_mut().record_sample(&mut census, at_millis);
+            self.depths.borrow_mut().record_sample(&census, &moved, at_millis);
+            drop(moved);
             let pause = SAMPLE_PAUSE_MIN.max(SAMPLE_PAUSE_PER_QUEUE * census.rows.len() as u32);
             if self.is_in_use() {
                 let listing = Listing::new(census, self.now_millis());

@@ -76,15 +76,20 @@ pub(super) struct Rates {
 }
 
 impl Rates {
-    /// Records a sample of the queues' counters, and sets the rates in its rows.
-    pub(super) fn record_sample(&mut self, census: &mut QueueStatsSample, at_millis: u64) {
+    /// Records a sample of the queues' counters, and sets the rates in its rows. Returns the rows that have changed,
+    /// with the numbers of messages in and out.
+    pub(super) fn record_sample(
+        &mut self,
+        census: &mut QueueStatsSample,
+        at_millis: u64,
+    ) -> Vec<(usize, [u32; 2])> {
         let marks = census.rows.iter().map(|row| QueueCounters {
             name_hash: xxh3_64(census.name(row).as_bytes()),
             sent: row.sent,
             messages: row.message_count(),
         });
         let before = std::mem::replace(&mut self.marks, marks.collect());
-        let Some(from_millis) = self.at_millis.replace(at_millis) else { return };
+        let Some(from_millis) = self.at_millis.replace(at_millis) else { return Vec::new() };
         let mut moved = counter_deltas(&before, &self.marks);
         let (elapsed, mut sum) = (seconds((at_millis - from_millis).max(1)), [0.0; 2]);
         for (at, counts) in &moved {
@@ -108,6 +113,7 @@ impl Rates {
             curve.0.as_flattened().iter().any(|count| *count > 0.0)
         });
         self.keep_busiest_histories();
+        moved
     }
 
     /// Shifts all rate histories forward in time, and returns how many seconds of each step lie between the two times.

@@ -3,7 +3,7 @@
 use crate::exchange::{Rejection, Response, respond};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use client::{CallError, QueueError, Refusal, Rejected};
+use client::{AskError, CallError, OperateError, QueueError, Refusal, Rejected};
 use engine::ids::Position;
 use engine::queue::{Invalid, Message, is_copy};
 use hyper::StatusCode;
@@ -76,6 +76,17 @@ impl From<CallError> for Rejection {
             },
         };
         Self::new(status, format!("{error}; {}", error.remedy()))
+    }
+}
+
+impl From<OperateError> for Rejection {
+    fn from(error: OperateError) -> Self {
+        let status = match error {
+            OperateError::Call(error) => return error.into(),
+            OperateError::Refused(AskError::Denied(_)) => StatusCode::FORBIDDEN,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Self::new(status, error.to_string())
     }
 }
 

@@ -16,9 +16,8 @@ use serde_json::{Value, json};
 const PAGE_SIZE_DEFAULT: u32 = 100;
 
 pub(super) async fn page(call: Call<'_>) -> Answer {
-    let (reader, body_max) = (call.reader()?, body_max(&call)?);
-    let browse = async |after, max| Ok(reader.browse(call.queue.name(), after, max).await?.value);
-    let (found, mut page) = fetch_page(&call, browse).await?;
+    let body_max = body_max(&call)?;
+    let (found, mut page) = fetch_queue_page(&call, page_size(&call)?).await?;
     page["messages"] = messages_json_with_leases(&call, &found, body_max).await?.into();
     ok(&page)
 }
@@ -26,8 +25,8 @@ pub(super) async fn page(call: Call<'_>) -> Answer {
 /// A page of the messages that a topic retains.
 pub(super) async fn retained(call: Call<'_>) -> Answer {
     let (topic, body_max) = (call.topic(), body_max(&call)?);
-    let (found, mut page) =
-        fetch_page(&call, async |after, max| Ok(topic.browse(after, max).await?)).await?;
+    let browse = async |after, max| Ok(topic.browse(after, max).await?);
+    let (found, mut page) = fetch_page(&call, page_size(&call)?, browse).await?;
     let json = |stored: &Stored| {
         let mut value = stored_message_json(call.caller, None, stored, body_max);
         // That of the publish, which a seek takes.
@@ -38,19 +37,34 @@ pub(super) async fn retained(call: Call<'_>) -> Answer {
     ok(&page)
 }
 
-fn body_max(call: &Call<'_>) -> Result<usize, Rejection> {
+pub(super) fn body_max(call: &Call<'_>) -> Result<usize, Rejection> {
     Ok(call.parameters.number("body_max", 0..=u32::MAX)?.unwrap_or(u32::MAX) as usize)
+}
+
+fn page_size(call: &Call<'_>) -> Result<u32, Rejection> {
+    let max = call.parameters.number("max", 1..=MESSAGES_PER_RECEIVE_MAX as u32)?;
+    Ok(max.unwrap_or(PAGE_SIZE_DEFAULT))
+}
+
+/// Like [`fetch_page`], from the request's queue.
+pub(super) async fn fetch_queue_page(
+    call: &Call<'_>,
+    max: u32,
+) -> Result<(Vec<Stored>, Value), Rejection> {
+    let reader = call.reader()?;
+    let browse = async |after, max| Ok(reader.browse(call.queue.name(), after, max).await?.value);
+    fetch_page(call, max, browse).await
 }
 
 /// The messages of the requested page, and an object that says where the next begins.
 async fn fetch_page(
     call: &Call<'_>,
+    max: u32,
     browse: impl AsyncFn(Option<Position>, usize) -> Result<Vec<Stored>, Rejection>,
 ) -> Result<(Vec<Stored>, Value), Rejection> {
     let after = call.parameters.text("after").map(parse_position).transpose()?;
-    let max = call.parameters.number("max", 1..=MESSAGES_PER_RECEIVE_MAX as u32)?;
     let fetch = async {
-        let found = browse(after, max.unwrap_or(PAGE_SIZE_DEFAULT) as usize).await?;
+        let found = browse(after, max as usize).await?;
         // A page with fewer messages than requested need not be the last: pages are limited in bytes too.
         let last = found.last().map(|last| last.place);
         let has_more = last.is_some() && !browse(last, 1).await?.is_empty();
@@ -75,7 +89,7 @@ pub(super) async fn get(call: Call<'_>) -> Answer {
     ok(&messages_json_with_leases(
         &call,
         &[found.ok_or_else(|| message_not_found(&call))?],
-        usize::MAX,
+        body_max(&call)?,
     )
     .await?[0])
 }
@@ -95,7 +109,7 @@ fn parse_position(text: &str) -> Result<Position, Rejection> {
 }
 
 /// Messages with their states, and with as much of their leases as the caller may see.
-async fn messages_json_with_leases(
+pub(super) async fn messages_json_with_leases(
     call: &Call<'_>,
     found: &[Stored],
     body_max: usize,

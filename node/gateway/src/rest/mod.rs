@@ -13,11 +13,14 @@ mod headers;
 mod json;
 mod parameters;
 mod queues;
+mod receivers;
+mod search;
 mod send;
 mod settings;
 mod subscriptions;
 mod topics;
 mod transactions;
+mod users;
 
 pub(crate) use parameters::Parameters;
 
@@ -50,7 +53,9 @@ const ROUTES: &[Route] = &[
     ("POST", "/queues/{queue}/nack", &["handle", "delay"], Body::Handles, |it| Box::pin(deliveries::nack(it))),
     ("POST", "/queues/{queue}/extend", &["handle", "lease"], Body::Handles, |it| Box::pin(deliveries::extend(it))),
     ("GET", "/queues/{queue}/messages", &["after", "max", "body_max", "stale"], Body::None, |it| Box::pin(browse::page(it))),
-    ("GET", "/queues/{queue}/messages/{id}", &[], Body::None, |it| Box::pin(browse::get(it))),
+    ("GET", "/queues/{queue}/search", &["text", "after", "max", "body_max", "stale"], Body::None, |it| Box::pin(search::search(it))),
+    ("GET", "/queues/{queue}/receivers", &[], Body::None, |it| Box::pin(receivers::list(it))),
+    ("GET", "/queues/{queue}/messages/{id}", &["body_max"], Body::None, |it| Box::pin(browse::get(it))),
     ("DELETE", "/queues/{queue}/messages/{id}", &[], Body::None, |it| Box::pin(browse::delete(it))),
     ("GET", "/queues", &["after", "max", "stale"], Body::None, |it| Box::pin(queues::list(it))),
     ("PUT", "/queues/{queue}", &[], Body::Settings, |it| Box::pin(queues::create(it))),
@@ -75,6 +80,7 @@ const ROUTES: &[Route] = &[
     ("DELETE", "/topics/{topic}/subscriptions/{id}", &[], Body::None, |it| Box::pin(subscriptions::delete(it))),
     ("POST", "/topics/{topic}/subscriptions/{id}/seek", &["from", "purge"], Body::None, |it| Box::pin(subscriptions::seek(it))),
     ("POST", "/transactions", &[], Body::Transaction, |it| Box::pin(transactions::commit(it))),
+    ("GET", "/users", &["after", "max"], Body::None, |it| Box::pin(users::list(it))),
 ];
 
 /// The body size limit for a request whose headers do not identify it as SQS. The limit is lower than for SQS only
