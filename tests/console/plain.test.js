@@ -85,7 +85,7 @@ test("browsing shows leases and delays page by page, and takes nothing", async (
 
 test("a queue is created, changed in part, purged and deleted", async () => {
   const limits = { max_age_ms: 9e6, max_bytes: 8e6, max_messages: 7, max_deliveries: 6, max_unused_ms: 5e6, share_bytes: 4e6 };
-  const unset = { abandon_after_ms: null, copy_delay_ms: 0, expired_to: null };
+  const unset = { abandon_after_ms: null, backoff: null, copy_delay_ms: 0, expired_to: null };
   const settings = { ...limits, ...unset, dead_letter: "life.dead", grouped: false, paused: false, tags: { team: "a" } };
   assert.deepEqual(await cluster.create("life", settings), settings);
   await call("PUT /queues/life", "", { status: 409 });
@@ -108,6 +108,92 @@ test("a redrive can be stopped, and another takes the rest back", async () => {
   assert.deepEqual([state, (await call("GET /queues/elsewhere")).available], ["cancelled", moved]);
   await call("POST /queues/jobs.dead/redrives");
   await eventually(async () => assert.equal((await call("GET /queues/jobs")).available, 100 - moved));
+});
+
+test("a dead letter says why it failed, however it is read, and goes back alone", async () => {
+  await cluster.create("pay", { max_deliveries: 1, dead_letter: "pay.dead" });
+  await cluster.send("pay", "a", "b", "c");
+  const [a, b] = await cluster.receive("pay", "max=2");
+  await call(`POST /queues/pay/nack?handle=${a.handle}&reason=card+declined`);
+  await call(`POST /queues/pay/nack?handle=${b.handle}`);
+  await cluster.receive("pay", "lease=1ms");
+  await eventually(async () => assert.equal((await call("GET /queues/pay.dead")).available, 3));
+  const failures = (await call("GET /queues/pay.dead/messages")).messages.map((it) => it.failure);
+  assert.deepEqual(failures.map((it) => [it.queue, it.deliveries, it.cause, it.reason]), [
+    ["pay", 1, "nacked", "card declined"], ["pay", 1, "nacked", null], ["pay", 1, "lease_expired", null],
+  ]);
+  assert(a.failure === undefined && failures[0].at_millis >= a.stored_at_millis);
+  assert.deepEqual((await call(`GET /queues/pay.dead/messages/${a.id}?body_max=0`)).failure, failures[0]);
+  assert.deepEqual((await call("GET /queues/pay.dead/search?text=DECLINED")).messages.map((it) => it.failure), [failures[0]]);
+
+  const [leased] = await cluster.receive("pay.dead", "lease=1h");
+  assert.deepEqual(leased.failure, failures[0]);
+  const redrive = ({ id }, query, status) => call(`POST /queues/pay.dead/messages/${id}/redrive?${query}`, "", { status });
+  assert.match((await redrive(a, "", 404)).error, /leased/);
+  await redrive(b, "to=absent", 409);
+  assert.deepEqual(await redrive(b, ""), { moved: 1 });
+  assert.deepEqual((await cluster.receive("pay")).map((it) => [it.body, it.failure]), [["b", undefined]]);
+  assert.deepEqual((await cluster.receive("pay.dead", "take")).map((it) => it.failure), [failures[2]]);
+  await call(`POST /queues/pay.dead/nack?handle=${leased.handle}`);
+  await cluster.create("pay.other");
+  await redrive(a, "to=pay.other");
+  assert.deepEqual(bodies(await cluster.receive("pay.other")), ["a"]);
+});
+
+test("a queue's back-off delays what is nacked, until it is removed", async () => {
+  const backoff = { first_ms: 3_600_000, max_ms: 7_200_000 };
+  await cluster.create("slow", { backoff });
+  assert.deepEqual((await call("GET /queues/slow")).backoff, backoff);
+  await cluster.send("slow", "a", "b");
+  const [a, b] = await cluster.receive("slow");
+  await call(`POST /queues/slow/nack?handle=${a.handle}`);
+  await call("PATCH /queues/slow", { backoff: null });
+  await call(`POST /queues/slow/nack?handle=${b.handle}`);
+  assert.deepEqual((await call("GET /queues/slow/messages")).messages.map((it) => it.state), ["delayed", "available"]);
+});
+
+test("a search looks at a bounded number of messages, and goes on where it stopped", async () => {
+  const search = async (query) => {
+    const { messages, scanned, next } = await call(`GET /queues/hay/search?${query}`);
+    return [bodies(messages), scanned, next];
+  };
+  await cluster.send("hay", ...Array(1000).fill("straw"), "a Needle", "straw", "needles");
+  const [none, scanned, next] = await search("text=needlE");
+  assert.deepEqual([none, scanned], [[], 1000]);
+  const [first, , rest] = await search(`text=needlE&after=${next}&max=1`);
+  assert.deepEqual([first, await search(`text=needlE&after=${rest}&body_max=2`)], [["a Needle"], [["ne"], 2, null]]);
+  const { id } = await call("POST /queues/hay/messages?from=shop&header=kind=paid", Buffer.from("\xffbytes", "latin1"));
+  for (const text of [id, id.slice(0, 8), "shop", "kind=paid", "bytes"]) {
+    assert.deepEqual((await call(`GET /queues/hay/search?text=${text}&after=${next}`)).messages.map((it) => it.id), [id]);
+  }
+  assert.deepEqual((await search(`text=${id.slice(0, 7)}&after=${next}`))[0], []);
+  await call("POST /queues/hay/purge");
+  await cluster.send("hay", ...Array(6).fill("x".repeat(1e6)));
+  assert.equal((await search("text=y"))[1], 4);
+});
+
+test("receivers are listed with their leases and waiting calls, for their queue alone", async () => {
+  const listed = async () => {
+    const { receivers, leased_by_unknown } = await call("GET /queues/busy/receivers");
+    return [receivers.map((it) => [it.waiting, it.leased]).sort(), leased_by_unknown];
+  };
+  assert.deepEqual(await listed(), [[], 0]);
+  // A busy machine may change the leader, which alone knows who has received.
+  await eventually(async () => {
+    await cluster.send("busy", "a", "b");
+    await cluster.posthaste("receive", "busy", "--max", "2", "--lease", "1h");
+    const found = await listed();
+    if (found[1] > 0) await call("POST /queues/busy/purge");
+    assert.deepEqual(found, [[[0, 2]], 0]);
+  });
+  const polled = cluster.receive("busy", "wait=60s&take");
+  await eventually(async () => assert.deepEqual((await listed())[0].filter(([waiting]) => waiting), [[1, 0]]));
+  await cluster.send("busy", "c");
+  await polled;
+  await eventually(async () => {
+    await cluster.posthaste("transfer");
+    assert.deepEqual(await listed(), [[], 2]);
+  });
 });
 
 test("the console's state is searched, sorted and paged, with rates and dead letters", async () => {
@@ -137,6 +223,10 @@ test("a mistake is named, and changes nothing", async () => {
     ["POST /queues/no/receive?wait=2m", "", 400, /60s/],
     ["POST /queues/no/receive?lease=1d", "", 400, /12h/],
     ["POST /queues/no/receive", { max: 2 }, 400, /query string/],
+    ["GET /queues/no/search", "", 400, /text=/],
+    ["PUT /queues/no", { backoff: { first_ms: 1 } }, 400, /^backoff: .*max_ms/],
+    ["PUT /queues/no", { backoff: { first_ms: 9, max_ms: 5 } }, 400, /9/],
+    ["GET /users", "", 403, /posthasted secure/],
     ["POST /queues/no/ack", "", 400, /handle=/],
     ["PUT /queues/no", { pause: true }, 400, /`pause`.*paused/],
     ["PATCH /queues/no", { paused: 1 }, 400, /^paused: /],
@@ -231,6 +321,14 @@ test("a secured cluster gives each token its user's rights", async (t) => {
   await secured.receive("orders");
   const { messages: [seen] } = await secured.call("GET /queues/orders/messages", "", { token });
   assert.deepEqual([seen.from, seen.state, seen.handle], ["shop", "unavailable", undefined]);
+  for (const path of ["/users", "/queues/orders/receivers", "/queues/other/search?text=a"]) {
+    assert.match((await secured.call(`GET ${path}`, "", { token, status: 403 })).error, /`shop` may not/);
+  }
+  await secured.addUser("audit", "--observe", "--subscribe", "sales.*", "--receive", "audit");
+  const { users: first, next } = await secured.call("GET /users?max=1");
+  const { users: rest } = await secured.call(`GET /users?after=${next}`);
+  const printed = (await secured.posthaste("users", "--json")).split("\n").map((line) => JSON.parse(line));
+  assert.deepEqual([first, rest], ["audit", "shop"].map((name) => printed.filter((it) => it.user === name)));
 });
 
 test("requests outlast the leader, and stale reads the quorum", async () => {
@@ -241,6 +339,7 @@ test("requests outlast the leader, and stale reads the quorum", async () => {
   assert.deepEqual(bodies((await polled).messages), ["still here"]);
   process.kill(second.pid, "SIGKILL");
   assert.deepEqual(bodies((await call("GET /queues/last/messages?stale", "", { url })).messages), ["still here"]);
+  assert.equal((await call("GET /queues/last/search?text=here&stale", "", { url })).messages.length, 1);
   assert((await call("GET /queues?stale", "", { url })).queues.some((it) => it.queue === "last"));
 });
 

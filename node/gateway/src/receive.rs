@@ -11,7 +11,6 @@ use client::{
     CallError, CallId, Precondition, Queue, QueueError, ReceiveMode, Received, Settled, Settlement,
     Unknown,
 };
-use engine::limits::LEASE_MILLIS_DEFAULT;
 use engine::queue::Message;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +27,7 @@ pub(crate) struct Receive<'a> {
     pub(crate) queue: &'a str,
     pub(crate) precondition: Precondition,
     pub(crate) max: u32,
+    /// Always a lease: a take that is applied after its caller has gone would lose messages.
     pub(crate) mode: ReceiveMode,
     /// A receive that is repeated under this id gets the same messages.
     pub(crate) id: Option<CallId>,
@@ -57,28 +57,6 @@ impl Leases {
     }
 }
 
-/// Receives the messages that are available now, without long polling.
-pub(crate) async fn receive_immediately(
-    caller: &Caller,
-    receive: Receive<'_>,
-) -> Result<(Vec<Received>, Leases), QueueError> {
-    // A destructive receive (take) that is applied after its caller has gone would lose messages. So lease them, and
-    // acknowledge those that arrive here.
-    let is_take = receive.mode == ReceiveMode::Take;
-    let lease = ReceiveMode::Lease { millis: LEASE_MILLIS_DEFAULT };
-    let mode = if is_take { lease } else { receive.mode };
-    let (mut messages, leases) = lease_within_budget(caller, Receive { mode, ..receive }).await?;
-    if !is_take || messages.is_empty() {
-        return Ok((messages, leases));
-    }
-    let removed =
-        settle(&caller.client.queue(receive.queue), &messages, Settlement::Acknowledge).await?;
-    let mut is_removed = removed.into_iter().map(|settled| settled == Settled::Done);
-    messages.retain(|_| is_removed.next() == Some(true));
-    leases.cancel_release_on_drop();
-    Ok((messages, Leases::default()))
-}
-
 /// Applies one settlement, such as an ack or a release, to all these messages.
 pub(crate) async fn settle(
     queue: &Queue,
@@ -88,7 +66,8 @@ pub(crate) async fn settle(
     queue.settle(&Vec::from_iter(messages.iter().map(|it| (it.delivery.handle, settlement)))).await
 }
 
-async fn lease_within_budget(
+/// Leases the messages that are available now, without long polling.
+pub(crate) async fn receive_immediately(
     caller: &Caller,
     receive: Receive<'_>,
 ) -> Result<(Vec<Received>, Leases), QueueError> {

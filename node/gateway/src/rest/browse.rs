@@ -2,6 +2,7 @@
 
 use super::answer::{Answer, bad_request, message, ok};
 use super::call::{Call, message_id};
+use super::failures;
 use crate::caller::Caller;
 use crate::exchange::Rejection;
 use crate::topic_forms;
@@ -99,6 +100,19 @@ pub(super) async fn delete(call: Call<'_>) -> Answer {
     if found == [true] { ok(&json!({"removed": 1})) } else { Err(message_not_found(&call)) }
 }
 
+pub(super) async fn redrive(call: Call<'_>) -> Answer {
+    call.check_no_body()?;
+    let Call { queue, id, .. } = &call;
+    if queue.redrive_message(message_id(id)?, call.parameters.text("to")).await? {
+        return ok(&json!({"moved": 1}));
+    }
+    let reason = format!(
+        "queue `{}` has no available message {id}; if it is leased or delayed, try again when that has ended",
+        queue.name()
+    );
+    Err(Rejection::new(StatusCode::NOT_FOUND, reason))
+}
+
 fn message_not_found(Call { queue, id, .. }: &Call<'_>) -> Rejection {
     Rejection::new(StatusCode::NOT_FOUND, format!("queue `{}` has no message {id}", queue.name()))
 }
@@ -108,7 +122,7 @@ fn parse_position(text: &str) -> Result<Position, Rejection> {
     place.ok_or_else(|| bad_request(format!("after: `{text}` is not the `next` of a page")))
 }
 
-/// Messages with their states, and with as much of their leases as the caller may see.
+/// Messages with their states and failures, and with as much of their leases as the caller may see.
 pub(super) async fn messages_json_with_leases(
     call: &Call<'_>,
     found: &[Stored],
@@ -119,6 +133,7 @@ pub(super) async fn messages_json_with_leases(
             .iter()
             .map(|it| stored_message_json(call.caller, Some(call.queue.name()), it, body_max)),
     );
+    failures::add_to_json(call, &mut values, &failures::of_stored(call, found).await?);
     let user = call.caller.user.as_ref();
     let may = |right| user.is_none_or(|user| user.check(right, call.queue.name()).is_ok());
     let sees_leases =

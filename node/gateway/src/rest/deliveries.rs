@@ -2,12 +2,13 @@
 
 use super::answer::{Answer, bad_request, message, ok, with_status};
 use super::call::Call;
+use super::failures;
 use super::json::{self, BoundedList};
 use super::parameters::Parameters;
 use crate::exchange::Rejection;
 use crate::poll;
-use crate::receive::Receive;
-use client::{Handle, Precondition, ReceiveMode, Received, Settled, Settlement};
+use crate::receive::{self, Receive};
+use client::{Handle, NackOptions, Precondition, ReceiveMode, Received, Settled, Settlement};
 use engine::limits::{LEASE_MILLIS_DEFAULT, LEASE_MILLIS_MAX, MESSAGES_PER_RECEIVE_MAX};
 use hyper::StatusCode;
 use serde::Deserialize;
@@ -32,19 +33,30 @@ pub(super) async fn receive(call: Call<'_>) -> Answer {
             "wait: {wait:?} is more than {LONG_POLL_WAIT_MAX:?}; poll in a loop"
         )));
     }
-    let mode = match (call.parameters.flag("take")?, call.parameters.millis("lease")?) {
-        (false, None) => ReceiveMode::Lease { millis: LEASE_MILLIS_DEFAULT },
-        (false, Some(millis @ 1..=LEASE_MILLIS_MAX)) => ReceiveMode::Lease { millis },
+    let is_take = call.parameters.flag("take")?;
+    let millis = match (is_take, call.parameters.millis("lease")?) {
+        (_, None) => LEASE_MILLIS_DEFAULT,
+        (false, Some(millis @ 1..=LEASE_MILLIS_MAX)) => millis,
         (false, Some(millis)) => {
             return Err(bad_request(format!("lease: {millis}ms is not from 1ms to 12h")));
         }
-        (true, None) => ReceiveMode::Take,
         (true, Some(_)) => return Err(bad_request("give `take` or `lease`, not both")),
     };
+    let mode = ReceiveMode::Lease { millis };
     let receive =
         Receive { queue: call.queue.name(), precondition: Precondition::None, max, mode, id: None };
-    let (received, leases) = poll::receive(call.caller, receive, wait).await?;
-    let messages = Value::from_iter(received.iter().map(|it| delivery(&call, it, mode)));
+    let (received, mut leases) = poll::receive(call.caller, receive, wait).await?;
+    let failed = failures::of_received(&call, &received).await?;
+    let mut settled = Vec::new();
+    if is_take && !received.is_empty() {
+        settled = receive::settle(&call.queue, &received, Settlement::Acknowledge).await?;
+        std::mem::take(&mut leases).cancel_release_on_drop();
+    }
+    let mut messages = Vec::from_iter(received.iter().map(|it| delivery(&call, it, is_take)));
+    failures::add_to_json(&call, &mut messages, &failed);
+    // A message whose lease ended before it was taken may be another receiver's.
+    let mut settled = settled.into_iter();
+    messages.retain(|_| settled.next().is_none_or(|it| it == Settled::Done));
     let mut response = ok(&Value::from_iter([("messages", messages)]))?;
     leases.attach(&mut response);
     Ok(response)
@@ -53,7 +65,7 @@ pub(super) async fn receive(call: Call<'_>) -> Answer {
 fn delivery(
     call: &Call<'_>,
     Received { delivery, stamp, origin, .. }: &Received,
-    mode: ReceiveMode,
+    is_take: bool,
 ) -> Value {
     let stored_at = call.caller.utc_millis(*stamp);
     let mut value = message(
@@ -67,7 +79,7 @@ fn delivery(
     if let Some(origin) = origin {
         value["subscription"] = origin.subscription.into();
     }
-    if mode != ReceiveMode::Take {
+    if !is_take {
         value["handle"] = delivery.handle.to_string().into();
         value["leased_until_millis"] = call.caller.utc_millis(delivery.leased_until).into();
     }
@@ -79,8 +91,11 @@ pub(super) async fn ack(call: Call<'_>) -> Answer {
 }
 
 pub(super) async fn nack(call: Call<'_>) -> Answer {
-    let delay_millis = call.parameters.millis("delay")?.unwrap_or_default();
-    settle(&call, Settlement::Release { delay_millis }).await
+    let options = NackOptions::default()
+        .delay(Duration::from_millis(call.parameters.millis("delay")?.unwrap_or_default()))
+        .reason(call.parameters.text("reason").unwrap_or_default());
+    let handles = call.parse(|body| parse_delivery_handles(&call.parameters, body))?;
+    results(&call.queue.nack_with(&handles, options).await?)
 }
 
 pub(super) async fn extend(call: Call<'_>) -> Answer {
@@ -114,7 +129,10 @@ pub(super) fn parse_delivery_handles(
 async fn settle(call: &Call<'_>, settlement: Settlement) -> Answer {
     let handles = call.parse(|body| parse_delivery_handles(&call.parameters, body))?;
     let deliveries = Vec::from_iter(handles.into_iter().map(|handle| (handle, settlement)));
-    let settled = call.queue.settle(&deliveries).await?;
+    results(&call.queue.settle(&deliveries).await?)
+}
+
+fn results(settled: &[Settled]) -> Answer {
     let results = Value::from_iter(settled.iter().map(|settled| match settled {
         Settled::Done => "done",
         Settled::Expired => "expired",

@@ -8,6 +8,7 @@ mod body;
 mod browse;
 mod call;
 mod deliveries;
+mod failures;
 pub(crate) mod fuzzing;
 mod headers;
 mod json;
@@ -50,13 +51,14 @@ const ROUTES: &[Route] = &[
     ("POST", "/queues/{queue}/batch", &[], Body::Batch, |it| Box::pin(send::batch(it))),
     ("POST", "/queues/{queue}/receive", &["max", "wait", "lease", "take"], Body::None, |it| Box::pin(deliveries::receive(it))),
     ("POST", "/queues/{queue}/ack", &["handle"], Body::Handles, |it| Box::pin(deliveries::ack(it))),
-    ("POST", "/queues/{queue}/nack", &["handle", "delay"], Body::Handles, |it| Box::pin(deliveries::nack(it))),
+    ("POST", "/queues/{queue}/nack", &["handle", "delay", "reason"], Body::Handles, |it| Box::pin(deliveries::nack(it))),
     ("POST", "/queues/{queue}/extend", &["handle", "lease"], Body::Handles, |it| Box::pin(deliveries::extend(it))),
     ("GET", "/queues/{queue}/messages", &["after", "max", "body_max", "stale"], Body::None, |it| Box::pin(browse::page(it))),
     ("GET", "/queues/{queue}/search", &["text", "after", "max", "body_max", "stale"], Body::None, |it| Box::pin(search::search(it))),
     ("GET", "/queues/{queue}/receivers", &[], Body::None, |it| Box::pin(receivers::list(it))),
     ("GET", "/queues/{queue}/messages/{id}", &["body_max"], Body::None, |it| Box::pin(browse::get(it))),
     ("DELETE", "/queues/{queue}/messages/{id}", &[], Body::None, |it| Box::pin(browse::delete(it))),
+    ("POST", "/queues/{queue}/messages/{id}/redrive", &["to"], Body::None, |it| Box::pin(browse::redrive(it))),
     ("GET", "/queues", &["after", "max", "stale"], Body::None, |it| Box::pin(queues::list(it))),
     ("PUT", "/queues/{queue}", &[], Body::Settings, |it| Box::pin(queues::create(it))),
     ("GET", "/queues/{queue}", &[], Body::None, |it| Box::pin(queues::describe(it))),

@@ -8,8 +8,8 @@ use std::ops::RangeInclusive;
 
 /// The parameters that may be given many times.
 const REPEATABLE_PARAMETERS: [&str; 2] = ["header", "handle"];
-/// The maximum number of query parameters: the handles of the largest ack, nack or extend, plus one option.
-const PARAMETERS_MAX: usize = engine::limits::MESSAGES_PER_RECEIVE_MAX + 1;
+/// The maximum number of query parameters: the handles of the largest ack, nack or extend, plus two options.
+const PARAMETERS_MAX: usize = engine::limits::MESSAGES_PER_RECEIVE_MAX + 2;
 
 /// A request's parameters, decoded and in order.
 pub(crate) struct Parameters<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);

@@ -4,7 +4,8 @@
 use super::answer::{Answer, bad_request, ok};
 use super::browse;
 use super::call::Call;
-use client::Stored;
+use super::failures;
+use client::{Failure, Stored};
 
 /// The most messages that one request looks at. The cluster bounds their bytes.
 const SCANNED_MAX: u32 = 1_000;
@@ -25,10 +26,11 @@ pub(super) async fn search(call: Call<'_>) -> Answer {
     let body_max = browse::body_max(&call)?;
     let (found, mut page) = browse::fetch_queue_page(&call, SCANNED_MAX).await?;
     let (mut matches, mut scanned, count) = (Vec::new(), 0, found.len());
-    for stored in found {
+    let failed = failures::of_stored(&call, &found).await?;
+    for (stored, failure) in found.into_iter().zip(failed) {
         scanned += 1;
         let place = stored.place;
-        if is_match(&stored, &text) {
+        if is_match(&stored, failure.as_ref(), &text) {
             matches.push(stored);
         }
         if matches.len() == max && scanned < count {
@@ -42,10 +44,11 @@ pub(super) async fn search(call: Call<'_>) -> Answer {
 }
 
 /// Whether the message contains `text`, which is in lower case.
-fn is_match(Stored { message, .. }: &Stored, text: &str) -> bool {
+fn is_match(Stored { message, .. }: &Stored, failure: Option<&Failure>, text: &str) -> bool {
     let has = |part: &str| part.to_ascii_lowercase().contains(text);
     (text.len() >= ID_PREFIX_BYTES_MIN && message.id.to_string().starts_with(text))
         || has(&message.from)
+        || failure.and_then(|it| it.cause.reason()).is_some_and(has)
         || message.headers.iter().any(|(name, value)| has(&format!("{name}={value}")))
         || has(&String::from_utf8_lossy(&message.body))
 }

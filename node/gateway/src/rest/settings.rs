@@ -2,7 +2,7 @@
 
 use super::json::{self, JsonInteger};
 use crate::exchange::Rejection;
-use client::QueueSettings;
+use client::{Backoff, QueueSettings};
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor};
 use serde_json::{Value, json};
@@ -28,10 +28,21 @@ pub(super) fn with_settings(mut value: Value, settings: &QueueSettings) -> Value
     value["copy_delay_ms"] = settings.copy_delay_millis.into();
     value["expired_to"] = settings.expired_to.as_deref().into();
     value["abandon_after_ms"] = settings.abandon_after_millis.into();
+    value["backoff"] = settings
+        .backoff
+        .map(|it| json!({"first_ms": it.first_millis, "max_ms": it.max_millis}))
+        .into();
     value["grouped"] = settings.grouped.into();
     value["paused"] = settings.paused.into();
     value["tags"] = json!(settings.tags);
     value
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object with first_ms and max_ms")]
+struct BackoffInput {
+    first_ms: JsonInteger<u64>,
+    max_ms: JsonInteger<u64>,
 }
 
 struct SettingsUpdateVisitor<'s>(&'s mut QueueSettings);
@@ -74,6 +85,10 @@ impl<'a> Visitor<'a> for SettingsUpdateVisitor<'_> {
                 "expired_to" => settings.expired_to = value(map, &name)?,
                 "abandon_after_ms" => {
                     settings.abandon_after_millis = next_optional_integer(map, &name)?
+                }
+                "backoff" => {
+                    let given: Option<BackoffInput> = value(map, &name)?;
+                    settings.backoff = given.map(|it| Backoff::new(it.first_ms.0, it.max_ms.0));
                 }
                 "grouped" => settings.grouped = value(map, &name)?,
                 "paused" => settings.paused = value(map, &name)?,
