@@ -1,33 +1,17 @@
 // The console in Chromium.
 
-import axe from "axe-core";
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer, request } from "node:http";
 import { after, test } from "node:test";
 import { launch } from "./browser.js";
 import { Cluster, PATIENCE, eventually } from "./cluster.js";
+import { confirm, isTidy, lists, openPage, openRow, press, says, texts } from "./page.js";
 
 const [cluster, browser] = await Promise.all([Cluster.start(), launch()]);
 after(() => Promise.all([cluster.stop(), browser.close()]));
 
-/** A page that fails its test by an exception, a violation of its policy, or a request to anywhere else. */
-async function open(t, url, options) {
-  const page = await browser.newPage({ viewport: { width: 1920, height: 1080 }, ...options });
-  const faults = [];
-  page.setDefaultTimeout(PATIENCE);
-  page.on("pageerror", (error) => faults.push(error.stack));
-  page.on("console", (line) => /Content Security|Trusted/.test(line.text()) && faults.push(line.text()));
-  page.on("request", (it) => it.url().startsWith(new URL(url).origin) || faults.push(it.url()));
-  t.after(() => page.close().then(() => assert.deepEqual(faults, [])));
-  await page.goto(url);
-  return page;
-}
-
-const texts = (page, selector) => page.locator(selector).allTextContents();
-const says = (page, selector, words) => eventually(async () => assert.match(await page.innerText(selector), words));
-const lists = (page, selector, all) => eventually(async () => assert.deepEqual(await texts(page, selector), all));
-const press = (scope, name) => scope.getByRole("button", { name, exact: true }).click();
+const open = openPage.bind(null, browser);
 const describe = (queue) => cluster.call(`GET /queues/${queue}`);
 
 /** Receives until the page names the holder: a busy machine may change the leader, which alone knows it. */
@@ -35,16 +19,9 @@ const holds = (page, cluster, queue, receive, words) => eventually(async () => {
   const { messages: [{ handle }] } = await cluster.call(`GET /queues/${queue}/messages`);
   if (handle) await cluster.call(`POST /queues/${queue}/nack?handle=${handle}`);
   await receive();
+  if (await page.locator(".message [open]").count() === 0) await page.locator(".message summary").first().click();
   await page.getByText(words).waitFor({ timeout: PATIENCE / 4 });
 });
-
-async function confirm(page, button, question, verb, fields = {}) {
-  await press(page, button);
-  await says(page, "dialog[open] h2", question);
-  for (const [name, value] of Object.entries(fields)) await page.fill(`[name=${name}]`, value);
-  await press(page.locator("dialog"), verb);
-  await page.locator("dialog").waitFor({ state: "hidden" });
-}
 
 test("the page works below a path that a proxy strips", async (t) => {
   const proxy = createServer(({ url, method, headers }, response) => {
@@ -71,10 +48,11 @@ test("markup and script in a body, a header, a sender and a queue's name stay te
   await cluster.call(`POST /queues/${encodeURIComponent(markup)}/batch`, { messages });
   const page = await open(t, cluster.url);
   await page.getByRole("link", { name: markup, exact: true }).click();
+  for (const text of ["onerror", "1234", "binary"]) await openRow(page, text);
   const json = '{\n  "n": 12345678901234567890,\n  "a": [\n    "<b>,",\n    {}\n  ]\n}';
   await lists(page, "pre", [markup, json, `0000  ${"ff 00 41".padEnd(47)}  ..A`]);
   await press(page, "Purge");
-  for (const place of ["#queue-name", ".headers dt", ".headers dd", ".message small", "#findings", "#question"]) {
+  for (const place of ["#queue-name", ".headers dt", ".headers dd", ".preview", ".fields dd", "#findings", "#question"]) {
     await eventually(async () => assert((await texts(page, place)).some((it) => it.includes(markup)), place));
   }
   assert.deepEqual(await texts(page, ":is(main, dialog) :is(img, script, b)"), []);
@@ -87,11 +65,11 @@ test("redrive, give back, pause, limits and purge do what their confirmations sa
   const page = await open(t, `${cluster.url}/#queue=jobs.dead`);
   await confirm(page, "Redrive", /Move 3 messages out of “jobs.dead”/, "Move");
   await says(page, "#settings", /Redrive completed: 3 of 3/);
-  await page.getByRole("link", { name: "jobs", exact: true }).click();
-  await lists(page, "pre", ["a", "b", "c"]);
+  await page.locator("tbody").getByRole("link", { name: "jobs", exact: true }).click();
+  await lists(page, ".preview", ["a", "b", "c"]);
 
   await confirm(page, "Limits", /with 3 messages/, "Change", { max_messages: "2", max_age_ms: "1.5 h", max_deliveries: "5" });
-  await lists(page, "pre", ["b", "c"]);
+  await lists(page, ".preview", ["b", "c"]);
   assert.equal((await describe("jobs")).max_age_ms, 5_400_000);
 
   const receive = () => cluster.posthaste("receive", "jobs", "--lease", "1h");
@@ -115,16 +93,18 @@ test("queues are searched, sorted and paged, and focus and selection survive a r
   await says(page, "#list", /Many/);
   await page.keyboard.type("/mANY");
   await lists(page, "tbody th", names.slice(0, 25));
-  await press(page, "Waiting");
+  await press(page, "Available");
   await press(page, "Next");
   await lists(page, "tbody th", ["Many-11", "Many-10"]);
   await press(page, "Previous");
   await page.getByRole("link", { name: "Many-20" }).press("Enter");
+  await cluster.send("Many-20", ...Array(10).fill("text"));
   await press(page, "Newer");
-  await lists(page, "pre", ["text"]);
+  await lists(page, ".preview", ["text"]);
+  await openRow(page, "text");
   await page.locator("pre").selectText();
   await cluster.send("Many-20", "more");
-  await lists(page, "pre", ["text", "more"]);
+  await lists(page, ".preview", ["text", "more"]);
   assert.equal(await page.evaluate(() => String(getSelection())), "text");
   await page.keyboard.press("Escape");
   await lists(page, ":focus", ["Many-20"]);
@@ -138,10 +118,9 @@ test("narrow and dark, or wide and light, nothing overflows or breaks a rule of 
   await cluster.bury(name, name);
   for (const [width, colorScheme, queue] of [[360, "dark", ""], [360, "dark", `${name}.dead`], [1920, "light", `${name}.dead`]]) {
     const page = await open(t, `${cluster.url}/#search=long&queue=${queue}`, { viewport: { width, height: 800 }, colorScheme });
+    if (queue) await openRow(page, "long");
     await says(page, queue ? "pre" : "tbody", /longlong/);
-    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), width);
-    const { violations } = await page.evaluate(`${axe.source}; axe.run()`);
-    assert.deepEqual(violations.map((it) => `${it.id}: ${it.nodes[0].html}`), []);
+    await isTidy(page);
   }
 });
 
@@ -155,11 +134,10 @@ test("topics show their copies, misses, fullest queue and subscriptions, in both
     await lists(page, ".topic dd", ["1", "1", "1", "0", "billing 1"]);
     await press(page, "2 subscriptions");
     await says(page, ".topic ul", /billing takes eu\.#, kind=paid · 1 copied, 0 missed\s+absent takes everything · 0 copied, 1 missed/);
-    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), width);
-    const { violations } = await page.evaluate(`${axe.source}; axe.run()`);
-    assert.deepEqual(violations.map((it) => `${it.id}: ${it.nodes[0].html}`), []);
+    await isTidy(page);
     await page.locator(".topic dd a").click();
-    await says(page, "#messages", /published to orders/);
+    await openRow(page, "boots");
+    await says(page, "#messages", /Published to\s+orders/);
   }
   await cluster.call("DELETE /topics/orders");
   await cluster.call("DELETE /queues/billing");
@@ -194,23 +172,29 @@ test("a secured cluster asks for a pass, and shows what its holder may see", asy
 
   await signIn(secured.token);
   await holds(page, secured, "orders", () => secured.call("POST /queues/orders/receive?lease=1h", "", shop), /by shop at/);
-  await lists(page, "#settings button", ["Pause", "Limits", "Redrive", "Purge"]);
+  await lists(page, "#settings button", ["Send", "Pause", "Limits", "Redrive", "Purge", "Delete queue"]);
+  await says(page, "#receivers", /shop at 127.0.0.1:\d+\s+1 leased/);
+  await lists(page, ".user :is(h3, .tag, dt, code)", ["night", "observes", "shop", "Receive from", "orders", "Browse", "orders"]);
+  await isTidy(page);
   await signOut();
 
   await signIn(night.token);
   await lists(page, "tbody th", ["orders", "wages"]);
   await says(page, "#messages", /may not browse/);
+  await says(page, "#receivers", /shop at/);
+  await lists(page, ".user, #find, #create:visible", []);
   await signOut();
 
   await page.setInputFiles("#pass-file", shop.pass);
-  await says(page, ".message", /held\s+until.*boots/s);
-  await lists(page, "tbody th, #settings button, .facts", ["orders"]);
+  await openRow(page, "boots");
+  await says(page, ".message", /Leased\s+until.*boots/s);
+  await lists(page, "tbody th, #settings button, .message button, .facts, #receivers, .user", ["orders", "Give back"]);
   // The counters may have been read before the lease.
   const { selected, queues } = await secured.call("GET /console/state?queue=wages", "", shop);
   assert.deepEqual([selected, queues.total, queues.sum.available + queues.sum.leased], [null, 1, 1]);
   await secured.posthaste("user", "remove", "shop");
   await says(page, "#refusal", /does not know this token/);
-  await lists(page, "pre", []);
+  await lists(page, "pre, .preview", []);
 });
 
 test("the page tells of a hand-over, a killed leader, the next one, a lost quorum, and its own node's end", async (t) => {
@@ -233,7 +217,10 @@ test("the page tells of a hand-over, a killed leader, the next one, a lost quoru
   process.kill(second.pid, "SIGKILL");
   await says(page, "#sentence", /^Nobody leads.*start more nodes/i);
   await page.reload();
-  await lists(page, "pre, #settings button", ["still here"]);
+  await lists(page, ".preview, #settings button, #create:visible", ["still here"]);
+  await page.getByLabel("Search messages").fill("here");
+  await press(page, "Search");
+  await says(page, ".progress", /1 match in all 1 message/);
   await lists(page, ".tag.unreachable", ["unreachable", "unreachable"]);
   await cluster.call("GET /console/state", "", own);
 });

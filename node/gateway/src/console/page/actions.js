@@ -13,11 +13,20 @@ export const LIMITS = [
   { name: "max_deliveries", label: "Deliveries", units: { "": 1 } },
 ];
 
+const BACKOFF = [
+  { name: "first_ms", label: "First back-off", example: "1 s" },
+  { name: "max_ms", label: "Longest back-off", example: "5 min" },
+];
+
 export const total = (queue) => queue.available + queue.leased + queue.delayed;
 
 const messages = (count) => format.count(count, "message");
 const named = ({ queue }) => `“${format.visible(queue)}”`;
-const field = (name, label, value) => h("label", {}, label, h("input", { name, value, autocomplete: "off" }));
+const VERBATIM = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
+const field = (name, label, value, others) => h("label", {}, label, h("input", { name, value, ...VERBATIM, ...others }));
+const like = (example) => ({ placeholder: example && `like ${example}` });
+const lines = (name, label, rows) => h("label", {}, label, h("textarea", { name, rows, ...VERBATIM }));
+const more = (title, ...fields) => h("details", {}, h("summary", {}, title), fields);
 
 function confirm({ question, consequence, fields, verb, destroys, perform }) {
   const dialog = $("confirm");
@@ -29,10 +38,15 @@ function confirm({ question, consequence, fields, verb, destroys, perform }) {
     pending.then(() => form.isConnected && dialog.close(), (error) => {
       pending = undefined;
       render(failure, prose(`${format.capital(error.message)}.`));
+      failure.scrollIntoView({ block: "nearest" });
     });
   };
+  const onkeydown = (event) => {
+    const submits = event.key === "Enter" && (event.ctrlKey || event.metaKey) && event.target.matches("textarea");
+    if (submits) event.currentTarget.requestSubmit();
+  };
   dialog.replaceChildren();
-  render(dialog, h("form", { onsubmit },
+  render(dialog, h("form", { onsubmit, onkeydown },
     h("h2", { id: "question" }, question),
     h("p", { id: "consequence" }, consequence),
     fields,
@@ -47,7 +61,7 @@ function confirm({ question, consequence, fields, verb, destroys, perform }) {
 
 export const purge = (queue) => confirm({
   question: `Purge ${messages(total(queue))} from ${named(queue)}?`,
-  consequence: "Held and delayed messages are removed too, and any that arrive before you confirm. This cannot be undone.",
+  consequence: "Leased and delayed messages are removed too, and any that arrive before you confirm. This cannot be undone.",
   verb: "Purge",
   destroys: true,
   perform: async () => `purged ${messages((await call("POST", `${pathOf(queue.queue)}/purge`)).removed)}`,
@@ -65,7 +79,7 @@ export const pause = (queue, paused) => confirm({
 
 export const redrive = (queue) => confirm({
   question: `Move ${messages(queue.available)} out of ${named(queue)}?`,
-  consequence: "Without a destination, each dead letter goes back to the queue that it was sent to. Held and delayed messages stay.",
+  consequence: "Without a destination, each dead letter goes back to the queue in which it failed. Leased and delayed messages stay.",
   fields: [field("to", "Destination (optional)"), field("per_second", "At most, per second (optional)")],
   verb: "Move",
   async perform(query) {
@@ -92,20 +106,124 @@ export const giveBack = (queue, { handle, id }) => confirm({
   },
 });
 
+export const deleteMessage = (queue, { id, state }) => confirm({
+  question: `Delete 1 message from ${named(queue)}?`,
+  consequence: `${id} is removed${state === "leased" ? ", though its holder may still be working on it" : ""}. This cannot be undone.`,
+  verb: "Delete",
+  destroys: true,
+  async perform() {
+    await call("DELETE", `${pathOf(queue.queue)}/messages/${id}`);
+    return "deleted 1 message";
+  },
+});
+
+export const redriveMessage = (queue, { id, failure }) => confirm({
+  question: `Move 1 message out of ${named(queue)}?`,
+  consequence: `${id} goes to the end of the destination, to be tried anew.`,
+  fields: field("to", "Destination", failure?.queue, { required: "" }),
+  verb: "Move",
+  async perform({ to }) {
+    await call("POST", `${pathOf(queue.queue)}/messages/${id}/redrive`, { query: { to: to !== failure?.queue && to } });
+    return `moved 1 message to ${named({ queue: to })}`;
+  },
+});
+
+export const deleteQueue = (queue) => confirm({
+  question: `Delete ${named(queue)} with ${messages(total(queue))}?`,
+  consequence: "Its settings go too, and a later send creates it anew without them. This cannot be undone.",
+  verb: "Delete",
+  destroys: true,
+  perform: async () => `deleted ${named(queue)} with ${messages((await call("DELETE", pathOf(queue.queue))).removed)}`,
+});
+
+/** The fields for a queue's limits, filled in from its settings. */
+const limitFields = (queue) => h("div", { class: "pairs" },
+  LIMITS.map(({ name, label, units, example }) =>
+    field(name, label, queue[name] && format.exact(queue[name], units), like(example))),
+  BACKOFF.map(({ name, label, example }) =>
+    field(name, label, queue.backoff && format.exact(queue.backoff[name], format.SPANS), like(example))),
+  field("dead_letter", "Dead-letter queue, after the last delivery", queue.dead_letter));
+
+/** The settings that `limitFields` were given. */
+function limitsOf(values) {
+  const read = ({ name, label, units = format.SPANS }) => {
+    try {
+      return values[name].trim() ? format.parse(values[name], units) : null;
+    } catch (error) {
+      throw new Error(`${label}: ${error.message}`);
+    }
+  };
+  const [first_ms, max_ms] = BACKOFF.map(read);
+  if ((first_ms === null) !== (max_ms === null)) throw new Error("give both the first and the longest back-off, or neither");
+  return {
+    ...Object.fromEntries(LIMITS.map((it) => [it.name, read(it)])),
+    backoff: first_ms === null ? null : { first_ms, max_ms },
+    dead_letter: values.dead_letter || null,
+  };
+}
+
 export const limit = (queue) => confirm({
   question: `Change the limits of ${named(queue)} with ${messages(total(queue))}?`,
   consequence: "Messages beyond a limit are dropped at once, oldest first. An empty field means no limit.",
-  fields: [
-    LIMITS.map(({ name, label, units, example }) =>
-      field(name, example ? `${label}, like ${example}` : label, queue[name] && format.exact(queue[name], units))),
-    field("dead_letter", "Dead-letter queue, after the last delivery", queue.dead_letter),
-  ],
+  fields: limitFields(queue),
   verb: "Change",
   destroys: true,
   async perform(values) {
-    const wanted = LIMITS.map(({ name, units }) => [name, values[name].trim() ? format.parse(values[name], units) : null]);
-    const changed = [...wanted, ["dead_letter", values.dead_letter || null]].filter(([name, it]) => it !== queue[name]);
+    const changed = Object.entries(limitsOf(values)).filter(([name, it]) => JSON.stringify(it) !== JSON.stringify(queue[name]));
     await call("PATCH", pathOf(queue.queue), { body: Object.fromEntries(changed) });
     return "changed the limits";
   },
 });
+
+/** Resolves to the name of the new queue. */
+export const createQueue = () => confirm({
+  question: "Create a queue",
+  consequence: "It keeps every message until that is acknowledged, unless you give it limits.",
+  fields: [
+    field("queue", "Name", null, { required: "", maxlength: 255 }),
+    h("label", { class: "row" }, h("input", { name: "grouped", type: "checkbox" }), "Deliver in order within groups"),
+    more("Limits and dead letters", limitFields({})),
+  ],
+  verb: "Create",
+  async perform({ queue, grouped, ...limits }) {
+    await call("PUT", pathOf(queue), { body: { ...limitsOf(limits), grouped: Boolean(grouped) } });
+    return queue;
+  },
+});
+
+function headersOf(text) {
+  return text.split(/\r?\n/).filter((line) => line.trim()).map((line) => {
+    const [, name, value] = line.match(/^([^=]+)=(.*)$/s) ?? [];
+    if (!name) throw new Error(`“${line}” is not a header; write NAME=VALUE`);
+    return [name, value];
+  });
+}
+
+export function send(queue) {
+  // If an answer is lost, pressing Send again stores the same message once.
+  const headers = { "idempotency-key": crypto.getRandomValues(new Uint32Array(4)).join("-") };
+  return confirm({
+    question: `Send a message to ${named(queue)}`,
+    consequence: "The body is sent as UTF-8 text.",
+    fields: [
+      lines("body", "Body", 6),
+      queue.grouped && field("group", "Group"),
+      more("Headers and options",
+        lines("headers", "Headers, one NAME=VALUE a line", 2),
+        h("div", { class: "pairs" },
+          field("delay", "Delay", null, like("30 s")),
+          field("ttl", "Time to live", null, like("1 h")),
+          !queue.grouped && field("priority", "Priority, 0 to 255", null, { type: "number", min: 0, max: 255 }))),
+    ],
+    verb: "Send",
+    async perform({ body, group, delay, ttl, priority, ...values }) {
+      const span = (text) => (text.trim() ? text.replace(/\s/g, "").replace(/min$/, "m") : undefined);
+      const message = {
+        body, headers: headersOf(values.headers), group: group || undefined, delay: span(delay), ttl: span(ttl),
+        priority: priority ? Number(priority) : undefined,
+      };
+      const { receipts: [{ id }] } = await call("POST", `${pathOf(queue.queue)}/batch`, { body: { messages: [message] }, headers });
+      return `sent 1 message, with the id ${id}`;
+    },
+  });
+}

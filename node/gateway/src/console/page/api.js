@@ -17,14 +17,14 @@ export const queryOf = (values) => new URLSearchParams(Object.entries(values).fi
  * The answer as JSON. Throws an error whose `status` is undefined if the node did not answer. A proxy may serve the
  * node below a path, so `path` is resolved from this file's own address.
  */
-export async function call(method, path, { query = {}, body, patience = 60_000 } = {}) {
+export async function call(method, path, { query = {}, body, headers = {}, patience = 60_000 } = {}) {
   const response = await fetch(new URL(`..${path}?${queryOf(query)}`, import.meta.url), {
     method,
-    headers: token.read() ? { authorization: `Bearer ${token.read()}` } : {},
+    headers: token.read() ? { ...headers, authorization: `Bearer ${token.read()}` } : headers,
     body: JSON.stringify(body),
     signal: AbortSignal.timeout(patience),
   }).catch(() => {
-    throw new Error(`the node does not answer${method === "GET" ? "" : ", so the outcome is unknown"}`);
+    throw new Error(`the node does not answer${method === "GET" ? "" : ", so the outcome is unknown; try again, or open another node"}`);
   });
   if (response.ok) return response.json();
   const { error } = await response.json().catch(() => ({ error: response.statusText }));

@@ -4,6 +4,7 @@ const whole = new Intl.NumberFormat("en");
 const compact = new Intl.NumberFormat("en", { notation: "compact" });
 const hours = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
 const days = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "medium" });
+const dates = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" });
 
 export const SPANS = { d: 86_400_000, h: 3_600_000, min: 60_000, s: 1000, ms: 1 };
 export const SIZES = { TiB: 2 ** 40, GiB: 2 ** 30, MiB: 2 ** 20, KiB: 2 ** 10, B: 1 };
@@ -17,11 +18,16 @@ export const span = (millis) => rounded(millis, SPANS);
 export const size = (bytes) => rounded(bytes, SIZES);
 export const age = (millis) => (millis < 60_000 ? `${Math.max(0, Math.floor(millis / 1000))} s` : span(millis));
 
+const isToday = (millis) => new Date(millis).toDateString() === new Date().toDateString();
+
 /** A local time, with its date unless that is today. */
-export function time(millis) {
-  const isToday = new Date(millis).toDateString() === new Date().toDateString();
-  return (isToday ? hours : days).format(millis);
-}
+export const time = (millis) => (isToday(millis) ? hours : days).format(millis);
+
+/** A local time if it is today, and otherwise only the day. */
+export const timeOrDay = (millis) => (isToday(millis) ? hours : dates).format(millis);
+
+/** A local time of day, for an axis. */
+export const clock = (millis, hasSeconds) => hours.format(millis).slice(0, hasSeconds ? 8 : 5);
 
 function rounded(value, units) {
   const all = Object.entries(units);

@@ -4,9 +4,10 @@ import { call, poll, token, updates } from "./api.js";
 import { showFailure, showHealth, showNodes } from "./cluster.js";
 import { $, render } from "./dom.js";
 import { showQueue } from "./queue.js";
-import { PAGE, showQueues } from "./queues.js";
+import { PAGE, createAndOpen, showQueues } from "./queues.js";
 import { go, route } from "./route.js";
 import { showTopics } from "./topics.js";
+import { showUsers } from "./users.js";
 
 const PAUSE = 1000;
 const PAUSE_SIGNED_OUT = 60_000;
@@ -41,6 +42,7 @@ function show(state) {
   showNodes(state);
   showQueues(state);
   showTopics(state);
+  showUsers(state);
   showQueue(state);
 }
 
@@ -73,6 +75,7 @@ $("freeze").onclick = ({ target }) => {
   target.setAttribute("aria-pressed", updates.areFrozen);
 };
 $("search").oninput = ({ target }) => go({ search: target.value, offset: 0 });
+$("create").onclick = createAndOpen;
 $("close").onclick = () => go({ queue: null });
 
 addEventListener("keydown", (event) => {
@@ -80,7 +83,8 @@ addEventListener("keydown", (event) => {
   if (event.key === "Escape") go({ queue: null });
   if (event.key === "/") {
     event.preventDefault();
-    $("search").focus();
+    // In a narrow window an open queue hides the list of queues.
+    ($("search").offsetParent ? $("search") : $("find")?.elements.text)?.focus();
   }
 });
 addEventListener("hashchange", follow);

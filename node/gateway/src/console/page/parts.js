@@ -1,7 +1,8 @@
 // Small elements that several sections use.
 
-import { h } from "./dom.js";
+import { h, render } from "./dom.js";
 import * as format from "./format.js";
+import { linkTo } from "./route.js";
 
 export const tag = (kind, text) => h("span", { class: `tag ${kind}` }, text);
 
@@ -10,6 +11,16 @@ export const fact = (name, value, kind) => h("div", { class: kind }, h("dt", {},
 /** A sentence of the node, whose backticks mark commands and names. */
 export const prose = (text) =>
   format.visible(text).split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
+
+export const failure = (error) => h("p", { class: "bad" }, prose(`${format.capital(error.message)}.`));
+
+/** Shows the outcome of an action in `place`: what it has done, its error, or nothing. */
+export function report(place, outcome) {
+  place.classList.toggle("bad", outcome instanceof Error);
+  render(place, outcome && prose(`${format.capital(outcome.message ?? outcome)}.`));
+}
+
+export const queueLink = (queue) => h("a", { href: linkTo({ queue }) }, format.visible(queue));
 
 /** A button that keeps the focus while it has nothing to do. */
 export const button = (label, onclick, isEnabled = true) =>
@@ -29,12 +40,12 @@ export function flow(figures, way) {
   return h("span", { class: "rate" }, h("span", {}, format.rate(figures[`rate_${way}`])), curve);
 }
 
-/** The figures of one queue, or of all. */
-export const figures = (it) =>
+/** The figures of one queue, or of all. `other` follows the numbers of messages. */
+export const figures = (it, other) =>
   h("dl", { class: "figures" },
-    fact("Waiting", format.short(it.available)),
-    fact("Held", format.short(it.leased)),
+    fact("Available", format.short(it.available)),
+    fact("Leased", format.short(it.leased)),
     fact("Delayed", format.short(it.delayed)),
-    fact("Dead letters", format.short(it.dead_letters), it.dead_letters > 0 && "warn"),
+    other,
     fact("In per second", flow(it, "in"), "flow"),
     fact("Out per second", flow(it, "out"), "flow"));

@@ -1,24 +1,32 @@
 // The table of queues. The node searches, sorts and pages it.
 
+import { createQueue } from "./actions.js";
 import { $, h, render } from "./dom.js";
 import * as format from "./format.js";
-import { button, figures, flow, prose, tag } from "./parts.js";
+import { button, fact, figures, flow, prose, report, tag } from "./parts.js";
 import { go, linkTo, route } from "./route.js";
 
 export const PAGE = 25;
 const COLUMNS = {
-  name: "Queue", available: "Waiting", leased: "Held", delayed: "Delayed",
+  name: "Queue", available: "Available", leased: "Leased", delayed: "Delayed",
   oldest: "Oldest", dead_letters: "Dead", in: "In/s", out: "Out/s",
 };
 
-export function showQueues({ queues, now_millis }) {
+export async function createAndOpen() {
+  const queue = await createQueue().catch((error) => report($("notice"), error));
+  if (queue) location.hash = linkTo({ queue });
+}
+
+export function showQueues({ queues, now_millis, may, leader }) {
+  $("create").hidden = !may.includes("create") || leader === null;
   const { rows, offset, matching, total, sampled_millis } = queues;
   if (sampled_millis === null) return render($("list"), h("p", { class: "empty" }, "Counting…"));
   const range = `${format.number(offset + 1)}–${format.number(offset + rows.length)} of ${format.number(matching)}`;
   const none = total > 0
     ? `None of ${format.count(total, "queue")} has this in its name.`
     : prose("No queues yet. `posthaste send orders 'one pair of boots'` creates one.");
-  render($("list"), figures(queues.sum), rows.length === 0 ? h("p", { class: "empty" }, none) : [
+  const dead = fact("Dead letters", format.short(queues.sum.dead_letters), queues.sum.dead_letters > 0 && "warn");
+  render($("list"), figures(queues.sum, dead), rows.length === 0 ? h("p", { class: "empty" }, none) : [
     h("table", { "aria-label": "Queues" },
       h("thead", {}, h("tr", {}, Object.entries(COLUMNS).map(heading))),
       h("tbody", {}, rows.map((it) => row(it, now_millis)))),

@@ -3,8 +3,7 @@
 import { call, pathOf, poll } from "./api.js";
 import { $, h, render } from "./dom.js";
 import * as format from "./format.js";
-import { button, fact, prose, tag } from "./parts.js";
-import { linkTo } from "./route.js";
+import { button, fact, failure, prose, queueLink, tag } from "./parts.js";
 
 const PAGE = 10;
 const SUBSCRIPTIONS_SHOWN = 50;
@@ -17,7 +16,7 @@ const refresh = poll(load, (page, error) => {
   $("topics").hidden = view.count === 0;
   render($("topics"),
     h("h2", {}, "Topics"),
-    error && h("p", { class: "bad" }, prose(`${format.capital(error.message)}.`)),
+    error && failure(error),
     page && [h("ol", {}, page.topics.map(topic)), pager(page)]);
   return PAUSE;
 });
@@ -48,8 +47,6 @@ const pager = ({ next }) => (next !== null || view.starts.length > 0) && h("div"
   h("small", { class: "quiet" }, `Page ${view.starts.length + 1} of ${format.count(view.count, "topic")}`),
   button("Previous topics", () => change({ starts: view.starts.slice(0, -1) }), view.starts.length > 0),
   button("Next topics", () => change({ starts: [...view.starts, next] }), next !== null));
-
-const queueLink = (queue) => h("a", { href: linkTo({ queue }) }, format.visible(queue));
 
 function topic(it) {
   const isOpen = it.topic === view.open;

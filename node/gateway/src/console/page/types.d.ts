@@ -1,0 +1,77 @@
+// The answers of the node that the checked scripts read. `rest/openapi.json` describes their fields.
+
+type Right = "send" | "receive" | "browse" | "manage";
+
+interface Failure {
+  queue: string;
+  at_millis: number;
+  deliveries: number;
+  cause: string;
+  reason: string | null;
+}
+
+interface Holder {
+  user: string | null;
+  address: string;
+}
+
+interface Message {
+  id: string;
+  queue: string;
+  topic?: string;
+  from: string;
+  headers: [string, string][];
+  position: string;
+  stored_at_millis: number;
+  attempts: number;
+  body_bytes: number;
+  body: string | undefined;
+  body_base64: string | undefined;
+  state: "available" | "leased" | "delayed" | "unavailable";
+  until_millis: number | null;
+  handle: string | undefined;
+  holder?: Holder;
+  failure: Failure | undefined;
+}
+
+interface MessagePage {
+  messages: Message[];
+  next: string | null;
+}
+
+interface Receiver extends Holder {
+  waiting: number;
+  leased: number;
+  first_expiry_millis: number | null;
+}
+
+interface Receivers {
+  receivers: Receiver[];
+  total: number;
+  leased_by_unknown: number;
+}
+
+type PatternRight = Right | "publish" | "subscribe" | "browse_topic" | "manage_topic";
+
+interface User extends Record<PatternRight | "certificates", string[]> {
+  user: string;
+  observe: boolean;
+  administer: boolean;
+}
+
+interface UserPage {
+  users: User[];
+  next: string | null;
+}
+
+/** What the list of messages needs of the open queue. */
+interface OpenQueue {
+  name: string;
+  /** Its number of messages. */
+  total: number;
+  /** Whether nobody leads, so that only stale reads work. */
+  isStale: boolean;
+  may(right: Right): boolean;
+  /** A button that asks, acts and reports. `perform` resolves to what it has done, or to nothing if it was cancelled. */
+  action(label: string, perform: (queue: object) => Promise<unknown>): unknown;
+}
