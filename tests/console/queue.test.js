@@ -153,7 +153,7 @@ test("a search shows its progress, stops, and goes on after an error or a page o
 test("the depth is drawn against axes of messages and time", async (t) => {
   await cluster.send("deep", ...Array(130).fill("a"));
   const page = await open(t, "deep");
-  await says(page, ".depth", /130 messages now, peak 130 since/);
+  await says(page, ".depth", /130 messages now, peak 130/);
   assert.deepEqual(await texts(page, ".depth .count"), ["0", "50", "100", "150"]);
   assert.match((await texts(page, ".depth .time")).join(" "), /^(\d\d:\d\d(:\d\d)? ?){3,}$/);
   assert.equal(await page.getAttribute(".depth circle", "cy"), "13.33%");

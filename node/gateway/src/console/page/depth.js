@@ -39,10 +39,10 @@ export function depthChart(points) {
   const x = (/** @type {number} */ millis) => (100 - (100 * (until - millis)) / length).toFixed(2);
   const y = (/** @type {number} */ messages) => (100 - (100 * messages) / counts[counts.length - 1]).toFixed(2);
   const line = points.map(([millis, messages]) => `${x(millis)},${y(messages)}`).join(" ");
-  const summary = `${format.count(current, "message")} now, peak ${format.number(peak)} since ${format.time(since)}`;
+  const summary = `${format.count(current, "message")} now, peak ${format.number(peak)}`;
   return h("figure", { class: "depth" },
     h("figcaption", { class: "bar" }, h("h3", {}, "Depth"), h("small", { class: "quiet" }, summary)),
-    h("svg", { role: "img", "aria-label": `Depth: ${summary}` },
+    h("svg", { role: "img", "aria-label": `Depth: ${summary} since ${format.time(since)}` },
       counts.map((it) => h("g", { key: `count ${it}`, class: "count" },
         h("line", { x1: 0, x2: "100%", y1: `${y(it)}%`, y2: `${y(it)}%` }),
         h("text", { x: -6, y: `${y(it)}%`, dy: 4 }, format.rate(it)))),
