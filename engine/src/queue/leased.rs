@@ -9,7 +9,7 @@ use super::store::message::MessageState;
 use crate::hlc::Hlc;
 use alloc::vec::Vec;
 
-/// The most leases and delays that one call looks at: a few tenths of a millisecond.
+/// The most leases and delays that one call looks at, so that no client can stall the node.
 const HOLDS_EXAMINED_MAX: usize = 8_192;
 
 /// The leases of a queue.
