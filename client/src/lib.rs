@@ -25,7 +25,8 @@
 //! ```
 //!
 //! For throughput use [`Queue::start_push`]: it returns as soon as the message is queued, and thousands may be in
-//! flight at once. [`Queue`] also has delays, groups, deduplication keys and settings.
+//! flight at once. [`Queue::work`] runs a handler for each message. [`Queue`] also has delays, groups, deduplication
+//! keys and settings.
 //! Next: `queue` and `api` for the calls, `session` for the window.
 #![warn(unnameable_types)]
 
@@ -69,6 +70,7 @@ mod typed;
 mod unfinished;
 mod users;
 mod withdrawal;
+mod worker;
 
 pub use api::{Client, Pending};
 pub use backup::{BackupError, BackupProgress};
@@ -130,4 +132,5 @@ pub use topic::{Subscribed, Topic};
 pub use transaction::Transaction;
 #[doc(hidden)]
 pub use withdrawal::Withdrawal;
+pub use worker::{Job, Jobs, WorkError, WorkEvent, WorkOptions};
 pub use zeroize::Zeroizing;

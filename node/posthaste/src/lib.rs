@@ -35,3 +35,9 @@ struct Guide;
 #[doc = include_str!("../../../docs/guide/topics.md")]
 #[doc(test(attr(allow(dead_code))))]
 struct TopicsGuide;
+
+/// Likewise for the page on workers.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/workers.md")]
+#[doc(test(attr(allow(dead_code))))]
+struct WorkersGuide;

@@ -1,0 +1,38 @@
+//! The errors that end a worker.
+
+use crate::queue::QueueError;
+use std::time::Duration;
+
+/// Why a worker or a stream of jobs has ended.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum WorkError {
+    /// A call failed, as for a missing right. A worker ends only where trying again cannot help.
+    #[error(transparent)]
+    Queue(#[from] QueueError),
+    /// An option is out of range. Nothing was received.
+    #[error("the worker's {option} is {found}; it must be {allowed}")]
+    #[non_exhaustive]
+    InvalidOption {
+        /// The option's name.
+        option: &'static str,
+        /// Its value.
+        found: String,
+        /// The values that it may have.
+        allowed: &'static str,
+    },
+    /// The worker has stopped, but the cluster did not answer a settlement or a recent receive.
+    #[error(
+        "the worker has stopped, and may have left messages leased (at most {count}): {cause}; they are delivered \
+         again when their lease of {lease:?} ends"
+    )]
+    #[non_exhaustive]
+    Unsettled {
+        /// The most messages that may still be leased.
+        count: usize,
+        /// The duration of their leases.
+        lease: Duration,
+        /// The error of the last call that failed.
+        cause: Box<QueueError>,
+    },
+}

@@ -1,0 +1,58 @@
+//! What a worker reports while it runs.
+
+use crate::queue::QueueError;
+use engine::ids::MessageId;
+use std::fmt;
+
+/// Something that happened in a worker; see [`WorkOptions::on_event`](crate::WorkOptions::on_event). It prints as a line
+/// for a log.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum WorkEvent {
+    /// A job has succeeded, and its message has left the queue.
+    #[non_exhaustive]
+    Acknowledged {
+        /// The message's id.
+        id: MessageId,
+        /// The number of the delivery, from 1.
+        attempt: u32,
+    },
+    /// A job has failed, or was cancelled by a stop. Its message is given back.
+    #[non_exhaustive]
+    Failed {
+        /// The message's id.
+        id: MessageId,
+        /// The number of the delivery, from 1.
+        attempt: u32,
+        /// The handler's error, or what else ended the job.
+        reason: String,
+    },
+    /// A lease was lost before its job was acknowledged. The handler no longer runs.
+    #[non_exhaustive]
+    LeaseLost {
+        /// The message's id.
+        id: MessageId,
+        /// The number of the delivery, from 1.
+        attempt: u32,
+    },
+    /// A call to the cluster has failed.
+    CallFailed(QueueError),
+}
+
+impl fmt::Display for WorkEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Acknowledged { id, attempt } => {
+                write!(f, "message {id}, attempt {attempt}, is acknowledged")
+            }
+            Self::Failed { id, attempt, reason } => {
+                write!(f, "message {id}, attempt {attempt}, has failed: {reason}")
+            }
+            Self::LeaseLost { id, attempt } => write!(
+                f,
+                "message {id}, attempt {attempt}, has lost its lease; if this recurs, choose a longer lease"
+            ),
+            Self::CallFailed(error) => write!(f, "a call to the cluster has failed: {error}"),
+        }
+    }
+}

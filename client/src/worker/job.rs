@@ -1,0 +1,157 @@
+//! A delivery that settles itself. Next: `settler`, which makes the calls.
+
+use super::event::WorkEvent;
+use super::leases::Lease;
+use super::options::WorkOptions;
+use super::settler::{Held, Request, Verdict};
+use crate::error::client_closed_error;
+use crate::message::Delivery;
+use crate::queue::QueueError;
+use engine::limits;
+use engine::queue::Settled;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+
+/// A delivery whose lease is extended until it is settled. A job that is dropped has failed.
+///
+/// If a settlement returns an error that may pass, such as a timeout, the stream repeats it in the background.
+#[derive(Debug)]
+#[must_use = "a job that is dropped has failed"]
+#[non_exhaustive]
+pub struct Job {
+    /// The message. Its `leased_until` does not follow the extensions.
+    pub delivery: Delivery,
+    pub(super) guard: SettleGuard,
+}
+
+impl Job {
+    /// Acknowledges the message, which removes it. [`Settled::Expired`] means that it is delivered again.
+    pub async fn ack(self) -> Result<Settled, QueueError> {
+        self.guard.settle_and_wait(Verdict::Ack).await
+    }
+
+    /// Fails the message, which comes again after the [back-off](WorkOptions::backoff). A dead letter keeps `reason`.
+    pub fn nack<R: Display>(
+        self,
+        reason: R,
+    ) -> impl Future<Output = Result<Settled, QueueError>> + use<R> {
+        self.guard.fail_and_wait(reason.to_string(), None)
+    }
+
+    /// Like [`nack`](Self::nack), with `delay` in place of the back-off. A delay beyond 12 h is cut to that.
+    pub fn nack_after<R: Display>(
+        self,
+        delay: Duration,
+        reason: R,
+    ) -> impl Future<Output = Result<Settled, QueueError>> + use<R> {
+        let delay = delay.min(Duration::from_millis(limits::LEASE_MILLIS_MAX));
+        self.guard.fail_and_wait(reason.to_string(), Some(delay))
+    }
+
+    /// Whether the lease is lost: the cluster has refused to extend it, or has not confirmed that in time.
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        self.guard.lease().is_lost()
+    }
+
+    /// Completes when the lease is lost. Select on it to stop working on a message that another receiver may get.
+    pub async fn lost(&self) {
+        self.guard.lease().lost().await;
+    }
+}
+
+/// Makes sure that a held message is settled exactly once, at the latest when this is dropped.
+#[derive(Debug)]
+pub(super) struct SettleGuard {
+    /// `None` once settled.
+    held: Option<Held>,
+    /// Whether the application has got the message.
+    pub(super) is_started: bool,
+    settler: mpsc::UnboundedSender<Request>,
+    options: Arc<WorkOptions>,
+}
+
+impl SettleGuard {
+    pub(super) fn new(
+        held: Held,
+        settler: mpsc::UnboundedSender<Request>,
+        options: Arc<WorkOptions>,
+    ) -> Self {
+        Self { held: Some(held), is_started: false, settler, options }
+    }
+
+    pub(super) fn lease(&self) -> &Lease {
+        &self.held().lease
+    }
+
+    pub(super) fn ack(mut self) {
+        self.submit(Verdict::Ack, None);
+    }
+
+    pub(super) fn fail(mut self, reason: String, delay: Option<Duration>) {
+        let verdict = self.report_failure(reason, delay);
+        self.submit(verdict, None);
+    }
+
+    /// Gives the message back because its lease is lost, or nearly over. The cluster may still count it as leased.
+    pub(super) fn abandon(mut self) {
+        let Held { id, attempt, .. } = *self.held();
+        self.options.report(&WorkEvent::LeaseLost { id, attempt });
+        if self.is_started {
+            let reason = "the worker could not extend its lease in time".to_owned();
+            self.submit(Verdict::Nack { reason, delay: Some(Duration::ZERO) }, None);
+        }
+    }
+
+    async fn fail_and_wait(
+        self,
+        reason: String,
+        delay: Option<Duration>,
+    ) -> Result<Settled, QueueError> {
+        let verdict = self.report_failure(reason, delay);
+        self.settle_and_wait(verdict).await
+    }
+
+    async fn settle_and_wait(mut self, verdict: Verdict) -> Result<Settled, QueueError> {
+        let (caller, result) = oneshot::channel();
+        self.submit(verdict, Some(caller));
+        result.await.map_err(client_closed_error)?
+    }
+
+    fn report_failure(&self, reason: String, delay: Option<Duration>) -> Verdict {
+        let Held { id, attempt, .. } = *self.held();
+        self.options.report(&WorkEvent::Failed { id, attempt, reason: reason.clone() });
+        Verdict::Nack { reason, delay }
+    }
+
+    fn held(&self) -> &Held {
+        self.held.as_ref().expect("settling consumes the guard")
+    }
+
+    fn submit(
+        &mut self,
+        verdict: Verdict,
+        caller: Option<oneshot::Sender<Result<Settled, QueueError>>>,
+    ) {
+        let Some(held) = self.held.take() else { return };
+        // The settler ends early only with its runtime; the lease then runs out.
+        let _sent =
+            self.settler.send(Request { held, verdict, caller, failures_while_stopping: 0 });
+    }
+}
+
+impl Drop for SettleGuard {
+    /// Must not read the clock or call the observer: a simulated runtime may have shut down by now.
+    fn drop(&mut self) {
+        if self.held.is_none() {
+            return;
+        }
+        let verdict = match self.is_started {
+            true => Verdict::Nack { reason: "the job was dropped".to_owned(), delay: None },
+            false => Verdict::Return,
+        };
+        self.submit(verdict, None);
+    }
+}

@@ -1,0 +1,142 @@
+//! A worker's options and their ranges.
+
+use super::backoff::RetryDelays;
+use super::error::WorkError;
+use super::event::WorkEvent;
+use engine::limits;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// All leases of a worker are extended by one command.
+const CONCURRENCY_MAX: usize = limits::MESSAGES_PER_RECEIVE_MAX;
+/// A shorter lease leaves no time for the round trip of its extension.
+const LEASE_MIN: Duration = Duration::from_millis(100);
+const LEASE_MAX: Duration = Duration::from_millis(limits::LEASE_MILLIS_MAX);
+/// Ends before the 30 s after which Kubernetes kills a process that it has asked to stop.
+const GRACE_DEFAULT: Duration = Duration::from_secs(25);
+/// Longer waits are cut to a year, so that no clock overflows.
+const WAIT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+type Observer = Arc<dyn Fn(&WorkEvent) + Send + Sync>;
+
+/// The options of [`Queue::work`](crate::Queue::work) and [`Queue::jobs`](crate::Queue::jobs). A value out of range ends
+/// the worker with [`WorkError::InvalidOption`] before it receives anything.
+#[derive(Clone)]
+#[must_use]
+#[non_exhaustive]
+pub struct WorkOptions {
+    pub(super) concurrency: usize,
+    pub(super) lease: Duration,
+    pub(super) backoff: Option<RetryDelays>,
+    pub(super) time_limit: Option<Duration>,
+    pub(super) grace: Duration,
+    pub(super) ends_when_empty: bool,
+    observer: Option<Observer>,
+}
+
+impl Default for WorkOptions {
+    fn default() -> Self {
+        Self {
+            concurrency: 1,
+            lease: Duration::from_millis(limits::LEASE_MILLIS_DEFAULT),
+            backoff: None,
+            time_limit: None,
+            grace: GRACE_DEFAULT,
+            ends_when_empty: false,
+            observer: None,
+        }
+    }
+}
+
+impl WorkOptions {
+    /// Sets how many messages are held and worked on at once, 1 to 4,096. Default 1.
+    pub fn concurrency(self, concurrency: usize) -> Self {
+        Self { concurrency, ..self }
+    }
+
+    /// Sets the lease, 100 ms to 12 h. Default 30 s. It is extended for as long as a job runs, so it only has to
+    /// outlast a fail-over, twice over.
+    pub fn lease(self, lease: Duration) -> Self {
+        Self { lease, ..self }
+    }
+
+    /// Delays a failed message by `first`, doubled for each earlier attempt up to `max` (at most 12 h), and shortened by
+    /// up to half. By default the queue's back-off applies, or 1 s to 5 min if the queue has none.
+    pub fn backoff(self, first: Duration, max: Duration) -> Self {
+        Self { backoff: Some(RetryDelays { first, max }), ..self }
+    }
+
+    /// Cancels a handler that runs for longer than `limit`, and fails its message. By default there is no limit. A
+    /// stream of jobs ignores it.
+    pub fn time_limit(self, limit: Duration) -> Self {
+        Self { time_limit: Some(limit.min(WAIT_MAX)), ..self }
+    }
+
+    /// Sets how long a stop waits for running handlers before it cancels them. Default 25 s. A stream of jobs ignores it.
+    pub fn grace(self, grace: Duration) -> Self {
+        Self { grace: grace.min(WAIT_MAX), ..self }
+    }
+
+    /// Ends the worker when it holds no message and none is available. It does not wait for delayed messages, such as
+    /// those that have just failed.
+    pub fn until_empty(self) -> Self {
+        Self { ends_when_empty: true, ..self }
+    }
+
+    /// Calls `observer` for each [`WorkEvent`], as for metrics. It must neither block nor panic. Events also go to
+    /// `tracing`: acknowledgements at the level debug, and all others as warnings.
+    pub fn on_event(self, observer: impl Fn(&WorkEvent) + Send + Sync + 'static) -> Self {
+        Self { observer: Some(Arc::new(observer)), ..self }
+    }
+
+    /// Checks the ranges, as a worker does when it starts.
+    ///
+    /// # Errors
+    /// [`WorkError::InvalidOption`] for the first option that is out of range.
+    pub fn validate(&self) -> Result<(), WorkError> {
+        let invalid =
+            |option, found, allowed| Err(WorkError::InvalidOption { option, found, allowed });
+        if !(1..=CONCURRENCY_MAX).contains(&self.concurrency) {
+            return invalid("concurrency", self.concurrency.to_string(), "1 to 4096");
+        }
+        if !(LEASE_MIN..=LEASE_MAX).contains(&self.lease) {
+            return invalid("lease", format!("{:?}", self.lease), "100ms to 12h");
+        }
+        if let Some(RetryDelays { first, max }) = self.backoff
+            && (first > max || max > LEASE_MAX)
+        {
+            let allowed = "a first delay and a maximum that is no shorter, of at most 12h";
+            return invalid("back-off", format!("{first:?} to {max:?}"), allowed);
+        }
+        if self.time_limit == Some(Duration::ZERO) {
+            return invalid("time limit", "0s".to_owned(), "longer, or left out");
+        }
+        Ok(())
+    }
+
+    pub(super) fn report(&self, event: &WorkEvent) {
+        match event {
+            WorkEvent::Acknowledged { .. } => tracing::debug!(target: "client::worker", "{event}"),
+            WorkEvent::Failed { .. } | WorkEvent::LeaseLost { .. } | WorkEvent::CallFailed(_) => {
+                tracing::warn!(target: "client::worker", "{event}");
+            }
+        }
+        if let Some(observer) = &self.observer {
+            observer(event);
+        }
+    }
+}
+
+impl fmt::Debug for WorkOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WorkOptions")
+            .field("concurrency", &self.concurrency)
+            .field("lease", &self.lease)
+            .field("backoff", &self.backoff)
+            .field("time_limit", &self.time_limit)
+            .field("grace", &self.grace)
+            .field("ends_when_empty", &self.ends_when_empty)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,163 @@
+//! Runs a handler for each job, each in its own task, and turns its end into a settlement.
+
+use super::error::WorkError;
+use super::job::{Job, SettleGuard};
+use super::leases::Lease;
+use super::options::WorkOptions;
+use super::trace::job_span;
+use crate::message::Delivery;
+use crate::queue::Queue;
+use std::any::Any;
+use std::convert::Infallible;
+use std::fmt::Display;
+use std::future::{pending, poll_fn};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::{Pin, pin};
+use std::task::Poll;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+use tracing::Instrument;
+
+impl Queue {
+    /// Runs `handler` for each message, in a task of its own. `Ok` acknowledges the message. After an error or a panic it
+    /// comes again, with a [back-off](WorkOptions::backoff).
+    ///
+    /// Leases are extended while handlers run, and a handler whose lease is lost is dropped. The groups of a grouped
+    /// queue stay in order. Dropping this future cancels all handlers, and gives their messages back in the background;
+    /// [`work_until`](Self::work_until) stops gracefully.
+    ///
+    /// ```no_run
+    /// # async fn bill(_: client::Delivery) -> Result<(), std::io::Error> { Ok(()) }
+    /// # async fn example(client: client::Client) -> Result<(), client::WorkError> {
+    /// let options = client::WorkOptions::default().concurrency(16);
+    /// client.queue("orders").work(options, |order| async move { bill(order).await }).await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Only where trying again cannot help, as for a missing right. Running handlers get their grace period first.
+    pub async fn work<H, F, E>(&self, options: WorkOptions, handler: H) -> Result<(), WorkError>
+    where
+        H: FnMut(Delivery) -> F,
+        F: Future<Output = Result<(), E>> + Send + 'static,
+        E: Display + 'static,
+    {
+        self.work_until(options, pending::<()>(), handler).await
+    }
+
+    /// Like [`work`](Self::work), until `stop` completes. The worker then receives no more, waits for running handlers
+    /// for the [grace period](WorkOptions::grace), and cancels the rest. `Ok` means that it has left nothing leased.
+    ///
+    /// # Errors
+    /// As [`work`](Self::work), and [`WorkError::Unsettled`] if the cluster does not answer.
+    pub async fn work_until<H, F, E>(
+        &self,
+        options: WorkOptions,
+        stop: impl Future,
+        mut handler: H,
+    ) -> Result<(), WorkError>
+    where
+        H: FnMut(Delivery) -> F,
+        F: Future<Output = Result<(), E>> + Send + 'static,
+        E: Display + 'static,
+    {
+        let (grace, time_limit) = (options.grace, options.time_limit);
+        // Nothing is sent: dropping the receiver cancels the handlers.
+        let (cancellation, cancel_on_drop) = mpsc::channel(1);
+        let (mut jobs, mut stop) = (self.jobs(options), pin!(stop));
+        let ended = loop {
+            let next = tokio::select! {
+                biased;
+                _ = &mut stop => None,
+                next = jobs.recv() => next,
+            };
+            let Job { delivery, guard } = match next {
+                Some(Ok(job)) => job,
+                Some(Err(error)) => break Err(error),
+                None => break Ok(()),
+            };
+            let span = job_span(self.name(), &delivery);
+            match span.in_scope(|| catch_unwind(AssertUnwindSafe(|| handler(delivery)))) {
+                Ok(work) => {
+                    let job = run_job(guard, work, time_limit, cancellation.clone());
+                    drop(tokio::spawn(job.instrument(span)));
+                }
+                Err(panic) => span.in_scope(|| guard.fail(panic_reason(&*panic), None)),
+            }
+        };
+        let mut closing = pin!(jobs.close());
+        let within_grace = timeout(grace, &mut closing).await;
+        drop(cancel_on_drop);
+        let closed = match within_grace {
+            Ok(closed) => closed,
+            Err(_) => closing.await,
+        };
+        ended.and(closed)
+    }
+}
+
+/// How a handler has ended.
+enum End {
+    Succeeded,
+    Failed(String),
+    LeaseLost,
+    Stopped,
+}
+
+async fn run_job<E: Display>(
+    guard: SettleGuard,
+    work: impl Future<Output = Result<(), E>>,
+    time_limit: Option<Duration>,
+    cancellation: mpsc::Sender<Infallible>,
+) {
+    let mut work = Box::pin(work);
+    let too_long = async {
+        let Some(limit) = time_limit else { return pending().await };
+        sleep(limit).await;
+        format!("it ran for longer than its time limit of {limit:?}")
+    };
+    let end = tokio::select! {
+        biased;
+        () = guard.lease().lost() => End::LeaseLost,
+        () = cancellation.closed() => End::Stopped,
+        end = poll_while_leased(work.as_mut(), guard.lease()) => end,
+        reason = too_long => End::Failed(reason),
+    };
+    // The handler must be gone before another receiver can get its message. Its destructors may panic too.
+    let _dropped = catch_unwind(AssertUnwindSafe(|| drop(work)));
+    match end {
+        End::Succeeded => guard.ack(),
+        End::Failed(reason) => guard.fail(reason, None),
+        End::LeaseLost => guard.abandon(),
+        End::Stopped => guard.fail("the worker was stopped".to_owned(), Some(Duration::ZERO)),
+    }
+}
+
+/// Catches panics here and not at the task's handle, because a simulated runtime ends at a task's panic.
+fn poll_while_leased<E: Display>(
+    mut work: Pin<&mut impl Future<Output = Result<(), E>>>,
+    lease: &Lease,
+) -> impl Future<Output = End> {
+    poll_fn(move |cx| {
+        // After the process was frozen, the handler may be woken before the lease's timer fires.
+        if lease.is_lost() {
+            return Poll::Ready(End::LeaseLost);
+        }
+        let poll = || match std::task::ready!(work.as_mut().poll(cx)) {
+            Ok(()) => Poll::Ready(End::Succeeded),
+            // The alternate form includes the causes of errors such as anyhow's.
+            Err(error) => Poll::Ready(End::Failed(format!("{error:#}"))),
+        };
+        catch_unwind(AssertUnwindSafe(poll))
+            .unwrap_or_else(|panic| Poll::Ready(End::Failed(panic_reason(&*panic))))
+    })
+}
+
+fn panic_reason(panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    match text.or_else(|| panic.downcast_ref::<&str>().copied()) {
+        Some(text) => format!("the handler panicked: {text}"),
+        None => "the handler panicked".to_owned(),
+    }
+}

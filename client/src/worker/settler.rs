@@ -1,0 +1,239 @@
+//! Settles finished jobs in batches, and repeats what the cluster has not answered.
+//!
+//! A message keeps its slot and its lease until its settlement is answered, so the cluster never counts more leases for
+//! a worker than its concurrency, apart from those of unanswered receives.
+
+use super::backoff::RetryDelays;
+use super::calls::{RETRY_PAUSE, is_transient, start};
+use super::event::WorkEvent;
+use super::leases::{Lease, Leases};
+use super::options::WorkOptions;
+use crate::message::Handle;
+use crate::queue::{NackOptions, Queue, QueueError};
+use engine::ids::MessageId;
+use engine::queue::{Settled, Settlement};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::time::{Instant, sleep};
+
+/// How often a settlement may fail once the worker is stopping. The first call may have been about to time out.
+const FAILURES_WHILE_STOPPING_MAX: u32 = 2;
+/// How long the worker remembers whether its queue has a back-off.
+const QUEUE_BACKOFF_CACHE_TIME: Duration = Duration::from_secs(10);
+
+/// A message that occupies one of the worker's slots.
+#[derive(Debug)]
+pub(super) struct Held {
+    pub(super) id: MessageId,
+    pub(super) attempt: u32,
+    pub(super) lease: Arc<Lease>,
+    pub(super) _slot: OwnedSemaphorePermit,
+}
+
+/// What is to become of a message.
+#[derive(Debug)]
+pub(super) enum Verdict {
+    Ack,
+    /// Without a delay, a back-off applies.
+    Nack {
+        reason: String,
+        delay: Option<Duration>,
+    },
+    /// No job has seen the message, so the delivery should not count.
+    Return,
+}
+
+/// A settlement that the cluster has not answered yet.
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) held: Held,
+    pub(super) verdict: Verdict,
+    /// Gets the result of the first call.
+    pub(super) caller: Option<oneshot::Sender<Result<Settled, QueueError>>>,
+    pub(super) failures_while_stopping: u32,
+}
+
+/// Messages that may still be leased, and the last error that left them so.
+#[derive(Default, Debug)]
+pub(super) struct Unsettled {
+    pub(super) count: usize,
+    pub(super) cause: Option<QueueError>,
+}
+
+pub(super) struct Settler<'a> {
+    queue: &'a Queue,
+    options: &'a WorkOptions,
+    leases: &'a Leases,
+    /// Whether the queue has a back-off, and when that was read.
+    has_queue_backoff: Option<(bool, Instant)>,
+    unsettled: Unsettled,
+}
+
+impl<'a> Settler<'a> {
+    pub(super) fn new(queue: &'a Queue, options: &'a WorkOptions, leases: &'a Leases) -> Self {
+        Self { queue, options, leases, has_queue_backoff: None, unsettled: Unsettled::default() }
+    }
+
+    /// Runs until the intake and all jobs are gone, and returns what it has given up on.
+    pub(super) async fn run(
+        mut self,
+        mut requests: mpsc::UnboundedReceiver<Request>,
+        is_stopping: impl Fn() -> bool,
+    ) -> Unsettled {
+        let mut batch = Vec::new();
+        loop {
+            if batch.is_empty() {
+                let Some(first) = requests.recv().await else { return self.unsettled };
+                batch.push(first);
+            } else {
+                sleep(RETRY_PAUSE).await;
+            }
+            batch.extend(std::iter::from_fn(|| requests.try_recv().ok()));
+            let results = self.settle(&mut batch).await;
+            if let Some(error) = results.iter().find_map(|result| result.as_ref().err()) {
+                self.options.report(&WorkEvent::CallFailed(error.clone()));
+            }
+            let answered = batch.into_iter().zip(results);
+            batch = answered
+                .filter_map(|(request, result)| self.on_result(request, result, is_stopping()))
+                .collect();
+        }
+    }
+
+    /// Sorts the batch by verdict, and returns one result for each request in that order.
+    async fn settle(&mut self, batch: &mut [Request]) -> Vec<Result<Settled, QueueError>> {
+        batch.sort_by_key(|request| match request.verdict {
+            Verdict::Ack => 0,
+            Verdict::Return => 1,
+            Verdict::Nack { .. } => 2,
+        });
+        let handles = |is_wanted: fn(&Verdict) -> bool| -> Vec<Handle> {
+            let wanted = batch.iter().filter(|request| is_wanted(&request.verdict));
+            wanted.map(|request| request.held.lease.handle).collect()
+        };
+        let acks = handles(|verdict| matches!(verdict, Verdict::Ack));
+        let returns = handles(|verdict| matches!(verdict, Verdict::Return));
+        let queue = self.queue;
+        let mut calls = Vec::new();
+        for (handles, settlement) in
+            [(acks, Settlement::Acknowledge), (returns, Settlement::Return)]
+        {
+            if !handles.is_empty() {
+                calls.push((handles.len(), start(settle_all(queue, handles, settlement)).await));
+            }
+        }
+        // Each nack has its own reason and delay, so it is a command of its own.
+        let mut nacks = Vec::new();
+        for Request { held, verdict, .. } in &*batch {
+            let Verdict::Nack { reason, delay } = verdict else { continue };
+            let delay = match delay {
+                Some(delay) => Some(*delay),
+                None => self.backoff().await.map(|it| it.delay(held.id, held.attempt)),
+            };
+            nacks.push(start(nack(queue, held.lease.handle, reason, delay)).await);
+        }
+        let mut results = Vec::new();
+        for (count, call) in calls {
+            match call.await {
+                Ok(settled) => results.extend(settled.into_iter().map(Ok)),
+                Err(error) => results.extend(std::iter::repeat_n(Err(error), count)),
+            }
+        }
+        for call in nacks {
+            results.push(call.await);
+        }
+        results
+    }
+
+    /// The worker's back-off; `None` if the queue's applies.
+    async fn backoff(&mut self) -> Option<RetryDelays> {
+        if self.options.backoff.is_some() {
+            return self.options.backoff;
+        }
+        let has_own = match self.has_queue_backoff {
+            Some((has_own, read_at)) if read_at.elapsed() < QUEUE_BACKOFF_CACHE_TIME => has_own,
+            known => {
+                let has_own = match self.queue.describe().await {
+                    Ok(description) => description.settings.backoff.is_some(),
+                    Err(_) => known.is_some_and(|(has_own, _)| has_own),
+                };
+                self.has_queue_backoff = Some((has_own, Instant::now()));
+                has_own
+            }
+        };
+        (!has_own).then_some(RetryDelays::DEFAULT)
+    }
+
+    /// Frees the request's slot, or returns the request if it is to be repeated.
+    fn on_result(
+        &mut self,
+        mut request: Request,
+        result: Result<Settled, QueueError>,
+        is_stopping: bool,
+    ) -> Option<Request> {
+        if let Some(caller) = request.caller.take() {
+            let _awaited = caller.send(result.clone());
+        }
+        let Held { id, attempt, .. } = request.held;
+        match (result, &request.verdict) {
+            // `Gone` also answers an acknowledgement that is repeated, or that the handler has made itself.
+            (Ok(Settled::Done | Settled::Gone), Verdict::Ack) => {
+                self.options.report(&WorkEvent::Acknowledged { id, attempt });
+            }
+            (Ok(Settled::Expired), Verdict::Ack) => {
+                self.options.report(&WorkEvent::LeaseLost { id, attempt });
+            }
+            (Ok(_), Verdict::Nack { .. } | Verdict::Return) => {}
+            (Err(error), _) => {
+                request.failures_while_stopping += u32::from(is_stopping);
+                if is_transient(&error)
+                    && request.failures_while_stopping < FAILURES_WHILE_STOPPING_MAX
+                {
+                    return Some(request);
+                }
+                self.unsettled = Unsettled { count: self.unsettled.count + 1, cause: Some(error) };
+            }
+        }
+        self.leases.remove(request.held.lease.handle);
+        None
+    }
+}
+
+/// Acknowledges or returns messages. An older cluster gets the plain calls, which refuse a lease that has just ended and
+/// count a returned delivery.
+async fn settle_all(
+    queue: &Queue,
+    handles: Vec<Handle>,
+    settlement: Settlement,
+) -> Result<Vec<Settled>, QueueError> {
+    let each: Vec<_> = handles.iter().map(|handle| (*handle, settlement)).collect();
+    let held = match queue.settle(&each).await {
+        Err(QueueError::TooOld) if settlement == Settlement::Acknowledge => {
+            queue.ack(&handles).await?
+        }
+        Err(QueueError::TooOld) => queue.nack(&handles, Duration::ZERO).await?,
+        answered => return answered,
+    };
+    Ok(held.into_iter().map(settled_if_held).collect())
+}
+
+async fn nack(
+    queue: &Queue,
+    handle: Handle,
+    reason: &str,
+    delay: Option<Duration>,
+) -> Result<Settled, QueueError> {
+    // A delay of zero asks for the queue's back-off.
+    let delay = delay.map_or(Duration::ZERO, |delay| delay.max(Duration::from_millis(1)));
+    match queue.nack_with(&[handle], NackOptions::default().reason(reason).delay(delay)).await {
+        Err(QueueError::TooOld) => {
+            Ok(settled_if_held(queue.nack(&[handle], delay).await? == [true]))
+        }
+        answered => Ok(answered?[0]),
+    }
+}
+
+fn settled_if_held(is_held: bool) -> Settled {
+    if is_held { Settled::Done } else { Settled::Expired }
+}
