@@ -1,12 +1,172 @@
-//! `posthaste work`.
+//! `posthaste work`: the library's worker, with a program as its handler. Next: `program`, which runs it.
+
+mod program;
 
 use super::output::Printer;
-use super::{GlobalArgs, Outcome};
+use super::values::parse_duration;
+use super::{CLOSE_TIMEOUT, Failure, GlobalArgs, Outcome};
 use clap::Args;
+use client::{Options, Queue, WorkError, WorkEvent, WorkOptions};
+use node::settings::Span;
+use program::Program;
+use serde_json::json;
+use std::ffi::OsString;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// The defaults of `--backoff` and `--max-backoff` where only the other one is given.
+const BACKOFF_FIRST: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
+const EXIT_OUTCOME_UNKNOWN: u8 = 3;
+
+const AFTER_HELP: &str = "\
+The program's environment has POSTHASTE_QUEUE, POSTHASTE_MESSAGE_ID, POSTHASTE_ATTEMPT and POSTHASTE_HEADERS, and if the \
+message has them POSTHASTE_FROM, POSTHASTE_GROUP, TRACEPARENT and TRACESTATE.
+
+SIGTERM or SIGINT lets running programs finish; a second one kills them.";
 
 #[derive(Args, Debug)]
-pub(super) struct WorkArgs {}
+#[command(after_help = AFTER_HELP)]
+pub(super) struct WorkArgs {
+    /// Queue to receive from
+    queue: String,
+    /// Program to run for each message, and its arguments
+    #[arg(last = true, required = true, value_name = "PROGRAM")]
+    command: Vec<OsString>,
+    /// Run this many programs at once, and hold no more messages
+    #[arg(long, value_name = "COUNT", default_value_t = 1)]
+    concurrency: usize,
+    /// Lease of each message, which is extended while its program runs; the program is killed if it is lost
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
+    lease: Duration,
+    /// Delay after a message's first failure, which doubles with each attempt [default: the queue's back-off, or 1s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    backoff: Option<Duration>,
+    /// Longest delay after a failure [default: the queue's back-off, or 5m]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    max_backoff: Option<Duration>,
+    /// Kill a program that runs for longer, and fail its message [default: no limit]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    time_limit: Option<Duration>,
+    /// After a signal to stop, wait this long for running programs; then kill them and give their messages back
+    #[arg(long, value_name = "DURATION", default_value = "25s", value_parser = parse_duration)]
+    grace: Duration,
+    /// Exit when no program runs and no message is available
+    #[arg(long)]
+    until_empty: bool,
+}
 
-pub(super) async fn work(_: &GlobalArgs, _: WorkArgs, _: Printer) -> Outcome {
-    unimplemented!()
+impl WorkArgs {
+    fn options(&self) -> WorkOptions {
+        let mut options = WorkOptions::default()
+            .concurrency(self.concurrency)
+            .lease(self.lease)
+            .grace(self.grace);
+        options = match (self.backoff, self.max_backoff) {
+            (Some(first), max) => options.backoff(first, max.unwrap_or(BACKOFF_MAX.max(first))),
+            (None, Some(max)) => options.backoff(BACKOFF_FIRST.min(max), max),
+            (None, None) => options,
+        };
+        if let Some(limit) = self.time_limit {
+            options = options.time_limit(limit);
+        }
+        if self.until_empty { options.until_empty() } else { options }
+    }
+}
+
+pub(super) async fn work(shared: &GlobalArgs, args: WorkArgs, printer: Printer) -> Outcome {
+    let options = args.options().on_event(move |event| print_event(printer, event));
+    options.validate().map_err(to_failure)?;
+    let program = Program::find(&args.command, &args.queue).map_err(Failure::Usage)?;
+    let client = shared.connect(Options::default()).await?;
+    let outcome = run(client.queue(&args.queue), options, program, args.grace, printer).await;
+    // After a second signal, this is the time in which the messages are given back.
+    client.close(CLOSE_TIMEOUT).await;
+    outcome
+}
+
+async fn run(
+    queue: Queue,
+    options: WorkOptions,
+    program: Program,
+    grace: Duration,
+    printer: Printer,
+) -> Outcome {
+    let (program, mut signals) = (Arc::new(program), StopSignals::listen()?);
+    let (stop, stopped) = tokio::sync::oneshot::channel();
+    let second_signal = async {
+        signals.next().await;
+        let _awaited = stop.send(());
+        let text = format!(
+            "stopping: running programs have {} to finish; a second signal kills them",
+            Span::from(grace)
+        );
+        printer.print_note(&json!({"event": "stopping"}), &text);
+        signals.next().await;
+    };
+    let stop = async {
+        tokio::select! {
+            biased;
+            _ = stopped => {}
+            () = program.broken() => {}
+        }
+    };
+    let handler = |delivery| Arc::clone(&program).run(delivery);
+    let worked = tokio::select! {
+        biased;
+        worked = queue.work_until(options, stop, handler) => worked,
+        () = second_signal => {
+            let what = "stopped by a second signal: running programs are killed, and their messages come again";
+            return Err(Failure::InPart(what.to_owned()));
+        }
+    };
+    match program.start_error() {
+        Some(error) => Err(Failure::Input(format!("{error}; mend it, and start the worker again"))),
+        None => worked.map_err(to_failure),
+    }
+}
+
+/// `SIGTERM` and `SIGINT`.
+struct StopSignals([Signal; 2]);
+
+impl StopSignals {
+    fn listen() -> io::Result<Self> {
+        Ok(Self([signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?]))
+    }
+
+    async fn next(&mut self) {
+        let [terminate, interrupt] = &mut self.0;
+        tokio::select! {
+            biased;
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    }
+}
+
+/// Reports trouble on standard error. Standard output belongs to the programs.
+fn print_event(printer: Printer, event: &WorkEvent) {
+    let value = match event {
+        WorkEvent::Failed { id, attempt, reason, .. } => {
+            json!({"event": "failed", "id": id.to_string(), "attempt": attempt, "reason": reason})
+        }
+        WorkEvent::LeaseLost { id, attempt, .. } => {
+            json!({"event": "lease_lost", "id": id.to_string(), "attempt": attempt})
+        }
+        WorkEvent::CallFailed(error) => {
+            json!({"event": "call_failed", "reason": error.to_string()})
+        }
+        _ => return,
+    };
+    printer.print_note(&value, &event.to_string());
+}
+
+fn to_failure(error: WorkError) -> Failure {
+    match error {
+        WorkError::Queue(error) => error.into(),
+        WorkError::InvalidOption { .. } => Failure::Usage(error.to_string()),
+        _ => Failure::Lines { what: error.to_string(), exit_code: EXIT_OUTCOME_UNKNOWN },
+    }
 }
