@@ -1,10 +1,12 @@
 //! User applications on simulated clusters: correct and faulty versions of the example order service, and the check
-//! that a run depends only on its seed. Requires the feature `sim`.
+//! that a run depends only on its seed. The modules test the library's worker. Requires the feature `sim`.
 #![cfg(feature = "sim")]
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 #[path = "../../sim/examples/order_service/service.rs"]
 mod service;
+mod worker;
+mod worker_faults;
 
 use client::{NewMessage, ReceiveOptions};
 use service::{DedupStrategy, Payments, run_billing_service, run_order_test};

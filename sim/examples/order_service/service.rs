@@ -3,10 +3,10 @@
 //! Billing gets an order at least once: if it dies between the charge and the acknowledgement, or its lease expires,
 //! the order is redelivered. `DedupStrategy` has two ways to handle that; one of them is wrong.
 
-use client::{Client, NewMessage, ReceiveOptions};
+use client::{Client, Delivery, NewMessage, WorkOptions};
 use engine::ids::MessageId;
-use engine::queue::ReceiveMode;
 use sim::app::Cluster;
+use std::array::TryFromSliceError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -56,35 +56,27 @@ impl Payments {
     }
 }
 
-/// The billing service: an endless loop that receives an order, charges the customer and acknowledges the order.
+/// The billing service: a worker that charges the customer of each order.
 pub(crate) async fn run_billing_service(cluster: Cluster, payments: Payments, care: DedupStrategy) {
-    let client = cluster.connect().await;
+    let orders = cluster.connect().await.queue(ORDERS_QUEUE);
     let mut charged = BTreeSet::new();
-    loop {
-        let options = ReceiveOptions {
-            max: 4,
-            mode: ReceiveMode::Lease { millis: 2_000 },
-            wait: Duration::from_secs(1),
-        };
-        // After an error any leases expire, and the orders are redelivered.
-        let Ok(orders) = client.queue(ORDERS_QUEUE).pull(options).await else { continue };
-        for order in orders {
-            let body: [u8; 8] = order.message.body[..].try_into().expect("the shop sends numbers");
-            let (customer, id) = (u64::from_le_bytes(body), order.message.id);
+    let bill = |order: Delivery| {
+        let (cluster, payments, id) = (cluster.clone(), payments.clone(), order.message.id);
+        let is_new = charged.insert(id);
+        async move {
+            let customer = u64::from_le_bytes(order.message.body[..].try_into()?);
             cluster.note("billing", &format!("has the order of customer {customer}"));
             match care {
-                DedupStrategy::Remembers => {
-                    if charged.insert(id) {
-                        payments.charge(customer, None).await;
-                    }
-                }
+                DedupStrategy::Remembers if is_new => payments.charge(customer, None).await,
+                DedupStrategy::Remembers => {}
                 DedupStrategy::GivesTheId => payments.charge(customer, Some(id)).await,
             }
             cluster.note("billing", &format!("has charged customer {customer}"));
-            // If the acknowledgement is lost, the order is redelivered.
-            drop(client.queue(ORDERS_QUEUE).ack(&[order.handle]).await);
+            Ok::<(), TryFromSliceError>(())
         }
-    }
+    };
+    let options = WorkOptions::default().concurrency(4).lease(Duration::from_secs(2));
+    orders.work(options, bill).await.expect("a worker outlasts every fault");
 }
 
 /// The shop: sends an order for each customer, and sends it again until it is known to be stored. The

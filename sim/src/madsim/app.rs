@@ -90,6 +90,12 @@ impl Simulation {
         Self { scenario, programs: Vec::new(), limit: TIME_LIMIT_DEFAULT }
     }
 
+    /// Whether a clock of this run goes wrong. A lease may then end earlier or later than it should.
+    #[must_use]
+    pub fn has_clock_faults(&self) -> bool {
+        self.scenario.faults.iter().any(|timed| timed.fault.is_clock_fault())
+    }
+
     /// Adds your program, on its own machine. During the fault phase its process is occasionally killed at an await and
     /// restarted, losing its memory. A program that returns runs again only at such a restart.
     #[must_use]
@@ -102,7 +108,7 @@ impl Simulation {
         self
     }
 
-    /// Sets the time limit of the closure given to [`spawn_host`](Self::spawn_host), in simulated time from the end of
+    /// Sets the time limit of the closure given to [`run`](Self::run), in simulated time from the end of
     /// the fault phase. The default is 120 s.
     #[must_use]
     pub fn limit(mut self, limit: Duration) -> Self {
@@ -125,10 +131,10 @@ impl Simulation {
         self.run_traced(sweep::trace_for_user_test(), story)
     }
 
-    /// Like [`spawn_host`](Self::spawn_host), but writes to `trace`.
+    /// Like [`run`](Self::run), but writes to `trace`.
     ///
     /// # Panics
-    /// As [`spawn_host`](Self::spawn_host).
+    /// As [`run`](Self::run).
     #[must_use]
     pub fn run_traced<F, R, E>(self, trace: Trace, story: F) -> Outcome
     where
