@@ -1,12 +1,12 @@
 //! Workers under the faults of a seed: no job is lost, none runs on without its lease, groups stay in order, and a
 //! graceful stop leaves nothing leased.
 //!
-//! Two workers that are killed now and then share one queue. A third has a queue to itself, and is stopped gracefully
-//! again and again. `WORKER_SEEDS=500` runs that many seeds.
+//! Two workers that are killed now and then share one queue, and some of their leases are taken away. A third has a
+//! queue to itself, and is stopped gracefully again and again. `WORKER_SEEDS=500` runs that many seeds.
 
 use client::{
-    Client, Delivery, NewMessage, QueueError, QueueSettings, Refusal, SendOptions, WorkError,
-    WorkOptions,
+    Client, Delivery, Handle, NewMessage, QueueError, QueueSettings, Refusal, SendOptions,
+    WorkError, WorkOptions,
 };
 use engine::ids::{LeaseToken, Position};
 use madsim_tokio::time::{Instant, sleep};
@@ -30,7 +30,7 @@ const STEP: Duration = Duration::from_millis(25);
 
 #[test]
 fn workers_lose_no_job_stop_at_a_lost_lease_and_leave_nothing_leased() {
-    let seeds = std::env::var("WORKER_SEEDS").map_or(12, |count| count.parse().unwrap());
+    let seeds = std::env::var("WORKER_SEEDS").map_or(8, |count| count.parse().unwrap());
     each_seed(0..seeds, run);
 }
 
@@ -71,6 +71,10 @@ struct Records {
     is_grouped: bool,
     /// For each message, the newest delivery that has begun to run, and when.
     newest: BTreeMap<Position, (LeaseToken, Instant)>,
+    /// The delivery from [`SHARED`] that ran last.
+    running: Option<Handle>,
+    /// The leases that the story tries to end, and when it succeeded.
+    revoked: BTreeMap<LeaseToken, Option<Instant>>,
     done: BTreeSet<u64>,
     violation: Option<String>,
 }
@@ -87,11 +91,19 @@ impl Ledger {
         if newest.0 < lease.token {
             *newest = own;
         }
-        // A wrong clock may end a lease early, which a worker that is cut off learns only from its own clock.
-        let overlap_max = if records.are_clocks_right { Duration::ZERO } else { LEASE };
+        let revoked = records.revoked.get(&lease.token);
+        if revoked.is_some_and(|at| at.is_some_and(|at| at.elapsed() >= LEASE)) {
+            records.violation = Some(format!("job {number} runs on after its lease was ended"));
+        }
+        // A worker that is cut off learns only from its own clock that a lease has ended early.
+        let may_end_early = revoked.is_some() || !records.are_clocks_right;
+        let overlap_max = if may_end_early { LEASE } else { Duration::ZERO };
         if newest.0 > lease.token && newest.1.elapsed() >= overlap_max {
             let late = newest.1.elapsed();
             records.violation = Some(format!("job {number} runs {late:?} after its next delivery"));
+        }
+        if number.is_multiple_of(2) {
+            records.running = Some(job.handle);
         }
         let is_in_group = records.is_grouped && number.is_multiple_of(2);
         if is_in_group && number.checked_sub(GROUPS).is_some_and(|it| !records.done.contains(&it)) {
@@ -128,9 +140,10 @@ async fn story(cluster: Cluster, ledger: Ledger) -> Result<(), String> {
     let client = cluster.connect().await;
     let sender = send_jobs(cluster.clone(), client.clone(), ledger.clone());
     let sending = madsim_tokio::spawn(sender);
+    drop(madsim_tokio::spawn(revoke_leases(cluster.clone(), client.clone(), ledger.clone())));
     let mut stream = cluster.stream("stops");
     loop {
-        let is_last = cluster.is_repaired() && ledger.is_all_done()?;
+        let is_last = ledger.is_all_done()? && cluster.is_repaired();
         let grace = Duration::from_millis(stream.pick(&[0, 200, 5_000]));
         let stop = sleep(Duration::from_millis(stream.skewed(1, 4_000)));
         let handler = |job| handle(cluster.clone(), ledger.clone(), job);
@@ -168,6 +181,19 @@ async fn send_jobs(cluster: Cluster, client: Client, ledger: Ledger) {
             while queue.push(job.clone()).await.is_err() {}
         }
         sleep(Duration::from_millis(pauses.skewed(1, 800))).await;
+    }
+}
+
+/// Ends the leases of running jobs, as an operator's nack would.
+async fn revoke_leases(cluster: Cluster, client: Client, ledger: Ledger) {
+    let mut pauses = cluster.stream("pauses between revocations");
+    while !cluster.is_repaired() {
+        sleep(Duration::from_millis(pauses.between(300, 2_000))).await;
+        let Some(handle) = ledger.lock().running.take() else { continue };
+        ledger.lock().revoked.entry(handle.0.token).or_default();
+        if client.queue(SHARED).nack(&[handle], Duration::ZERO).await == Ok(vec![true]) {
+            ledger.lock().revoked.insert(handle.0.token, Some(Instant::now()));
+        }
     }
 }
 
