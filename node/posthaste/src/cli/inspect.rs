@@ -1,6 +1,7 @@
 //! Commands that inspect queues and nodes or delete messages: `get`, `browse`, `list`, `delete`, `purge`, `nodes`.
 //! Next: `status` for the details of one node.
 
+use super::dead_letter::DeadLetters;
 use super::metadata::{Metadata, MetadataText};
 use super::output::{
     Printer, format_brief_time, format_message, format_sender, format_timestamp, message_json,
@@ -68,6 +69,17 @@ impl ReadArgs {
             (true, false) => ReadFrom::Anywhere,
             (false, false) => ReadFrom::Leader,
         })
+    }
+
+    /// A stale read shows no failures, as only the leader tells them.
+    async fn dead_letters(
+        &self,
+        client: &Client,
+        queue: &str,
+        messages: &[Stored],
+        printer: Printer,
+    ) -> Result<DeadLetters, Failure> {
+        DeadLetters::fetch(client, queue, if self.stale { &[] } else { messages }, printer).await
     }
 
     /// With `--here` or `--stale`, reports which node answered and how fresh the answer is.
@@ -157,8 +169,11 @@ pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Out
     if args.raw {
         return Ok(printer.write_raw(&message.body)?);
     }
-    let (value, MetadataText { within, sender }) =
+    let (mut value, MetadataText { within, sender }) =
         stored_message_json(&args.queue, &stored, &Metadata::fetch(client).await);
+    let dead =
+        args.read.dead_letters(client, &args.queue, std::slice::from_ref(&stored), printer).await?;
+    dead.add_to_json(&stored, &mut value);
     let mut lines = vec![
         format!("id           {}", message.id),
         format!("from         {}{sender}", escape(message.from.as_bytes())),
@@ -168,6 +183,7 @@ pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Out
         format!("attempts     {}", stored.attempts),
         format!("unavailable  {}", stored.unavailable_until.map_or("no".into(), format_deadline)),
     ];
+    lines.extend(dead.describe(&stored).map(|text| format!("failed       {text}")));
     lines.extend(stored.topic().map(|topic| format!("topic        {}", escape(topic.as_bytes()))));
     for (key, value) in &message.headers {
         lines.push(format!("header       {}={}", escape(key.as_bytes()), escape(value.as_bytes())));
@@ -205,9 +221,12 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
     if found.is_empty() {
         return Err(Failure::Nothing(format!("`{}` holds no messages", args.queue)));
     }
+    let dead = args.read.dead_letters(client, &args.queue, &found, printer).await?;
     match printer.terminal_width() {
-        Some(BROWSE_TABLE_WIDTH_MIN..) => return print_table_with_senders(&found, printer),
-        Some(width) => return print_two_lines_each(&found, width, printer),
+        Some(BROWSE_TABLE_WIDTH_MIN..) if dead.is_empty() => {
+            return print_table_with_senders(&found, printer);
+        }
+        Some(width) => return print_lines_for_each(&found, &dead, width, printer),
         None => {}
     }
     // Only JSON output shows the metadata; the table has no column for it.
@@ -220,7 +239,9 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
             format_state(stored),
             escape(&stored.message.body).chars().take(PREVIEW_CHARS).collect(),
         ];
-        (stored_message_json(&args.queue, stored, &metadata).0, cells)
+        let mut value = stored_message_json(&args.queue, stored, &metadata).0;
+        dead.add_to_json(stored, &mut value);
+        (value, cells)
     });
     Ok(printer.table_truncated(&["id", "attempts", "state", "body"], rows)?)
 }
@@ -245,13 +266,19 @@ fn print_table_with_senders(found: &[Stored], printer: Printer) -> Outcome {
     Ok(printer.table_truncated(&["id", "attempts", "state", "sent", "from", "body"], rows)?)
 }
 
-/// Prints browsed messages on a narrow terminal.
-fn print_two_lines_each(found: &[Stored], width: u16, printer: Printer) -> Outcome {
+/// Prints browsed messages on a narrow terminal, and dead letters on any.
+fn print_lines_for_each(
+    found: &[Stored],
+    dead: &DeadLetters,
+    width: u16,
+    printer: Printer,
+) -> Outcome {
     for stored in found {
         let Stored { message, attempts, .. } = stored;
         let line = shortened(&format!("  {}", format_message(message)), width.into());
-        let text =
+        let mut text =
             format!("{}  {}, attempts: {attempts}\n{line}", message.id, format_state(stored));
+        text.extend(dead.describe(stored).map(|failure| format!("\n  failed {failure}")));
         printer.print_result(&Value::Null, &text)?;
     }
     Ok(())

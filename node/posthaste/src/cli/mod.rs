@@ -5,6 +5,7 @@
 
 mod backup;
 mod bench;
+mod dead_letter;
 mod definitions;
 mod doctor;
 mod failure;
@@ -71,7 +72,7 @@ Exit codes:
   4  no node, or no leader, answered in time; nothing happened
   5  nothing found: an empty queue, an unknown id, a lease that is no longer held
   6  input could not be read or output could not be written; a backup is incomplete or damaged
-  7  done in part: standard error names the lines that are not stored, or how far a redrive came";
+  7  done in part: standard error names the lines that are not stored, or how far a redrive or `apply` came";
 
 /// Sends to, receives from and looks into a Posthaste cluster.
 #[derive(Parser, Debug)]

@@ -1,6 +1,8 @@
 //! Tests on real nodes that a poison message ends up in the dead-letter queue.
 
-use crate::support::Cluster;
+use crate::support::{
+    Cluster, assert_contains, parse_json_lines, posthaste, stderr_of_failure, stdout_of_success,
+};
 use client::{NewMessage, ReceiveOptions};
 use engine::queue::{ReceiveMode, Retention};
 use std::time::Duration;
@@ -36,4 +38,44 @@ async fn a_message_that_nobody_can_handle_ends_in_the_dead_letter_queue_and_surv
     assert_eq!(counts.collect::<Vec<_>>(), [(0, 1), (1, 0)]);
     assert_eq!(queues[0].retention, retention);
     assert_eq!(client.ack("orders.dead", &[dead[0].handle]).await.unwrap(), [true]);
+}
+
+#[tokio::test]
+async fn the_command_line_tells_why_a_dead_letter_failed_and_moves_it_back() {
+    let (cluster, client) = Cluster::with_client(1, &[]).await;
+    let nodes = cluster.addresses.join(",");
+    let run = |line: &str| posthaste(&Vec::from_iter(line.split(' ').chain(["--nodes", &nodes])));
+    let output = |line: &str| stdout_of_success(&run(line));
+    let json = |line: &str| parse_json_lines(&output(&format!("{line} --json"))).remove(0);
+    assert_contains(&stderr_of_failure(2, &run("queue create q --backoff 5m..1s")), "like 1s..5m");
+    output("queue create q --max-deliveries 1 --dead-letter dead --backoff 1s..5m");
+    assert_eq!(
+        json("queue show q")["backoff"],
+        serde_json::json!({"first_ms": 1_000, "max_ms": 300_000})
+    );
+    assert!(json("queue change q --unset backoff")["backoff"].is_null());
+
+    output("send q poison");
+    let received = json("receive q");
+    let [id, handle] = ["id", "handle"].map(|name| received[name].as_str().unwrap());
+    output(&format!("nack q {handle} --reason no\x1bcustomer"));
+    let failure = &json("browse dead")["failure"];
+    assert_eq!(
+        [&failure["queue"], &failure["cause"], &failure["reason"]],
+        ["q", "nacked", "no\x1bcustomer"]
+    );
+    let shown = output(&format!("get dead {id}"));
+    assert!(
+        shown.contains("failed       in q at ")
+            && shown.contains("customer")
+            && !shown.contains('\x1b'),
+        "{shown}"
+    );
+
+    output(&format!("queue redrive dead --id {id}"));
+    assert_contains(
+        &stderr_of_failure(5, &run(&format!("queue redrive dead --id {id}"))),
+        "no available message",
+    );
+    assert_eq!(client.queue("q").describe().await.unwrap().info.available, 1);
 }

@@ -83,6 +83,9 @@ async fn lines_are_completed_and_remembered_and_mistakes_end_nothing() {
 
     ann.enter("publish news extra").wait_for("no queue got a copy");
     ann.enter("browse news2").wait_for("`news2` holds no messages");
+    ann.wait_for_last_line("ann>");
+    ann.type_text("send z 1\rsend z 2\r");
+    until_counts(&client, "z", (2, 0)).await;
     ann.enter("sned bob hi").wait_for("there is no command `sned`");
     ann.enter(" send bob secret").wait_for("stored at");
     ann.wait_for_last_line("ann>");
