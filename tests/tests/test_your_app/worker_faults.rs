@@ -2,7 +2,7 @@
 //! graceful stop leaves nothing leased.
 //!
 //! Two workers that are killed now and then share one queue, and some of their leases are taken away. A third has a
-//! queue to itself, and is stopped gracefully again and again. `WORKER_SEEDS=500` runs that many seeds.
+//! queue to itself, and is stopped gracefully again and again. `WORKER_SEEDS=500` runs that many seeds, and `WORKER_SEEDS=100..200` a range.
 
 use client::{
     Client, Delivery, Handle, NewMessage, QueueError, QueueSettings, Refusal, SendOptions,
@@ -30,12 +30,14 @@ const STEP: Duration = Duration::from_millis(25);
 
 #[test]
 fn workers_lose_no_job_stop_at_a_lost_lease_and_leave_nothing_leased() {
-    let seeds = std::env::var("WORKER_SEEDS").map_or(8, |count| count.parse().unwrap());
-    each_seed(0..seeds, run);
+    let seeds = std::env::var("WORKER_SEEDS").unwrap_or_else(|_| "8".to_owned());
+    let (from, to) = seeds.split_once("..").unwrap_or(("0", &seeds));
+    each_seed(from.parse().unwrap()..to.parse().unwrap(), run);
 }
 
 fn run(seed: u64) -> Outcome {
-    let mut simulation = Simulation::from_seed(seed);
+    // Some seeds let the leader keep only one or two long polls. A worker that gets none receives twice a minute.
+    let mut simulation = Simulation::from_seed(seed).limit(Duration::from_secs(30 * 60));
     let ledger = Ledger::default();
     ledger.lock().are_clocks_right = !simulation.has_clock_faults();
     for name in ["first worker", "second worker"] {
@@ -164,6 +166,11 @@ async fn story(cluster: Cluster, ledger: Ledger) -> Result<(), String> {
     while counts(&client, SHARED).await != (0, 0) {
         sleep(LEASE / 4).await;
     }
+    // A client that is dropped amid a long poll is busy until that ends, which takes minutes to simulate.
+    drop(madsim_tokio::spawn(async move {
+        let _client = client;
+        std::future::pending::<()>().await;
+    }));
     ledger.is_all_done().map(drop)
 }
 
