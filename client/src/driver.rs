@@ -554,9 +554,11 @@ impl Driver {
     }
 
     fn next_deadline(&self) -> Option<Instant> {
+        // While requests are left the driver cannot finish, and a deadline that has passed would wake it without end.
+        let has_requests = !self.waiting.is_empty() || !self.asks.is_empty();
         let closing = match &self.session {
-            Session::Closing { until } => Some(*until),
-            Session::Open(_) | Session::Closed { .. } => None,
+            Session::Closing { until } if !has_requests => Some(*until),
+            Session::Closing { .. } | Session::Open(_) | Session::Closed { .. } => None,
         };
         let release = self.asks.next_retry_time();
         let own = [self.paused_until, self.guess_at, self.next_overdue, closing, release];

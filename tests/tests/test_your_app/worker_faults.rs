@@ -166,11 +166,6 @@ async fn story(cluster: Cluster, ledger: Ledger) -> Result<(), String> {
     while counts(&client, SHARED).await != (0, 0) {
         sleep(LEASE / 4).await;
     }
-    // A client that is dropped amid a long poll is busy until that ends, which takes minutes to simulate.
-    drop(madsim_tokio::spawn(async move {
-        let _client = client;
-        std::future::pending::<()>().await;
-    }));
     ledger.is_all_done().map(drop)
 }
 

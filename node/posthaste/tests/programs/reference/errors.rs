@@ -45,6 +45,7 @@ pub(super) fn page() -> String {
         ("Unknown", "client/src/error.rs"),
         ("Invalid", "engine/src/queue/protocol/invalid.rs"),
         ("QueueError", "client/src/queue/mod.rs"),
+        ("WorkError", "client/src/worker/error.rs"),
         ("Refusal", "engine/src/queue/protocol/outcome.rs"),
     ] {
         page += &format!("\n### {name}\n{}", table(["variant", "meaning"], variants(path, name)));
