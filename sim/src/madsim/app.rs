@@ -74,7 +74,9 @@ impl Simulation {
     /// for 3 to 20 simulated seconds; then everything is repaired.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
-        Self::of(Scenario::without_performance_model(seed).without_capacity_bounds())
+        // A lowered limit of connections fits the scenario's own clients, and the application may have more.
+        let scenario = Scenario::without_performance_model(seed).without_capacity_bounds();
+        Self::of(scenario.without_bounds(&["CLIENT_CONNECTIONS_MAX"]))
     }
 
     /// A fault-free cluster of three nodes.

@@ -45,7 +45,7 @@ impl Scenario {
     }
 
     /// Resets the named bounds to their defaults.
-    pub(super) fn without_bounds(mut self, names: &[&str]) -> Self {
+    pub(crate) fn without_bounds(mut self, names: &[&str]) -> Self {
         self.faults.retain(
             |timed| !matches!(&timed.fault, Fault::LowerBound { name, .. } if names.contains(&&**name)),
         );

@@ -35,6 +35,14 @@ fn workers_lose_no_job_stop_at_a_lost_lease_and_leave_nothing_leased() {
     each_seed(from.parse().unwrap()..to.parse().unwrap(), run);
 }
 
+/// In seed 287 a dropped client spun until its long poll ended. Seed 401 drew fewer connections than the workers and the
+/// operator need.
+#[test]
+fn seeds_that_once_failed_pass() {
+    each_seed(287..288, run);
+    each_seed(401..402, run);
+}
+
 fn run(seed: u64) -> Outcome {
     // Some seeds let the leader keep only one or two long polls. A worker that gets none receives twice a minute.
     let mut simulation = Simulation::from_seed(seed).limit(Duration::from_secs(30 * 60));
