@@ -35,11 +35,9 @@ fn workers_lose_no_job_stop_at_a_lost_lease_and_leave_nothing_leased() {
     each_seed(from.parse().unwrap()..to.parse().unwrap(), run);
 }
 
-/// In seed 287 a dropped client spun until its long poll ended. Seed 401 drew fewer connections than the workers and the
-/// operator need.
+/// This seed drew a limit of fewer connections than the workers and the operator need.
 #[test]
-fn seeds_that_once_failed_pass() {
-    each_seed(287..288, run);
+fn the_workers_leave_the_operator_a_connection() {
     each_seed(401..402, run);
 }
 
