@@ -17,20 +17,25 @@ const FIXED: &[(&str, &str)] = &[
          KEY_BYTES_MAX LEASE_MILLIS_MAX MESSAGES_PER_RECEIVE_MAX MESSAGES_PER_SEND_MAX NAME_BYTES_MAX \
          OPERATION_HEADERS_BYTES_MAX OPERATION_HEADERS_MAX ORDERED_NAME_BYTES_MAX ORDER_WINDOW_MILLIS_MAX PATTERNS_MAX \
          PEER_ADDRESS_BYTES_MAX QUEUE_LABELS_BYTES_MAX RETENTION_MILLIS_MAX USER_NAME_BYTES_MAX \
-         CONDITIONS_MAX FILTER_BYTES_MAX HASHES_MAX SUBJECT_BYTES_MAX TOPIC_NAME_BYTES_MAX",
+         CONDITIONS_MAX FILTER_BYTES_MAX HASHES_MAX SUBJECT_BYTES_MAX TOPIC_NAME_BYTES_MAX REASON_BYTES_MAX \
+         FAILURES_PER_READ_MAX",
     ),
     (
         "a setting that scenarios lower in their table `engine`",
         "BODY_BYTES_MAX WAITING_REQUESTS_MAX",
     ),
     (
-        "no simulated actor comes near it: backups, users, snapshots held in memory",
-        "BACKUP_READS_MAX USERS_MAX SNAPSHOT_BYTES_MAX",
+        "no simulated actor comes near it: backups, users, snapshots held in memory, the list of receivers",
+        "HOLDS_EXAMINED_MAX BACKUP_READS_MAX USERS_MAX SNAPSHOT_BYTES_MAX",
     ),
     (
         "it tunes a cache, a report or a check, and no answer depends on it",
         "AHEAD_BYTES_MAX NEARLY_FULL_LISTED_MAX CURSORS_MAX ENTRIES_CHECKED_MAX PREFETCH_MAX ROUNDS_MAX SLOTS_KEPT_MAX \
          UNITS_PER_ITEM_MAX",
+    ),
+    (
+        "it follows from the weights of the state; seeds lower the bound at which it applies",
+        "REASON_BYTES_WHEN_FULL_MAX",
     ),
     ("a factor of a bound that is lowered", "LAG_SNAPSHOT_INTERVALS_MAX UNPAGED_PAGES_MAX"),
     (

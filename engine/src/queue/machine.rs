@@ -1,5 +1,7 @@
 //! [`Queues`] as a [`StateMachine`]: decodes a command or query, hands it to `verbs`, and encodes the answer.
 
+pub(super) mod leases;
+
 use super::compat::v1::{Command, Query, Reply};
 use super::compat::{self, carrier, reorder, v1_codec};
 use super::protocol::inquiry::Inquiry;

@@ -21,7 +21,6 @@
 
 mod compat;
 mod features;
-mod leased;
 mod machine;
 mod protocol;
 #[cfg(test)]
@@ -43,9 +42,9 @@ pub use compat::reorder::{
     reorder_buffer_list_cursor,
 };
 pub use compat::v1::{Command, Query, Reply};
-#[doc(hidden)]
-pub use leased::QueueLeases;
 pub use machine::Queues;
+#[doc(hidden)]
+pub use machine::leases::QueueLeases;
 #[doc(hidden)]
 pub use protocol::failure::truncate_reason;
 pub use protocol::failure::{Backoff, Failure, FailureCause};

@@ -2,11 +2,11 @@
 //!
 //! Leases are not indexed by queue, so this walks those of all queues, up to a bound. It changes nothing.
 
-use super::machine::Queues;
-use super::protocol::outcome::Lease;
-use super::state::queue::watch_key;
-use super::store::message::MessageState;
+use super::Queues;
 use crate::hlc::Hlc;
+use crate::queue::protocol::outcome::Lease;
+use crate::queue::state::queue::watch_key;
+use crate::queue::store::message::MessageState;
 use alloc::vec::Vec;
 
 /// The most leases and delays that one call looks at, so that no client can stall the node.
