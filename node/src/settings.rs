@@ -10,6 +10,7 @@ mod memory;
 mod ranges;
 mod security;
 mod startup;
+mod threads;
 mod time;
 
 #[doc(hidden)]
@@ -22,6 +23,7 @@ pub use security::SecuritySettings;
 pub use server::quantities::{self, Drift, Size, Span};
 #[doc(hidden)]
 pub use startup::StartupSettings;
+pub use threads::ThreadSettings;
 pub use time::TimeSettings;
 
 use crate::NodeConfig;

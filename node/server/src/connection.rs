@@ -45,6 +45,8 @@ pub(crate) struct ConnectionId(pub(crate) u64);
 /// Events from connections to the driver.
 #[derive(Debug)]
 pub(crate) enum Inbound {
+    /// The events of one round of an edge, in their order.
+    Batch(Vec<Inbound>),
     /// A client or peer has sent a valid hello. The driver completes the handshake by sending the greeting.
     Opened { connection: ConnectionId, caller: AdmittedCaller, outbound: Arc<Outbound> },
     /// Frames from a client, with the proposal budget that their commands reserve until they are answered.
@@ -76,6 +78,16 @@ pub(crate) enum Inbound {
     ServerTime { server: usize, packet: Vec<u8> },
     /// Peer `by` has recorded a different data directory id for this node, so this node has lost its earlier data.
     Disowned { by: NodeId },
+}
+
+impl Inbound {
+    /// Appends this event to `events`; of a batch, the events in it.
+    pub(crate) fn unpack_into(self, events: &mut Vec<Self>) {
+        match self {
+            Self::Batch(batch) => events.extend(batch),
+            event => events.push(event),
+        }
+    }
 }
 
 /// A decoded frame of a client.

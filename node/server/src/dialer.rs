@@ -10,6 +10,7 @@ use crate::connection::{
     ConnectionError, FrameReader, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT, HANDSHAKE_TIMEOUT_ERROR,
     Inbound,
 };
+use crate::edge::Edge;
 use crate::levels::ProtocolLevels;
 use crate::log;
 use crate::peers::DialTarget;
@@ -34,7 +35,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 /// From this protocol level (version) on, a node's handshake reply carries its actual address. At lower levels it
@@ -57,7 +57,8 @@ pub(crate) struct DialerContext {
     pub(crate) identity: Identity,
     pub(crate) claims: Arc<DirectoryIdRegistry>,
     pub(crate) levels: Arc<ProtocolLevels>,
-    pub(crate) inbox: mpsc::Sender<Inbound>,
+    /// The edge of the peers.
+    pub(crate) edge: Arc<Edge>,
     pub(crate) window: Option<Arc<dyn FlowControlPort>>,
     pub(crate) seed: u64,
     pub(crate) security: Option<Security>,
@@ -77,7 +78,7 @@ impl DialerContext {
     /// Dials a peer until the returned task is dropped.
     pub(crate) fn start(&self, callee: DialTarget) -> AbortOnDrop {
         let dialer = Dialer { shared: self.clone(), callee };
-        AbortOnDrop(tokio::spawn(dialer.run()))
+        AbortOnDrop(self.edge.spawn(dialer.run()))
     }
 }
 
@@ -154,7 +155,7 @@ impl Dialer {
                     if node == self.shared.identity.node =>
                 {
                     // The peer knows this node by a different data directory. That is permanent, so the node stops.
-                    let _ = self.shared.inbox.send(Inbound::Disowned { by: to }).await;
+                    let _ = self.shared.edge.inbox.send(Inbound::Disowned { by: to }).await;
                     return;
                 }
                 Err(error) => {
@@ -244,10 +245,10 @@ impl Dialer {
             shaken.await.map_err(|_| HANDSHAKE_TIMEOUT_ERROR)??;
         // If the node is stopping, `serve` notices it.
         let node = self.callee.node;
-        let _ = self.shared.inbox.send(Inbound::Speaks { node, level, machine_version }).await;
+        let _ = self.shared.edge.inbox.send(Inbound::Speaks { node, level, machine_version }).await;
         // Report the round trip of the handshake, not of the TCP connect: a proxy accepts sooner than the node behind
         // it could.
-        let _ = self.shared.inbox.send(Inbound::RoundTrip { node, round_trip }).await;
+        let _ = self.shared.edge.inbox.send(Inbound::RoundTrip { node, round_trip }).await;
         // This timeout is fixed for the life of the connection, so use the shorter of the two round trips: a slow
         // handshake may mean a busy peer rather than a distant one.
         let silence_max = PEER_ACK_TIMEOUT + round_trip.min(connected_in) * ACK_TIMEOUT_ROUND_TRIPS;
@@ -305,19 +306,19 @@ impl Dialer {
         let DialTarget { dialer, node: to, ref outbound, .. } = self.callee;
         let dialled = |reached| Inbound::Dialled { dialer, to, reached };
         outbound.reopen();
-        if self.shared.inbox.send(dialled(Some(reached))).await.is_err() {
+        if self.shared.edge.inbox.send(dialled(Some(reached))).await.is_err() {
             return false;
         }
         let (mut reader, writer) = tokio::io::split(stream);
         tokio::select! {
             biased;
             () = outbound.wait_until_aborted() => {}
-            () = self.shared.inbox.closed() => {}
+            () = self.shared.edge.inbox.closed() => {}
             () = self.wait_for_end(&mut reader, silence_max) => {}
-            _ = outbound.write_to(writer, &window) => {}
+            _ = outbound.write_to(writer, &window, self.shared.edge.wakes.as_ref()) => {}
         }
         outbound.close();
-        self.shared.inbox.send(dialled(None)).await.is_ok()
+        self.shared.edge.inbox.send(dialled(None)).await.is_ok()
     }
 
     /// Waits until the connection has ended, or is half open: sent data has not been answered by a keepalive
@@ -334,7 +335,7 @@ impl Dialer {
                     outbound.take_has_appended_flag();
                     is_owed = false;
                     if signs[..count].contains(&ACK_STILL_RECEIVING) {
-                        let _ = self.shared.inbox.send(Inbound::BytesMoving { node }).await;
+                        let _ = self.shared.edge.inbox.send(Inbound::BytesMoving { node }).await;
                     }
                 }
                 Err(_) if is_owed => return,

@@ -33,6 +33,7 @@ use crate::connection::{AdmittedCaller, ConnectionId, DecodedFrame, Inbound};
 use crate::descriptors::{self, ConnectionLimits};
 use crate::dialer::DialerContext;
 use crate::disk::FileDisk;
+use crate::edge::{Edge, Edges};
 use crate::error::NodeError;
 use crate::levels::ProtocolLevels;
 use crate::listener;
@@ -79,8 +80,6 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// How many times the driver yields after stopping, so that connection tasks can write their queued bytes.
-const YIELDS_AFTER_STOP: usize = 8;
 /// How long a node whose state has diverged keeps its connections, so that the others get its digest and can name it.
 const DIVERGED_LINGER: Duration = Duration::from_millis(200);
 
@@ -171,11 +170,12 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let machine = S::machine_build();
     ports.claims.check_machine(&machine.name).map_err(refused_directory_error)?;
     ports.claims.check_not_diverged(config.identity.node).map_err(refused_directory_error)?;
-    let listener = listener::bind(&config.listen).await?;
+    let (inbox, mut inbound) = mpsc::channel(bounds::INBOX_BATCHES_MAX.get());
+    let edges = Edges::start(options.threads.min(RunOptions::THREADS_MAX), inbox);
+    let listener = listener::bind(&edges.clients[0], config.listen.clone()).await?;
     let ConnectionLimits { clients, handshakes } =
         descriptors::connection_limits(config.client_connections_max);
     config.client_connections_max = clients;
-    let (inbox, mut inbound) = mpsc::channel(bounds::INBOX_BATCHES_MAX.get());
     let (done, mut disk_done) = mpsc::unbounded_channel();
     let mut shutdown = ports.shutdown;
     let claims = Arc::new(ports.claims);
@@ -183,9 +183,9 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let own_settings = claims.restore_initial_settings(&mut config.limits);
     let clock = Clock::new(ports.clock, options.clock_error);
     let (identity, window, seed) = (config.identity.clone(), ports.window, ports.seed);
-    let security = options.security;
+    let (security, edge) = (options.security, edges.peers.clone());
     let dialling =
-        DialerContext { identity, claims, levels, inbox, window, seed, security, machine };
+        DialerContext { identity, claims, levels, edge, window, seed, security, machine };
     let (disk, settings) = (ports.disk, config.clone());
     let open = move |cancellation: &Cancellation| {
         Driver::open(&settings, clock, disk, cancellation, done, dialling, served)
@@ -202,7 +202,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     if let Ok(local) = listener.local_addr() {
         place::log_listen_address(driver.node, local, &driver.replica.status().membership);
     }
-    let _listening = driver.start_listening(listener, &config, handshakes);
+    let _listening = driver.start_listening(listener, &config, &edges.clients, handshakes);
 
     let inputs_max = bounds::TURN_INPUTS_MAX.get();
     let mut batches = Vec::with_capacity(inputs_max);
@@ -210,6 +210,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let mut timer = pin!(sleep_until(Instant::now()));
     let mut is_asked_to_stop = false;
     driver.run_turn()?;
+    edges.wake_writers();
     while !driver.is_stopped() {
         let deadline = driver.next_deadline();
         if let Some(deadline) = deadline {
@@ -228,7 +229,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
             biased;
             () = &mut shutdown, if driver.stopping.is_none() => is_asked_to_stop = true,
             _ = disk_done.recv_many(&mut reports, inputs_max) => {}
-            _ = inbound.recv_many(&mut batches, inputs_max) => {}
+            Some(batch) = inbound.recv() => batch.unpack_into(&mut batches),
             () = ports.wake.notified(), if S::IS_WOKEN => {}
             () = &mut timer, if deadline.is_some() => {}
         }
@@ -240,7 +241,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
         while batches.len() < inputs_max
             && let Ok(batch) = inbound.try_recv()
         {
-            batches.push(batch);
+            batch.unpack_into(&mut batches);
         }
         bounds::TURN_INPUTS_MAX.note(batches.len());
         bounds::INBOX_BATCHES_MAX.note(batches.len());
@@ -250,7 +251,9 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
         if std::mem::take(&mut is_asked_to_stop) {
             driver.begin_to_stop();
         }
-        if let Err(error) = driver.run_turn() {
+        let turn = driver.run_turn();
+        edges.wake_writers();
+        if let Err(error) = turn {
             if driver.replica.diverged_at().is_some() {
                 drop(driver.replica);
                 sleep(DIVERGED_LINGER).await;
@@ -259,9 +262,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
         }
     }
     driver.dialling.claims.save_log_positions(driver.replica.raft().vouched_by());
-    for _ in 0..YIELDS_AFTER_STOP {
-        tokio::task::yield_now().await;
-    }
+    edges.flush().await;
     Ok(())
 }
 
@@ -400,12 +401,12 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         &self,
         listener: tokio::net::TcpListener,
         config: &NodeConfig,
+        edges: &[Arc<Edge>],
         handshakes_max: usize,
     ) -> AbortOnDrop {
-        let (config, dialling) = (config.clone(), self.dialling.clone());
-        AbortOnDrop(tokio::spawn(async move {
-            listener::accept_all(listener, &config, &dialling, handshakes_max).await;
-        }))
+        let accepting =
+            listener::accept_all(listener, config, &self.dialling, edges, handshakes_max);
+        AbortOnDrop(edges[0].spawn(accepting))
     }
 
     fn next_deadline(&self) -> Option<Instant> {
@@ -541,6 +542,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
 
     fn on_inbound(&mut self, inbound: Inbound) {
         match inbound {
+            Inbound::Batch(batch) => batch.into_iter().for_each(|event| self.on_inbound(event)),
             Inbound::Messages { from, messages, room: _room } => {
                 self.peers.on_heard(self.now.monotonic, from);
                 for message in messages {

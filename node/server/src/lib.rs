@@ -4,8 +4,9 @@
 //! that only the code on the message path needs an optimising build. Items that `node` does not offer may change.
 //!
 //! Read `driver` first: one loop that fits a screen. Then `listener` and `dialer` for incoming and outgoing
-//! connections, [`claims`] for how peers recognise each other, `connection` and `outbound` for reading and writing,
-//! `clients` and `peers` for the state of either side, and [`disk`] for the files. HTTP is in the crate `gateway`.
+//! connections, `edge` for the threads that they run on, [`claims`] for how peers recognise each other, `connection`
+//! and `outbound` for reading and writing, `clients` and `peers` for the state of either side, and [`disk`] for the
+//! files. HTTP is in the crate `gateway`.
 
 #[cfg(all(feature = "sim", not(madsim)))]
 compile_error!(
@@ -28,6 +29,7 @@ mod dialer;
 pub mod directory;
 pub mod disk;
 mod driver;
+mod edge;
 mod error;
 #[doc(hidden)]
 pub mod escape;

@@ -1,28 +1,29 @@
 //! The node's single port, for both clients and peers.
 //!
-//! Owns the accepting side of the handshake: who is admitted and who is refused. Each connection is one task, which
-//! reads and writes. The driver sends the greeting, since it knows the leader; refusals that do not depend on the
-//! driver's state are sent here. Next: `engine::wire::client` for the protocol, `dialer` for the other end of a peer
-//! connection.
+//! Owns the accepting side of the handshake: who is admitted and who is refused. The driver sends the greeting, since it
+//! knows the leader; refusals that do not depend on the driver's state are sent here. Next: `admitted` for what follows,
+//! `engine::wire::client` for the protocol, `dialer` for the other end of a peer connection.
+
+mod admitted;
 
 use crate::claims::{DirectoryIdRegistry, DirectoryMismatch};
 use crate::config::NodeConfig;
 use crate::connection::{
-    AdmittedCaller, ConnectionError, ConnectionId, DecodedFrame, FrameReader, HANDSHAKE_BYTES_MAX,
+    AdmittedCaller, ConnectionError, ConnectionId, FrameReader, HANDSHAKE_BYTES_MAX,
     HANDSHAKE_TIMEOUT, HANDSHAKE_TIMEOUT_ERROR, Inbound, InboxBudget,
 };
 use crate::dialer::DialerContext;
+use crate::edge::Edge;
 use crate::error::NodeError;
 use crate::handshake_slots::{HandshakeSlots, Slot};
 use crate::levels::ProtocolLevels;
 use crate::log;
 use crate::log_limit::LogLimit;
-use crate::outbound::Outbound;
-use crate::proposal_room::{ProposalBudget, ProposalReservation};
+use crate::proposal_room::ProposalBudget;
 use crate::security::{PresentedIdentity, PresentedTlsIdentity};
-use crate::window::FlowControlWindow;
-use bytes::{BufMut, BytesMut};
-use client::tls::{ProgressReportingStream, Wire};
+use admitted::{Admitted, Connection};
+use bytes::BytesMut;
+use client::tls::Wire;
 use engine::agreement::LEVEL_MACHINE_VERSIONS;
 use engine::ids::NodeId;
 use engine::limits::bounds::network as bounds;
@@ -34,19 +35,15 @@ use engine::wire::access::{Credentials, Denial, write_denial};
 use engine::wire::client::{
     Caller, DirectoryIds, Greeting, Hello, PEER_ADDRESS_BYTES_MAX, Refusal,
 };
-use engine::wire::peer::{ACK_DATA_RECEIVED, ACK_STILL_RECEIVING, read_peer_message};
-use engine::wire::{self, PROTOCOL_LONG_FRAME_KEEPALIVE, TailCheck};
+use engine::wire::{self, TailCheck};
 use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 
-/// The shortest interval between keepalives to a peer or client that is sending.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after `accept` fails, as it does when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -55,9 +52,11 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 #[cfg(not(feature = "sim"))]
 const BACKLOG_MAX: u32 = 4_096;
 
-pub(crate) async fn bind(address: &str) -> Result<TcpListener, NodeError> {
-    listen(address).await.map_err(|error| {
-        let address = address.to_owned();
+/// Binds the socket on the edge that will accept from it.
+pub(crate) async fn bind(edge: &Edge, address: String) -> Result<TcpListener, NodeError> {
+    let name = address.clone();
+    let listening = edge.spawn(async move { listen(&name).await }).await;
+    listening.unwrap_or_else(|ended| Err(io::Error::other(ended))).map_err(|error| {
         match error.kind() {
             io::ErrorKind::AddrInUse => NodeError::AddressInUse { address },
             _ => NodeError::Listen { address, error },
@@ -102,13 +101,14 @@ struct Shared {
     log_limit: Mutex<LogLimit>,
 }
 
-/// Accepts connections for ever.
-pub(crate) async fn accept_all(
+/// Accepts connections for ever, and gives each to one of the `edges`.
+pub(crate) fn accept_all(
     listener: TcpListener,
     config: &NodeConfig,
     dialling: &DialerContext,
+    edges: &[Arc<Edge>],
     handshakes_max: usize,
-) {
+) -> impl Future<Output = ()> + use<> {
     let identity = &config.identity;
     let shared = Arc::new(Shared {
         checksum_seed: ChecksumSeed::of(identity.cluster, identity.group),
@@ -121,26 +121,7 @@ pub(crate) async fn accept_all(
         started: Instant::now(),
         log_limit: Mutex::default(),
     });
-    let handshake_slots = HandshakeSlots::new(handshakes_max);
-    let mut next_connection = ConnectionId(1);
-    loop {
-        let (stream, address) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                shared.warn(format_args!("cannot accept a connection: {error}"));
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-                continue;
-            }
-        };
-        let connection = next_connection;
-        next_connection = ConnectionId(connection.0 + 1);
-        let (shared, slot) = (shared.clone(), handshake_slots.acquire());
-        tokio::spawn(async move {
-            if let Err(error) = shared.serve(connection, stream, address, slot).await {
-                shared.warn(format_args!("closed the connection from {address}: {error}"));
-            }
-        });
-    }
+    shared.accept_all(listener, edges.to_vec(), HandshakeSlots::new(handshakes_max))
 }
 
 /// The kind of an admitted caller.
@@ -150,6 +131,44 @@ enum CallerKind {
 }
 
 impl Shared {
+    async fn accept_all(
+        self: Arc<Self>,
+        listener: TcpListener,
+        edges: Vec<Arc<Edge>>,
+        handshake_slots: Arc<HandshakeSlots>,
+    ) {
+        let mut next_connection = ConnectionId(1);
+        loop {
+            let accepted = listener.accept().await.and_then(|(mut stream, address)| {
+                let edge = Edge::least_loaded(&edges);
+                edge.adopt(&mut stream).map(|()| (stream, address, edge))
+            });
+            let (stream, address, edge) = match accepted {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    self.warn(format_args!("cannot accept a connection: {error}"));
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    continue;
+                }
+            };
+            let connection = Connection { id: next_connection, address, edge: edge.clone() };
+            next_connection = ConnectionId(connection.id.0 + 1);
+            let (shared, slot) = (self.clone(), handshake_slots.acquire());
+            edge.spawn(async move {
+                match Box::pin(shared.shake_hands(&connection, stream, slot)).await {
+                    Ok(Some(admitted)) => shared.serve_on_its_edge(connection, admitted).await,
+                    ended => shared.log_end(address, ended.map(drop)),
+                }
+            });
+        }
+    }
+
+    fn log_end(&self, address: SocketAddr, ended: Result<(), ConnectionError>) {
+        if let Err(error) = ended {
+            self.warn(format_args!("closed the connection from {address}: {error}"));
+        }
+    }
+
     fn warn(&self, what: std::fmt::Arguments<'_>) {
         let elapsed = u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX);
         let lock = self.log_limit.lock();
@@ -163,23 +182,21 @@ impl Shared {
         }
     }
 
-    async fn serve(
+    /// Does the handshake up to the greeting; `None` if the caller has left or was turned away.
+    async fn shake_hands(
         &self,
-        connection: ConnectionId,
+        &Connection { address, ref edge, .. }: &Connection,
         stream: TcpStream,
-        address: SocketAddr,
         slot: Slot,
-    ) -> Result<(), ConnectionError> {
+    ) -> Result<Option<Admitted>, ConnectionError> {
         stream.set_nodelay(true)?;
         let met = tokio::select! {
             biased;
             met = self.accept_hello(stream) => met?,
-            () = slot.wait_until_evicted() => return Ok(()),
+            () = slot.wait_until_evicted() => return Ok(None),
         };
-        let Some((wire, shown, introduction)) = met else { return Ok(()) };
+        let Some((mut wire, shown, introduction)) = met else { return Ok(None) };
         let DecodedHello { hello, acquaintance, credentials, read } = introduction;
-        let (reader, mut writer) = tokio::io::split(ProgressReportingStream::from(wire));
-        let mut reader = FrameReader::with_buffered_bytes(reader, read);
         let claimed = match &self.node.security {
             Some(security) => {
                 security.authenticate_caller(&hello.caller, &shown, credentials.as_ref())
@@ -188,7 +205,7 @@ impl Shared {
         };
         let claimed = match claimed {
             Ok(claimed) => claimed,
-            Err(denial) => return self.deny(&mut writer, address, &denial).await,
+            Err(denial) => return self.deny(&mut wire, address, &denial).await.map(|()| None),
         };
         let DialerContext { identity, claims, levels, machine, .. } = &self.node;
         let admitted = check_client_reads_names(&machine.name, &hello)
@@ -201,43 +218,16 @@ impl Shared {
                     (&refusal, &hello.caller)
                     && *node == self.node.identity.node
                 {
-                    let _ = self.node.inbox.send(Inbound::Disowned { by: *from }).await;
+                    let _ = edge.inbox.send(Inbound::Disowned { by: *from }).await;
                 }
-                return refuse(&mut writer, refusal).await;
+                return refuse(&mut wire, refusal).await.map(|()| None);
             }
         };
-        drop(slot);
-        let (caller, peer) = match admission {
-            CallerKind::Client => (AdmittedCaller::Client { address, protocol, claimed }, None),
-            CallerKind::Peer { from, address } => {
-                (AdmittedCaller::Peer { from, address, protocol }, Some(from))
-            }
+        let caller = match admission {
+            CallerKind::Client => AdmittedCaller::Client { address, protocol, claimed },
+            CallerKind::Peer { from, address } => AdmittedCaller::Peer { from, address, protocol },
         };
-        let outbound = Arc::new(Outbound::open(self.outbound_bytes_max));
-        let opened = Inbound::Opened { connection, caller, outbound: outbound.clone() };
-        // The driver's inbox is closed when the node stops, so the connection cannot be served.
-        if self.node.inbox.send(opened).await.is_err() {
-            return Ok(());
-        }
-        let read = async {
-            match peer {
-                None => self.read_calls(connection, &mut reader).await,
-                Some(from) => self.read_messages(from, protocol, &mut reader, &outbound).await,
-            }
-        };
-        let window = FlowControlWindow::new(self.node.window.clone(), address);
-        let ended = tokio::select! {
-            biased;
-            () = outbound.wait_until_aborted() => Ok(()),
-            () = self.node.inbox.closed() => Ok(()),
-            ended = read => ended,
-            ended = outbound.write_to(&mut writer, &window) => ended.map_err(ConnectionError::from),
-        };
-        outbound.close();
-        let closed =
-            peer.map_or(Inbound::Closed { connection }, |from| Inbound::PeerClosed { from });
-        let _ = self.node.inbox.send(closed).await;
-        ended.or_else(|error| if is_disconnect(&error) { Ok(()) } else { Err(error) })
+        Ok(Some(Admitted { wire, read, caller }))
     }
 
     /// Negotiates TLS and reads the hello; `None` if the caller has disconnected.
@@ -269,130 +259,6 @@ impl Shared {
         write_denial(&mut bytes, denial);
         writer.write_all(&bytes).await?;
         Ok(writer.shutdown().await?)
-    }
-
-    async fn read_calls(
-        &self,
-        connection: ConnectionId,
-        reader: &mut FrameReader<impl AsyncRead + Unpin>,
-    ) -> Result<(), ConnectionError> {
-        let mut frames = Vec::new();
-        let mut uploading = Throttle::new(KEEPALIVE_INTERVAL);
-        let mut waiting_told_at = Instant::now();
-        while reader.next_frames(&mut frames).await? {
-            if reader.is_within_long_frame() && uploading.admit() {
-                // If the node is stopping, the connection ends anyway.
-                let _ = self.node.inbox.send(Inbound::Uploading { connection }).await;
-            }
-            if frames.is_empty() {
-                continue;
-            }
-            let bytes = frames.iter().map(|frame| frame.tail.len()).sum();
-            let share = match self.proposal_room.try_take(bytes) {
-                Some(share) => share,
-                None => {
-                    self.wait_for_proposal_budget(connection, bytes, &mut waiting_told_at).await
-                }
-            };
-            let room = self.client_room.acquire(&frames).await;
-            let calls: Result<Vec<_>, _> = frames.drain(..).map(DecodedFrame::read).collect();
-            let calls = Inbound::Calls { connection, calls: calls?, room, share };
-            if self.node.inbox.send(calls).await.is_err() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Waits until a client's commands fit into the byte budget for pending proposals. The client's pings are not read
-    /// meanwhile, so both ends need other keepalives.
-    async fn wait_for_proposal_budget(
-        &self,
-        connection: ConnectionId,
-        bytes: usize,
-        told_at: &mut Instant,
-    ) -> ProposalReservation {
-        let mut share = pin!(self.proposal_room.reserve(bytes));
-        loop {
-            tokio::select! {
-                biased;
-                share = &mut share => return share,
-                () = sleep_until(*told_at + KEEPALIVE_INTERVAL) => *told_at = Instant::now(),
-            }
-            // If the node is stopping, the connection ends anyway.
-            let _ = self.node.inbox.send(Inbound::HeldBack { connection }).await;
-        }
-    }
-
-    async fn read_messages(
-        &self,
-        from: NodeId,
-        protocol: u16,
-        reader: &mut FrameReader<impl AsyncRead + Unpin>,
-        outbound: &Outbound,
-    ) -> Result<(), ConnectionError> {
-        let mut frames = Vec::new();
-        let mut receiving = Throttle::new(self.heartbeat_interval);
-        let (mut is_owed, mut due) = (false, pin!(sleep_until(Instant::now())));
-        loop {
-            let is_more = tokio::select! {
-                biased;
-                () = &mut due, if is_owed => {
-                    // Ignore overflow: a peer that does not read its keepalives times out by itself.
-                    let _ = outbound.append(|bytes| bytes.put_u8(ACK_DATA_RECEIVED));
-                    is_owed = false;
-                    due.as_mut().reset(Instant::now() + KEEPALIVE_INTERVAL);
-                    continue;
-                }
-                is_more = reader.next_frames(&mut frames) => is_more?,
-            };
-            if !is_more {
-                break;
-            }
-            is_owed = true;
-            if reader.is_within_long_frame() && receiving.admit() {
-                if protocol >= PROTOCOL_LONG_FRAME_KEEPALIVE {
-                    let _ = outbound.append(|bytes| bytes.put_u8(ACK_STILL_RECEIVING));
-                }
-                let _ = self.node.inbox.send(Inbound::BytesMoving { node: from }).await;
-            }
-            if frames.is_empty() {
-                continue;
-            }
-            let room = self.peer_room.acquire(&frames).await;
-            let messages: Result<Vec<_>, _> = frames
-                .drain(..)
-                .map(|frame| {
-                    read_peer_message(self.checksum_seed, self.node.identity.group, &frame)
-                })
-                .collect();
-            let messages = Inbound::Messages { from, messages: messages?, room };
-            if self.node.inbox.send(messages).await.is_err() {
-                break;
-            }
-        }
-        Ok(())
-    }
-}
-
-/// A rate limiter that allows at most one event per interval.
-struct Throttle {
-    interval: Duration,
-    next_at: Instant,
-}
-
-impl Throttle {
-    fn new(interval: Duration) -> Self {
-        Self { interval, next_at: Instant::now() }
-    }
-
-    fn admit(&mut self) -> bool {
-        let now = Instant::now();
-        let is_due = now >= self.next_at;
-        if is_due {
-            self.next_at = now + self.interval;
-        }
-        is_due
     }
 }
 
@@ -484,23 +350,6 @@ pub(crate) async fn refuse(
     writer.write_all(&bytes).await?;
     writer.flush().await?;
     Ok(())
-}
-
-/// Whether the error is an ordinary disconnect by the other side.
-fn is_disconnect(error: &ConnectionError) -> bool {
-    match error {
-        ConnectionError::Io(error) => matches!(
-            error.kind(),
-            io::ErrorKind::ConnectionReset
-                | io::ErrorKind::BrokenPipe
-                | io::ErrorKind::ConnectionAborted
-                // Many clients close TLS without a `close_notify`.
-                | io::ErrorKind::UnexpectedEof
-        ),
-        ConnectionError::Wire(_)
-        | ConnectionError::LongHello { .. }
-        | ConnectionError::Silent { .. } => false,
-    }
 }
 
 #[cfg(test)]

@@ -26,6 +26,14 @@ pub struct RunOptions {
     /// The bytes of memory that the node may use, from which the cluster derives the limit on its replicated state;
     /// `None`: not known.
     pub memory_bytes: Option<u64>,
+    /// How many threads serve the connections of clients, up to [`THREADS_MAX`](Self::THREADS_MAX); one more then
+    /// serves those of peers. With 0, the default, they are tasks beside the node's loop.
+    pub threads: usize,
+}
+
+impl RunOptions {
+    /// The most [`threads`](Self::threads).
+    pub const THREADS_MAX: usize = 64;
 }
 
 impl Default for RunOptions {
@@ -38,6 +46,7 @@ impl Default for RunOptions {
             http_url: None,
             is_timeout_adaptive: None,
             memory_bytes: None,
+            threads: 0,
         }
     }
 }

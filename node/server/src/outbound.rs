@@ -1,12 +1,15 @@
 //! The send queue of one connection: all bytes queued in one iteration of the event loop go out in one write.
 //!
-//! Shared between the driver, which appends and never waits, and the connection's task, which writes.
+//! Shared between the driver, which appends and never waits, and the connection's task, which writes, perhaps on another
+//! thread. The writer checks for bytes and goes to sleep under one lock, so no append can miss it.
 //! Bounded: an append to a full queue fails, and the caller decides what to do. Next: `connection` for reading.
 
 use crate::window::FlowControlWindow;
 use bytes::BytesMut;
 use engine::limits::bounds::network as bounds;
-use std::sync::{Mutex, MutexGuard};
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Poll, Waker};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 
@@ -18,8 +21,6 @@ const KEPT_BUFFER_BYTES: usize = 1024 * 1024;
 pub(crate) struct Outbound {
     pending: Mutex<Pending>,
     bytes_max: usize,
-    /// Notified when there are bytes to write, or the connection is to finish.
-    ready: Notify,
     /// Notified when the connection is to be dropped at once.
     cut: Notify,
 }
@@ -32,6 +33,40 @@ struct Pending {
     state: State,
     /// Whether anything was appended since [`Outbound::take_has_appended_flag`] was last called.
     has_appended: bool,
+    /// The writer, while it waits for bytes or for the connection's end.
+    writer: Option<IdleWriter>,
+}
+
+#[derive(Debug)]
+struct IdleWriter {
+    waker: Waker,
+    /// Where to leave the waker, in place of calling it.
+    wakes: Option<Arc<DeferredWakes>>,
+}
+
+/// The writers of one edge that have got bytes. Each is listed once for each time that it went to sleep.
+#[derive(Debug, Default)]
+pub(crate) struct DeferredWakes(Mutex<Vec<Waker>>);
+
+impl DeferredWakes {
+    pub(crate) fn take(&self) -> Vec<Waker> {
+        core::mem::take(&mut lock(&self.0))
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    #[cfg(all(test, not(feature = "sim")))]
+    interleavings::may_switch_threads();
+    mutex.lock().expect("nothing panics while it holds this lock")
+}
+
+fn unlock_and_wake_writer(mut pending: MutexGuard<'_, Pending>) {
+    let Some(IdleWriter { waker, wakes }) = pending.writer.take() else { return };
+    drop(pending);
+    match wakes {
+        Some(wakes) => lock(&wakes.0).push(waker),
+        None => waker.wake(),
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,7 +87,7 @@ pub(crate) struct SendQueueFull {
 
 impl Pending {
     fn new(state: State) -> Self {
-        Self { bytes: BytesMut::new(), writing: 0, state, has_appended: false }
+        Self { bytes: BytesMut::new(), writing: 0, state, has_appended: false, writer: None }
     }
 }
 
@@ -69,11 +104,11 @@ impl Outbound {
 
     fn new(bytes_max: usize, state: State) -> Self {
         let pending = Mutex::new(Pending::new(state));
-        Self { pending, bytes_max, ready: Notify::new(), cut: Notify::new() }
+        Self { pending, bytes_max, cut: Notify::new() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Pending> {
-        self.pending.lock().expect("nothing panics while it holds this lock")
+        lock(&self.pending)
     }
 
     /// Appends what `write` writes, unless the queue is already full; so one frame may exceed the bound. Without a
@@ -89,8 +124,7 @@ impl Outbound {
         }
         write(&mut pending.bytes);
         pending.has_appended = true;
-        drop(pending);
-        self.ready.notify_one();
+        unlock_and_wake_writer(pending);
         Ok(())
     }
 
@@ -131,8 +165,7 @@ impl Outbound {
         if pending.state == State::Open {
             pending.state = State::Finishing;
         }
-        drop(pending);
-        self.ready.notify_one();
+        unlock_and_wake_writer(pending);
     }
 
     /// Ends the connection now; see [`wait_until_aborted`](Self::wait_until_aborted).
@@ -151,34 +184,40 @@ impl Outbound {
     }
 
     /// Takes all queued bytes; `None` when the connection should end. `written` is an empty buffer to reuse.
-    async fn take(&self, written: BytesMut) -> Option<BytesMut> {
-        let mut written = Some(written);
-        loop {
-            {
-                let mut pending = self.lock();
-                pending.writing = 0;
-                if !pending.bytes.is_empty() {
-                    let empty = written.take().unwrap_or_default();
-                    let bytes = core::mem::replace(&mut pending.bytes, empty);
-                    pending.writing = bytes.len();
-                    return Some(bytes);
-                }
-                if pending.state != State::Open {
-                    return None;
-                }
+    async fn take(
+        &self,
+        mut written: BytesMut,
+        wakes: Option<&Arc<DeferredWakes>>,
+    ) -> Option<BytesMut> {
+        poll_fn(|cx| {
+            let mut pending = self.lock();
+            pending.writing = pending.bytes.len();
+            if !pending.bytes.is_empty() {
+                let empty = core::mem::take(&mut written);
+                return Poll::Ready(Some(core::mem::replace(&mut pending.bytes, empty)));
             }
-            self.ready.notified().await;
-        }
+            if pending.state != State::Open {
+                return Poll::Ready(None);
+            }
+            if pending.writer.as_ref().is_none_or(|writer| !writer.waker.will_wake(cx.waker())) {
+                pending.writer =
+                    Some(IdleWriter { waker: cx.waker().clone(), wakes: wakes.cloned() });
+            }
+            Poll::Pending
+        })
+        .await
     }
 
-    /// Writes queued bytes to the stream as they arrive, until the connection is to end.
+    /// Writes queued bytes to the stream as they arrive, until the connection is to end. With `wakes`, bytes that arrive
+    /// while the writer is idle wait until those are called.
     pub(crate) async fn write_to(
         &self,
         mut stream: impl AsyncWrite + Unpin,
         window: &FlowControlWindow,
+        wakes: Option<&Arc<DeferredWakes>>,
     ) -> std::io::Result<()> {
         let mut written = BytesMut::new();
-        while let Some(mut bytes) = self.take(written).await {
+        while let Some(mut bytes) = self.take(written, wakes).await {
             window.write(&mut stream, &bytes).await?;
             // TLS may still buffer some of the bytes.
             stream.flush().await?;
@@ -188,6 +227,9 @@ impl Outbound {
         Ok(())
     }
 }
+
+#[cfg(all(test, not(feature = "sim")))]
+mod interleavings;
 
 #[cfg(all(test, not(feature = "sim")))]
 #[allow(clippy::unwrap_used, reason = "a test may fail")]
@@ -204,16 +246,16 @@ mod tests {
         outbound.append(|bytes| bytes.extend_from_slice(b"one")).unwrap();
         outbound.append(|bytes| bytes.extend_from_slice(b"two")).unwrap();
         outbound.finish();
-        let bytes = runtime().block_on(outbound.take(BytesMut::new()));
+        let bytes = runtime().block_on(outbound.take(BytesMut::new(), None));
         assert_eq!(bytes.as_deref(), Some(b"onetwo".as_slice()));
-        assert_eq!(runtime().block_on(outbound.take(BytesMut::new())), None);
+        assert_eq!(runtime().block_on(outbound.take(BytesMut::new(), None)), None);
     }
 
     #[test]
     fn bytes_being_written_count_towards_the_bound() {
         let outbound = Outbound::open(4);
         outbound.append(|bytes| bytes.extend_from_slice(b"abcd")).unwrap();
-        let taken = runtime().block_on(outbound.take(BytesMut::new()));
+        let taken = runtime().block_on(outbound.take(BytesMut::new(), None));
         assert!(taken.is_some());
         assert_eq!(outbound.append(|_| ()), Err(SendQueueFull { waiting: 4 }));
     }
@@ -224,11 +266,11 @@ mod tests {
         outbound.append(|bytes| bytes.extend_from_slice(b"lost")).unwrap();
         outbound.reopen();
         outbound.append(|bytes| bytes.extend_from_slice(b"kept")).unwrap();
-        let bytes = runtime().block_on(outbound.take(BytesMut::new()));
+        let bytes = runtime().block_on(outbound.take(BytesMut::new(), None));
         assert_eq!(bytes.as_deref(), Some(b"kept".as_slice()));
         outbound.append(|bytes| bytes.extend_from_slice(b"late")).unwrap();
         outbound.abort();
-        assert_eq!(runtime().block_on(outbound.take(BytesMut::new())), None);
+        assert_eq!(runtime().block_on(outbound.take(BytesMut::new(), None)), None);
     }
 
     #[test]
@@ -241,7 +283,7 @@ mod tests {
             let window = FlowControlWindow::new(None, ([127, 0, 0, 1], 1).into());
             let mut read = Vec::new();
             let reading = tokio::io::AsyncReadExt::read_to_end(&mut far, &mut read);
-            let (written, _) = tokio::join!(outbound.write_to(near, &window), reading);
+            let (written, _) = tokio::join!(outbound.write_to(near, &window, None), reading);
             written.unwrap();
             assert_eq!(read, b"in pieces");
         });

@@ -14,7 +14,7 @@ use crate::disk::FileDisk;
 use crate::security::{OwnFiles, Secret, Security};
 use crate::settings::{
     HttpSettings, MemorySettings, MergedSettings, SecuritySettings, Settings, SettingsError,
-    TimeSettings,
+    ThreadSettings, TimeSettings,
 };
 use crate::{NodeConfig, Observer, Ports};
 use engine::state_machine::MachineName;
@@ -28,6 +28,7 @@ use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
+use std::thread::available_parallelism;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -70,6 +71,8 @@ pub(super) struct RunArgs {
     #[command(flatten)]
     memory: MemorySettings,
     #[command(flatten)]
+    threads: ThreadSettings,
+    #[command(flatten)]
     http: HttpSettings,
     #[command(flatten)]
     time: TimeSettings,
@@ -87,6 +90,7 @@ pub(super) struct ValidatedSettings {
     pub(super) data: PathBuf,
     settings: Settings,
     memory: MemorySettings,
+    threads: ThreadSettings,
     http: HttpSettings,
     time: TimeSettings,
     security: SecuritySettings,
@@ -137,6 +141,7 @@ impl RunArgs {
     pub(super) fn merge_settings(&self) -> MergedSettings {
         let flags = MergedSettings::from_flags(self.settings.clone())
             .with_memory_flags(self.memory.clone())
+            .with_thread_flags(self.threads.clone())
             .with_http_flags(self.http.clone())
             .with_time_flags(self.time.clone())
             .with_security_flags(self.security.clone());
@@ -215,7 +220,7 @@ impl RunArgs {
             lifecycle.set_definitions_state(DefinitionsState::Pending);
         }
         let secret = self.secret.or_configured(&gathered);
-        let MergedSettings { settings, memory, http, time, security, .. } = gathered;
+        let MergedSettings { settings, memory, threads, http, time, security, .. } = gathered;
         misspelt_variable_warnings().for_each(|line| tracing::warn!("{line}"));
         let data = settings.data.clone().ok_or_else(|| {
             format!(
@@ -228,6 +233,7 @@ impl RunArgs {
             data,
             settings,
             memory,
+            threads,
             http,
             time,
             security,
@@ -353,6 +359,7 @@ impl ValidatedSettings {
             .into_iter()
             .for_each(|bytes| server::memory::shrink_buffers_to_fit(&mut config, bytes));
         self.settings.apply(&mut config)?;
+        let threads = self.threads.for_cores(available_parallelism().map_or(1, usize::from));
         let seed = getrandom::u64()
             .map_err(|error| format!("the system gives no entropy for a seed: {error}"))?;
         let input = self.stop_with_parent.then(stdin_closed);
@@ -398,6 +405,7 @@ impl ValidatedSettings {
         options.security = security;
         options.is_timeout_adaptive = Some(self.settings.election_timeout.is_none());
         options.memory_bytes = memory_bytes;
+        options.threads = threads;
         let ended = server::spawn(config, ports, options).await;
         ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))?;
         tracing::info!("stopped");

@@ -5,7 +5,7 @@
 
 use super::{
     HttpSettings, MemorySettings, SecuritySettings, Settings, SettingsError, StartupSettings,
-    TimeSettings,
+    ThreadSettings, TimeSettings,
 };
 use crate::NodeConfig;
 use engine::ids::{ClusterId, GroupId, NodeId};
@@ -32,6 +32,8 @@ pub struct MergedSettings {
     pub http: HttpSettings,
     /// The settings of memory.
     pub memory: MemorySettings,
+    /// The settings of threads.
+    pub threads: ThreadSettings,
     /// The settings that only the command line reads.
     #[doc(hidden)]
     pub startup: StartupSettings,
@@ -89,6 +91,14 @@ impl MergedSettings {
         self
     }
 
+    /// Adds the command line's settings of threads.
+    #[must_use]
+    pub fn with_thread_flags(mut self, threads: ThreadSettings) -> Self {
+        self.record_flags_as_source(threads.configured_keys());
+        self.threads = threads;
+        self
+    }
+
     /// The names of the settings that have a [`variable`](Self::variable), as written in a file.
     pub fn keys() -> impl Iterator<Item = &'static str> {
         let others = TimeSettings::KEYS.into_iter().chain(SecuritySettings::KEYS);
@@ -98,6 +108,7 @@ impl MergedSettings {
             .chain(others)
             .chain(HttpSettings::KEYS)
             .chain(MemorySettings::KEYS)
+            .chain(ThreadSettings::KEYS)
             .chain(StartupSettings::KEYS)
     }
 
@@ -205,6 +216,7 @@ impl MergedSettings {
         self.security = self.security.or(lower.security);
         self.http = self.http.with_fallback(lower.http);
         self.memory = self.memory.or(lower.memory);
+        self.threads = self.threads.or(lower.threads);
         self.startup = self.startup.or(lower.startup);
         self.errors.extend(lower.errors);
         for (key, place) in lower.places {
@@ -220,6 +232,7 @@ impl MergedSettings {
         let mut out_of_range = super::ranges::apply(&self.settings, &mut config);
         out_of_range.extend(self.time.check());
         out_of_range.extend(self.memory.check());
+        out_of_range.extend(self.threads.check());
         let spelling = if self.places.contains_key("sqs") { "sqs" } else { "http" };
         out_of_range.extend(self.http.check(spelling));
         let read = self.errors.iter().map(ToString::to_string);
@@ -246,6 +259,8 @@ impl MergedSettings {
             table.try_into().map(|set| self.security = std::mem::take(&mut self.security).or(set))
         } else if MemorySettings::KEYS.contains(&key) {
             table.try_into().map(|set| self.memory = std::mem::take(&mut self.memory).or(set))
+        } else if ThreadSettings::KEYS.contains(&key) {
+            table.try_into().map(|set| self.threads = std::mem::take(&mut self.threads).or(set))
         } else if StartupSettings::KEYS.contains(&key) || StartupSettings::FILE_KEYS.contains(&key)
         {
             table.try_into().map(|set| self.startup = std::mem::take(&mut self.startup).or(set))

@@ -50,6 +50,8 @@ async fn run_node(shared: SharedWorld, node: u64) {
         let life = world.machine(node).life;
         let mut options = RunOptions::default();
         options.level_max = world.supported_level(NodeId(node), life);
+        options.threads =
+            Stream::decision(world.scenario.seed, "edges", [node, life]).rng().random_range(0..=2);
         options.time_servers = time_servers::server_addresses(world.time_servers.len());
         options.security = world.secret.as_ref().map(|secret| {
             Security::new(secret, &config.identity, false).expect("deriving keys needs no entropy")

@@ -30,7 +30,7 @@ pub(super) struct LoggedTimeProblems {
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     pub(super) fn configure_time_servers(&mut self, servers: &[String]) {
         self.replica.set_time_servers(servers.iter().map(|name| time_servers::poll_interval(name)));
-        self.time_servers = TimeServers::new(servers, &self.dialling.inbox);
+        self.time_servers = TimeServers::new(servers, &self.dialling.edge.inbox);
         self.logged_time.servers = servers.iter().map(|name| (name.clone(), None)).collect();
     }
 
