@@ -1,5 +1,7 @@
 //! The names of the files in a data directory. Next: `storage::format` for their contents.
 
+mod compat;
+
 use crate::ids::LogIndex;
 use core::fmt;
 
@@ -12,7 +14,8 @@ pub enum FileName {
     IdentityTemporary,
     /// `vote`: the latest term and the vote cast in it. The log holds a second copy of both.
     Vote,
-    /// `NNNNNNNNNNNNNNNN.seg` in hexadecimal: a segment of the log, numbered from 1.
+    /// `NNNNNNNNNNNNNNNN.seg` in hexadecimal: a segment of the log, numbered from 1. The upper half of the numbers
+    /// stands for [spare](Self::is_spare) segments.
     Segment(u64),
     /// `NNNNNNNNNNNNNNNN.idx` in hexadecimal: the index of the segment of this number.
     Index(u64),
@@ -24,6 +27,9 @@ pub enum FileName {
 
 impl fmt::Display for FileName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(number) = self.spare_number() {
+            return write!(f, "{number:016x}.spare");
+        }
         match self {
             Self::Identity => f.write_str("identity"),
             Self::IdentityTemporary => f.write_str("identity.tmp"),
@@ -50,6 +56,7 @@ impl FileName {
                 let number = u64::from_str_radix(digits, 16).ok()?;
                 let file = match ending {
                     "seg" => Self::Segment(number),
+                    "spare" => Self::spare(number),
                     "idx" => Self::Index(number),
                     "snap" => Self::Snapshot(LogIndex(number)),
                     _ => return None,

@@ -215,6 +215,7 @@ impl<S: StateMachine> Replica<S> {
         let (store, recovered) =
             Store::open_loading(disk, &owner, &config.limits, Load::Description)?;
         let data_bytes_max = config.limits.data_bytes_max;
+        let room = SpaceMonitor::new(&config.limits);
         let scrub_bytes_per_second = config.limits.scrub_bytes_per_second;
         let seal_at = (!store.is_sealed()).then(|| now.monotonic + IDLE_SEAL_DELAY);
         let mut engine = Engine::new_without_snapshot(config, machine, &recovered, now);
@@ -237,7 +238,7 @@ impl<S: StateMachine> Replica<S> {
             torn_bytes: recovered.torn_bytes,
             damaged_at_start: recovered.damaged,
             damaged_since: 0,
-            room: SpaceMonitor::default(),
+            room,
             data_bytes_max,
             scratch: Vec::new(),
             is_turn_over: true,

@@ -167,10 +167,17 @@ pub struct DamageLocation {
 #[doc(hidden)]
 pub use DamageLocation as Spot;
 
+/// Spare segments are left out: nothing reads them.
+fn files_in_use(disk: &mut SimDisk) -> Vec<(FileName, u64)> {
+    let mut files = disk.list().expect("a simulated directory can be listed");
+    files.retain(|(file, _)| !file.is_spare());
+    files
+}
+
 impl DamageLocation {
     /// Picks a random file and offset that `harm` can damage; `None` if there is no suitable file.
     pub fn draw(disk: &mut SimDisk, harm: DamageCause, stream: &mut Stream) -> Option<Self> {
-        let all = disk.list().expect("a simulated directory can be listed");
+        let all = files_in_use(disk);
         let can_be_struck = |(file, len): &&(FileName, u64)| harm.can_damage(*file) && *len > 0;
         let files: Vec<&(FileName, u64)> = all.iter().filter(can_be_struck).collect();
         if files.is_empty() {
@@ -192,7 +199,7 @@ impl DamageLocation {
 
     /// The file and its length, if it exists and contains the offset.
     fn find_target_file(&self, disk: &mut SimDisk, harm: DamageCause) -> Option<(FileName, u64)> {
-        let mut files = disk.list().expect("a simulated directory can be listed");
+        let mut files = files_in_use(disk);
         files.retain(|(file, _)| kind_of(*file) == self.kind && harm.can_damage(*file));
         files.sort_unstable();
         let found = files.into_iter().rev().nth(usize::try_from(self.newer).ok()?);

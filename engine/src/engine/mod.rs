@@ -9,7 +9,7 @@
 //! | a request, in order | `access`, `admit`, `propose` or `read`, `apply` with `lookahead`, `fetches` with `excerpts` |
 //! | short turns | `turn` |
 //! | operators' requests | `change` (members and leader), `agreement` (levels and settings), `backups` |
-//! | a short log | `snapshots`, `install`, `kept_log`, `referenced`, `reclaim`, `relocation` |
+//! | a short log | `snapshots` with `pace`, `install`, `kept_log`, `referenced`, `reclaim`, `relocation` |
 //! | missing entries | `repair`, `repair_server`, `repair_count` |
 //! | clocks, disks and links | `stamping`, `leaps`, `fitness`, `space`, `links` |
 //! | memory | `memory` |
@@ -37,6 +37,7 @@ mod leaps;
 mod links;
 mod lookahead;
 mod memory;
+mod pace;
 mod propose;
 mod read;
 mod reclaim;
@@ -354,6 +355,7 @@ impl<S: StateMachine> Engine<S> {
         let raft = self.raft.next_deadline();
         let deadlines = [
             self.tick_at,
+            self.next_slice_at().filter(|_| !self.machine.is_waiting()),
             self.reads.next_deadline(),
             self.changes.next_deadline(),
             self.bodies.next_deadline(),
@@ -368,9 +370,7 @@ impl<S: StateMachine> Engine<S> {
     fn has_background_work(&self) -> bool {
         self.can_apply_more()
             || self.live.is_purging()
-            || self.snapshots.is_writing()
             || self.snapshots.is_preparing
-            || self.checks.is_hashing()
             || self.install.as_ref().is_some_and(|install| install.has_work())
     }
 

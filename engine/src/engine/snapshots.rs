@@ -1,13 +1,14 @@
 //! When snapshots are taken (§7).
 //!
-//! Owns the schedule. A snapshot is serialised one slice per turn while entries continue to be applied, yet holds the
-//! state as of the entry at which it began. Its pieces go to the store as they fill, and no faster than the disk
-//! takes them. Never writes a file.
+//! Owns the schedule. A snapshot is serialised in slices, at most one per turn, while entries continue to be applied,
+//! yet holds the state as of the entry at which it began. Its pieces go to the store as they fill, and no faster than the
+//! disk takes them. Never writes a file.
 //!
-//! Next: `snapshot_state` for the layout, `raft::snapshot` for the metadata, `storage` for the file, `install` for
-//! restoring a snapshot.
+//! Next: `pace` for the time between slices, `snapshot_state` for the layout, `raft::snapshot` for the metadata,
+//! `storage` for the file, `install` for restoring a snapshot.
 
 use super::kept_log::LogSizes;
+use super::pace::Pace;
 use super::referenced::ArchiveChanges;
 use super::{Effect, Effects, Engine};
 use crate::checksum::RunningChecksum;
@@ -20,6 +21,7 @@ use crate::raft::{Snapshot, SnapshotMeta, SnapshotWrite};
 use crate::session::Sessions;
 use crate::snapshot_state::encode_agreement_section;
 use crate::state_machine::StateMachine;
+use crate::time::Micros;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -45,6 +47,7 @@ pub(super) struct Snapshots {
     sink: SnapshotSink,
     /// Whether too many snapshot bytes are queued for writing, so that serialising must pause.
     is_disk_behind: bool,
+    pub(super) pace: Pace,
 }
 
 /// A reason to capture the state between two entries.
@@ -68,6 +71,8 @@ struct SnapshotInProgress {
     sessions_start: Option<u64>,
     checksum: RunningChecksum,
     has_begun: bool,
+    /// Whether a follower, a backup or a full disk waits for it.
+    is_awaited: bool,
     /// Whether the output is discarded. Serialising still runs to the end, because the state machine frees its snapshot
     /// data only with the last chunk.
     is_abandoned: bool,
@@ -169,6 +174,7 @@ impl Snapshots {
 
     pub(super) fn on_applied(&mut self, bytes: usize) {
         self.applied_bytes += bytes as u64;
+        self.pace.on_applied(bytes);
     }
 
     /// The last entry of the snapshot that was begun last, and the size of the entries applied since. `saved` is the
@@ -218,10 +224,14 @@ impl<S: StateMachine> Engine<S> {
     /// obsolete.
     pub(super) fn maintain_snapshots(&mut self, effects: &mut Effects<S>) {
         self.snapshots.is_preparing = false;
+        let mut is_slice_due =
+            self.snapshots.pace.on_turn(self.turned_at) || self.is_slice_urgent();
         if let Some(capture) = self.next_capture() {
             let is_prepared = self.machine.prepare_snapshot(SNAPSHOT_BYTES_PER_TURN.get());
             self.snapshots.is_preparing = !(is_prepared && self.continue_checkpoint());
             if !self.snapshots.is_preparing {
+                // The first slice is serialised before another entry is applied.
+                is_slice_due = true;
                 match capture {
                     Capture::Digest => self.begin_digest(),
                     Capture::Snapshot => self.begin_snapshot(),
@@ -229,14 +239,32 @@ impl<S: StateMachine> Engine<S> {
                 }
             }
         }
-        self.write_snapshot(effects);
-        self.continue_digest(effects);
+        if is_slice_due {
+            self.write_snapshot(effects);
+            self.continue_digest(effects);
+        }
         if let Some(base) = self.raft.deferred_base()
             && self.log_retention_index().is_none_or(|kept| kept >= base)
         {
             self.snapshots.purge = Some(self.raft.purge(None));
         }
         self.purge_log(effects);
+    }
+
+    /// Whether something waits for the snapshot or digest in progress, so that it is not paced.
+    fn is_slice_urgent(&self) -> bool {
+        let Snapshots { writing, wanted, .. } = &self.snapshots;
+        writing.as_ref().is_some_and(|it| it.is_awaited || it.is_abandoned)
+            || wanted.is_some()
+            || self.backups.is_in_progress()
+            || self.is_installing()
+    }
+
+    /// When the next slice of a snapshot or a digest is due, if one is in progress.
+    pub(super) fn next_slice_at(&self) -> Option<Micros> {
+        (self.snapshots.is_writing() || self.checks.is_hashing()).then(|| {
+            if self.is_slice_urgent() { Micros::ZERO } else { self.snapshots.pace.deadline() }
+        })
     }
 
     /// What to begin at the applied entry. The machine serialises its state for one reader at a time.
@@ -307,7 +335,7 @@ impl<S: StateMachine> Engine<S> {
         let (last, base) = (self.applied_index, self.raft.base().index);
         let applied_bytes = core::mem::take(&mut self.snapshots.applied_bytes);
         self.snapshots.log_sizes.push(base, last, applied_bytes);
-        self.snapshots.wanted = None;
+        let is_awaited = self.snapshots.wanted.take().is_some();
         let agreed = self.agreement_section();
         let meta = self.raft.describe_snapshot(last, self.applied_stamp);
         self.snapshots.sink.push(SnapshotWrite::Begin(Box::new(meta.clone())));
@@ -319,6 +347,7 @@ impl<S: StateMachine> Engine<S> {
             checksum: RunningChecksum::default(),
             is_abandoned: false,
             has_begun: false,
+            is_awaited,
         });
     }
 
@@ -339,10 +368,15 @@ impl<S: StateMachine> Engine<S> {
         let Some(writing) = self.snapshots.writing.as_mut().filter(|_| is_due) else { return };
         let piece_bytes = self.limits.snapshot_chunk_bytes_max;
         let slice_bytes = SNAPSHOT_BYTES_PER_TURN.get().min(piece_bytes);
+        let before = writing.piece.len();
         let is_whole = writing.serialise(&mut self.machine, &mut self.sessions, slice_bytes);
+        self.snapshots.pace.on_serialised(self.turned_at, writing.piece.len() - before);
         SNAPSHOT_BYTES_PER_TURN.note_if(!is_whole && slice_bytes == SNAPSHOT_BYTES_PER_TURN.get());
         if is_whole || writing.piece.len() >= piece_bytes {
-            let piece = Bytes::from(core::mem::take(&mut writing.piece));
+            // A piece that grew step by step would be copied several times.
+            let next =
+                Vec::with_capacity(if is_whole { 0 } else { writing.piece.len() + slice_bytes });
+            let piece = Bytes::from(core::mem::replace(&mut writing.piece, next));
             writing.meta.bytes += piece.len() as u64;
             writing.checksum.update(&piece);
             if !writing.is_abandoned {

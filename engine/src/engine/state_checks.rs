@@ -1,7 +1,7 @@
 //! Takes digests of the state, for the members to compare, and stops a member whose state has diverged.
 //!
 //! Every member takes one after the first entry of each interval of log time, so no entry has to ask for it. A digest
-//! is the checksum of a snapshot that is written nowhere, a slice per turn while entries continue to be applied. A
+//! is the checksum of a snapshot that is written nowhere, in slices, while entries continue to be applied. A
 //! member that is busy with a real snapshot abstains. Next: `crate::divergence` for the verdict.
 
 use super::{Effects, Engine};
@@ -95,6 +95,7 @@ impl<S: StateMachine> Engine<S> {
         let is_whole =
             self.machine.snapshot_piece(SNAPSHOT_BYTES_PER_TURN.get(), &mut hashing.piece);
         hashing.checksum.update(&hashing.piece);
+        self.snapshots.pace.on_serialised(self.turned_at, hashing.piece.len());
         hashing.bytes += hashing.piece.len() as u64;
         if let Some(Hashing { index, checksum, bytes, .. }) =
             self.checks.hashing.take_if(|_| is_whole)

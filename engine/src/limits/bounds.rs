@@ -153,6 +153,8 @@ crate::bounds! {
     /// Bytes of a snapshot that one turn serialises: 0.5 to 2 ms of work. A smaller configured chunk size takes
     /// precedence.
     SNAPSHOT_BYTES_PER_TURN: usize = 128 * 1024, lowest 16;
+    /// Bytes of a snapshot that a busy member serialises in a millisecond, besides one for each byte that it applies.
+    SNAPSHOT_BYTES_PER_MILLI: u64 = 16 * 1024, lowest 16;
     /// After a snapshot, its copy-on-write message chunks are freed at this many per event loop turn: a few megabytes.
     THAWED_PER_PIECE: usize = 256, lowest 1;
     /// While a snapshot is installed: how many items (messages, queues, keys, sessions or replies) one event loop turn
@@ -219,6 +221,8 @@ crate::bounds! {
     FILLED_FLUSH_BYTES_MAX: u64 = 32 * 1024, lowest 256;
     /// The most filler bytes that are written ahead at the end of a segment file to preallocate it.
     FILLER_BYTES_MAX: u64 = 256 * 1024, lowest 256;
+    /// The most files of deleted segments that are kept for new segments to overwrite. Further ones are deleted.
+    SPARE_SEGMENTS_MAX: usize = 4, lowest 1;
     /// The most file locations of archived records in one chunk of the in-memory index; a full chunk is split.
     PLACES_PER_CHUNK_MAX: usize = 512, lowest 4;
     /// Bytes that recovery reads at a time.

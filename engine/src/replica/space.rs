@@ -7,8 +7,9 @@
 //! failure stops the node, whatever the cause. Next: `engine::space` for how the numbers are used.
 
 use super::{Effect, Replica};
+use crate::agreement::LEVEL_RECYCLED_SEGMENTS;
 use crate::engine::Space;
-use crate::limits;
+use crate::limits::{self, Limits, bounds};
 use crate::state_machine::StateMachine;
 use crate::storage::disk::{DiskOp, FileName, Job, JobDone, JobId, Lane, free_bytes_in};
 use crate::time::{Micros, Now};
@@ -25,6 +26,8 @@ pub(super) struct SpaceMonitor {
     /// The result of the last poll; `None` if unknown.
     free_bytes: Option<u64>,
     refused: Option<DiskFullRetry>,
+    /// With less free space, spare segments could be the reason why sends are refused.
+    recycling_needs_bytes: u64,
 }
 
 /// The remaining operations of a write job that failed because the disk was full.
@@ -37,6 +40,13 @@ struct DiskFullRetry {
 }
 
 impl SpaceMonitor {
+    pub(super) fn new(limits: &Limits) -> Self {
+        let spares = (bounds::SPARE_SEGMENTS_MAX.get() as u64 + 1)
+            * limits.segment_bytes_max.min(limits::SEGMENT_BYTES_MAX);
+        let recycling_needs_bytes = limits.reserve_bytes.saturating_add(spares).saturating_mul(4);
+        Self { recycling_needs_bytes, ..Self::default() }
+    }
+
     /// Whether writes are blocked, because a job failed on a full disk and has not been retried successfully.
     pub(super) fn is_blocked_by_full_disk(&self) -> bool {
         self.refused.is_some()
@@ -69,6 +79,14 @@ impl<S: StateMachine> Replica<S> {
         let id = self.next_job();
         let refused = self.room.refused.as_mut().expect("checked above");
         refused.is_under_way = true;
+        // To become a spare, a segment may need room in the directory. It is deleted instead.
+        for op in &mut refused.ops {
+            if let DiskOp::Rename { from, to } = *op
+                && to.is_spare()
+            {
+                *op = DiskOp::Delete { file: from };
+            }
+        }
         // Delete obsolete files first to make room, unless the job itself still has segments to delete: segments must
         // be deleted in order, or a gap could remain.
         let is_deletion = |op: &DiskOp| matches!(op, DiskOp::Delete { file: FileName::Segment(_) });
@@ -116,6 +134,13 @@ impl<S: StateMachine> Replica<S> {
         let is_refusing = self.room.is_blocked_by_full_disk();
         let free_bytes = free_bytes.min(quota_left);
         self.store.fill_ahead(free_bytes >= limits::SEGMENT_BYTES_MAX);
+        // Damage to a last flush over old bytes is not told from a torn write, so another member must have the entries.
+        self.store.recycle_segments(
+            self.engine.agreement().level >= LEVEL_RECYCLED_SEGMENTS
+                && self.engine.raft().membership().voters().nth(1).is_some()
+                && !is_refusing
+                && free_bytes >= self.room.recycling_needs_bytes,
+        );
         self.engine.set_space(Space { free_bytes, is_refusing });
     }
 }

@@ -3,7 +3,8 @@
 //! Owns the layouts and their checks, as pure functions over bytes. Never reads a file, and never decides what a failed
 //! check means. Next: `scan`, which does.
 //!
-//! A segment is a header, then flushes one after another; the last segment may end with `filler`:
+//! A segment is a header, then flushes one after another; the last segment may end with `filler`, or with bytes of
+//! the deleted segment whose file it reuses:
 //!
 //! ```text
 //!  0                64                   64 + f1           64 + f1 + f2
@@ -60,6 +61,8 @@
 //! a message, never passes. `record digest` chains the records' checksums, so that a whole flush is
 //! exactly what was once written and no mixture. `count` is of all records, and the last `archived
 //! count` of them are the archived ones.
+//!
+//! A flush that overwrites bytes of a deleted segment has version 4, from level 8 on. It is otherwise the same.
 //!
 //! `first index` and `entries` are the [`EntrySpan`] that the flush leaves at the end of the log. The previous flush's
 //! span is repeated, so that the entries of a destroyed flush are known from the next header. `vouched` is the position
@@ -129,6 +132,7 @@ pub const IDENTITY_VERSION: u8 = 2;
 const SEGMENT: Prefix = Prefix(*b"PHS", FORMAT_VERSION);
 const RESET: Prefix = Prefix(*b"PHR", FORMAT_VERSION);
 const FLUSH: Prefix = Prefix(*b"PHF", FORMAT_VERSION);
+const FLUSH_OVER_OLD_BYTES: Prefix = Prefix(*b"PHF", 4);
 const SNAPSHOT: Prefix = Prefix(*b"PHN", FORMAT_VERSION);
 const IDENTITY: Prefix = Prefix(*b"PHI", IDENTITY_VERSION);
 
@@ -487,6 +491,15 @@ impl FlushHeader {
     /// The header's bytes at `place` of `owner`'s log.
     #[must_use]
     pub fn encode(&self, owner: &Owner, place: Place) -> [u8; FLUSH_HEADER_BYTES] {
+        self.encode_marked(owner, place, false)
+    }
+
+    pub(super) fn encode_marked(
+        &self,
+        owner: &Owner,
+        place: Place,
+        is_over_old_bytes: bool,
+    ) -> [u8; FLUSH_HEADER_BYTES] {
         let voted_for = self.hard_state.voted_for.unwrap_or(NodeId::ZERO);
         let mut bytes = [0; FLUSH_HEADER_BYTES];
         bytes[12..16].copy_from_slice(&self.records_bytes.to_le_bytes());
@@ -503,8 +516,14 @@ impl FlushHeader {
         bytes[84..88].copy_from_slice(&self.previous.count.to_le_bytes());
         bytes[88..96].copy_from_slice(&self.vouched.term.0.to_le_bytes());
         bytes[96..104].copy_from_slice(&self.vouched.index.0.to_le_bytes());
-        FLUSH.write(&mut bytes, |fields| flush_checksum(owner, place, fields));
+        let prefix = if is_over_old_bytes { FLUSH_OVER_OLD_BYTES } else { FLUSH };
+        prefix.write(&mut bytes, |fields| flush_checksum(owner, place, fields));
         bytes
+    }
+
+    /// Whether the flush with this intact header was written over bytes of a deleted segment.
+    pub(super) fn is_over_old_bytes(header: &[u8]) -> bool {
+        header[PREFIX_BYTES - 1] == FLUSH_OVER_OLD_BYTES.1
     }
 
     /// Decodes the header at the start of `bytes`, which were read at `place` of `owner`'s log.
@@ -516,7 +535,8 @@ impl FlushHeader {
         if bytes[FLUSH_FIELDS_END..] != [0; FLUSH_HEADER_BYTES - FLUSH_FIELDS_END] {
             return Err(HeaderError::Broken);
         }
-        FLUSH.check(bytes, |fields| flush_checksum(owner, place, fields))?;
+        let prefix = if Self::is_over_old_bytes(bytes) { FLUSH_OVER_OLD_BYTES } else { FLUSH };
+        prefix.check(bytes, |fields| flush_checksum(owner, place, fields))?;
         let voted_for = NodeId(u64_at(bytes, 48));
         Ok(Self {
             records_bytes: u32_at(bytes, 12),

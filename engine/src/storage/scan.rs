@@ -10,6 +10,9 @@
 //! absent, one log alone cannot distinguish the two cases (Alagappan et al., "Protocol-Aware Recovery for
 //! Consensus-Based Storage", FAST 2018), and the whole flush is truncated, since a flush is atomic.
 //!
+//! In a flush over old bytes (see `log::spares`), an absent sector may hold anything, even whole records. So such a
+//! flush is torn if it is bad and the last, and if it is damaged only its digest tells its records from old ones.
+//!
 //! After a hole the scan resumes at the next valid flush. A header's checksum covers its location, so no header is
 //! mistaken for another. Each header repeats the previous flush's span of entries.
 
@@ -20,7 +23,7 @@ use super::format::{
     self, FLUSH_ALIGNMENT, FLUSH_HEADER_BYTES, FlushHeader, Owner, Place, RESET_HEADER_BYTES,
     SEGMENT_FIRST, SEGMENT_HEADER_BYTES, SegmentHeader,
 };
-use super::prefix::if_intact;
+use super::prefix::{if_intact, u64_at};
 use crate::damage::Damage;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Term};
@@ -179,6 +182,8 @@ pub struct Scan<'a, D: Disk> {
     due: u64,
     /// Bytes from this offset on are torn, or filler.
     end: usize,
+    /// The end of the flush that was scanned last, if it was written over old bytes.
+    old_bytes_start: Option<usize>,
     last_flush_offset: u64,
 }
 
@@ -211,6 +216,7 @@ impl<'a, D: Disk> Scan<'a, D> {
             is_after_gap: false,
             start: 0,
             due: 0,
+            old_bytes_start: None,
             last_flush_offset: 0,
         };
         match header {
@@ -328,10 +334,11 @@ impl<'a, D: Disk> Scan<'a, D> {
         self.end as u64
     }
 
-    /// The bytes after the durable ones that are no filler, valid once the scan is finished.
+    /// The bytes after the durable ones that are neither filler nor known to be old, valid once the scan is finished.
     pub(super) fn torn_bytes(&mut self) -> Result<u64, StorageError> {
         let mut torn = 0;
-        for start in (self.end..self.window.len).step_by(FLUSH_ALIGNMENT) {
+        let end = self.window.len.min(self.old_bytes_start.unwrap_or(usize::MAX));
+        for start in (self.end..end).step_by(FLUSH_ALIGNMENT) {
             let unit = self.window.at(start, FLUSH_ALIGNMENT)?;
             torn += if filler::is_unit(unit) { 0 } else { unit.len() as u64 };
         }
@@ -395,10 +402,11 @@ impl<'a, D: Disk> Scan<'a, D> {
         Ok(())
     }
 
-    /// Whether the bad flush may be torn: the file ends within it, or zeros or filler may be unwritten sectors.
+    /// Whether the bad flush may be torn: the file ends within it, or zeros, filler or old bytes may be unwritten sectors.
     fn may_be_torn(&mut self) -> Result<bool, StorageError> {
         let (header, start) = (&self.flush.header, self.flush.offset as usize);
-        if self.window.len - start < header.flush_bytes() as usize {
+        if self.window.len - start < header.flush_bytes() as usize || self.old_bytes_start.is_some()
+        {
             return Ok(true);
         }
         let flush = self.window.at(start, header.flush_bytes() as usize)?;
@@ -441,13 +449,19 @@ impl<'a, D: Disk> Scan<'a, D> {
         let end = usize::try_from(end).unwrap_or(usize::MAX);
         let sequence = header.sequence;
         self.flush.begin(header, start as u64);
+        let is_over_old_bytes =
+            FlushHeader::is_over_old_bytes(self.window.at(start, FLUSH_HEADER_BYTES)?);
+        self.old_bytes_start = is_over_old_bytes.then_some(end);
         if end > self.window.len {
             self.flush.damage = Some((start as u64, Damage::FlushShort { sequence }));
         }
         let records_start = start + FLUSH_HEADER_BYTES;
         let bytes = self.window.at(records_start, end - records_start)?;
         let (records, padding) = bytes.split_at(bytes.len().min(header.records_bytes as usize));
-        take_records(self.owner, self.expected.segment, &mut self.flush, records)?;
+        let has_digest = take_records(self.owner, self.expected.segment, &mut self.flush, records)?;
+        if is_over_old_bytes && !has_digest {
+            self.flush.records.clear();
+        }
         if self.flush.damage.is_none() && padding.iter().any(|byte| *byte != 0) {
             let offset = (records_start + records.len()) as u64;
             self.flush.damage = Some((offset, Damage::Padding { sequence }));
@@ -476,13 +490,13 @@ impl<'a, D: Disk> Scan<'a, D> {
 }
 
 /// Verifies the records in `bytes` and adds them to `flush`. If the flush is damaged, keeps only the records whose role
-/// is certain.
+/// is certain. Returns whether the checksums that the records state, the damaged ones too, make up the flush's digest.
 fn take_records(
     owner: &Owner,
     segment: u64,
     flush: &mut ScannedFlush,
     bytes: &[u8],
-) -> Result<(), StorageError> {
+) -> Result<bool, StorageError> {
     let header = flush.header;
     let log_count = header.record_count.saturating_sub(header.archived_count);
     let sequence = header.sequence;
@@ -501,6 +515,7 @@ fn take_records(
                 flush.damage = flush.damage.or(Some((offset, damage)));
                 // The length field may be intact, so try it to find the next record.
                 let Ok(Some(len)) = Record::peek_len(rest) else { break };
+                digest = format::chain_digest(digest, u64_at(rest, 0));
                 at += len.max(RECORD_HEADER_BYTES);
                 count += 1;
                 continue;
@@ -522,7 +537,8 @@ fn take_records(
         at += head.len;
         count += 1;
     }
-    if flush.damage.is_none() && (digest != header.record_digest || at != bytes.len()) {
+    let has_digest = digest == header.record_digest && at == bytes.len();
+    if flush.damage.is_none() && !has_digest {
         flush.damage = Some((flush.offset, Damage::Digest { sequence }));
         // The wrong record cannot be identified, so none is trusted.
         flush.records.clear();
@@ -530,7 +546,7 @@ fn take_records(
     if flush.damage.is_some() {
         keep_certain(flush);
     }
-    Ok(())
+    Ok(has_digest)
 }
 
 /// Keeps the records of a damaged flush whose role (log entry or copy) is certain. Keeps none if one persist replaced

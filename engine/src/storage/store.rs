@@ -178,7 +178,11 @@ impl Store {
         }
         let mut ops = Vec::new();
         // Delete first: on a full disk this frees the space that the writes need.
-        self.delete_oldest(&mut ops);
+        if !self.log.is_recycling() {
+            self.log.delete_spares(&mut ops);
+            self.log.cut_old_bytes(&mut ops);
+        }
+        self.delete_oldest(self.log.is_recycling(), &mut ops);
         let has_flush = self.write_flush(&mut ops);
         let snapshot = self.snapshots.next_piece(self.log.owner(), self.log.flushed_io(), &mut ops);
         if ops.is_empty() {
@@ -203,11 +207,11 @@ impl Store {
     }
 
     /// Deletes the oldest segment if nothing in it is needed. Returns whether it did.
-    fn delete_oldest(&mut self, ops: &mut Vec<DiskOp>) -> bool {
+    fn delete_oldest(&mut self, as_spare: bool, ops: &mut Vec<DiskOp>) -> bool {
         let may_go = self.log.can_spare_oldest()
             && self.archive.places().first_segment() != Some(self.log.segments().first());
         if may_go {
-            self.log.delete_oldest(ops);
+            self.log.delete_oldest(as_spare, ops);
         }
         may_go
     }
@@ -215,7 +219,8 @@ impl Store {
     /// Deletes all unneeded segments at once, to free space on a full disk. Safe while a job is under way: these
     /// segments are not needed, whether or not that job completes.
     pub fn delete_all_that_may_go(&mut self, ops: &mut Vec<DiskOp>) {
-        while self.delete_oldest(ops) {}
+        self.log.delete_spares(ops);
+        while self.delete_oldest(false, ops) {}
     }
 
     /// The job of the write lane has succeeded: what it carried is durable.
@@ -237,6 +242,13 @@ impl Store {
     /// runs short.
     pub fn fill_ahead(&mut self, is_on: bool) {
         self.log.fill_ahead(is_on);
+    }
+
+    /// Sets whether new segments overwrite the files of deleted ones, which makes the syncs of large flushes quicker.
+    /// Off at first. A few such files are kept until the log is [sealed](Self::seal) or this is switched off. Builds
+    /// below level 8 cannot read a log that was written so.
+    pub fn recycle_segments(&mut self, is_on: bool) {
+        self.log.recycle_segments(is_on);
     }
 
     /// Requests a flush even if nothing is queued, unless the last flush was already empty. The new flush proves that
@@ -437,7 +449,7 @@ impl Store {
     #[must_use]
     pub fn scrubbed_bytes(&self) -> u64 {
         // With small flushes, checking the headers means reading the whole segments.
-        self.live_bytes() + self.disk_bytes()
+        self.live_bytes() + self.used_bytes()
     }
 
     /// Number of records, headers and files, other than snapshots, found damaged since the store was opened.
@@ -513,9 +525,13 @@ impl Store {
         self.log.segments().bytes()
     }
 
-    /// Bytes in all files of the log, its indices and its snapshots, with what is being written.
+    /// Bytes in all files of the log, its indices, spares and snapshots, with what is being written.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
+        self.used_bytes() + self.log.old_bytes()
+    }
+
+    fn used_bytes(&self) -> u64 {
         self.bytes() + self.log.segments().index_bytes() + self.snapshots.bytes()
     }
 

@@ -181,7 +181,9 @@ impl<D: Disk, C: Fn() -> Duration, T: FnMut(RecoveryProgress, Duration)> Disk
         }
         self.segments.clear();
         for (file, bytes) in &files {
-            if let FileName::Segment(number) = *file {
+            if let FileName::Segment(number) = *file
+                && !file.is_spare()
+            {
                 let has_index = indices.contains_key(&number);
                 self.segments.push(Segment { number, bytes: *bytes, has_index });
             }

@@ -356,7 +356,8 @@ impl Index {
         let place = Place { segment: self.segment, offset: self.last_offset };
         FlushHeader::decode(owner, place, bytes).is_ok_and(|header| {
             header.sequence == self.last_sequence
-                && u64_at(bytes, 0) == self.last_checksum
+                // The index does not know whether the flush lies over old bytes.
+                && u64_at(&header.encode(owner, place), 0) == self.last_checksum
                 && self.last_offset.checked_add(header.flush_bytes()) == Some(self.segment_bytes)
         })
     }

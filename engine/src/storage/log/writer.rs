@@ -7,6 +7,7 @@ use super::entries::{Entries, Slot};
 use super::flush::Draft;
 use super::index::IndexDraft;
 use super::segments::Segments;
+use super::spares::Spares;
 use super::vote::Vote;
 use crate::ids::LogIndex;
 use crate::raft::{HardState, LogPosition, Persist, Reset};
@@ -44,15 +45,17 @@ pub(super) struct Writer {
     end: LogEnd,
     /// The places of the entries that the flush under way leaves in the log, in order.
     slots: Vec<(LogIndex, Slot)>,
-    /// The length of the open segment's file, with its filler; 0 before this writer's first flush in it.
+    /// The length of the open segment's file, with its filler or old bytes; 0 if this writer has added neither.
     filled_to: u64,
+    /// The offset up to which the open segment's file was that of an older segment.
+    old_bytes_end: u64,
     /// The offset up to which filler may be written.
     fill_limit: u64,
 }
 
 impl Writer {
     pub(super) fn at(end: LogEnd) -> Self {
-        Self { end, slots: Vec::new(), filled_to: 0, fill_limit: 0 }
+        Self { end, slots: Vec::new(), filled_to: 0, old_bytes_end: 0, fill_limit: 0 }
     }
 
     /// Allows filler in the first `bytes` of a segment.
@@ -118,7 +121,8 @@ impl Writer {
             if flush_end > self.filled_to { self.fill_limit.saturating_sub(flush_end) } else { 0 };
         let filler_bytes = filler::bytes_after(header.flush_bytes(), room);
         self.filled_to = self.filled_to.max(flush_end + filler_bytes);
-        draft.finish(owner, &header, filler_bytes, ops);
+        let is_over_old_bytes = self.old_bytes_end > segments.tail_bytes();
+        draft.finish(owner, &header, is_over_old_bytes, filler_bytes, ops);
         let vote = Vote::of(&end.hard_state);
         if end.vote_written != Some(vote) {
             end.vote_written = Some(vote);
@@ -152,6 +156,19 @@ impl Writer {
         ResetMark { snapshot: reset.snapshot, base_term: reset.base.term }
     }
 
+    pub(super) fn old_bytes_after(&self, offset: u64) -> u64 {
+        self.old_bytes_end.saturating_sub(offset)
+    }
+
+    /// Makes the open segment's file end with its last flush.
+    pub(super) fn cut_at_tail(&mut self, segments: &Segments, ops: &mut Vec<DiskOp>) {
+        self.old_bytes_end = 0;
+        if core::mem::take(&mut self.filled_to) > segments.tail_bytes() {
+            let (file, len) = (FileName::Segment(segments.last()), segments.tail_bytes());
+            ops.extend([DiskOp::Truncate { file, len }, DiskOp::Sync { file }]);
+        }
+    }
+
     /// Closes the last segment, which the previous flush has synced, and begins another. The old segment's index, the
     /// new header and the first flush become durable in that order. So a header proves that there was an index, and a
     /// valid flush proves that there was a header.
@@ -161,14 +178,12 @@ impl Writer {
         reset: Option<ResetMark>,
         owner: &Owner,
         segments: &mut Segments,
+        spares: &mut Spares,
         ops: &mut Vec<DiskOp>,
     ) {
         let closed = segments.last();
         // A closed segment ends with its last flush: its index says so, and builds that know no filler require it.
-        if core::mem::take(&mut self.filled_to) > segments.tail_bytes() {
-            let (file, len) = (FileName::Segment(closed), segments.tail_bytes());
-            ops.extend([DiskOp::Truncate { file, len }, DiskOp::Sync { file }]);
-        }
+        self.cut_at_tail(segments, ops);
         let (first, sequence) = (self.end.last.index.next(), self.end.next_sequence);
         let header =
             SegmentHeader { reset, ..SegmentHeader::new(owner, closed + 1, first, sequence) };
@@ -178,7 +193,7 @@ impl Writer {
             ops.extend(DiskOp::write_synced(FileName::Index(closed), 0, index));
         }
         self.end.index = IndexDraft::begin(first, sequence);
-        ops.extend(DiskOp::write_synced(FileName::Segment(header.segment), 0, header.encode()));
-        ops.push(DiskOp::SyncDirectory);
+        self.old_bytes_end = spares.create(&header, ops);
+        self.filled_to = self.old_bytes_end;
     }
 }

@@ -9,7 +9,7 @@
 //!
 //! | a start finds | this means | it does |
 //! |---|---|---|
-//! | whole flushes to the end, or to filler | a clean log | cuts the filler off, starts |
+//! | whole flushes to the end, to filler or to old bytes | a clean log | cuts those off, deletes spare segments, starts |
 //! | a bad flush at the end of the last segment, and no valid one after it | torn: the power failed during a write | cuts the flush off as a whole, starts |
 //! | a last segment without a valid header, not longer than one, and not the first | torn: the power failed while the segment was created | recreates it, starts |
 //! | a bad flush with a valid one after it or in an earlier segment; a bad header of a segment; a segment missing between others | damaged: these bytes were durable | starts without the entries in it, and gets them from other members |
@@ -71,6 +71,9 @@ pub(super) fn recover(
     let candidates = Candidates::read(disk, owner, &files, load)?;
     let replay = read_log(disk, owner, &files, &candidates, vote.is_some())?;
     let chosen = candidates.choose(disk, owner, replay.log(), first_segment)?;
+    for file in files.spares() {
+        disk.perform(&DiskOp::Delete { file })?;
+    }
     let Replayed { log, segments, index, next_sequence, last_span: span, torn_bytes, mut damaged } =
         replay.finish(disk, chosen.last_index)?;
     // An unfinished snapshot. If the next one were shorter, old bytes would remain at the end of its file.

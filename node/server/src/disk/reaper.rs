@@ -1,21 +1,22 @@
 //! Frees the space of large deleted files in steps, on a thread of its own.
 //!
-//! To delete a snapshot of 2 GB at once takes a second on a disk that discards, and the log's next flush would wait for
-//! it. So the writer keeps the file open while it removes the name, and the file is then truncated bit by bit.
+//! On a disk that discards, a deletion takes about a millisecond for each megabyte, and the log's next flush would wait
+//! for it. So the writer keeps the file open while it removes the name, and the file is then truncated bit by bit.
 
 use super::{Directory, free_bytes};
 use engine::storage::disk::FileName;
 use rustix::fs::{OFlags, fstat, fstatvfs, fsync, ftruncate};
 use std::os::fd::OwnedFd;
 use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::Instant;
 
-/// Smaller files are deleted at once; that includes all segments of the default size.
-pub(super) const LARGE_FILE_BYTES: u64 = 128 * 1024 * 1024;
-const STEP_BYTES: u64 = 8 * 1024 * 1024;
+/// Smaller files are deleted at once.
+pub(super) const LARGE_FILE_BYTES: u64 = STEP_BYTES;
+const STEP_BYTES: u64 = 4 * 1024 * 1024;
 /// With less free space than this, the next write may need what a deletion frees.
 const FREE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
 /// The most files that wait. A further one is freed at once.
-const WAITING_FILES_MAX: usize = 4;
+const WAITING_FILES_MAX: usize = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct Reaper {
@@ -55,5 +56,9 @@ impl Reaper {
 pub(super) fn truncate_in_steps(file: &OwnedFd) {
     let Some(status) = fstat(file).ok().filter(|status| status.st_nlink == 0) else { return };
     let steps = status.st_size.cast_unsigned() / STEP_BYTES;
-    let _ = (0..steps).rev().try_for_each(|step| ftruncate(file, step * STEP_BYTES));
+    let _ = (0..steps).rev().try_for_each(|step| {
+        let begun_at = Instant::now();
+        // The disk is the log's for at least half of the time.
+        ftruncate(file, step * STEP_BYTES).map(|()| std::thread::sleep(begun_at.elapsed()))
+    });
 }
