@@ -172,7 +172,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     ports.claims.check_not_diverged(config.identity.node).map_err(refused_directory_error)?;
     let (inbox, mut inbound) = mpsc::channel(bounds::INBOX_BATCHES_MAX.get());
     let edges = Edges::start(options.threads.min(RunOptions::THREADS_MAX), inbox);
-    let listener = listener::bind(&edges.clients[0], config.listen.clone()).await?;
+    let listener = listener::bind_on(&edges.clients[0], config.listen.clone()).await?;
     let ConnectionLimits { clients, handshakes } =
         descriptors::connection_limits(config.client_connections_max);
     config.client_connections_max = clients;

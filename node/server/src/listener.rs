@@ -52,16 +52,19 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 #[cfg(not(feature = "sim"))]
 const BACKLOG_MAX: u32 = 4_096;
 
-/// Binds the socket on the edge that will accept from it.
-pub(crate) async fn bind(edge: &Edge, address: String) -> Result<TcpListener, NodeError> {
-    let name = address.clone();
-    let listening = edge.spawn(async move { listen(&name).await }).await;
-    listening.unwrap_or_else(|ended| Err(io::Error::other(ended))).map_err(|error| {
+pub(crate) async fn bind(address: &str) -> Result<TcpListener, NodeError> {
+    listen(address).await.map_err(|error| {
+        let address = address.to_owned();
         match error.kind() {
             io::ErrorKind::AddrInUse => NodeError::AddressInUse { address },
             _ => NodeError::Listen { address, error },
         }
     })
+}
+
+/// Binds the socket on the edge that will accept from it.
+pub(crate) async fn bind_on(edge: &Edge, address: String) -> Result<TcpListener, NodeError> {
+    edge.spawn(async move { bind(&address).await }).await.expect("an edge outlives its node's loop")
 }
 
 /// Listens on the first resolved address that can be bound.
