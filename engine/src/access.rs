@@ -8,9 +8,9 @@
 
 mod change;
 pub mod compat;
+mod users;
 
 use crate::ids::{LogIndex, Position, UserId};
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -18,6 +18,7 @@ use bincode::{Decode, Encode};
 #[doc(hidden)]
 pub use change::Decided;
 pub use change::{AccessChange, AccessError, ResolvedAccessChange};
+use users::Users;
 
 /// The maximum number of users in a cluster.
 pub const USERS_MAX: usize = 4_096;
@@ -285,7 +286,7 @@ impl VerifiedSenders {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct Access {
-    users: BTreeMap<UserId, User>,
+    users: Users,
     last: UserId,
     /// Whether callers without credentials are admitted; with `None`, each node uses the setting in its data directory.
     pub admits_strangers: Option<bool>,
@@ -297,18 +298,18 @@ impl Access {
     /// Looks a user up by id.
     #[must_use]
     pub fn user(&self, id: UserId) -> Option<&User> {
-        self.users.get(&id)
+        self.users.by_id().get(&id)
     }
 
     /// Looks a user up by name.
     #[must_use]
     pub fn named(&self, name: &str) -> Option<&User> {
-        self.users.values().find(|user| user.name == name)
+        self.users.named(name)
     }
 
     /// All users, the oldest first.
     pub fn users(&self) -> impl Iterator<Item = &User> {
-        self.users.values()
+        self.users.by_id().values()
     }
 }
 

@@ -11,8 +11,8 @@ pub mod lowered;
 /// A size limit or per-turn work budget that simulations can lower, declared with [`bounds!`](crate::bounds).
 #[derive(Clone, Copy, Debug)]
 pub struct TunableLimit<T> {
-    #[cfg_attr(not(feature = "lowered-bounds"), expect(dead_code))]
-    name: &'static str,
+    #[cfg(feature = "lowered-bounds")]
+    name: lowered::Name,
     default: T,
 }
 
@@ -31,7 +31,13 @@ pub struct BoundDeclaration {
 impl<T: Copy + Ord + TryFrom<u64>> TunableLimit<T> {
     /// The constructor that [`bounds!`](crate::bounds) uses.
     pub const fn new(name: &'static str, default: T) -> Self {
-        Self { name, default }
+        #[cfg(not(feature = "lowered-bounds"))]
+        let _ = name;
+        Self {
+            #[cfg(feature = "lowered-bounds")]
+            name: lowered::Name::new(name),
+            default,
+        }
     }
 
     /// The limit's current value. A caller that compares against it should report whether it was reached, through
@@ -40,7 +46,7 @@ impl<T: Copy + Ord + TryFrom<u64>> TunableLimit<T> {
     pub fn get(self) -> T {
         #[cfg(feature = "lowered-bounds")]
         if lowered::is_simulator()
-            && let Some(Ok(value)) = lowered::lowered_value(self.name).map(T::try_from)
+            && let Some(Ok(value)) = lowered::lowered_value(self.name.hash).map(T::try_from)
         {
             return value;
         }

@@ -5,10 +5,9 @@
 //! steers log time by them.
 
 use crate::time::Micros;
-use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
-const BILLION: i128 = 1_000_000_000;
+const BILLION: i64 = 1_000_000_000;
 
 /// An interval that is asserted to contain the true time. Its bounds are microseconds since 1970-01-01 UTC.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
@@ -88,12 +87,24 @@ impl Rate {
 
     /// The minimum and maximum true time that elapses while the clock advances by `span`.
     #[must_use]
+    #[inline]
     pub fn true_span(&self, span: Micros) -> [Micros; 2] {
-        let (span, ahead, error) =
-            (i128::from(span.0), i128::from(self.ahead_ppb), i128::from(self.error_ppb));
-        let least = span + (span * (ahead - error)).div_euclid(BILLION);
-        let most = span - (span * -(ahead + error)).div_euclid(BILLION);
-        [least, most].map(|micros| Micros(u64::try_from(micros.max(0)).unwrap_or(u64::MAX)))
+        let (ahead, error) = (i64::from(self.ahead_ppb), i64::from(self.error_ppb));
+        let least = billionths(span, ahead - error);
+        let most = -billionths(span, -(ahead + error));
+        [least, most].map(|gain| {
+            Micros(u64::try_from((i128::from(span.0) + gain).max(0)).unwrap_or(u64::MAX))
+        })
+    }
+}
+
+/// So many billionths of `span`, in microseconds and rounded down.
+#[inline]
+fn billionths(span: Micros, parts: i64) -> i128 {
+    // Dividing 128 bits is many times slower, and a healthy clock needs it only for spans of more than a year.
+    match i64::try_from(span.0).ok().and_then(|span| span.checked_mul(parts)) {
+        Some(product) => product.div_euclid(BILLION).into(),
+        None => (i128::from(span.0) * i128::from(parts)).div_euclid(BILLION.into()),
     }
 }
 
@@ -108,26 +119,11 @@ impl Rate {
 pub fn agree(claims: &[Claim], sources: usize) -> Option<Claim> {
     let wrong_max = sources.saturating_sub(1) / 2;
     let needed = claims.len().checked_sub(wrong_max).filter(|needed| *needed > 0)?;
-    // At the same instant, starts sort before ends, so intervals that only touch count as overlapping.
-    let begins = claims.iter().map(|claim| (claim.earliest, false));
-    let ends = claims.iter().map(|claim| (claim.latest, true));
-    let mut edges: Vec<(Micros, bool)> = begins.chain(ends).collect();
-    edges.sort_unstable();
-    let (mut open, mut earliest, mut latest) = (0, None, None);
-    for (at, is_end) in edges {
-        if !is_end {
-            open += 1;
-            if open == needed {
-                earliest = earliest.or(Some(at));
-            }
-        } else {
-            if open == needed {
-                latest = Some(at);
-            }
-            open -= 1;
-        }
-    }
-    Some(Claim { earliest: earliest?, latest: latest? })
+    // Sources are few, so counting at each bound is quicker than sorting the bounds.
+    let is_shared = |at: &Micros| claims.iter().filter(|claim| claim.allows(*at)).count() >= needed;
+    let earliest = claims.iter().map(|claim| claim.earliest).filter(is_shared).min()?;
+    let latest = claims.iter().map(|claim| claim.latest).filter(is_shared).max()?;
+    Some(Claim { earliest, latest })
 }
 
 #[cfg(test)]
@@ -161,5 +157,21 @@ mod tests {
         let aged = claim(0, 0).aged(hour, &slow);
         assert_eq!(aged, claim(3_600_000_000 + 144_000, 3_600_000_000 + 216_000));
         assert_eq!(claim(5, 5).aged(Micros(1), &slow), claim(6, 7), "rounded outwards");
+    }
+
+    #[test]
+    fn intervals_that_only_touch_agree_on_that_instant() {
+        assert_eq!(agree(&[claim(0, 5), claim(5, 9)], 2), Some(claim(5, 5)));
+    }
+
+    #[test]
+    fn spans_are_rounded_alike_whether_or_not_they_fit_into_64_bits() {
+        for parts in [-200_001, 200_001] {
+            let longest = (i64::MAX / 200_001).cast_unsigned();
+            for span in [0, 1, longest, longest + 1, u64::MAX] {
+                let exact = (i128::from(span) * i128::from(parts)).div_euclid(1_000_000_000);
+                assert_eq!(billionths(Micros(span), parts), exact, "{parts} of {span}");
+            }
+        }
     }
 }

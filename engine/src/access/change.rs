@@ -208,7 +208,7 @@ impl Access {
             // The user already exists with this token and these rights, so this is a retry of the same request.
             Some(user) if user.tokens == [token] && user.rights == *rights => Ok(user.clone()),
             Some(_) => Err(AccessError::Exists { name }),
-            None if self.users.len() >= USERS_MAX => {
+            None if self.users.by_id().len() >= USERS_MAX => {
                 Err(AccessError::TooMany { what: "users".into(), max: USERS_MAX as u64 })
             }
             None => {
@@ -224,9 +224,9 @@ impl Access {
         match decided {
             ResolvedAccessChange::User(user) => {
                 self.last = self.last.max(user.id);
-                self.users.insert(user.id, user);
+                self.users.insert(user);
             }
-            ResolvedAccessChange::Removed(id) => drop(self.users.remove(&id)),
+            ResolvedAccessChange::Removed(id) => self.users.remove(id),
             ResolvedAccessChange::AdmitStrangers(admits) => self.admits_strangers = Some(admits),
         }
     }

@@ -6,11 +6,31 @@ extern crate std;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::cell::RefCell;
 use core::sync::atomic::{AtomicBool, Ordering};
+use hashbrown::HashTable;
+
+/// The name of a bound. Bounds are looked up many times in a turn, so they go by a hash that the compiler computes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Name {
+    pub(super) hash: u64,
+    text: &'static str,
+}
+
+impl Name {
+    pub(super) const fn new(text: &'static str) -> Self {
+        // FNV-1a.
+        let (mut hash, mut rest) = (0xcbf2_9ce4_8422_2325_u64, text.as_bytes());
+        while let [byte, others @ ..] = rest {
+            (hash, rest) = ((hash ^ *byte as u64).wrapping_mul(0x100_0000_01b3), others);
+        }
+        Self { hash, text }
+    }
+}
 
 #[derive(Default)]
 struct SimulationBounds {
-    values: BTreeMap<&'static str, u64>,
-    reached: BTreeSet<&'static str>,
+    /// The lowered values by the hash of their name.
+    values: HashTable<(u64, u64)>,
+    reached: BTreeMap<u64, &'static str>,
 }
 
 /// Whether this process has started any simulated run. A workspace build links this module into the production binaries
@@ -31,10 +51,11 @@ impl LoweredBoundsGuard {
     /// Overrides the named limits with these values on this thread. All other limits keep their defaults.
     pub fn new(values: impl IntoIterator<Item = (&'static str, u64)>) -> Self {
         IS_SIMULATOR.store(true, Ordering::Relaxed);
-        let run = SimulationBounds {
-            values: values.into_iter().collect(),
-            ..SimulationBounds::default()
-        };
+        let mut run = SimulationBounds::default();
+        for (name, value) in values {
+            let hash = Name::new(name).hash;
+            run.values.entry(hash, |it| it.0 == hash, |it| it.0).insert((hash, value));
+        }
         Self { outer: RUN.replace(Some(run)) }
     }
 }
@@ -48,7 +69,9 @@ impl Drop for LoweredBoundsGuard {
 /// The names of the limits that the simulation on this thread has hit so far, whether or not they were lowered.
 #[must_use]
 pub fn reached_limit_names() -> BTreeSet<&'static str> {
-    RUN.with_borrow(|run| run.as_ref().map(|run| run.reached.clone()).unwrap_or_default())
+    RUN.with_borrow(|run| {
+        run.as_ref().map(|run| run.reached.values().copied().collect()).unwrap_or_default()
+    })
 }
 
 #[inline]
@@ -57,11 +80,11 @@ pub(super) fn is_simulator() -> bool {
 }
 
 #[cold]
-pub(super) fn lowered_value(name: &str) -> Option<u64> {
-    RUN.with_borrow(|run| run.as_ref()?.values.get(name).copied())
+pub(super) fn lowered_value(hash: u64) -> Option<u64> {
+    RUN.with_borrow(|run| run.as_ref()?.values.find(hash, |it| it.0 == hash).map(|it| it.1))
 }
 
 #[cold]
-pub(super) fn note_reached(name: &'static str) {
-    RUN.with_borrow_mut(|run| run.as_mut().map(|run| run.reached.insert(name)));
+pub(super) fn note_reached(name: Name) {
+    RUN.with_borrow_mut(|run| run.as_mut().map(|run| run.reached.insert(name.hash, name.text)));
 }

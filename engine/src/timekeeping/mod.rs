@@ -200,8 +200,13 @@ impl Timekeeper {
 
     /// This member's own claim, and whether it comes from time servers.
     fn own_claim(&self, now: Now) -> (Claim, bool) {
+        self.better_claim(now, self.servers.claim(self.steady(now), &self.rate()))
+    }
+
+    /// The servers' claim or the wall clock's, and whether it is the servers'.
+    fn better_claim(&self, now: Now, of_servers: Option<Claim>) -> (Claim, bool) {
         let wall = self.servers.widen_near_leap(Claim::around(now.wall, now.wall_error));
-        match self.servers.claim(self.steady(now), &self.rate()) {
+        match of_servers {
             // The claim of silent servers widens with age, until the wall clock is more accurate.
             Some(claim) if claim.error() <= wall.error() => (claim, true),
             _ => (wall, false),
@@ -209,7 +214,8 @@ impl Timekeeper {
     }
 
     pub(crate) fn report(&self, now: Now) -> Report {
-        let (claim, is_known) = self.own_claim(now);
+        let (of_servers, servers_wrong) = self.servers.survey(self.steady(now), &self.rate());
+        let (claim, is_known) = self.better_claim(now, of_servers);
         let count = |servers: usize| u8::try_from(servers).unwrap_or(u8::MAX);
         Report {
             claim,
@@ -217,7 +223,7 @@ impl Timekeeper {
             wall: Claim::around(now.wall, now.wall_error),
             servers: count(self.servers.len()),
             servers_answering: count(self.servers.answering()),
-            servers_wrong: self.servers.wrong(self.steady(now), &self.rate()),
+            servers_wrong,
             drift_ppb: self.drift.measured().map(|rate| rate.ahead_ppb),
         }
     }

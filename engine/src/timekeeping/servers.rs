@@ -217,21 +217,17 @@ impl Servers {
 
     /// The combined claim of all servers.
     pub(super) fn claim(&self, steady: Micros, rate: &Rate) -> Option<Claim> {
-        if self.servers.is_empty() {
-            return None;
-        }
-        let claims = self.servers.iter().filter_map(|server| server.claim(steady, rate));
-        agree(&claims.collect::<Vec<_>>(), self.servers.len())
+        self.survey(steady, rate).0
     }
 
-    /// A bitmask of the servers that contradict the combined claim; bit 0 is the first server.
-    pub(super) fn wrong(&self, steady: Micros, rate: &Rate) -> u8 {
-        let Some(all) = self.claim(steady, rate) else { return 0 };
-        let is_wrong = |server: &Server| {
-            server.claim(steady, rate).is_some_and(|claim| claim.meet(&all).is_none())
-        };
-        let wrong = self.servers.iter().take(8).enumerate().filter(|(_, server)| is_wrong(server));
-        wrong.fold(0, |bits, (at, _)| bits | 1 << at)
+    /// The combined claim of all servers, and a bitmask of those that contradict it; bit 0 is the first server.
+    pub(super) fn survey(&self, steady: Micros, rate: &Rate) -> (Option<Claim>, u8) {
+        let claims = self.servers.iter().filter_map(|server| server.claim(steady, rate));
+        let claims: Vec<Claim> = claims.collect();
+        let Some(all) = agree(&claims, self.servers.len()) else { return (None, 0) };
+        let claiming = (0..8).zip(&self.servers).filter(|(_, server)| server.source.has_claims());
+        let wrong = claiming.zip(&claims).filter(|(_, claim)| claim.meet(&all).is_none());
+        (Some(all), wrong.fold(0, |bits, ((at, _), _)| bits | 1 << at))
     }
 }
 
@@ -361,7 +357,7 @@ mod tests {
             asked.say(server, &packet);
         }
         assert_eq!((asked.servers.answering(), asked.servers.len()), (4, 4));
-        assert_eq!(asked.servers.wrong(asked.now, &RATE), 0b100);
+        assert_eq!(asked.servers.survey(asked.now, &RATE).1, 0b100);
         let claim = asked.servers.claim(asked.now, &RATE).expect("three agree");
         let truth = NEW_YEARS_EVE + asked.now;
         assert!(claim.middle().0.abs_diff(truth.0) < 100_000, "{claim:?}");

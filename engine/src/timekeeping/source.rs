@@ -44,6 +44,10 @@ impl Source {
         aged.reduce(|all, claim| all.meet(&claim).unwrap_or(all))
     }
 
+    pub(super) fn has_claims(&self) -> bool {
+        !self.claims.is_empty()
+    }
+
     pub(super) fn is_known(&self) -> bool {
         self.is_known
     }
