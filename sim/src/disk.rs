@@ -727,14 +727,7 @@ impl SimDisk {
         let contents = self.contents_mut(inode);
         let offset = usize::try_from(offset).expect("simulated files fit into memory");
         let old_len = contents.len();
-        let overwritten = contents.subrange(offset..offset + len);
-        let parts = parts.iter().cloned();
-        if offset == old_len {
-            // Fast path: most writes append.
-            contents.extend(parts);
-        } else {
-            contents.write(offset, parts.collect());
-        }
+        let overwritten = contents.write(offset, parts.iter().cloned());
         self.push_pending(inode, file, Undo::Write { offset, len, old_len, overwritten });
     }
 

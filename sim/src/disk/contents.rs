@@ -4,11 +4,16 @@
 //! because copying would be the main cost of large messages.
 
 use bytes::Bytes;
+use std::iter::Map;
 use std::ops::Range;
+use std::vec;
+
+/// So many pieces at the end of a file are searched first.
+const LATE_PIECES: usize = 8;
 
 /// One contiguous chunk of a file; it starts where the previous chunk ends.
 #[derive(Clone, Debug)]
-struct Chunk {
+pub(super) struct Chunk {
     /// The file offset at which this chunk ends.
     end: usize,
     /// The chunk's data; never empty.
@@ -33,8 +38,32 @@ impl Contents {
         }
     }
 
+    /// The number of pieces that end at or before `offset`.
+    fn pieces_before(&self, offset: usize) -> usize {
+        let is_before = |piece: &Chunk| piece.end <= offset;
+        // Most offsets are near the end, whose pieces are in the processor's cache.
+        let (early, late) = self.pieces.split_at(self.pieces.len().saturating_sub(LATE_PIECES));
+        match late.iter().rposition(is_before) {
+            Some(last) => early.len() + last + 1,
+            None => early.partition_point(is_before),
+        }
+    }
+
+    /// Makes a piece end at `offset`, which is within the contents. Returns the number of pieces before it.
+    fn cut_at(&mut self, offset: usize) -> usize {
+        let before = self.pieces_before(offset);
+        let Some(piece) = self.pieces.get_mut(before) else { return before };
+        let start = piece.end - piece.bytes.len();
+        if start == offset {
+            return before;
+        }
+        let bytes = piece.bytes.split_to(offset - start);
+        self.pieces.insert(before, Chunk { end: offset, bytes });
+        before + 1
+    }
+
     pub(super) fn truncate(&mut self, len: usize) {
-        let kept = self.pieces.partition_point(|piece| piece.end <= len);
+        let kept = self.pieces_before(len);
         let cut = self.pieces.get(kept).map(|cut| {
             let start = cut.end - cut.bytes.len();
             cut.bytes.slice(..len - start)
@@ -48,7 +77,7 @@ impl Contents {
         &self,
         range: Range<usize>,
     ) -> impl Iterator<Item = (&Bytes, Range<usize>)> {
-        let first = self.pieces.partition_point(|piece| piece.end <= range.start);
+        let first = self.pieces_before(range.start);
         let pieces = self.pieces[first..].iter();
         pieces.map_while(move |Chunk { end, bytes }| {
             let start = end - bytes.len();
@@ -74,13 +103,26 @@ impl Contents {
         read.into()
     }
 
-    /// Overwrites the bytes from `offset` on with `new`. A gap before `offset` reads as zero.
-    pub(super) fn write(&mut self, offset: usize, new: Self) {
-        let after = self.subrange(offset + new.len()..self.len());
-        self.truncate(offset);
-        self.push(vec![0; offset - self.len()].into());
-        self.append(new);
-        self.append(after);
+    /// Overwrites the bytes from `offset` on with `new`, and returns the old ones. A gap before `offset` reads as zero.
+    pub(super) fn write(&mut self, offset: usize, new: impl IntoIterator<Item = Bytes>) -> Self {
+        if offset >= self.len() {
+            if offset > self.len() {
+                self.push(vec![0; offset - self.len()].into());
+            }
+            self.extend(new);
+            return Self::default();
+        }
+        let (first, old_len) = (self.cut_at(offset), self.len());
+        let new = new.into_iter().filter(|bytes| !bytes.is_empty());
+        let mut end = offset;
+        let new: Vec<Chunk> = new
+            .map(|bytes| {
+                end += bytes.len();
+                Chunk { end, bytes }
+            })
+            .collect();
+        let replaced = first..self.cut_at(end.min(old_len));
+        self.pieces.splice(replaced, new).map(|piece| piece.bytes).collect()
     }
 
     /// Adds other contents at the end.
@@ -89,7 +131,16 @@ impl Contents {
             *self = other;
             return;
         }
-        self.extend(other.pieces.into_iter().map(|piece| piece.bytes));
+        self.extend(other);
+    }
+}
+
+impl IntoIterator for Contents {
+    type Item = Bytes;
+    type IntoIter = Map<vec::IntoIter<Chunk>, fn(Chunk) -> Bytes>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.pieces.into_iter().map(|piece| piece.bytes)
     }
 }
 
@@ -130,7 +181,8 @@ mod tests {
                 }
                 1 => {
                     let new = vec![(step % 251) as u8; len];
-                    contents.write(at, pieces(&new));
+                    let old = contents.read(at..at + len);
+                    assert_eq!(contents.write(at, pieces(&new)).read(0..usize::MAX), old);
                     array.resize(array.len().max(at + len), 0);
                     array[at..at + len].copy_from_slice(&new);
                 }

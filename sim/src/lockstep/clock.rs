@@ -28,7 +28,12 @@ fn span_at_clock_rate(span: u64, ppm: i64) -> u64 {
         return span;
     }
     let rate = u128::try_from(MILLION + ppm).unwrap_or(0);
-    u64::try_from(u128::from(span) * rate / MILLION as u128).expect("runs are short")
+    let product = u128::from(span) * rate;
+    // Dividing 128 bits is many times slower, and clocks are read several times in a turn.
+    match u64::try_from(product) {
+        Ok(product) => product / MILLION as u64,
+        Err(_) => u64::try_from(product / MILLION as u128).expect("runs are short"),
+    }
 }
 
 /// The clocks of one machine.

@@ -36,10 +36,14 @@ pub(super) enum Event<E> {
 #[derive(Debug)]
 pub(super) struct EventQueue<E> {
     now_us: u64,
-    /// The events that are due at the current simulated time.
-    due: VecDeque<E>,
-    /// The buckets of future events, each event with its time.
-    later: [Vec<(u64, E)>; u64::BITS as usize],
+    /// The events, which stay in their slots until they are due: they are large, and the buckets move often.
+    slots: Vec<Option<E>>,
+    /// The empty slots.
+    free: Vec<usize>,
+    /// The slots of the events that are due at the current simulated time.
+    due: VecDeque<usize>,
+    /// The buckets of future events, each with its time and its slot.
+    later: [Vec<(u64, usize)>; u64::BITS as usize],
     /// One bit for each non-empty bucket.
     occupied: u64,
 }
@@ -47,7 +51,14 @@ pub(super) struct EventQueue<E> {
 impl<E> Default for EventQueue<E> {
     fn default() -> Self {
         let later = core::array::from_fn(|_| Vec::new());
-        Self { now_us: 0, due: VecDeque::new(), later, occupied: 0 }
+        Self {
+            now_us: 0,
+            slots: Vec::new(),
+            free: Vec::new(),
+            due: VecDeque::new(),
+            later,
+            occupied: 0,
+        }
     }
 }
 
@@ -58,10 +69,20 @@ impl<E> EventQueue<E> {
     /// If it is earlier than the last event popped.
     pub(super) fn push(&mut self, at_us: u64, event: E) {
         assert!(at_us >= self.now_us, "nothing happens in the past");
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            self.slots.len() - 1
+        });
+        self.slots[slot] = Some(event);
+        self.file(at_us, slot);
+    }
+
+    /// Puts a slot into the bucket for its time.
+    fn file(&mut self, at_us: u64, slot: usize) {
         match (at_us ^ self.now_us).checked_ilog2() {
-            None => self.due.push_back(event),
+            None => self.due.push_back(slot),
             Some(bit) => {
-                self.later[bit as usize].push((at_us, event));
+                self.later[bit as usize].push((at_us, slot));
                 self.occupied |= 1 << bit;
             }
         }
@@ -72,7 +93,9 @@ impl<E> EventQueue<E> {
         if self.due.is_empty() {
             self.advance_to_next_event()?;
         }
-        Some((self.now_us, self.due.pop_front()?))
+        let slot = self.due.pop_front()?;
+        self.free.push(slot);
+        Some((self.now_us, self.slots[slot].take().expect("a filed slot holds its event")))
     }
 
     /// Advances time to the next event.
@@ -85,7 +108,7 @@ impl<E> EventQueue<E> {
         let mut next = core::mem::take(&mut self.later[bit as usize]);
         self.now_us = next.iter().map(|(at_us, _)| *at_us).min()?;
         // Reinsert in order, so that events of one instant keep their order.
-        next.drain(..).for_each(|(at_us, event)| self.push(at_us, event));
+        next.drain(..).for_each(|(at_us, slot)| self.file(at_us, slot));
         // Put the emptied bucket back, to reuse its allocation.
         self.later[bit as usize] = next;
         Some(())

@@ -193,6 +193,8 @@ pub(super) struct Node<S: StateMachine = Queues> {
     pub(super) id: NodeId,
     /// The incarnation number of the process, which rises with each restart.
     pub(super) life: u64,
+    /// The highest cluster level that the build of this incarnation supports.
+    pub(super) level: u16,
     pub(super) clock: Clock,
     pub(super) drive: Drive,
     pub(super) driver: Driver,
@@ -234,6 +236,7 @@ impl<S: StateMachine> Node<S> {
         Self {
             id,
             life: 0,
+            level: scenario.level(id, 0),
             clock: Clock::new(stream.between(0, 1 << 40), skew_us)
                 .with_random_hardware(scenario.seed, id.0)
                 .with_scenario_error_bound(scenario)
@@ -268,13 +271,14 @@ impl<S: StateMachine> Node<S> {
             return Ok(());
         }
         self.life += 1;
+        self.level = scenario.level(self.id, self.life);
         self.drive.stream = Stream::decision(self.seed, "life", [self.id.0, self.life]);
         self.clock.restart(now_us, self.drive.stream.between(0, 1 << 40));
         let config = scenario.engine_config(self.id, address, self.drive.stream.next_u64());
         let machine = machine(&config.limits);
         match Replica::open(config, machine, self.clock.now(now_us), &mut self.drive.disk) {
             Ok(mut replica) => {
-                replica.note_level(self.id, scenario.level(self.id, self.life));
+                replica.note_level(self.id, self.level);
                 replica.enable_state_checks();
                 replica.set_adaptive_timeout(scenario.has_adaptive_timeout());
                 self.role = (RoleName::Follower, replica.raft().term());

@@ -19,7 +19,7 @@ use engine::limits::bounds::LEAP_MILLIS_MAX;
 use engine::record::{EntryKind, Record};
 use engine::replica::Replica;
 use engine::state_machine::StateMachine;
-use engine::timekeeping::TimeChange;
+use engine::timekeeping::{Report, TimeChange};
 use std::collections::BTreeMap;
 
 /// A clock counts as wrong if its error exceeds this. Healthy wall clocks are off by up to 100 ms, and lying servers by
@@ -53,6 +53,7 @@ impl EarlyExpiryOracle {
         &mut self,
         moment: &ClockSample,
         replica: &Replica<S>,
+        report: &Report,
     ) {
         let node = replica.raft().node();
         if replica.is_log_time_settled() {
@@ -60,7 +61,6 @@ impl EarlyExpiryOracle {
         } else {
             self.unsettled_us.entry(node).or_insert(moment.at_us);
         }
-        let report = replica.time_report(moment.now);
         let [claim_us, wall_us] =
             [report.claim, report.wall].map(|it| it.middle().0.abs_diff(moment.truth.0));
         let is_refuted = report.servers == 1 && claim_us / 2_000 > LEAP_MILLIS_MAX.get();

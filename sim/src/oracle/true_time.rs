@@ -96,8 +96,8 @@ impl TrueTime {
         if !is_steady_sound {
             self.unsteady.insert(node);
         }
-        self.spans.on_turn_ended(moment, replica);
         let report = replica.time_report(now);
+        self.spans.on_turn_ended(moment, replica, &report);
         let is_right = report.claim.allows(truth);
         // Near a leap second an interval is a second wider. That hides a wrong wall clock until the leap, when the
         // interval that other members have kept turns out to be wrong. A clock that misses the leap is not wrong.
@@ -123,7 +123,10 @@ impl TrueTime {
         // Skip the check if the membership changed in this turn: the node's time estimate still comes from the voters
         // that it had at the start of the turn.
         let membership = raft.membership_index();
-        let is_new = self.memberships.insert(node, membership) != Some(membership);
+        let is_new = self.memberships.get(&node) != Some(&membership);
+        if is_new {
+            self.memberships.insert(node, membership);
+        }
         if let Some(time) = replica.cluster_time(now).filter(|_| !is_excused && !is_new) {
             let [earliest, latest] = [
                 time.claim.earliest - TURN_DURATION_TOLERANCE,

@@ -51,9 +51,6 @@ struct Request {
     to: u64,
     sent_us: u64,
     purpose: RequestKind,
-    /// Whether the request has timed out or was superseded by a retry. An answer may still arrive, and must still be
-    /// correct.
-    is_late: bool,
 }
 
 /// The maximum number of timed-out or superseded requests that a client remembers.
@@ -86,7 +83,10 @@ pub(super) struct Client {
     target: u64,
     /// The open session; `None` while there is none, though a request to open one may be in flight.
     session: Option<Session>,
+    /// The requests in flight that have neither timed out nor been superseded by a retry, by their numbers.
     requests: BTreeMap<u64, Request>,
+    /// The others. An answer may still arrive, and must still be correct.
+    late_requests: BTreeMap<u64, Request>,
     next_request: u64,
     next_operation_us: Option<u64>,
     retry_at_us: Option<u64>,
@@ -128,6 +128,7 @@ impl Client {
             target: stream.between(1, scenario.nodes),
             session: None,
             requests: BTreeMap::new(),
+            late_requests: BTreeMap::new(),
             next_request: 1,
             next_operation_us: match &tape {
                 Some(tape) => tape.front().map(|next| next.at_us),
@@ -169,7 +170,7 @@ impl Client {
 
     /// The operation id of `request` in the history, if it is a read that the client still tracks.
     pub(super) fn operation_id_of_read(&self, request: u64) -> Option<OperationId> {
-        match self.requests.get(&request)?.purpose {
+        match self.requests.get(&request).or_else(|| self.late_requests.get(&request))?.purpose {
             RequestKind::Query { operation } => Some(operation),
             RequestKind::Open
             | RequestKind::Close
@@ -188,7 +189,7 @@ impl Client {
 
     /// The requests in flight that have neither timed out nor been superseded, oldest first.
     fn pending_requests(&self) -> impl Iterator<Item = &Request> {
-        self.requests.values().filter(|request| !request.is_late)
+        self.requests.values()
     }
 
     fn timeout_us(&self) -> u64 {
@@ -210,9 +211,7 @@ impl Client {
                 session.mark_for_resend();
             }
             // Resent command batches supersede the ones in flight, whose responses are still accepted.
-            for request in self.requests.values_mut() {
-                request.is_late |= matches!(request.purpose, RequestKind::Block { .. });
-            }
+            self.mark_late(|request| matches!(request.purpose, RequestKind::Block { .. }));
         }
         self.send_pending(around);
     }
@@ -334,9 +333,11 @@ impl Client {
     /// The client crashes and restarts at once. Its session and unanswered commands survive on its disk; it forgets its
     /// requests in flight and its leases.
     fn restart(&mut self, around: &mut ClientContext<'_>) {
-        let asked: BTreeSet<u64> = self.requests.values().map(|request| request.to).collect();
+        let requests = self.requests.values().chain(self.late_requests.values());
+        let asked: BTreeSet<u64> = requests.map(|request| request.to).collect();
         around.wishes.extend(asked.into_iter().map(|from| ClientOutput::Disconnect { from }));
         self.requests.clear();
+        self.late_requests.clear();
         self.generator.forget_leases();
         self.retry_with(None, around.now_us);
     }
@@ -350,25 +351,27 @@ impl Client {
         let (request, to) = (self.next_request, self.target);
         self.next_request += 1;
         let sent_us = around.now_us;
-        self.requests.insert(request, Request { to, sent_us, purpose, is_late: false });
+        self.requests.insert(request, Request { to, sent_us, purpose });
         self.stream = Stream::decision(self.seed, "after a request", [self.id, request]);
         around.wishes.push(ClientOutput::Send { to, request, call });
     }
 
+    /// Stops waiting for these requests. Returns the node that the newest of them went to.
+    fn mark_late(&mut self, is_late: impl Fn(&Request) -> bool) -> Option<u64> {
+        let late = self.requests.iter().filter(|(_, request)| is_late(request));
+        let late: Vec<(u64, u64)> = late.map(|(number, request)| (*number, request.to)).collect();
+        let removed = late.iter().filter_map(|(number, _)| self.requests.remove_entry(number));
+        self.late_requests.extend(removed);
+        late.last().map(|(_, to)| *to)
+    }
+
     fn time_out_overdue_requests(&mut self, around: &mut ClientContext<'_>) {
-        let mut gave_up_on = None;
-        let timeout_us = self.timeout_us();
-        for request in self.requests.values_mut().filter(|request| !request.is_late) {
-            if request.sent_us + timeout_us <= around.now_us {
-                request.is_late = true;
-                gave_up_on = Some(request.to);
-            }
-        }
-        let late = self.requests.iter().filter(|(_, request)| request.is_late);
-        let oldest: Vec<u64> =
-            late.rev().skip(LATE_REQUESTS_MAX).map(|(number, _)| *number).collect();
-        for number in oldest {
-            self.requests.remove(&number);
+        let (timeout_us, now_us) = (self.timeout_us(), around.now_us);
+        let is_overdue = |request: &Request| request.sent_us + timeout_us <= now_us;
+        let is_any_overdue = self.pending_requests().next().is_some_and(is_overdue);
+        let gave_up_on = if is_any_overdue { self.mark_late(is_overdue) } else { None };
+        while self.late_requests.len() > LATE_REQUESTS_MAX {
+            self.late_requests.pop_first();
         }
         if let Some(node) = gave_up_on {
             if self.stream.one_in(2) {
@@ -407,7 +410,9 @@ impl Client {
         response: Response<Reply>,
         around: &mut ClientContext<'_>,
     ) -> Result<(), Violation> {
-        let Some(request) = self.requests.remove(&number) else { return Ok(()) };
+        let is_late = !self.requests.contains_key(&number);
+        let requests = if is_late { &mut self.late_requests } else { &mut self.requests };
+        let Some(request) = requests.remove(&number) else { return Ok(()) };
         let is_refusal = matches!(
             response,
             Response::Rejected(_)
@@ -416,7 +421,7 @@ impl Client {
         );
         // Reads are not retried: a refused read gives the oracles nothing to check.
         let is_read = matches!(request.purpose, RequestKind::Query { .. });
-        if is_refusal && (request.is_late || is_read) {
+        if is_refusal && (is_late || is_read) {
             return Ok(());
         }
         match (response, request.purpose) {

@@ -96,8 +96,8 @@ impl World<'_, QueueTest> {
         let level = |machine: &Node| machine.replica.as_ref().map(|it| it.agreement().level);
         let Some(agreed) = self.nodes.iter().filter_map(level).max() else { return Ok(()) };
         for node in 1..=self.scenario.machines() {
-            while let Node { id, life, replica: Some(_), .. } = *self.node(node)
-                && self.scenario.level(id, life) < agreed
+            while let Node { level, replica: Some(_), .. } = *self.node(node)
+                && level < agreed
             {
                 self.crash(node, false);
                 QueueTest::start_node(self, node)?;

@@ -39,6 +39,7 @@ use crate::streams::Stream;
 use crate::trace::Trace;
 use actors::OPERATOR_CLIENT_ID;
 use admin::Admin;
+use bytes::BytesMut;
 use client::{Client, ClientOutput};
 use engine::agreement::LEVEL_MAX;
 use engine::api::{Response, Token};
@@ -66,8 +67,8 @@ const HEALED_DISK_LATENCY_US_MAX: u64 = 500;
 /// The events specific to the test of the queues.
 #[derive(Clone, Debug)]
 enum QueueTestEvent {
-    /// A message arrives. It is boxed, to keep events small, because the event queue moves them often.
-    Packet { from: Address, to: Address, connection: ConnectionId, payload: Box<Payload> },
+    /// A message arrives.
+    Packet { from: Address, to: Address, connection: ConnectionId, payload: Payload },
     /// A part of a long frame arrives at the receiver.
     Part(FrameInTransit),
     /// The sender of a long frame gets the acknowledgement for a part of it.
@@ -75,7 +76,7 @@ enum QueueTestEvent {
     /// A timekeeping message from another node arrives.
     Time { from: u64, to: u64, message: TimeMessage },
     /// A time server's reply arrives.
-    ServerTime { node: u64, life: u64, server: usize, packet: Box<[u8; PACKET_BYTES]> },
+    ServerTime { node: u64, life: u64, server: usize, packet: [u8; PACKET_BYTES] },
     /// An event-triggered fault partitions the leader off; if `blink` is set, its followers also lose power briefly.
     Ambush { leader: u64, blink: bool },
     /// The timer of a client, the operator or the users fires.
@@ -100,6 +101,8 @@ struct QueueTest {
     /// The most recent peer messages.
     sent_lately: VecDeque<(Address, Address, Payload)>,
     wires: Wires,
+    /// A buffer in which frames are written to learn their size.
+    frame: BytesMut,
     /// The number of disk damage faults that were found survivable, and so were not skipped.
     damaged: u64,
     /// The extra latency of disk jobs from the replay tape; `None` if it is chosen randomly.
@@ -133,6 +136,7 @@ pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run
         ambushed: None,
         sent_lately: VecDeque::new(),
         wires: Wires::new(),
+        frame: BytesMut::new(),
         damaged: 0,
         stalls: scenario.tape.as_ref().map(stalls),
         recorder: recorder.clone(),
@@ -196,7 +200,7 @@ impl SimulationTest for QueueTest {
         match event {
             QueueTestEvent::Packet { from, to, connection, payload } => {
                 if world.connection(from, to) == Some(connection) {
-                    world.on_packet(from, to, *payload)?;
+                    world.on_packet(from, to, payload)?;
                 }
             }
             QueueTestEvent::Part(crossing) => world.on_frame_progress(crossing),
@@ -210,7 +214,7 @@ impl SimulationTest for QueueTest {
             QueueTestEvent::ServerTime { node, life, server, packet } => {
                 world.add_to_trace_hash(kind::TIME_MESSAGE, node, [server as u64, 1]);
                 if world.node(node).life == life {
-                    world.queue_input(node, NodeInput::ServerTime(server, *packet));
+                    world.queue_input(node, NodeInput::ServerTime(server, packet));
                 }
             }
             QueueTestEvent::Ambush { leader, blink } => world.on_leader_isolation(leader, blink)?,
@@ -271,7 +275,7 @@ impl SimulationTest for QueueTest {
     /// Checks that an older build writes no record that needs a higher feature level than it supports.
     fn check_job(world: &World<Self>, node: u64, job: &Job) -> CheckResult {
         let machine = &world.nodes[node_index(node)];
-        let spoken = world.scenario.level(machine.id, machine.life);
+        let spoken = machine.level;
         if spoken == LEVEL_MAX {
             return Ok(());
         }

@@ -71,7 +71,7 @@ impl World<'_, QueueTest> {
         match payload {
             Payload::Peer(message) => self.on_message(NodeId(from), to, message)?,
             Payload::PeerBytes(_, bytes) => {
-                self.on_message(NodeId(from), to, self.decode(&bytes)?)?
+                self.on_message(NodeId(from), to, self.decode(bytes)?)?
             }
             Payload::Call(number, call) => {
                 self.add_to_trace_hash(kind::TRACE_KIND_CALL, to, [from, number]);
@@ -112,7 +112,7 @@ impl World<'_, QueueTest> {
             return;
         };
         let answer = self.own.time_servers.answer(server, question, self.now_us + there_us);
-        if let Some(packet) = answer.map(Box::new) {
+        if let Some(packet) = answer {
             let life = self.node(node).life;
             self.schedule_after(back_us, QueueTestEvent::ServerTime { node, life, server, packet });
         }
@@ -121,7 +121,7 @@ impl World<'_, QueueTest> {
     pub(super) fn send_message(&mut self, from: u64, to: u64, message: Message) -> CheckResult {
         self.check_message(from, to, &message)?;
         let payload = if self.scenario.network.encode {
-            let mut bytes = BytesMut::with_capacity(ENCODE_BUFFER_BYTES);
+            let mut bytes = BytesMut::with_capacity(ENCODE_BUFFER_BYTES + tail_bytes(&message));
             peer::write_message(&mut bytes, GROUP, &message);
             Payload::PeerBytes(Kind::of(&message.body), bytes.freeze())
         } else {
@@ -197,9 +197,8 @@ impl World<'_, QueueTest> {
     pub(super) fn handshake(&mut self, from: NodeId, node: u64) -> bool {
         let agreed =
             |machine: &Node| machine.latest_replica().map_or(LEVEL_MIN, |it| it.agreement().level);
-        let (caller, callee) = (self.node(from.0).life, self.node(node).life);
-        let spoken = self.scenario.level(from, caller);
-        let common = spoken.min(self.scenario.level(NodeId(node), callee));
+        let spoken = self.node(from.0).level;
+        let common = spoken.min(self.node(node).level);
         if common < agreed(self.node(from.0)).max(agreed(self.node(node))) {
             return false;
         }
@@ -243,21 +242,29 @@ impl World<'_, QueueTest> {
         let arrivals = self.add_link_delay((from, to), Some(&payload), arrivals);
         self.trace_sent(from, to, &payload, arrivals);
         if let Some(connection) = self.connection(from, to) {
-            self.deliver(
-                arrivals,
-                QueueTestEvent::Packet { from, to, connection, payload: Box::new(payload) },
-            );
+            self.deliver(arrivals, QueueTestEvent::Packet { from, to, connection, payload });
         }
     }
 
-    pub(super) fn decode(&self, bytes: &Bytes) -> CheckResult<Message> {
+    pub(super) fn decode(&self, bytes: Bytes) -> CheckResult<Message> {
         let violation = |what: String| Violation::new(Rule::Integrity, self.now_us, what);
-        let mut buffer = BytesMut::from(bytes.as_ref());
+        let mut buffer = BytesMut::from(bytes);
         let frame = take_frame(&mut buffer)
             .map_err(|error| violation(format!("a frame of ours is bad: {error}")))?
             .ok_or_else(|| violation("a frame of ours is incomplete".to_owned()))?;
         peer::read_message(self.record_seed, GROUP, &frame)
             .map_err(|error| violation(format!("a message of ours is bad: {error}")))
+    }
+}
+
+/// The size of the records or the snapshot chunk that a message carries.
+fn tail_bytes(message: &Message) -> usize {
+    match &message.body {
+        Body::Append { records, .. } | Body::Records { records, .. } => {
+            records.iter().map(|record| record.bytes().len()).sum()
+        }
+        Body::Snapshot { chunk, .. } => chunk.len(),
+        _ => 0,
     }
 }
 

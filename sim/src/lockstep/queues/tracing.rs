@@ -62,7 +62,7 @@ impl World<'_, QueueTest> {
     fn describe(&self, payload: &Payload) -> (Topic, String) {
         match payload {
             Payload::Peer(message) => format::message(message),
-            Payload::PeerBytes(_, bytes) => match self.decode(bytes) {
+            Payload::PeerBytes(_, bytes) => match self.decode(bytes.clone()) {
                 Ok(message) => format::message(&message),
                 Err(violation) => (Topic::Log, violation.explanation),
             },

@@ -136,11 +136,10 @@ impl World<'_, QueueTest> {
     /// Checks a node after each of its turns.
     pub(super) fn check_node(&mut self, node: u64) -> CheckResult {
         let now_us = self.now_us;
-        let spoken = self.scenario.level(NodeId(node), self.node(node).life);
         let machine = self.node(node);
         let Some(replica) = &machine.replica else { return Ok(()) };
         let level = replica.agreement().level;
-        levels::check_applied(now_us, (machine.id, spoken), level)?;
+        levels::check_applied(now_us, (machine.id, machine.level), level)?;
         let raft = replica.raft();
         let (term, commit, applied) = (raft.term(), raft.commit_index(), replica.applied_index());
         let leads = raft.is_leader();

@@ -39,15 +39,13 @@ pub(super) struct FrameInTransit {
 }
 
 impl Payload {
-    /// The size of the payload's frame on the wire, in bytes.
-    fn bytes(&self) -> u64 {
-        let mut frame = BytesMut::new();
+    /// The size of the payload's frame on the wire, in bytes. Overwrites the buffer `frame`.
+    fn bytes(&self, frame: &mut BytesMut) -> u64 {
+        frame.clear();
         match self {
-            Self::Peer(message) => peer::write_message(&mut frame, GROUP, message),
+            Self::Peer(message) => peer::write_message(frame, GROUP, message),
             Self::PeerBytes(_, bytes) => return bytes.len() as u64,
-            Self::Response(number, _, it) => {
-                client::write_response(&mut frame, *number, it.clone())
-            }
+            Self::Response(number, _, it) => client::write_response(frame, *number, it.clone()),
             Self::Call(_, ClientRequest::Propose(block) | ClientRequest::OfUser(_, block)) => {
                 return SMALL_FRAME_BYTES + block.len() as u64;
             }
@@ -97,7 +95,8 @@ impl World<'_, QueueTest> {
             if std::mem::replace(known, connection) != connection {
                 *wire = FifoLink::default();
             }
-            let busy_us = link.transfer_time_us(payload.map_or(SMALL_FRAME_BYTES, Payload::bytes));
+            let bytes = payload.map_or(SMALL_FRAME_BYTES, |it| it.bytes(&mut self.own.frame));
+            let busy_us = link.transfer_time_us(bytes);
             last_us = wire.enqueue_transfer(last_us, busy_us).end + link.one_way_latency_us();
             let has_tail = matches!(
                 payload.map(Payload::kind),
