@@ -368,6 +368,7 @@ impl Client {
     fn time_out_overdue_requests(&mut self, around: &mut ClientContext<'_>) {
         let (timeout_us, now_us) = (self.timeout_us(), around.now_us);
         let is_overdue = |request: &Request| request.sent_us + timeout_us <= now_us;
+        // The oldest request is the first to be overdue.
         let is_any_overdue = self.pending_requests().next().is_some_and(is_overdue);
         let gave_up_on = if is_any_overdue { self.mark_late(is_overdue) } else { None };
         while self.late_requests.len() > LATE_REQUESTS_MAX {
