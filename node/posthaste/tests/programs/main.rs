@@ -41,6 +41,7 @@ mod server;
 mod shell;
 mod support;
 mod text;
+mod threads;
 mod time;
 mod topics;
 mod upgrade;

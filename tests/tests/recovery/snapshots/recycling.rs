@@ -101,7 +101,9 @@ fn a_flipped_bit_before_the_last_flush_is_damage_and_costs_no_earlier_entry() {
         assert_ne!(recovered.damaged, [], "byte {at}");
         assert_eq!(recovered.vouched.index.max(recovered.last_index), LogIndex(20), "byte {at}");
         let is_in_body = (offset + (len - PAYLOAD_BYTES) as u64..offset + len as u64).contains(&at);
-        assert!(recovered.last_index >= LogIndex(16 + u64::from(is_in_body)), "byte {at}");
+        // A segment without a header may have reset the log, which leaves only the committed entries certain.
+        let kept = if at < SEGMENT_HEADER_BYTES as u64 { 14 } else { 16 + u64::from(is_in_body) };
+        assert!(recovered.last_index >= LogIndex(kept), "byte {at}");
     }
 }
 
