@@ -77,6 +77,10 @@ pub(super) struct Member {
     pub(super) data: PathBuf,
     /// The address of its HTTP listener.
     pub(super) http: Option<String>,
+    /// The program that it runs, if not this one.
+    pub(super) program: Option<PathBuf>,
+    /// Variables to set in its environment.
+    pub(super) environment: Vec<(String, String)>,
     process: Option<Child>,
 }
 
@@ -108,6 +112,8 @@ impl Nodes {
             address: address.clone(),
             data: data_directory_of(home.path(), *node),
             http: None,
+            program: None,
+            environment: Vec::new(),
             process: None,
         });
         Ok(Self { members: members.collect(), cluster: identity.cluster, home })
@@ -215,13 +221,15 @@ impl Member {
         let failed = |error| format!("cannot start node {}: {error}", self.node);
         let log =
             File::options().create(true).append(true).open(self.log_path()).map_err(failed)?;
-        let program = std::env::current_exe().map_err(failed)?;
+        let program =
+            self.program.clone().map_or_else(std::env::current_exe, Ok).map_err(failed)?;
         let mut command = Command::new(program);
         for variable in env_var_names() {
             // Remove settings from the child's environment, where they would apply to every node alike.
             command.env_remove(variable);
         }
         let process = command
+            .envs(self.environment.iter().cloned())
             .arg("start")
             .arg("--data")
             .arg(&self.data)

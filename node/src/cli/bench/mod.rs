@@ -1,11 +1,14 @@
 //! `node bench`: a node's use of memory, disk and time, measured on a separate process.
 //!
-//! Owns a single-node cluster in its own directory. `posthaste bench` measures a running cluster from the client side.
-//! Next: `backlog` for memory and restarts, `space` for the disk, `sqs` for the HTTP listener.
+//! Owns a cluster in its own directory. `posthaste bench` measures a running cluster from the client side.
+//! Next: `backlog` for memory and restarts, `space` for the disk, `native` and `sqs` for rates and processor time.
 
 mod backlog;
+mod native;
+mod rig;
 mod space;
 mod sqs;
+mod threads;
 
 use super::children::Nodes;
 use super::{Failure, runtime};
@@ -29,6 +32,8 @@ const SENDERS: u64 = 4;
 pub(super) enum Bench {
     /// Build a backlog, and measure memory per message, disk use and restart time
     Backlog(backlog::Backlog),
+    /// Send, receive and acknowledge through the client library and three nodes, and measure rates and latency
+    Native(native::Native),
     /// Send, receive and acknowledge steadily, and compare disk use with the backlog's size
     Space(space::Space),
     /// Send, receive and delete through the SQS listeners of three nodes, and measure messages a second
@@ -69,6 +74,7 @@ impl Bench {
         tasks.block_on(&runtime, async {
             match self {
                 Self::Backlog(backlog) => backlog.run().await,
+                Self::Native(native) => native.run().await,
                 Self::Space(space) => space.run().await,
                 Self::Sqs(sqs) => sqs.run().await,
             }
