@@ -5,7 +5,7 @@
 
 use crate::account::{CachedQueue, UserConnections};
 use crate::budget::{Budget, CAPACITY_WAIT_TIMEOUT, SMALL_BODY_BYTES, STALL_TIMEOUT};
-use crate::exchange::Request;
+use crate::exchange::{Request, connection_info};
 use crate::lifecycle::Lifecycle;
 use crate::pool::MemoryReservation;
 use crate::traffic::QueueTraffic;
@@ -16,7 +16,7 @@ use engine::queue::Message;
 use engine::timekeeping::Timeline;
 use std::cell::Cell;
 use std::ops::Deref;
-use std::rc::Rc;
+use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -37,9 +37,10 @@ pub(crate) struct SharedResources {
 pub(crate) struct Caller {
     /// The client for this request. Its pending calls are cancelled if the request ends first.
     pub(crate) client: Client,
-    pub(crate) account: Rc<UserConnections>,
-    pub(crate) resources: Rc<SharedResources>,
+    pub(crate) account: Arc<UserConnections>,
+    pub(crate) resources: Arc<SharedResources>,
     pub(crate) withdrawal: Withdrawal,
+    pub(crate) edge: usize,
     request_bytes: usize,
     /// The memory reserved for the response, until the response is built.
     room: Cell<Option<MemoryReservation>>,
@@ -55,14 +56,20 @@ impl Deref for Caller {
 
 impl Caller {
     pub(crate) async fn new(
-        account: Rc<UserConnections>,
-        resources: Rc<SharedResources>,
+        account: Arc<UserConnections>,
+        resources: Arc<SharedResources>,
         request: &Request,
     ) -> Self {
         let withdrawal: Withdrawal = request.extensions().get().cloned().unwrap_or_default();
         let (request_bytes, room) = (request.body().len(), Cell::default());
-        let client = account.client_for(request_bytes).await.with_cancellation(&withdrawal);
-        Self { client, account, resources, withdrawal, request_bytes, room }
+        let edge = connection_info(request).edge;
+        let client = account.client_for(edge, request_bytes).await.with_cancellation(&withdrawal);
+        Self { client, account, resources, withdrawal, edge, request_bytes, room }
+    }
+
+    /// The account's client, whose calls are not cancelled with the request.
+    pub(crate) fn main_client(&self) -> &Client {
+        self.account.main_client_of(self.edge)
     }
 
     /// Whether the cluster's protocol level can detect late and retried calls. False until all members are upgraded.
@@ -81,7 +88,7 @@ impl Caller {
     }
 
     /// Describes a queue linearizably, and caches the result.
-    pub(crate) async fn describe(&self, queue: &str) -> Result<Rc<CachedQueue>, QueueError> {
+    pub(crate) async fn describe(&self, queue: &str) -> Result<Arc<CachedQueue>, QueueError> {
         self.cache_description(queue, self.client.queue(queue).describe().await)
     }
 

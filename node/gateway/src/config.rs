@@ -1,5 +1,6 @@
 //! How a gateway is set up.
 
+use crate::accounts::FILE_DESCRIPTORS_PER_LANE;
 use crate::lifecycle::Lifecycle;
 use crate::proxy::{Network, PublicUrl};
 use engine::storage::Identity;
@@ -7,6 +8,8 @@ use server::address_book::host_of;
 use server::security::Security;
 use std::net::SocketAddr;
 use std::time::Duration;
+
+const EDGES_MAX: usize = 64;
 
 /// How a gateway is set up. Start from [`new`](Self::new) and change single fields.
 #[derive(Clone, Debug)]
@@ -34,6 +37,9 @@ pub struct Config {
     pub lifecycle: Lifecycle,
     /// The memory available to the process, if known. The gateway's buffers are smaller below 1 GiB.
     pub memory_bytes: Option<u64>,
+    /// How many threads serve connections; at least 1 and at most 64 are used, and fewer if descriptors are scarce. All
+    /// bounds hold for them together.
+    pub threads: usize,
 }
 
 impl Config {
@@ -52,12 +58,24 @@ impl Config {
             failover_hold: Duration::from_secs(5),
             lifecycle: Lifecycle::default(),
             memory_bytes: None,
+            threads: 1,
         }
     }
 
     /// The most connections of HTTP clients that the gateway keeps open.
     pub(crate) fn connections_max(&self) -> usize {
         self.descriptors_max - self.descriptors_max / 3
+    }
+
+    /// The most connections that the gateway has to the cluster.
+    pub(crate) fn cluster_descriptors_max(&self) -> usize {
+        self.descriptors_max - self.connections_max()
+    }
+
+    /// The number of edges. A user with clients on each must fit into half of the descriptors for the cluster.
+    pub(crate) fn edges(&self) -> usize {
+        let affordable = self.cluster_descriptors_max() / 2 / FILE_DESCRIPTORS_PER_LANE;
+        self.threads.min(affordable).clamp(1, EDGES_MAX)
     }
 }
 

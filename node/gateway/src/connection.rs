@@ -98,8 +98,8 @@ impl Connection {
             }
             None => (Wire::Plain(stream), None),
         };
-        let arrival =
-            ConnectionInfo { is_encrypted: matches!(wire, Wire::Encrypted(_)), local, remote };
+        let is_encrypted = matches!(wire, Wire::Encrypted(_));
+        let arrival = ConnectionInfo { is_encrypted, local, remote, edge: self.routes.edge };
         let service = service_fn(|mut request: hyper::Request<Incoming>| {
             if let Some(certificate) = &certificate {
                 request.extensions_mut().insert(certificate.clone());

@@ -18,6 +18,8 @@ pub(crate) struct ConnectionInfo {
     pub(crate) is_encrypted: bool,
     pub(crate) local: std::net::SocketAddr,
     pub(crate) remote: std::net::SocketAddr,
+    /// The number of the edge that serves the connection.
+    pub(crate) edge: usize,
 }
 
 /// The status code and the reason with which a request is refused.

@@ -3,12 +3,14 @@
 //! Refuses credentials only after the node has caught up with the leader, so new ones work on every node at once. The
 //! check here grants no access by itself: the leader checks the token again on the account's connection.
 
-use crate::account::{CALL_TIMEOUT, CLIENTS_MAX, ConnectParams, UserConnections};
+use crate::account::{CALL_TIMEOUT, ConnectParams, UserConnections};
+use crate::accounts::{AccountKey, Accounts, LazyAccount};
 use crate::budget::{Budget, PARSED_BYTES_MAX};
 use crate::caller::{Caller, SharedResources};
 use crate::config::Config;
-use crate::exchange::{Rejection, Request, bearer_token, is_encrypted};
+use crate::exchange::{Rejection, Request, bearer_token, connection_info, is_encrypted};
 use crate::lifecycle::DefinitionsState;
+use crate::locked::Locked;
 use crate::ports::Environment;
 use crate::view::NodeView;
 use client::{Pass, ReadFrom};
@@ -21,20 +23,13 @@ use engine::wire::access::Denial;
 use hyper::StatusCode;
 use server::log_limit::LogLimit;
 use server::security::{HttpCertificate, Security, hash_token};
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use zeroize::Zeroizing;
 
-/// The file descriptors budgeted for one account: each client connects to every member, and few clusters have more than
-/// 7.
-const FILE_DESCRIPTORS_PER_ACCOUNT: usize = 7 * CLIENTS_MAX;
-/// The maximum number of accounts that connect to every member. Each further account uses a single connection.
-const FULLY_CONNECTED_ACCOUNTS_MAX: usize = 16;
 /// How long a request waits for the members of a new cluster to agree on a protocol level.
 const LEVEL_AGREEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 const LEVEL_AGREEMENT_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -48,38 +43,25 @@ pub(crate) struct Login {
     pub(crate) token: Zeroizing<[u8; 32]>,
 }
 
-/// A token's hash, and the fingerprint of the CA that its connections trust. `None` for unauthenticated callers.
-type AccountKey = Option<([u8; 32], String)>;
-/// An account that connects on first use; the cell is empty until then.
-type LazyAccount = Rc<OnceCell<Rc<UserConnections>>>;
-
-/// The state that all routes share.
+/// The state that all routes of all edges share.
 pub(crate) struct Gateway {
     pub(crate) identity: Identity,
     pub(crate) security: Option<Security>,
     pub(crate) node: NodeView,
-    pub(crate) environment: Rc<Environment>,
+    pub(crate) environment: Arc<Environment>,
     /// Limits the memory of parsed REST send batches.
     pub(crate) parsed_bytes: tokio::sync::Semaphore,
-    pub(crate) resources: Rc<SharedResources>,
-    /// The accounts, each with the time of its last request.
-    accounts: RefCell<BTreeMap<AccountKey, (Instant, LazyAccount)>>,
-    /// The maximum number of accounts kept; a new one evicts the one that has been idle longest.
-    accounts_max: usize,
-    full_accounts_max: usize,
+    pub(crate) resources: Arc<SharedResources>,
+    edges: usize,
+    accounts: Accounts,
     /// The gateway's own account, whose connections carry no traffic of callers.
-    own: RefCell<(AccountKey, LazyAccount)>,
+    own: Locked<(AccountKey, LazyAccount)>,
     started: Instant,
-    log_limit: RefCell<LogLimit>,
+    log_limit: Locked<LogLimit>,
 }
 
 impl Gateway {
-    pub(crate) fn start(config: &Config, node: NodeView, environment: Environment) -> Rc<Self> {
-        let descriptors = config.descriptors_max - config.connections_max();
-        let full_accounts_max =
-            (descriptors / 2 / FILE_DESCRIPTORS_PER_ACCOUNT).clamp(1, FULLY_CONNECTED_ACCOUNTS_MAX);
-        let left =
-            descriptors.saturating_sub((full_accounts_max + 1) * FILE_DESCRIPTORS_PER_ACCOUNT);
+    pub(crate) fn new(config: &Config, node: NodeView, environment: Environment) -> Arc<Self> {
         let resources = SharedResources {
             budget: Budget::new(config.memory_bytes),
             lifecycle: config.lifecycle.clone(),
@@ -87,33 +69,25 @@ impl Gateway {
             timeline: node.timeline.clone(),
             background: watch::Sender::default(),
         };
-        let gateway = Rc::new(Self {
+        Arc::new(Self {
             identity: config.identity.clone(),
             security: config.security.clone(),
             node,
-            environment: Rc::new(environment),
+            environment: Arc::new(environment),
             parsed_bytes: tokio::sync::Semaphore::new(PARSED_BYTES_MAX),
-            resources: Rc::new(resources),
-            accounts: RefCell::default(),
-            accounts_max: full_accounts_max + left,
-            full_accounts_max,
-            own: RefCell::default(),
+            resources: Arc::new(resources),
+            edges: config.edges(),
+            accounts: Accounts::new(config.cluster_descriptors_max(), config.edges()),
+            own: Locked::default(),
             started: Instant::now(),
-            log_limit: RefCell::default(),
-        });
-        tokio::task::spawn_local(gateway.clone().evict_accounts_of_changed_users());
-        gateway
+            log_limit: Locked::default(),
+        })
     }
 
-    async fn evict_accounts_of_changed_users(self: Rc<Self>) {
+    pub(crate) async fn evict_accounts_of_changed_users(self: Arc<Self>) {
         let mut changes = self.node.access.clone();
         while changes.changed().await.is_ok() {
-            let access = changes.borrow();
-            let is_current = |account: &Rc<UserConnections>| match &account.user {
-                Some(user) => access.user(user.id) == Some(user),
-                None => !account.name.is_empty() || access.admits_strangers != Some(false),
-            };
-            self.accounts.borrow_mut().retain(|_, (_, slot)| slot.get().is_some_and(is_current));
+            self.accounts.evict_outdated(&changes.borrow());
         }
     }
 
@@ -183,9 +157,8 @@ impl Gateway {
             let shown = hash_token(&token);
             let has_token = |user: &&User| user.tokens.contains(&shown);
             // Look for an existing account with this token first, to avoid searching all users.
-            let accounts = self.accounts.borrow();
-            let account = accounts.get(&Some((shown.0, security.fingerprint())));
-            let known = account.and_then(|(_, slot)| access.user(slot.get()?.user.as_ref()?.id));
+            let known = self.accounts.user_of(&Some((shown.0, security.fingerprint())));
+            let known = known.and_then(|id| access.user(id));
             let user = known.filter(has_token).or_else(|| access.users().find(has_token)).cloned();
             (user.is_some() || security.is_administrator(&token))
                 .then(|| Login { user, token: token.into() })
@@ -213,15 +186,18 @@ impl Gateway {
     }
 
     /// The node's own account, which has all rights.
-    pub(crate) async fn node_account(&self) -> Result<Rc<UserConnections>, Rejection> {
+    pub(crate) async fn node_account(&self) -> Result<Arc<UserConnections>, Rejection> {
         let token = self.security.as_ref().map(Security::administrator_token);
         let login = token.map(|token| Login { user: None, token });
         let key = self.account_key(login.as_ref());
-        if self.own.borrow().0 != key {
-            self.own.replace((key, LazyAccount::default()));
-        }
-        let slot = self.own.borrow().1.clone();
-        slot.get_or_try_init(|| Box::pin(self.connect_account(login, true))).await.cloned()
+        let slot = {
+            let mut own = self.own.lock();
+            if own.0 != key {
+                *own = (key, LazyAccount::default());
+            }
+            own.1.clone()
+        };
+        slot.get_or_try_init(|| Box::pin(self.connect_account(login, true, 0))).await.cloned()
     }
 
     /// The caller of a request without credentials. `way` is a hint on how to get them.
@@ -280,7 +256,8 @@ impl Gateway {
     ) -> Rejection {
         security.counters().count_refusal(&Denial::Unknown);
         let now = Micros::from_secs(self.started.elapsed().as_secs());
-        if let Some(suppressed) = self.log_limit.borrow_mut().try_admit_line(now) {
+        let admitted = self.log_limit.lock().try_admit_line(now);
+        if let Some(suppressed) = admitted {
             let from = crate::proxy::describe_request_source(request);
             tracing::warn!(target: "audit", suppressed, "refused an HTTP request from {from}: no valid credentials");
         }
@@ -315,16 +292,11 @@ impl Gateway {
         request: &Request,
         login: Option<Login>,
     ) -> Result<Rc<Caller>, Rejection> {
-        let slot = self.account_for_key(self.account_key(login.as_ref()));
+        let user = login.as_ref().and_then(|login| login.user.as_ref());
+        let slot = self.accounts.find_or_add(self.account_key(login.as_ref()), user);
         let dial = || {
-            let accounts = self.accounts.borrow();
-            let is_full = |(_, slot): &&(_, LazyAccount)| {
-                slot.get().is_none_or(|it| it.connects_to_all_members())
-            };
-            Box::pin(self.connect_account(
-                login,
-                accounts.values().filter(is_full).count() <= self.full_accounts_max,
-            ))
+            let is_full = self.accounts.has_room_for_full_account();
+            Box::pin(self.connect_account(login, is_full, connection_info(request).edge))
         };
         let account = slot.get_or_try_init(dial).await?.clone();
         Ok(Rc::new(Caller::new(account, self.resources.clone(), request).await))
@@ -336,22 +308,12 @@ impl Gateway {
             .map(|(login, it)| (hash_token(&login.token).0, it.fingerprint()))
     }
 
-    fn account_for_key(&self, key: AccountKey) -> LazyAccount {
-        let (mut accounts, now) = (self.accounts.borrow_mut(), Instant::now());
-        if accounts.len() >= self.accounts_max && !accounts.contains_key(&key) {
-            let oldest = accounts.values().map(|(used, _)| *used).min();
-            accounts.retain(|_, (used, _)| Some(*used) != oldest);
-        }
-        let (used, slot) = accounts.entry(key).or_insert_with(|| (now, Rc::default()));
-        *used = now;
-        slot.clone()
-    }
-
     async fn connect_account(
         &self,
         login: Option<Login>,
         is_full: bool,
-    ) -> Result<Rc<UserConnections>, Rejection> {
+        edge: usize,
+    ) -> Result<Arc<UserConnections>, Rejection> {
         let Identity { node, address, members, .. } = &self.identity;
         let others =
             members.iter().filter(|(member, _)| member != node).map(|(_, address)| address);
@@ -362,13 +324,13 @@ impl Gateway {
                 Pass::new(addresses.clone(), name, login.token.clone(), security.authority());
             pass.expect("the node's own authority is a certificate")
         });
-        let environment = self.environment.clone();
-        let dial =
-            ConnectParams { cluster: self.identity.cluster, addresses, pass, is_full, environment };
+        let (cluster, edges, environment) =
+            (self.identity.cluster, self.edges, self.environment.clone());
+        let dial = ConnectParams { cluster, addresses, pass, is_full, edges, edge, environment };
         // The administrator's token is this node's own, so a denial of it is not the caller's fault.
         let is_administrator = login.as_ref().is_some_and(|login| login.user.is_none());
         let account = UserConnections::connect(dial, login.and_then(|login| login.user)).await;
-        account.map(Rc::new).map_err(|error| match error.denied() {
+        account.map(Arc::new).map_err(|error| match error.denied() {
             Some(reason) if !is_administrator => Rejection::new(StatusCode::UNAUTHORIZED, reason),
             Some(_) | None => unavailable(error),
         })

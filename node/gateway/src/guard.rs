@@ -101,8 +101,10 @@ mod tests {
                 hyper::Request::get("/").header(HOST, host).body(()).unwrap().into_parts();
             let local = "172.17.0.2:9324".parse().unwrap();
             let ingress = Ingress::new(public_url.map(|url| url.parse().unwrap()), Vec::new());
-            ingress
-                .resolve(&mut head, ConnectionInfo { is_encrypted: false, local, remote: local });
+            ingress.resolve(
+                &mut head,
+                ConnectionInfo { is_encrypted: false, local, remote: local, edge: 0 },
+            );
             CrossSiteGuard::new(&[])
                 .check(&Request::from_parts(head, Default::default()), false)
                 .is_ok()

@@ -7,8 +7,8 @@
 //! | for | read |
 //! |---|---|
 //! | start and stop; readiness | `service`, `lifecycle`; `reach`, `health` |
-//! | the path of a request | `listener`, `connection`, `routes`, then `aws_dispatch` with `sqs` and `sns`, `rest` or [`console`] |
-//! | authentication | `gateway`, `account`, `caller` |
+//! | the path of a request | `listener`, `edge`, `connection`, `routes`, then `aws_dispatch` with `sqs` and `sns`, `rest` or [`console`] |
+//! | authentication | `gateway`, `accounts`, `account`, `caller` |
 //! | calls whose caller may disconnect | `poll`, `receive`, `fence` |
 //! | the file of queues, topics and users | `definitions` |
 //! | bounds on memory | `budget`, `pool`, `traffic` |
@@ -17,6 +17,7 @@
 extern crate madsim_tokio as tokio;
 
 mod account;
+mod accounts;
 mod aws;
 mod aws_dispatch;
 mod budget;
@@ -28,6 +29,7 @@ pub mod console;
 pub mod definitions;
 #[doc(hidden)]
 pub mod doctor;
+mod edge;
 mod exchange;
 mod fence;
 #[doc(hidden)]
@@ -37,6 +39,7 @@ mod guard;
 mod health;
 mod lifecycle;
 mod listener;
+mod locked;
 pub mod metrics;
 mod observers;
 mod poll;

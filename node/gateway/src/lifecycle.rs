@@ -3,7 +3,8 @@
 //!
 //! Next: `service` for the shutdown sequence, `reach` for the probe, `health` for what load balancers see.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use crate::locked::Locked;
+use std::sync::{Arc, MutexGuard};
 use tokio::sync::Notify;
 
 /// The shutdown phase of a gateway. It only advances.
@@ -60,13 +61,13 @@ struct Channels {
 /// nondeterministic.
 #[derive(Debug, Default)]
 struct Signal<T> {
-    value: Mutex<T>,
+    value: Locked<T>,
     changed: Notify,
 }
 
 impl<T: Copy + PartialEq> Signal<T> {
     fn lock(&self) -> MutexGuard<'_, T> {
-        self.value.lock().unwrap_or_else(PoisonError::into_inner)
+        self.value.lock()
     }
 
     fn update(&self, change: impl FnOnce(T) -> T) {

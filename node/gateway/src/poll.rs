@@ -27,7 +27,7 @@ struct PollCountGuard<'a>(&'a QueueTraffic);
 
 impl Drop for PollCountGuard<'_> {
     fn drop(&mut self) {
-        self.0.polls.update(|polls| polls - 1);
+        *self.0.polls.lock() -= 1;
     }
 }
 
@@ -38,7 +38,7 @@ pub(crate) async fn receive(
     wait: Duration,
 ) -> Result<(Vec<Received>, Leases), QueueError> {
     let (until, traffic) = (Instant::now() + wait, caller.traffic(receive.queue));
-    traffic.polls.update(|polls| polls + 1);
+    *traffic.polls.lock() += 1;
     let _counted = PollCountGuard(&traffic);
     let mut is_due = is_worth_receiving(caller, receive).await?;
     // A queue that expires when unused is kept alive by receives, so a poll repeats its receive before the expiry.
@@ -56,10 +56,10 @@ pub(crate) async fn receive(
             let (messages, leases) = receive::receive_immediately(caller, receive).await?;
             let got_at = (!messages.is_empty()).then(Instant::now);
             if let Some(known) = caller.cached_description(receive.queue) {
-                known.filled_at.set(got_at.filter(|_| messages.len() == receive.max as usize));
+                *known.filled_at.lock() = got_at.filter(|_| messages.len() == receive.max as usize);
             }
             if watcher.is_some() {
-                traffic.burst.set(got_at.map(|at| (at, 2 * more + 1)));
+                *traffic.burst.lock() = got_at.map(|at| (at, 2 * more + 1));
             }
             if !messages.is_empty() {
                 return Ok((messages, leases));
@@ -111,18 +111,18 @@ async fn wake_sleeping_polls(
     receive: Receive<'_>,
     traffic: &QueueTraffic,
 ) -> usize {
-    let burst = traffic.burst.get().filter(|(at, _)| at.elapsed() < BURST_WINDOW);
-    let Some((_, more_max)) = burst.filter(|_| traffic.polls.get() > 1) else { return 0 };
+    let burst = traffic.burst.lock().filter(|(at, _)| at.elapsed() < BURST_WINDOW);
+    let Some((_, more_max)) = burst.filter(|_| *traffic.polls.lock() > 1) else { return 0 };
     let Ok(known) = caller.describe(receive.queue).await else { return 0 };
     let receives = known.description.info.available.div_ceil(receive.max.into()) as usize;
-    let more = receives.min(traffic.polls.get()).saturating_sub(1).min(more_max);
+    let more = receives.min(*traffic.polls.lock()).saturating_sub(1).min(more_max);
     (0..more).for_each(|_| traffic.wake.notify_one());
     more
 }
 
 async fn is_worth_receiving(caller: &Caller, receive: Receive<'_>) -> Result<bool, QueueError> {
     let Receive { queue, precondition, .. } = receive;
-    let filled_at = caller.cached_description(queue).and_then(|known| known.filled_at.get());
+    let filled_at = caller.cached_description(queue).and_then(|known| *known.filled_at.lock());
     // A caller without the receive right must get an access-denied error from the leader, even if the queue is empty.
     let is_denied = caller.user.iter().any(|user| user.check(Right::Receive, queue).is_err());
     // A retried receive must run even if no message is available: it returns the messages of its earlier attempt.

@@ -1,22 +1,23 @@
-//! A memory quota from which requests reserve bytes.
+//! A memory quota from which the requests of all edges reserve bytes.
 //!
 //! Unlike a semaphore it serves the smallest waiter first, and shows when there are waiters, so that stalled transfers
 //! can be aborted. Next: `budget` for the gateway's pools.
 
-use std::cell::{Cell, RefCell};
+use crate::locked::Locked;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::rc::Rc;
+use std::sync::{Arc, MutexGuard};
 use std::task::{Poll, Waker};
 
 #[derive(Clone)]
-pub(crate) struct Pool(Rc<State>);
+pub(crate) struct Pool(Arc<Locked<State>>);
 
+#[derive(Default)]
 struct State {
     bytes_max: usize,
-    used: Cell<usize>,
-    waiters: RefCell<BTreeMap<WaiterKey, Waker>>,
-    tickets: Cell<u64>,
+    used: usize,
+    waiters: BTreeMap<WaiterKey, Waker>,
+    tickets: u64,
 }
 
 /// A waiter's sort key: the bytes that it wants, then its order of arrival.
@@ -28,52 +29,61 @@ pub(crate) struct MemoryReservation {
     bytes: usize,
 }
 
-/// An entry in the pool's list of waiters, removed on drop.
-struct WaiterGuard<'a>(&'a Pool, WaiterKey);
+/// The entry in the pool's list of waiters, if a reservation has had to wait; removed on drop.
+struct WaiterGuard<'a>(&'a Pool, Option<WaiterKey>);
 
 impl Pool {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        let (used, waiters, tickets) = Default::default();
-        Self(Rc::new(State { bytes_max, used, waiters, tickets }))
+        Self(Arc::new(Locked::new(State { bytes_max, ..State::default() })))
     }
 
     /// Waits until `bytes` are free. A request larger than the pool is granted once the pool is empty.
     pub(crate) async fn reserve(&self, bytes: usize) -> MemoryReservation {
-        let state = &self.0;
-        let waiting = WaiterGuard(self, (bytes, state.tickets.replace(state.tickets.get() + 1)));
+        let mut waiting = WaiterGuard(self, None);
         poll_fn(|cx| {
-            let mut waiters = state.waiters.borrow_mut();
-            let is_first = waiters.keys().next().is_none_or(|first| *first >= waiting.1);
-            if is_first && state.used.get() + bytes.min(state.bytes_max) <= state.bytes_max {
-                return Poll::Ready(());
+            let mut state = self.0.lock();
+            let key = waiting.1.unwrap_or((bytes, state.tickets));
+            let is_first = state.waiters.keys().next().is_none_or(|first| *first >= key);
+            if is_first && state.used + bytes.min(state.bytes_max) <= state.bytes_max {
+                return Poll::Ready(self.take(state, bytes));
             }
-            waiters.insert(waiting.1, cx.waker().clone());
+            state.tickets += 1;
+            state.waiters.insert(*waiting.1.insert(key), cx.waker().clone());
             Poll::Pending
         })
-        .await;
-        self.force_reserve(bytes)
+        .await
     }
 
     /// Reserves without waiting, if enough bytes are free and no other reservation is waiting.
     pub(crate) fn try_reserve(&self, bytes: usize) -> Option<MemoryReservation> {
-        let has_room = self.0.used.get() + bytes <= self.0.bytes_max && !self.is_contended();
-        has_room.then(|| self.force_reserve(bytes))
+        let state = self.0.lock();
+        let has_room = state.used + bytes <= state.bytes_max && state.waiters.is_empty();
+        has_room.then(|| self.take(state, bytes))
     }
 
     /// Reserves bytes that are already allocated, without waiting, even if that exceeds the pool's limit.
     pub(crate) fn force_reserve(&self, bytes: usize) -> MemoryReservation {
-        self.0.used.update(|used| used + bytes);
-        MemoryReservation { pool: self.clone(), bytes }
+        self.take(self.0.lock(), bytes)
     }
 
     /// Whether a reservation is waiting, or the pool is over its limit.
     pub(crate) fn is_contended(&self) -> bool {
-        self.0.used.get() > self.0.bytes_max || !self.0.waiters.borrow().is_empty()
+        let state = self.0.lock();
+        state.used > state.bytes_max || !state.waiters.is_empty()
     }
 
-    fn wake_first_waiter(&self) {
-        self.0.waiters.borrow().values().take(1).for_each(Waker::wake_by_ref);
+    /// Takes the lock under which the room was found, so that no other edge finds the same room.
+    fn take(&self, mut state: MutexGuard<'_, State>, bytes: usize) -> MemoryReservation {
+        state.used += bytes;
+        MemoryReservation { pool: self.clone(), bytes }
     }
+}
+
+/// Unlocks first: waking a task of another edge may be a system call.
+fn wake_first_waiter(state: MutexGuard<'_, State>) {
+    let first = state.waiters.values().next().cloned();
+    drop(state);
+    first.into_iter().for_each(Waker::wake);
 }
 
 impl MemoryReservation {
@@ -84,15 +94,18 @@ impl MemoryReservation {
 
 impl Drop for MemoryReservation {
     fn drop(&mut self) {
-        self.pool.0.used.update(|used| used - self.bytes);
-        self.pool.wake_first_waiter();
+        let mut state = self.pool.0.lock();
+        state.used -= self.bytes;
+        wake_first_waiter(state);
     }
 }
 
 impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
-        if self.0.0.waiters.borrow_mut().remove(&self.1).is_some() {
-            self.0.wake_first_waiter();
+        if let Some(key) = &self.1 {
+            let mut state = self.0.0.lock();
+            state.waiters.remove(key);
+            wake_first_waiter(state);
         }
     }
 }

@@ -3,10 +3,10 @@
 //! Timers and outgoing connections are tokio's, which madsim replaces itself. Next: `process` for the real
 //! implementations.
 
+use crate::locked::Locked;
 use client::Options;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, RngExt, SeedableRng};
-use std::cell::RefCell;
 use std::fmt;
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -40,18 +40,18 @@ impl fmt::Debug for Ports {
 
 /// The clock and the entropy of a running gateway.
 pub(crate) struct Environment {
-    random: RefCell<Xoshiro256PlusPlus>,
+    random: Locked<Xoshiro256PlusPlus>,
     wall_millis: WallClock,
 }
 
 impl Environment {
     pub(crate) fn new(seed: [u8; 32], wall_millis: WallClock) -> Self {
-        Self { random: RefCell::new(Xoshiro256PlusPlus::from_seed(seed)), wall_millis }
+        Self { random: Locked::new(Xoshiro256PlusPlus::from_seed(seed)), wall_millis }
     }
 
     /// Random bytes for unique ids; not for secrets.
     pub(crate) fn random(&self) -> [u8; 16] {
-        self.random.borrow_mut().random()
+        self.random.lock().random()
     }
 
     pub(crate) fn wall_millis(&self) -> u64 {
@@ -61,7 +61,7 @@ impl Environment {
     /// Options for a client of the cluster that uses this clock and entropy.
     pub(crate) fn client_options(&self) -> Options {
         // Without a seed a real client takes its entropy from the system, and so detects a fork of its process.
-        let seed = cfg!(feature = "sim").then(|| self.random.borrow_mut().next_u64());
+        let seed = cfg!(feature = "sim").then(|| self.random.lock().next_u64());
         Options { seed, now_millis: self.wall_millis.clone(), ..Options::default() }
     }
 }

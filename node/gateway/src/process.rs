@@ -13,12 +13,12 @@ use std::sync::{Arc, OnceLock};
 use tokio::net::TcpListener;
 use tokio::task::LocalSet;
 
-/// Serves HTTP at `address`, on a thread of its own.
+/// Serves HTTP at `address`, on as many threads of its own as `config` says.
 pub fn spawn(address: &str, mut config: Config) -> Result<GatewayHandle, Failure> {
     let refused =
         |error| format!("cannot serve HTTP at {address}: {error}; give a free address with --sqs");
-    let runtime = runtime()?;
-    let listener = bind(&runtime, address).map_err(refused)?;
+    let accepting = runtime()?;
+    let listener = bind(&accepting, address).map_err(refused)?;
     tracing::info!(target: "node::http", "serving SQS and HTTP at {}", listener.local_addr().map_err(refused)?);
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).map_err(|error| format!("the system gives no entropy: {error}"))?;
@@ -27,9 +27,19 @@ pub fn spawn(address: &str, mut config: Config) -> Result<GatewayHandle, Failure
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
     config.host_names.extend([address.to_owned(), machine]);
     config.descriptors_max = descriptors::reserve_for_listener(config.descriptors_max);
+    if config.edges() < config.threads {
+        tracing::info!(target: "node::http", "serving HTTP on {} threads instead of {}: it has 64 at most, and needs 378 open files for each", config.edges(), config.threads);
+    }
     let (service, attachment) = prepare(config);
-    let serve = move || LocalSet::new().block_on(&runtime, service.run(ports));
-    std::thread::Builder::new().name("http".to_owned()).spawn(serve).map_err(refused)?;
+    let (first, others) = service.into_edges(ports);
+    let thread = |number| std::thread::Builder::new().name(format!("http-{number}"));
+    let failed = |error| format!("cannot start a thread for HTTP: {error}");
+    for (number, edge) in (1..).zip(others) {
+        let runtime = runtime()?;
+        let serve = move || LocalSet::new().block_on(&runtime, edge.run());
+        thread(number).spawn(serve).map_err(failed)?;
+    }
+    thread(0).spawn(move || LocalSet::new().block_on(&accepting, first.run())).map_err(failed)?;
     Ok(attachment)
 }
 

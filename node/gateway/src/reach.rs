@@ -9,7 +9,7 @@ use crate::gateway::Gateway;
 use crate::lifecycle::LeaderReachability;
 use crate::view::NodeView;
 use std::pin::{Pin, pin};
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -20,7 +20,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Probes the leader in an endless loop. Requests are refused once a probe has been unanswered for the duration `hold`.
-pub(crate) async fn probe(gateway: Rc<Gateway>, hold: Duration) {
+pub(crate) async fn probe(gateway: Arc<Gateway>, hold: Duration) {
     let lifecycle = &gateway.resources.lifecycle;
     loop {
         let mut answered = pin!(async {

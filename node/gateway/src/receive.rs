@@ -106,7 +106,7 @@ async fn receive_in_spawned_task(
     caller: &Caller,
     Receive { queue, precondition, max, mode, id }: Receive<'_>,
 ) -> Result<(Vec<Received>, Leases), QueueError> {
-    let (client, lane) = caller.receive_client().await;
+    let (client, lane) = caller.account.receive_client(caller.edge).await;
     let client = client.with_timeout(TASK_TIMEOUT);
     let source = client.with_cancellation(&caller.withdrawal).queue(queue).provided(precondition);
     let source = id.into_iter().fold(source, Queue::with_idempotency_key);

@@ -1,6 +1,7 @@
 //! Request routing: probes are answered at once; other requests are checked by their headers, then read and dispatched.
 
 use crate::budget::{BODY_BYTES_MAX, CAPACITY_WAIT_TIMEOUT, SMALL_BODY_BYTES};
+use crate::config::Config;
 use crate::console::{self, Console};
 use crate::exchange::{ConnectionInfo, Rejection, Request, Response};
 use crate::gateway::Gateway;
@@ -17,19 +18,20 @@ use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use std::cell::RefCell;
 use std::pin::pin;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::timeout;
 
 /// The last second that a `Date` header can express.
 const DATE_SECONDS_MAX: u64 = 253_402_300_799;
 
-/// The state that all routes share.
+/// What the connections of one edge share.
 pub(crate) struct Routes {
-    pub(crate) gateway: Rc<Gateway>,
+    pub(crate) edge: usize,
+    pub(crate) gateway: Arc<Gateway>,
     ingress: Ingress,
     guard: CrossSiteGuard,
-    console: Rc<Console>,
+    console: Arc<Console>,
     /// The cached `Date` header, with the Unix second that it shows.
     date: RefCell<Option<(u64, HeaderValue)>>,
 }
@@ -45,12 +47,15 @@ impl Drop for CancelCallsOnDrop {
 
 impl Routes {
     pub(crate) fn new(
-        console: Rc<Console>,
-        gateway: Rc<Gateway>,
-        ingress: Ingress,
-        guard: CrossSiteGuard,
+        edge: usize,
+        config: &Config,
+        gateway: Arc<Gateway>,
+        console: Arc<Console>,
     ) -> Self {
-        Self { gateway, ingress, guard, console, date: RefCell::default() }
+        let names = config.host_names.iter().chain([&config.identity.address]).map(String::as_str);
+        let guard = CrossSiteGuard::new(&Vec::from_iter(names));
+        let ingress = Ingress::new(config.public_url.clone(), config.trusted_proxies.clone());
+        Self { edge, gateway, ingress, guard, console, date: RefCell::default() }
     }
 
     /// The answer to a request, and whether its body was read.

@@ -6,22 +6,21 @@
 //! requests, returns undelivered messages to their queues, and lets the node stop.
 
 use crate::config::Config;
-use crate::connection::Connection;
 use crate::console::{self, Console};
+use crate::edge::{self, Edge, Spreader};
 use crate::gateway::Gateway;
-use crate::guard::CrossSiteGuard;
 use crate::lifecycle::{LeaderReachability, Lifecycle, Phase};
 use crate::listener::ConnectionSlots;
 use crate::ports::{Environment, Ports};
-use crate::proxy::Ingress;
-use crate::routes::Routes;
 use crate::view::{self, NodeView};
 use crate::{observers, reach};
 use server::Observer;
 use std::fmt;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::TcpListener;
 use tokio::sync::oneshot;
+use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 /// How long an idle connection may still send a request after the listening socket has closed.
@@ -33,8 +32,18 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Service {
     config: Config,
     node: NodeView,
-    start_console: Box<dyn FnOnce(Rc<Gateway>) -> Rc<Console> + Send>,
+    make_console: Box<dyn FnOnce(Arc<Gateway>) -> Arc<Console> + Send>,
     /// The node's shutdown waits until this sender is dropped.
+    running: oneshot::Sender<()>,
+}
+
+/// The edge that accepts connections, runs the background tasks and leads the stop.
+pub(crate) struct FirstEdge {
+    config: Config,
+    listener: TcpListener,
+    gateway: Arc<Gateway>,
+    console: Arc<Console>,
+    make_spreader: Box<dyn FnOnce() -> Spreader + Send>,
     running: oneshot::Sender<()>,
 }
 
@@ -49,25 +58,42 @@ pub struct GatewayHandle {
 /// Creates a gateway's two parts: the service that handles requests, and its attachment to the node.
 pub fn prepare(config: Config) -> (Service, GatewayHandle) {
     let (node, publisher) = view::new_view_and_observer();
-    let (recorder, start_console) = console::create_observer_and_starter();
+    let (recorder, make_console) = console::create_observer_and_maker();
     let (lifecycle, (running, stopped)) = (config.lifecycle.clone(), oneshot::channel());
     lifecycle.set_leader_reachability(LeaderReachability::Lost);
-    let service = Service { config, node, start_console: Box::new(start_console), running };
+    let service = Service { config, node, make_console: Box::new(make_console), running };
     (service, GatewayHandle { observers: vec![recorder, publisher], lifecycle, stopped })
 }
 
 impl Service {
-    /// Serves until the node is told to stop. Spawns local tasks, so real tokio must run it in a `LocalSet`.
+    /// Serves until the node is told to stop, with all edges on this thread. Spawns local tasks, so real tokio must run
+    /// it in a `LocalSet`.
     pub async fn run(self, ports: Ports) {
-        let Self { config, node, start_console, running } = self;
-        let names = config.host_names.iter().chain([&config.identity.address]).map(String::as_str);
-        let guard = CrossSiteGuard::new(&Vec::from_iter(names));
-        let ingress = Ingress::new(config.public_url.clone(), config.trusted_proxies.clone());
-        let gateway =
-            Gateway::start(&config, node, Environment::new(ports.seed, ports.wall_millis));
-        tokio::task::spawn_local(reach::probe(gateway.clone(), config.failover_hold));
-        let resources = gateway.resources.clone();
-        let routes = Rc::new(Routes::new(start_console(gateway.clone()), gateway, ingress, guard));
+        let (first, others) = self.into_edges(ports);
+        for edge in others {
+            spawn_local(edge.run());
+        }
+        first.run().await;
+    }
+
+    pub(crate) fn into_edges(self, ports: Ports) -> (FirstEdge, Vec<Edge>) {
+        let Self { config, node, make_console, running } = self;
+        let Ports { listener, seed, wall_millis } = ports;
+        let gateway = Gateway::new(&config, node, Environment::new(seed, wall_millis));
+        let console = make_console(gateway.clone());
+        let (make_spreader, others) = edge::create(&config, &gateway, &console);
+        let make_spreader = Box::new(make_spreader);
+        (FirstEdge { config, listener, gateway, console, make_spreader, running }, others)
+    }
+}
+
+impl FirstEdge {
+    pub(crate) async fn run(self) {
+        let Self { config, listener, gateway, console, make_spreader, running } = self;
+        spawn_local(gateway.clone().evict_accounts_of_changed_users());
+        spawn_local(reach::probe(gateway.clone(), config.failover_hold));
+        console.start();
+        let (resources, mut spreader) = (&gateway.resources, make_spreader());
         let (places, lifecycle) =
             (ConnectionSlots::new(config.connections_max()), &config.lifecycle);
 
@@ -77,9 +103,7 @@ impl Service {
                 sleep(config.stop_delay).await;
             }
         };
-        let serve =
-            |stream, place| Connection::new(routes.clone(), place, config.idle_timeout).run(stream);
-        places.accept_all(ports.listener, close, serve).await;
+        places.accept_all(listener, close, |stream, place| spreader.spread(stream, place)).await;
         let _is_empty = timeout(IDLE_GRACE, places.wait_until_empty()).await;
         lifecycle.advance(Phase::Closing);
         let drained = async {
@@ -91,7 +115,8 @@ impl Service {
         if timeout(DRAIN_TIMEOUT, drained).await.is_err() {
             tracing::warn!(target: "node::http", "HTTP requests still run after {DRAIN_TIMEOUT:?}; stopping without their answers");
         }
-        drop(running);
+        // The other edges end with the spreader, and their tasks with them.
+        drop((spreader, running));
     }
 }
 

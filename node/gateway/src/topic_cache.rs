@@ -1,7 +1,7 @@
 //! What a publish needs to know of its topic, cached for one user. Next: `sns::publish`.
 
+use crate::locked::Locked;
 use engine::limits::bounds::gateway::DESCRIPTION_CACHE_BYTES_MAX;
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 /// The most memory of one topic in a [`TopicCache`].
@@ -9,7 +9,7 @@ const CACHED_TOPIC_BYTES: usize = 512;
 
 /// The rules of the topics to which one user has published. They may be stale; see `Call::run_with_settings`.
 #[derive(Default)]
-pub(crate) struct TopicCache(RefCell<BTreeMap<String, PublishRules>>);
+pub(crate) struct TopicCache(Locked<BTreeMap<String, PublishRules>>);
 
 /// The rules for validating and deduplicating publishes, derived from the topic's settings.
 #[derive(Clone, Copy)]
@@ -23,11 +23,11 @@ pub(crate) struct PublishRules {
 
 impl TopicCache {
     pub(crate) fn find(&self, topic: &str) -> Option<PublishRules> {
-        self.0.borrow().get(topic).copied()
+        self.0.lock().get(topic).copied()
     }
 
     pub(crate) fn insert(&self, topic: &str, rules: PublishRules) {
-        let mut all = self.0.borrow_mut();
+        let mut all = self.0.lock();
         if DESCRIPTION_CACHE_BYTES_MAX.is_exceeded_by((all.len() + 1) * CACHED_TOPIC_BYTES) {
             all.clear();
         }

@@ -75,7 +75,8 @@ async fn run_node(shared: SharedWorld, node: u64) {
     let relay = relay.map(madsim_tokio::spawn);
     let has_gateway = shared.lock().has_gateways;
     if has_gateway {
-        let config = ::gateway::Config::new(config.identity.clone(), options.security.clone());
+        let mut config = ::gateway::Config::new(config.identity.clone(), options.security.clone());
+        config.threads = shared.lock().scenario.gateway_edges();
         ports.window.get_or_insert_with(|| Arc::new(BandwidthLimit));
         ports = start_gateway(MachineHandle { shared: shared.clone(), node }, config)
             .await

@@ -59,6 +59,13 @@ impl Scenario {
         Stream::new(self.seed, "topic").one_in(3)
     }
 
+    /// Among how many edges each gateway spreads its connections.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn gateway_edges(&self) -> usize {
+        Stream::new(self.seed, "gateway edges").pick(&[1, 2, 3, 4])
+    }
+
     /// Whether this seed has a client that requests 100 MB at once, which makes the run several times as expensive.
     pub(crate) fn has_overloading_client(seed: u64) -> bool {
         Stream::new(seed, "greedy reader").one_in(30)

@@ -17,6 +17,7 @@ mod timeline;
 use crate::doctor::Examination;
 use crate::exchange::{Rejection, Request, Response};
 use crate::gateway::Gateway;
+use crate::locked::Locked;
 use crate::proxy;
 use crate::rest::Parameters;
 use census::QueueStatsSample;
@@ -28,8 +29,7 @@ use rates::Rates;
 use serde::Serialize;
 use server::Observer;
 use state::State;
-use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use timeline::{Recorder, Timeline};
 use tokio::sync::{Notify, watch};
@@ -60,47 +60,61 @@ struct PageState {
     dead_letter_sources: DeadLetterSources,
 }
 
+/// A node has one console, whichever edge serves a request for it.
 pub(crate) struct Console {
-    gateway: Rc<Gateway>,
+    gateway: Arc<Gateway>,
     timeline: watch::Receiver<Timeline>,
-    /// A reference point for converting local monotonic time to cluster time: an instant, and the cluster's time then.
-    clock: Cell<(Instant, u64)>,
-    watched_until: Cell<Instant>,
-    topic_count: Cell<u64>,
     /// Wakes the two background tasks when the console comes into use.
     wanted: Notify,
     /// Wakes the requests that wait for the first queue counters and health checks.
     updated: Notify,
-    rates: RefCell<Rates>,
-    depths: RefCell<Depths>,
-    listing: RefCell<Option<Listing>>,
-    observed: RefCell<HealthChecks>,
+    data: Locked<Data>,
 }
 
-/// An observer for the node, and the function that starts the console on the listener's thread.
-pub(crate) fn create_observer_and_starter()
--> (Box<dyn Observer>, impl FnOnce(Rc<Gateway>) -> Rc<Console> + Send) {
+struct Data {
+    /// A reference point for converting local monotonic time to cluster time: an instant, and the cluster's time then.
+    clock: (Instant, u64),
+    watched_until: Instant,
+    topic_count: u64,
+    rates: Rates,
+    depths: Depths,
+    listing: Option<Listing>,
+    observed: HealthChecks,
+}
+
+impl Data {
+    fn is_in_use(&self) -> bool {
+        Instant::now() < self.watched_until
+    }
+
+    fn is_complete(&self) -> bool {
+        self.listing.is_some() && self.observed.examination.is_some()
+    }
+
+    fn now_millis(&self) -> u64 {
+        let (then, millis) = self.clock;
+        millis + then.elapsed().as_millis() as u64
+    }
+}
+
+/// An observer for the node, and the function that makes the console.
+pub(crate) fn create_observer_and_maker()
+-> (Box<dyn Observer>, impl FnOnce(Arc<Gateway>) -> Arc<Console> + Send) {
     let recorder = Recorder::default();
     let timeline = recorder.timeline.subscribe();
-    let start = move |gateway| {
-        let console = Rc::new(Console {
-            gateway,
-            timeline,
-            clock: Cell::new((Instant::now(), 0)),
-            watched_until: Cell::new(Instant::now()),
-            topic_count: Cell::new(0),
-            wanted: Notify::new(),
-            updated: Notify::new(),
-            rates: RefCell::default(),
-            depths: RefCell::default(),
-            listing: RefCell::default(),
-            observed: RefCell::default(),
+    let make = move |gateway| {
+        let data = Locked::new(Data {
+            clock: (Instant::now(), 0),
+            watched_until: Instant::now(),
+            topic_count: 0,
+            rates: Rates::default(),
+            depths: Depths::default(),
+            listing: None,
+            observed: HealthChecks::default(),
         });
-        spawn_local(console.clone().sample_queues_forever());
-        spawn_local(console.clone().examine_cluster());
-        console
+        Arc::new(Console { gateway, timeline, wanted: Notify::new(), updated: Notify::new(), data })
     };
-    (Box::new(recorder), start)
+    (Box::new(recorder), make)
 }
 
 /// Whether the console serves GET requests for this path.
@@ -109,6 +123,12 @@ pub(crate) fn serves(path: &str) -> bool {
 }
 
 impl Console {
+    /// Starts the two background tasks, on this thread.
+    pub(crate) fn start(self: &Arc<Self>) {
+        spawn_local(self.clone().sample_queues_forever());
+        spawn_local(self.clone().examine_cluster());
+    }
+
     /// Answers a console request; `None` if the request is not for the console.
     pub(crate) async fn answer(&self, request: &Request) -> Option<Result<Response, Rejection>> {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
@@ -130,26 +150,26 @@ impl Console {
         let parameters = Parameters::of(request, PARAMETERS)?;
         let query = Query::parse(&parameters, caller.user.as_ref().map(|it| it.rights.clone()))?;
         self.mark_in_use_and_await_data().await;
-        let (observed, rates) = (self.observed.borrow(), self.rates.borrow());
-        let observed = if query.may_observe() { &observed } else { &HealthChecks::default() };
+        let data = &mut *self.data.lock();
+        let observed = if query.may_observe() { &data.observed } else { &HealthChecks::default() };
         let state =
-            health::build_console_state(&self.timeline.borrow(), observed, self.now_millis());
+            health::build_console_state(&self.timeline.borrow(), observed, data.now_millis());
         let mut state = state.ok_or_else(|| {
             Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "the node is starting; see its log")
         })?;
         state.cluster = self.gateway.identity.cluster.to_string();
         state.node = self.gateway.identity.node.0;
         state.user = Some(caller.name.clone()).filter(|name| !name.is_empty());
-        state.topic_count = if query.may_observe() { self.topic_count.get() } else { 0 };
+        state.topic_count = if query.may_observe() { data.topic_count } else { 0 };
         let mut page =
             PageState { shared: state, may: query.general_rights(), ..PageState::default() };
-        let Some(listing) = &mut *self.listing.borrow_mut() else { return Ok(page) };
-        page.shared.queues = listing.page(&query, &rates);
+        let Some(listing) = &mut data.listing else { return Ok(page) };
+        page.shared.queues = listing.page(&query, &data.rates);
         page.shared.selected =
-            parameters.text("queue").and_then(|it| listing.queue_figures(it, &query, &rates));
+            parameters.text("queue").and_then(|it| listing.queue_figures(it, &query, &data.rates));
         if let Some(it) = &page.shared.selected {
             let depth = (it.available + it.leased + it.delayed) as u32;
-            page.depth = self.depths.borrow_mut().series(&it.queue, depth, listing.sampled_millis);
+            page.depth = data.depths.series(&it.queue, depth, listing.sampled_millis);
             page.dead_letter_sources = listing.dead_letter_sources(&it.queue, &query);
         }
         Ok(page)
@@ -157,30 +177,23 @@ impl Console {
 
     /// Marks the console as in use, and waits until it has data to show.
     async fn mark_in_use_and_await_data(&self) {
-        let now = Instant::now();
-        self.watched_until.set(now + IN_USE_DURATION_AFTER_REQUEST);
+        self.data.lock().watched_until = Instant::now() + IN_USE_DURATION_AFTER_REQUEST;
         self.wanted.notify_waiters();
-        let is_ready =
-            || self.listing.borrow().is_some() && self.observed.borrow().examination.is_some();
         let ready = async {
-            while !is_ready() {
-                self.updated.notified().await;
+            loop {
+                // Made before the check, here and below, so that a notification from another edge is not missed.
+                let updated = self.updated.notified();
+                if self.data.lock().is_complete() {
+                    break;
+                }
+                updated.await;
             }
         };
         let _in_time = timeout(FIRST_DATA_TIMEOUT, ready).await;
     }
 
-    fn is_in_use(&self) -> bool {
-        Instant::now() < self.watched_until.get()
-    }
-
-    fn now_millis(&self) -> u64 {
-        let (then, millis) = self.clock.get();
-        millis + then.elapsed().as_millis() as u64
-    }
-
     /// Samples the counters of all queues periodically until the node stops.
-    async fn sample_queues_forever(self: Rc<Self>) -> Option<()> {
+    async fn sample_queues_forever(self: Arc<Self>) -> Option<()> {
         let (node, start, mut spare) =
             (&self.gateway.node, Instant::now(), None::<QueueStatsSample>);
         loop {
@@ -191,40 +204,48 @@ impl Console {
                 )
             });
             let (clock, topic_count) = read.await?;
-            self.clock.set(clock);
-            self.topic_count.set(topic_count);
             let mut census = spare.take().unwrap_or_default().refresh(node).await?;
             let at_millis = start.elapsed().as_millis() as u64;
-            let moved = self.rates.borrow_mut().record_sample(&mut census, at_millis);
-            self.depths.borrow_mut().record_sample(&census, &moved, at_millis);
-            drop(moved);
             let pause = SAMPLE_PAUSE_MIN.max(SAMPLE_PAUSE_PER_QUEUE * census.rows.len() as u32);
-            if self.is_in_use() {
-                let listing = Listing::new(census, self.now_millis());
-                let found = health::dead_letter_findings(&listing.census);
-                self.observed.borrow_mut().of_queues.update(found, self.now_millis());
-                spare = self.listing.replace(Some(listing)).map(|old| old.census);
+            let wanted = self.wanted.notified();
+            let is_in_use = {
+                let data = &mut *self.data.lock();
+                (data.clock, data.topic_count) = (clock, topic_count);
+                let moved = data.rates.record_sample(&mut census, at_millis);
+                data.depths.record_sample(&census, &moved, at_millis);
+                let old = data.listing.take();
+                if data.is_in_use() {
+                    let listing = Listing::new(census, data.now_millis());
+                    let found = health::dead_letter_findings(&listing.census);
+                    data.observed.of_queues.update(found, data.now_millis());
+                    (data.listing, spare) = (Some(listing), old.map(|old| old.census));
+                } else {
+                    drop(census);
+                }
+                data.listing.is_some()
+            };
+            if is_in_use {
                 self.updated.notify_waiters();
                 sleep(pause).await;
             } else {
-                drop((census, self.listing.take()));
-                let _is_wanted = timeout(pause * IDLE_PAUSE_FACTOR, self.wanted.notified()).await;
+                let _is_wanted = timeout(pause * IDLE_PAUSE_FACTOR, wanted).await;
             }
         }
     }
 
-    async fn examine_cluster(self: Rc<Self>) {
+    async fn examine_cluster(self: Arc<Self>) {
         loop {
-            if !self.is_in_use() {
-                self.observed.take();
-                self.wanted.notified().await;
+            let wanted = self.wanted.notified();
+            if !self.data.lock().is_in_use() {
+                self.data.lock().observed = HealthChecks::default();
+                wanted.await;
             }
             if let Ok(own) = self.gateway.node_account().await {
                 let examination = Examination::of(&own.client).await;
-                let found = health::cluster_findings(&examination, self.now_millis());
-                let mut observed = self.observed.borrow_mut();
-                observed.of_cluster.update(found, self.now_millis());
-                observed.examination = Some(examination);
+                let data = &mut *self.data.lock();
+                let found = health::cluster_findings(&examination, data.now_millis());
+                data.observed.of_cluster.update(found, data.now_millis());
+                data.observed.examination = Some(examination);
                 self.updated.notify_waiters();
             }
             sleep(HEALTH_CHECK_PAUSE).await;

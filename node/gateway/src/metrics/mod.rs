@@ -70,7 +70,7 @@ impl Endpoint {
         let endpoint = Rc::new(self);
         let serve = |stream, place: ConnectionSlot| {
             let endpoint = endpoint.clone();
-            async move {
+            tokio::task::spawn_local(async move {
                 tokio::select! {
                     biased;
                     // Errors are ignored: the HTTP client reports them.
@@ -78,7 +78,7 @@ impl Endpoint {
                     () = place.evicted() => {}
                     () = sleep(CONNECTION_TIMEOUT) => {}
                 }
-            }
+            });
         };
         ConnectionSlots::new(CONNECTIONS_MAX)
             .accept_all(listener, std::future::pending(), serve)

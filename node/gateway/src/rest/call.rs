@@ -58,7 +58,7 @@ impl Call<'_> {
     pub(super) fn reader(&self) -> Result<Reader, Rejection> {
         Ok(match self.parameters.flag("stale")? {
             // Use the account's client: the request's own client cancels every call while there is no leader.
-            true => self.caller.account.client.reader(ReadFrom::Stale),
+            true => self.caller.main_client().reader(ReadFrom::Stale),
             false => self.caller.client.reader(ReadFrom::Leader),
         })
     }

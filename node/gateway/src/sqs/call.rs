@@ -9,7 +9,7 @@ use crate::proxy;
 use client::{Description, Precondition, Queue};
 use engine::limits;
 use std::borrow::Cow;
-use std::rc::Rc;
+use std::sync::Arc;
 
 impl<'a> Call<'a> {
     /// A queue's URL. Many clients connect to the host in this URL, so they must be able to reach that host.
@@ -29,7 +29,7 @@ impl<'a> Call<'a> {
     }
 
     /// Reads a queue linearizably; `None` if it does not exist.
-    pub(super) async fn find(&self, name: &str) -> Result<Option<Rc<CachedQueue>>> {
+    pub(super) async fn find(&self, name: &str) -> Result<Option<Arc<CachedQueue>>> {
         if !(1..=limits::NAME_BYTES_MAX).contains(&name.len()) {
             return Ok(None);
         }
@@ -40,7 +40,7 @@ impl<'a> Call<'a> {
     }
 
     /// Reads the request's queue linearizably.
-    pub(super) async fn read_queue_linearizably(&self) -> Result<Rc<CachedQueue>> {
+    pub(super) async fn read_queue_linearizably(&self) -> Result<Arc<CachedQueue>> {
         self.find(&self.queue_name()?).await?.ok_or_else(Error::queue_not_found)
     }
 

@@ -10,7 +10,7 @@ use crate::aws::names::queue_name_from_url_or_arn;
 use crate::aws::output::Output;
 use crate::fence;
 use client::{Description, Redrive, RedriveState};
-use std::rc::Rc;
+use std::sync::Arc;
 
 const TASK_HANDLE_FIELD: &str = "TaskHandle";
 const MESSAGES_MOVED_FIELD: &str = "ApproximateNumberOfMessagesMoved";
@@ -82,7 +82,7 @@ pub(super) async fn cancel<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     Ok(output)
 }
 
-async fn queue_from_arn_parameter(call: &Call<'_>, parameter: &str) -> Result<Rc<CachedQueue>> {
+async fn queue_from_arn_parameter(call: &Call<'_>, parameter: &str) -> Result<Arc<CachedQueue>> {
     let name = queue_name_from_url_or_arn(call.input.required(parameter)?, ':');
     call.find(&name).await?.ok_or_else(|| Error::resource_not_found(parameter))
 }
