@@ -29,7 +29,7 @@ pub(in crate::cli) struct Sqs {
     /// Messages in a request; 1 uses SendMessage and DeleteMessage instead of their batches.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..=10))]
     batch: u8,
-    /// The phases to report; others run only to fill or empty the queue.
+    /// The phases to report; lives is all three for each message. Others run if they must fill or empty the queue.
     #[arg(long, value_delimiter = ',', default_value = "send,receive,delete,lives")]
     phases: Vec<Phase>,
 }
@@ -37,13 +37,9 @@ pub(in crate::cli) struct Sqs {
 /// One phase of the benchmark: the requests that each connection repeats.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, clap::ValueEnum)]
 enum Phase {
-    /// Send only
     Send,
-    /// Receive what was sent
     Receive,
-    /// Delete what was received
     Delete,
-    /// Send, receive and delete
     Lives,
 }
 
