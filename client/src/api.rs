@@ -54,15 +54,21 @@ const RESOLVER_EXTRA_TIMEOUT: Duration = Duration::from_secs(10);
 /// each copy, or copy before the first call that changes state.
 #[derive(Clone, Debug)]
 pub struct Client {
-    ports: Arc<DriverChannels>,
-    entropy: Arc<Entropy>,
+    pub(crate) shared: Arc<Shared>,
     timeout: Duration,
-    pub(crate) unfinished: Arc<ResumableRequests>,
-    transient: Arc<TransientIdSupport>,
-    pub(crate) policies: Arc<PolicyCache>,
+    withdrawal: Option<Withdrawal>,
+}
+
+/// What the clones of a client have in common. It is one allocation, since a clone is made for most calls.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    ports: DriverChannels,
+    entropy: Arc<Entropy>,
+    pub(crate) unfinished: ResumableRequests,
+    transient: TransientIdSupport,
+    pub(crate) policies: PolicyCache,
     /// The client's credentials, in a secured cluster.
     pass: Option<Arc<Pass>>,
-    withdrawal: Option<Withdrawal>,
 }
 
 impl Client {
@@ -142,18 +148,9 @@ impl Client {
             }
             return Err(ConnectError { waited: start.elapsed(), attempts });
         }
-        let (ports, unfinished, transient) = (Arc::new(ports), Arc::default(), Arc::default());
-        let policies = Arc::default();
-        Ok(Self {
-            ports,
-            entropy,
-            timeout,
-            unfinished,
-            transient,
-            policies,
-            pass,
-            withdrawal: None,
-        })
+        let (unfinished, transient, policies) = Default::default();
+        let shared = Arc::new(Shared { ports, entropy, unfinished, transient, policies, pass });
+        Ok(Self { shared, timeout, withdrawal: None })
     }
 
     /// A handle on this client whose calls use `timeout`.
@@ -166,29 +163,29 @@ impl Client {
     #[doc(hidden)]
     #[must_use]
     pub fn extend_timeout_for_latency(&self, timeout: Duration) -> Duration {
-        timeout + self.ports.published.borrow().round_trip * TIMEOUT_EXTRA_ROUND_TRIPS
+        timeout + self.shared.ports.published.borrow().round_trip * TIMEOUT_EXTRA_ROUND_TRIPS
     }
 
     /// A handle on this client whose calls are cancelled through the cancellation token `withdrawal`.
     #[doc(hidden)]
     #[must_use]
     pub fn with_cancellation(&self, withdrawal: &Withdrawal) -> Self {
-        withdrawal.register(&self.ports.withdrawals);
-        Self { withdrawal: Some(withdrawal.clone()), ..self.clone() }
+        withdrawal.register(&self.shared.ports.withdrawals);
+        Self { shared: self.shared.clone(), withdrawal: Some(withdrawal.clone()), ..*self }
     }
 
     /// From now on stays connected only to the leader, and pings it rarely while idle. Meant for a process with
     /// thousands of clients; the client then takes longer to notice a frozen leader.
     #[doc(hidden)]
     pub fn connect_only_to_leader(&self) {
-        self.ports.keeps_to_leader.store(true, Ordering::Relaxed);
+        self.shared.ports.keeps_to_leader.store(true, Ordering::Relaxed);
     }
 
     /// Drops this handle and waits, at most `timeout`, until the background task has answered every call, closed its
     /// session and ended. The task ends only after all clones are dropped.
     pub async fn close(self, timeout: Duration) {
-        let mut published = self.ports.published.clone();
-        drop(self.ports);
+        let mut published = self.shared.ports.published.clone();
+        drop(self.shared);
         let ended = async { while published.changed().await.is_ok() {} };
         // Timing out here is harmless: the cluster expires a session that was not closed.
         let _in_time = tokio::time::timeout(timeout, ended).await;
@@ -198,7 +195,7 @@ impl Client {
     /// then rejected; those on members, users and time work.
     #[must_use]
     pub fn custom_machine(&self) -> Option<&MachineName> {
-        self.ports.custom_machine.get()
+        self.shared.ports.custom_machine.get()
     }
 
     /// Rejects a call on queues that another state machine would take for one of its own.
@@ -207,13 +204,13 @@ impl Client {
     }
 
     pub(crate) fn credentials(&self) -> Option<&Pass> {
-        self.pass.as_deref()
+        self.shared.pass.as_deref()
     }
 
     /// Validates and converts a message. In a secured cluster the sender defaults to this client's user.
     pub(crate) fn prepare_message(&self, message: NewMessage) -> Result<Message, CallError> {
         let mut message = message.into_message(|| self.mint_id()).map_err(invalid)?;
-        if let Some(pass) = self.pass.as_ref().filter(|_| message.from.is_empty()) {
+        if let Some(pass) = self.shared.pass.as_ref().filter(|_| message.from.is_empty()) {
             message.from.clone_from(&pass.user);
         }
         Ok(message)
@@ -222,7 +219,7 @@ impl Client {
     /// Generates a new message id, for a caller that wants to know the id before sending.
     #[must_use]
     pub fn mint_id(&self) -> MessageId {
-        self.entropy.message_id()
+        self.shared.entropy.message_id()
     }
 
     /// Sends messages atomically, to any queues. Returns one result per message, in order.
@@ -245,7 +242,7 @@ impl Client {
 
     pub(crate) async fn watch(&self, queue: &str, until: Instant) -> Result<bool, CallError> {
         self.check_has_queues()?;
-        let (watches, now) = (&self.unfinished.watches, Instant::now());
+        let (watches, now) = (&self.shared.unfinished.watches, Instant::now());
         let fits =
             |asked: &InFlightRequest<bool>| asked.queue == queue && asked.until <= Some(until);
         // If the future of a watch (a long poll for messages) is dropped, a later receive may take over its request.
@@ -260,7 +257,7 @@ impl Client {
         let timeout = until.saturating_duration_since(now) + self.timeout;
         let (caller, answer) = WaitingCaller::new(timeout, self.withdrawal.clone());
         send_to_driver(
-            &self.ports.asks,
+            &self.shared.ports.asks,
             IdempotentRequest::Watch { query, until, caller },
             self.timeout,
         )
@@ -323,14 +320,14 @@ impl Client {
     /// The client's current view of the cluster: its members and leader.
     #[must_use]
     pub fn nodes(&self) -> Cluster {
-        self.ports.published.borrow().cluster.clone()
+        self.shared.ports.published.borrow().cluster.clone()
     }
 
     /// Why this client has no connection to `node`, if something does answer at its address.
     #[doc(hidden)]
     #[must_use]
     pub fn handshake_failure(&self, node: NodeId) -> Option<HandshakeFailure> {
-        let failures = &self.ports.published.borrow().handshake_failures;
+        let failures = &self.shared.ports.published.borrow().handshake_failures;
         failures.iter().find(|(failed, _)| *failed == node).map(|(_, failure)| *failure)
     }
 
@@ -339,7 +336,7 @@ impl Client {
     /// # Errors
     /// The client is closed.
     pub async fn nodes_changed(&self, known: &Cluster) -> Result<Cluster, CallError> {
-        let mut published = self.ports.published.clone();
+        let mut published = self.shared.ports.published.clone();
         let changed = published.wait_for(|published| published.cluster != *known).await;
         changed.map(|published| published.cluster.clone()).map_err(|_| Rejected::Closed.into())
     }
@@ -371,7 +368,7 @@ impl Client {
         ask: impl FnOnce(WaitingCaller<R>) -> IdempotentRequest,
     ) -> Result<R, CallError> {
         let (caller, answer) = WaitingCaller::new(self.timeout, self.withdrawal.clone());
-        send_to_driver(&self.ports.asks, ask(caller), self.timeout).await?;
+        send_to_driver(&self.shared.ports.asks, ask(caller), self.timeout).await?;
         answer.await.map_err(client_closed_error)?
     }
 
@@ -383,8 +380,11 @@ impl Client {
     ) -> Result<Answer, CallError> {
         let (count, bytes_max) = (messages.len(), messages.iter().map(encoded_bytes_max).sum());
         let payload = match are_minted
-            && self.transient.poll_cluster_support(count, &self.ports.asks, self.timeout)
-        {
+            && self.shared.transient.poll_cluster_support(
+                count,
+                &self.shared.ports.asks,
+                self.timeout,
+            ) {
             true => Payload::Transient(messages),
             false => Payload::Fresh(Command::Send { messages }),
         };
@@ -417,7 +417,7 @@ impl Client {
         let (ReplySize::Items(reply_items) | ReplySize::Deliveries(reply_items)) = reply;
         let bytes_max = LENGTH_BYTES + COMMAND_FIXED_BYTES + bytes_max;
         let call = CommandCall { payload, bytes_max, reply_items, caller };
-        send_to_driver(&self.ports.commands, call, self.timeout).await?;
+        send_to_driver(&self.shared.ports.commands, call, self.timeout).await?;
         Ok(answer)
     }
 }

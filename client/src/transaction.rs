@@ -124,7 +124,7 @@ impl Transaction {
         let (mut steps, deadline) = (Arc::new(self.finish()?), Instant::now() + client.timeout());
         loop {
             for put in Arc::make_mut(&mut steps).put.iter_mut().filter(|it| it.publish.is_some()) {
-                let policies = client.policies.find(&put.message.to);
+                let policies = client.shared.policies.find(&put.message.to);
                 put.publish = Some(policies.map(|it| it.choose(&put.message)).unwrap_or_default());
             }
             let mut answer = client.submit_transaction(Arc::clone(&steps)).await?;

@@ -63,7 +63,7 @@ impl Client {
         max: usize,
         mode: ReceiveMode,
     ) -> Result<Vec<Delivery>, CallError> {
-        let (receives, now) = (&self.unfinished.receives, Instant::now());
+        let (receives, now) = (&self.shared.unfinished.receives, Instant::now());
         let fits = |asked: &InFlightRequest<ReplyWithBodies>| {
             let has_room = |(its_mode, its_max)| its_mode == mode && its_max <= max;
             asked.queue == queue && asked.what.is_some_and(has_room)

@@ -30,6 +30,8 @@ use tokio::time::Instant;
 
 /// Upper bound on the encoded size of a message's send options, excluding its group and deduplication key.
 const OPTIONS_FIXED_BYTES: usize = 7 * 9 + 2;
+/// Enough for a receive, or for settling one delivery, excluding the queue's name.
+const OPERATION_USUAL_BYTES: usize = 56;
 /// Each message adds this many items (list elements) to a reply's estimated size: a receipt and an id for a send, or a
 /// delivery and its timestamps for a receive.
 pub(crate) const REPLY_ITEMS_PER_MESSAGE: usize = 2;
@@ -178,7 +180,8 @@ impl Client {
             check_bounds("bytes of a deduplication key", key.len(), limits::KEY_BYTES_MAX)?;
         }
         // A topic's name may be longer than a queue's.
-        new.to = to.chars().take(1).collect();
+        new.to = String::with_capacity(to.len());
+        new.to.extend(to.chars().next());
         let mut message = Message { headers, ..self.prepare_message(new)? };
         to.clone_into(&mut message.to);
         options.group.iter().for_each(|group| message.set_group(group));
@@ -563,7 +566,7 @@ impl Queue {
                     .sum::<usize>();
             (bytes_max, Payload::Unstamped(Box::new(operation)))
         } else {
-            let mut bytes = Vec::new();
+            let mut bytes = Vec::with_capacity(OPERATION_USUAL_BYTES + self.name.len());
             operation.encode_into(&mut bytes);
             (bytes.len(), Payload::Encoded(bytes.into()))
         };

@@ -34,7 +34,7 @@ struct InFlight {
 
 impl Pipeline {
     pub(super) fn start(client: &Client, topic: &str) -> Self {
-        let policies = Arc::new(Mutex::new(client.policies.find(topic).unwrap_or_default()));
+        let policies = Arc::new(Mutex::new(client.shared.policies.find(topic).unwrap_or_default()));
         let (in_flight, submitted) = mpsc::unbounded_channel();
         drop(tokio::spawn(follow(client.clone(), topic.into(), Arc::clone(&policies), submitted)));
         Self { policies, in_flight }

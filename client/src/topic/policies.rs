@@ -25,7 +25,7 @@ impl Client {
             let revision = *first_revision.get_or_insert(revision);
             let Some((last, _)) = filters.last() else {
                 let policies = Arc::new(Policies { revision, by_subscription, json_bytes });
-                self.policies.insert(topic, Arc::clone(&policies));
+                self.shared.policies.insert(topic, Arc::clone(&policies));
                 return Ok(policies);
             };
             after = *last;

@@ -86,3 +86,32 @@ impl Accounts {
         self.entries.lock().retain(|_, entry| entry.account.get().is_some_and(is_current));
     }
 }
+
+#[cfg(all(test, not(feature = "sim")))]
+#[allow(clippy::unwrap_used, reason = "a test may fail")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_accounts_of_all_edges_together_fit_the_descriptors() {
+        assert_eq!(Accounts::new(6_144, 1).accounts_max, 5_803);
+        for edges in 1..=64 {
+            let Accounts { accounts_max, full_accounts_max: full, .. } =
+                Accounts::new(6_144, edges);
+            let lanes = 1 + full * edges;
+            assert_eq!(lanes * FILE_DESCRIPTORS_PER_LANE + accounts_max - full, 6_144);
+        }
+    }
+
+    #[test]
+    fn an_account_that_was_asked_for_with_other_rights_is_replaced() {
+        let (accounts, key) = (Accounts::new(6_144, 2), Some(([1; 32], String::new())));
+        // Only the engine makes users, so this one is decoded from a record of zeros.
+        let mut user: User =
+            engine::state_machine::read_value(&mut &[0; 64][..], "a user").unwrap();
+        let old = accounts.find_or_add(key.clone(), Some(&user));
+        assert!(Arc::ptr_eq(&old, &accounts.find_or_add(key.clone(), Some(&user))));
+        user.rights.administer = true;
+        assert!(!Arc::ptr_eq(&old, &accounts.find_or_add(key, Some(&user))));
+    }
+}

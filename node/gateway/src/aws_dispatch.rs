@@ -4,6 +4,7 @@
 use crate::aws::call::Call;
 use crate::aws::error::{Error, Kind, Result};
 use crate::aws::input::Value;
+use crate::aws::names::UuidText;
 use crate::aws::output::{self, Output, Protocol};
 use crate::aws::signature::Signature;
 use crate::aws::{Service, form, identity, names};
@@ -12,10 +13,11 @@ use crate::gateway::Gateway;
 use crate::{rest, sns, sqs};
 use engine::wire::access::ACCESS_KEY_PREFIX;
 use hyper::Method;
-use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
+use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderName, HeaderValue};
 use tokio::time::Instant;
 
-const TARGET_HEADER: &str = "x-amz-target";
+static TARGET_HEADER: HeaderName = HeaderName::from_static("x-amz-target");
+static REQUEST_ID_HEADER: HeaderName = HeaderName::from_static("x-amzn-requestid");
 
 /// Whether a request is for one of the services. The path does not matter, except that an unsigned form on a path of
 /// plain HTTP is the body of a message.
@@ -39,15 +41,16 @@ pub(crate) async fn answer(
 ) -> Response {
     let signature = Signature::from_request(request);
     let (service, protocol) = service_and_protocol(request, &signature);
-    let id = names::uuid_of(gateway.environment.random()).to_string();
+    let id = UuidText::of(names::uuid_of(gateway.environment.random()));
+    let id = id.as_str();
     let served = match admitted {
-        Ok(()) => serve(gateway, request, signature, service, protocol, &id).await,
+        Ok(()) => serve(gateway, request, signature, service, protocol, id).await,
         Err(rejection) => Err(rejection.into()),
     };
     let mut response =
-        served.unwrap_or_else(|error| output::failure(service, protocol, &error, &id));
+        served.unwrap_or_else(|error| output::failure(service, protocol, &error, id));
     let id = HeaderValue::try_from(id).expect("a UUID is ASCII");
-    response.headers_mut().insert("x-amzn-requestid", id);
+    response.headers_mut().insert(&REQUEST_ID_HEADER, id);
     response
 }
 
@@ -69,7 +72,7 @@ fn protocol_of(request: &Request) -> Protocol {
     let kind = header(request, CONTENT_TYPE).unwrap_or_default();
     let json = b"application/x-amz-json";
     let is_json = kind.as_bytes().get(..json.len()).is_some_and(|it| it.eq_ignore_ascii_case(json))
-        || request.headers().contains_key(TARGET_HEADER) && !kind.contains("form-urlencoded");
+        || request.headers().contains_key(&TARGET_HEADER) && !kind.contains("form-urlencoded");
     match is_json {
         true => Protocol::Json,
         false if prefers_json(request) => Protocol::QueryWithJson,
@@ -119,7 +122,7 @@ async fn serve(
         }
     };
     let action = match protocol {
-        Protocol::Json => header(request, TARGET_HEADER).unwrap_or_default(),
+        Protocol::Json => header(request, &TARGET_HEADER).unwrap_or_default(),
         Protocol::Query | Protocol::QueryWithJson => input.text("Action")?.ok_or_else(|| {
             Kind::MissingAction.with_message("The request must contain the parameter Action.")
         })?,

@@ -11,8 +11,9 @@ use hyper::StatusCode;
 use hyper::body::{Body, Incoming};
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
+use std::task::Poll;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Sleep, sleep, timeout};
 
 const MIB: usize = 1 << 20;
 /// The largest request body. It fits a message of 1 MiB however that is escaped.
@@ -90,20 +91,15 @@ impl Budget {
         let mut room = declared.map_or(SMALL_BODY_BYTES.min(bytes_max), |bytes| bytes as usize);
         let mut charge = self.reserve(room).await?;
         let mut bytes = Vec::with_capacity(room);
-        let (mut deadline, mut stall) = (pin!(sleep(BODY_TIMEOUT)), Box::pin(sleep(STALL_TIMEOUT)));
+        let mut timers = None;
         loop {
             let next = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx));
+            let expired =
+                async { timers.get_or_insert_with(BodyTimers::start).expire(&charge).await };
             let frame = tokio::select! {
                 biased;
                 frame = next => frame,
-                () = &mut deadline => return Err(body_timeout_rejection(format!("within {BODY_TIMEOUT:?}"))),
-                () = &mut stall => {
-                    if charge.is_contended() {
-                        return Err(body_timeout_rejection("while other requests wait for its room".to_owned()));
-                    }
-                    stall.set(sleep(STALL_TIMEOUT / 4));
-                    continue;
-                }
+                rejection = expired => return Err(rejection),
             };
             let Some(frame) = frame else { return Ok((bytes.into(), Some(charge))) };
             let frame = frame.map_err(|error| {
@@ -115,7 +111,9 @@ impl Budget {
             if length > room {
                 (room, charge) = (bytes_max, self.reserve(bytes_max).await?);
             }
-            if length / SMALL_BODY_BYTES > bytes.len() / SMALL_BODY_BYTES {
+            if let Some(BodyTimers { stall, .. }) = &mut timers
+                && length / SMALL_BODY_BYTES > bytes.len() / SMALL_BODY_BYTES
+            {
                 stall.set(sleep(STALL_TIMEOUT));
             }
             bytes.extend_from_slice(&data);
@@ -123,12 +121,48 @@ impl Budget {
     }
 
     async fn reserve(&self, bytes: usize) -> Result<MemoryReservation, Rejection> {
-        timeout(CAPACITY_WAIT_TIMEOUT, self.requests.pool_for_size(bytes).reserve(bytes)).await.map_err(|_| {
+        wait_for_capacity(self.requests.pool_for_size(bytes).reserve(bytes)).await.ok_or_else(|| {
             let reason = format!(
                 "this node had no room for a body of {bytes} bytes within {CAPACITY_WAIT_TIMEOUT:?}; try again, or try another node"
             );
             Rejection::new(StatusCode::SERVICE_UNAVAILABLE, reason)
         })
+    }
+}
+
+/// Waits for `room`; `None` after [`CAPACITY_WAIT_TIMEOUT`]. Nearly always there is room, and then no timer is made.
+pub(crate) async fn wait_for_capacity<T>(room: impl Future<Output = T>) -> Option<T> {
+    let mut room = pin!(room);
+    match poll_fn(|cx| Poll::Ready(room.as_mut().poll(cx))).await {
+        Poll::Ready(room) => Some(room),
+        Poll::Pending => Box::pin(timeout(CAPACITY_WAIT_TIMEOUT, room)).await.ok(),
+    }
+}
+
+/// The timers of a body that did not come with its head.
+struct BodyTimers {
+    deadline: Pin<Box<Sleep>>,
+    stall: Pin<Box<Sleep>>,
+}
+
+impl BodyTimers {
+    fn start() -> Self {
+        Self { deadline: Box::pin(sleep(BODY_TIMEOUT)), stall: Box::pin(sleep(STALL_TIMEOUT)) }
+    }
+
+    /// Completes when the body is too late, or stalls while others wait for its memory.
+    async fn expire(&mut self, charge: &MemoryReservation) -> Rejection {
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut self.deadline => return body_timeout_rejection(format!("within {BODY_TIMEOUT:?}")),
+                () = &mut self.stall => {}
+            }
+            if charge.is_contended() {
+                return body_timeout_rejection("while other requests wait for its room".to_owned());
+            }
+            self.stall.set(sleep(STALL_TIMEOUT / 4));
+        }
     }
 }
 

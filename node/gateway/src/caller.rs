@@ -4,8 +4,11 @@
 //! their caller has disconnected.
 
 use crate::account::{CachedQueue, UserConnections};
-use crate::budget::{Budget, CAPACITY_WAIT_TIMEOUT, SMALL_BODY_BYTES, STALL_TIMEOUT};
-use crate::exchange::{Request, connection_info};
+use crate::budget::{
+    Budget, CAPACITY_WAIT_TIMEOUT, SMALL_BODY_BYTES, STALL_TIMEOUT, wait_for_capacity,
+};
+use crate::chores::Chores;
+use crate::exchange::Request;
 use crate::lifecycle::Lifecycle;
 use crate::pool::MemoryReservation;
 use crate::traffic::QueueTraffic;
@@ -18,7 +21,7 @@ use std::cell::Cell;
 use std::ops::Deref;
 use std::sync::Arc;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 /// The response bytes per message, in addition to its body and headers.
 const MESSAGE_OVERHEAD_BYTES: usize = 1 << 10;
@@ -30,8 +33,7 @@ pub(crate) struct SharedResources {
     /// The cluster's agreed protocol level, as last applied on this node.
     pub(crate) level: watch::Receiver<u16>,
     pub(crate) timeline: watch::Receiver<Timeline>,
-    /// Each background task holds a receiver of this channel; shutdown waits until all are dropped.
-    pub(crate) background: watch::Sender<()>,
+    pub(crate) chores: Chores,
 }
 
 pub(crate) struct Caller {
@@ -60,9 +62,9 @@ impl Caller {
         resources: Arc<SharedResources>,
         request: &Request,
     ) -> Self {
-        let withdrawal: Withdrawal = request.extensions().get().cloned().unwrap_or_default();
+        let withdrawal = request.withdrawal.clone();
         let (request_bytes, room) = (request.body().len(), Cell::default());
-        let edge = connection_info(request).edge;
+        let edge = request.arrival.edge;
         let client = account.client_for(edge, request_bytes).await.with_cancellation(&withdrawal);
         Self { client, account, resources, withdrawal, edge, request_bytes, room }
     }
@@ -107,8 +109,7 @@ impl Caller {
             let share = traffic.fetches.reserve(guess).await;
             (share, budget.fetches.pool_for_size(guess).reserve(guess).await)
         };
-        let _held =
-            timeout(CAPACITY_WAIT_TIMEOUT, reserved).await.map_err(|_| out_of_memory_error())?;
+        let _held = wait_for_capacity(reserved).await.ok_or_else(out_of_memory_error)?;
         let fetched = call.await?;
         let (bytes, written) = raw_and_encoded_bytes(&messages(&fetched));
         if written > 0 {
@@ -133,8 +134,7 @@ impl Caller {
             let share = traffic.small_receives.reserve(guess).await;
             (share, budget.small_receives.reserve(guess).await)
         };
-        let _room =
-            timeout(CAPACITY_WAIT_TIMEOUT, reserved).await.map_err(|_| out_of_memory_error())?;
+        let _room = wait_for_capacity(reserved).await.ok_or_else(out_of_memory_error)?;
         let fetched = call.await?;
         let (bytes, written) = raw_and_encoded_bytes(&messages(&fetched));
         if written == 0 {
@@ -153,9 +153,7 @@ impl Caller {
 
     async fn reserve_response_memory(&self, bytes: usize) -> Result<(), CallError> {
         let room = self.resources.budget.answers.pool_for_size(bytes).reserve(bytes);
-        self.room.set(Some(
-            timeout(CAPACITY_WAIT_TIMEOUT, room).await.map_err(|_| out_of_memory_error())?,
-        ));
+        self.room.set(Some(wait_for_capacity(room).await.ok_or_else(out_of_memory_error)?));
         Ok(())
     }
 
@@ -186,11 +184,29 @@ fn raw_and_encoded_bytes(messages: &[&Message]) -> (usize, usize) {
 
 /// An upper bound on the size of these bytes in JSON or XML, whether as escaped text or in base64.
 fn escaped_bytes_max(bytes: &[u8]) -> usize {
-    let is_escaped = |byte: &&u8| matches!(byte, ..b' ' | b'"' | b'\\' | b'&' | b'<' | b'>');
-    bytes.len() + bytes.len() / 3 + 5 * bytes.iter().filter(is_escaped).count()
+    let is_escaped = |byte: u8| {
+        (byte < b' ') | (byte == b'"') | (byte == b'\\') | (byte == b'&') | (byte | 2 == b'>')
+    };
+    // Counted in bytes and without branches, so that the loop is vectorised. `<` and `>` differ in one bit.
+    let count = |chunk: &[u8]| chunk.iter().fold(0, |sum, byte| sum + u8::from(is_escaped(*byte)));
+    let escaped: usize = bytes.chunks(128).map(|chunk| usize::from(count(chunk))).sum();
+    bytes.len() + bytes.len() / 3 + 5 * escaped
 }
 
 fn out_of_memory_error() -> CallError {
     let trouble = "this node has no room for more messages in answers".to_owned();
     Rejected::Deadline { timeout: CAPACITY_WAIT_TIMEOUT, trouble }.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exactly_the_bytes_that_json_or_xml_escapes_count_sixfold() {
+        for byte in 0..=255 {
+            let is_escaped = byte < b' ' || br#""\&<>"#.contains(&byte);
+            assert_eq!(escaped_bytes_max(&[byte; 300]), 400 + 1_500 * usize::from(is_escaped));
+        }
+    }
 }

@@ -20,6 +20,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -44,7 +45,6 @@ pub(crate) const HEAD_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) struct Connection {
     routes: Rc<Routes>,
-    place: ConnectionSlot,
     idle_timeout: Duration,
     deadline: Cell<Instant>,
     /// Whether any bytes of an unanswered request have arrived.
@@ -52,6 +52,8 @@ pub(crate) struct Connection {
     is_body_unread: Cell<bool>,
     /// The memory and the leases of responses that are not fully written to the socket yet.
     unwritten: RefCell<Vec<(MemoryReservation, Option<Leases>)>>,
+    /// Dropped last: a stopping gateway looks for leases to give back as soon as all slots are free.
+    place: ConnectionSlot,
 }
 
 impl Connection {
@@ -82,7 +84,11 @@ impl Connection {
     }
 
     async fn wait_until_closing_and_idle(&self) {
-        self.routes.gateway.resources.lifecycle.wait_for_phase(Phase::Closing).await;
+        let lifecycle = &self.routes.gateway.resources.lifecycle;
+        let mut closing = pin!(lifecycle.wait_for_phase(Phase::Closing));
+        // Polling takes a lock that all edges share. A busy connection needs no wake-up: it becomes idle in this task.
+        poll_fn(|cx| if self.place.is_idle() { closing.as_mut().poll(cx) } else { Poll::Pending })
+            .await;
         while !self.place.is_idle() || self.has_input.get() {
             sleep(IDLE_CHECK_PAUSE).await;
         }

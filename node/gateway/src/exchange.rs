@@ -1,23 +1,55 @@
 //! The HTTP request and response types that all routes share, and helpers for them.
 
 use bytes::Bytes;
+use client::Withdrawal;
 use hyper::StatusCode;
 use hyper::header::{
     ACCEPT_ENCODING, AUTHORIZATION, AsHeaderName, CACHE_CONTROL, CONTENT_TYPE, HeaderMap,
     HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
+use std::net::SocketAddr;
+use std::ops::Deref;
 
 /// A request with its whole body.
-pub(crate) type Request = hyper::Request<Bytes>;
+pub(crate) struct Request {
+    pub(crate) http: hyper::Request<Bytes>,
+    pub(crate) arrival: ConnectionInfo,
+    /// Cancels the calls that are made for this request.
+    pub(crate) withdrawal: Withdrawal,
+}
+
+impl Request {
+    pub(crate) fn new(http: hyper::Request<Bytes>, arrival: ConnectionInfo) -> Self {
+        Self { http, arrival, withdrawal: Withdrawal::default() }
+    }
+
+    /// A request that came on no connection, for fuzzing.
+    pub(crate) fn unconnected(http: &hyper::Request<Bytes>) -> Self {
+        let local = SocketAddr::from(([0; 4], 0));
+        Self::new(
+            http.clone(),
+            ConnectionInfo { is_encrypted: false, local, remote: local, edge: 0 },
+        )
+    }
+}
+
+impl Deref for Request {
+    type Target = hyper::Request<Bytes>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.http
+    }
+}
+
 pub(crate) type Response = hyper::Response<String>;
 
-/// How a request arrived; stored in the extensions of every request.
+/// How a request arrived.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectionInfo {
     /// Whether the caller used TLS, to the listener or to a trusted proxy.
     pub(crate) is_encrypted: bool,
-    pub(crate) local: std::net::SocketAddr,
-    pub(crate) remote: std::net::SocketAddr,
+    pub(crate) local: SocketAddr,
+    pub(crate) remote: SocketAddr,
     /// The number of the edge that serves the connection.
     pub(crate) edge: usize,
 }
@@ -70,22 +102,26 @@ pub(crate) fn truncate_middle(text: String) -> String {
 pub(crate) fn respond(status: StatusCode, content_type: &'static str, body: String) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
 }
 
-/// The value of the first header with this name; empty if it is not ASCII.
+/// The value of the first header with this name; empty if it is not ASCII. A name that is given as text is parsed at
+/// every call, so those that each request looks up are statics.
 pub(crate) fn header(request: &Request, name: impl AsHeaderName) -> Option<&str> {
-    request.headers().get(name).map(|value| value.to_str().unwrap_or_default())
+    request.headers().get(name).map(ascii_or_empty)
 }
 
-pub(crate) fn connection_info(request: &Request) -> ConnectionInfo {
-    *request.extensions().get().expect("its connection adds it to every request")
+/// Faster on long values than `to_str`, which looks at one byte at a time.
+fn ascii_or_empty(value: &HeaderValue) -> &str {
+    // A header's value has no control characters but tabs.
+    str::from_utf8(value.as_bytes()).ok().filter(|text| text.is_ascii()).unwrap_or_default()
 }
 
 pub(crate) fn is_encrypted(request: &Request) -> bool {
-    connection_info(request).is_encrypted
+    request.arrival.is_encrypted
 }
 
 /// Whether a header has an AWS signature, valid or not.
@@ -99,4 +135,18 @@ pub(crate) fn bearer_token(headers: &HeaderMap) -> Option<[u8; 32]> {
     let mut token = [0; 32];
     hex::decode_to_slice(digits.trim(), &mut token).ok()?;
     scheme.eq_ignore_ascii_case("bearer").then_some(token)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_header_reads_as_the_library_would_read_it() {
+        let singles = (0..=255).map(|byte| vec![b'a', byte]);
+        for bytes in singles.chain(["é".into()]) {
+            let Ok(value) = HeaderValue::from_bytes(&bytes) else { continue };
+            assert_eq!(ascii_or_empty(&value), value.to_str().unwrap_or_default());
+        }
+    }
 }

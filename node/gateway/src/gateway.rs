@@ -7,8 +7,9 @@ use crate::account::{CALL_TIMEOUT, ConnectParams, UserConnections};
 use crate::accounts::{AccountKey, Accounts, LazyAccount};
 use crate::budget::{Budget, PARSED_BYTES_MAX};
 use crate::caller::{Caller, SharedResources};
+use crate::chores::Chores;
 use crate::config::Config;
-use crate::exchange::{Rejection, Request, bearer_token, connection_info, is_encrypted};
+use crate::exchange::{Rejection, Request, bearer_token, is_encrypted};
 use crate::lifecycle::DefinitionsState;
 use crate::locked::Locked;
 use crate::ports::Environment;
@@ -26,7 +27,6 @@ use server::security::{HttpCertificate, Security, hash_token};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use zeroize::Zeroizing;
 
@@ -61,13 +61,18 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    pub(crate) fn new(config: &Config, node: NodeView, environment: Environment) -> Arc<Self> {
+    pub(crate) fn new(
+        config: &Config,
+        node: NodeView,
+        environment: Environment,
+        chores: Chores,
+    ) -> Arc<Self> {
         let resources = SharedResources {
             budget: Budget::new(config.memory_bytes),
             lifecycle: config.lifecycle.clone(),
             level: node.level.clone(),
             timeline: node.timeline.clone(),
-            background: watch::Sender::default(),
+            chores,
         };
         Arc::new(Self {
             identity: config.identity.clone(),
@@ -296,7 +301,7 @@ impl Gateway {
         let slot = self.accounts.find_or_add(self.account_key(login.as_ref()), user);
         let dial = || {
             let is_full = self.accounts.has_room_for_full_account();
-            Box::pin(self.connect_account(login, is_full, connection_info(request).edge))
+            Box::pin(self.connect_account(login, is_full, request.arrival.edge))
         };
         let account = slot.get_or_try_init(dial).await?.clone();
         Ok(Rc::new(Caller::new(account, self.resources.clone(), request).await))

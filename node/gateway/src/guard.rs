@@ -3,12 +3,14 @@
 //! An open cluster trusts whoever reaches its port, and any page can make a browser send requests there. Browsers mark
 //! such requests with headers that a page cannot remove. Other clients send none of these headers, and are let through.
 
-use crate::exchange::{Rejection, Request, connection_info, header, is_signed};
+use crate::exchange::{Rejection, Request, header, is_signed};
 use crate::proxy;
-use hyper::header::{HOST, ORIGIN, REFERER, USER_AGENT};
+use hyper::header::{HOST, HeaderName, ORIGIN, REFERER, USER_AGENT};
 use hyper::http::uri::Authority;
 use hyper::{Method, StatusCode};
 use std::net::IpAddr;
+
+static FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// Rejects cross-site browser requests and DNS rebinding, before a request is routed.
 pub(crate) struct CrossSiteGuard {
@@ -46,12 +48,14 @@ impl CrossSiteGuard {
     /// an origin with it. TLS rules that out. An SDK may use any name: unlike a browser, it posts without an `Origin`.
     /// On addresses other than loopback, the valid names are known only if a public URL is configured.
     fn may_be_dns_rebinding(&self, request: &Request) -> bool {
-        let (arrival, public) = (connection_info(request), proxy::public_url(request));
-        let is_sdk = request.method() == Method::POST
-            && is_signed(request)
-            && !request.headers().contains_key(ORIGIN);
+        let (arrival, public) = (request.arrival, proxy::public_url(request));
+        let is_sdk = || {
+            request.method() == Method::POST
+                && is_signed(request)
+                && !request.headers().contains_key(ORIGIN)
+        };
         let knows_its_names = public.is_some() || arrival.local.ip().to_canonical().is_loopback();
-        if is_sdk || arrival.is_encrypted || !knows_its_names {
+        if arrival.is_encrypted || !knows_its_names || is_sdk() {
             return false;
         }
         let is_own = |name: String| {
@@ -70,7 +74,7 @@ fn host_name(address: &str) -> Option<String> {
 }
 
 fn is_cross_origin(request: &Request) -> bool {
-    if let Some(site) = header(request, "sec-fetch-site") {
+    if let Some(site) = header(request, &FETCH_SITE) {
         return !matches!(site, "same-origin" | "none");
     }
     header(request, ORIGIN).is_some_and(|origin| {
@@ -82,7 +86,7 @@ fn is_cross_origin(request: &Request) -> bool {
 /// Whether a browser sent the request. Over plain HTTP to a remote host, a link or an image sends neither `Origin` nor
 /// `Sec-Fetch-Site`.
 fn is_from_browser(request: &Request) -> bool {
-    request.headers().contains_key("sec-fetch-site")
+    request.headers().contains_key(&FETCH_SITE)
         || request.headers().contains_key(REFERER)
         || header(request, USER_AGENT).is_some_and(|agent| agent.starts_with("Mozilla/"))
 }
@@ -97,17 +101,12 @@ mod tests {
     #[test]
     fn at_a_containers_address_a_public_url_turns_the_guard_on() {
         let passes = |public_url: Option<&str>, host| {
-            let (mut head, ()) =
+            let (head, ()) =
                 hyper::Request::get("/").header(HOST, host).body(()).unwrap().into_parts();
             let local = "172.17.0.2:9324".parse().unwrap();
             let ingress = Ingress::new(public_url.map(|url| url.parse().unwrap()), Vec::new());
-            ingress.resolve(
-                &mut head,
-                ConnectionInfo { is_encrypted: false, local, remote: local, edge: 0 },
-            );
-            CrossSiteGuard::new(&[])
-                .check(&Request::from_parts(head, Default::default()), false)
-                .is_ok()
+            let arrival = ConnectionInfo { is_encrypted: false, local, remote: local, edge: 0 };
+            CrossSiteGuard::new(&[]).check(&ingress.resolve(head, arrival), false).is_ok()
         };
         let public_url = Some("http://mq.example.test");
         assert!(passes(None, "site.test:9324"));

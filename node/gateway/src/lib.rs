@@ -9,7 +9,7 @@
 //! | start and stop; readiness | `service`, `lifecycle`; `reach`, `health` |
 //! | the path of a request | `listener`, `edge`, `connection`, `routes`, then `aws_dispatch` with `sqs` and `sns`, `rest` or [`console`] |
 //! | authentication | `gateway`, `accounts`, `account`, `caller` |
-//! | calls whose caller may disconnect | `poll`, `receive`, `fence` |
+//! | calls whose caller may disconnect | `poll`, `receive`, `chores`, `fence` |
 //! | the file of queues, topics and users | `definitions` |
 //! | bounds on memory | `budget`, `pool`, `traffic` |
 
@@ -22,6 +22,7 @@ mod aws;
 mod aws_dispatch;
 mod budget;
 mod caller;
+mod chores;
 mod config;
 mod connection;
 pub mod console;

@@ -50,7 +50,7 @@ pub(crate) async fn receive(
     loop {
         if is_due || unused.is_some() {
             let more = match watcher {
-                Some(_) => wake_sleeping_polls(caller, receive, &traffic).await,
+                Some(_) => Box::pin(wake_sleeping_polls(caller, receive, &traffic)).await,
                 None => 0,
             };
             let (messages, leases) = receive::receive_immediately(caller, receive).await?;
@@ -72,7 +72,7 @@ pub(crate) async fn receive(
         is_due = tokio::select! {
             biased;
             () = caller.resources.lifecycle.wait_for_phase(Phase::Stopping) => break,
-            woken = sleep(caller, receive.queue, &traffic, &mut watcher, until, sleep_max) => woken?,
+            woken = Box::pin(sleep(caller, receive.queue, &traffic, &mut watcher, until, sleep_max)) => woken?,
             () = caller.wait_until_memory_contended() => break,
             () = sleep_until(until + WATCH_GRACE_PERIOD) => break,
         };
@@ -132,7 +132,7 @@ async fn is_worth_receiving(caller: &Caller, receive: Receive<'_>) -> Result<boo
     {
         return Ok(true);
     }
-    match (caller.describe(queue).await, precondition) {
+    match (Box::pin(caller.describe(queue)).await, precondition) {
         (Ok(known), Precondition::Revision(wanted)) if known.description.revision != wanted => {
             Err(QueueError::Refused { queue: queue.to_owned(), refusal: Refusal::Changed })
         }

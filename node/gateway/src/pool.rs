@@ -151,6 +151,22 @@ mod tests {
     }
 
     #[test]
+    fn a_release_on_one_thread_wakes_the_waiter_on_another() {
+        struct Alarm(std::sync::mpsc::Sender<()>);
+        impl std::task::Wake for Alarm {
+            fn wake(self: Arc<Self>) {
+                self.0.send(()).expect("the test listens");
+            }
+        }
+        let (pool, (alarm, woken)) = (Pool::new(10), std::sync::mpsc::channel());
+        let (all, waker) = (pool.force_reserve(10), Waker::from(Arc::new(Alarm(alarm))));
+        let mut waiter = pin!(pool.reserve(1));
+        assert!(waiter.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+        std::thread::spawn(|| drop(all)).join().expect("a release does not panic");
+        assert!(woken.try_recv().is_ok() && granted(waiter).is_some());
+    }
+
+    #[test]
     fn more_than_the_bound_is_granted_alone_and_a_waiter_that_leaves_holds_up_nobody() {
         let pool = Pool::new(10);
         let huge = granted(pin!(pool.reserve(99))).expect("the pool is empty");

@@ -28,8 +28,13 @@ pub fn spawn(address: &str, mut config: Config) -> Result<GatewayHandle, Failure
     config.host_names.extend([address.to_owned(), machine]);
     config.descriptors_max = descriptors::reserve_for_listener(config.descriptors_max);
     if config.edges() < config.threads {
-        tracing::info!(target: "node::http", "serving HTTP on {} threads instead of {}: it has 64 at most, and needs 378 open files for each", config.edges(), config.threads);
+        tracing::info!(target: "node::http", "serving HTTP on {} threads instead of {}: it uses 64 at most, and needs about 380 file descriptors for each", config.edges(), config.threads);
     }
+    spawn_edges(config, ports, accepting)
+}
+
+/// Starts a thread for each edge. The listener in `ports` belongs to the runtime `accepting`.
+fn spawn_edges(config: Config, ports: Ports, accepting: Runtime) -> Result<GatewayHandle, Failure> {
     let (service, attachment) = prepare(config);
     let (first, others) = service.into_edges(ports);
     let thread = |number| std::thread::Builder::new().name(format!("http-{number}"));
@@ -73,3 +78,6 @@ fn bind(runtime: &Runtime, address: &str) -> io::Result<TcpListener> {
     let _context = runtime.enter();
     TcpListener::from_std(listener)
 }
+
+#[cfg(test)]
+mod tests;

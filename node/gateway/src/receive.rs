@@ -1,25 +1,24 @@
 //! One receive, and the return of messages that never reached their receiver.
 //!
-//! A receive runs in a task that outlives its request: a command that was sent may be applied at any later time. The
-//! task returns the messages to their queue unless it is notified that the HTTP response was written. Next: `poll`,
-//! which waits for messages.
+//! A receive outlives its request, as a chore: a command that was sent may be applied at any later time. Its messages
+//! return to their queue unless the HTTP response was written. Next: `poll`, which waits for messages.
 
 use crate::account::CALL_TIMEOUT;
-use crate::caller::Caller;
+use crate::caller::{Caller, SharedResources};
+use crate::chores::Chores;
 use crate::exchange::Response;
 use client::{
-    CallError, CallId, Precondition, Queue, QueueError, ReceiveMode, Received, Settled, Settlement,
-    Unknown,
+    CallError, CallId, Handle, Precondition, Queue, QueueError, ReceiveMode, Received, Settled,
+    Settlement, Unknown,
 };
 use engine::queue::Message;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-/// The background task's timeout for the receive, and again for returning undelivered messages. After that the leases
-/// simply expire.
-const TASK_TIMEOUT: Duration = Duration::from_secs(300);
+/// The timeout for the receive, and again for returning undelivered messages. After that the leases simply expire.
+const CHORE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The parameters of one receive.
 #[derive(Clone, Copy)]
@@ -36,7 +35,46 @@ pub(crate) struct Receive<'a> {
 /// Leases on messages that have not reached the HTTP client yet. Dropping this returns the messages to their queue.
 #[derive(Default)]
 #[must_use]
-pub(crate) struct Leases(Option<oneshot::Sender<()>>);
+pub(crate) struct Leases(Option<Box<Undelivered>>);
+
+struct Undelivered {
+    queue: Queue,
+    returns: Vec<(Handle, Settlement)>,
+    resources: Arc<SharedResources>,
+}
+
+impl Drop for Leases {
+    fn drop(&mut self) {
+        let Some(undelivered) = self.0.take() else { return };
+        let Undelivered { queue, returns, resources } = *undelivered;
+        // If this fails, the leases simply expire.
+        resources.chores.add(async move { drop(queue.settle(&returns).await) });
+    }
+}
+
+type Leased = Result<(Vec<Received>, Leases), QueueError>;
+
+/// A receive that has no answer yet. If this is dropped, the receive goes on as a chore, which drops its leases.
+struct Unanswered<'a> {
+    receive: Option<Pin<Box<dyn Future<Output = Leased> + Send>>>,
+    chores: &'a Chores,
+}
+
+impl Unanswered<'_> {
+    async fn answer(&mut self) -> Leased {
+        let leased = self.receive.as_mut().expect("it is answered once").await;
+        self.receive = None;
+        leased
+    }
+}
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        if let Some(receive) = self.receive.take() {
+            self.chores.add(async { drop(receive.await) });
+        }
+    }
+}
 
 impl Leases {
     /// Attaches the leases to a response: they are kept if the response is written; otherwise the messages return to
@@ -51,9 +89,8 @@ impl Leases {
         response.extensions_mut().remove::<Arc<Self>>().and_then(Arc::into_inner)
     }
 
-    pub(crate) fn cancel_release_on_drop(self) {
-        // Sending fails only if the gateway has stopped, and the background task with it.
-        let _ = self.0.map(|task| task.send(()));
+    pub(crate) fn cancel_release_on_drop(mut self) {
+        self.0 = None;
     }
 }
 
@@ -67,10 +104,7 @@ pub(crate) async fn settle(
 }
 
 /// Leases the messages that are available now, without long polling.
-pub(crate) async fn receive_immediately(
-    caller: &Caller,
-    receive: Receive<'_>,
-) -> Result<(Vec<Received>, Leases), QueueError> {
+pub(crate) async fn receive_immediately(caller: &Caller, receive: Receive<'_>) -> Leased {
     fn messages((all, _): &(Vec<Received>, Leases)) -> Vec<&Message> {
         all.iter().map(|it| &it.delivery.message).collect()
     }
@@ -86,58 +120,68 @@ pub(crate) async fn receive_immediately(
     if caller.supports_call_ids()
         && receive.id.is_none()
         && let Some(guess) = traffic.small_receive_bytes(described)
-        && let Some(leased) = caller
-            .fetch_small_receive(
-                &traffic,
-                guess,
-                receive_in_spawned_task(caller, receive),
-                messages,
-            )
-            .await?
+        && let Some(leased) =
+            caller.fetch_small_receive(&traffic, guess, lease(caller, receive), messages).await?
     {
         return Ok(leased);
     }
-    caller
-        .fetch_within_budget(receive.queue, receive_in_spawned_task(caller, receive), messages)
-        .await
+    caller.fetch_within_budget(receive.queue, lease(caller, receive), messages).await
 }
 
-async fn receive_in_spawned_task(
+async fn lease(
     caller: &Caller,
     Receive { queue, precondition, max, mode, id }: Receive<'_>,
-) -> Result<(Vec<Received>, Leases), QueueError> {
+) -> Leased {
     let (client, lane) = caller.account.receive_client(caller.edge).await;
-    let client = client.with_timeout(TASK_TIMEOUT);
+    let client = client.with_timeout(CHORE_TIMEOUT);
     let source = client.with_cancellation(&caller.withdrawal).queue(queue).provided(precondition);
     let source = id.into_iter().fold(source, Queue::with_idempotency_key);
     let give_back = match caller.supports_call_ids() {
         true => Settlement::Return,
         false => Settlement::Release { delay_millis: 0 },
     };
-    let (queue, busy) = (client.queue(queue), caller.resources.background.subscribe());
-    let (answer, answered) = oneshot::channel();
-    tokio::task::spawn_local(async move {
-        let received = source.receive(max, mode).await;
+    let (queue, resources) = (client.queue(queue), caller.resources.clone());
+    let receive = Box::pin(async move {
+        let received = source.receive(max, mode).await?;
         drop(lane);
-        let unseen = received.iter().flatten().filter(|it| !it.is_repeated);
+        let unseen = received.iter().filter(|it| !it.is_repeated);
         let returns = Vec::from_iter(unseen.map(|it| (it.delivery.handle, give_back)));
-        let (keep, kept) = oneshot::channel();
-        let leases = Leases((!returns.is_empty()).then_some(keep));
-        drop(answer.send(received.map(|messages| (messages, leases))));
-        if !returns.is_empty() && kept.await.is_err() {
-            // If this fails, the leases simply expire.
-            let _ = queue.settle(&returns).await;
-        }
-        drop(busy);
+        let is_held = !returns.is_empty();
+        let leases = Leases(is_held.then(|| Box::new(Undelivered { queue, returns, resources })));
+        Ok((received, leases))
     });
+    let mut unanswered = Unanswered { receive: Some(receive), chores: &caller.resources.chores };
     let began = Instant::now();
-    let answered = timeout(CALL_TIMEOUT, answered);
-    if let Some(Ok(Ok(received))) =
-        caller.resources.lifecycle.unless_leader_unreachable(answered).await
-    {
-        return received;
+    let answered = pin!(timeout(CALL_TIMEOUT, unanswered.answer()));
+    if let Some(Ok(leased)) = caller.resources.lifecycle.unless_leader_unreachable(answered).await {
+        return leased;
     }
     caller.withdrawal.withdraw();
     let trouble = "no leader answers this node; what the receive gets is given back".to_owned();
     Err(CallError::from(Unknown::Deadline { timeout: began.elapsed(), trouble }).into())
+}
+
+#[cfg(all(test, not(feature = "sim")))]
+#[allow(clippy::unwrap_used, reason = "a test may fail")]
+mod tests {
+    use super::*;
+    use std::task::{Context, Waker};
+    use tokio::sync::oneshot;
+    use tokio::task::LocalSet;
+
+    #[tokio::test]
+    async fn a_receive_outlives_its_request_and_a_stop_waits_for_it() {
+        let ((chores, runner), (answer, answered)) = (Chores::new(), oneshot::channel::<()>());
+        let receive = Box::pin(async {
+            answered.await.unwrap();
+            Ok(Default::default())
+        });
+        drop(Unanswered { receive: Some(receive), chores: &chores });
+        let mut done = pin!(chores.wait_until_done());
+        assert!(done.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        answer.send(()).unwrap();
+        let tasks = LocalSet::new();
+        tasks.spawn_local(runner.run());
+        tasks.run_until(done).await;
+    }
 }

@@ -1,6 +1,6 @@
 //! Request routing: probes are answered at once; other requests are checked by their headers, then read and dispatched.
 
-use crate::budget::{BODY_BYTES_MAX, CAPACITY_WAIT_TIMEOUT, SMALL_BODY_BYTES};
+use crate::budget::{BODY_BYTES_MAX, SMALL_BODY_BYTES, wait_for_capacity};
 use crate::config::Config;
 use crate::console::{self, Console};
 use crate::exchange::{ConnectionInfo, Rejection, Request, Response};
@@ -20,7 +20,6 @@ use std::cell::RefCell;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
-use tokio::time::timeout;
 
 /// The last second that a `Date` header can express.
 const DATE_SECONDS_MAX: u64 = 253_402_300_799;
@@ -37,11 +36,11 @@ pub(crate) struct Routes {
 }
 
 /// Cancels a request's calls if its future is dropped before it has an answer.
-struct CancelCallsOnDrop(Option<Withdrawal>);
+struct CancelCallsOnDrop<'a>(Option<&'a Withdrawal>);
 
-impl Drop for CancelCallsOnDrop {
+impl Drop for CancelCallsOnDrop<'_> {
     fn drop(&mut self) {
-        self.0.iter().for_each(Withdrawal::withdraw);
+        self.0.into_iter().for_each(Withdrawal::withdraw);
     }
 }
 
@@ -61,21 +60,20 @@ impl Routes {
     /// The answer to a request, and whether its body was read.
     pub(crate) async fn handle_request(
         &self,
-        mut head: Parts,
+        head: Parts,
         body: &mut Incoming,
         arrival: ConnectionInfo,
         place: &ConnectionSlot,
     ) -> (Response, bool) {
-        self.ingress.resolve(&mut head, arrival);
-        let mut request = Request::from_parts(head, Bytes::new());
+        let mut request = self.ingress.resolve(head, arrival);
         let (mut response, is_read) = match self.answer_health_probe(&request).await {
             Some(response) => (response, false),
             None => match self.read(&request, body, place).await {
                 Ok((bytes, _charge)) => {
-                    *request.body_mut() = bytes;
-                    (self.serve(&mut request).await, true)
+                    *request.http.body_mut() = bytes;
+                    (self.serve(&request).await, true)
                 }
-                Err(rejection) => (self.route(&request, Err(rejection)).await, false),
+                Err(rejection) => (Box::pin(self.route(&request, Err(rejection))).await, false),
             },
         };
         if response.status() == StatusCode::SERVICE_UNAVAILABLE {
@@ -104,7 +102,7 @@ impl Routes {
         body: &mut Incoming,
         place: &ConnectionSlot,
     ) -> Result<(Bytes, Option<MemoryReservation>), Rejection> {
-        if timeout(CAPACITY_WAIT_TIMEOUT, place.wait_for_regular_slot()).await.is_err() {
+        if wait_for_capacity(place.wait_for_regular_slot()).await.is_none() {
             let reason = format!(
                 "all {} connections of this node are busy; try again, or try another node",
                 place.max()
@@ -129,16 +127,14 @@ impl Routes {
 
     /// Answers a request whose body is read. Its calls are cancelled if it is dropped, or if the gateway is cut off
     /// from the leader; in that case the response reports their outcome.
-    async fn serve(&self, request: &mut Request) -> Response {
-        let withdrawal = Withdrawal::default();
-        request.extensions_mut().insert(withdrawal.clone());
-        let mut unanswered = CancelCallsOnDrop(Some(withdrawal.clone()));
+    async fn serve(&self, request: &Request) -> Response {
+        let mut unanswered = CancelCallsOnDrop(Some(&request.withdrawal));
         let lifecycle = &self.gateway.resources.lifecycle;
         let mut routed = pin!(self.route(request, Ok(())));
         let response = match lifecycle.unless_leader_unreachable(&mut routed).await {
             Some(response) => response,
             None => {
-                withdrawal.withdraw();
+                request.withdrawal.withdraw();
                 routed.await
             }
         };
@@ -162,7 +158,8 @@ impl Routes {
             self.gateway.check_not_removed()?;
             rest::answer(&self.gateway, request, console::serves(request.uri().path())).await
         };
-        answer.await.unwrap_or_else(Rejection::into_response)
+        // Boxed, as the future of every request is as large as that of the largest route, and is copied twice.
+        Box::pin(answer).await.unwrap_or_else(Rejection::into_response)
     }
 
     /// The `Date` header. SDKs correct their clocks by it, so it shows the clock against which signatures are checked.

@@ -5,6 +5,7 @@
 //! accepting connections until load balancers have noticed. Then it closes the listening socket, finishes running
 //! requests, returns undelivered messages to their queues, and lets the node stop.
 
+use crate::chores::{ChoreRunner, Chores};
 use crate::config::Config;
 use crate::console::{self, Console};
 use crate::edge::{self, Edge, Spreader};
@@ -43,6 +44,7 @@ pub(crate) struct FirstEdge {
     listener: TcpListener,
     gateway: Arc<Gateway>,
     console: Arc<Console>,
+    chore_runner: ChoreRunner,
     make_spreader: Box<dyn FnOnce() -> Spreader + Send>,
     running: oneshot::Sender<()>,
 }
@@ -79,19 +81,25 @@ impl Service {
     pub(crate) fn into_edges(self, ports: Ports) -> (FirstEdge, Vec<Edge>) {
         let Self { config, node, make_console, running } = self;
         let Ports { listener, seed, wall_millis } = ports;
-        let gateway = Gateway::new(&config, node, Environment::new(seed, wall_millis));
+        let (chores, chore_runner) = Chores::new();
+        let gateway = Gateway::new(&config, node, Environment::new(seed, wall_millis), chores);
         let console = make_console(gateway.clone());
         let (make_spreader, others) = edge::create(&config, &gateway, &console);
         let make_spreader = Box::new(make_spreader);
-        (FirstEdge { config, listener, gateway, console, make_spreader, running }, others)
+        (
+            FirstEdge { config, listener, gateway, console, chore_runner, make_spreader, running },
+            others,
+        )
     }
 }
 
 impl FirstEdge {
     pub(crate) async fn run(self) {
-        let Self { config, listener, gateway, console, make_spreader, running } = self;
+        let Self { config, listener, gateway, console, chore_runner, make_spreader, running } =
+            self;
         spawn_local(gateway.clone().evict_accounts_of_changed_users());
         spawn_local(reach::probe(gateway.clone(), config.failover_hold));
+        spawn_local(chore_runner.run());
         console.start();
         let (resources, mut spreader) = (&gateway.resources, make_spreader());
         let (places, lifecycle) =
@@ -110,7 +118,7 @@ impl FirstEdge {
             places.wait_until_empty().await;
             // Without a leader, undelivered messages cannot be returned to their queues, so there is nothing to wait
             // for.
-            lifecycle.unless_leader_unreachable(resources.background.closed()).await;
+            lifecycle.unless_leader_unreachable(resources.chores.wait_until_done()).await;
         };
         if timeout(DRAIN_TIMEOUT, drained).await.is_err() {
             tracing::warn!(target: "node::http", "HTTP requests still run after {DRAIN_TIMEOUT:?}; stopping without their answers");

@@ -110,10 +110,21 @@ impl Outcome {
             let delivered = handouts.iter().map(|handout| handout.delivered);
             bodies.extend(delivered.map(|it| BodyRef { position: it.position, len: it.len }));
         }
-        let mut reply = vec![OUTCOME_TAG];
+        let mut reply = Vec::with_capacity(self.usual_encoded_bytes());
+        reply.push(OUTCOME_TAG);
         encoding::encode_into(self, &mut reply);
         details.iter().for_each(|detail| encoding::encode_into(detail, &mut reply));
         Reply::Moved { bodies, reply }
+    }
+
+    /// Enough for most replies to sends, receives and settlements. Growing the buffer costs more than filling it.
+    fn usual_encoded_bytes(&self) -> usize {
+        match self {
+            Self::Sent(all) => 8 + 40 * all.len(),
+            Self::Received { handouts, .. } => 24 + 36 * handouts.len(),
+            Self::Settled(all) => 8 + all.len(),
+            _ => 8,
+        }
     }
 }
 

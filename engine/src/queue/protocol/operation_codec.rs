@@ -71,25 +71,18 @@ impl TaggedOption {
 impl CallOptions {
     fn to_tagged_options(self, action: &Action) -> Vec<TaggedOption> {
         let Self { once, as_of, is_detailed, resets } = self;
-        let settings = match action {
-            Action::Create(settings) | Action::Update(settings) => {
-                settings.non_default_tagged_settings()
-            }
-            _ => Vec::new(),
-        };
-        let messages = if let Action::Send(all) = action { &all[..] } else { &[] };
-        let (detailed, resets) = (
-            is_detailed.then_some(TaggedOption::Detailed),
-            (resets != 0).then_some(TaggedOption::Resets(resets)),
-        );
-        let options =
-            [once.map(TaggedOption::Once), as_of.map(TaggedOption::AsOf), detailed, resets];
-        options
-            .into_iter()
-            .flatten()
-            .chain(settings.into_iter().map(TaggedOption::Setting))
-            .chain(TaggedOption::of_messages(messages.iter().map(|(_, options)| options)))
-            .collect()
+        let mut all = Vec::new();
+        all.extend(once.map(TaggedOption::Once));
+        all.extend(as_of.map(TaggedOption::AsOf));
+        all.extend(is_detailed.then_some(TaggedOption::Detailed));
+        all.extend((resets != 0).then_some(TaggedOption::Resets(resets)));
+        if let Action::Create(settings) | Action::Update(settings) = action {
+            let tagged = settings.non_default_tagged_settings();
+            all.extend(tagged.into_iter().map(TaggedOption::Setting));
+        } else if let Action::Send(messages) = action {
+            all.extend(TaggedOption::of_messages(messages.iter().map(|(_, options)| options)));
+        }
+        all
     }
 }
 

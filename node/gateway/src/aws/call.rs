@@ -19,6 +19,8 @@ use hyper::StatusCode;
 use tokio::time::Instant;
 
 const ENTRIES_MAX: usize = 10;
+/// Enough for the result of one send in JSON.
+const RESULT_USUAL_BYTES: usize = 128;
 
 pub(crate) struct Call<'a> {
     pub(crate) gateway: &'a Gateway,
@@ -146,6 +148,7 @@ impl<'a> Call<'a> {
         write: impl Fn(&mut Output<'a>, &T),
     ) -> Output<'a> {
         let (mut output, element) = (self.output(), [self.action, "ResultEntry"].concat());
+        output.reserve(RESULT_USUAL_BYTES * entries.len());
         let all = || entries.iter().map(|entry| entry.id).zip(results);
         let successful = all().filter_map(|(id, result)| Some((id, result.as_ref().ok()?)));
         output.list(["Successful", &element], successful, |output, (id, result)| {

@@ -11,6 +11,7 @@ use base64::prelude::BASE64_STANDARD;
 use client::filter::ATTRIBUTE_TYPE_PREFIX;
 use client::{Message, NewMessage, SendOptions};
 use engine::limits::OPERATION_HEADERS_MAX;
+use hyper::header::HeaderName;
 use ring::digest::{SHA256, digest};
 use std::borrow::Cow;
 
@@ -23,6 +24,7 @@ const DEDUPLICATION_WINDOW_MILLIS: u64 = 5 * 60 * 1_000;
 const TRACE_BYTES_MAX: usize = 1_024;
 /// The maximum length of a message attribute's name or type.
 const NAME_CHARACTERS_MAX: usize = 256;
+static TRACE_ID: HeaderName = HeaderName::from_static("x-amzn-trace-id");
 
 /// Whether XML 1.0 allows this character.
 pub(crate) fn is_xml_character(character: char) -> bool {
@@ -45,8 +47,7 @@ pub(crate) fn check_characters(text: &str) -> Result<()> {
 
 /// `X-Amzn-Trace-Id` becomes the `AWSTraceHeader` of a message that has none, and has room for it beside a group.
 pub(crate) fn add_trace_header(request: &Request, message: &mut NewMessage) {
-    let trace =
-        header(request, "x-amzn-trace-id").filter(|it| (1..=TRACE_BYTES_MAX).contains(&it.len()));
+    let trace = header(request, &TRACE_ID).filter(|it| (1..=TRACE_BYTES_MAX).contains(&it.len()));
     if let Some(trace) = trace
         && message.headers.len() + 2 <= OPERATION_HEADERS_MAX
         && message.headers.iter().all(|(name, _)| name != TRACE_HEADER)
@@ -158,6 +159,9 @@ impl<'a> Attribute<'a> {
 
     /// The attributes of a request, sorted by name.
     pub(crate) fn from_input(members: &'a [Member<'_>], count_max: usize) -> Result<Vec<Self>> {
+        if members.is_empty() {
+            return Ok(Vec::new());
+        }
         if members.len() > count_max {
             return Err(Error::invalid(format!(
                 "Number of message attributes [{}] exceeds the allowed maximum [{count_max}].",

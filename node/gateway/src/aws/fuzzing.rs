@@ -5,6 +5,7 @@ use super::input::Value;
 use super::names::{Receipt, TokenCodec};
 use super::signature::Signature;
 use crate::exchange::Request;
+use bytes::Bytes;
 use client::Handle;
 use engine::ids::ClusterId;
 
@@ -37,7 +38,8 @@ fn to_json_value(value: Value<'_>) -> serde_json::Value {
 
 /// Whether a request has a valid signature of this secret key, at a time in seconds since 1970.
 #[must_use]
-pub fn is_signed_by(request: &Request, secret: [u8; 32], now_seconds: u64) -> bool {
+pub fn is_signed_by(request: &hyper::Request<Bytes>, secret: [u8; 32], now_seconds: u64) -> bool {
+    let request = &Request::unconnected(request);
     let signature = Signature::from_request(request);
     signature.signer(request, [secret.into()]).is_some()
         && signature.check_time(now_seconds).is_ok()

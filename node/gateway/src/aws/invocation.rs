@@ -14,7 +14,15 @@ use client::{
     Accepted, CallId, NewMessage, Precondition, Queue, QueueError, Refusal, SendOptions, Topic,
 };
 use engine::ids::MessageId;
+use hyper::header::HeaderName;
 use xxhash_rust::xxh3::Xxh3Default;
+
+/// PHP's SDK spells the header differently.
+static ID_HEADERS: [HeaderName; 2] = [
+    HeaderName::from_static("amz-sdk-invocation-id"),
+    HeaderName::from_static("aws-sdk-invocation-id"),
+];
+static COUNTERS_HEADER: HeaderName = HeaderName::from_static("amz-sdk-request");
 
 /// Identifies the SDK call that a request is an attempt of, from the SDK's retry headers.
 #[derive(Clone, Copy)]
@@ -33,10 +41,8 @@ pub(crate) enum ChangeOutcome<T> {
 
 impl Invocation {
     pub(crate) fn from_call(call: &Call<'_>) -> Option<Self> {
-        // PHP's SDK spells the header differently.
-        let spellings = ["amz-sdk-invocation-id", "aws-sdk-invocation-id"];
-        let id = spellings.into_iter().find_map(|name| header(call.request, name))?;
-        let counters = header(call.request, "amz-sdk-request").unwrap_or_default();
+        let id = ID_HEADERS.iter().find_map(|name| header(call.request, name))?;
+        let counters = header(call.request, &COUNTERS_HEADER).unwrap_or_default();
         let is_first = counters.split(';').any(|counter| counter.trim() == "attempt=1");
         let parts = [id, call.signature.access_key(), call.action];
         (!id.is_empty()).then(|| Self { id: hash_to_call_id(parts.map(str::as_bytes)), is_first })

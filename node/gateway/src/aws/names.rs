@@ -9,6 +9,7 @@ use engine::limits;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use std::borrow::Cow;
 use std::fmt::Display;
+use uuid::fmt::Hyphenated;
 use uuid::{Builder, Uuid};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -18,6 +19,8 @@ pub(crate) const PERCENT_ENCODED_CHARACTERS: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 /// The longest name of a queue, a batch entry or a permission.
 pub(crate) const SQS_NAME_BYTES_MAX: usize = 80;
+/// Four numbers, their separators and a checksum.
+const RECEIPT_BYTES_MAX: usize = 4 * 21 + 8;
 
 pub(crate) fn is_valid_sqs_name(text: &str) -> bool {
     text.len() <= SQS_NAME_BYTES_MAX && is_valid_name(text)
@@ -37,11 +40,26 @@ pub(crate) fn escaped(text: &str) -> impl Display {
 /// The queue that the last part of a URL or an ARN names.
 pub(crate) fn queue_name_from_url_or_arn(text: &str, separator: char) -> Cow<'_, str> {
     let last = text.trim_end_matches('/').rsplit(separator).next().unwrap_or_default();
-    percent_decode_str(last).decode_utf8_lossy()
+    if last.contains('%') { percent_decode_str(last).decode_utf8_lossy() } else { last.into() }
 }
 
 pub(crate) fn uuid_of(random: [u8; 16]) -> Uuid {
     Builder::from_random_bytes(random).into_uuid()
+}
+
+/// The text of a UUID, which needs no allocation.
+pub(crate) struct UuidText([u8; Hyphenated::LENGTH]);
+
+impl UuidText {
+    pub(crate) fn of(uuid: Uuid) -> Self {
+        let mut text = [0; Hyphenated::LENGTH];
+        uuid.hyphenated().encode_lower(&mut text);
+        Self(text)
+    }
+
+    pub(crate) fn as_str(&self) -> &str {
+        str::from_utf8(&self.0).expect("a UUID is ASCII")
+    }
 }
 
 /// The last element of a subscription's ARN. It holds the id, so no table is needed to find the subscription.
@@ -74,7 +92,10 @@ impl TokenCodec {
     }
 
     pub(crate) fn encode_token(&self, content: String) -> String {
-        let mut bytes = content.into_bytes();
+        self.seal(content.into_bytes())
+    }
+
+    fn seal(&self, mut bytes: Vec<u8>) -> String {
         bytes.extend(xxh3_64_with_seed(&bytes, self.0).to_le_bytes());
         BASE64_URL_SAFE_NO_PAD.encode(bytes)
     }
@@ -89,10 +110,13 @@ impl TokenCodec {
 
     /// Encodes a receipt handle. The codec's scope must be the message's queue.
     pub(crate) fn encode_receipt(&self, Receipt { handle, received_millis }: Receipt) -> String {
-        self.encode_token(
-            received_millis
-                .map_or_else(|| handle.to_string(), |millis| format!("{handle} {millis}")),
-        )
+        let mut text = Vec::with_capacity(RECEIPT_BYTES_MAX);
+        let Position { index, offset } = handle.0.position;
+        push_decimal(&mut text, b"", index.0);
+        push_decimal(&mut text, b".", offset.into());
+        push_decimal(&mut text, b".", handle.0.token.0);
+        received_millis.into_iter().for_each(|millis| push_decimal(&mut text, b" ", millis));
+        self.seal(text)
     }
 
     pub(crate) fn decode_receipt(&self, sealed: &str) -> Result<Receipt> {
@@ -110,6 +134,17 @@ impl TokenCodec {
             ))
         })
     }
+}
+
+/// Appends `prefix` and the digits of `number`, without the cost of `write!`.
+fn push_decimal(text: &mut Vec<u8>, prefix: &[u8], mut number: u64) {
+    text.extend_from_slice(prefix);
+    let start = text.len();
+    while number > 0 || text.len() == start {
+        text.push(b'0' + (number % 10) as u8);
+        number /= 10;
+    }
+    text[start..].reverse();
 }
 
 /// Validates a message group id, deduplication id or receive attempt id.
@@ -133,5 +168,14 @@ mod tests {
         let receipt = seal.decode_receipt(&old).unwrap();
         assert_eq!((&*receipt.handle.to_string(), receipt.received_millis), ("42.0.7", None));
         assert_eq!(seal.encode_receipt(receipt), old);
+    }
+
+    #[test]
+    fn a_receipt_handle_holds_the_handle_as_it_is_printed() {
+        let seal = TokenCodec::new(ClusterId::default(), "orders");
+        for (text, millis) in [("0.0.0", 0), ("10.4294967295.18446744073709551615", u64::MAX)] {
+            let receipt = Receipt { handle: text.parse().unwrap(), received_millis: Some(millis) };
+            assert_eq!(seal.encode_receipt(receipt), seal.encode_token(format!("{text} {millis}")));
+        }
     }
 }

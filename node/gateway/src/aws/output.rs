@@ -10,6 +10,8 @@ use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use std::fmt::Display;
 
+/// Enough for the answer to a send or a delete.
+const USUAL_BYTES: usize = 512;
 const XML_DECLARATION: &str = r#"<?xml version="1.0"?>"#;
 const SQS_NAMESPACE: &str = r#" xmlns="http://queue.amazonaws.com/doc/2012-11-05/">"#;
 const SNS_NAMESPACE: &str = r#" xmlns="http://sns.amazonaws.com/doc/2010-03-31/">"#;
@@ -43,7 +45,7 @@ impl<'a> Output<'a> {
         action: &'a str,
         has_result: bool,
     ) -> Self {
-        let (bytes, leases) = (Vec::with_capacity(2_048), Leases::default());
+        let (bytes, leases) = (Vec::with_capacity(USUAL_BYTES), Leases::default());
         let mut output = Self { service, protocol, action, has_result, bytes, leases };
         let namespace = match service {
             _ if action == identity::ACTION => STS_NAMESPACE,
@@ -60,6 +62,11 @@ impl<'a> Output<'a> {
 
     pub(crate) fn text(&mut self, name: &str, value: &str) {
         self.member(name, |output| output.string(value));
+    }
+
+    /// Makes room for so many more bytes at once.
+    pub(crate) fn reserve(&mut self, bytes: usize) {
+        self.bytes.reserve(bytes);
     }
 
     pub(crate) fn write_optional_text(&mut self, name: &str, value: Option<&str>) {
@@ -156,9 +163,13 @@ impl<'a> Output<'a> {
     }
 
     pub(crate) fn string(&mut self, text: &str) {
-        if self.protocol != Protocol::Query {
-            return serde_json::to_writer(&mut self.bytes, text).expect("a vector takes any text");
+        match self.protocol {
+            Protocol::Json | Protocol::QueryWithJson => write_json_string(&mut self.bytes, text),
+            Protocol::Query => self.write_xml_text(text),
         }
+    }
+
+    fn write_xml_text(&mut self, text: &str) {
         let mut written = 0;
         for (at, character) in text.char_indices() {
             let escaped = match character {
@@ -243,9 +254,25 @@ impl<'a> Output<'a> {
 
     fn write_json_or_xml(&mut self, json: &[&str], xml: &[&str]) {
         for part in if self.protocol == Protocol::Query { xml } else { json } {
-            self.bytes.extend_from_slice(part.as_bytes());
+            match part.as_bytes() {
+                [] => {}
+                [byte] => self.bytes.push(*byte),
+                bytes => self.bytes.extend_from_slice(bytes),
+            }
         }
     }
+}
+
+fn write_json_string(bytes: &mut Vec<u8>, text: &str) {
+    // Without an early exit the loop is vectorised.
+    let is_escaped = |byte| (byte < b' ') | (byte == b'"') | (byte == b'\\');
+    if text.bytes().fold(false, |found, byte| found | is_escaped(byte)) {
+        return serde_json::to_writer(bytes, text).expect("a vector takes any text");
+    }
+    bytes.reserve(text.len() + 2);
+    bytes.push(b'"');
+    bytes.extend_from_slice(text.as_bytes());
+    bytes.push(b'"');
 }
 
 /// The answer to an action that failed.
@@ -284,4 +311,21 @@ pub(crate) fn failure(
     });
     output.text("RequestId", request_id);
     output.into_response(status)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_string_is_written_as_the_json_library_would_write_it() {
+        for character in ('\0'..='\u{100}').chain(['\u{2028}', '\u{1f980}']) {
+            for place in [0, 40, 70] {
+                let (mut text, mut bytes) = ("x".repeat(70), Vec::new());
+                text.insert(place, character);
+                write_json_string(&mut bytes, &text);
+                assert_eq!(bytes, serde_json::json!(text).to_string().as_bytes());
+            }
+        }
+    }
 }

@@ -14,7 +14,7 @@ use engine::access::{ADMINISTRATOR, Access};
 use engine::hlc::Hlc;
 use engine::wire::access::ACCESS_KEY_PREFIX;
 use hyper::StatusCode;
-use hyper::header::{AUTHORIZATION, DATE};
+use hyper::header::{AUTHORIZATION, DATE, HeaderName};
 use percent_encoding::utf8_percent_encode;
 use ring::digest::{SHA256, digest};
 use ring::hmac::{self, HMAC_SHA256, Key};
@@ -31,6 +31,9 @@ const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 const REGION_BYTES_MAX: usize = 64;
 const ACCESS_KEY_HINT: &str =
     "sign the request with the keys that `posthaste pass aws` prints for a current pass";
+
+static DATE_HEADER: HeaderName = HeaderName::from_static("x-amz-date");
+static PAYLOAD_HEADER: HeaderName = HeaderName::from_static("x-amz-content-sha256");
 
 /// The signature fields of a request. Missing parts are empty.
 #[derive(Default)]
@@ -50,13 +53,16 @@ impl<'a> Signature<'a> {
         let mut signature = Self::default();
         let authorization = header(request, AUTHORIZATION);
         if let Some(parts) = authorization.and_then(|value| value.strip_prefix(ALGORITHM)) {
-            for (name, value) in parts.split(',').filter_map(|part| part.trim().split_once('=')) {
-                signature.set(name, value.into());
+            for part in parts.split(',').map(str::trim_ascii) {
+                if let Some(at) = part.bytes().position(|byte| byte == b'=') {
+                    signature.set(&part[..at], part[at + 1..].into());
+                }
             }
-            let time = header(request, "x-amz-date").or(header(request, DATE)).unwrap_or_default();
+            let time = header(request, &DATE_HEADER).or_else(|| header(request, DATE));
+            let time = time.unwrap_or_default();
             signature.time = from_http_date(time).map_or(time.into(), Cow::Owned);
             signature.is_payload_unsigned =
-                header(request, "x-amz-content-sha256") == Some(UNSIGNED_PAYLOAD);
+                header(request, &PAYLOAD_HEADER) == Some(UNSIGNED_PAYLOAD);
             return signature;
         }
         for (name, value) in query_of(request) {
@@ -84,7 +90,8 @@ impl<'a> Signature<'a> {
     }
 
     pub(crate) fn access_key(&self) -> &str {
-        self.credential.split('/').next().unwrap_or_default()
+        let end = self.credential.bytes().position(|byte| byte == b'/');
+        &self.credential[..end.unwrap_or(self.credential.len())]
     }
 
     pub(crate) fn region(&self) -> &str {
@@ -94,9 +101,9 @@ impl<'a> Signature<'a> {
 
     /// The service in the signature's scope. One that names no other must be for SQS.
     pub(crate) fn service(&self) -> Service {
-        match self.credential.rsplit('/').nth(1) {
-            Some("sns") => Service::Sns,
-            Some("sts") => Service::Sts,
+        match self.credential.as_bytes().rsplit(|byte| *byte == b'/').nth(1) {
+            Some(b"sns") => Service::Sns,
+            Some(b"sts") => Service::Sts,
             _ => Service::Sqs,
         }
     }
@@ -271,7 +278,8 @@ fn canonical_header(request: &Request, name: &str) -> Vec<u8> {
 fn from_http_date(date: &str) -> Option<String> {
     const MONTHS: [&str; 12] =
         ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let mut words = date.split_once(", ")?.1.split(' ');
+    let comma = date.as_bytes().windows(2).position(|pair| pair == b", ")?;
+    let mut words = date[comma + 2..].split(' ');
     let [day, month, year, time, zone] = std::array::from_fn(|_| words.next().unwrap_or_default());
     let month = 1 + MONTHS.iter().position(|name| *name == month)?;
     // botocore writes the zone as a number.

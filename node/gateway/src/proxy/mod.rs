@@ -10,7 +10,8 @@ mod public_url;
 pub use network::Network;
 pub use public_url::PublicUrl;
 
-use crate::exchange::{ConnectionInfo, Request, connection_info, header};
+use crate::exchange::{ConnectionInfo, Request, header};
+use bytes::Bytes;
 use forwarded::Forwarded;
 use hyper::Uri;
 use hyper::header::{HOST, HeaderValue};
@@ -38,9 +39,8 @@ impl Ingress {
         Self { public_url: public_url.map(Arc::new), trusted_proxies }
     }
 
-    /// Records how a request arrived, and strips the public URL's path from its target. Must run before any other
-    /// handling.
-    pub(crate) fn resolve(&self, head: &mut Parts, mut arrival: ConnectionInfo) {
+    /// Makes a request, as yet without a body, of a head. Strips the public URL's path from its target.
+    pub(crate) fn resolve(&self, mut head: Parts, mut arrival: ConnectionInfo) -> Request {
         // RFC 9112 §3.2.2: the authority of an absolute target replaces `Host`.
         if let Some(Ok(host)) = head.uri.authority().map(|it| HeaderValue::try_from(it.as_str())) {
             head.headers.insert(HOST, host);
@@ -56,7 +56,7 @@ impl Ingress {
             let public_url = self.public_url.clone();
             head.extensions.insert(ProxyInfo { public_url, forwarded, target });
         }
-        head.extensions.insert(arrival);
+        Request::new(hyper::Request::from_parts(head, Bytes::new()), arrival)
     }
 }
 
@@ -87,10 +87,10 @@ pub(crate) fn base_url(request: &Request) -> String {
     }
     // `X-Forwarded-Proto` is trusted from any peer here, since it only affects URLs in that peer's own response.
     let is_claimed = header(request, "x-forwarded-proto") == Some("https");
-    let scheme = if is_claimed || connection_info(request).is_encrypted { "https" } else { "http" };
+    let scheme = if is_claimed || request.arrival.is_encrypted { "https" } else { "http" };
     match host(request) {
         Some(host) => format!("{scheme}://{host:.300}"),
-        None => format!("{scheme}://{}", connection_info(request).local),
+        None => format!("{scheme}://{}", request.arrival.local),
     }
 }
 
@@ -117,7 +117,7 @@ pub(crate) fn possible_paths(request: &Request) -> Vec<String> {
 
 /// Where a request came from, for the audit log.
 pub(crate) fn describe_request_source(request: &Request) -> String {
-    let peer = connection_info(request).remote;
+    let peer = request.arrival.remote;
     match proxy_info(request).and_then(|it| it.forwarded.client) {
         Some(client) => format!("{client} through {peer}"),
         None => peer.to_string(),

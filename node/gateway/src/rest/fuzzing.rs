@@ -2,20 +2,23 @@
 
 use super::Parameters;
 use crate::exchange::Request;
+use bytes::Bytes;
 use client::{Handle, NewMessage, QueueSettings};
 use serde_json::{Value, json};
 
 /// The values of each of the `known` parameters.
 pub fn parse_parameters(
-    request: &Request,
+    request: &hyper::Request<Bytes>,
     known: &[&'static str],
 ) -> Result<Vec<Vec<String>>, String> {
+    let request = &Request::unconnected(request);
     let parameters = Parameters::of(request, known).map_err(|it| it.reason)?;
     Ok(known.iter().map(|name| parameters.all(name).map(str::to_owned).collect()).collect())
 }
 
 /// Parses the handles of an ack, nack or extend request.
-pub fn parse_handles(request: &Request) -> Result<Vec<Handle>, String> {
+pub fn parse_handles(request: &hyper::Request<Bytes>) -> Result<Vec<Handle>, String> {
+    let request = &Request::unconnected(request);
     let parameters = Parameters::of(request, &["handle"]).map_err(|it| it.reason)?;
     super::deliveries::parse_delivery_handles(&parameters, request.body()).map_err(|it| it.reason)
 }

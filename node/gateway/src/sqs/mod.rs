@@ -27,6 +27,13 @@ pub(crate) async fn perform<'a>(call: &Call<'a>) -> Result<Output<'a>> {
         | "DeleteMessageBatch"
         | "ChangeMessageVisibility"
         | "ChangeMessageVisibilityBatch" => call.run_with_cached_settings(settle::settle).await,
+        // Boxed, so that the rare actions add nothing to the future of every request.
+        _ => Box::pin(manage(call)).await,
+    }
+}
+
+async fn manage<'a>(call: &Call<'a>) -> Result<Output<'a>> {
+    match call.action {
         "CreateQueue" => queues::create(call).await,
         "GetQueueUrl" => queues::url(call).await,
         "ListQueues" => queues::list(call).await,

@@ -6,13 +6,18 @@ use crate::aws::content::{self, DEDUPLICATION_HEADER, Digest, TRACE_HEADER};
 use crate::aws::envelope;
 use crate::aws::error::Result;
 use crate::aws::invocation::hash_to_call_id;
-use crate::aws::names::{AWS_ACCOUNT_ID, Receipt, TokenCodec, check_id, sequence_number, uuid_of};
+use crate::aws::names::{
+    AWS_ACCOUNT_ID, Receipt, TokenCodec, UuidText, check_id, sequence_number, uuid_of,
+};
 use crate::aws::output::Output;
 use crate::poll;
 use crate::receive::{Receive, settle};
 use client::{Delivery, Description, Precondition, ReceiveMode, Received, Settlement};
 use engine::ids::Position;
 use std::time::Duration;
+
+/// What a message without attributes has in an answer, beside its body.
+const MESSAGE_USUAL_OVERHEAD_BYTES: usize = 256;
 
 /// Writes received messages with the attributes that the request asked for.
 struct MessageFormatter<'a> {
@@ -59,6 +64,8 @@ pub(super) async fn receive<'a>(call: &Call<'a>, queue: &Description) -> Result<
     } else {
         output.leases = leases;
     }
+    let bodies = messages.iter().map(|it| it.delivery.message.body.len());
+    output.reserve(bodies.map(|bytes| bytes + MESSAGE_USUAL_OVERHEAD_BYTES).sum());
     output.list(["Messages", "Message"], &messages, |output, message| {
         output.object(|output| format.write(output, message));
     });
@@ -78,7 +85,7 @@ impl MessageFormatter<'_> {
                 })
             }
         };
-        output.text("MessageId", &message_id(received));
+        output.text("MessageId", message_id(received).as_str());
         output.text("ReceiptHandle", &self.receipt_handle(&received.delivery));
         output.text("MD5OfBody", Digest::of_body(&body).as_str());
         output.text("Body", &body);
@@ -115,6 +122,9 @@ impl MessageFormatter<'_> {
     }
 
     fn system_attributes(&self, received: &Received) -> Vec<(&'static str, String)> {
+        if self.system_names.is_empty() {
+            return Vec::new();
+        }
         let Received { delivery, stamp, first_delivered, origin, .. } = received;
         let Delivery { handle, message, attempt, .. } = delivery;
         let header = |name| message.headers.iter().find(|it| it.0 == name).map(|it| it.1.clone());
@@ -142,7 +152,7 @@ impl MessageFormatter<'_> {
         add("MessageDeduplicationId", &|| match source.is_some() && is_fifo {
             // For a FIFO dead letter, report the message id as its deduplication id: tools resend a dead letter under
             // this value, and its source queue might drop it as a duplicate under the original deduplication id.
-            true => Some(message_id(received)),
+            true => Some(message_id(received).as_str().to_owned()),
             false => header(DEDUPLICATION_HEADER).filter(|_| is_fifo || origin.is_none()),
         });
         let position = origin.map_or(handle.0.position, |origin| origin.position);
@@ -153,12 +163,12 @@ impl MessageFormatter<'_> {
 
 /// Each copy has an id of its own. Copies of one publish can meet in a dead-letter queue, and clients name the entries
 /// of a batch by these ids.
-fn message_id(received: &Received) -> String {
+fn message_id(received: &Received) -> UuidText {
     let Delivery { message, handle, .. } = &received.delivery;
     if received.origin.is_none() {
-        return uuid::Uuid::from_bytes(message.id.0).to_string();
+        return UuidText::of(uuid::Uuid::from_bytes(message.id.0));
     }
     let Position { index, offset } = handle.0.position;
     let parts = [&message.id.0[..], &index.0.to_le_bytes(), &offset.to_le_bytes()];
-    uuid_of(hash_to_call_id(parts).0).to_string()
+    UuidText::of(uuid_of(hash_to_call_id(parts).0))
 }

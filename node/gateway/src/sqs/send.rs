@@ -8,7 +8,7 @@ use crate::aws::content::{
 use crate::aws::error::{Error, Result};
 use crate::aws::input::Value;
 use crate::aws::invocation::{Invocation, store_under_fresh_ids};
-use crate::aws::names::{check_id, sequence_number};
+use crate::aws::names::{UuidText, check_id, sequence_number};
 use crate::aws::output::Output;
 use client::{
     Accepted, Description, Message, NewMessage, Precondition, QueueSettings, SendOptions,
@@ -37,7 +37,9 @@ struct Digests {
 pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Output<'a>> {
     let (rules, entries) = (SendRules::from_settings(&queue.settings), call.entries()?);
     let invocation = Invocation::from_call(call);
-    let (mut messages, mut valid, mut checked, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
+    let (count, mut bytes) = (entries.len(), 0);
+    let (mut messages, mut valid, mut checked) =
+        (Vec::with_capacity(count), Vec::with_capacity(count), Vec::with_capacity(count));
     for entry in &entries {
         rules.require_fifo_ids(call, entry.input)?;
         checked.push(rules.parse_content(entry.input, &mut bytes).and_then(
@@ -183,7 +185,7 @@ impl SendRules {
 
     fn write(&self, output: &mut Output<'_>, (digests, accepted): &(Digests, Accepted)) {
         let Digests { body, attributes, system_attributes: system } = digests;
-        output.text("MessageId", &uuid::Uuid::from_bytes(accepted.id.0).to_string());
+        output.text("MessageId", UuidText::of(uuid::Uuid::from_bytes(accepted.id.0)).as_str());
         output.text("MD5OfMessageBody", body.as_str());
         output
             .write_optional_text("MD5OfMessageAttributes", attributes.as_ref().map(Digest::as_str));
