@@ -7,9 +7,9 @@
 //! | for | read |
 //! |---|---|
 //! | start and stop; readiness | `service`, `lifecycle`; `reach`, `health` |
-//! | the path of a request | `listener`, `connection`, `routes`, then `aws_dispatch` with `sqs` and `sns`, `rest` or [`console`] |
-//! | authentication | `gateway`, `account`, `caller` |
-//! | calls whose caller may disconnect | `poll`, `receive`, `fence` |
+//! | the path of a request | `listener`, `edge`, `connection`, `routes`, then `aws_dispatch` with `sqs` and `sns`, `rest` or [`console`] |
+//! | authentication | `gateway`, `accounts`, `account`, `caller` |
+//! | calls whose caller may disconnect | `poll`, `receive`, `chores`, `fence` |
 //! | the file of queues, topics and users | `definitions` |
 //! | bounds on memory | `budget`, `pool`, `traffic` |
 
@@ -17,10 +17,12 @@
 extern crate madsim_tokio as tokio;
 
 mod account;
+mod accounts;
 mod aws;
 mod aws_dispatch;
 mod budget;
 mod caller;
+mod chores;
 mod config;
 mod connection;
 pub mod console;
@@ -28,6 +30,7 @@ pub mod console;
 pub mod definitions;
 #[doc(hidden)]
 pub mod doctor;
+mod edge;
 mod exchange;
 mod fence;
 #[doc(hidden)]
@@ -37,6 +40,7 @@ mod guard;
 mod health;
 mod lifecycle;
 mod listener;
+mod locked;
 pub mod metrics;
 mod observers;
 mod poll;
