@@ -37,7 +37,10 @@ const FIXED: &[(&str, &str)] = &[
         "it follows from the weights of the state; seeds lower the bound at which it applies",
         "REASON_BYTES_WHEN_FULL_MAX",
     ),
-    ("a factor of a bound that is lowered", "CREDIT_SLICES_MAX LAG_SNAPSHOT_INTERVALS_MAX UNPAGED_PAGES_MAX"),
+    (
+        "a factor of a bound that is lowered",
+        "CREDIT_SLICES_MAX LAG_SNAPSHOT_INTERVALS_MAX UNPAGED_PAGES_MAX",
+    ),
     (
         "a duration or tolerance of timekeeping and timeouts, which no amount of work or state runs into",
         "ANSWER_MAX ASK_AGAIN_MAX ERROR_PPB_MAX MEMBER_AGE_MAX PAUSE_MAX REFERENCE_AGE_MAX REFUSED_PAUSE_MAX \

@@ -395,6 +395,7 @@ impl ValidatedSettings {
             let mut http = gateway::Config::new(config.identity.clone(), security.clone());
             self.http.apply(&mut http);
             http.memory_bytes = memory_bytes;
+            http.threads = threads.max(1);
             http.lifecycle = self.lifecycle;
             // A fail-over may take two election rounds, each of up to twice the election timeout.
             http.failover_hold += 4 * Duration::from_micros(config.election_timeout.0);
