@@ -292,7 +292,7 @@ mod tests {
     #[test]
     fn a_stale_abort_does_not_end_the_next_connection() {
         let outbound = Outbound::closed(1_000);
-        let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
+        let mut cx = std::task::Context::from_waker(Waker::noop());
         outbound.abort();
         outbound.reopen();
         let mut wait_until_aborted = std::pin::pin!(outbound.wait_until_aborted());

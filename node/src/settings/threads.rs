@@ -56,7 +56,7 @@ mod tests {
         let default = ThreadSettings::default();
         assert_eq!([1, 3, 4, 8, 16, 128].map(|it| default.for_cores(it)), [0, 0, 1, 3, 7, 8]);
         assert_eq!(ThreadSettings { threads: Some(0) }.for_cores(16), 0);
-        assert_eq!(ThreadSettings { threads: Some(64) }.check(), None);
+        assert!(ThreadSettings { threads: Some(64) }.check().is_none());
         assert!(ThreadSettings { threads: Some(65) }.check().is_some());
     }
 }
