@@ -123,7 +123,8 @@ impl RebuiltLog {
         flush: &ScannedFlush,
     ) -> Result<(), StorageError> {
         let header = &flush.header;
-        let first = flush.records.iter().find(|record| !record.is_archived);
+        // A damaged flush may lack its first records, which are holes and no gap in the log.
+        let first = flush.records.iter().find(|it| !it.is_archived && flush.damage.is_none());
         let first = first.map_or(header.entries.first, |first| first.index);
         if first > self.entries.end() {
             // An earlier recovery found records missing up to here, and continued from a snapshot that covers them.
