@@ -28,11 +28,18 @@ def until(condition, seconds=60):
     return result
 
 
+# Below the ephemeral range and that of `posthasted cluster`, so that nothing takes a port while its node restarts. The two
+# protocols are tested at once, and have a half each.
+PORTS = range(10_000 + (os.environ.get("SQS_PROTOCOL") == "query"), 20_000, 2)
+UNUSED_PORTS = iter(random.sample(PORTS, len(PORTS)))
+
+
 def free_port():
-    """A port below the ephemeral range, so that no outgoing connection takes it while its node restarts."""
-    for port in random.sample(range(10_000, 32_000), 1_000):
+    """A port that is free, and has not been given out: its node may not have bound it yet."""
+    for port in UNUSED_PORTS:
         with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
             return port
+    raise AssertionError("all ports have been given out")
 
 
 def connect(url, keys=("any", "any"), attempts=1, region="us-east-1", verify=None, service="sqs"):
