@@ -106,6 +106,9 @@ const SLOW_SLEW_DIVISOR: u64 = 2_000;
 /// How long the clock keeps its `ReferencePoint` before renewing it. Renewing it for every timestamp would round the
 /// gradual correction to zero, as timestamps are often only microseconds apart.
 const REFERENCE_AGE_MAX: Micros = Micros::from_millis(10);
+/// A correction of this size renews the `ReferencePoint` early. Until then it is provisional: if the time source
+/// changes sides, twice the amount is taken back at once.
+const REFERENCE_RENEWAL_CORRECTION: Micros = Micros(250);
 
 /// The time source towards which log time is gradually corrected (slewed).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -220,7 +223,11 @@ impl Clock {
             (SlewTarget::Wall(_) | SlewTarget::Time(_), _) => false,
         };
         let is_due = self.reference.is_none_or(|reference| {
-            clock.since(reference.clock) >= REFERENCE_AGE_MAX || reference.is_guess != is_guess
+            let age = clock.since(reference.clock);
+            let correction = Micros(log.0.abs_diff((reference.log + age).0));
+            age >= REFERENCE_AGE_MAX
+                || correction >= REFERENCE_RENEWAL_CORRECTION
+                || reference.is_guess != is_guess
         });
         if is_due || carried > log {
             self.reference = Some(ReferencePoint { clock, log: log.max(carried), is_guess });

@@ -3,6 +3,7 @@
 
 use engine::hlc::{Clock, Hlc, SlewTarget};
 use engine::time::{Micros, Now};
+use engine::timekeeping::Claim;
 use proptest::prelude::*;
 
 /// One reading of the clock, some time after the previous one.
@@ -64,6 +65,27 @@ proptest! {
             let elapsed_millis = monotonic / 1_000;
             prop_assert!(passed >= elapsed_millis, "{passed} ms of {elapsed_millis}");
             prop_assert!(passed <= elapsed_millis * 9 / 8 + 1, "{passed} ms of {elapsed_millis}");
+        }
+    }
+
+    /// The same holds between any two timestamps when the correction changes its direction, as it does when the
+    /// cluster's time is revised.
+    #[test]
+    fn log_time_keeps_the_monotonic_pace_when_its_correction_is_reversed(
+        steps in prop::collection::vec((0..20_000_u64, any::<bool>()), 1..200),
+    ) {
+        let mut clock = Clock::default();
+        let _ = clock.stamp(now(0, 1_000_000));
+        let (mut monotonic, mut last) = (Micros::ZERO, Micros::from_millis(1_000_000));
+        for (elapsed, is_ahead) in steps {
+            monotonic = monotonic + Micros(elapsed);
+            let time = Micros::from_secs(if is_ahead { 500 } else { 2_000 });
+            let guide = SlewTarget::Time(Claim::around(time, Micros(1_000)));
+            let log = clock.log_time(monotonic, &guide);
+            let _ = clock.stamp_led(monotonic, &guide);
+            let error = log.0.abs_diff(last.0 + elapsed);
+            prop_assert!(error <= elapsed / 8 + 1_000, "{error} us in {elapsed} us");
+            last = log;
         }
     }
 
