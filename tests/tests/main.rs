@@ -38,6 +38,7 @@ mod scenarios;
 mod scripts;
 mod scrub;
 mod sessions;
+mod snapshot_pace;
 mod state_snapshots;
 mod test_your_app;
 mod tidy;
