@@ -75,6 +75,8 @@ pub struct TrueTime {
     appended: BTreeMap<NodeId, LeaderProgress>,
     /// How far the latest stamp of any leader was ahead of true time, microseconds.
     ahead_us: u64,
+    /// True time less simulated time at that stamp, microseconds. It falls when a leap second repeats a second.
+    epoch_us: u64,
     spans: EarlyExpiryOracle,
     /// Statistics on the clock error bounds that nodes report, and on the actual error of timestamps.
     pub clocks: Clocks,
@@ -175,11 +177,15 @@ impl TrueTime {
         let ahead_millis = replica.timeline().ahead_millis();
         let new = (appended.last.0 + 1..=raft.last_index().0).map(LogIndex);
         let new = new.filter_map(|index| raft.cached(index));
-        let allowed_us = self.ahead_us + LOG_TIME_LEAD_TOLERANCE_US;
+        // Log time never goes back, so it is ahead by what true time has repeated since the latest stamp.
+        let epoch_us = moment.truth.0 - moment.at_us;
+        let repeated_us = self.epoch_us.saturating_sub(epoch_us);
+        let allowed_us = self.ahead_us + repeated_us + LOG_TIME_LEAD_TOLERANCE_US;
         let error_us = replica.cluster_time(moment.now).map_or(0, |time| time.claim.error().0);
         for record in new.filter(|record| record.term() == appended.term) {
             self.spans.check_stamped_entry(moment, replica, record, was_settled)?;
             self.ahead_us = (record.hlc().millis() * 1_000).saturating_sub(moment.truth.0);
+            self.epoch_us = epoch_us;
             // Skip the check if `ahead_millis` is nonzero: log time is then deliberately ahead of true time.
             if spoke_of_time
                 && !is_excused
