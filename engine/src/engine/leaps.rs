@@ -36,11 +36,11 @@ pub(super) struct LogTimeJumpState {
     is_settled: bool,
     /// Whether the initialisation of log time must be repeated once the cluster supports clock synchronisation
     /// (`LEVEL_WITH_TIME_EXCHANGE`). Set if log time was initialised, or taken from a peer's timestamps, before then,
-    /// and this process has timestamped no commands.
+    /// and this process has timestamped no commands since.
     is_provisional: bool,
     /// Whether this process has seen a timestamp issued by another member.
     has_observed: bool,
-    /// Whether this process has, as leader, timestamped an entry with client commands.
+    /// Whether this process has, as leader, timestamped an entry with client commands by its present log time.
     has_served: bool,
     /// Whether the log was restored from a backup or rescued after quorum loss, and no time change or commands were
     /// applied since.
@@ -99,7 +99,11 @@ impl<S: StateMachine> Engine<S> {
     /// Records that log time is about to follow a stamp of another member, which may have arrived late.
     pub(super) fn note_peer_stamp(&mut self) {
         self.leaps.has_observed = true;
-        self.leaps.is_provisional |= !self.cluster_supports_timekeeping() && !self.leaps.has_served;
+        if !self.cluster_supports_timekeeping() {
+            // At this level such a stamp sets log time back, so a former leader's time is no better than any other's.
+            self.leaps.has_served = false;
+            self.leaps.is_provisional = true;
+        }
     }
 
     /// Records that this leader is about to timestamp an entry with client commands.
