@@ -156,7 +156,8 @@ fn a_reader_of_the_trace_changes_nothing() {
 /// Many receivers wait for few messages, with 40% packet loss, so a wake-up notification is often lost.
 #[test]
 fn nobody_waits_behind_a_client_that_was_woken_in_vain() {
-    for seed in 1..=6 {
+    // About one seed in seventeen loses a notification that no later one makes up for.
+    for seed in 1..=100 {
         let text = format!(
             "seed = {seed}\nnodes = 1\nfaults_ms = 300000\nhealing_ms = 20000\n\
              [workload]\nclients = 6\nqueues = 1\npause_us = 4000000\nwindow = 32\nreceive_max = 1\n\
