@@ -261,6 +261,11 @@ impl Driver {
         self.peers.on_view(view, now);
     }
 
+    fn on_served_by_leader(&mut self, node: NodeId) {
+        self.leadership.on_served(node);
+        self.needs_publish |= self.published.borrow().cluster.leader != self.leadership.leader();
+    }
+
     /// Updates the presumed leader and the retry delay after a node has rejected a request.
     fn on_rejection(&mut self, now: Instant, node: NodeId, rejection: &Rejection) {
         if let Some(pause) = self.leadership.on_rejection(node, rejection) {
@@ -296,6 +301,9 @@ impl Driver {
                 let response = join_response(answer, bodies);
                 self.body_trouble = None;
                 match &response {
+                    Response::Applied { .. }
+                    | Response::SessionOpened(_)
+                    | Response::Changed { .. } => self.on_served_by_leader(node),
                     Response::Rejected(rejection) => self.on_rejection(now, node, rejection),
                     Response::Unknown { leader } => self.leadership.on_not_leader(node, *leader),
                     Response::BodyMissing { entry, is_lost } => {

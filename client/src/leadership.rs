@@ -1,6 +1,6 @@
 //! The client's belief about which node leads.
 //!
-//! Does no I/O: it is updated from the cluster views that nodes push and from "not the leader" responses. The belief
+//! Does no I/O: it is updated from the cluster views that nodes push and from their responses. The belief
 //! only selects the node to ask first; that node checks for itself whether it leads.
 
 use engine::api::Rejection;
@@ -24,7 +24,7 @@ pub(crate) struct Leadership {
 }
 
 impl Leadership {
-    /// The leader according to the nodes' reports, if known.
+    /// The leader according to the nodes' reports and responses, if known.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         self.leader
     }
@@ -73,6 +73,14 @@ impl Leadership {
         self.guess = self.guess.filter(|guess| *guess != from);
     }
 
+    /// Confirms a guess: `from` has served a request that only a leader serves. No view would say so if a leader that
+    /// refused for a moment is still in the same term.
+    pub(crate) fn on_served(&mut self, from: NodeId) {
+        if self.presumed_leader() == Some(from) {
+            self.leader = Some(from);
+        }
+    }
+
     /// Selects `node` as the target of requests while no leader is known: any node knows at least as much about the
     /// leader as this client.
     pub(crate) fn set_leader_guess(&mut self, node: NodeId) {
@@ -117,6 +125,17 @@ mod tests {
         belief.on_not_leader(NodeId(2), Some(NodeId(3)));
         assert_eq!(belief.leader(), Some(NodeId(3)));
         belief.on_not_leader(NodeId(3), Some(NodeId(3)));
+        assert_eq!(belief.leader(), None);
+    }
+
+    #[test]
+    fn a_response_confirms_a_guess_but_revives_no_former_leader() {
+        let mut belief = Leadership::default();
+        belief.set_leader_guess(NodeId(1));
+        belief.on_served(NodeId(1));
+        assert_eq!(belief.leader(), Some(NodeId(1)));
+        belief.on_view(&view(4, None));
+        belief.on_served(NodeId(1));
         assert_eq!(belief.leader(), None);
     }
 

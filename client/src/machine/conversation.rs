@@ -89,7 +89,7 @@ impl LeaderRequester {
             is_doubtful |= was_sent && sent.is_none() && answer.is_none();
             let now = Instant::now();
             if let Some((node, answer, bodies)) = answer {
-                let Some(pause) = self.retry_delay_after(node, &answer) else {
+                let Some(pause) = self.on_answer(node, &answer) else {
                     return RequestOutcome { answer: Some((answer, bodies)), is_doubtful };
                 };
                 is_doubtful |= !matches!(answer, Answer::Rejected(_));
@@ -129,8 +129,8 @@ impl LeaderRequester {
         Some(InFlightCall { link, request })
     }
 
-    /// The pause before a retry; `None` if this answer is final.
-    fn retry_delay_after(&mut self, node: NodeId, answer: &Answer) -> Option<Duration> {
+    /// Updates the presumed leader. Returns the pause before a retry; `None` if this answer is final.
+    fn on_answer(&mut self, node: NodeId, answer: &Answer) -> Option<Duration> {
         match answer {
             Answer::Rejected(rejection) => self.leadership.on_rejection(node, rejection),
             Answer::Unknown { leader } => {
@@ -138,7 +138,10 @@ impl LeaderRequester {
                 Some(REDIRECT_RETRY_DELAY)
             }
             Answer::BodyMissing { is_lost: false, .. } => Some(REDIRECT_RETRY_DELAY),
-            _ => None,
+            _ => {
+                self.leadership.on_served(node);
+                None
+            }
         }
     }
 

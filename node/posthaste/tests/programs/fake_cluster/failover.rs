@@ -79,6 +79,25 @@ async fn the_client_leaves_an_unresponsive_leader_as_soon_as_a_new_one_is_known(
 }
 
 #[tokio::test]
+async fn a_leader_that_was_not_ready_is_reported_again_once_it_answers() {
+    let (cluster, client) = FakeCluster::with_client(3).await;
+    wait_for_view(&client, |view| view.nodes.iter().all(|node| node.connected)).await;
+    let not_ready = LeaderBehavior::NotReady(u32::MAX);
+    cluster.shared_state().mood = not_ready;
+    let sent = client.enqueue(NewMessage::to("q").body("message 0")).await.unwrap();
+    while cluster.shared_state().mood == not_ready {
+        tokio::task::yield_now().await;
+    }
+    // No follower is left to name the leader.
+    cluster.kill(2);
+    cluster.kill(3);
+    wait_for_view(&client, |view| view.nodes[1..].iter().all(|node| !node.connected)).await;
+    cluster.shared_state().mood = LeaderBehavior::Serves;
+    sent.await.unwrap();
+    wait_for_view(&client, |view| view.nodes[0].leader).await;
+}
+
+#[tokio::test]
 async fn many_receives_at_once_get_each_message_once() {
     let (_cluster, client) = FakeCluster::with_client(11).await;
     let messages =

@@ -5,7 +5,7 @@ use super::{FakeCluster, LeaderBehavior};
 use crate::support::TEST_TIMEOUT;
 use client::{MachineClient, MachineError, Options};
 use engine::hlc::Hlc;
-use engine::ids::MessageId;
+use engine::ids::{MessageId, NodeId};
 use engine::queue::{Command, Message, Query, Queues, ReceiveMode, Reply};
 use std::time::Duration;
 use tokio::task::yield_now;
@@ -72,6 +72,18 @@ async fn what_a_killed_leader_applied_without_answering_takes_effect_once_and_ke
 
     let browse = Query::Browse { queue: "q".to_owned(), after: None, max: 9 };
     assert_eq!(client.query(&browse.encode()).await.unwrap().bodies.len(), 2);
+}
+
+#[tokio::test]
+async fn a_leader_that_was_not_ready_is_known_again_once_it_answers() {
+    let (cluster, mut client) = start().await;
+    client.command(&purge()).await.unwrap();
+    // Each refusal makes the client guess the next node, so one of the rounds ends on a guess that is right.
+    for refusals in [1, 1, 1, 2, 2, 2] {
+        cluster.shared_state().mood = LeaderBehavior::NotReady(refusals);
+        client.command(&purge()).await.unwrap();
+        assert_eq!(client.leader(), Some(NodeId(1)));
+    }
 }
 
 #[tokio::test]

@@ -45,6 +45,8 @@ pub(crate) enum LeaderBehavior {
     Ignores,
     /// Refuses this many requests as if it were overloaded, then serves normally.
     Full(u32),
+    /// Refuses this many requests and names no leader, like a leader that waits for the cluster's time, then serves.
+    NotReady(u32),
     /// Answers reads without the bodies that belong to them.
     LacksBodies,
 }
@@ -222,7 +224,12 @@ impl ClusterState {
                     let what = engine::api::Bounded::UncommittedBytes;
                     return Some(Response::Rejected(Rejection::Full { what, used: 1, max: 1 }));
                 }
+                LeaderBehavior::NotReady(left @ 1..) => {
+                    self.mood = LeaderBehavior::NotReady(left - 1);
+                    return Some(Response::Rejected(Rejection::NotLeader { leader: None }));
+                }
                 LeaderBehavior::Serves
+                | LeaderBehavior::NotReady(0)
                 | LeaderBehavior::AppliesAndHangsUp
                 | LeaderBehavior::LacksBodies => {}
             }
