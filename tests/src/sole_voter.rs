@@ -59,6 +59,21 @@ impl SoleVoter {
         node
     }
 
+    /// As [`Self::new`], with this heartbeat interval and an election timeout of five times as much.
+    #[must_use]
+    pub fn with_heartbeat_interval(limits: &Limits, interval: Micros) -> Self {
+        let identity = identity(1, 1);
+        let mut config = host::config(&identity, limits);
+        config.heartbeat_interval = interval;
+        config.election_timeout = Micros(5 * interval.0);
+        let disk = host::formatted(SimDisk::new(), &identity);
+        let host = Host::open(config, Queues::new(limits), Now::default(), disk).expect("a log");
+        let mut node = Self { host, session: Session::default(), reads: 0 };
+        node.wait(Micros(10 * interval.0));
+        node.open_session();
+        node
+    }
+
     /// A node on a disk that has a log. No session is open.
     #[must_use]
     pub fn start(disk: SimDisk, identity: &Identity, limits: &Limits) -> Self {

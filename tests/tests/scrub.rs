@@ -1,15 +1,15 @@
 //! The background disk scrub: how soon it finds damage, and how much it reads.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use engine::host::{self, Host, Session};
+use engine::host::{Host, Session};
 use engine::limits::{self, Limits};
 use engine::queue::{Command, Queues};
 use engine::replica::{Event, Input};
 use engine::storage::disk::{DiskOp, FileName, Job, Lane};
-use engine::time::{Micros, Now};
+use engine::time::Micros;
 use sim::disk::SimDisk;
 use tests::commands::{delete, send};
-use tests::sole_voter::{SoleVoter, identity, small_limits};
+use tests::sole_voter::{SoleVoter, small_limits};
 
 type Node = Host<Queues, SimDisk>;
 
@@ -17,15 +17,7 @@ type Node = Host<Queues, SimDisk>;
 /// apart.
 fn node(limits: Limits, messages: u64, every: u64) -> Node {
     // Slow timers: with the default heartbeat, a simulated day takes millions of turns.
-    let identity = identity(1, 1);
-    let mut config = host::config(&identity, &limits);
-    config.election_timeout = Micros::from_secs(5);
-    config.heartbeat_interval = Micros::from_secs(1);
-    let disk = host::formatted(SimDisk::new(), &identity);
-    let host = Host::open(config, Queues::new(&limits), Now::default(), disk).unwrap();
-    let mut node = SoleVoter { host, session: Session::default(), reads: 0 };
-    node.wait(Micros::from_secs(10));
-    node.open_session();
+    let mut node = SoleVoter::with_heartbeat_interval(&limits, Micros::from_secs(1));
     for ordinal in 0..messages {
         node.command(&send("q", ordinal, 200));
     }

@@ -1,27 +1,17 @@
 //! A busy member writes a snapshot in slices with pauses between them, and asks to be woken for each.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use engine::host::{self, Host, Session};
+use engine::host::{self, Host};
 use engine::limits::Limits;
-use engine::queue::Queues;
 use engine::replica::Input;
-use engine::time::{Micros, Now};
-use sim::disk::SimDisk;
-use tests::sole_voter::{SoleVoter, identity};
+use engine::time::Micros;
+use tests::sole_voter::SoleVoter;
 
 #[test]
 fn a_paused_snapshot_goes_on_when_nothing_else_wakes_the_member() {
     let limits = Limits { snapshot_log_bytes: 1 << 20, ..Limits::default() };
-    let identity = identity(1, 1);
     // Slow timers, so that no heartbeat stands in for the snapshot's own deadline.
-    let mut config = host::config(&identity, &limits);
-    config.election_timeout = Micros::from_secs(50);
-    config.heartbeat_interval = Micros::from_secs(10);
-    let disk = host::formatted(SimDisk::new(), &identity);
-    let host = Host::open(config, Queues::new(&limits), Now::default(), disk).unwrap();
-    let mut node = SoleVoter { host, session: Session::default(), reads: 0 };
-    node.wait(Micros::from_secs(100));
-    node.open_session();
+    let mut node = SoleVoter::with_heartbeat_interval(&limits, Micros::from_secs(10));
     node.host.checks_invariants = false;
     // No time passes meanwhile, so a snapshot of more than a few slices cannot end.
     for first in (0..100_000).step_by(1_000) {
