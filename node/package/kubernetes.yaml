@@ -86,7 +86,7 @@ spec:
                     app: posthaste
       containers:
         - name: posthasted
-          image: posthaste:0.1.1
+          image: posthaste:0.1.2
           args: ["start"]
           ports:
             - name: messages
