@@ -2,8 +2,6 @@
 
 use crate::ports::{ClockPort, WallClockReading};
 use engine::time::Micros;
-#[cfg(all(target_os = "linux", not(feature = "sim")))]
-use rustix::time::ClockId;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The assumed maximum error of the wall clock, if no measurement is available. A clock synchronised by NTP easily
@@ -23,24 +21,13 @@ impl ClockPort for SystemClock {
         WallClockReading { time: Micros(micros), error: ASSUMED_WALL_CLOCK_ERROR }
     }
 
-    /// Reads `CLOCK_BOOTTIME`, which unlike `Instant` on Linux keeps running while the machine is suspended.
-    #[cfg(all(target_os = "linux", not(feature = "sim")))]
+    #[cfg(not(feature = "sim"))]
     fn since_boot(&mut self) -> Option<std::time::Duration> {
-        read(ClockId::Boottime)
+        crate::platform::time_since_boot()
     }
 
-    /// Reads `CLOCK_MONOTONIC_RAW`, which NTP does not adjust. It stops during suspend, so this adds the time spent
-    /// suspended: `CLOCK_BOOTTIME` minus `CLOCK_MONOTONIC`.
-    #[cfg(all(target_os = "linux", not(feature = "sim")))]
+    #[cfg(not(feature = "sim"))]
     fn steady(&mut self) -> Option<std::time::Duration> {
-        // Read the monotonic clock first, so that a pause between the two readings cannot by itself make the result
-        // step back.
-        let (awake, all) = (read(ClockId::Monotonic)?, read(ClockId::Boottime)?);
-        Some(read(ClockId::MonotonicRaw)? + all.saturating_sub(awake))
+        crate::platform::unadjusted_time()
     }
-}
-
-#[cfg(all(target_os = "linux", not(feature = "sim")))]
-fn read(clock: ClockId) -> Option<std::time::Duration> {
-    rustix::time::clock_gettime(clock).try_into().ok()
 }

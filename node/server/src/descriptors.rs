@@ -5,7 +5,7 @@
 
 use crate::log;
 #[cfg(not(feature = "sim"))]
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, getrlimit};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// File descriptors reserved for open files, a connection to and from each peer, metrics, the log and the runtime.
@@ -43,9 +43,8 @@ fn limit_and_open_count() -> (usize, usize) {
 /// programs, and expect other programs to raise it (systemd.exec(5)).
 #[cfg(not(feature = "sim"))]
 pub(crate) fn raise_limit() {
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     // If this fails, the node serves fewer clients and logs a warning.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    let _ = crate::platform::raise_open_file_limit();
 }
 
 /// Reserves up to `wanted` descriptors, and at most a third of the free ones, for another listener of this process.

@@ -1,4 +1,4 @@
-//! A data directory on a real file system: positioned reads and writes, and `fdatasync`.
+//! A data directory on a real file system: positioned reads and writes, and syncs.
 //!
 //! Owns the files, and knows nothing of their contents. Keeps only a few open: an open file holds its space even when
 //! deleted, and descriptors are limited. A failed sync is reported and never retried: the kernel may have dropped the
@@ -11,6 +11,7 @@ mod reaper;
 mod worker;
 
 use crate::log;
+use crate::platform;
 use crate::ports::DiskPort;
 use crate::program::program;
 use bytes::{Bytes, BytesMut};
@@ -22,7 +23,6 @@ use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, ErrorKind, IoSlice};
-use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
@@ -37,9 +37,6 @@ const FREE_INODES_MIN: u64 = 16;
 /// Linux silently truncates a read-ahead request to the device's `read_ahead_kb` (128 KiB by default) or to its largest
 /// transfer.
 const READ_AHEAD_BYTES: u64 = 128 * 1024;
-/// Read errors that mean damaged data, reported by the drive or by a file system with its own checksums.
-const MEDIUM_ERRORS: [Errno; 5] =
-    [Errno::IO, Errno::BADMSG, Errno::UCLEAN, Errno::ILSEQ, Errno::NODATA];
 
 /// Why a directory cannot be used at all.
 #[derive(Debug, thiserror::Error)]
@@ -213,7 +210,7 @@ impl Directory {
             file: self.path.join(file).display().to_string(),
             reason: errno.to_string(),
             is_full: errno == Errno::NOSPC || errno == Errno::DQUOT,
-            is_medium: MEDIUM_ERRORS.contains(&errno),
+            is_medium: platform::MEDIUM_ERRORS.contains(&errno),
         }
     }
 
@@ -274,7 +271,8 @@ impl Directory {
                 }
                 let read = *offset..*offset + bytes.len() as u64;
                 if let Some(next) = self.read_ahead.after(*file, read) {
-                    prefetch(self.file(*file, OFlags::empty())?, &next);
+                    let file = self.file(*file, OFlags::empty())?;
+                    read_ahead_chunks(&next).for_each(|chunk| platform::prefetch(file, chunk));
                 }
                 return Ok(bytes);
             }
@@ -284,8 +282,8 @@ impl Directory {
             DiskOp::Truncate { file, len } => {
                 rustix::fs::ftruncate(self.file(*file, OFlags::empty())?, *len)?;
             }
-            DiskOp::Sync { file } => rustix::fs::fdatasync(self.file(*file, OFlags::empty())?)?,
-            DiskOp::SyncDirectory => rustix::fs::fsync(self.handle.as_ref())?,
+            DiskOp::Sync { file } => platform::sync_data(self.file(*file, OFlags::empty())?)?,
+            DiskOp::SyncDirectory => platform::sync_directory(&self.handle)?,
             DiskOp::Rename { from, to } => {
                 self.files.remove(from);
                 self.files.remove(to);
@@ -399,14 +397,6 @@ fn read_at(file: &OwnedFd, offset: u64, len: usize) -> Result<Bytes, Errno> {
     }
     bytes.truncate(filled);
     Ok(bytes.freeze())
-}
-
-/// Asks the kernel to prefetch a range. An ignored or useless hint only costs time.
-fn prefetch(file: &OwnedFd, next: &Range<u64>) {
-    for piece in read_ahead_chunks(next) {
-        let len = NonZeroU64::new(piece.end - piece.start);
-        let _ = rustix::fs::fadvise(file, piece.start, len, rustix::fs::Advice::WillNeed);
-    }
 }
 
 /// Splits a range into chunks small enough that the kernel does not truncate their read-ahead.

@@ -50,6 +50,8 @@ mod options;
 mod outbound;
 mod ownership;
 mod peers;
+#[doc(hidden)]
+pub mod platform;
 mod ports;
 pub mod program;
 mod proposal_room;

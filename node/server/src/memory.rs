@@ -14,6 +14,11 @@ pub trait MemoryPort {
 
     /// The soft limits of the data segment and of the address space, in bytes.
     fn resource_limits(&self) -> [Option<u64>; 2];
+
+    /// The host's physical memory, for systems without `/proc`.
+    fn physical_bytes(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// The real operating system.
@@ -24,7 +29,11 @@ pub struct SystemMemory;
 #[cfg(not(feature = "sim"))]
 impl MemoryPort for SystemMemory {
     fn read(&self, path: &Path) -> Option<String> {
-        std::fs::read_to_string(path).ok()
+        crate::platform::read_kernel_file(path).ok()
+    }
+
+    fn physical_bytes(&self) -> Option<u64> {
+        crate::platform::physical_memory_bytes()
     }
 
     fn resource_limits(&self) -> [Option<u64>; 2] {
@@ -36,8 +45,9 @@ impl MemoryPort for SystemMemory {
 /// The bytes that this process may use, and the name of the limit that applies. `None` if the system does not say.
 pub fn effective_memory_limit(port: &impl MemoryPort) -> Option<(u64, &'static str)> {
     let [data, address_space] = port.resource_limits();
+    let total = read_proc_field_bytes(port, "/proc/meminfo", "MemTotal:");
     let all = [
-        (read_proc_field_bytes(port, "/proc/meminfo", "MemTotal:"), "the machine"),
+        (total.or_else(|| port.physical_bytes()), "the machine"),
         (cgroup_memory_limit(port), "its control group"),
         (data, "RLIMIT_DATA"),
         // The allocator reserves 64 MiB of address space for each thread, and the program itself needs some too.
@@ -113,6 +123,12 @@ mod tests {
         fn resource_limits(&self) -> [Option<u64>; 2] {
             self.1
         }
+    }
+
+    #[test]
+    #[cfg(not(feature = "sim"))]
+    fn every_platform_has_a_limit() {
+        assert!(effective_memory_limit(&SystemMemory).is_some());
     }
 
     #[test]

@@ -46,6 +46,8 @@ pub use gateway::{console::state as console, definitions, doctor, topic_forms};
 pub use pages::write_pages;
 #[doc(hidden)]
 pub use server::escape;
+#[doc(hidden)]
+pub use server::platform;
 pub use server::shell::quoted;
 #[doc(hidden)]
 pub use server::time_findings;

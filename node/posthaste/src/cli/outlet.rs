@@ -2,9 +2,8 @@
 //!
 //! Bytes in a pipe stay buffered until the reader reads them. For a file or a terminal, written bytes count as read.
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use node::cli::platform::{is_pipe_closed, unread_pipe_bytes};
 use rustix::fs::{FileType, fstat};
-use rustix::io::ioctl_fionread;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
@@ -32,13 +31,14 @@ impl StdoutMonitor {
 
     /// Whether the reader has closed the pipe.
     pub(super) fn is_closed_by_reader(&self) -> bool {
-        self.pipe.as_ref().is_some_and(|pipe| has_no_reader(pipe).unwrap_or(false))
+        self.pipe.as_ref().is_some_and(|pipe| is_pipe_closed(pipe).unwrap_or(false))
     }
 
-    /// The number of bytes in the pipe that the reader has not consumed yet.
+    /// The number of bytes in the pipe that the reader has not consumed yet. If the system cannot tell, all count
+    /// as unread, so that no message is acknowledged unseen.
     pub(super) fn unread_bytes(&self) -> usize {
-        let unread = self.pipe.as_ref().and_then(|pipe| ioctl_fionread(pipe).ok());
-        unread.map_or(0, |unread| usize::try_from(unread).unwrap_or(usize::MAX))
+        let Some(pipe) = &self.pipe else { return 0 };
+        unread_pipe_bytes(pipe).and_then(|unread| unread.try_into().ok()).unwrap_or(usize::MAX)
     }
 
     /// Waits until everything is read.
@@ -50,7 +50,7 @@ impl StdoutMonitor {
         let mut pause = POLL_INTERVAL_MIN;
         loop {
             // Check this before the unread bytes: a reader may drain the pipe and exit between the two checks.
-            let is_abandoned = has_no_reader(pipe)?;
+            let is_abandoned = is_pipe_closed(pipe)?;
             match self.unread_bytes() {
                 0 => return Ok(()),
                 _ if is_abandoned => return Err(io::ErrorKind::BrokenPipe.into()),
@@ -66,16 +66,11 @@ fn pipe(output: impl AsFd) -> io::Result<Option<OwnedFd>> {
     is_pipe.then(|| output.as_fd().try_clone_to_owned()).transpose()
 }
 
-fn has_no_reader(pipe: &OwnedFd) -> io::Result<bool> {
-    let mut state = [PollFd::new(pipe, PollFlags::empty())];
-    poll(&mut state, Some(&Timespec::default()))?;
-    Ok(state[0].revents().contains(PollFlags::ERR))
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test may fail")]
 mod tests {
     use super::*;
+    use node::cli::platform::IS_PORTABLE;
     use std::io::{Read, Write};
 
     #[tokio::test]
@@ -91,7 +86,7 @@ mod tests {
         outlet.drained().await.unwrap();
         drop(reading.await.unwrap());
 
-        outlet.drained().await.unwrap();
+        assert_eq!(outlet.drained().await.is_ok(), !IS_PORTABLE);
     }
 
     #[tokio::test]
@@ -101,7 +96,7 @@ mod tests {
         writer.write_all(b"hello").unwrap();
         drop(reader);
         assert_eq!(outlet.drained().await.unwrap_err().kind(), io::ErrorKind::BrokenPipe);
-        assert_eq!(outlet.unread_bytes(), 5);
+        assert_eq!(outlet.unread_bytes(), if IS_PORTABLE { usize::MAX } else { 5 });
     }
 
     #[test]

@@ -4,8 +4,9 @@
 //! for it. So the writer keeps the file open while it removes the name, and the file is then truncated bit by bit.
 
 use super::{Directory, free_bytes};
+use crate::platform::sync_directory;
 use engine::storage::disk::FileName;
-use rustix::fs::{OFlags, fstat, fstatvfs, fsync, ftruncate};
+use rustix::fs::{OFlags, fstat, fstatvfs, ftruncate};
 use std::os::fd::OwnedFd;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Instant;
@@ -40,7 +41,7 @@ impl Reaper {
             let reap = move || {
                 for file in waiting {
                     // Otherwise a power failure could bring back the name, with a part of the file.
-                    if fsync(&directory).is_ok() {
+                    if sync_directory(&directory).is_ok() {
                         truncate_in_steps(&file);
                     }
                 }

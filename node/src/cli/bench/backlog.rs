@@ -8,7 +8,7 @@ use super::super::{BOLD_STYLE, Failure};
 use super::{CommonBenchArgs, SENDERS, connect, disk_bytes, memory_bytes, sole_member};
 use crate::settings::Size;
 use indicatif::{ProgressBar, ProgressStyle};
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
+use server::platform::limit_address_space;
 use std::cell::Cell;
 use std::fs;
 use std::process::ExitCode;
@@ -113,9 +113,7 @@ impl Backlog {
         nodes.start_all()?;
         let process = sole_member(nodes).process_id().ok_or("the node has ended")?;
         if let Some(size) = self.memory_max {
-            let limit = Rlimit { current: Some(size.0), maximum: Some(size.0) };
-            let pid = i32::try_from(process).ok().and_then(Pid::from_raw);
-            prlimit(pid, Resource::As, limit)
+            limit_address_space(process, size.0)
                 .map_err(|error| format!("cannot limit the node's memory: {error}"))?;
         }
         let deadline = Instant::now() + NODE_TIMEOUT;

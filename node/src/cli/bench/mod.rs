@@ -15,6 +15,7 @@ use super::{Failure, runtime};
 use clap::Subcommand;
 use client::{Client, NewMessage, Options};
 use engine::ids::NodeId;
+use server::platform::read_kernel_file;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -100,7 +101,8 @@ async fn connect(nodes: &Nodes, timeout: Duration) -> Result<Client, Failure> {
 /// A field of the process's status, in bytes: `VmRSS` is its resident memory, `VmHWM` the peak.
 fn memory_bytes(process: u32, key: &str) -> Result<u64, Failure> {
     let file = format!("/proc/{process}/status");
-    let text = fs::read_to_string(&file).map_err(|error| format!("cannot read {file}: {error}"))?;
+    let text =
+        read_kernel_file(file.as_ref()).map_err(|error| format!("cannot read {file}: {error}"))?;
     let line = text.lines().find(|line| line.starts_with(key));
     let kilobytes = line.and_then(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok());
     Ok(kilobytes.ok_or_else(|| format!("{file} does not tell {key}"))? * 1024)

@@ -1,5 +1,6 @@
 //! Processor time by thread, as Linux accounts for it. Other systems report no threads.
 
+use server::platform::read_kernel_file;
 use std::collections::BTreeMap;
 use std::fs;
 
@@ -17,7 +18,7 @@ impl ThreadTimes {
             let tasks = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten();
             times.0.extend(tasks.flatten().filter_map(|task| {
                 let id = task.file_name().to_str()?.parse().ok()?;
-                let read = |file| fs::read_to_string(task.path().join(file)).ok();
+                let read = |file| read_kernel_file(&task.path().join(file)).ok();
                 let name = if id == process { LOOP.to_owned() } else { read("comm")? };
                 let ran_ns = read("schedstat")?.split(' ').next()?.parse().ok()?;
                 Some((id, (name.trim_end().to_owned(), ran_ns)))

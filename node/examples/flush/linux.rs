@@ -1,14 +1,4 @@
-//! Measures flush latency for each way of writing a segment: the basis for the design of the log writer.
-//!
-//! Writes small, medium and large flushes to one file per write strategy, in rotating order, so that other load on the
-//! machine affects all strategies alike; compares medians within the run. The cost of preparing a file, such as filling
-//! it with zeros, is reported separately. Needs no privileges.
-//!
-//! The store pre-fills a segment only when flushes are small; docs/internals/decisions.md (41) says why.
-//!
-//! ```text
-//! cargo run --release -p node --example flush -- DIRECTORY [ROUNDS]
-//! ```
+//! The write strategies and their measurement.
 
 use rustix::fs::{FallocateFlags, Mode, OFlags};
 use std::error::Error;
@@ -172,7 +162,7 @@ fn measure(directory: &Path, len: usize, rounds: usize) -> Result<(), Box<dyn Er
     Ok(())
 }
 
-fn main() -> Result<(), Box<dyn Error>> {
+pub(crate) fn run() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
     let directory = arguments.next().ok_or("name a directory on the disk to be measured")?;
     let rounds = arguments.next().map_or(Ok(ROUNDS_DEFAULT), |rounds| rounds.parse())?;
