@@ -30,6 +30,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Returns free memory to the system from a background thread, as the server does; see `node::cli::allocator`.
 fn release_memory_in_background() {
+    mimalloc::option_set(mimalloc::sys::mi_option_allow_thp, 0);
     mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, c_long::MAX);
     mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_immediate_size, c_long::MAX);
     std::thread::spawn(|| {

@@ -44,6 +44,15 @@ pub mod cli {
         );
         std::process::ExitCode::FAILURE
     }
+
+    /// The stub needs no allocator of its own.
+    #[doc(hidden)]
+    #[macro_export]
+    macro_rules! main_with_mimalloc {
+        () => {
+            use $crate::cli::main;
+        };
+    }
 }
 pub mod settings;
 

@@ -2,9 +2,10 @@
 //!
 //! Next: [`node::cli`], which implements it.
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+#[cfg(feature = "mimalloc")]
+node::main_with_mimalloc!();
 
+#[cfg(not(feature = "mimalloc"))]
 fn main() -> std::process::ExitCode {
     node::cli::main()
 }

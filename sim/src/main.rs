@@ -3,7 +3,6 @@
 //! Owns the list of commands. Next: `sim::cli` for what each does.
 
 use clap::{Parser, Subcommand};
-use mimalloc::MiMalloc;
 use sim::cli::{World, bench, corpus, replay, report, run, shrink};
 use sim::corpus::Corpus;
 use sim::{check, mutants};
@@ -11,8 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// With mimalloc, the history checkers (oracles) are a sixth faster than with the system allocator.
+#[cfg(feature = "mimalloc")]
 #[global_allocator]
-static ALLOCATOR: MiMalloc = MiMalloc;
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Runs simulated clusters under faults and checks what they do.
 #[derive(Parser, Debug)]

@@ -8,6 +8,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[cfg(not(feature = "sim"))]
 fn main() -> std::process::ExitCode {
+    // Asks for no huge pages. Unlike the server, it does not disable them: the children of `work` would inherit that.
+    mimalloc::option_set(mimalloc::sys::mi_option_allow_thp, 0);
     cli::main()
 }
 

@@ -40,6 +40,8 @@ use std::process::ExitCode;
 #[doc(hidden)]
 pub use addresses::check_reach;
 pub use addresses::{check_no_loopback_mix, parse_address};
+#[doc(hidden)]
+pub use allocator::AllocatorHooks;
 pub use cluster_time::{describe_span, describe_time};
 #[doc(hidden)]
 pub use gateway::{console::state as console, definitions, doctor, topic_forms};

@@ -9,6 +9,7 @@
     reason = "the released calls of `Client` have to go on working; `queue_handle` has the new ones"
 )]
 
+mod allocator;
 mod backup;
 mod certificates;
 mod crowds;

@@ -1,0 +1,27 @@
+//! How the programs set up their allocator.
+#![cfg(target_os = "linux")]
+
+use crate::support::{Cluster, assert_contains, posthaste, stdout_of_success};
+use engine::ids::NodeId;
+
+fn huge_page_setting(status_file: &str) -> String {
+    let status = std::fs::read_to_string(status_file).unwrap();
+    status.lines().find(|line| line.starts_with("THP_enabled:")).unwrap().to_owned()
+}
+
+#[test]
+fn a_node_disables_huge_pages() {
+    let mut cluster = Cluster::start(1, &[]);
+    let status_file = format!("/proc/{}/status", cluster.process(NodeId(1)).id());
+    assert_eq!(huge_page_setting(&status_file), "THP_enabled:\t0");
+}
+
+#[test]
+fn the_programs_of_a_worker_keep_their_huge_pages() {
+    let cluster = Cluster::start(1, &[]);
+    let nodes = format!("--nodes={}", cluster.addresses[0]);
+    stdout_of_success(&posthaste(&[&nodes, "send", "jobs", "one"]));
+    let job = "cat /proc/self/status; kill $PPID";
+    let status = stdout_of_success(&posthaste(&[&nodes, "work", "jobs", "--", "sh", "-c", job]));
+    assert_contains(&status, &huge_page_setting("/proc/self/status"));
+}
