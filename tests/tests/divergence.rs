@@ -13,6 +13,12 @@ use engine::time::Micros;
 
 /// Three members without any traffic, after 20 s. The node `odd` has a queue that is not in the log.
 fn after_a_comparison(odd: Option<u64>) -> Cluster<Queues> {
+    after_a_comparison_with_upgraded(odd, &[])
+}
+
+/// As [`after_a_comparison`], but the builds of the nodes `upgraded` support the next level.
+fn after_a_comparison_with_upgraded(odd: Option<u64>, upgraded: &[u64]) -> Cluster<Queues> {
+    let level_of = |node| LEVEL_MAX + u16::from(upgraded.contains(&node));
     let (limits, mut nodes) = (Limits::default(), 1..);
     let mut cluster = Cluster::in_memory(3, &limits, || {
         let mut queues = Queues::new(&limits);
@@ -31,7 +37,7 @@ fn after_a_comparison(odd: Option<u64>) -> Cluster<Queues> {
         queues
     });
     for host in cluster.hosts.values_mut() {
-        (1..=3).for_each(|node| host.replica.note_level(NodeId(node), LEVEL_MAX));
+        (1..=3).for_each(|node| host.replica.note_level(NodeId(node), level_of(node)));
         host.replica.enable_state_checks();
     }
     while cluster.elapsed() < Micros::from_secs(20) {
@@ -67,5 +73,28 @@ fn a_member_whose_queues_differ_is_named_by_all_and_answers_no_read() {
         let request = Request::QueryStale(Query::List { after: None, max: 9 }.encode().into());
         cluster.with(NodeId(odd), |host| host.step(Input::Client { token: Token(1), request }));
         assert_eq!(cluster.responses, []);
+    }
+}
+
+/// The extra queue stands for any difference between the snapshots of two builds.
+#[test]
+fn builds_of_different_levels_do_not_stop_each_other() {
+    for odd in 1..=3 {
+        let others = Vec::from_iter((1..=3).filter(|node| *node != odd));
+        for upgraded in [&[odd][..], &others] {
+            for replica in after_a_comparison_with_upgraded(Some(odd), upgraded).replicas() {
+                let checks = replica.state_checks();
+                assert_eq!((&checks.diverged[..], checks.disputed_at), (&[][..], None));
+                let is_of_old_majority = upgraded == [odd] && replica.raft().node() != NodeId(odd);
+                assert_eq!(checks.confirmed_at > LogIndex::ZERO, is_of_old_majority);
+            }
+        }
+    }
+}
+
+#[test]
+fn upgraded_members_are_compared_once_the_level_has_risen() {
+    for replica in after_a_comparison_with_upgraded(Some(2), &[1, 2, 3]).replicas() {
+        assert!(matches!(replica.state_checks().diverged[..], [(NodeId(2), _)]));
     }
 }

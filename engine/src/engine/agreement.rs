@@ -95,6 +95,11 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
+    /// Whether this member supports a higher level than the cluster has agreed on, as during a rolling upgrade.
+    pub(super) fn is_ahead_of_cluster_level(&self) -> bool {
+        self.agreeing.own_level > Some(self.agreeing.agreed.level)
+    }
+
     fn member_level(&self, node: NodeId, now: Micros) -> MemberLevel {
         let is_own = node == self.raft.node();
         let level = match is_own {
@@ -108,7 +113,7 @@ impl<S: StateMachine> Engine<S> {
     /// size. An unreachable member prevents a raise, because it may return with an older build.
     #[inline]
     pub(super) fn append_agreement_if_changed(&mut self, now: Now) {
-        if self.agreeing.own_level > Some(self.agreeing.agreed.level) {
+        if self.is_ahead_of_cluster_level() {
             self.raise_level(now);
         }
         if self.machine.version() > self.agreeing.agreed.machine_version {

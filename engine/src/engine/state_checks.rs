@@ -2,7 +2,8 @@
 //!
 //! Every member takes one after the first entry of each interval of log time, so no entry has to ask for it. A digest
 //! is the checksum of a snapshot that is written nowhere, in slices, while entries continue to be applied. A
-//! member that is busy with a real snapshot abstains. Next: `crate::divergence` for the verdict.
+//! member that is busy with a real snapshot abstains. So does one whose build is ahead of the cluster's level: it may
+//! serialise the same state differently than the older builds beside it. Next: `crate::divergence` for the verdict.
 
 use super::{Effects, Engine};
 use crate::agreement::LEVEL_STATE_CHECKS;
@@ -78,7 +79,8 @@ impl<S: StateMachine> Engine<S> {
         let is_recent = || self.raft.last_stamp() < stamp.after_millis(STATE_CHECK_MILLIS.get());
         self.checks.is_due = STATE_CHECK_MILLIS
             .note_if(self.state_check_due().is_some_and(|due| due <= stamp))
-            && is_recent();
+            && is_recent()
+            && !self.is_ahead_of_cluster_level();
     }
 
     pub(super) fn begin_digest(&mut self) {
