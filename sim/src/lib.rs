@@ -56,6 +56,8 @@ pub mod outcome;
 pub mod processes;
 #[cfg(any(feature = "sim", feature = "processes"))]
 mod real_nodes;
+#[doc(hidden)]
+pub mod releases;
 pub mod report;
 pub mod scenario;
 pub mod shrink;

@@ -44,4 +44,5 @@ mod test_your_app;
 mod tidy;
 mod transfers;
 mod unfit_leader;
+mod upgrades;
 mod wire;

@@ -1,10 +1,12 @@
 //! Which build each node runs. A build is modelled only by the highest cluster level (protocol version) it supports.
 //!
-//! Owns the random choice of builds: all old, all new, a rolling upgrade, or occasional downgrades. See
-//! `engine::agreement`. Next: `plan` for the restarts.
+//! Owns the random choice of builds: all old, all new, a rolling upgrade, or occasional downgrades. The old
+//! build is the first release, unless the seed is one of another [`Release`]. See `engine::agreement`.
+//! Next: `plan` for the restarts.
 
 use super::topics::TOPIC_SEEDS;
 use super::{Fault, Scenario, TimedFault};
+use crate::releases::Release;
 use crate::streams::Stream;
 use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
 use engine::ids::NodeId;
@@ -29,7 +31,9 @@ impl Scenario {
         if self.performance_model().is_enabled() || TOPIC_SEEDS.contains(&self.seed) {
             return VersionMix::New;
         }
-        match Stream::new(self.seed, "builds").weighted(&[10, 3, 5, 2]) {
+        let weights =
+            if Release::of_seed(self.seed).is_some() { [0, 0, 5, 2] } else { [10, 3, 5, 2] };
+        match Stream::new(self.seed, "builds").weighted(&weights) {
             0 => VersionMix::New,
             1 => VersionMix::Old,
             2 => VersionMix::Rising,
@@ -43,9 +47,11 @@ impl Scenario {
     /// The highest cluster level (protocol version) that a node supports in an incarnation, counted from 1.
     #[must_use]
     pub fn level(&self, node: NodeId, life: u64) -> u16 {
+        let release = Release::of_seed(self.seed);
         let is_new = match self.version_mix() {
             VersionMix::New => true,
             VersionMix::Old => false,
+            VersionMix::Rising if release.is_some() => life > 1,
             VersionMix::Rising => {
                 let mut stream = Stream::decision(self.seed, "old lives", [node.0]);
                 life > stream.between(0, OLD_BUILD_STARTS_MAX)
@@ -54,7 +60,7 @@ impl Scenario {
                 node != NodeId(1) && Stream::decision(self.seed, "build", [node.0, life]).one_in(2)
             }
         };
-        if is_new { LEVEL_MAX } else { LEVEL_MIN }
+        if is_new { LEVEL_MAX } else { release.map_or(LEVEL_MIN, |release| release.level) }
     }
 
     /// If the cluster mixes builds, adds a few restarts of each node, as in a rolling upgrade.

@@ -1,4 +1,4 @@
-//! Rolling upgrades from the released version, while clients of both builds use the cluster.
+//! Rolling upgrades from every release, while clients of both builds use the cluster.
 
 mod builds;
 mod commands;
@@ -10,13 +10,18 @@ use crate::secured::{pass_file, run_ok_as_user, secure};
 use crate::support::{Cluster, assert_contains, free_addresses, output_of, stderr_of, until};
 use builds::Build;
 use client::Client;
-use engine::agreement::LEVEL_MAX;
+use engine::agreement::{LEVEL_MAX, LEVEL_STATE_CHECKS};
 use engine::ids::NodeId;
+use sim::releases::{RELEASES, Release};
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 use traffic::{ClientKind, Traffic};
 
 /// Flags for frequent snapshots, so that each build starts from snapshots that the other wrote.
 const FLAGS: &[&str] = &["--snapshot-log-bytes=1MiB", "--segment-bytes-max=19MiB"];
+
+/// States are compared every 15 s, and a member that is writing a snapshot sits out.
+const STATE_CHECK_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Stops a node, starts `build` on its directory, and waits until it has caught up, as operators do. Then makes it the
 /// leader until it has written a snapshot.
@@ -44,9 +49,14 @@ async fn restart_node_with_build(
 }
 
 #[test]
+#[ignore = "builds the releases: `.ci/run upgrades`"]
 fn a_rolling_upgrade_under_load_can_be_rolled_back_until_the_last_node_is_upgraded() {
-    let Some(released) = Build::released() else { return };
-    let new = Build::new();
+    RELEASES.iter().for_each(upgrade_under_load);
+}
+
+fn upgrade_under_load(release: &Release) {
+    println!("upgrading from {}", release.commit);
+    let (released, new) = (Build::released(release), Build::new());
     block_on(async {
         let mut cluster = Cluster::init_with_binary(&released.server, free_addresses(3));
         cluster.start_all(FLAGS);
@@ -59,13 +69,39 @@ fn a_rolling_upgrade_under_load_can_be_rolled_back_until_the_last_node_is_upgrad
         ];
         let traffic = Traffic::begin(&cluster, &ends);
         let there_and_back = [(1, &new), (2, &new), (2, &released), (1, &released)];
-        let to_the_end = [1, 2, 3].map(|node| (node, &new));
-        for (node, build) in there_and_back.into_iter().chain(to_the_end) {
+        for (node, build) in there_and_back {
             restart_node_with_build(&mut cluster, &client, node, build, FLAGS).await;
         }
-        assert_downgrade_fails_after_level_raise(&mut cluster, &client, &released).await;
+        for node in 1..=3 {
+            restart_node_with_build(&mut cluster, &client, node, &new, FLAGS).await;
+            if node == 3 || release.level == LEVEL_MAX {
+                assert_states_are_confirmed(&client, &[1, 2, 3]).await;
+            } else if node == 1 && release.level >= LEVEL_STATE_CHECKS {
+                assert_states_are_confirmed(&client, &[2, 3]).await;
+            }
+        }
+        if release.level < LEVEL_MAX {
+            assert_downgrade_fails_after_level_raise(&mut cluster, &client, &released).await;
+        }
         traffic.finish(&client).await;
     });
+}
+
+/// Waits until each of `nodes` has found its state equal to that of a majority. No node may report a divergence.
+async fn assert_states_are_confirmed(client: &Client, nodes: &[u64]) {
+    let (since, start) = (client.members().await.unwrap().last_index, Instant::now());
+    let mut unconfirmed = nodes.to_vec();
+    while !unconfirmed.is_empty() {
+        assert!(start.elapsed() < STATE_CHECK_TIMEOUT, "no comparison on nodes {unconfirmed:?}");
+        for node in 1..=3 {
+            let checks = client.state_checks(NodeId(node)).await.unwrap();
+            assert!(
+                checks.diverged.is_empty() && checks.disputed_at.is_none(),
+                "{node}: {checks:?}"
+            );
+            unconfirmed.retain(|it| *it != node || checks.confirmed_at <= since);
+        }
+    }
 }
 
 /// Once every node runs the new build, the cluster raises its protocol level, and the released version can no longer
@@ -94,16 +130,19 @@ async fn assert_downgrade_fails_after_level_raise(
 }
 
 #[test]
-fn a_new_node_joins_a_cluster_of_the_release() {
-    let Some(released) = Build::released() else { return };
-    let mut cluster = Cluster::init_with_binary(&released.server, free_addresses(3));
-    cluster.start_all(&[]);
-    assert_eq!(cluster.join(), NodeId(4));
+#[ignore = "builds the releases: `.ci/run upgrades`"]
+fn a_new_node_joins_a_cluster_of_each_release() {
+    for released in RELEASES.iter().map(Build::released) {
+        let mut cluster = Cluster::init_with_binary(&released.server, free_addresses(3));
+        cluster.start_all(&[]);
+        assert_eq!(cluster.join(), NodeId(4));
+    }
 }
 
 #[test]
-fn data_of_the_release_can_be_secured_and_old_clients_are_told_to_upgrade() {
-    let Some(released) = Build::released() else { return };
+#[ignore = "builds the releases: `.ci/run upgrades`"]
+fn data_of_the_first_release_can_be_secured_and_old_clients_are_told_to_upgrade() {
+    let released = Build::released(&RELEASES[0]);
     let mut cluster = Cluster::init_with_binary(&released.server, free_addresses(1));
     cluster.start_all(&[]);
     let address = cluster.addresses[0].clone();

@@ -5,6 +5,7 @@
 //! MiB at 5 Mbit/s. The clients' load stays below the links' bandwidth, so that overload cannot explain a failure.
 
 use crate::bounds;
+use crate::releases::Release;
 use crate::scenario::{
     Admin, DiskSettings, EngineSettings, EventLoopScheduling, Fault, LeaderFault, Mix, Network,
     Scenario, TcpFaultSettings, TimedFault, Workload,
@@ -45,9 +46,10 @@ const WORK_LIMIT_NAMES: &[&str] = &[
 ];
 
 /// Whether a seed simulates link speeds, disk read rates or processing time. Seeds up to 32 never do, because many
-/// tests modify their scenarios.
+/// tests modify their scenarios. Nor do those of upgrades.
 pub(in crate::scenario) fn has_performance_model(seed: u64) -> bool {
-    PERFORMANCE_MODEL_SEEDS.contains(&seed) || seed > 32 && seed % 6 == 3
+    PERFORMANCE_MODEL_SEEDS.contains(&seed)
+        || seed > 32 && seed % 6 == 3 && Release::of_seed(seed).is_none()
 }
 
 fn draw_round_trip_ms(stream: &mut Stream) -> u64 {

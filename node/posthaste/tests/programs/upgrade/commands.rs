@@ -3,21 +3,26 @@
 use super::builds::Build;
 use crate::support::{Cluster, assert_contains, free_addresses, stderr_of};
 use serde_json::Value;
+use sim::releases::RELEASES;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 const ID: &str = "8590d130-3b5b-4025-9360-d9fcb5734fc5";
 
 #[test]
+#[ignore = "builds the releases: `.ci/run upgrades`"]
 fn the_released_cli_works_with_new_nodes() {
-    let Some(released) = Build::released() else { return };
-    exercise_commands(&released, &Build::new());
+    for released in RELEASES.iter().map(Build::released) {
+        exercise_commands(&released, &Build::new());
+    }
 }
 
 #[test]
+#[ignore = "builds the releases: `.ci/run upgrades`"]
 fn the_new_cli_works_with_released_nodes() {
-    let Some(released) = Build::released() else { return };
-    exercise_commands(&Build::new(), &released);
+    for released in RELEASES.iter().map(Build::released) {
+        exercise_commands(&Build::new(), &released);
+    }
 }
 
 /// A `posthaste` binary and the addresses of the nodes that it connects to.

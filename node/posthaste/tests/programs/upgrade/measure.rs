@@ -10,6 +10,7 @@ use super::traffic::{ClientKind, Traffic};
 use crate::block_on;
 use crate::support::{Cluster, free_addresses};
 use serde_json::Value;
+use sim::releases::RELEASES;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -17,7 +18,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-const ROUNDS: usize = 3;
 /// Messages per `bench` run. One batch is received while the next is sent.
 const BATCH: u64 = 200_000;
 /// Flags that make each node take a snapshot about once per second.
@@ -26,12 +26,11 @@ const FLAGS: &[&str] = &["--snapshot-log-bytes=64MiB"];
 #[test]
 #[ignore = "takes minutes, and measures"]
 fn upgrades_under_full_load_lose_nothing() {
-    let released = Build::released().expect("a checkout with its history");
-    for round in 1..=ROUNDS {
-        let seen = block_on(upgrade(&released));
+    for release in RELEASES {
+        let (commit, seen) = (release.commit, block_on(upgrade(&Build::released(release))));
         let UpgradeStats { sent, lost, doubled, gap_max, elapsed } = seen;
         println!(
-            "upgrade {round}: {sent} messages in {elapsed:.1?}, {lost} lost, {doubled} doubled, longest gap {gap_max:.1?}"
+            "upgrade of {commit}: {sent} messages in {elapsed:.1?}, {lost} lost, {doubled} doubled, longest gap {gap_max:.1?}"
         );
         assert_eq!((lost, doubled), (0, 0));
     }

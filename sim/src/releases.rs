@@ -1,0 +1,36 @@
+//! The releases, from each of which rolling upgrades are tested: in the simulator, and on real processes.
+
+use std::ops::Range;
+
+/// A released build.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Release {
+    /// Its abbreviated commit.
+    pub commit: &'static str,
+    /// The highest cluster level that it supports.
+    pub level: u16,
+}
+
+/// All releases, oldest first, as in docs/reference/releases.md.
+pub const RELEASES: &[Release] = &[
+    Release { commit: "f8d0925", level: 1 },
+    Release { commit: "8162c28", level: 7 },
+    Release { commit: "4555cf5e", level: 8 },
+];
+
+const SEEDS_PER_LEVEL: u64 = 1_000_000;
+
+impl Release {
+    /// The seeds whose clusters start on this release and are upgraded: those from 3,007,000,000 for level 7.
+    #[must_use]
+    pub fn upgrade_seeds(&self) -> Range<u64> {
+        let start = 3_000_000_000 + SEEDS_PER_LEVEL * u64::from(self.level);
+        start..start + SEEDS_PER_LEVEL
+    }
+
+    /// The release among whose [upgrade seeds](Self::upgrade_seeds) this one is.
+    pub(crate) fn of_seed(seed: u64) -> Option<Self> {
+        RELEASES.iter().copied().find(|release| release.upgrade_seeds().contains(&seed))
+    }
+}
