@@ -42,7 +42,7 @@ enum Command {
     /// Visit every state of small groups: every order of deliveries, losses, timeouts, flushes and
     /// crashes within bounds. Fails if a promise is broken in any, and prints how.
     Check(check::command::Arguments),
-    /// Plant bugs that real systems had into a copy of this workspace, one at a time, and measure how soon each is
+    /// Mutation testing: plant bugs into a copy of this workspace, one at a time, and measure how soon each is
     /// found. Fails if a bug is not found or its patch no longer applies.
     Mutants(mutants::command::Arguments),
     /// Measure a simulated node.

@@ -72,18 +72,22 @@ impl World {
     /// The command that replays a seed or a scenario file in this environment.
     #[must_use]
     pub fn replay_command(self, subject: &str) -> String {
-        self.cargo_command_line("replay", subject)
+        self.command_line("replay", subject)
     }
 
     /// The command that shrinks a failing seed or scenario file in this environment.
     #[must_use]
     pub fn shrink_command(self, subject: &str) -> String {
-        self.cargo_command_line("shrink", subject)
+        self.command_line("shrink", subject)
     }
 
-    fn cargo_command_line(self, verb: &str, subject: &str) -> String {
+    fn command_line(self, verb: &str, subject: &str) -> String {
         let (flags, world) = (self.build_flags(), self.name());
-        format!("cargo run --release{flags} --bin sim -- {verb} {subject} --world {world}")
+        // A simulator that `sim mutants` has built names itself: Cargo would run one without the mutant.
+        let program = option_env!("SIM_SCRATCH_BUILD")
+            .and_then(|_| std::env::args().next())
+            .unwrap_or_else(|| format!("cargo run --release{flags} --bin sim --"));
+        format!("{program} {verb} {subject} --world {world}")
     }
 
     /// Generates the scenario of a seed for this environment.

@@ -33,9 +33,12 @@ pub struct Arguments {
     /// Only this planted bug; may be repeated.
     #[arg(long, value_name = "NAME")]
     only: Vec<String>,
-    /// Only the few bugs that every CI build checks, with fewer searches for each.
+    /// Only the few bugs that `.ci/run full` checks, with fewer searches for each.
     #[arg(long, conflicts_with = "only")]
     short: bool,
+    /// Do not search: build a simulator with this mutant, and print its path. The checkout is not changed.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["only", "short", "json", "starts", "seeds_max", "no_shrink"])]
+    build: Option<String>,
     /// Print one JSON object for each planted bug, and one at the end.
     #[arg(long)]
     json: bool,
@@ -66,12 +69,13 @@ impl Arguments {
     }
 
     fn select_mutants(&self, mutants: Vec<Mutant>) -> Result<Vec<Mutant>, String> {
-        let unknown = self.only.iter().find(|name| mutants.iter().all(|it| it.name != **name));
+        let names = if self.build.is_some() { self.build.as_slice() } else { &self.only };
+        let unknown = names.iter().find(|name| mutants.iter().all(|it| it.name != **name));
         if let Some(name) = unknown {
             return Err(format!("there is no sim/mutants/{name}.patch"));
         }
         let is_wanted = |mutant: &Mutant| {
-            let is_named = self.only.is_empty() || self.only.contains(&mutant.name);
+            let is_named = names.is_empty() || names.contains(&mutant.name);
             is_named && (!self.short || mutant.is_in_short_form)
         };
         Ok(mutants.into_iter().filter(is_wanted).collect())
@@ -94,6 +98,10 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     // Group the mutants by kind of build.
     mutants.sort_by_key(|mutant| build_kind(&mutant.finder));
     let scratch = Scratch::new(&workspace, &directory).map_err(say)?;
+    if let (Some(_), [mutant]) = (&arguments.build, &mutants[..]) {
+        print_line(&build_simulator(&scratch, mutant)?.display().to_string());
+        return Ok(true);
+    }
     scratch.restore().map_err(say)?;
     let controls = build_controls(&scratch, &mutants).map_err(say)?;
     let jobs = threads(arguments.jobs).max(1);
@@ -124,6 +132,20 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     print_summary(arguments, &scores, broken, &failed);
     let are_found = scores.iter().all(Score::is_found);
     Ok(are_found && broken == 0 && failed.is_empty())
+}
+
+/// Builds a simulator with one mutant, for the user to run.
+fn build_simulator(scratch: &Scratch, mutant: &Mutant) -> Result<PathBuf, String> {
+    let Mutant { name, finder, .. } = mutant;
+    if let DetectionMethod::Test(suite) = finder {
+        return Err(format!(
+            "{name} is found by the test suite {suite}, not by the simulator; run `sim mutants --only {name}`"
+        ));
+    }
+    eprintln!(
+        "building a copy of the workspace with sim/mutants/{name}.patch; the first build takes minutes"
+    );
+    build_mutant(scratch, mutant).map_err(|error| error.to_string())
 }
 
 fn build_kind(finder: &DetectionMethod) -> u8 {

@@ -1,4 +1,4 @@
-//! Mutation testing: plants bugs that real systems had into a copy of this workspace, one at a time, and measures
+//! Mutation testing: plants bugs into a copy of this workspace, one at a time, and measures
 //! how soon the simulator sees each.
 //!
 //! Owns the catalogue (`sim/mutants/NAME.patch`), the scratch copy, and what is counted. The production code has no

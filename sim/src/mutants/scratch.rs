@@ -178,6 +178,10 @@ impl Scratch {
                 None => cargo.args(["test", "-p", "tests", "--no-run", "--test", "suites"]),
             },
         };
+        if !matches!(product, BuildTarget::Test(_)) {
+            // Read by `cli`, for the commands that it prints.
+            cargo.env("SIM_SCRATCH_BUILD", "1");
+        }
         cargo
             .args([
                 "--profile=mutants",
