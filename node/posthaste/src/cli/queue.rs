@@ -42,7 +42,7 @@ pub(super) enum QueueCommand {
     Pause(QueueNameArg),
     /// Go on with deliveries after a pause
     Resume(QueueNameArg),
-    /// Move the available messages of a dead-letter queue back to the queues that they were sent to
+    /// Move the available messages of a dead-letter queue back to the queues in which they last failed
     ///
     /// The cluster does the work, and goes on if this command is interrupted. Deliveries and age of a moved message
     /// count from zero.
