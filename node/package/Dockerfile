@@ -3,12 +3,13 @@
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --locked --profile dist --package posthaste
+RUN cargo build --locked --profile dist --package posthaste && node/package/notices target/dist/notices
 
 FROM debian:bookworm-slim
 RUN useradd --system --uid 7400 --home-dir /var/lib/posthaste --create-home posthaste
 COPY --from=build /src/target/dist/posthasted /src/target/dist/posthaste /usr/bin/
 COPY LICENSE /usr/share/doc/posthaste/copyright
+COPY --from=build /src/target/dist/notices/ /usr/share/doc/posthaste/
 USER posthaste
 VOLUME /var/lib/posthaste
 ENV POSTHASTE_DATA=/var/lib/posthaste POSTHASTE_LISTEN=0.0.0.0:7400 POSTHASTE_METRICS=0.0.0.0:7401
