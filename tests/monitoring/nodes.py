@@ -16,7 +16,8 @@ CHECKOUT = Path(__file__).resolve().parents[2]
 # No call should take this long, even on a busy machine.
 TIMEOUT_SECONDS = 120
 # Below the ephemeral range, so that no outgoing connection takes a port while its node restarts.
-PORTS = iter(random.sample(range(10_000, 32_000), 5_000))
+# Also below the ports of the other suites, which run at the same time.
+PORTS = iter(random.sample(range(2_000, 7_000), 5_000))
 
 
 def until(what, condition):

@@ -1,0 +1,220 @@
+# shellcheck shell=bash
+# The steps of .ci/run. Programs are called by path: `cargo run` would resolve other features, and build again.
+
+: "${scratch:?source .ci/runner.sh first}"
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+# Copies of the real programs, because a build with the feature `sim` replaces those in target/debug with stubs.
+programs=$target/programs
+# The data and programs of the releases, which are not a part of the repository.
+samples=../shared/compat
+real_packages=(-p client -p server -p gateway -p embed -p node -p posthaste)
+# The tests that the gate runs with I/O threads, which nodes have by default only from four cores on.
+threaded_tests=(acknowledged_messages a_client_ crowds:: damage:: https:: membership:: pipeline:: secured:: topics:: work::)
+PATH=$PATH:/usr/sbin
+
+# ---- Helpers
+
+# install_crate NAME VERSION: takes minutes, so only where that version is missing.
+install_crate() {
+    if [[ $(cargo "${1#cargo-}" --version 2>/dev/null) != *"$2" ]]; then
+        cargo install --locked --quiet --debug --config profile.dev.debug=false --no-default-features \
+            --target-dir "$scratch/$1" "$1@$2"
+    fi
+}
+
+cargo_deny() {
+    install_crate cargo-deny 0.20.2
+    cargo deny "$@"
+}
+
+# expect CONDITION COMMAND...: the command succeeds, and CONDITION holds for the JSON object `it` on its last line.
+expect() {
+    local condition=$1 output
+    shift
+    echo "+ $*"
+    if ! output=$("$@"); then
+        grep -v '"verdict":"ok"' <<<"$output" | head -n 20
+        return 1
+    fi
+    tail -n 1 <<<"$output" | python3 -c "import json, sys; it = json.load(sys.stdin); print(it); assert $condition"
+}
+
+# demo FOLDER: three processes, of which the leader is killed amid sends; every message is counted.
+demo() {
+    expect 'it["sent"] == it["acked"] == it["received"] > 0 == it["lost"] == it["duplicated"] == it["out_of_order"]' \
+        "$1/posthasted" demo --json
+}
+
+# sweep WORLD FIRST COUNT: each seed that fails is printed with the command that replays it.
+sweep() {
+    expect "it['seeds'] == $3 and it['failed'] == []" "$target/debug/sim" run --world "$1" --seeds "$2..$(($2 + $3))" --json
+}
+
+real_tests() {
+    cargo test --locked "${real_packages[@]}" "$@"
+}
+
+# ---- The gate
+
+# Installs all system packages at once, since steps that run in parallel cannot share apt.
+step_tools() {
+    cargo fmt --version || rustup component add rustfmt
+    cargo clippy --version || rustup component add clippy
+    local need missing=()
+    for need in g++ chromium tmux npm shellcheck nginx:nginx-light haproxy openssl ip:iproute2 faketime strace; do
+        command -v "${need%:*}" >/dev/null || missing+=("${need#*:}")
+    done
+    python3 -c 'import ensurepip' || missing+=(python3-venv)
+    if [ ${#missing[@]} -gt 0 ]; then
+        if [ "$(id -u)" != 0 ]; then
+            echo "install these packages first: apt-get install ${missing[*]}" >&2
+            return 1
+        fi
+        apt-get update -qq
+        apt-get install -y -qq --no-install-recommends "${missing[@]}"
+    fi
+    rustc --version
+    python3 --version
+    cargo fetch --locked --quiet
+}
+
+step_format() { cargo fmt --all --check; }
+
+step_clippy() {
+    cargo clippy --locked --workspace --all-targets -- -D warnings
+    # The other runtime, and the other platform layer.
+    cargo clippy --locked --workspace --all-targets --features sim,server/portable -- -D warnings
+}
+
+step_scripts() {
+    bash .ci/lint-scripts
+    tests/ci-runner
+}
+
+step_licences() { cargo_deny --offline check licenses bans sources; }
+
+step_allocators() { tests/allocators; }
+
+step_real-build() {
+    real_tests --no-run
+    install -D --target-directory "$programs" "$target"/debug/{node,posthaste,posthasted}
+}
+
+step_real-tests() {
+    POSTHASTE_THREADS=2 real_tests --tests -- "${threaded_tests[@]}"
+    real_tests -- "${threaded_tests[@]/#/--skip=}"
+}
+
+step_released-programs() {
+    [ -d $samples ] || { not_checked "programs of the releases: there is no $samples" && return; }
+    # It looks for the server in release/.
+    mkdir -p "$target/compat"
+    ln -sfn "$programs" "$target/compat/release"
+    CARGO_TARGET_DIR=$target/compat CARGO_PROFILE_DEV_DEBUG=false $samples/check-api .
+}
+
+step_released-data() {
+    [ -d $samples ] || { not_checked "data of the releases: there is no $samples" && return; }
+    $samples/check "$programs"
+}
+
+step_demo() { POSTHASTE_THREADS=2 demo "$programs"; }
+
+step_stock-clients() { CI=true POSTHASTE_PROGRAMS=$programs bash tests/clients/run; }
+
+step_console() { PROGRAMS=$programs bash tests/console/run; }
+
+step_alerts() { CI=true POSTHASTE_PROGRAMS=$programs bash tests/monitoring/run; }
+
+step_sim-build() { cargo test --locked --features sim --no-run; }
+
+# The README's test command.
+step_sim-tests() { cargo test --locked --features sim; }
+
+# Fails if a queued message takes 64 bytes. An allocator counts, so the test build will do.
+step_message-size() { MESSAGES=100000 cargo test --locked --features sim --bench memory; }
+
+# The world of processes runs among the real tests.
+step_sweeps() {
+    sweep lockstep 0 200
+    sweep madsim 100 30
+    sweep gateway 100 30
+}
+
+# ---- The slow checks
+
+# Each real test with the setting that the gate did not give it.
+step_other-threads() {
+    POSTHASTE_THREADS=0 real_tests --test programs -- "${threaded_tests[@]}"
+    POSTHASTE_THREADS=2 real_tests --test programs -- "${threaded_tests[@]/#/--skip=}"
+}
+
+step_upgrades() {
+    real_tests --test programs -- upgrade:: --ignored --skip=measure --show-output | grep -vE '^[0-9]{4}-|^\{|^posthaste '
+    local level
+    while read -r level; do
+        sweep lockstep $((3000000000 + level * 1000000)) 60
+        sweep madsim $((3000000000 + level * 1000000)) 20
+    done < <(grep -oP 'level: \K\d+' sim/src/releases.rs)
+}
+
+# The platform layer of macOS, on Linux.
+step_portable() {
+    real_tests --features server/portable --lib --bins --test programs
+}
+
+step_platforms() { tests/platforms; }
+
+# The minimum supported Rust version.
+step_msrv() {
+    local version
+    version=$(grep -oP '^rust-version = "\K[0-9.]+' Cargo.toml).0
+    .ci/toolchain "$version" -- check --locked --all-targets
+    .ci/toolchain "$version" -- check --locked --all-targets --features sim
+}
+
+step_allocator-link() { tests/allocators link; }
+
+step_your-app() { POSTHASTED=$programs/posthasted bash sim/your-app; }
+
+step_tutorial() { POSTHASTE_PROGRAMS=$programs node/embed/tutorial packaged; }
+
+# The variable replaces the flags of .cargo/config.toml, so `--cfg madsim` is repeated.
+step_rustdoc() { RUSTDOCFLAGS="--cfg madsim -D warnings" cargo doc --locked --no-deps; }
+
+step_workflow() {
+    local PATH=$PATH:$target/actionlint/bin
+    if ! command -v actionlint >/dev/null; then
+        command -v micromamba >/dev/null || { not_checked "the workflow: install actionlint" && return; }
+        micromamba create --quiet --yes --no-deps --channel conda-forge --prefix "$target/actionlint" actionlint=1.7.12
+    fi
+    actionlint -verbose
+}
+
+step_readme() { tests/readme; }
+
+step_mutants() {
+    expect 'it["found"] == it["mutants"] >= 5 and it["errors"] == 0 and it["control_failed"] == []' \
+        "$target/debug/sim" mutants --short --json
+}
+
+# The programs as `cargo install` builds them. Half a million messages have to survive `kill -9` of their node, with
+# their bodies on disk, once, and not in memory.
+step_release-build() {
+    cargo build --locked --release -p posthaste
+    demo "$target/release"
+    expect 'it["disk_bytes_per_message"] < 1.25 * it["payload"] and it["restarted_bytes_per_message"] < 96' \
+        "$target/release/posthasted" bench backlog --messages 500000 --json
+}
+
+step_packages() {
+    install_crate cargo-deb 3.8.0
+    bash node/package/check
+}
+
+step_fuzz() { FUZZ_SEED=1 bash fuzz/smoke 10; }
+
+# ---- In no tier
+
+# Downloads the RustSec database, so its verdict can change without a commit.
+step_advisories() { cargo_deny check advisories; }
