@@ -165,12 +165,11 @@ step_portable() {
 
 step_platforms() { tests/platforms; }
 
-# The minimum supported Rust version.
+# The minimum supported Rust version, for all but the command line.
 step_msrv() {
-    local version
-    version=$(grep -oP '^rust-version = "\K[0-9.]+' Cargo.toml).0
-    .ci/toolchain "$version" -- check --locked --all-targets
-    .ci/toolchain "$version" -- check --locked --all-targets --features sim
+    local check=(.ci/toolchain "$(grep -oP '^rust-version = "\K[0-9.]+' Cargo.toml).0" -- check --locked)
+    "${check[@]}" -p node -p sim -p posthaste --no-default-features --features posthaste/simulator,sim/processes,node/mimalloc
+    "${check[@]}" -p node -p sim -p posthaste --no-default-features --features posthaste/simulator,sim
 }
 
 step_allocator-link() { tests/allocators link; }
