@@ -3,6 +3,7 @@
 
 use crate::support::{Cluster, assert_contains, posthaste, stdout_of_success};
 use engine::ids::NodeId;
+use node::cli::platform::IS_PORTABLE;
 
 fn huge_page_setting(status_file: &str) -> String {
     let status = std::fs::read_to_string(status_file).unwrap();
@@ -13,7 +14,11 @@ fn huge_page_setting(status_file: &str) -> String {
 fn a_node_disables_huge_pages() {
     let mut cluster = Cluster::start(1, &[]);
     let status_file = format!("/proc/{}/status", cluster.process(NodeId(1)).id());
-    assert_eq!(huge_page_setting(&status_file), "THP_enabled:\t0");
+    let inherited = huge_page_setting("/proc/self/status");
+    assert_eq!(
+        huge_page_setting(&status_file),
+        if IS_PORTABLE { &inherited } else { "THP_enabled:\t0" }
+    );
 }
 
 #[test]

@@ -17,6 +17,7 @@ use client::{
     SettingsChange,
 };
 use engine::ids::NodeId;
+use node::cli::platform::IS_PORTABLE;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -120,9 +121,10 @@ async fn fill_until_refused_then_free(load: Load) {
     settings.grouped = load == Load::Grouped;
     client.queue("big").create(settings).await.unwrap();
 
+    let memory = if IS_PORTABLE { "posthaste_state_bytes" } else { "posthaste_resident_bytes" };
     // Reading the metrics of every node also checks that none has crashed.
     let tell = |when: &str| {
-        let resident = metrics.iter().map(|it| metric(it, "posthaste_resident_bytes") >> 20);
+        let resident = metrics.iter().map(|it| metric(it, memory) >> 20);
         let messages = metric(&metrics[0], "posthaste_messages");
         println!("{load:?}, {when}: {messages} messages, {:?} MiB", Vec::from_iter(resident));
     };
@@ -176,6 +178,10 @@ async fn sends_to_ever_new_queues_are_refused_until_they_are_deleted() {
 
 #[tokio::test]
 async fn memory_freed_by_a_purge_is_returned_to_the_operating_system() {
+    if IS_PORTABLE {
+        // Only Linux reports the resident size.
+        return;
+    }
     let metrics = free_addresses(1).remove(0);
     let (_cluster, client) =
         Cluster::with_client(1, &["--metrics", &metrics, "--memory-bytes", "256MiB"]).await;

@@ -82,7 +82,8 @@ fn wrong_time_servers_are_reported_and_stamps_stay_within_their_error_bound() {
     block_on(async {
         let client = cluster.connect().await;
         client.send(NewMessage::to("q").body("early")).await.unwrap();
-        let status = until(&client, all_members_know_the_time).await;
+        let counts_all = |it: &TimeStatus| it.cluster.is_some_and(|it| it.claims == 3);
+        let status = until(&client, |it| all_members_know_the_time(it) && counts_all(it)).await;
         let claims: Vec<bool> = status.members.iter().map(|member| member.is_claim_wrong).collect();
         assert_eq!(claims, [false, false, true], "{status:?}");
         let servers = status.members.iter().map(|member| member.report.unwrap().servers_wrong);

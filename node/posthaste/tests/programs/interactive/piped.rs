@@ -61,7 +61,7 @@ async fn messages_are_shown_as_they_come_while_the_pipe_is_open() {
     // The input ends only after a receipt and a message were read from the output.
     let line = format!(
         "cd {} && mkfifo done && (echo 'send ann to myself'; cat done) | \
-         timeout 60 posthaste shell --as ann --json | (head -n 2; : > done)",
+         timeout 60 posthaste shell --as ann --json | (head -n 2; : > done; cat)",
         home.path().display()
     );
     let shown = parse_json_lines(&sh(&cluster.addresses, &line).await.expect_code(0).out);

@@ -2,6 +2,7 @@
 
 use super::run;
 use crate::fake_cluster::FakeCluster;
+use node::cli::platform::IS_PORTABLE;
 
 /// A cluster with this many messages in `q`.
 async fn cluster_with_messages(count: u64) -> FakeCluster {
@@ -18,7 +19,13 @@ async fn unread_messages_are_given_back_when_the_reader_exits() {
         let received = run(&cluster, &line).await;
         assert_eq!(received.out.lines().count(), 2, "{}", received.err);
         let left = cluster.shared_state().queue("q");
-        assert_eq!((left.available, left.leased), (98, 0), "{flags}: {}", received.err);
+        // Only Linux tells whether a reader that has exited read its last line.
+        let expected = if IS_PORTABLE { 98..=99 } else { 98..=98 };
+        assert!(
+            expected.contains(&left.available) && left.leased == 0,
+            "{flags}: {left:?} {}",
+            received.err
+        );
     }
 }
 
