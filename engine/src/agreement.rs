@@ -35,7 +35,7 @@ use core::ops::RangeInclusive;
 /// The cluster level (protocol and format version) that every build supports, and every cluster starts at.
 pub const LEVEL_MIN: u16 = 1;
 /// The highest cluster level (protocol and format version) that this build supports.
-pub const LEVEL_MAX: u16 = 8;
+pub const LEVEL_MAX: u16 = 9;
 
 /// The first cluster level (feature version) with replicated settings and per-queue message ids.
 pub const LEVEL_SETTINGS: u16 = 2;
@@ -77,6 +77,8 @@ pub const LEVEL_MACHINE_VERSIONS: u16 = 8;
 pub const LEVEL_STATE_CHECKS: u16 = 8;
 /// From this level on, new segments of the log may overwrite the files of deleted ones.
 pub(crate) const LEVEL_RECYCLED_SEGMENTS: u16 = 8;
+/// The first cluster level at which the queues keep all of the delivery contract; see docs/guide/delivery.md.
+pub const LEVEL_DELIVERY_CONTRACT: u16 = 9;
 
 /// Settings that affect the behaviour of the replicated state machine, and so must be equal on every member.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]

@@ -64,6 +64,12 @@ pub const SUBSCRIPTIONS_PER_TOPIC_MAX: usize = 10_000;
 pub const SUBSCRIPTIONS_PER_TARGET_MAX: usize = 1_024;
 /// Most subscriptions that replay at a time, in all topics together.
 pub const REPLAYS_MAX: usize = 64;
+/// The longest time after an outage for which age limits and idle timeouts wait, in milliseconds.
+pub const OUTAGE_GRACE_MILLIS_MAX: u64 = 15 * 60 * 1_000;
+/// For each cause of loss, the number of queues or topics that a cluster names. Its totals count all.
+pub const LOSSES_PER_CAUSE_MAX: usize = 16;
+/// The number of definitions files that a cluster remembers having applied.
+pub const DEFINITIONS_REMEMBERED_MAX: usize = 1_024;
 /// Most work of one transaction or publish: the subscriptions that it tries, plus the copies that it makes.
 pub const COMMAND_WORK_MAX: u64 = 65_536;
 /// Most messages in one send command.

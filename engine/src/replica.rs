@@ -665,6 +665,13 @@ impl<S: StateMachine> Replica<S> {
         self.engine.applied_index()
     }
 
+    /// Whether the entries that the log held at the start are applied, so that no counter is behind its value before.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_replayed_log(&self) -> bool {
+        self.applied_index() >= self.engine.opened_last_index.min(self.engine.raft().last_index())
+    }
+
     /// Read-only access to the state machine.
     #[must_use]
     pub fn machine(&self) -> &S {

@@ -324,7 +324,8 @@ impl<R: Clone> Sessions<R> {
 
     /// Brings the total count of cached replies up to date with the most recently active session. Call it after
     /// applying a block of that session's commands.
-    pub(crate) fn update_reply_total(&mut self) {
+    #[doc(hidden)]
+    pub fn update_reply_total(&mut self) {
         if let Some(session) = self.slots.get_mut(self.most_recent as usize) {
             self.replies_len = self.replies_len - session.counted + session.replies.len();
             session.counted = session.replies.len();
@@ -332,7 +333,9 @@ impl<R: Clone> Sessions<R> {
     }
 
     /// The accounted size of the sessions and their cached replies, which counts towards the limit on the state's size.
-    pub(crate) fn state_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn state_bytes(&self) -> u64 {
         self.len() as u64 * weight::SESSION_BYTES
             + self.replies_len as u64 * weight::CACHED_REPLY_BYTES
     }

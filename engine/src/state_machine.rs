@@ -192,6 +192,11 @@ pub trait StateMachine {
     /// [`Timeline::holds_back`] returns true.
     fn note_timeline(&mut self, timeline: &Timeline) {}
 
+    /// Reports that clients may not have been served just before this entry: it is the first of a leader, or follows a
+    /// stall or a step of log time. Called between `note_timeline` and `advance`.
+    #[doc(hidden)]
+    fn note_outage(&mut self, index: LogIndex, log_time: Hlc) {}
+
     /// After a large jump of log time, expiry is paused and the leader scans the state in numbered parts. Returns
     /// whether `part` has an item from before the jump that only the pause keeps from expiring; `None` past the last
     /// part. Checking a part should take microseconds. The leader resumes expiry once no part has such an item.

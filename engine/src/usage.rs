@@ -40,6 +40,10 @@ pub mod weight {
     pub const URGENCY_BYTES: u64 = 128;
     /// The accounted size of the cause of a dead letter's failure, not counting the bytes of a reason.
     pub const FAILURE_OVERHEAD_BYTES: u64 = 64;
+    /// The accounted size of a retained message's delay and of the list of replays that are owed a copy.
+    pub const PENDING_COPIES_OVERHEAD_BYTES: u64 = 64;
+    /// The accounted size of each replay in that list.
+    pub const PENDING_COPY_BYTES: u64 = 8;
     /// The accounted size of a subscription, not counting its texts, conditions and attributes.
     pub const SUBSCRIPTION_OVERHEAD_BYTES: u64 = 512;
     /// The accounted size of a subscription's condition, not counting its texts.
@@ -107,7 +111,9 @@ impl Pool {
                 "receive or purge messages, delete queues, or give the nodes more memory; `posthaste settings` has \
                  the bound, state_bytes_max, and the ids of recent sends count for its dedup_window"
             }
-            Self::Share => "receive or purge its messages, or raise its share",
+            Self::Share => {
+                "receive its messages, raise its share, or purge it, which also frees its deduplication keys"
+            }
             Self::Ids => {
                 "send more slowly, or shorten dedup_window or raise remembered_ids_max with `posthaste settings set`"
             }
@@ -221,9 +227,23 @@ impl LimitReached {
     pub fn new(usage: PoolUse, queue: Option<QueueUsage>) -> Self {
         Self { usage, queue }
     }
+
+    /// Advice on how to make room, given what takes it up.
+    #[must_use]
+    pub fn remedy(&self) -> &'static str {
+        match (&self.queue, self.usage.pool) {
+            (Some(QueueUsage { is_topic: true, .. }), Pool::State) => {
+                "retain fewer messages with `posthaste topic set TOPIC --max-messages N`, or give the nodes more memory"
+            }
+            (Some(QueueUsage { is_topic: true, .. }), Pool::Keys | Pool::QueueKeys) => {
+                "wait until keys expire, or publish with shorter key windows"
+            }
+            (_, pool) => pool.remedy(),
+        }
+    }
 }
 
-/// Says which pool is full, or nearly full when used as a warning. [`Pool::remedy`] says what to do about it.
+/// Says which pool is full, or nearly full when used as a warning. [`LimitReached::remedy`] says what to do about it.
 impl fmt::Display for LimitReached {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let usage = self.usage;

@@ -25,13 +25,13 @@ const FIXED: &[(&str, &str)] = &[
         "BODY_BYTES_MAX WAITING_REQUESTS_MAX",
     ),
     (
-        "no simulated actor comes near it: backups, users, snapshots held in memory, the list of receivers",
-        "HOLDS_EXAMINED_MAX BACKUP_READS_MAX USERS_MAX SNAPSHOT_BYTES_MAX",
+        "no simulated actor comes near it: backups, users, definitions files, snapshots held in memory, the list of receivers",
+        "HOLDS_EXAMINED_MAX BACKUP_READS_MAX USERS_MAX SNAPSHOT_BYTES_MAX DEFINITIONS_REMEMBERED_MAX",
     ),
     (
         "it tunes a cache, a report or a check, and no answer depends on it",
         "AHEAD_BYTES_MAX NEARLY_FULL_LISTED_MAX CURSORS_MAX ENTRIES_CHECKED_MAX PREFETCH_MAX ROUNDS_MAX SLOTS_KEPT_MAX \
-         UNITS_PER_ITEM_MAX",
+         UNITS_PER_ITEM_MAX LOSSES_PER_CAUSE_MAX",
     ),
     (
         "it follows from the weights of the state; seeds lower the bound at which it applies",
@@ -44,7 +44,7 @@ const FIXED: &[(&str, &str)] = &[
     (
         "a duration or tolerance of timekeeping and timeouts, which no amount of work or state runs into",
         "ANSWER_MAX ASK_AGAIN_MAX ERROR_PPB_MAX MEMBER_AGE_MAX PAUSE_MAX REFERENCE_AGE_MAX REFUSED_PAUSE_MAX \
-         ROUND_TRIP_MAX TIMEOUT_DOUBLINGS_MAX",
+         ROUND_TRIP_MAX TIMEOUT_DOUBLINGS_MAX OUTAGE_GRACE_MILLIS_MAX",
     ),
 ];
 

@@ -139,13 +139,14 @@ fn a_step_back_gives_stamps_that_rise_and_tell_true_time() {
     assert_eq!((ahead(&node), is_held(&node), messages(&node)), (Some(0), false, 11));
 
     let mut node = restart(node, START + MINUTE + 10);
+    wait(&mut node, 5);
     let right = sent(&mut node, "q", 11).receipt.stamp;
     let timeline = *node.host.replica.timeline();
     assert!(wrong < right);
     assert!(timeline.utc(right).millis().abs_diff(node.host.now.wall.as_millis()) <= 2);
     assert!(timeline.utc(wrong).millis() / 1_000 <= START + MINUTE + 2);
     wait(&mut node, MAX_AGE - 1);
-    assert_eq!(messages(&node), 1, "the older ones have had their time since the leap");
+    assert_eq!(messages(&node), 1, "the older ones have had their time since the last outage");
     wait(&mut node, 2);
     assert_eq!(messages(&node), 0);
 }
@@ -179,4 +180,28 @@ fn a_short_outage_of_a_cluster_that_was_long_idle_is_no_leap() {
     wait(&mut node, 60 * MINUTE);
     let node = restart(node, START + 65 * MINUTE);
     assert_eq!(node.host.replica.timeline().leap(), None);
+}
+
+#[test]
+fn a_hold_spares_only_the_messages_from_before_it() {
+    let mut node = restart(loaded(LEVEL_MAX), START + DAY);
+    sent(&mut node, "q", 10);
+    wait(&mut node, MAX_AGE + 1);
+    assert_eq!((messages(&node), is_held(&node)), (10, true));
+}
+
+#[test]
+fn a_leader_that_was_frozen_charges_that_to_no_message() {
+    let mut node = loaded(LEVEL_MAX);
+    node.command(&Command::Receive {
+        queue: "q".into(),
+        max: 1,
+        mode: ReceiveMode::Lease { millis: 30_000 },
+    });
+    let (now, span) = (&mut node.host.now, Micros::from_secs(2 * MAX_AGE));
+    (now.wall, now.monotonic) = (now.wall + span, now.monotonic + span);
+    wait(&mut node, MAX_AGE / 2);
+    assert_eq!(messages(&node), 10);
+    wait(&mut node, MAX_AGE);
+    assert_eq!(messages(&node), 0);
 }

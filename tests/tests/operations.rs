@@ -1,6 +1,7 @@
 //! The guarantees of queue operations, one test each. Random mixes are compared with the reference model elsewhere.
 
 mod calls;
+mod delivery;
 mod failures;
 mod full;
 mod lasting;

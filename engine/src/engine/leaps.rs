@@ -7,7 +7,7 @@
 //! `timekeeping::trust` for how far it may leap.
 
 use super::Engine;
-use crate::agreement::LEVEL_TIMELINE;
+use crate::agreement::{LEVEL_DELIVERY_CONTRACT, LEVEL_TIMELINE};
 use crate::api::{AskError, Token};
 use crate::hlc::Hlc;
 use crate::limits::bounds::LEAP_MILLIS_MAX;
@@ -27,6 +27,8 @@ const EXPIRY_PAUSE_RECHECK_INTERVAL: Micros = Micros::from_secs(1);
 /// How many empty (tick) entries an idle leader appends per `LEAP_MILLIS_MAX`, so that the gap between two timestamps
 /// is not mistaken for an outage.
 const IDLE_TICKS_PER_TIME_JUMP_THRESHOLD: u64 = 3;
+/// A leader that is this late for a deadline of its state machine has not served clients either.
+const STALL_MILLIS: u64 = 1_000;
 
 /// A member's state for making log time (the clock behind entry timestamps) jump forward, as after a restart.
 #[derive(Debug, Default)]
@@ -222,6 +224,15 @@ impl<S: StateMachine> Engine<S> {
         self.cluster_supports_timeline().then(|| self.applied_stamp.after_millis(every))
     }
 
+    /// Whether this leader has been frozen, or waiting for its disk, while a deadline passed.
+    pub(super) fn has_stalled(&self, now: Now) -> bool {
+        let is_overdue = |at: Hlc| at.millis() + STALL_MILLIS < self.log_time(now).as_millis();
+        is_overdue(self.raft.last_stamp())
+            && self.agreement().level >= LEVEL_DELIVERY_CONTRACT
+            && self.raft.transferring_to().is_none()
+            && self.machine.next_deadline().is_some_and(is_overdue)
+    }
+
     /// Proposes an operator's request to correct log time or to resume paused expiry. Answered when it is applied.
     pub(super) fn change_time(
         &mut self,
@@ -270,6 +281,7 @@ impl<S: StateMachine> Engine<S> {
             EntryKind::Noop if self.cluster_supports_timeline() => {
                 timeline.note_step(from, to);
                 self.adopt_timeline(timeline);
+                self.machine.note_outage(record.index(), to);
             }
             // A time change that does not decode is skipped here, and stops the engine when the entry is applied.
             CONTROL_ENTRY_KIND => {
@@ -277,6 +289,9 @@ impl<S: StateMachine> Engine<S> {
                     self.leaps.is_restored = false;
                     timeline.apply(change, from, to);
                     self.adopt_timeline(timeline);
+                    if matches!(change, TimeChange::Step { .. } | TimeChange::Restored) {
+                        self.machine.note_outage(record.index(), to);
+                    }
                 }
             }
             EntryKind::Noop | EntryKind::Tick | EntryKind::Relocation => {}

@@ -58,6 +58,8 @@ pub use event::Event;
 pub(crate) use excerpts::FetchStrategy;
 pub use io::{Effect, Fetch, FetchId, Input, SnapshotRead};
 pub(crate) use read::request_bytes;
+#[doc(hidden)]
+pub use relocation::relocate_bodies;
 pub use space::Space;
 
 use crate::access::Who;
@@ -149,6 +151,8 @@ pub struct Engine<S: StateMachine> {
     serving: RepairServer,
     /// The time of the last `Input::Turn`.
     turned_at: Micros,
+    /// The end of the log when this member started.
+    pub(crate) opened_last_index: LogIndex,
     /// On a leader: when to append the next tick (an empty entry that advances log time), on the monotonic clock.
     tick_at: Option<Micros>,
     /// The role, term and leader that were last reported in an `Event::Role`.
@@ -221,6 +225,7 @@ impl<S: StateMachine> Engine<S> {
         let mut engine = Self {
             told: (raft.role(), Term::ZERO, raft.leader()),
             changes: MembershipRequests::new(&raft),
+            opened_last_index: raft.last_index(),
             raft,
             clock: Clock::recovered(recovered.last_stamp.max(applied_stamp)),
             time: Timekeeper::new(config.node, config.seed),
@@ -390,7 +395,7 @@ impl<S: StateMachine> Engine<S> {
         self.check_health(now);
         self.check_disk_space(now);
         if self.raft.is_leader() {
-            self.append_noop_for_new_term(now);
+            self.append_noop_if_due(now);
             self.append_wanted_membership(now);
             self.append_address_corrections(now);
             self.append_disk_shortage_change(now);
@@ -537,9 +542,9 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Appends the no-op with which a leader begins its term, to commit the entries of earlier terms (Raft §5.4.2 and
-    /// §8).
-    fn append_noop_for_new_term(&mut self, now: Now) {
-        if self.raft.wants_first_entry() {
+    /// §8). It also marks an outage for the state machine, so a leader repeats it after a stall.
+    fn append_noop_if_due(&mut self, now: Now) {
+        if self.raft.wants_first_entry() || self.has_stalled(now) {
             self.append(now, RecordBuilder::default(), EntryKind::Noop);
         }
     }

@@ -120,6 +120,18 @@ struct RelocatedBody<'a> {
     body: &'a [u8],
 }
 
+/// Applies the payload of a relocation entry; `None` if it is malformed.
+pub fn relocate_bodies(
+    machine: &mut impl StateMachine,
+    entry: CommandContext,
+    payload: &[u8],
+) -> Option<()> {
+    for RelocatedBody { from, offset, body } in parse_relocated_bodies(payload)? {
+        machine.relocate(from, CommandContext { offset, ..entry }, body);
+    }
+    Some(())
+}
+
 /// The bodies in a relocation payload, in order; `None` if it is malformed.
 fn parse_relocated_bodies(payload: &[u8]) -> Option<Vec<RelocatedBody<'_>>> {
     let mut reader = Reader(payload);
@@ -267,14 +279,14 @@ impl<S: StateMachine> Engine<S> {
     /// Applies a committed relocation entry: tells the state machine the new position of each body.
     #[cold]
     pub(super) fn apply_relocation(&mut self, record: &Record) -> Result<(), ApplyError> {
-        let index = record.index();
-        let moved =
-            parse_relocated_bodies(record.payload()).ok_or("it moves bodies in an unknown way")?;
-        for RelocatedBody { from, offset, body } in moved {
-            let (term, log_time) = (record.term(), record.hlc());
-            self.machine.relocate(from, CommandContext { term, index, log_time, offset }, body);
-        }
-        Ok(())
+        let entry = CommandContext {
+            term: record.term(),
+            index: record.index(),
+            log_time: record.hlc(),
+            offset: 0,
+        };
+        Ok(relocate_bodies(&mut self.machine, entry, record.payload())
+            .ok_or("it moves bodies in an unknown way")?)
     }
 
     /// When the relocation pass needs its next turn: at once if it can make progress, otherwise `None`.

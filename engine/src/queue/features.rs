@@ -1,11 +1,11 @@
 //! The queue features that each cluster level enables. Other modules check these flags instead of comparing levels.
 
 use crate::agreement::{
-    LEVEL_IDEMPOTENT_CALLS, LEVEL_LEFTOVER_REORDER_BUFFERS, LEVEL_OPERATIONS,
-    LEVEL_WITH_TIME_EXCHANGE,
+    LEVEL_DELIVERY_CONTRACT, LEVEL_IDEMPOTENT_CALLS, LEVEL_LEFTOVER_REORDER_BUFFERS,
+    LEVEL_OPERATIONS, LEVEL_WITH_TIME_EXCHANGE,
 };
 
-/// The queue features that are enabled. Restoring a snapshot sets `operations` and `calls`; `reordering` is set only
+/// The queue features that are enabled. Restoring a snapshot sets all but `reordering`, which is set only
 /// when the agreed cluster level is applied.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Features {
@@ -14,6 +14,8 @@ pub(crate) struct Features {
     pub(crate) operations: bool,
     /// Level 8: idempotent calls, the limit on the state's size, and resetting a message's age.
     pub(crate) calls: bool,
+    /// Level 9: the rules and counters of the delivery contract.
+    pub(crate) contract: bool,
 }
 
 /// When a queue is linked to its reorder buffer, the hidden queue that sorts its messages by send time.
@@ -38,7 +40,9 @@ impl Features {
             LEVEL_LEFTOVER_REORDER_BUFFERS.. => ReorderBufferLink::Always,
         };
         let operations = self.operations || level >= LEVEL_OPERATIONS;
-        Self { reordering, operations, calls: self.calls || level >= LEVEL_IDEMPOTENT_CALLS }
+        let calls = self.calls || level >= LEVEL_IDEMPOTENT_CALLS;
+        let contract = self.contract || level >= LEVEL_DELIVERY_CONTRACT;
+        Self { reordering, operations, calls, contract }
     }
 
     /// Whether a request that was introduced at `level` can be applied.
@@ -47,7 +51,8 @@ impl Features {
         match level {
             ..LEVEL_OPERATIONS => true,
             LEVEL_OPERATIONS => self.operations,
-            LEVEL_IDEMPOTENT_CALLS.. => self.calls,
+            LEVEL_IDEMPOTENT_CALLS => self.calls,
+            LEVEL_DELIVERY_CONTRACT.. => self.contract,
         }
     }
 }

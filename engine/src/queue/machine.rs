@@ -1,5 +1,6 @@
 //! [`Queues`] as a [`StateMachine`]: decodes a command or query, hands it to `verbs`, and encodes the answer.
 
+mod inquiries;
 pub(super) mod leases;
 
 use super::compat::v1::{Command, Query, Reply};
@@ -9,7 +10,7 @@ use super::protocol::invalid::Invalid;
 use super::protocol::outcome::{Outcome, Refusal};
 use super::protocol::request::{Request, RequestKind};
 use super::protocol::response::Page;
-use super::protocol::topic::{TopicInfo, TopicInquiry, TopicOperation};
+use super::protocol::topic::{TopicInfo, TopicOperation};
 use super::protocol::transaction::{Transaction, TransactionView};
 use super::snapshot::{self, Snapshots};
 use super::state::dedup::Dedup;
@@ -27,6 +28,9 @@ use crate::limits::bounds::{
     COMMAND_WORK_MAX, FREED_PER_STEP_MAX, MESSAGES_IN_CACHE_MAX, RESTORE_STEPS_PER_TURN,
 };
 use crate::limits::{self, Limits};
+use crate::queue::protocol::accounting::{Loss, LossCause, QueueFlow, TopicRouting};
+use crate::queue::protocol::definitions::DefinitionsRecord;
+use crate::queue::protocol::topic::TopicAction;
 use crate::state_machine::{
     BodyChanges, BodyRef, CommandContext, RestoreError, RestoreProgress, SnapshotReader,
     StateMachine, WatchOutcome, read_value,
@@ -116,6 +120,41 @@ impl Queues {
             .map(|queue| (accounts.bytes_of(queues, queue), queues[queue].meta.quota_bytes()))
     }
 
+    /// The balance of a queue; `None` if there is no such queue, or below cluster level 9.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn flow(&self, queue: &str) -> Option<QueueFlow> {
+        self.state
+            .queues
+            .find(queue)
+            .filter(|_| self.state.features.contract)
+            .map(|it| self.state.flow(it))
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn routing(&self, topic: &str) -> Option<TopicRouting> {
+        self.state.queues.find_topic(topic).map(|it| self.state.queues[it].routing)
+    }
+
+    /// The messages that the cluster has ever lost, for each cause.
+    #[doc(hidden)]
+    pub fn loss_totals(&self) -> impl Iterator<Item = (LossCause, u64)> {
+        self.state.losses.totals()
+    }
+
+    #[doc(hidden)]
+    pub fn recent_losses(&self) -> impl Iterator<Item = &Loss> {
+        self.state.losses.recent()
+    }
+
+    /// Whether a part of the latest definitions file could not be applied.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_unapplied_definitions(&self) -> bool {
+        self.state.definitions.problem.is_some()
+    }
+
     /// The timestamp in the receipt of the message at `position`, if it is leased or delayed.
     #[must_use]
     pub fn stamp_of_held(&self, position: Position) -> Option<Hlc> {
@@ -160,13 +199,21 @@ impl Queues {
         }
     }
 
-    /// Applies a transaction or an operation on a topic. Any other command is undecodable.
+    /// Applies a command that is not addressed to one queue. Any other command is undecodable.
     #[inline(never)]
     fn execute_across_queues(&mut self, context: CommandContext, command: &[u8]) -> Reply {
         let position = Position { index: context.index, offset: context.offset };
         let outcome = match decode_across_queues(command, limits::BODY_BYTES_MAX) {
             _ if !self.state.features.calls => return Reply::Invalid(Invalid::Undecodable),
+            Ok(
+                AcrossQueues::Definitions(_)
+                | AcrossQueues::Topic(TopicOperation { action: TopicAction::Isolate(_), .. }),
+            ) if !self.state.features.contract => return Reply::Invalid(Invalid::Undecodable),
             Err(reply) => return reply,
+            Ok(AcrossQueues::Definitions(record)) => {
+                self.state.definitions.add(record);
+                Ok(Outcome::Done)
+            }
             Ok(AcrossQueues::Transaction(transaction)) => {
                 self.state.transact(context, &transaction)
             }
@@ -174,72 +221,26 @@ impl Queues {
         };
         outcome.map_or_else(carrier::refusal, |outcome| outcome.wrap_in_reply())
     }
-
-    fn answer_topic_inquiry(&self, inquiry: &TopicInquiry) -> Result<Reply, Refusal> {
-        let state = &self.state;
-        let outcome = match inquiry {
-            TopicInquiry::Describe { topic } => state.describe_topic(state.existing_topic(topic)?),
-            TopicInquiry::List { after, max } => state.list_topics(after.as_deref(), *max),
-            TopicInquiry::Subscriptions { of, after, max } => {
-                state.list_subscriptions(of, *after, *max)?
-            }
-            TopicInquiry::Filters { topic, after } => {
-                state.list_filters(state.existing_topic(topic)?, *after)
-            }
-            TopicInquiry::Browse { topic, after, max } => {
-                let max = (*max).min(limits::MESSAGES_PER_RECEIVE_MAX as u32);
-                let Page { messages, relocated } =
-                    state.browse(Some(state.existing_topic(topic)?), *after, max);
-                return Ok(Reply::Browsed(messages).with_relocated_bodies(&relocated));
-            }
-        };
-        Ok(outcome.wrap_in_reply())
-    }
-
-    fn answer_read_query(&self, inquiry: &Inquiry) -> Reply {
-        let (queue, is_detailed) = match inquiry {
-            Inquiry::Leases { queue, positions } => {
-                return Outcome::Leases(self.state.find_leases(queue, positions)).wrap_in_reply();
-            }
-            Inquiry::Describe { queue } => (queue, false),
-            Inquiry::DescribeInDetail { queue } if self.state.features.calls => (queue, true),
-            Inquiry::Topics(inquiry) if self.state.features.calls => {
-                return self
-                    .answer_topic_inquiry(inquiry)
-                    .unwrap_or_else(|it| carrier::refusal(it.into()));
-            }
-            Inquiry::Failures { queue, ids } if self.state.features.calls => {
-                return Outcome::Failures(self.state.find_failures(queue, ids)).wrap_in_reply();
-            }
-            Inquiry::DescribeInDetail { .. } | Inquiry::Topics(_) | Inquiry::Failures { .. } => {
-                return Reply::Invalid(Invalid::Undecodable);
-            }
-        };
-        let Some((description, details)) = self.state.describe(queue) else {
-            return Outcome::Refused(Refusal::NoQueue).wrap_in_reply();
-        };
-        Outcome::Described(Box::new(description)).wrap_in_reply_with_details(if is_detailed {
-            &details
-        } else {
-            &[]
-        })
-    }
 }
 
 /// A command that is not addressed to one queue.
 enum AcrossQueues<'a> {
     Transaction(TransactionView<'a>),
     Topic(TopicOperation),
+    Definitions(DefinitionsRecord),
 }
 
 /// Decodes and checks such a command. The error is the reply that says what is wrong.
 fn decode_across_queues(command: &[u8], body_bytes_max: u32) -> Result<AcrossQueues<'_>, Reply> {
     let checked = match TransactionView::decode(command) {
         Some(it) => it.check(body_bytes_max).map(|()| AcrossQueues::Transaction(it)),
-        None => {
-            let operation = TopicOperation::decode(command).map_err(Reply::Invalid)?;
-            operation.check().map(|()| AcrossQueues::Topic(operation))
-        }
+        None => match DefinitionsRecord::decode(command) {
+            Some(record) => record.check().map(|()| AcrossQueues::Definitions(record)),
+            None => {
+                let operation = TopicOperation::decode(command).map_err(Reply::Invalid)?;
+                operation.check().map(|()| AcrossQueues::Topic(operation))
+            }
+        },
     };
     checked.map_err(|bad| Outcome::BadValue(bad.into()).wrap_in_reply())
 }
@@ -320,7 +321,11 @@ impl StateMachine for Queues {
     }
 
     fn note_timeline(&mut self, timeline: &Timeline) {
-        self.state.timeline = *timeline;
+        self.state.note_timeline(timeline);
+    }
+
+    fn note_outage(&mut self, index: LogIndex, log_time: Hlc) {
+        self.state.note_outage(index, log_time);
     }
 
     fn prepare_advance(&mut self, log_time: Hlc) -> bool {
@@ -357,7 +362,7 @@ impl StateMachine for Queues {
 
     fn query(&self, query: &[u8]) -> Reply {
         if let Some(inquiry) = Inquiry::decode(query).filter(|_| self.state.features.operations) {
-            return self.answer_read_query(&inquiry);
+            return self.answer_inquiry(&inquiry).unwrap_or_else(|it| carrier::refusal(it.into()));
         }
         match Query::decode(query) {
             Err(invalid) => Reply::Invalid(invalid),

@@ -45,6 +45,11 @@ pub use compat::v1::{Command, Query, Reply};
 pub use machine::Queues;
 #[doc(hidden)]
 pub use machine::leases::QueueLeases;
+pub use protocol::accounting::{
+    Loss, LossCause, MessageDetails, QueueFlow, RemovalCause, TopicRouting,
+};
+#[doc(hidden)]
+pub use protocol::definitions::{AppliedDefinitions, DefinitionsRecord};
 #[doc(hidden)]
 pub use protocol::failure::truncate_reason;
 pub use protocol::failure::{Backoff, Failure, FailureCause};

@@ -94,6 +94,7 @@ impl Ledger {
                 (MessageChange::Arrived { queue, group, .. }, _) => {
                     self.new_ledger_entry(queue, group)
                 }
+                (MessageChange::Owed { .. }, _) => continue,
                 (_, None) => {
                     return Err(self.violation_for(position, "changed, and is in no queue"));
                 }
@@ -108,6 +109,7 @@ impl Ledger {
                 (MessageChange::Delayed, Some(it)) => {
                     LedgerEntry { state: State::Delayed, offered: None, ..it }
                 }
+                (MessageChange::BackedOff, Some(it)) => LedgerEntry { state: State::Delayed, ..it },
                 (MessageChange::Freed, Some(it)) if it.state == State::Available => {
                     LedgerEntry { freed: Some((self.step, it.state)), ..it }
                 }
@@ -165,6 +167,7 @@ impl Ledger {
                 MessageChange::Arrived { queue, published, .. } => {
                     (published.unwrap_or(*position) == own).then_some(queue)
                 }
+                MessageChange::Owed { queue } => (*position == own).then_some(queue),
                 _ => None,
             }));
             if [queues.len(), BTreeSet::from_iter(&queues).len()] != [*copies as usize; 2] {

@@ -35,8 +35,8 @@ pub(super) fn check_with_observations(
     let updates = seen.iter().flat_map(|seen| &seen.changes).filter_map(|(_, it)| {
         Some((&*it.queue, requested_settings(it)?.retention.dead_letter.as_deref()?))
     });
-    let (origins, dead_letters): (Vec<&str>, BTreeSet<&str>) =
-        history.operations.iter().filter_map(dead_letter).chain(updates).unzip();
+    let routes = Vec::from_iter(history.operations.iter().filter_map(dead_letter).chain(updates));
+    let (origins, dead_letters): (Vec<&str>, BTreeSet<&str>) = routes.iter().copied().unzip();
     let by_sent_at: BTreeSet<&str> =
         history.operations.iter().filter_map(queue_ordered_by_sent_at).collect();
     let mut exempt_us = BTreeMap::new();
@@ -52,7 +52,14 @@ pub(super) fn check_with_observations(
             .changes
             .iter()
             .filter(|(_, it)| requested_settings(it).is_some_and(|it| it.grouped));
-        for (span, queue) in sends.chain(grouped.map(|(span, it)| (*span, &it.queue))) {
+        // A dead letter from a grouped queue recreates its deleted destination as a grouped one.
+        let recreated = seen.changes.iter().filter(|(_, it)| {
+            may_delete(it)
+                && grouped.clone().any(|(_, source)| routes.contains(&(&source.queue, &it.queue)))
+        });
+        for (span, queue) in
+            sends.chain(grouped.clone().chain(recreated).map(|(span, it)| (*span, &it.queue)))
+        {
             let since_us = exempt_us.entry(queue).or_insert(u64::MAX);
             *since_us = span.invoked_us.min(*since_us);
         }
@@ -99,6 +106,11 @@ fn requested_settings(operation: &queue::Operation) -> Option<&queue::QueueSetti
         return None;
     };
     Some(it)
+}
+
+fn may_delete(operation: &queue::Operation) -> bool {
+    operation.action == queue::Action::Delete
+        || requested_settings(operation).is_some_and(|it| it.abandon_after_millis.is_some())
 }
 
 /// The queue that an operation configures and its dead-letter queue, if it has one.

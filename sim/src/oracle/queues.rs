@@ -20,6 +20,7 @@ mod pools;
 mod queue;
 mod reads;
 mod replays;
+mod room;
 mod routing;
 mod topic_reads;
 mod topics;
@@ -33,8 +34,8 @@ use crate::envelope::{self, Wrapped};
 use crate::fixed_hash::DeterministicHash;
 use calls::CallScope;
 use engine::agreement::{
-    Agreement, LEVEL_IDEMPOTENT_CALLS, LEVEL_LEFTOVER_REORDER_BUFFERS, LEVEL_MIN, LEVEL_OPERATIONS,
-    LEVEL_SETTINGS, LEVEL_WITH_TIME_EXCHANGE, ReplicatedSettings,
+    Agreement, LEVEL_DELIVERY_CONTRACT, LEVEL_IDEMPOTENT_CALLS, LEVEL_LEFTOVER_REORDER_BUFFERS,
+    LEVEL_MIN, LEVEL_OPERATIONS, LEVEL_SETTINGS, LEVEL_WITH_TIME_EXCHANGE, ReplicatedSettings,
 };
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
@@ -156,6 +157,10 @@ impl QueueModel {
             let due = self.deadlines.first().copied().filter(|(until, ..)| *until <= now);
             let Some((until, position, queue)) = due else { break };
             let holder = self.message_mut(queue, position).holder;
+            if matches!(holder, HoldState::Receiver { token, .. } if self.leaps.token_before_contract < token && token <= self.leaps.token_before_outage)
+            {
+                self.message_mut(queue, position).excuse();
+            }
             let would_drop = self.queues[queue].settings.retention.dead_letter.is_none();
             match holder {
                 HoldState::Receiver { token, .. }
@@ -168,7 +173,7 @@ impl QueueModel {
                 HoldState::Receiver { .. } => {
                     self.fail(queue, position, 0, FailureCause::LeaseExpired)
                 }
-                _ => self.release(queue, position, 0, FailureCause::LimitLowered),
+                _ => self.end_delay(queue, position),
             }
         }
         self.continue_redrive();
@@ -222,7 +227,13 @@ impl QueueModel {
         if !self.level_supports_idempotent_calls() && agreement.level >= LEVEL_IDEMPOTENT_CALLS {
             self.calls.since = self.index;
         }
+        let had_contract = self.has_contract();
         self.level = agreement.level;
+        if self.has_contract() && !had_contract {
+            self.leaps.token_before_contract = self.token_last;
+            self.note_outage(self.now);
+            self.adopt_running_replays();
+        }
         self.find_reorder_buffers();
     }
 
@@ -271,6 +282,10 @@ impl QueueModel {
         self.level >= LEVEL_OPERATIONS
     }
 
+    fn has_contract(&self) -> bool {
+        self.level >= LEVEL_DELIVERY_CONTRACT
+    }
+
     pub(crate) fn level_supports_idempotent_calls(&self) -> bool {
         self.level >= LEVEL_IDEMPOTENT_CALLS
     }
@@ -294,7 +309,7 @@ impl QueueModel {
     fn is_at_delivery_limit(&self, queue: QueueNumber, position: Position) -> bool {
         let Some(max) = self.queues[queue].settings.retention.max_deliveries else { return false };
         let message = self.message(queue, position).expect("the caller found the message");
-        message.attempts - message.attempts_before >= max
+        message.counted_deliveries() >= max
     }
 
     /// Ends a lease or delay: the message becomes available after `delay_millis`, or at its delivery limit is
@@ -312,6 +327,10 @@ impl QueueModel {
             message.lapsed = level_supports_operations.then_some(token);
         }
         let is_spent = self.is_at_delivery_limit(queue, position);
+        let dead_letter = self.queues[queue].settings.retention.dead_letter.clone();
+        if is_spent && self.must_dead_letter_wait(queue, dead_letter.as_deref()) {
+            return self.wait_for_room(queue, position, cause);
+        }
         let is_delayed = delay_millis > 0 && !is_spent;
         let until = self.now.after_millis(delay_millis);
         self.set_holder(
@@ -324,7 +343,6 @@ impl QueueModel {
                 u64::from(!is_delayed && self.level_supports_idempotent_calls());
             return;
         }
-        let dead_letter = self.queues[queue].settings.retention.dead_letter.clone();
         self.dead_letter_or_drop(queue, position, dead_letter, cause);
     }
 
@@ -335,6 +353,9 @@ impl QueueModel {
         to: Option<String>,
         cause: FailureCause,
     ) {
+        if self.must_dead_letter_wait(queue, to.as_deref()) {
+            return self.wait_for_room(queue, position, cause);
+        }
         let from = &mut self.queues[queue];
         let Some(dead_letter) = to else {
             from.dropped_total += 1;
@@ -344,7 +365,12 @@ impl QueueModel {
         if self.level_supports_idempotent_calls() {
             self.message_mut(queue, position).source = Some(queue);
         }
+        let is_recreated =
+            !self.numbers.contains_key(&dead_letter) && cause != FailureCause::Expired;
         let to = self.find_or_create(&dead_letter);
+        if is_recreated && self.has_contract() && !self.queues[to].is_room {
+            self.queues[to].settings.grouped = self.queues[queue].settings.grouped;
+        }
         self.move_to_end(
             queue,
             position,
@@ -377,6 +403,7 @@ impl QueueModel {
         }
         (message.previous, message.is_seen, message.age_from) = (None, false, Hlc::ZERO);
         message.attempts_before = message.attempts;
+        (message.excused, message.is_excused, message.is_backing_off) = (0, false, false);
         (message.arrival, message.arrived_in, message.lapsed) = (self.now, self.index, None);
         if message.origin.is_none() {
             self.ids.get_mut(&message.name).expect("waiting messages' ids are known").queue = to;

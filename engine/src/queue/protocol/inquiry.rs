@@ -2,6 +2,7 @@
 
 use super::topic::TopicInquiry;
 use crate::ids::{MessageId, Position};
+use crate::queue::protocol::topic::Target;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
@@ -38,4 +39,20 @@ pub enum Inquiry {
     /// browse the queue or receive from it. Since level 8.
     #[doc(hidden)]
     Failures { queue: String, ids: Vec<MessageId> },
+    /// Like `Failures`, but gives `Outcome::Details`. Copies share their id, so each message is also named by the position
+    /// in its receipt. Since level 9, like all below.
+    #[doc(hidden)]
+    Details { queue: String, messages: Vec<(MessageId, Position)> },
+    /// Gives `Outcome::Flow` for a queue, or for what a topic retains. Allowed for users who may describe it.
+    #[doc(hidden)]
+    Flow(Target),
+    /// Gives `Outcome::Routing`. Allowed for users who may describe the topic.
+    #[doc(hidden)]
+    Routing { topic: String },
+    /// Gives `Outcome::Losses`. Allowed for observers.
+    #[doc(hidden)]
+    Losses,
+    /// Gives `Outcome::Definitions`. Allowed for observers.
+    #[doc(hidden)]
+    Definitions,
 }

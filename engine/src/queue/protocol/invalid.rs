@@ -52,7 +52,7 @@ pub enum Invalid {
         max: u64,
     },
     /// A duration outside its range.
-    #[error("a span of {millis} ms; it must be at most {max} ms, and at least 1 ms for a lease")]
+    #[error("{}", describe_out_of_range(*millis, *max))]
     Span {
         /// The requested duration.
         millis: u64,
@@ -134,6 +134,24 @@ pub(crate) fn check_count(count: u64, max: usize) -> Result<(), Invalid> {
 pub(crate) fn check_duration(millis: u64) -> Result<(), Invalid> {
     let max = limits::LEASE_MILLIS_MAX;
     if millis <= max { Ok(()) } else { Err(Invalid::Span { millis, max }) }
+}
+
+fn describe_out_of_range(millis: u64, max: u64) -> String {
+    let show = |millis: u64| {
+        let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")];
+        let unit = units.into_iter().find(|(size, _)| millis > 0 && millis.is_multiple_of(*size));
+        let (size, name) = unit.unwrap_or((1, "ms"));
+        format!("{}{name}", millis / size)
+    };
+    if millis > max {
+        format!("a duration of {} is too long: the maximum is {}", show(millis), show(max))
+    } else {
+        format!(
+            "a duration of {} is too short: give a longer one, up to {}",
+            show(millis),
+            show(max)
+        )
+    }
 }
 
 pub(crate) fn check_lease(millis: u64) -> Result<(), Invalid> {

@@ -3,6 +3,8 @@
 //! Every command is decoded into a `request`, and answered with a `response`. Next: `compat` for the first release's
 //! forms.
 
+pub(crate) mod accounting;
+pub(crate) mod definitions;
 pub(crate) mod failure;
 pub(crate) mod inquiry;
 pub(crate) mod invalid;

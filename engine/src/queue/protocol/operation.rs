@@ -5,7 +5,7 @@
 
 use super::message::{LeaseRef, Message, ReceiveMode};
 use super::settings::QueueSettings;
-use crate::ids::{LogIndex, MessageId};
+use crate::ids::{LogIndex, MessageId, Position};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -160,6 +160,12 @@ pub enum Action {
     /// Moves one available message as a redrive would. Gives [`Outcome::Done`](crate::queue::Outcome::Done).
     #[doc(hidden)]
     RedriveMessage { id: MessageId, to: Option<String> },
+    /// Like `RedriveMessage`, for the message with this position in its receipt. Since level 9, like all below.
+    #[doc(hidden)]
+    RedriveAt { id: MessageId, position: Position, to: Option<String> },
+    /// Removes the message with this id and this position in its receipt. Gives `Outcome::Done`.
+    #[doc(hidden)]
+    RemoveAt { id: MessageId, position: Position },
 }
 
 /// How one message is sent.
@@ -212,6 +218,10 @@ impl SendOptions {
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> Self {
         Self { ttl_millis: Some(ttl.as_millis().try_into().unwrap_or(u64::MAX)), ..self }
+    }
+
+    pub(crate) fn expires_before_due(&self) -> bool {
+        self.ttl_millis.is_some_and(|ttl| ttl <= self.delay_millis)
     }
 }
 

@@ -18,7 +18,7 @@ use super::request::{
     CallParameters, LeaseSettlements, MessageWithOptions, Request, RequestKind, SendMessages,
 };
 use super::settings::Setting;
-use crate::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
+use crate::agreement::{LEVEL_DELIVERY_CONTRACT, LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
 use crate::encoding::{self, reader::Reader};
 use crate::ids::LogIndex;
 use crate::state_machine::read_value;
@@ -282,7 +282,11 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
     let (queue, terms): (_, EncodedCallParameters) = encoding::decode("an operation", rest).ok()?;
     let has_tags = matches!(terms, EncodedCallParameters::WithOptions(..));
     let (precondition, options) = terms.into_precondition_and_options(&mut action)?;
-    let level = if has_tags { LEVEL_IDEMPOTENT_CALLS } else { required_cluster_level(&action) };
+    let level = required_cluster_level(&action).max(if has_tags {
+        LEVEL_IDEMPOTENT_CALLS
+    } else {
+        LEVEL_OPERATIONS
+    });
     let verb = match action {
         // Sends that begin with `SEND_PREFIX` were handled above, so this one has a non-canonical variant tag.
         Action::Send(_) => return None,
@@ -302,7 +306,11 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
         Action::Nack { leases, delay_millis, reason } => {
             RequestKind::Nack { leases, delay_millis, reason }
         }
-        Action::RedriveMessage { id, to } => RequestKind::RedriveMessage { id, to },
+        Action::RedriveMessage { id, to } => RequestKind::RedriveMessage { id, position: None, to },
+        Action::RedriveAt { id, position, to } => {
+            RequestKind::RedriveMessage { id, position: Some(position), to }
+        }
+        Action::RemoveAt { id, position } => RequestKind::RemoveAt { id, position },
     };
     Some(Request { level, queue, terms: Some(CallParameters { precondition, options }), verb })
 }
@@ -333,6 +341,7 @@ fn required_cluster_level(action: &Action) -> u16 {
         Action::Settle(all) if all.iter().any(|(_, settlement)| is_new(*settlement)) => {
             LEVEL_IDEMPOTENT_CALLS
         }
+        Action::RedriveAt { .. } | Action::RemoveAt { .. } => LEVEL_DELIVERY_CONTRACT,
         _ => LEVEL_OPERATIONS,
     }
 }

@@ -7,6 +7,8 @@ use super::settings::{QueueSettings, Retention, Setting};
 use super::topic::{Filter, Origin, Subscription, TopicDescription, TopicInfo};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId};
+use crate::queue::protocol::accounting::{Loss, MessageDetails, QueueFlow, TopicRouting};
+use crate::queue::protocol::definitions::AppliedDefinitions;
 use crate::usage::LimitReached;
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -79,6 +81,17 @@ pub enum Outcome {
     },
     /// For each id, why that message of the queue became a dead letter, if it is one.
     Failures(Vec<Option<Failure>>),
+    /// The details of each message that is still in the queue. Since level 9, like all below.
+    #[doc(hidden)]
+    Details(Vec<Option<MessageDetails>>),
+    #[doc(hidden)]
+    Flow(Box<QueueFlow>),
+    #[doc(hidden)]
+    Routing(TopicRouting),
+    #[doc(hidden)]
+    Losses(Vec<Loss>),
+    #[doc(hidden)]
+    Definitions(Box<AppliedDefinitions>),
 }
 
 /// Extra information that follows an [`Outcome`] if the client has asked for it.
@@ -252,6 +265,34 @@ pub enum Refusal {
     /// The queue has no available message with this id.
     #[error("it has no available message with this id; the message is gone, leased or delayed")]
     NoMessage,
+    /// The destination of a move is at its size limit or its quota. Since level 9, like all below.
+    #[error(
+        "the destination is at its size limit or its share; receive from it, or raise the limit"
+    )]
+    NoRoom,
+    /// A transaction's message would be discarded as a duplicate of a message that the transaction acknowledges.
+    #[error(
+        "the message has the id or key of one that this transaction acknowledges; give it a new id and key"
+    )]
+    DuplicateOfInput,
+    /// A message's time to live is no longer than its delay.
+    #[error(
+        "the message would expire before its delay ends; give it a time to live that is longer than its delay"
+    )]
+    ExpiresBeforeDue,
+    /// A seek names a time in the future.
+    #[error("cannot seek to a time in the future; name an earlier time, or `now`")]
+    SeekToFuture,
+    /// A seek names a replayed copy, whose position does not identify one published message.
+    #[error(
+        "the position is that of a replayed copy; seek to a position that `posthaste topic browse` shows"
+    )]
+    AmbiguousPosition,
+    /// The topic isolates its subscribers, and this subscription could make it refuse publishes.
+    #[error(
+        "it isolates its subscribers, and this subscription would make routing too costly; subscribe a queue, with an exact subject"
+    )]
+    SubscriptionTooCostly,
 }
 
 /// The outcome for one message of a send.

@@ -13,7 +13,7 @@ use super::operation::{CallOptions, Precondition, SendOptions, Settlement};
 use super::settings::{QueueSettings, Retention, check_retention};
 use super::views::{EncodedList, MessageView, PackedMessages, SentMessageView};
 use crate::encoding::reader::Reader;
-use crate::ids::MessageId;
+use crate::ids::{MessageId, Position};
 use crate::limits;
 use crate::state_machine::read_value;
 use alloc::boxed::Box;
@@ -79,7 +79,12 @@ pub(crate) enum RequestKind<'a> {
     },
     RedriveMessage {
         id: MessageId,
+        position: Option<Position>,
         to: Option<String>,
+    },
+    RemoveAt {
+        id: MessageId,
+        position: Position,
     },
 }
 
@@ -183,6 +188,7 @@ impl RequestKind<'_> {
             | Self::Purge
             | Self::Delete
             | Self::CancelRedrive { .. }
+            | Self::RemoveAt { .. }
             | Self::Touch => Ok(()),
         }
     }

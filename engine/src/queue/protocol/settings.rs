@@ -86,8 +86,8 @@ pub struct QueueSettings {
     /// User-defined labels; the engine never interprets them.
     pub tags: BTreeMap<String, String>,
     /// The queue's quota, at least 1: sends are refused while its messages, deduplication keys and settings use this
-    /// many [bytes of state](crate::usage). Unlike the retention limits it drops nothing, and dead letters still
-    /// arrive. Since level 8.
+    /// many [bytes of state](crate::usage). Unlike the retention limits it drops nothing. Since level 8; from level 9 on,
+    /// dead letters, redrives and replays wait for room.
     pub share_bytes: Option<u64>,
     /// The delay of a copy from a topic whose message has none of its own, at most 14 days. Since level 8, like all
     /// below.

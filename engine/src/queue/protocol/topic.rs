@@ -164,6 +164,8 @@ pub enum TopicAction {
     Unsubscribe { id: u64, target: Target },
     /// Replays retained messages to a subscription of `queue`. With `purge`, that queue is purged first.
     Seek { id: u64, queue: String, to: SeekTo, purge: bool },
+    /// Sets whether the topic isolates its subscribers. Since level 9.
+    Isolate(bool),
 }
 
 /// A read of topics. A page holds up to `max` items, at most 1,024 and about 1 MiB; an empty page is the last.
@@ -516,7 +518,7 @@ impl TopicOperation {
             TopicAction::Seek { queue, .. } => {
                 BadValue::check_queue_name("the queue's name", queue)
             }
-            TopicAction::Delete => Ok(()),
+            TopicAction::Delete | TopicAction::Isolate(_) => Ok(()),
         }
     }
 }

@@ -39,6 +39,9 @@ impl State {
             self.calls.done.records().for_each(|record| hashed.update_encoded(record));
             self.calls.receives.records().for_each(|record| hashed.update_encoded(record));
         }
+        if self.features.contract {
+            hashed.update_encoded(&(self.outage, &self.losses, &self.definitions));
+        }
         let ids = self.queues_in_snapshot();
         hashed.update_u64s([ids.len() as u64]);
         for queue in ids {
@@ -57,9 +60,15 @@ impl State {
             if self.features.calls {
                 hashed.update_encoded(&(&queue.history, queue.meta.tagged_settings()));
             }
+            if self.features.contract {
+                hashed.update_encoded(&(queue.removals, queue.routing));
+            }
             if let Some(topic) = &queue.topic {
                 hashed.update_encoded(&(topic.counters, topic.subscribers.len()));
-                topic.subscribers.iter().for_each(|subscriber| hashed.update_encoded(&subscriber));
+                for (id, subscriber) in topic.subscribers.iter() {
+                    hashed.update_encoded(id);
+                    subscriber.write(self.features, &mut hashed.bytes);
+                }
             }
             for slot in queue.messages_after(&self.messages, None) {
                 self.digest_message(slot, &mut hashed);
@@ -112,12 +121,14 @@ impl State {
             extras.write(self.features, &mut hashed.bytes);
         }
         if let Some(extension) = self.messages.extension_at(StateVersion::Now, slot) {
-            hashed.update_encoded(&extension);
+            extension.write(self.features, &mut hashed.bytes);
         }
         if let Some(CopyOf { publication, .. }) = self.messages.copy_of(slot) {
             let MessageKey { low, high } = self.messages.key(publication);
             hashed.update_u64s([low, high]);
-            hashed.update_encoded(&self.messages.extension_at(StateVersion::Now, publication));
+            let extension = self.messages.extension_at(StateVersion::Now, publication);
+            hashed.update_encoded(&extension.is_some());
+            extension.iter().for_each(|it| it.write(self.features, &mut hashed.bytes));
         }
         if matches!(message.state(), MessageState::Leased | MessageState::Delayed) {
             let hold = self.leases.find(position).expect("the message has a hold");

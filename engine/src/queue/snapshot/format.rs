@@ -52,6 +52,10 @@
 //! the cause of a dead letter's failure. A publication has no queue.
 //! Its copies come behind all other messages of its entry, as their offsets say, and are written like dead letters.
 //!
+//! Version 8 is written from level 9 on. After the number of subscriptions it has the `Outage`, the `Losses` and the
+//! `AppliedDefinitions`. Each queue and topic ends with its `Removals` and its `TopicRouting`, each subscription with its
+//! `Replay`, and each `Extension` with what is `Pending`. `OptionalMessageFields` are longer.
+//!
 //! Numbers without a size are bincode's varints. A queue has the count of messages that have left it, how many of those
 //! were dropped and dead-lettered, and its limits (0 or an empty name for none). Queues are ordered and numbered by
 //! name. Messages are in log order. Below level 8 those with remembered ids therefore come last.
@@ -70,6 +74,8 @@ pub(crate) const VERSION_WITH_PER_QUEUE_IDS: u8 = 5;
 pub(crate) const VERSION_WITH_OPERATIONS: u8 = 6;
 /// The format version from level 8 on, which adds the state of idempotent calls.
 pub(crate) const VERSION_WITH_IDEMPOTENT_CALLS: u8 = 7;
+/// The format version from level 9 on.
+pub(crate) const VERSION_WITH_DELIVERY_CONTRACT: u8 = 8;
 
 /// The lowest two bits of the flags hold the message's state, encoded by `MessageState::bits`.
 pub(crate) const STATE_MASK: u8 = 0b11;

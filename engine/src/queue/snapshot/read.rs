@@ -14,13 +14,16 @@ use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};
 use crate::limits;
 use crate::queue::compat::reorder::queue_of_buffer;
+use crate::queue::protocol::accounting::TopicRouting;
 use crate::queue::protocol::message::Receipt;
 use crate::queue::protocol::settings::{Retention, Setting};
+use crate::queue::snapshot::format::VERSION_WITH_DELIVERY_CONTRACT;
 use crate::queue::state::State;
 use crate::queue::state::meta::{QueueHistory, QueueMeta};
+use crate::queue::state::removals::Removals;
 use crate::queue::state::subscribers::TopicCounters;
 use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable};
-use crate::queue::store::extension::{Extension, Role};
+use crate::queue::store::extension::{Extension, Pending, Role};
 use crate::queue::store::holds::LeaseOrDelay;
 use crate::queue::store::key::{IdScope, MessageKey, PerQueueIdParams};
 use crate::queue::store::message::{
@@ -36,7 +39,7 @@ pub(super) const INCONSISTENT_MESSAGE_ERROR: &str =
     "a message's state fits neither its attempts nor its place";
 
 /// The maximum size of one message's record in a snapshot.
-pub(super) const MESSAGE_BYTES_MAX: usize = 1_024;
+pub(super) const MESSAGE_BYTES_MAX: usize = 2_048;
 
 /// The item counts from a snapshot's header.
 #[derive(Default, Debug)]
@@ -61,6 +64,8 @@ pub(super) struct RestoredQueue<'a> {
     retention: Retention,
     meta: Option<QueueMeta>,
     history: Option<QueueHistory>,
+    removals: Removals,
+    routing: TopicRouting,
 }
 
 impl State {
@@ -71,7 +76,7 @@ impl State {
     ) -> Result<HeaderCounts, RestoreError> {
         *self = self.empty_with_same_limits(IdScope::default());
         let [version] = reader.array("its version")?;
-        if !(VERSION..=VERSION_WITH_IDEMPOTENT_CALLS).contains(&version) {
+        if !(VERSION..=VERSION_WITH_DELIVERY_CONTRACT).contains(&version) {
             return Err(RestoreError::Version { version });
         }
         if version >= VERSION_WITH_PER_QUEUE_IDS {
@@ -95,6 +100,13 @@ impl State {
             counts.receives = reader.number(limits::CALLS_MAX as u64, "the number of receives")?;
             self.subscriptions.replayed_last = reader.number(COUNTER_MAX, "the last replay")?;
             counts.subscriptions = reader.number(COUNTER_MAX, "the number of subscriptions")?;
+        }
+        if version >= VERSION_WITH_DELIVERY_CONTRACT {
+            self.features.contract = true;
+            (self.outage, self.losses, self.definitions) =
+                reader.value("outages, losses and definitions")?;
+            let latest = self.outage.jump.0.max(self.outage.ended.unwrap_or_default());
+            reader.check(latest.0 <= STAMP_MAX, "an outage has an impossible time")?;
         }
         self.token_last = LeaseToken(reader.number(COUNTER_MAX, "the last token")?);
         counts.sends_since_forgetting = reader.number(COUNTER_MAX, "the latest sends")?;
@@ -158,6 +170,13 @@ impl State {
             Some(meta) => read_topics::read_counters(reader, meta, &retention)?,
             None => None,
         };
+        let acknowledged = history.as_ref().map_or(0, |it| it.acknowledged_total);
+        let (removals, routing) = match self.features.contract {
+            true => read_accounting(reader, gone)?,
+            false => {
+                (Removals::from_totals(gone, dead_lettered, acknowledged), TopicRouting::default())
+            }
+        };
         Ok(RestoredQueue {
             name,
             is_topic,
@@ -168,6 +187,8 @@ impl State {
             retention,
             meta,
             history,
+            removals,
+            routing,
         })
     }
 
@@ -186,6 +207,7 @@ impl State {
         queue.sent_total = head.gone;
         (queue.dropped_total, queue.dead_lettered_total) = (head.dropped, head.dead_lettered);
         queue.history = head.history.unwrap_or_default();
+        (queue.removals, queue.routing) = (head.removals, head.routing);
         head.counters.into_iter().for_each(|counters| queue.topic_mut().counters = counters);
         let abandoned_at = queue.history.abandoned_at;
         self.queues.set_abandon_timer(id, abandoned_at);
@@ -275,7 +297,7 @@ impl State {
                 as u32,
         };
         let extension = match self.features.calls && attempts & HAS_EXTENSION != 0 {
-            true => read_topics::read_extension(reader)?,
+            true => read_topics::read_extension(self.features, reader)?,
             false => Extension::default(),
         };
         let letter = match attempts & 1 {
@@ -320,6 +342,13 @@ impl State {
         };
         self.messages.set_urgency(slot, extension.urgency);
         self.messages.set_failure_cause(slot, extension.cause);
+        let fits = match extension.pending.as_deref() {
+            Some(Pending::Copies { .. }) => self.queues[last.queue].is_topic(),
+            Some(Pending::DeadLetter(_)) => state == MessageState::Delayed,
+            None => true,
+        };
+        reader.check(fits, INCONSISTENT_MESSAGE_ERROR)?;
+        self.messages.set_pending(slot, extension.pending);
         if let Some(letter) = letter {
             self.messages.become_dead_letter(slot, last.queue, letter);
             self.dead_letters.insert(&self.messages, &mut self.queues, slot);
@@ -366,6 +395,8 @@ impl State {
         reader.check(read.previous <= token_max, "a message has more leases than deliveries")?;
         reader
             .check(read.age_restart.0 <= STAMP_MAX, "a message's age begins at no possible time")?;
+        let is_counted = (u32::from(read.is_excused)..=message.attempts()).contains(&read.excused);
+        reader.check(is_counted, "a message has more excused deliveries than deliveries")?;
         self.messages.set_lapsed_lease(slot, read.lapsed);
         self.messages.change_extras(slot, |extras| *extras = read);
         Ok(())
@@ -481,6 +512,19 @@ pub(super) fn read_record<'a, R: ExpiringRecord + BorrowDecode<'a, ()>>(
 ) -> Result<(), RestoreError> {
     let is_new = table.insert(reader.value("a key")?);
     reader.check(is_new, "a key is there twice")
+}
+
+fn read_accounting(
+    reader: &mut SnapshotReader<'_>,
+    gone: u64,
+) -> Result<(Removals, TopicRouting), RestoreError> {
+    let (removals, routing): (Removals, TopicRouting) = reader.value("a queue's removals")?;
+    let greatest = routing.unroutable_total.max(routing.fallback_total);
+    reader.check(
+        removals.total() == gone && greatest <= COUNTER_MAX,
+        "a queue's counters disagree",
+    )?;
+    Ok((removals, routing))
 }
 
 fn read_tagged_settings(

@@ -5,6 +5,8 @@ use super::format::{COUNTER_MAX, STAMP_MAX};
 use super::previous_message::PreviousMessage;
 use crate::ids::Position;
 use crate::limits;
+use crate::queue::features::Features;
+use crate::queue::protocol::failure::FailureCause;
 use crate::queue::protocol::message::Receipt;
 use crate::queue::protocol::settings::{QueueSettings, Retention};
 use crate::queue::protocol::topic::{COPY_OFFSET_FIRST, is_copy};
@@ -12,7 +14,9 @@ use crate::queue::state::State;
 use crate::queue::state::meta::QueueMeta;
 use crate::queue::state::subscribers::{Subscriber, TopicCounters};
 use crate::queue::state::subscriptions::is_possible;
-use crate::queue::store::extension::{CopyOf, ENTRY_COPIES_END, Extension, Role, Sharing, Urgency};
+use crate::queue::store::extension::{
+    CopyOf, ENTRY_COPIES_END, Extension, Pending, Role, Sharing, Urgency,
+};
 use crate::queue::store::key::MessageKey;
 use crate::queue::store::message::{DeadLetter, QueueId, Slot};
 use crate::state_machine::{CommandContext, RestoreError, SnapshotReader};
@@ -44,9 +48,12 @@ pub(super) fn read_counters(
     Ok(Some(counters))
 }
 
-pub(super) fn read_extension(reader: &mut SnapshotReader<'_>) -> Result<Extension, RestoreError> {
-    let extension: Extension = reader.value("a message's extension")?;
-    let Extension { role, urgency, subject, cause } = &extension;
+pub(super) fn read_extension(
+    features: Features,
+    reader: &mut SnapshotReader<'_>,
+) -> Result<Extension, RestoreError> {
+    let extension = Extension::read(features, reader)?;
+    let Extension { role, urgency, subject, cause, pending } = &extension;
     let is_urgency_possible = match urgency.ttl_millis {
         0 => *urgency == Urgency { priority: urgency.priority, ..Urgency::default() },
         millis => {
@@ -57,9 +64,17 @@ pub(super) fn read_extension(reader: &mut SnapshotReader<'_>) -> Result<Extensio
     let is_subject_possible = subject.as_ref().is_none_or(|it| {
         (1..=limits::SUBJECT_BYTES_MAX).contains(&it.len()) && matches!(role, Role::Copy { .. })
     });
-    let is_bare = !matches!(role, Role::Publication { .. }) || *urgency == Urgency::default();
-    let reason = cause.as_ref().and_then(|cause| cause.reason());
-    let is_possible = reason.is_none_or(|it| (1..=limits::REASON_BYTES_MAX).contains(&it.len()))
+    let is_bare = !matches!(role, Role::Publication { .. })
+        || *urgency == Urgency::default() && pending.is_none();
+    let is_fit = |cause: &FailureCause| {
+        cause.reason().is_none_or(|it| (1..=limits::REASON_BYTES_MAX).contains(&it.len()))
+    };
+    let is_pending_possible = pending.as_deref().is_none_or(|it| match it {
+        Pending::Copies { owed_to, .. } => owed_to.len() <= limits::REPLAYS_MAX,
+        Pending::DeadLetter(cause) => is_fit(cause),
+    });
+    let is_possible = cause.iter().all(is_fit)
+        && is_pending_possible
         && is_urgency_possible
         && is_subject_possible
         && is_bare
@@ -140,7 +155,8 @@ impl State {
         &mut self,
         reader: &mut SnapshotReader<'_>,
     ) -> Result<(), RestoreError> {
-        let (ordinal, id, subscriber): (u32, u64, Subscriber) = reader.value("a subscription")?;
+        let (ordinal, id): (u32, u64) = reader.value("a subscription")?;
+        let subscriber = Subscriber::read(self.features, reader)?;
         let topic = QueueId(ordinal);
         let is_new = (1..=self.queues.serial_last).contains(&id)
             && !self.subscriptions.topic_of.contains_key(&id);
@@ -148,7 +164,8 @@ impl State {
             .queues
             .get(topic)
             .is_some_and(|it| it.is_topic() && subscriber.settings.check(&it.name).is_ok())
-            && subscriber.copies_total.max(subscriber.missed_total) <= COUNTER_MAX;
+            && subscriber.copies_total.max(subscriber.missed_total).max(subscriber.replay.owed)
+                <= COUNTER_MAX;
         reader.check(
             is_new && is_valid && is_possible(&self.queues, topic, &subscriber),
             "a subscription is impossible",

@@ -11,12 +11,15 @@ use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};
 use crate::limits::bounds::SNAPSHOT_BYTES_PER_TURN;
 use crate::queue::features::Features;
+use crate::queue::protocol::accounting::TopicRouting;
 use crate::queue::protocol::message::Receipt;
 use crate::queue::protocol::settings::Retention;
+use crate::queue::snapshot::format::VERSION_WITH_DELIVERY_CONTRACT;
 use crate::queue::state::State;
 use crate::queue::state::calls::QueueDeletionTable;
 use crate::queue::state::meta::{QueueHistory, QueueMeta};
 use crate::queue::state::queue::Queue;
+use crate::queue::state::removals::Removals;
 use crate::queue::state::subscribers::{Subscriber, TopicCounters};
 use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable, Expiry};
 use crate::queue::store::extension::CopyOf;
@@ -85,6 +88,8 @@ struct QueueHeader {
     dropped: u64,
     dead_lettered: u64,
     retention: Retention,
+    removals: Removals,
+    routing: TopicRouting,
 }
 
 /// The headers of all queues by their ids, and the ids in the order of their names.
@@ -145,6 +150,8 @@ impl QueueHeader {
             dropped: queue.dropped_total,
             dead_lettered: queue.dead_lettered_total,
             retention: queue.retention().clone(),
+            removals: queue.removals,
+            routing: queue.routing,
         }
     }
 
@@ -169,6 +176,9 @@ impl QueueHeader {
             encoding::encode_into(&(history, self.meta.tagged_settings()), out);
         }
         self.topic.iter().for_each(|(counters, _)| encoding::encode_into(counters, out));
+        if features.contract {
+            encoding::encode_into(&(self.removals, self.routing), out);
+        }
     }
 }
 
@@ -215,6 +225,8 @@ pub(crate) struct SnapshotWriter {
     records_left: [u64; 3],
     replayed_last: u64,
     subscriptions: u64,
+    /// The encoded fields that level 9 adds to the header.
+    contract_fields: Option<Vec<u8>>,
     /// The publications that are written as gone; see `State::publications_of_purged_copies`.
     purged_publications: BTreeSet<Slot>,
     headers: Vec<QueueHeader>,
@@ -276,6 +288,10 @@ impl SnapshotWriter {
             records_left: [keys, calls, receives],
             replayed_last: state.subscriptions.replayed_last,
             subscriptions: state.subscriptions.topic_of.len() as u64,
+            contract_fields: state
+                .features
+                .contract
+                .then(|| encoding::encode(&(state.outage, &state.losses, &state.definitions))),
             purged_publications,
             ordinals: vec![0; state.queues.id_count()],
             heads: BinaryHeap::new(),
@@ -323,11 +339,12 @@ impl SnapshotWriter {
         match self.per_queue {
             None => out.push(VERSION),
             Some(PerQueueIdParams { secret, since }) => {
-                let version =
-                    self.counters.map_or(VERSION_WITH_PER_QUEUE_IDS, |_| VERSION_WITH_OPERATIONS);
-                out.push(
-                    self.deletions.as_ref().map_or(version, |_| VERSION_WITH_IDEMPOTENT_CALLS),
-                );
+                out.push(match self.features {
+                    Features { contract: true, .. } => VERSION_WITH_DELIVERY_CONTRACT,
+                    Features { calls: true, .. } => VERSION_WITH_IDEMPOTENT_CALLS,
+                    Features { operations: true, .. } => VERSION_WITH_OPERATIONS,
+                    Features { .. } => VERSION_WITH_PER_QUEUE_IDS,
+                });
                 put_varint(secret, out);
                 put_varint(since.0, out);
                 self.counters.into_iter().flatten().for_each(|counter| put_varint(counter, out));
@@ -336,6 +353,7 @@ impl SnapshotWriter {
                     encoding::encode_into(&(deletions, calls, receives), out);
                     encoding::encode_into(&(self.replayed_last, self.subscriptions), out);
                 }
+                out.extend(self.contract_fields.iter().flatten());
             }
         }
         put_varint(self.token_last.0, out);
@@ -383,7 +401,8 @@ impl SnapshotWriter {
         let Some((id, subscriber)) = topic.and_then(|(_, all)| all.range(later).next()) else {
             return Stage::Subscriptions(ordinal + 1, 0);
         };
-        encoding::encode_into(&(ordinal as u32, id, subscriber), out);
+        encoding::encode_into(&(ordinal as u32, id), out);
+        subscriber.write(self.features, out);
         self.subscriptions -= 1;
         Stage::Subscriptions(ordinal, *id)
     }
@@ -583,7 +602,7 @@ impl SnapshotWriter {
             let attempts = message.attempts() << attempts_shift(self.features);
             put_if_changed(FLAG_HAS_ATTEMPTS, attempts | what, &mut 0, &mut flags, out);
             if what != 0 {
-                extension.iter().for_each(|extension| encoding::encode_into(extension, out));
+                extension.iter().for_each(|extension| extension.write(self.features, out));
                 self.write_optional_fields(state, slot, extras, out);
             }
             if message_state != MessageState::Available {

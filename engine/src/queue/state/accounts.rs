@@ -28,6 +28,8 @@ struct QueueAccounting {
     name: Option<SortKey>,
     /// The queue's bytes of state without its deduplication keys, which count towards the total until they are freed.
     bytes: u64,
+    /// The part of `bytes` that is for leases and delays.
+    lease_bytes: u64,
     keys: u64,
     /// The settings for which `labels` (the size of the tags and attributes) was computed, kept so that thousands of
     /// unchanged ones need not be recounted.
@@ -48,6 +50,8 @@ pub(crate) struct StateSizeAccounting {
     by_id: Vec<QueueAccounting>,
     /// The sum of [`QueueAccounting::bytes`].
     bytes: u64,
+    /// The sum of [`QueueAccounting::lease_bytes`].
+    lease_bytes: u64,
     /// The queues by [`size_class`] and name.
     by_size: BTreeMap<(u64, SortKey), QueueId>,
     /// The queues that are near their byte quota or their limit on deduplication keys.
@@ -69,19 +73,27 @@ pub(crate) fn tags_and_attributes_bytes(settings: &QueueSettings) -> u64 {
         .sum()
 }
 
+/// The bytes of state of an available message in this queue, without its extension.
+#[inline]
+pub(crate) fn message_bytes(queue: &Queue) -> u64 {
+    weight::MESSAGE_BYTES + u64::from(queue.groups.is_some()) * weight::GROUPED_MESSAGE_EXTRA_BYTES
+}
+
+#[inline]
+fn lease_bytes(queue: &Queue) -> u64 {
+    (queue.leased + queue.delayed + queue.history.returned) * weight::LEASE_OR_DELAY_BYTES
+}
+
 /// The bytes of state that a queue uses, excluding its tags, attributes and deduplication keys.
 #[inline]
 fn base_state_bytes(queue: &Queue) -> u64 {
     if queue.meta.is_deleted {
         return 0;
     }
-    let each = weight::MESSAGE_BYTES
-        + if queue.groups.is_some() { weight::GROUPED_MESSAGE_EXTRA_BYTES } else { 0 };
-    let held = queue.leased + queue.delayed + queue.history.returned;
     weight::QUEUE_OVERHEAD_BYTES
         + queue.name.len() as u64
-        + queue.len() * each
-        + held * weight::LEASE_OR_DELAY_BYTES
+        + queue.len() * message_bytes(queue)
+        + lease_bytes(queue)
         + queue.urgency.extension_bytes
         + queue.topic.as_ref().map_or(0, |topic| topic.bytes)
 }
@@ -93,12 +105,25 @@ impl StateSizeAccounting {
         self.bytes
     }
 
+    /// Like [`bytes`](Self::bytes), without leases and delays.
+    pub(crate) fn backlog_bytes(&self) -> u64 {
+        self.bytes - self.lease_bytes
+    }
+
     /// The bytes of state that a queue and its reorder buffer use together.
     pub(crate) fn bytes_of(&self, queues: &Catalog, id: QueueId) -> u64 {
         queues
             .queue_and_reorder_buffer(id)
             .filter_map(|id| self.by_id.get(id.index()))
             .map(QueueAccounting::bytes_including_keys)
+            .sum()
+    }
+
+    /// Like [`bytes_of`](Self::bytes_of), with the messages that came or left in the current step.
+    pub(crate) fn current_bytes_of(&self, queues: &Catalog, id: QueueId) -> u64 {
+        let rest = |it: &QueueAccounting| it.labels + it.keys * weight::DEDUP_KEY_BYTES;
+        let each = queues.queue_and_reorder_buffer(id);
+        each.map(|id| base_state_bytes(&queues[id]) + self.by_id.get(id.index()).map_or(0, rest))
             .sum()
     }
 
@@ -166,6 +191,8 @@ impl StateSizeAccounting {
         self.bytes -= account.bytes;
         account.bytes = base_state_bytes(queue) + account.labels;
         self.bytes += account.bytes;
+        self.lease_bytes = self.lease_bytes - account.lease_bytes + lease_bytes(queue);
+        account.lease_bytes = lease_bytes(queue);
         account.keys = keys.count(queue.meta.key_scope);
         let class = size_class(account.bytes_including_keys());
         let has_own_bound = queue.meta.quota_bytes().is_some() || account.keys > 0;

@@ -25,6 +25,9 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::{Bound, Index, IndexMut};
 
+/// One waiting consumer keeps a queue alive; the others stand in if it has hung.
+const WOKEN_FOR_KEEPALIVE: usize = 16;
+
 /// Queues by id. They are boxed, so that growing the list does not copy hundreds of megabytes.
 pub(crate) type QueueList = Vec<Box<Queue>>;
 
@@ -55,6 +58,10 @@ pub(crate) struct Catalog {
     changed: Vec<QueueId>,
     /// Queues whose watchers are due to be woken.
     woken: Vec<QueueId>,
+    /// The keys of queues whose idle timeout was set or changed since their watchers were last woken.
+    rearmed: Vec<u64>,
+    /// The queues that get expired messages, each with the queue that names it.
+    expiry_destinations: BTreeSet<(String, QueueId)>,
     /// The named destinations of running redrives, each with the queue that the messages come from.
     destinations: BTreeSet<(String, QueueId)>,
     /// The number of queues that have a byte quota (`quota_bytes`).
@@ -85,6 +92,10 @@ impl IndexMut<QueueId> for Catalog {
 fn timers(meta: &QueueMeta, id: QueueId) -> [Option<Timer>; 2] {
     let redrive = meta.redrive_at.zip(meta.redrives.first());
     [meta.ends_at.map(|at| (at, meta.revision, id)), redrive.map(|(at, it)| (at, it.id, id))]
+}
+
+pub(super) fn has_name<T: Ord + Default>(pairs: &BTreeSet<(String, T)>, name: &str) -> bool {
+    pairs.range((String::from(name), T::default())..).next().is_some_and(|(it, _)| it == name)
 }
 
 fn name_range_after(after: Option<&str>) -> (Bound<&str>, Bound<&str>) {
@@ -230,9 +241,12 @@ impl Catalog {
 
     /// Whether a running redrive names this queue as its destination.
     pub(crate) fn is_redrive_destination(&self, id: QueueId) -> bool {
-        let name = &*self[id].name;
-        let mut from_here = self.destinations.range((String::from(name), QueueId(0))..);
-        from_here.next().is_some_and(|(to, _)| to == name)
+        has_name(&self.destinations, &self[id].name)
+    }
+
+    /// Whether another queue sends its expired messages to this one.
+    pub(crate) fn is_expiry_destination(&self, id: QueueId) -> bool {
+        has_name(&self.expiry_destinations, &self[id].name)
     }
 
     #[inline]
@@ -299,7 +313,12 @@ impl Catalog {
             self.destinations.remove(&destination);
         }
         self.shares -= u64::from(meta.quota_bytes().is_some());
+        let expired_to = |meta: &QueueMeta| Some((String::from(meta.expired_to()?), id));
+        if let Some(before) = expired_to(meta) {
+            self.expiry_destinations.remove(&before);
+        }
         change(meta);
+        self.expiry_destinations.extend(expired_to(meta));
         self.shares += u64::from(meta.quota_bytes().is_some());
         self.destinations.extend(destination(meta));
         if meta.is_deleted != was_deleted {
@@ -378,9 +397,15 @@ impl Catalog {
         self[id].woken += 1;
     }
 
+    /// Wakes consumers that wait at a queue although it has no message, so that they learn of its new idle timeout.
+    pub(crate) fn wake_for_keepalive(&mut self, id: QueueId) {
+        self.rearmed.push(self[id].key);
+    }
+
     /// Appends a queue's watch key once for each newly available message that can still be received, up to the limit on
     /// waiting requests.
     pub(crate) fn take_woken_keys(&mut self, keys: &mut Vec<u64>) {
+        keys.extend(self.rearmed.drain(..).flat_map(|key| [key; WOKEN_FOR_KEEPALIVE]));
         for id in self.woken.drain(..) {
             let queue = &mut self.list[id.index()];
             let woken = core::mem::take(&mut queue.woken).min(queue.ready_count());
@@ -526,6 +551,7 @@ impl Catalog {
         garbage.add(self.topics);
         garbage.add(self.abandonments);
         garbage.add(self.destinations);
+        garbage.add(self.expiry_destinations);
         garbage.add(self.free);
         garbage.add(self.endings);
         garbage.add(self.redrives);

@@ -21,11 +21,13 @@ pub(crate) struct DropSchedule {
     due: BTreeMap<(DropDeadline, SortKey), QueueId>,
     /// How many more messages may be dropped while the current log entry is applied.
     pub(crate) budget: u32,
+    /// After expiry was suspended: the queues from this id on may be due earlier than they are scheduled.
+    pub(crate) outdated_from: Option<usize>,
 }
 
 impl DropSchedule {
     pub(crate) fn new() -> Self {
-        Self { due: BTreeMap::new(), budget: DROPS_PER_ENTRY_MAX.get() }
+        Self { due: BTreeMap::new(), budget: DROPS_PER_ENTRY_MAX.get(), outdated_from: None }
     }
 
     pub(crate) fn discard(self, garbage: &mut Garbage) {

@@ -12,9 +12,12 @@ pub(crate) mod detached;
 pub(crate) mod drops;
 pub(crate) mod groups;
 pub(crate) mod leases;
+pub(crate) mod losses;
 pub(crate) mod meta;
+pub(crate) mod outage;
 pub(crate) mod queue;
 pub(crate) mod quotas;
+pub(crate) mod removals;
 pub(crate) mod send_keys;
 pub(crate) mod subscribers;
 pub(crate) mod subscriptions;
@@ -29,6 +32,7 @@ use super::store::messages::Messages;
 use super::store::slab::StateVersion;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};
+use crate::queue::protocol::definitions::AppliedDefinitions;
 use crate::timekeeping::Timeline;
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -46,6 +50,9 @@ pub(crate) struct State {
     pub(crate) drops: drops::DropSchedule,
     pub(crate) accounts: accounts::StateSizeAccounting,
     pub(crate) quotas: quotas::Quotas,
+    pub(crate) outage: outage::Outage,
+    pub(crate) losses: losses::Losses,
+    pub(crate) definitions: AppliedDefinitions,
     pub(crate) detached: detached::DetachedMessages,
     pub(crate) garbage: Garbage,
     pub(crate) features: Features,
@@ -96,6 +103,9 @@ impl State {
             drops: drops::DropSchedule::new(),
             accounts: accounts::StateSizeAccounting::default(),
             quotas: quotas::Quotas::NONE,
+            outage: outage::Outage::default(),
+            losses: losses::Losses::default(),
+            definitions: AppliedDefinitions::default(),
             detached: detached::DetachedMessages::default(),
             garbage: Garbage::default(),
             features: Features::default(),

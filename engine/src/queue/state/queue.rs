@@ -5,6 +5,8 @@
 //! available before the cursor keeps its place, and is noted as *returned*. Does not depend on the current time.
 //! Next: `leases` for when messages return, `verbs::settle` for messages from another queue.
 
+mod invariants;
+
 use super::cursor::{Cursor, MessageFilter};
 use super::drops::DropDeadline;
 use super::groups::{GroupMemberKey, Groups};
@@ -14,7 +16,9 @@ use super::urgency::{KeptIndexes, UrgencyIndex};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position};
 use crate::queue::compat::reorder;
+use crate::queue::protocol::accounting::TopicRouting;
 use crate::queue::protocol::settings::Retention;
+use crate::queue::state::removals::Removals;
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::key::MessageIdMask;
 use crate::queue::store::message::{MessageState, NO_SLOT, QueueId, QueuedMessage, Slot};
@@ -100,6 +104,8 @@ pub(crate) struct Queue {
     pub(crate) available: u64,
     /// The total size of the available messages, in bytes.
     pub(crate) bytes: u64,
+    /// The total size of all its messages.
+    pub(crate) held_bytes: u64,
     pub(crate) leased: u64,
     pub(crate) delayed: u64,
     /// The number of queued messages whose ids are outside the dedup window.
@@ -108,6 +114,8 @@ pub(crate) struct Queue {
     pub(crate) sent_total: u64,
     pub(crate) dropped_total: u64,
     pub(crate) dead_lettered_total: u64,
+    pub(crate) removals: Removals,
+    pub(crate) routing: TopicRouting,
     retention: Retention,
     /// Whether the queue has an age, byte or message limit.
     drops_excess: bool,
@@ -330,6 +338,7 @@ impl Queue {
             self.add_to_index(messages, slot);
         }
         self.sent_total += 1;
+        self.held_bytes += u64::from(messages[slot].len);
         if messages.may_be_extended(slot) {
             self.index_extension(messages, slot);
         }
@@ -357,6 +366,7 @@ impl Queue {
         (self.first, self.last, self.is_index_due) = (NO_SLOT, NO_SLOT, false);
         (self.available, self.leased, self.delayed, self.bytes, self.unremembered) =
             (0, 0, 0, 0, 0);
+        self.held_bytes = 0;
         self.sent_total -= kept.len() as u64;
         for &slot in kept {
             messages.work.charge(1);
@@ -486,22 +496,22 @@ impl Queue {
         in_order.into_iter().chain(aging).min()
     }
 
-    /// Checks that [`oldest_by_age`](Self::oldest_by_age) agrees with a full scan, and that the age index is up to
-    /// date.
-    pub(crate) fn check_age_index(&self, messages: &Messages) {
-        let may_be_dropped = |slot: &Slot| match self.groups {
-            Some(_) => messages.extras(*slot).turn != 0,
-            None => messages[*slot].state() == MessageState::Available,
+    /// Like [`oldest_by_age`](Self::oldest_by_age), among the messages whose age began after this time and place.
+    pub(crate) fn oldest_by_age_after(
+        &self,
+        messages: &Messages,
+        (time, place): AgeKey,
+    ) -> Option<(AgeKey, Slot)> {
+        let is_in_run = |slot: &Slot| {
+            self.eldest.is_before(messages, messages.queue_position(*slot))
+                && AvailableWithOriginalAge::has(messages, *slot)
         };
-        let all = self.messages_after(messages, None).filter(may_be_dropped);
-        let oldest = all.map(|slot| (messages.age_key(slot), slot)).min();
-        assert!(oldest == self.oldest_by_age(messages), "the_oldest_is_known");
-        let is_current =
-            |(age_key, slot)| may_be_dropped(slot) && messages.age_key(*slot) == age_key;
-        assert!(
-            self.aging.iter().map(|(age_key, it)| (*age_key, it)).all(is_current),
-            "the_oldest_is_known"
-        );
+        messages.work.add_allowance(1);
+        let next = self.messages_after(messages, Some(place)).next().filter(is_in_run);
+        let in_order = next.or_else(|| self.eldest.next_run_start_after(messages, place));
+        let later = (Hlc(time.0 + 1), Position::default());
+        let aging = self.aging.range(later..).next().map(|(age_key, slot)| (*age_key, *slot));
+        in_order.map(|slot| (messages.age_key(slot), slot)).into_iter().chain(aging).min()
     }
 
     /// Makes a leased or delayed message visible to receives again.
@@ -530,6 +540,7 @@ impl Queue {
             state => *self.count_mut(state) -= 1,
         }
         self.unremembered -= u64::from(!message.is_in_dedup_window());
+        self.held_bytes -= u64::from(message.len);
         if message.is_indexed() {
             self.replace_in_browse_index(messages, slot, message);
         }
@@ -605,77 +616,6 @@ impl Queue {
         last.map(|slot| messages.queue_position(slot)).or(indexed)
     }
 
-    /// Whether the messages that were never delivered are all available and at the end of the queue, as they are
-    /// without delays and groups.
-    pub(crate) fn ends_with_undelivered(&self, messages: &Messages) -> bool {
-        let all = self.messages_after(messages, None).map(|slot| &messages[slot]);
-        let mut end = all.skip_while(|message| !message.is_never_delivered());
-        end.all(|message| {
-            message.is_never_delivered() && message.state() == MessageState::Available
-        })
-    }
-
-    /// Checks this queue's part of the invariants and returns how many of its messages are past the dedup window.
-    ///
-    /// # Panics
-    /// With the name of the invariant that does not hold.
-    pub(crate) fn check_invariants(&self, messages: &Messages, queue: QueueId) -> u64 {
-        let (mut counts, mut bytes, mut unremembered) = ([0; 3], 0, 0);
-        let (mut before, mut fresh, mut since_indexed) = (NO_SLOT, NO_SLOT, 0);
-        let mut arrived = None;
-        // `returned` and `browse_index` are both in queue order, so one pass can compare them with the list.
-        let returned = self.returned.iter().map(|(place, slot)| (*place, *slot));
-        let (mut returned, mut browse_index) =
-            (returned.peekable(), self.browse_index.keys().copied().peekable());
-        for slot in self.messages_after(messages, None) {
-            let message = &messages[slot];
-            assert!(message.queue == queue, "message_in_its_own_queue");
-            assert!(message.previous == before, "list_links_agree");
-            let (place, arrival) = (messages.queue_position(slot), messages.enqueued_at(slot));
-            let in_order = arrived.is_none_or(|(before, at)| before < place && at <= arrival);
-            assert!(in_order, "queue_in_order_of_arrival");
-            assert!(
-                !message.is_dead_letter() || self.has_dead_letters,
-                "dead_letters_are_expected"
-            );
-            match message.state() {
-                MessageState::Available => {
-                    counts[0] += 1;
-                    bytes += u64::from(message.len);
-                }
-                MessageState::Leased => counts[1] += 1,
-                MessageState::Delayed => counts[2] += 1,
-                MessageState::Gone => panic!("gone_message_in_no_queue"),
-            }
-            if Some(slot) == self.fresh.current_slot() && message.state() == MessageState::Available
-            {
-                fresh = slot;
-            }
-            assert!(
-                !message.is_never_delivered() || message.state() != MessageState::Leased,
-                "a_lease_is_a_delivery"
-            );
-            let is_returned = fresh == NO_SLOT && message.state() == MessageState::Available;
-            let in_returned = returned.next_if_eq(&(place, slot)).is_some();
-            assert!(is_returned == in_returned, "returned_is_available_before_the_cursor");
-            let in_index = browse_index.next_if_eq(&place).is_some();
-            assert!(message.is_indexed() == in_index, "milestones_are_in_the_list");
-            since_indexed = if in_index { 0 } else { since_indexed + 1 };
-            assert!(since_indexed < BROWSE_INDEX_STRIDE, "milestones_are_close");
-            unremembered += u64::from(!message.is_in_dedup_window());
-            (before, arrived) = (slot, Some((place, arrival)));
-        }
-        assert!(before == self.last, "list_links_agree");
-        self.fresh.check(messages, self.messages_after(messages, None));
-        self.eldest.check(messages, self.messages_after(messages, None));
-        assert!(unremembered == self.unremembered, "counts_agree");
-        assert!(returned.next().is_none(), "returned_is_available_before_the_cursor");
-        assert!(counts == [self.available, self.leased, self.delayed], "counts_agree");
-        assert!(bytes == self.bytes, "counts_agree");
-        assert!(browse_index.next().is_none(), "milestones_are_in_the_list");
-        unremembered
-    }
-
     fn kept_indexes(&self) -> KeptIndexes {
         KeptIndexes {
             priority: self.kind == QueueKind::Ordinary && self.groups.is_none(),
@@ -699,13 +639,5 @@ impl Queue {
     #[inline(never)]
     pub(crate) fn unindex_extension(&mut self, messages: &Messages, slot: Slot) {
         self.urgency.remove(self.kept_indexes(), messages, slot);
-    }
-
-    pub(crate) fn check_urgency_index(&self, messages: &Messages) {
-        let mut rebuilt = UrgencyIndex::default();
-        for slot in self.messages_after(messages, None).filter(|it| messages.may_be_extended(*it)) {
-            rebuilt.insert(self.kept_indexes(), messages, slot);
-        }
-        assert!(rebuilt == self.urgency, "priorities_and_expiries_are_indexed");
     }
 }

@@ -8,6 +8,9 @@ use crate::usage::weight;
 /// At least this many results of idempotent calls can be stored, however low the limit on the state's size.
 const STORED_CALL_RESULTS_MIN: u64 = 1_024;
 
+/// A full cluster lends state to its consumers, up to this multiple of its bound.
+pub(crate) const RESERVE_FACTOR: u64 = 2;
+
 #[derive(Debug)]
 pub(crate) struct Quotas {
     pub(crate) state_bytes: u64,

@@ -134,11 +134,17 @@ impl DeduplicationKeys {
         (receipt.position.index > queues[queue].history.keys_purged).then_some((id, receipt))
     }
 
-    /// Whether a send with this deduplication key would be a duplicate.
-    pub(crate) fn contains(&self, queues: &Catalog, queue: QueueId, key: &str, now: Hlc) -> bool {
-        let scope = queues[queue].meta.key_scope;
-        let key = || queues.id_scope().hash_scoped(&scope.to_le_bytes(), key);
-        scope != 0 && self.find(queues, queue, key(), now).is_some()
+    /// The receipt of the message that a send with this deduplication key would duplicate.
+    pub(crate) fn receipt_of(
+        &self,
+        queues: &Catalog,
+        queue: QueueId,
+        key: &str,
+        now: Hlc,
+    ) -> Option<Receipt> {
+        let scope = Some(queues[queue].meta.key_scope).filter(|scope| *scope != 0)?;
+        let key = queues.id_scope().hash_scoped(&scope.to_le_bytes(), key);
+        self.find(queues, queue, key, now).map(|(_, receipt)| receipt)
     }
 
     /// Records a new or expired deduplication key for a message that was just stored, which starts the key's window.

@@ -3,24 +3,42 @@
 //! They are shared with the snapshot that is being written, and copied at their first change after its start. The
 //! indexes are derived. Next: `subscriptions`, through which they change, and `verbs::route` for their use.
 
+use crate::encoding;
 use crate::ids::Position;
+use crate::queue::features::Features;
 use crate::queue::protocol::pattern;
 use crate::queue::protocol::topic::{SubscriptionSettings, Target};
 use crate::queue::store::garbage::Garbage;
+use crate::state_machine::{RestoreError, SnapshotReader};
 use crate::usage::weight;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
 /// A subscription. Part of the snapshot format.
-#[derive(Clone, PartialEq, Debug, Encode, Decode)]
+#[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Subscriber {
     pub(crate) settings: Arc<SubscriptionSettings>,
     pub(crate) copies_total: u64,
     pub(crate) missed_total: u64,
     /// While it replays: the place up to which it has gone through the retained messages.
     pub(crate) cursor: Option<Position>,
+    pub(crate) replay: Replay,
+}
+
+/// Which retained messages a replay copies. Part of the snapshot format, since level 9.
+#[derive(Clone, Copy, PartialEq, Default, Debug, Encode, Decode)]
+pub(crate) struct Replay {
+    /// The seek asked for the places after the first of these, up to the second.
+    pub(crate) history: (Position, Position),
+    /// How many messages the subscription took while replaying, and has not copied yet.
+    pub(crate) owed: u64,
+    /// They all lie after this place.
+    pub(crate) owed_after: Position,
+    /// The size of the message for which the queue had no room.
+    pub(crate) blocked_bytes: u32,
 }
 
 /// A topic's counters. Part of the snapshot format.
@@ -101,7 +119,31 @@ impl Candidates {
 
 impl Subscriber {
     pub(crate) fn new(settings: SubscriptionSettings) -> Self {
-        Self { settings: Arc::new(settings), copies_total: 0, missed_total: 0, cursor: None }
+        Self {
+            settings: Arc::new(settings),
+            copies_total: 0,
+            missed_total: 0,
+            cursor: None,
+            replay: Replay::default(),
+        }
+    }
+
+    /// Appends the fields that exist at the current cluster level, for snapshots and digests.
+    pub(crate) fn write(&self, features: Features, out: &mut Vec<u8>) {
+        let Self { settings, copies_total, missed_total, cursor, replay } = self;
+        encoding::encode_into(&(settings, copies_total, missed_total, cursor), out);
+        if features.contract {
+            encoding::encode_into(replay, out);
+        }
+    }
+
+    pub(crate) fn read(
+        features: Features,
+        reader: &mut SnapshotReader<'_>,
+    ) -> Result<Self, RestoreError> {
+        let (settings, copies_total, missed_total, cursor) = reader.value("a subscription")?;
+        let replay = if features.contract { reader.value("a replay")? } else { Replay::default() };
+        Ok(Self { settings, copies_total, missed_total, cursor, replay })
     }
 }
 
@@ -158,9 +200,19 @@ impl Topic {
         self.subscriber_mut(id).copies_total += 1;
     }
 
-    pub(crate) fn count_miss(&mut self, id: u64) {
-        self.counters.missed_total += 1;
-        self.subscriber_mut(id).missed_total += 1;
+    pub(crate) fn count_misses(&mut self, id: u64, count: u64) {
+        self.counters.missed_total += count;
+        self.subscriber_mut(id).missed_total += count;
+    }
+
+    pub(crate) fn replay_mut(&mut self, id: u64) -> &mut Replay {
+        &mut self.subscriber_mut(id).replay
+    }
+
+    /// The most work of a subscription with these settings, together with those that are always tried beside it.
+    pub(crate) fn work_with(&self, settings: &SubscriptionSettings, words: usize) -> u64 {
+        let beside = exact_subject(settings).map_or(Some(&self.general), |it| self.exact.get(it));
+        beside.map_or(0, |it| it.work_max(words)) + TryingWork::of(settings).for_words(words) + 1
     }
 
     pub(super) fn subscriber_mut(&mut self, id: u64) -> &mut Subscriber {

@@ -6,15 +6,18 @@ use super::subscribers::{Subscriber, Topic, TryingWork};
 use crate::ids::Position;
 use crate::queue::protocol::pattern;
 use crate::queue::protocol::topic::Target;
+use crate::queue::state::catalog::has_name;
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::message::QueueId;
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
 
 /// The subscriptions of all topics.
 #[derive(PartialEq, Default, Debug)]
 pub(crate) struct Subscriptions {
     pub(crate) topic_of: BTreeMap<u64, QueueId>,
     by_target: BTreeMap<Target, BTreeSet<u64>>,
+    fallbacks: BTreeSet<(String, u64)>,
     pub(crate) replaying: BTreeSet<u64>,
     work: TryingWork,
     /// The subscription whose replay ran last. Unlike the other fields, this is replicated state.
@@ -25,6 +28,10 @@ impl Subscriptions {
     /// The ids of the subscriptions that lead to `target`, if there are any.
     pub(crate) fn leading_to(&self, target: &Target) -> Option<&BTreeSet<u64>> {
         self.by_target.get(target)
+    }
+
+    pub(crate) fn is_fallback(&self, queue: &str) -> bool {
+        has_name(&self.fallbacks, queue)
     }
 
     /// The subscription with this id, which must exist, and its topic.
@@ -79,6 +86,7 @@ impl Subscriptions {
 
     fn index(&mut self, topic: QueueId, id: u64, subscriber: &Subscriber) {
         self.topic_of.insert(id, topic);
+        self.fallbacks.extend(subscriber.settings.fallback.clone().map(|name| (name, id)));
         self.by_target.entry(subscriber.settings.target.clone()).or_default().insert(id);
         self.replaying.extend(subscriber.cursor.map(|_| id));
         self.work.add(TryingWork::of(&subscriber.settings));
@@ -91,6 +99,9 @@ impl Subscriptions {
         if others.is_empty() {
             self.by_target.remove(target);
         }
+        if let Some(name) = subscriber.settings.fallback.clone() {
+            self.fallbacks.remove(&(name, id));
+        }
         self.topic_of.remove(&id);
         self.replaying.remove(&id);
         self.work.subtract(TryingWork::of(&subscriber.settings));
@@ -99,6 +110,7 @@ impl Subscriptions {
     pub(crate) fn discard(self, garbage: &mut Garbage) {
         garbage.add(self.topic_of);
         garbage.add(self.by_target);
+        garbage.add(self.fallbacks);
     }
 
     /// Checks that all indexes equal freshly built ones, and that no subscription has outlived what it needs.

@@ -9,12 +9,15 @@ use crate::queue::store::messages::Messages;
 use alloc::collections::BTreeMap;
 use core::cmp::Reverse;
 
-#[derive(PartialEq, Default, Debug)]
+#[derive(Clone, PartialEq, Default, Debug)]
 pub(crate) struct UrgencyIndex {
     /// The available messages with a priority, in the order of their delivery. Empty in a grouped queue.
     by_priority: BTreeMap<(Reverse<u8>, Position), Slot>,
     /// The available and delayed messages with a time to live, by its end and their place. Empty in a reorder buffer.
     by_expiry: BTreeMap<(Hlc, Position), Slot>,
+    /// Items of `by_expiry` that were set aside when they came due while their expiry was suspended. Members differ in
+    /// which of the two maps has such an item.
+    suspended: BTreeMap<(Hlc, Position), Slot>,
     /// The sum of [`Messages::extension_bytes`].
     pub(crate) extension_bytes: u64,
     /// The number of messages with a time to live, leased ones included.
@@ -46,13 +49,29 @@ impl UrgencyIndex {
     }
 
     #[inline]
-    pub(crate) fn first_to_expire(&self) -> Option<((Hlc, Position), Slot)> {
-        self.by_expiry.first_key_value().map(|(end, slot)| (*end, *slot))
+    pub(crate) fn first_to_expire(&self, with_suspended: bool) -> Option<((Hlc, Position), Slot)> {
+        let suspended = self.suspended.first_key_value().filter(|_| with_suspended);
+        self.by_expiry
+            .first_key_value()
+            .into_iter()
+            .chain(suspended)
+            .min()
+            .map(|(end, slot)| (*end, *slot))
+    }
+
+    pub(crate) fn suspend_first(&mut self) {
+        self.suspended.extend(self.by_expiry.pop_first());
+    }
+
+    pub(super) fn without_suspension(&self) -> Self {
+        let mut all = self.clone();
+        all.by_expiry.append(&mut all.suspended);
+        all
     }
 
     #[inline]
     pub(crate) fn has_expiring(&self) -> bool {
-        !self.by_expiry.is_empty()
+        !self.by_expiry.is_empty() || !self.suspended.is_empty()
     }
 
     pub(crate) fn has_ttl(&self) -> bool {
@@ -62,6 +81,7 @@ impl UrgencyIndex {
     pub(super) fn discard(self, garbage: &mut Garbage) {
         garbage.add(self.by_priority);
         garbage.add(self.by_expiry);
+        garbage.add(self.suspended);
     }
 
     pub(super) fn insert(&mut self, kept: KeptIndexes, messages: &Messages, slot: Slot) {
@@ -96,6 +116,7 @@ impl UrgencyIndex {
         }
         if let Some(end) = urgency.expiry().filter(|_| kept.expiry) {
             let waits = is_available || state == MessageState::Delayed;
+            self.suspended.remove(&(end, place));
             set_member(&mut self.by_expiry, (end, place), slot, waits);
         }
     }

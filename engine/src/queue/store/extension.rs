@@ -2,10 +2,15 @@
 //! Next: `messages::copies`, which stores it.
 
 use super::message::Slot;
+use crate::encoding;
 use crate::hlc::Hlc;
+use crate::queue::features::Features;
 use crate::queue::protocol::failure::FailureCause;
 use crate::queue::protocol::topic::COPY_OFFSET_FIRST;
+use crate::state_machine::{RestoreError, SnapshotReader};
+use alloc::boxed::Box;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
 /// Whether a message shares its body.
@@ -38,13 +43,44 @@ pub(crate) struct Urgency {
     pub(crate) expires_at: Hlc,
 }
 
+/// What is still to be done with a message. Part of the snapshot format, since level 9.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub(crate) enum Pending {
+    /// For a retained message: when its delay ends, and the subscriptions that took it while they were replaying.
+    Copies { due: Option<Hlc>, owed_to: Box<[u64]> },
+    /// It is delayed until the queue that gets it as a dead letter has room.
+    DeadLetter(FailureCause),
+}
+
 /// What snapshots and digests hold of the columns in this module.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Extension {
     pub(crate) role: Role,
     pub(crate) urgency: Urgency,
     pub(crate) subject: Option<Arc<str>>,
     pub(crate) cause: Option<FailureCause>,
+    pub(crate) pending: Option<Arc<Pending>>,
+}
+
+impl Extension {
+    /// Appends the fields that exist at the current cluster level.
+    pub(crate) fn write(&self, features: Features, out: &mut Vec<u8>) {
+        let Self { role, urgency, subject, cause, pending } = self;
+        encoding::encode_into(&(role, urgency, subject, cause), out);
+        if features.contract {
+            encoding::encode_into(pending, out);
+        }
+    }
+
+    pub(crate) fn read(
+        features: Features,
+        reader: &mut SnapshotReader<'_>,
+    ) -> Result<Self, RestoreError> {
+        let what = "a message's extension";
+        let (role, urgency, subject, cause) = reader.value(what)?;
+        let pending = if features.contract { reader.value(what)? } else { None };
+        Ok(Self { role, urgency, subject, cause, pending })
+    }
 }
 
 /// [`Sharing`] in terms that are the same on every member.

@@ -11,7 +11,9 @@ impl Messages {
     #[inline]
     pub(crate) fn save_previous_lease_token(&mut self, slot: Slot) {
         if self.extras.find(slot).is_some() {
-            self.change_extras(slot, |it| (it.previous, it.is_seen) = (it.lapsed, false));
+            self.change_extras(slot, |it| {
+                (it.previous, it.is_seen, it.is_excused) = (it.lapsed, false, false)
+            });
         }
     }
 
@@ -20,7 +22,22 @@ impl Messages {
         self.set_lapsed_lease(slot, LeaseToken::ZERO);
         self.change_extras(slot, |extras| {
             (extras.previous, extras.is_seen, extras.age_restart) = Default::default();
+            (extras.excused, extras.is_excused, extras.is_backing_off) = Default::default();
         });
+    }
+
+    /// Keeps a message's last delivery from counting towards its queue's limit.
+    pub(crate) fn excuse_delivery(&mut self, slot: Slot) {
+        let attempts = self[slot].attempts();
+        self.change_extras(slot, |it| {
+            (it.excused, it.is_excused) =
+                (attempts.min(it.excused + u32::from(!it.is_excused)), true);
+        });
+    }
+
+    /// The deliveries that count towards the limit of the message's queue.
+    pub(crate) fn counted_deliveries(&self, slot: Slot) -> u32 {
+        self[slot].attempts() - self.extras(slot).excused
     }
 
     pub(crate) fn extras(&self, slot: Slot) -> OptionalMessageFields {

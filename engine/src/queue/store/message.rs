@@ -233,15 +233,25 @@ pub(crate) struct OptionalMessageFields {
     pub(crate) is_seen: bool,
     /// When the message's age was last reset to zero; see `verbs::age`.
     pub(crate) age_restart: Hlc,
+    /// How many deliveries in this queue do not count towards its limit. Since level 9, like the fields below.
+    pub(crate) excused: u32,
+    /// Whether the last delivery is one of them.
+    pub(crate) is_excused: bool,
+    /// Whether the message's last delay is its queue's back-off.
+    pub(crate) is_backing_off: bool,
 }
 
 impl OptionalMessageFields {
     /// Appends the fields that exist at the current cluster level, for snapshots and digests.
     pub(crate) fn write(&self, features: Features, out: &mut Vec<u8>) {
-        let Self { group, turn, first_delivered, lapsed, previous, is_seen, age_restart } = self;
+        let Self { group, turn, first_delivered, lapsed, previous, is_seen, age_restart, .. } =
+            self;
         encoding::encode_into(&(group, turn, first_delivered, lapsed), out);
         if features.calls {
             encoding::encode_into(&(previous, is_seen, age_restart), out);
+        }
+        if features.contract {
+            encoding::encode_into(&(self.excused, self.is_excused, self.is_backing_off), out);
         }
     }
 
@@ -253,6 +263,19 @@ impl OptionalMessageFields {
         let (group, turn, first_delivered, lapsed) = reader.value(what)?;
         let (previous, is_seen, age_restart) =
             if features.calls { reader.value(what)? } else { Default::default() };
-        Ok(Self { group, turn, first_delivered, lapsed, previous, is_seen, age_restart })
+        let (excused, is_excused, is_backing_off) =
+            if features.contract { reader.value(what)? } else { Default::default() };
+        Ok(Self {
+            group,
+            turn,
+            first_delivered,
+            lapsed,
+            previous,
+            is_seen,
+            age_restart,
+            excused,
+            is_excused,
+            is_backing_off,
+        })
     }
 }

@@ -30,6 +30,7 @@ use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, Term, term_in_runs};
 use crate::queue::protocol::failure::FailureCause;
 use crate::queue::protocol::message::Receipt;
+use crate::queue::store::extension::Pending;
 use crate::state_machine::{BodyChanges, CommandContext};
 use crate::work::WorkMeter;
 use alloc::collections::BTreeMap;
@@ -92,6 +93,7 @@ pub(crate) struct Messages {
     subjects: Column<Option<Arc<str>>>,
     urgencies: Column<Urgency>,
     causes: Column<Option<FailureCause>>,
+    pending: Column<Option<Arc<Pending>>>,
     /// For each record in `entries`: how many copies of its publications were ever made.
     copies_of_entry: Column<u32>,
     /// The messages whose last lease has ended but can still be settled, by log position.
@@ -175,6 +177,7 @@ impl Messages {
         self.extras.release(chunk);
         self.urgencies.release(chunk);
         self.causes.release(chunk);
+        self.pending.release(chunk);
     }
 
     /// Reassigns a message to `queue` as a dead letter. The caller links it there.
@@ -325,6 +328,7 @@ impl Messages {
             self.clear_extras(slot);
         }
         self.set_urgency(slot, Urgency::default());
+        self.set_pending(slot, None);
         let message = &mut self.queued[slot];
         let before = message.clone();
         message.set_state(MessageState::Gone);
@@ -559,6 +563,7 @@ impl Messages {
         self.subjects.discard(garbage);
         self.urgencies.discard(garbage);
         self.causes.discard(garbage);
+        self.pending.discard(garbage);
         self.copies_of_entry.discard(garbage);
         garbage.add(self.lapsed);
     }
@@ -608,6 +613,7 @@ impl Messages {
         self.subjects.freeze();
         self.urgencies.freeze();
         self.causes.freeze();
+        self.pending.freeze();
         self.copies_of_entry.freeze();
     }
 
@@ -624,6 +630,7 @@ impl Messages {
             & self.subjects.unfreeze_incrementally(budget)
             & self.urgencies.unfreeze_incrementally(budget)
             & self.causes.unfreeze_incrementally(budget)
+            & self.pending.unfreeze_incrementally(budget)
             & self.copies_of_entry.unfreeze_incrementally(budget)
     }
 
@@ -658,7 +665,8 @@ impl Messages {
         let (queued, extras) = (self.queued.chunk_at(at, chunk), self.extras.chunk_at(at, chunk));
         let may_be_extended = self.sharing.chunk_at(at, chunk).is_some()
             || self.urgencies.chunk_at(at, chunk).is_some()
-            || self.causes.chunk_at(at, chunk).is_some();
+            || self.causes.chunk_at(at, chunk).is_some()
+            || self.pending.chunk_at(at, chunk).is_some();
         let mut entry_number = known[first].entry;
         let mut entry = self.entry_at(at, entry_number);
         numbers.zip(first..CHUNK_LEN).map(

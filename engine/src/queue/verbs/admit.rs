@@ -1,26 +1,52 @@
 //! Admission control: refuses requests while a resource (state size, ids, keys or stored results) is at its limit.
 //! Since level 8.
 //!
+//! Every way into a queue asks here. A send, publish or transaction is refused; a message that is already stored (a dead
+//! letter, a redrive, a replay) waits until [`State::has_room`].
+//!
 //! The decision is made when the command is applied, so it is the same on every member, and a repeated send is still
 //! recognised. A command is refused if it needs a resource that is already at its limit, so one command may exceed a
 //! limit. Nothing that delivers, settles or removes is refused because the state is full. Next: `state::accounts` for
 //! the figures, `state::quotas` for the bounds.
 
+mod credit;
+
+pub(super) use credit::Credit;
+
 use crate::limits::bounds::{CALLS_MAX, KEYS_MAX, REMEMBERED_IDS_MAX, STATE_BYTES_MAX};
 use crate::queue::protocol::operation::SendOptions;
-use crate::queue::protocol::request::{MessageWithOptions, SendMessages};
-use crate::queue::protocol::settings::QueueSettings;
+use crate::queue::protocol::request::SendMessages;
+use crate::queue::protocol::settings::{QueueSettings, Retention};
 use crate::queue::protocol::views::SentMessageView;
 use crate::queue::state::State;
 use crate::queue::state::accounts::tags_and_attributes_bytes;
-use crate::queue::state::quotas::limit_minus_reserve;
+use crate::queue::state::quotas::{RESERVE_FACTOR, limit_minus_reserve};
 use crate::queue::store::message::QueueId;
+use crate::queue::verbs::route::Route;
 use crate::usage::{LimitReached, Pool, PoolUse, Usage, weight};
 use alloc::boxed::Box;
 use alloc::string::String;
 
 /// The error is boxed to keep the result small, as every send returns one.
 type AdmissionResult = Result<(), Box<LimitReached>>;
+
+/// The pause before a dead letter or a redrive looks for room again.
+pub(super) const ROOM_RECHECK_MILLIS: u64 = 1_000;
+/// The weight of a moved or replayed message in an ungrouped queue, at the most.
+const MOVED_WEIGHT_BYTES: u64 =
+    weight::MESSAGE_BYTES + weight::COPY_EXTRA_BYTES + weight::URGENCY_BYTES;
+
+/// A full cluster lends only to queues with less than this fraction of its bound, so every stage of a pipeline gets some.
+const RESERVE_QUEUE_DIVISOR: u64 = 16;
+
+/// A stored message that is about to enter a queue.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Arrival {
+    /// It is admitted like a send, so a size limit drops the queue's oldest message for it.
+    DeadLetter,
+    /// A part of a redrive or replay. It must neither push out another message nor get producers refused.
+    Backlog { bytes: u32 },
+}
 
 impl State {
     #[inline]
@@ -90,71 +116,84 @@ impl State {
         messages: &SendMessages<'_>,
         is_transient: bool,
     ) -> AdmissionResult {
-        messages
-            .iter()
-            .try_for_each(|(sent, options)| self.admit_message(&sent, options, is_transient))
+        messages.iter().try_for_each(|(sent, options)| {
+            self.admit_message(&sent, options, None, is_transient, &Credit::NONE)
+        })
     }
 
+    /// Refuses a new message if a queue that it reaches or a pool that it needs is full. A publish has a `route`.
     pub(super) fn admit_message(
         &self,
         sent: &SentMessageView<'_>,
         options: Option<&SendOptions>,
+        route: Option<&Route>,
         is_transient: bool,
+        credit: &Credit,
     ) -> AdmissionResult {
         self.messages.work.charge_with_limit(1, 1);
-        let queue = self.queues.find(sent.queue_name());
-        let key = options.and_then(|options| options.key.as_ref()).map(|(key, _)| key);
-        let share = queue.and_then(|queue| self.full_share(queue));
-        let Some(full) = share.or_else(|| self.full_pool(queue, key.is_some(), is_transient))
-        else {
-            return Ok(());
+        let topic = route.map(|route| route.topic);
+        let scope = topic.or_else(|| self.queues.find(sent.queue_name()));
+        let reached = scope.into_iter().chain(route.into_iter().flat_map(Route::queues));
+        let share = reached
+            .take_while(|_| self.queues.has_queues_with_quota())
+            .filter(|queue| !credit.queues.contains(queue))
+            .find_map(|queue| Some((self.full_share(queue)?, Some(queue))));
+        let has_key = options.is_some_and(|options| options.key.is_some());
+        let own_keys = |it| self.accounts.queue_limit_usage(&self.queues, &self.send_keys, it)[1];
+        let pools = [
+            (!credit.state).then(|| self.state_size_usage(self.accounts.sessions_bytes)),
+            (!is_transient).then(|| self.message_id_usage()),
+            scope.filter(|_| has_key).and_then(own_keys),
+            has_key.then(|| self.dedup_key_usage()),
+        ];
+        let full =
+            share.or_else(|| Some((pools.into_iter().flatten().find(PoolUse::is_full)?, scope)));
+        match full.filter(|_| self.find_duplicated(sent, options, topic).is_none()) {
+            Some((pool, queue)) => Err(self.refusal(pool, queue)),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether a stored message may enter a queue now. An empty queue always has room, so nothing waits for ever.
+    pub(super) fn has_room(&self, id: QueueId, arrival: Arrival) -> bool {
+        let queue = &self.queues[id];
+        if !self.features.contract || queue.len() == 0 {
+            return true;
+        }
+        let stays_below_quota = |added| {
+            queue
+                .meta
+                .quota_bytes()
+                .is_none_or(|max| self.accounts.current_bytes_of(&self.queues, id) + added < max)
         };
-        let is_known = queue.is_some_and(|queue| self.is_key_known(queue, key));
-        if is_known || self.is_duplicate(sent) { Ok(()) } else { Err(self.refusal(full, queue)) }
+        let Arrival::Backlog { bytes } = arrival else { return stays_below_quota(0) };
+        // Leased messages may come back, and available ones weigh more once they are leased.
+        let Retention { max_messages, max_bytes, .. } = *queue.retention();
+        max_messages.is_none_or(|max| queue.len() < max)
+            && max_bytes.is_none_or(|max| queue.held_bytes + u64::from(bytes) <= max)
+            && stays_below_quota(
+                MOVED_WEIGHT_BYTES
+                    + weight::GROUPED_MESSAGE_EXTRA_BYTES
+                    + (queue.available + 1) * weight::LEASE_OR_DELAY_BYTES,
+            )
     }
 
-    /// Like [`admit_message`](Self::admit_message), for a message to `topic` that `queues` get a copy of.
-    pub(super) fn admit_publish(
-        &self,
-        topic: QueueId,
-        MessageWithOptions { sent, options, .. }: &MessageWithOptions<'_>,
-        queues: impl Iterator<Item = QueueId>,
-    ) -> AdmissionResult {
-        let key = options.key.as_ref().map(|(key, _)| key);
-        let mut queues = queues.take_while(|_| self.queues.has_queues_with_quota());
-        let share = queues.find_map(|queue| Some((self.full_share(queue)?, queue)));
-        let other = || Some((self.full_pool(Some(topic), key.is_some(), false)?, topic));
-        let Some((full, queue)) = share.or_else(other) else { return Ok(()) };
-        let is_known =
-            self.is_key_known(topic, key) || self.find_publication(topic, sent.id()).is_some();
-        if is_known { Ok(()) } else { Err(self.refusal(full, Some(queue))) }
-    }
-
-    fn is_key_known(&self, queue: QueueId, key: Option<&String>) -> bool {
-        key.is_some_and(|key| self.send_keys.contains(&self.queues, queue, key, self.now))
+    /// Whether a full cluster still takes messages for these queues from a transaction or a replay.
+    pub(super) fn has_reserve_for(&self, queues: impl IntoIterator<Item = QueueId>) -> bool {
+        let bound = self.quotas.state_bytes;
+        let is_short = |id| {
+            self.queues[id].len() == 0
+                || self.accounts.current_bytes_of(&self.queues, id) < bound / RESERVE_QUEUE_DIVISOR
+        };
+        self.features.contract
+            && self.accounts.backlog_bytes() / RESERVE_FACTOR < bound
+            && queues.into_iter().all(is_short)
     }
 
     /// A queue's use of its share, if it has one and that is full.
     pub(super) fn full_share(&self, queue: QueueId) -> Option<PoolUse> {
         let [share, _] = self.accounts.queue_limit_usage(&self.queues, &self.send_keys, queue);
         share.filter(PoolUse::is_full)
-    }
-
-    /// The first pool, other than a share, that is full and that a new message to `queue` needs.
-    fn full_pool(
-        &self,
-        queue: Option<QueueId>,
-        has_key: bool,
-        is_transient: bool,
-    ) -> Option<PoolUse> {
-        let own_keys = |it| self.accounts.queue_limit_usage(&self.queues, &self.send_keys, it)[1];
-        let pools = [
-            Some(self.state_size_usage(self.accounts.sessions_bytes)),
-            (!is_transient).then(|| self.message_id_usage()),
-            queue.filter(|_| has_key).and_then(own_keys),
-            has_key.then(|| self.dedup_key_usage()),
-        ];
-        pools.into_iter().flatten().find(PoolUse::is_full)
     }
 
     /// For decisions at the start of an entry, when the size of the sessions is not known yet.

@@ -2,8 +2,8 @@
 //!
 //! The age begins when the message comes to its queue, and begins anew:
 //!
-//! - when a send delay or nack delay ends;
-//! - when its first lease ends after the age limit, so that one receiver cannot use up all its time;
+//! - when a send delay or nack delay ends; since level 9, a queue's back-off counts as a part of the lease before it;
+//! - when its first lease, or an excused one, ends after the age limit, so that one receiver cannot use up all its time;
 //! - when a pause of its queue ends; nothing ages during one;
 //! - when an earlier message of its group is no longer leased or delayed. Only a ready group's first message can
 //!   expire, so a message that leaves passes the start of its age on to the next.
@@ -25,15 +25,21 @@ impl State {
         }
     }
 
+    /// Whether a message is under a delay that its producer or consumer has asked for.
+    pub(super) fn does_delay_restart_age(&self, slot: Slot) -> bool {
+        self.messages[slot].state() == MessageState::Delayed
+            && !self.messages.extras(slot).is_backing_off
+    }
+
     /// Before a leased or delayed message becomes available: restarts its age if it was delayed or its first lease
     /// outlasted the age limit, and restarts the age of the next message in its group.
     pub(super) fn restart_ages_after_lease_or_delay(&mut self, slot: Slot) {
         let message = &self.messages[slot];
         let max_age = self.queues[message.queue].retention().max_age_millis;
         let is_too_old = |max| self.messages.age_key(slot).0.after_millis(max) <= self.now;
-        if message.state() == MessageState::Delayed
-            || message.attempts() <= 1 && max_age.is_some_and(is_too_old)
-        {
+        let is_spared =
+            || self.messages.counted_deliveries(slot) <= 1 || self.messages.extras(slot).is_excused;
+        if self.does_delay_restart_age(slot) || is_spared() && max_age.is_some_and(is_too_old) {
             self.restart_age(slot, self.now);
         }
         self.restart_age_of_next_in_group(slot);

@@ -6,6 +6,7 @@
 //! Next: `store::key` for plain keys.
 
 use crate::ids::{MessageId, Position};
+use crate::queue::protocol::operation::SendOptions;
 use crate::queue::protocol::views::{MessageView, SentMessageView};
 use crate::queue::state::State;
 use crate::queue::store::key::MessageIdMask;
@@ -22,7 +23,7 @@ impl State {
 
     #[cold]
     fn search_global_id_duplicate(&self, sent: &SentMessageView<'_>) -> Option<Slot> {
-        if self.has_scoped_id(sent) {
+        if self.find_scoped_id(sent).is_some() {
             return None;
         }
         let queue = self.queues.find(sent.queue_name());
@@ -35,16 +36,31 @@ impl State {
             .filter(is_duplicate)
     }
 
-    fn has_scoped_id(&self, sent: &SentMessageView<'_>) -> bool {
+    fn find_scoped_id(&self, sent: &SentMessageView<'_>) -> Option<Slot> {
         let key = self.queues.id_scope().mask_for_queue(sent.queue_name()).key_for_id(sent.id());
-        self.dedup
-            .find(&self.messages, key)
-            .is_some_and(|slot| !self.is_purged_and_id_expired(slot))
+        self.dedup.find(&self.messages, key).filter(|slot| !self.is_purged_and_id_expired(*slot))
     }
 
-    /// Whether a sent message is a duplicate by its id. Call it only once ids are scoped per queue.
-    pub(super) fn is_duplicate(&self, sent: &SentMessageView<'_>) -> bool {
-        self.has_scoped_id(sent) || self.find_global_id_duplicate(sent).is_some()
+    /// The position of the message that a send, or a publish to `topic`, would duplicate by key or id. Call it only once
+    /// ids are scoped per queue.
+    pub(super) fn find_duplicated(
+        &self,
+        sent: &SentMessageView<'_>,
+        options: Option<&SendOptions>,
+        topic: Option<QueueId>,
+    ) -> Option<Position> {
+        let (key, scope) = (
+            options.and_then(|it| it.key.as_ref()),
+            topic.or_else(|| self.queues.find(sent.queue_name())),
+        );
+        let by_key = key.zip(scope).and_then(|((key, _), scope)| {
+            self.send_keys.receipt_of(&self.queues, scope, key, self.now)
+        });
+        let by_id = || match topic {
+            Some(topic) => self.find_publication(topic, sent.id()),
+            None => self.find_scoped_id(sent).or_else(|| self.find_global_id_duplicate(sent)),
+        };
+        by_key.map(|receipt| receipt.position).or_else(|| Some(self.messages.position(by_id()?)))
     }
 
     /// Whether a slot only waits to be freed: its message was purged and its id is outside the dedup window.
@@ -66,6 +82,25 @@ impl State {
 
     /// The first message with this id in a queue or its reorder buffer, whatever its state.
     pub(super) fn find_by_id(&self, queue: QueueId, id: MessageId) -> Option<Slot> {
+        self.find_first(queue, id, |_| true)
+    }
+
+    /// The message with this id and this position in its receipt. Copies of one message share their id.
+    pub(super) fn find_at(
+        &self,
+        queue: QueueId,
+        id: MessageId,
+        position: Position,
+    ) -> Option<Slot> {
+        self.find_first(queue, id, |slot| self.messages.position(*slot) == position)
+    }
+
+    pub(super) fn find_first(
+        &self,
+        queue: QueueId,
+        id: MessageId,
+        is_wanted: impl Fn(&Slot) -> bool,
+    ) -> Option<Slot> {
         let buffer = self.queues[queue].buffer;
         let is_here = |slot: &Slot| {
             self.queued_message(*slot)
@@ -73,13 +108,16 @@ impl State {
         };
         let own = self.find_sent_to(queue, id).filter(is_here);
         if self.dedup.plain == 0 && !self.queues[queue].has_dead_letters {
-            return own;
+            return own.filter(is_wanted);
         }
         let key = self.queues[queue].mask.key_for_id(id);
         let letters = self.dead_letters.find(&self.messages, &self.queues, queue, key);
         let letters = letters.filter(|slot| !self.is_detached(*slot));
         let others = self.find_by_global_id(id).filter(is_here).into_iter().chain(letters);
-        own.into_iter().chain(others).min_by_key(|slot| self.messages.queue_position(*slot))
+        own.into_iter()
+            .chain(others)
+            .filter(is_wanted)
+            .min_by_key(|slot| self.messages.queue_position(*slot))
     }
 
     /// The queued message or publication that `body` encodes, if its body is currently stored at `position`.

@@ -2,15 +2,18 @@
 
 use crate::agreement::{Agreement, LEVEL_SETTINGS};
 use crate::hlc::Hlc;
-use crate::ids::LogIndex;
+use crate::ids::{LogIndex, Position};
 use crate::limits::bounds::ENDINGS_PER_ENTRY_MAX;
+use crate::queue::protocol::accounting::LossCause;
 use crate::queue::protocol::outcome::Refusal;
 use crate::queue::protocol::response::{RefusalCause, Response};
 use crate::queue::protocol::settings::{QueueSettings, Retention};
+use crate::queue::protocol::topic::Target;
 use crate::queue::state::State;
 use crate::queue::state::calls::QueueDeletionTable;
 use crate::queue::state::meta::QueueMeta;
 use crate::queue::state::quotas::Quotas;
+use crate::queue::state::removals::Removals;
 use crate::queue::store::key::PerQueueIdParams;
 use crate::queue::store::message::QueueId;
 use alloc::sync::Arc;
@@ -39,7 +42,28 @@ impl State {
             let queues = self.queues.iter_mut().filter(|queue| !queue.meta.is_deleted);
             queues.for_each(|queue| queue.history.created = index);
         }
+        if self.features.contract && !before.contract {
+            self.begin_contract(Position { index, offset: 0 });
+        }
         self.relink_buffers(before.reordering);
+    }
+
+    /// Derives the state that level 9 adds from what all members have in common.
+    fn begin_contract(&mut self, here: Position) {
+        for queue in self.queues.iter_mut() {
+            queue.removals = Removals::from_totals(
+                queue.sent_total - queue.len(),
+                queue.dead_lettered_total,
+                queue.history.acknowledged_total,
+            );
+        }
+        for id in &self.subscriptions.replaying {
+            let replay = self.queues[self.subscriptions.topic_of[id]].topic_mut().replay_mut(*id);
+            (replay.history.1, replay.owed_after) = (here, here);
+        }
+        // The upgrade has restarted every member.
+        self.outage.token_before_contract = self.token_last;
+        self.note_outage(here.index, self.now);
     }
 
     pub(crate) fn find_or_create(&mut self, name: &str) -> QueueId {
@@ -107,6 +131,14 @@ impl State {
             .settings
             .iter()
             .for_each(|old| settings.inherit_omitted_settings(old, resets));
+        let (before, timeouts) =
+            (&self.queues[id].meta, [settings.unused_millis_max, settings.abandon_after_millis]);
+        if self.features.contract
+            && timeouts != [None; 2]
+            && timeouts != [before.unused_millis_max(), before.abandon_after_millis()]
+        {
+            self.queues.wake_for_keepalive(id);
+        }
         self.set_limits(id, retention, dead_letter);
         self.queues.change_meta(id, |meta| meta.settings = Some(Arc::new(settings)));
         self.bump_revision(id);
@@ -160,13 +192,13 @@ impl State {
             }
             self.messages.work.charge_with_limit(1, u64::from(count < ENDINGS_PER_ENTRY_MAX.get()));
             let millis = self.queues[queue].meta.unused_millis_max().unwrap_or(0);
-            let earliest = self.timeline.ages_from().after_millis(millis);
-            if self.timeline.ages_from() != Hlc::ZERO && earliest > self.now {
+            let earliest = self.idle_timeout_end(Hlc::ZERO, millis);
+            if earliest > self.now {
                 self.queues.change_meta(queue, |meta| meta.ends_at = Some(earliest));
             } else if self.is_empty(queue)
                 && !(self.features.calls && self.must_keep_unused_queue(queue))
             {
-                self.delete_queue(queue);
+                self.delete_idle_queue(queue);
             } else {
                 let ends_at = self.now.after_millis(millis.max(UNUSED_QUEUE_RECHECK_MILLIS_MIN));
                 self.queues.change_meta(queue, |meta| meta.ends_at = Some(ends_at));
@@ -189,20 +221,35 @@ impl State {
             self.messages.work.charge_with_limit(1, 1);
             let queue = &self.queues[id];
             let millis = queue.meta.abandon_after_millis().expect("it has a timer");
-            let used = queue.history.received_at.max(self.timeline.ages_from());
-            if used != Hlc::ZERO && used.after_millis(millis) > self.now {
-                self.queues.set_abandon_timer(id, Some(used.after_millis(millis)));
+            let earliest = self.idle_timeout_end(queue.history.received_at, millis);
+            if earliest > self.now {
+                self.queues.set_abandon_timer(id, Some(earliest));
             } else if queue.meta.is_paused() || queue.leased > 0 {
                 let at = self.now.after_millis(millis.max(UNUSED_QUEUE_RECHECK_MILLIS_MIN));
                 self.queues.set_abandon_timer(id, Some(at));
             } else {
-                self.delete_queue(id);
+                self.delete_idle_queue(id);
             }
         }
     }
 
-    /// Whether an unused queue must be kept: it is paused, or may get dead letters or redriven messages. If it were
-    /// deleted, those would have no destination, or would recreate it without its settings.
+    /// The earliest end of an idle timeout, given the last use (zero if unknown), jumps of log time and outages.
+    fn idle_timeout_end(&self, used: Hlc, millis: u64) -> Hlc {
+        let from = Some(used.max(self.timeline.ages_from())).filter(|from| *from != Hlc::ZERO);
+        from.map_or(Hlc::ZERO, |from| from.after_millis(millis)).max(self.outage.grace_end(millis))
+    }
+
+    fn delete_idle_queue(&mut self, id: QueueId) {
+        let is_subscribed =
+            self.subscriptions.leading_to(&Target::Queue((*self.queues[id].name).into())).is_some();
+        let count = self.delete_queue(id);
+        if count > 0 || is_subscribed {
+            self.record_loss(id, LossCause::IdleQueue, count);
+        }
+    }
+
+    /// Whether an unused queue must be kept: it is paused, or may get dead letters, redriven messages or fallback
+    /// copies. If it were deleted, those would have no destination, or would recreate it without its settings.
     fn must_keep_unused_queue(&self, id: QueueId) -> bool {
         let buffer = self.queues.find_buffer(id);
         let by_its_buffer =
@@ -211,6 +258,9 @@ impl State {
         queue.meta.is_paused()
             || queue.references > by_its_buffer
             || self.queues.is_redrive_destination(id)
+            || self.features.contract
+                && (self.queues.is_expiry_destination(id)
+                    || self.subscriptions.is_fallback(&queue.name))
     }
 
     /// Whether neither a queue nor its reorder buffer has a message.

@@ -4,10 +4,13 @@
 //! between nodes. The rules that span several parts of the state are all here. Next: `transition` for the state
 //! transitions of a message, which all requests use.
 
+mod accounting;
 mod admit;
 mod age;
+mod dead_letter;
 mod lookup;
 mod manage;
+mod outage;
 mod publish;
 mod purge;
 pub(crate) mod read;
@@ -35,6 +38,7 @@ use super::protocol::response::{RefusalCause, Response};
 use super::state::{CommandPauseState, State};
 use super::store::message::QueueId;
 use crate::ids::Position;
+use crate::queue::protocol::accounting::RemovalCause;
 use crate::state_machine::CommandContext;
 use retention::MayMove;
 
@@ -107,8 +111,14 @@ impl State {
             RequestKind::Nack { leases, delay_millis, reason } => {
                 Response::Settled(self.nack(queue, leases, *delay_millis, reason))
             }
-            RequestKind::RedriveMessage { id, to } => {
-                self.redrive_message(existing?, *id, to.as_deref())?;
+            RequestKind::RemoveAt { id, position } => {
+                self.messages.work.charge_with_limit(1, 1);
+                let slot = self.find_at(existing?, *id, *position).ok_or(Refusal::NoMessage)?;
+                self.remove(slot, RemovalCause::Deleted);
+                Response::Done
+            }
+            RequestKind::RedriveMessage { id, position, to } => {
+                self.redrive_message(existing?, *id, *position, to.as_deref())?;
                 Response::Done
             }
             RequestKind::Remove(ids) => Response::Found(self.remove_by_id(queue, ids.iter())),
@@ -132,7 +142,10 @@ impl State {
                 self.admit_settings(name, settings)?;
                 self.update(queue, settings, options.resets)?
             }
-            RequestKind::Delete => Response::Removed(self.delete_queue(existing?)),
+            RequestKind::Delete => {
+                self.losses.forget(&self.queues[existing?].name, false);
+                Response::Removed(self.delete_queue(existing?))
+            }
             RequestKind::StartRedrive { to, per_second } => {
                 Response::Redrive(self.start_redrive(existing?, to.clone(), *per_second)?.into())
             }

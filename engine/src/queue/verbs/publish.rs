@@ -2,15 +2,19 @@
 //! Next: `route`, and `store::messages::copies` for the slots.
 
 use super::route::{Match, Route};
+use crate::hlc::Hlc;
 use crate::ids::{MessageId, Position};
+use crate::queue::protocol::accounting::LossCause;
 use crate::queue::protocol::message::Sent;
 use crate::queue::protocol::outcome::Published;
 use crate::queue::protocol::transaction::PutView;
 use crate::queue::state::State;
-use crate::queue::store::extension::{CopyOf, Sharing, Urgency};
+use crate::queue::store::extension::{CopyOf, Pending, Sharing, Urgency};
 use crate::queue::store::message::{DeadLetter, QueueId, Slot};
 use crate::state_machine::CommandContext;
+use alloc::boxed::Box;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use hashbrown::hash_table::Entry;
 
 /// What all copies of a message have in common.
@@ -21,7 +25,8 @@ pub(super) struct Original {
     /// The hash of its group; 0 for none.
     pub(super) group: u64,
     pub(super) urgency: Urgency,
-    pub(super) delay_millis: u64,
+    /// When its own delay ends, if it has one.
+    pub(super) due: Option<Hlc>,
 }
 
 impl State {
@@ -69,12 +74,21 @@ impl State {
             id: sent.id(),
             group: options.group.as_ref().map_or(0, |name| self.queues.id_scope().hash_group(name)),
             urgency: Urgency::new(options.priority, options.ttl_millis, self.now),
-            delay_millis: options.delay_millis,
+            due: (options.delay_millis > 0).then(|| self.now.after_millis(options.delay_millis)),
         };
         let receipt = self.messages.receipt(publication);
-        route.matches.iter().for_each(|to| self.copy_or_miss(&original, *to, receipt.position));
+        for to in &route.matches {
+            match to.is_deferred {
+                true => self.queues[to.topic].topic_mut().replay_mut(to.subscription).owed += 1,
+                false => self.copy_or_miss(&original, *to, receipt.position),
+            }
+        }
+        let is_archive = |topic: &QueueId| self.queues[*topic].topic().subscribers.is_empty();
+        if route.matches.is_empty() && !route.retained_by.iter().any(is_archive) {
+            self.record_loss(topic, LossCause::Unroutable, 1);
+        }
         if !route.retained_by.is_empty() {
-            self.retain(&original, put.subject(), &route.retained_by);
+            self.retain(&original, put.subject(), route);
         }
         if self.messages.sharing(publication) == (Sharing::Publication { copies: 0 }) {
             self.remove_publication(publication);
@@ -84,31 +98,43 @@ impl State {
 
     /// Appends a copy with this place to the queue of a match, or counts it as missed.
     pub(super) fn copy_or_miss(&mut self, original: &Original, to: Match, place: Position) {
-        let Match { topic, subscription, wrapped, queue } = to;
+        let Match { topic, subscription, wrapped, queue, is_fallback, .. } = to;
         let of = CopyOf { publication: original.publication, subscription, wrapped };
         let Some((queue, slot)) =
             queue.and_then(|it| Some((it, self.new_copy(original, of, it, place)?)))
         else {
-            return self.queues[topic].topic_mut().count_miss(subscription);
+            return self.count_misses(topic, subscription, 1);
         };
         self.queues[topic].topic_mut().count_copy(subscription);
-        let delay_millis = match original.delay_millis {
-            0 => self.queues[queue].meta.copy_delay_millis(),
-            own => own,
-        };
-        self.append_copy(queue, slot, delay_millis);
+        if is_fallback {
+            self.record_loss(topic, LossCause::Fallback, 1);
+        }
+        let due = original
+            .due
+            .unwrap_or_else(|| self.now.after_millis(self.queues[queue].meta.copy_delay_millis()));
+        self.append_copy(queue, slot, due);
     }
 
-    fn retain(&mut self, original: &Original, subject: &[u8], topics: &[QueueId]) {
+    fn retain(&mut self, original: &Original, subject: &[u8], route: &Route) {
         let subject = str::from_utf8(subject).expect("parsing checked UTF-8");
         let subject = (!subject.is_empty()).then(|| Arc::<str>::from(subject));
         let of = CopyOf { publication: original.publication, subscription: 0, wrapped: false };
         let place = self.messages.position(original.publication);
-        for &topic in topics {
+        let deferred = Vec::from_iter(route.matches.iter().filter(|it| it.is_deferred));
+        for &topic in &route.retained_by {
             let slot =
                 self.new_copy(original, of, topic, place).expect("an entry's work is bounded");
             subject.iter().for_each(|subject| self.messages.set_subject(slot, subject.clone()));
-            self.append_copy(topic, slot, 0);
+            let owed_to = Box::from_iter(
+                deferred.iter().filter(|it| it.topic == topic).map(|it| it.subscription),
+            );
+            if self.features.contract && (original.due.is_some() || !owed_to.is_empty()) {
+                self.messages.set_pending(
+                    slot,
+                    Some(Arc::new(Pending::Copies { due: original.due, owed_to })),
+                );
+            }
+            self.append_copy(topic, slot, self.now);
         }
     }
 
@@ -125,7 +151,10 @@ impl State {
         let letter = DeadLetter::new(place, 0, self.now, Some(to));
         let slot =
             self.messages.insert_copy(of, (offset, queue.mask.key_for_id(original.id)), to, letter);
-        if queue.groups.is_some() || queue.is_topic() {
+        // A copy may move on to a grouped queue.
+        if original.group != 0
+            && (self.features.contract || queue.groups.is_some() || queue.is_topic())
+        {
             self.messages.change_extras(slot, |extras| extras.group = original.group);
         }
         self.messages.set_urgency(slot, original.urgency);

@@ -7,6 +7,7 @@ use crate::ids::{LogIndex, Position};
 use crate::limits::bounds::{
     ENDINGS_PER_ENTRY_MAX, EXPIRIES_PER_ADVANCE_MAX, FREED_PER_STEP_MAX, KEPT_PER_PURGE_MAX,
 };
+use crate::queue::protocol::accounting::RemovalCause;
 use crate::queue::protocol::views::SentMessageView;
 use crate::queue::state::queue::PurgedMessages;
 use crate::queue::state::{CommandPauseState, State};
@@ -89,7 +90,7 @@ impl State {
             if let Some(next) = self.next_in_group(first) {
                 self.restart_age(next, self.now);
             }
-            self.remove(first);
+            self.remove(first, RemovalCause::Purged);
             count += 1;
         }
         self.messages.work.add_allowance(count.min(FREED_PER_STEP_MAX.get()) as u64);
@@ -112,6 +113,7 @@ impl State {
         detached.unremembered += unremembered - queue.unremembered;
         detached.append(messages, first, last);
         self.message_count -= count;
+        self.count_removals(id, RemovalCause::Purged, count);
         self.queues.mark_changed(id);
         self.free_detached(FREED_PER_STEP_MAX.cap(usize::try_from(count).unwrap_or(usize::MAX)));
         count

@@ -3,6 +3,7 @@
 use crate::hlc::Hlc;
 use crate::ids::{MessageId, Position};
 use crate::limits::{self, bounds};
+use crate::queue::protocol::accounting::MessageDetails;
 use crate::queue::protocol::failure::Failure;
 use crate::queue::protocol::message::Browsed;
 use crate::queue::protocol::outcome::{Description, Lease, OutcomeDetail, QueueInfo};
@@ -135,14 +136,33 @@ impl State {
     /// For each id, why that message of the queue became a dead letter.
     pub(crate) fn find_failures(&self, name: &str, ids: &[MessageId]) -> Vec<Option<Failure>> {
         let queue = self.queues.find(name);
-        let failure = |id: &MessageId| {
-            let slot = self.find_by_id(queue?, *id)?;
-            let cause = self.messages.failure_cause(slot)?.clone();
-            let letter = self.messages.dead_letter_at(StateVersion::Now, slot)?;
-            let source = &*self.queues[letter.source()?].name;
-            Some(Failure::new(source.into(), letter.stamp, letter.deliveries, cause))
-        };
+        let failure = |id: &MessageId| self.failure(self.find_by_id(queue?, *id)?);
         ids.iter().take(limits::FAILURES_PER_READ_MAX).map(failure).collect()
+    }
+
+    pub(crate) fn find_details(
+        &self,
+        name: &str,
+        messages: &[(MessageId, Position)],
+    ) -> Vec<Option<MessageDetails>> {
+        let queue = self.queues.find(name);
+        let details = |&(id, position): &(MessageId, Position)| {
+            let slot = self.find_at(queue?, id, position)?;
+            let urgency = self.messages.urgency(slot).unwrap_or_default();
+            Some(MessageDetails {
+                priority: urgency.priority,
+                expires_at: urgency.expiry(),
+                failure: self.failure(slot),
+            })
+        };
+        messages.iter().take(limits::FAILURES_PER_READ_MAX).map(details).collect()
+    }
+
+    fn failure(&self, slot: Slot) -> Option<Failure> {
+        let cause = self.messages.failure_cause(slot)?.clone();
+        let letter = self.messages.dead_letter_at(StateVersion::Now, slot)?;
+        let source = &*self.queues[letter.source()?].name;
+        Some(Failure::new(source.into(), letter.stamp, letter.deliveries, cause))
     }
 
     /// The queue of this name, if a receive would get a message from it now.

@@ -106,7 +106,7 @@ impl State {
 
     fn subscription(&self, id: u64) -> Subscription {
         let (topic, subscriber) = self.subscriptions.get(&self.queues, id);
-        let Subscriber { ref settings, copies_total, missed_total, cursor: replayed_to } =
+        let Subscriber { ref settings, copies_total, missed_total, cursor: replayed_to, .. } =
             *subscriber;
         let (topic, settings) = ((*self.queues[topic].name).into(), (**settings).clone());
         Subscription { id, topic, settings, copies_total, missed_total, replayed_to }

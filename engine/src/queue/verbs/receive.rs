@@ -3,6 +3,7 @@
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 use crate::limits::bounds::DELIVERY_BYTES_TARGET;
+use crate::queue::protocol::accounting::RemovalCause;
 use crate::queue::protocol::message::{Delivered, ReceiveMode};
 use crate::queue::protocol::response::{Batch, BatchMetadata, RefusalCause};
 use crate::queue::state::State;
@@ -84,7 +85,6 @@ impl State {
         history.returned = history.returned.saturating_sub(count);
         if self.features.calls {
             history.delivered_total += count;
-            history.acknowledged_total += if mode == ReceiveMode::Take { count } else { 0 };
         }
     }
 
@@ -98,7 +98,7 @@ impl State {
             0
         };
         if token == LeaseToken::ZERO {
-            let (mut message, position) = self.remove_hidden(slot);
+            let (mut message, position) = self.remove_hidden(slot, RemovalCause::Acknowledged);
             message.count_attempt();
             return Delivered {
                 position,

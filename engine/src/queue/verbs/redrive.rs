@@ -4,15 +4,20 @@
 //! before the entry's commands run. Next: `settle` for how a moved message gets its position in the new queue.
 
 use crate::hlc::Hlc;
-use crate::ids::MessageId;
+use crate::ids::{MessageId, Position};
 use crate::limits::bounds::{MOVES_PER_ENTRY_MAX, REDRIVES_MAX};
+use crate::queue::protocol::accounting::RemovalCause;
 use crate::queue::protocol::outcome::{Redrive, RedriveSkippedMessages, RedriveState, Refusal};
 use crate::queue::state::State;
 use crate::queue::state::queue::{Queue, QueueKind};
 use crate::queue::store::message::{DeadLetter, MessageState, QueueId, Slot};
 use crate::queue::store::slab::StateVersion;
+use crate::queue::verbs::admit::{Arrival, ROOM_RECHECK_MILLIS};
 use alloc::string::String;
 use alloc::vec::Vec;
+
+/// The pause of a redrive that has just filled its destination.
+const REFILL_MILLIS: u64 = 50;
 
 impl State {
     pub(super) fn start_redrive(
@@ -58,15 +63,33 @@ impl State {
         &mut self,
         queue: QueueId,
         id: MessageId,
+        position: Option<Position>,
         to: Option<&str>,
     ) -> Result<(), Refusal> {
         self.messages.work.charge_with_limit(1, 1);
         let is_available = |slot: &Slot| self.messages[*slot].state() == MessageState::Available;
-        let slot = self.find_by_id(queue, id).filter(is_available).ok_or(Refusal::NoMessage)?;
+        let found = match position {
+            Some(position) => self.find_at(queue, id, position),
+            None => {
+                self.find_first(queue, id, |slot| !self.features.contract || is_available(slot))
+            }
+        };
+        let slot = found.filter(is_available).ok_or(Refusal::NoMessage)?;
         let to = to.map_or_else(|| self.redrive_origin(slot), |to| self.queues.find(to));
         let to = self.valid_destination(queue, to).ok_or(Refusal::NoDestination)?;
+        if self.is_too_large_for(to, slot)
+            || !self.has_room(to, Arrival::Backlog { bytes: self.messages[slot].len })
+        {
+            return Err(Refusal::NoRoom);
+        }
         self.move_and_reset_deliveries(slot, to, self.original_queue(slot));
         Ok(())
+    }
+
+    /// Whether a queue's size limit would drop the message even if it were alone there.
+    fn is_too_large_for(&self, queue: QueueId, slot: Slot) -> bool {
+        let max = self.queues[queue].retention().max_bytes;
+        self.features.contract && max.is_some_and(|max| u64::from(self.messages[slot].len) > max)
     }
 
     /// The queue in which a message last failed, or else the one that it was sent to.
@@ -84,6 +107,7 @@ impl State {
         let skipped = self.queues[queue].history.skipped.first();
         let mut skipped = skipped.filter(|it| it.redrive == redrive.id).map_or(0, |it| it.count);
         let mut upcoming = self.next_to_redrive(queue, budget as usize + 1).into_iter();
+        let (moved_before, mut pause_millis) = (redrive.moved, 0);
         redrive.state = loop {
             let is_due = redrive.moved.saturating_add(skipped) < redrive.total;
             let Some(slot) = upcoming.next().filter(|_| is_due) else {
@@ -95,17 +119,26 @@ impl State {
             }
             budget -= 1;
             let (sent_to, source) = (self.original_queue(slot), self.redrive_origin(slot));
-            if let Some(to) = self.valid_destination(queue, named.unwrap_or(source)) {
+            let to = self.valid_destination(queue, named.unwrap_or(source));
+            if let Some(to) = to.filter(|to| !self.is_too_large_for(*to, slot)) {
+                if !self.has_room(to, Arrival::Backlog { bytes: self.messages[slot].len }) {
+                    pause_millis = if redrive.moved > moved_before {
+                        REFILL_MILLIS
+                    } else {
+                        ROOM_RECHECK_MILLIS
+                    };
+                    break RedriveState::Running;
+                }
                 self.move_and_reset_deliveries(slot, to, sent_to);
                 redrive.moved += 1;
-            } else if self.features.calls && named.is_none() {
-                self.record_skipped_message(queue, redrive.id, slot, source);
+            } else if self.features.calls && (named.is_none() || to.is_some()) {
+                self.record_skipped_message(queue, redrive.id, slot, to.or(source));
                 skipped += 1;
             } else {
                 break RedriveState::Failed;
             }
         };
-        let next_at = self.now.after_millis(redrive.per_second.map_or(0, |_| 1_000));
+        let next_at = self.now.after_millis(redrive.per_second.map_or(pause_millis, |_| 1_000));
         let next_at = (redrive.state == RedriveState::Running).then_some(next_at);
         self.store_redrive_progress(queue, redrive, next_at);
     }
@@ -127,10 +160,10 @@ impl State {
             .and_then(|letter| letter.source());
         let letter =
             DeadLetter::new(self.place_next, 0, self.now, sent_to).with_source_queue(source);
-        self.move_hidden_message(slot, to, letter, None);
+        self.move_hidden_message(slot, to, letter, None, RemovalCause::Redriven);
     }
 
-    /// Records that a redrive skips a message, because its `source` queue was deleted or it has none.
+    /// Records that a redrive skips a message, because its `source` queue was deleted or is too small, or it has none.
     fn record_skipped_message(
         &mut self,
         queue: QueueId,

@@ -41,6 +41,7 @@ impl State {
             | RequestKind::Receive { .. }
             | RequestKind::Settle { .. }
             | RequestKind::Remove(_)
+            | RequestKind::RemoveAt { .. }
             | RequestKind::Purge
             | RequestKind::Configure(_)
             | RequestKind::Touch

@@ -9,17 +9,20 @@
 //! Next: `age` for when a message's age begins, `state::drops` for the schedule.
 
 use crate::hlc::Hlc;
+use crate::ids::Position;
 use crate::limits::bounds::{CORRECTED_PER_STEP_MAX, DROPS_PER_ENTRY_MAX};
+use crate::queue::protocol::accounting::RemovalCause;
 use crate::queue::protocol::failure::FailureCause;
 use crate::queue::protocol::settings::Retention;
 use crate::queue::state::State;
 use crate::queue::state::drops::DropDeadline;
+use crate::queue::state::queue::Queue;
 use crate::queue::store::extension::Urgency;
 use crate::queue::store::message::{QueueId, Slot};
-use alloc::string::String;
 use alloc::vec::Vec;
 
-/// Whether expired messages may move to another queue now. They need places, which exist only at the start of an entry.
+/// Whether a drop may put a dead letter or a copy into another queue now. These need places, which exist only at the
+/// start of an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum MayMove {
     Yes,
@@ -45,15 +48,28 @@ impl State {
 
     /// When a queue next has to drop a message.
     fn next_drop_deadline(&self, queue: QueueId) -> Option<DropDeadline> {
-        let expiry = self.queues[queue].urgency.first_to_expire().map(|(end, _)| end);
+        let expiry = self.first_to_expire(queue).map(|(end, _)| end);
         self.next_deadline_of_limits(queue).into_iter().chain(expiry).min()
+    }
+
+    fn first_to_expire(&self, queue: QueueId) -> Option<(DropDeadline, Slot)> {
+        self.queues[queue].urgency.first_to_expire(self.suspended_up_to().is_none())
+    }
+
+    /// The next message to reach a queue's age limit, with the start of its age.
+    fn first_to_age(&self, queue: &Queue) -> Option<((Hlc, Position), Slot)> {
+        let oldest @ ((since, _), _) = queue.oldest_by_age(&self.messages)?;
+        match self.suspended_up_to().filter(|(jump, _)| since <= *jump) {
+            Some(jump) => queue.oldest_by_age_after(&self.messages, jump),
+            None => Some(oldest),
+        }
     }
 
     /// Whether a message's time to live is over.
     #[inline]
     pub(super) fn is_expired(&self, slot: Slot) -> bool {
         self.messages.urgency(slot).is_some_and(|urgency| {
-            let is_over = |end| end <= self.now && !self.timeline.holds_back(end);
+            let is_over = |end| end <= self.now && !self.is_ttl_suspended(urgency);
             urgency.expiry().is_some_and(is_over) && self.expiry_after_leap(urgency).is_none()
         })
     }
@@ -75,12 +91,15 @@ impl State {
         let (since, place) = match self.features.calls {
             false => (self.messages.enqueued_at(first), self.messages.queue_position(first)),
             true if queue.meta.is_paused() => return None,
-            true => queue.oldest_by_age(&self.messages)?.0.max(queue.history.resumed),
+            true => self.first_to_age(queue)?.0.max(queue.history.resumed),
         };
         // Ties in time are broken by the queue position of the first message, which never decreases.
         let kept = (self.timeline.ages_from(), self.messages.queue_position(queue.first()?));
         let (since, place) = if since < kept.0 { kept } else { (since, place) };
-        Some((since.after_millis(max_age_millis), place))
+        Some(
+            (since.after_millis(max_age_millis), place)
+                .max((self.outage.grace_end(max_age_millis), kept.1)),
+        )
     }
 
     /// The next message to drop under a queue's retention limits. A grouped queue over its size limit drops in queue
@@ -89,7 +108,10 @@ impl State {
         let queue = &self.queues[queue];
         match !self.features.calls || queue.groups.is_some() && queue.is_over_limit() {
             true => queue.first_available(),
-            false => queue.oldest_by_age(&self.messages).map(|(_, slot)| slot),
+            false if queue.is_over_limit() => {
+                queue.oldest_by_age(&self.messages).map(|(_, slot)| slot)
+            }
+            false => self.first_to_age(queue).map(|(_, slot)| slot),
         }
     }
 
@@ -118,9 +140,11 @@ impl State {
 
     fn recompute_due_times(&mut self, now: Hlc) -> bool {
         let (mut exact, mut stale) = (0, Vec::new());
-        let is_due = |at| at <= now && !self.timeline.holds_back(at);
+        let is_due = |at| at <= now && !self.are_all_drops_suspended(at);
         for (known, queue) in self.drops.iter().take_while(|(known, _)| is_due(known.0)) {
-            match self.next_drop_deadline(queue) == Some(known) {
+            match self.next_drop_deadline(queue) == Some(known)
+                && !self.has_suspended_ttl_due(queue, now)
+            {
                 true => exact += 1,
                 false => stale.push(queue),
             }
@@ -130,10 +154,12 @@ impl State {
         }
         let ration = u64::from(DROPS_PER_ENTRY_MAX.get()) + CORRECTED_PER_STEP_MAX.get() as u64;
         self.messages.work.charge_with_limit(u64::from(exact) + stale.len() as u64, ration);
-        stale
-            .iter()
-            .for_each(|queue| self.set_drop_deadline(*queue, self.next_drop_deadline(*queue)));
-        !CORRECTED_PER_STEP_MAX.is_reached_by(stale.len())
+        let mut left = CORRECTED_PER_STEP_MAX.get();
+        for &queue in &stale {
+            left -= self.set_suspended_ttls_aside(queue, now, left);
+            self.set_drop_deadline(queue, self.next_drop_deadline(queue));
+        }
+        left > 0 && !CORRECTED_PER_STEP_MAX.is_reached_by(stale.len())
     }
 
     /// Drops messages that exceed their queue's retention limits, up to the maximum per log entry.
@@ -151,15 +177,18 @@ impl State {
         while self.drops.budget > 0
             && let Some((known, queue)) = { self.drops.iter().next() }
             && known.0 <= now
-            && !self.timeline.holds_back(known.0)
+            && !self.are_all_drops_suspended(known.0)
         {
             self.messages.work.charge(1);
+            self.set_suspended_ttls_aside(queue, now, usize::MAX);
             let due = self.next_drop_deadline(queue);
             assert!(due.is_none_or(|due| due >= known), "nothing is due unnoticed");
             if due == Some(known) {
                 let is_moved = !self.queues[queue].is_over_limit()
                     && self.queues[queue].meta.expired_to().is_some();
-                if is_moved && may_move == MayMove::No {
+                let is_replayed =
+                    self.queues[queue].topic.iter().any(|it| !it.replaying.is_empty());
+                if (is_moved || is_replayed && self.features.contract) && may_move == MayMove::No {
                     return;
                 }
                 self.drops.budget -= 1;
@@ -172,29 +201,30 @@ impl State {
 
     /// Drops the message that is due at `due`, or moves it to the queue for expired messages.
     fn drop_one(&mut self, queue: QueueId, due: DropDeadline, is_moved: bool) {
-        let expired = self.queues[queue].urgency.first_to_expire().filter(|(end, _)| *end == due);
+        let expired = self.first_to_expire(queue).filter(|(end, _)| *end == due);
         let slot = expired.map(|(_, slot)| slot).or_else(|| self.next_to_drop(queue));
         let slot = slot.expect("the message that is due");
         if let Some(urgency) = expired.and(self.messages.urgency(slot))
             && let Some(expires_at) = self.expiry_after_leap(urgency)
         {
-            self.queues[queue].unindex_extension(&self.messages, slot);
-            self.messages.set_urgency(slot, Urgency { expires_at, ..urgency });
-            return self.queues[queue].index_extension(&self.messages, slot);
+            return self.change_extension(slot, |all| {
+                all.set_urgency(slot, Urgency { expires_at, ..urgency })
+            });
         }
-        if let Some(name) =
-            self.queues[queue].meta.expired_to().filter(|_| is_moved).map(String::from)
-        {
-            let to = self.find_or_create(&name);
+        if is_moved {
             self.prepare_state_change(slot);
-            return self.move_as_dead_letter(slot, to, FailureCause::Expired);
+            return self.dead_letter(slot, FailureCause::Expired);
         }
         if self.queues[queue].is_topic() {
-            let work = self.count_misses_of_replays(queue, slot);
+            let work = self.settle_replays_before_drop(queue, slot);
             self.drops.budget = self.drops.budget.saturating_sub(work as u32);
         }
-        self.queues[queue].dropped_total += 1;
-        self.remove(slot);
+        let cause = match expired {
+            Some(_) => RemovalCause::TimeToLive,
+            None if self.queues[queue].is_over_limit() => RemovalCause::SizeLimit,
+            None => RemovalCause::MaxAge,
+        };
+        self.remove(slot, cause);
     }
 
     /// Checks that every queue is scheduled no later than its next drop.
@@ -205,7 +235,7 @@ impl State {
                 (Some(_), None) => false,
                 (None, Some(_) | None) => true,
             };
-            assert!(is_noticed, "nothing_is_due_unnoticed");
+            assert!(is_noticed || self.drops.outdated_from.is_some(), "nothing_is_due_unnoticed");
             let is_known =
                 queue.due.is_none_or(|due| self.drops.contains(due, id, queue.sort_key()));
             assert!(is_known, "nothing_is_due_unnoticed");

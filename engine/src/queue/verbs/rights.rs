@@ -11,15 +11,20 @@ use crate::limits;
 use crate::queue::compat::reorder::public_name;
 use crate::queue::compat::v1::Query;
 use crate::queue::compat::{self, noop};
+use crate::queue::protocol::definitions::DefinitionsRecord;
 use crate::queue::protocol::inquiry::Inquiry;
 use crate::queue::protocol::request::RequestKind;
+use crate::queue::protocol::topic::{Target, TopicInquiry};
 use crate::queue::protocol::views::MessageView;
 use send::check_send;
 
 /// Checks that a user may issue a command. An undecodable command passes here; validation rejects it.
 pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
     let Some(request) = compat::decode(command, limits::BODY_BYTES_MAX) else {
-        return topics::check_command(user, command);
+        return match DefinitionsRecord::decode(command) {
+            Some(_) => user.check_administer(),
+            None => topics::check_command(user, command),
+        };
     };
     let destination = match &request.verb {
         // Validation refuses a message that is addressed to a different queue than its request.
@@ -37,6 +42,7 @@ pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
         }
         _ if noop::is_noop(&request) => return Ok(()),
         RequestKind::Remove(_)
+        | RequestKind::RemoveAt { .. }
         | RequestKind::Purge
         | RequestKind::Delete
         | RequestKind::CancelRedrive { .. } => None,
@@ -58,16 +64,24 @@ pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
 
 fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
     let (queue, needed, enough) = match inquiry {
-        Inquiry::Describe { .. } | Inquiry::DescribeInDetail { .. }
+        Inquiry::Describe { .. } | Inquiry::DescribeInDetail { .. } | Inquiry::Flow(_)
             if user.check_observe().is_ok() =>
         {
             return Ok(());
         }
-        Inquiry::Describe { queue } | Inquiry::DescribeInDetail { queue } => {
+        Inquiry::Describe { queue }
+        | Inquiry::DescribeInDetail { queue }
+        | Inquiry::Flow(Target::Queue(queue)) => {
             (queue, Right::Browse, &[Right::Send, Right::Receive, Right::Manage][..])
         }
         Inquiry::Leases { queue, .. } => (queue, Right::Receive, &[Right::Manage][..]),
-        Inquiry::Failures { queue, .. } => (queue, Right::Browse, &[Right::Receive][..]),
+        Inquiry::Failures { queue, .. } | Inquiry::Details { queue, .. } => {
+            (queue, Right::Browse, &[Right::Receive][..])
+        }
+        Inquiry::Flow(Target::Topic(topic)) | Inquiry::Routing { topic } => {
+            return topics::check_inquiry(user, &TopicInquiry::Describe { topic: topic.clone() });
+        }
+        Inquiry::Losses | Inquiry::Definitions => return user.check_observe(),
         Inquiry::Topics(inquiry) => return topics::check_inquiry(user, inquiry),
     };
     let has_other = enough.iter().any(|right| user.check(*right, queue).is_ok());

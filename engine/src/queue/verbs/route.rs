@@ -21,11 +21,16 @@ pub(super) struct Match {
     pub(super) wrapped: bool,
     /// The queue that gets a copy; `None` if it is missed.
     pub(super) queue: Option<QueueId>,
+    pub(super) is_fallback: bool,
+    /// Whether the subscription is replaying, and gets its copy when it comes to the retained message.
+    pub(super) is_deferred: bool,
 }
 
 /// Where one message goes.
 #[derive(Default, Debug)]
 pub(super) struct Route {
+    /// The topic that the message is published to.
+    pub(super) topic: QueueId,
     /// In the order of the subscriptions' ids; no queue stands twice.
     pub(super) matches: Vec<Match>,
     /// The topics that retain the message, in the order of their names.
@@ -45,8 +50,7 @@ impl Routed<'_> {
     fn is_taken_by(&mut self, id: u64, subscriber: &Subscriber, chosen: &[u64]) -> bool {
         let SubscriptionSettings { pattern, conditions, any_condition, filter, .. } =
             &*subscriber.settings;
-        if subscriber.cursor.is_some()
-            || filter.is_some() && chosen.binary_search(&id).is_err()
+        if filter.is_some() && chosen.binary_search(&id).is_err()
             || pattern.as_ref().is_some_and(|it| !pattern::matches(it, &self.words))
         {
             return false;
@@ -82,28 +86,35 @@ impl State {
         let subject = put.subject();
         let mut message = Routed { put, words: pattern::words(subject).collect(), headers: None };
         let (mut route, mut forwarded, mut unvisited) =
-            (Route::default(), BTreeSet::new(), Vec::new());
+            (Route { topic: first, ..Route::default() }, BTreeSet::new(), Vec::new());
         let mut next = Some(first);
         while let Some(topic) = next {
             for (id, subscriber, trying) in self.queues[topic].topic().candidates(subject) {
                 spend(work, trying.for_words(message.words.len()))?;
-                if !message.is_taken_by(id, subscriber, chosen) {
+                let is_replaying = subscriber.cursor.is_some();
+                if is_replaying && !self.features.contract
+                    || !message.is_taken_by(id, subscriber, chosen)
+                {
                     continue;
                 }
-                match self.destination(&subscriber.settings) {
+                let isolates =
+                    [first, topic].iter().any(|it| self.queues[*it].routing.isolates_subscribers);
+                let takes = |queue: &QueueId| !isolates || self.full_share(*queue).is_none();
+                let found = self.match_of(topic, id, &subscriber.settings, takes);
+                match found.queue {
                     Some(to) if self.queues[to].is_topic() => {
                         unvisited.extend((to != first && forwarded.insert(to)).then_some(to));
                     }
-                    queue => {
-                        let wrapped = subscriber.settings.wrapped;
-                        route.matches.push(Match { topic, subscription: id, wrapped, queue });
-                    }
+                    queue => route.matches.push(Match {
+                        is_deferred: is_replaying && queue.is_some() && !found.is_fallback,
+                        ..found
+                    }),
                 }
             }
             route.retained_by.extend(self.queues[topic].has_retention_limit().then_some(topic));
             (next, chosen) = (unvisited.pop(), &[]);
         }
-        route.matches.sort_unstable_by_key(|it| (it.queue, it.subscription));
+        route.matches.sort_unstable_by_key(|it| (it.queue, it.is_deferred, it.subscription));
         route.matches.dedup_by(|later, first| first.queue.is_some() && later.queue == first.queue);
         route.matches.sort_unstable_by_key(|it| it.subscription);
         route.retained_by.sort_unstable_by_key(|topic| &self.queues[*topic].name);
@@ -111,10 +122,25 @@ impl State {
         Ok(route)
     }
 
-    /// A subscription's target, or else its fallback, if that exists.
-    pub(super) fn destination(&self, settings: &SubscriptionSettings) -> Option<QueueId> {
-        let target = self.queues.find_target(&settings.target);
-        target.or_else(|| self.queues.find(settings.fallback.as_ref()?))
+    /// Leads to a subscription's target, or else to its fallback, if that exists and `takes` the copy.
+    #[inline]
+    pub(super) fn match_of(
+        &self,
+        topic: QueueId,
+        subscription: u64,
+        settings: &SubscriptionSettings,
+        takes: impl Fn(&QueueId) -> bool,
+    ) -> Match {
+        let target = self.queues.find_target(&settings.target).filter(&takes);
+        let queue = target.or_else(|| self.queues.find(settings.fallback.as_ref()?).filter(takes));
+        Match {
+            topic,
+            subscription,
+            wrapped: settings.wrapped,
+            queue,
+            is_fallback: queue != target,
+            is_deferred: false,
+        }
     }
 
     /// An upper bound on the work that a transaction would be now, at the price of a lookup for each message.

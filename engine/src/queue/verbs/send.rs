@@ -29,6 +29,7 @@ impl State {
     ) -> Result<Response, RefusalCause> {
         let has_group = messages.has_option(|options| options.group.is_some());
         self.check_grouping(name, has_group, messages.has_option(|options| options.priority > 0))?;
+        self.check_deliverable(Some(name), messages.has_option(SendOptions::expires_before_due))?;
         self.admit_send(messages, is_transient)?;
         Ok(match messages {
             // Fast path: a send of one message is parsed only once.
@@ -62,6 +63,20 @@ impl State {
             return Err(Refusal::NotGrouped);
         }
         if has_priority && is_grouped() { Err(Refusal::PriorityInGroups) } else { Ok(()) }
+    }
+
+    /// Refuses a message that nobody could ever get, not even from a queue for expired messages.
+    #[inline(always)]
+    pub(super) fn check_deliverable(
+        &self,
+        queue: Option<&str>,
+        expires_before_due: bool,
+    ) -> Result<(), Refusal> {
+        let expired_to = || self.queues[self.queues.find(queue?)?].meta.expired_to();
+        match expires_before_due && self.features.contract && expired_to().is_none() {
+            true => Err(Refusal::ExpiresBeforeDue),
+            false => Ok(()),
+        }
     }
 
     fn store_without_options(

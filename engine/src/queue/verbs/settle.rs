@@ -1,10 +1,5 @@
 //! Ends deliveries: decides which leases a [`Settlement`] accepts, and what happens to the message.
 //!
-//! After its last allowed delivery a message moves to the end of the dead-letter queue, or is dropped if there is none.
-//! It keeps its id, receipt, body, dedup key and the log position that identifies its leases. Only its queue position
-//! (*place*) is new, and the new queue counts deliveries from zero. It moves at most once per delivery, so a cycle of
-//! dead-letter queues is harmless.
-//!
 //! A *place* is a unique [`Position`]. For a sent message it is the position in the log. A nacked dead letter gets a
 //! position within the nack command, which is at least one byte long per message. A dead letter whose lease expired
 //! gets a position past the end of the previous entry, because leases expire before an entry's commands run. So later
@@ -13,6 +8,7 @@
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, MessageId, Position};
 use crate::limits;
+use crate::queue::protocol::accounting::RemovalCause;
 use crate::queue::protocol::failure::{FailureCause, truncate_reason};
 use crate::queue::protocol::message::LeaseRef;
 use crate::queue::protocol::operation::Settlement;
@@ -20,7 +16,7 @@ use crate::queue::protocol::outcome::Settled;
 use crate::queue::protocol::request::LeaseSettlements;
 use crate::queue::state::State;
 use crate::queue::store::holds::LeaseOrDelay;
-use crate::queue::store::message::{DeadLetter, QueueId, Slot};
+use crate::queue::store::message::{QueueId, Slot};
 use crate::usage::weight;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -117,12 +113,12 @@ impl State {
             // A settlement counts as use of the queue: its receiver may be about to ask for the next message.
             let queue = self.messages[hold.slot].queue;
             self.queues.touch_by_receiver(queue, self.now);
-            let is_done = matches!(settlement, Settlement::Acknowledge | Settlement::Remove);
-            self.queues[queue].history.acknowledged_total += u64::from(is_done);
         }
         let nacked = || FailureCause::Nacked { reason: None };
         match settlement {
-            Settlement::Acknowledge | Settlement::Remove => drop(self.remove_hidden(hold.slot)),
+            Settlement::Acknowledge | Settlement::Remove => {
+                self.remove_hidden(hold.slot, RemovalCause::Acknowledged);
+            }
             Settlement::Release { delay_millis } => self.release(hold, delay_millis, nacked()),
             Settlement::Hide { millis: 0 } => self.release(hold, 0, nacked()),
             Settlement::Extend { lease_millis } | Settlement::Hide { millis: lease_millis } => {
@@ -226,6 +222,8 @@ impl State {
         self.messages.change_extras(slot, |extras| {
             // It is unknown whether the receive that granted the previous lease was retried, so assume that it was.
             (extras.previous, extras.is_seen) = (LeaseToken::ZERO, previous != LeaseToken::ZERO);
+            extras.excused = (extras.excused - u32::from(core::mem::take(&mut extras.is_excused)))
+                .min(attempts - 1);
             if is_undelivered {
                 extras.first_delivered = Hlc::ZERO;
             }
@@ -237,14 +235,14 @@ impl State {
     fn release(&mut self, hold: LeaseOrDelay, delay_millis: u64, cause: FailureCause) {
         self.record_lapsed_lease(hold);
         let message = &self.messages[hold.slot];
-        let delay_millis = match self.queues[message.queue].meta.backoff() {
-            Some(backoff) if delay_millis == 0 => backoff.millis_after(message.attempts()),
-            Some(_) | None => delay_millis,
-        };
+        let backoff = self.queues[message.queue].meta.backoff().filter(|_| delay_millis == 0);
+        let delay_millis = backoff.map_or(delay_millis, |it| it.millis_after(message.attempts()));
         // Ignore the delay if the message has no deliveries left: there is no next delivery to postpone.
         if delay_millis == 0 || self.has_no_delivery_left(hold.slot) {
             return self.end_delivery(hold.slot, cause);
         }
+        let is_backing_off = self.features.contract && backoff.is_some();
+        self.messages.change_extras(hold.slot, |extras| extras.is_backing_off = is_backing_off);
         self.start_lease_or_delay(LeaseOrDelay {
             until: self.now.after_millis(delay_millis),
             token: LeaseToken::ZERO,
@@ -256,7 +254,10 @@ impl State {
     /// dropped even if it has no deliveries left.
     pub(super) fn expire(&mut self, hold: LeaseOrDelay) {
         if hold.token == LeaseToken::ZERO {
-            return self.end_delivery(hold.slot, FailureCause::LimitLowered);
+            return self.end_delay(hold.slot);
+        }
+        if self.outage.excuses(hold.token) {
+            self.messages.excuse_delivery(hold.slot);
         }
         let is_leapt = self.timeline.leap().is_some_and(|leap| hold.until <= leap.to);
         let queue = &mut self.queues[self.messages[hold.slot].queue];
@@ -276,53 +277,6 @@ impl State {
         }
     }
 
-    /// Ends a delivery: the message becomes available again, or a dead letter.
-    fn end_delivery(&mut self, slot: Slot, cause: FailureCause) {
-        if self.has_no_delivery_left(slot) {
-            self.dead_letter(slot, cause);
-        } else {
-            self.make_available(slot);
-        }
-    }
-
-    fn has_no_delivery_left(&self, slot: Slot) -> bool {
-        let message = &self.messages[slot];
-        let max = self.queues[message.queue].retention().max_deliveries;
-        max.is_some_and(|max| message.attempts() >= max)
-    }
-
-    fn dead_letter(&mut self, slot: Slot, cause: FailureCause) {
-        let from = self.messages[slot].queue;
-        let queue = &mut self.queues[from];
-        let Some(to) = queue.dead_letter else {
-            queue.dropped_total += 1;
-            self.remove_hidden(slot);
-            return;
-        };
-        self.move_as_dead_letter(slot, to, cause);
-    }
-
-    /// Moves a hidden message that has failed or expired to the end of the queue `to`.
-    pub(super) fn move_as_dead_letter(&mut self, slot: Slot, to: QueueId, cause: FailureCause) {
-        let from = self.messages[slot].queue;
-        let queue = &mut self.queues[from];
-        queue.dead_lettered_total += 1;
-        let letter = if queue.is_reorder_buffer() {
-            // A message leaving a reorder buffer was never delivered, and now enters the queue that it was sent to.
-            DeadLetter::new(self.place_next, 0, self.now, Some(to))
-        } else {
-            DeadLetter::new(
-                self.place_next,
-                self.messages.deliveries(slot),
-                self.now,
-                self.original_queue(slot),
-            )
-            .with_source_queue(self.features.calls.then_some(from))
-        };
-        self.create_from_tombstone(to);
-        self.move_hidden_message(slot, to, letter, letter.source().map(|_| cause));
-    }
-
     /// Removes messages by id, whatever their state. Returns, for each id, whether a message was found.
     pub(super) fn remove_by_id(
         &mut self,
@@ -333,7 +287,7 @@ impl State {
             self.messages.work.charge_with_limit(1, 1);
             queue
                 .and_then(|queue| self.find_by_id(queue, id))
-                .map(|slot| self.remove(slot))
+                .map(|slot| self.remove(slot, RemovalCause::Deleted))
                 .is_some()
         };
         ids.map(remove).collect()

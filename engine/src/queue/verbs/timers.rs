@@ -3,7 +3,7 @@
 //! After a large forward jump (leap) of log time, the queues avoid losing data:
 //!
 //! - Messages are not dropped for their age, and unused queues are not deleted, while expiry is suspended; see
-//!   `retention` and `manage`.
+//!   `outage` and `manage`.
 //! - A lease that the jump has ended does not cause its message to be dropped. The message is still dead-lettered as
 //!   usual, since a dead letter can be redriven.
 //! - Message ids and call ids are remembered for one more dedup window.
@@ -26,13 +26,16 @@ impl State {
     /// Does a bounded part of the cleanup that would otherwise make applying the entry at `log_time` slow. Returns
     /// whether none is left.
     pub(crate) fn clean_up_before_advance(&mut self, log_time: Hlc) -> bool {
-        self.free_purged_before_advance(log_time) && self.refresh_stale_drop_deadlines(log_time)
+        self.reschedule_after_suspension()
+            && self.free_purged_before_advance(log_time)
+            && self.refresh_stale_drop_deadlines(log_time)
     }
 
     /// Advances log time to the entry at `index`, and processes everything that is due by then.
     pub(crate) fn advance(&mut self, index: LogIndex, log_time: Hlc) {
         (self.index, self.now, self.entry_work) = (index, log_time, 0);
         self.place_next = queue_position_before_entry(index);
+        while !self.reschedule_after_suspension() {}
         if !self.is_cleanup_done() {
             while !self.free_purged_before_advance(log_time) {}
             // Free a few purged messages here too, in case the caller never runs the background cleanup (`tidy`).
@@ -92,7 +95,7 @@ impl State {
     /// and call records counts only if there are many of them.
     pub(crate) fn next_deadline(&self) -> Option<Hlc> {
         let (hold, excess) = (self.leases.next_deadline(), self.drops.next_deadline());
-        let excess = excess.filter(|at| !self.timeline.holds_back(*at));
+        let excess = excess.filter(|at| !self.are_all_drops_suspended(*at));
         let [ids, done] = [self.dedup.deadline(&self.messages), self.calls.done.cleanup_deadline()]
             .map(|at| Some(self.timeline.retry_deadline(at?, self.dedup.window_millis())));
         let forgetting =

@@ -2,6 +2,7 @@
 //! Next: `replay` for seeks, `state::subscriptions` for the indexes.
 
 use crate::ids::Position;
+use crate::limits::COMMAND_WORK_MAX;
 use crate::limits::bounds::{
     FILTERS_PER_TOPIC_MAX, SUBSCRIPTIONS_PER_TARGET_MAX, SUBSCRIPTIONS_PER_TOPIC_MAX,
 };
@@ -19,6 +20,11 @@ use crate::queue::store::message::QueueId;
 use crate::work::BYTES_PER_UNIT;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+
+/// An isolating topic always takes a batch of 15 messages whose subjects have this many words: the subscriptions for
+/// all subjects may cost [`ISOLATED_WORK_UNITS`], and so may those for each exact one.
+const ISOLATED_SUBJECT_WORDS: usize = 16;
+const ISOLATED_WORK_UNITS: u64 = COMMAND_WORK_MAX / 32;
 
 type TopicResult = Result<Outcome, RefusalCause>;
 
@@ -57,6 +63,7 @@ impl State {
             return Err(Refusal::NoTopic.into());
         }
         call.map_or(Ok(()), |_| self.admit_call(*action == TopicAction::Delete))?;
+        self.place_next = position;
         let outcome = self.dispatch_on_topic(name, topic, action)?;
         let result = if let Outcome::Subscribed { id, .. } = outcome { id } else { 0 };
         call.into_iter().for_each(|call| self.remember_result(call, position, result));
@@ -78,7 +85,14 @@ impl State {
                 self.set_topic_settings(topic, settings);
             }
             TopicAction::Update(settings) => self.update_topic(existing?, settings)?,
-            TopicAction::Delete => self.delete_topic(existing?),
+            TopicAction::Delete => {
+                self.delete_topic(existing?);
+                self.losses.forget(name, true);
+            }
+            TopicAction::Isolate(is_on) => {
+                self.queues[existing?].routing.isolates_subscribers = *is_on;
+                self.bump_revision(existing?);
+            }
             TopicAction::Subscribe { settings, from } => {
                 return self.subscribe(name, topic, settings, *from);
             }
@@ -92,11 +106,12 @@ impl State {
             TopicAction::Seek { id, queue, to, purge } => {
                 let subscriber =
                     self.find_subscription(existing?, *id, &Target::Queue(queue.clone()))?;
-                self.check_seek(topic, &subscriber.settings, subscriber.cursor.is_some(), *to)?;
+                let to =
+                    self.check_seek(topic, &subscriber.settings, subscriber.cursor.is_some(), *to)?;
                 if let Some(queue) = self.queues.find(queue).filter(|_| *purge) {
                     self.purge(queue, None);
                 }
-                self.seek(existing?, *id, *to);
+                self.seek(existing?, *id, to);
             }
         }
         Ok(Outcome::Done)
@@ -139,6 +154,12 @@ impl State {
     }
 
     fn delete_topic(&mut self, id: QueueId) {
+        self.queues[id]
+            .topic()
+            .replaying
+            .clone()
+            .into_iter()
+            .for_each(|it| self.count_owed_as_missed(it));
         let topic = core::mem::take(self.queues[id].topic_mut());
         let count = topic.subscribers.len() as u64;
         self.messages.work.charge_with_limit(count, count);
@@ -193,7 +214,8 @@ impl State {
         if let Some(topic) = topic.filter(|_| settings.filter.is_some()) {
             self.check_room_for_filter(topic)?;
         }
-        self.check_seek(topic, settings, false, from)?;
+        topic.map_or(Ok(()), |topic| self.check_isolation(topic, settings))?;
+        let from = self.check_seek(topic, settings, false, from)?;
         self.admit_growth()?;
 
         let topic = self.find_or_create_topic(name);
@@ -241,6 +263,28 @@ impl State {
         }
     }
 
+    /// Refuses a subscription by which its owner could make publishes to an isolating topic exceed their work.
+    fn check_isolation(
+        &self,
+        topic: QueueId,
+        settings: &SubscriptionSettings,
+    ) -> Result<(), Refusal> {
+        let topic = &self.queues[topic];
+        let is_costly = matches!(settings.target, Target::Topic(_))
+            || topic.topic().work_with(settings, ISOLATED_SUBJECT_WORDS) > ISOLATED_WORK_UNITS;
+        if topic.routing.isolates_subscribers && is_costly {
+            Err(Refusal::SubscriptionTooCostly)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Before a subscription ends: counts the copies that its replay was still owed.
+    fn count_owed_as_missed(&mut self, id: u64) {
+        let (topic, subscriber) = self.subscriptions.get(&self.queues, id);
+        self.count_misses(topic, id, subscriber.replay.owed);
+    }
+
     fn change_subscription(
         &mut self,
         topic: QueueId,
@@ -251,6 +295,11 @@ impl State {
         check_names(settings)?;
         if settings.filter.is_some() && old.settings.filter.is_none() {
             self.check_room_for_filter(topic)?;
+        }
+        if (&settings.pattern, &settings.conditions)
+            != (&old.settings.pattern, &old.settings.conditions)
+        {
+            self.check_isolation(topic, settings)?;
         }
         if old.cursor.is_some() && settings.reads_messages() {
             return Err(Refusal::NeedsBodies.into());
@@ -270,6 +319,7 @@ impl State {
     }
 
     fn unsubscribe(&mut self, id: u64) {
+        self.count_owed_as_missed(id);
         let topic = self.subscriptions.topic_of[&id];
         let old = self.subscriptions.remove(&mut self.queues, id);
         self.note_subscriptions_changed(topic, old.settings.filter.is_some());

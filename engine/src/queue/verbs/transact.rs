@@ -5,18 +5,22 @@ use super::route::Route;
 use crate::ids::Position;
 use crate::limits::bounds::{COMMAND_WORK_MAX, ENTRY_WORK_MAX, FREED_PER_STEP_MAX};
 use crate::queue::compat::reorder::queue_of_buffer;
+use crate::queue::protocol::operation::Settlement;
 use crate::queue::protocol::outcome::Published;
 use crate::queue::protocol::outcome::{Outcome, Refusal};
 use crate::queue::protocol::response::RefusalCause;
 use crate::queue::protocol::transaction::{PutView, TransactionView};
 use crate::queue::state::{CommandPauseState, State};
-use crate::queue::store::message::QueueId;
+use crate::queue::store::message::Slot;
+use crate::queue::verbs::admit::Credit;
 use crate::state_machine::CommandContext;
+use crate::usage::LimitReached;
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-/// For a message to a topic: that topic, and the route from it.
-type Routing = Option<(QueueId, Route)>;
+/// The route of a message to a topic.
+type Routing = Option<Route>;
 
 impl State {
     pub(crate) fn transact(
@@ -34,7 +38,12 @@ impl State {
         // No queue has the empty name, so these keys are apart from those of queues.
         let call = once.map(|call| self.queues.id_scope().hash_scoped(&call.0, ""));
         call.map_or(Ok(()), |call| self.refuse_if_already_applied(call))?;
-        self.check_settlements(transaction)?;
+        let settled = self.check_settlements(transaction)?;
+        let removes = |at: &usize| {
+            self.features.contract
+                && matches!(settle[*at].2, Settlement::Acknowledge | Settlement::Remove)
+        };
+        let acknowledged = Vec::from_iter((0..settled.len()).filter(removes).map(|at| settled[at]));
         let mut work = 0;
         let routes: Result<Vec<_>, _> = (0..)
             .zip(put)
@@ -48,17 +57,19 @@ impl State {
             Err((_, refusal @ Refusal::TooMuchWork { .. })) => return Err(refusal.into()),
             Err((ordinal, refusal)) => return Ok(Outcome::PutRefused { ordinal, refusal }),
         };
-        if work > 0 && ENTRY_WORK_MAX.is_exceeded_by(self.entry_work + work) {
-            return Err(Refusal::Busy.into());
+        if let Some(ordinal) = self.find_duplicate_of_input(&acknowledged, put, &routes) {
+            return Ok(Outcome::PutRefused { ordinal, refusal: Refusal::DuplicateOfInput });
         }
-        for (put, routing) in put.iter().zip(&routes) {
-            match routing {
-                Some((topic, route)) => self.admit_publish(*topic, &put.sending, route.queues())?,
-                None => self.admit_message(&put.sending.sent, Some(&put.sending.options), false)?,
-            }
-        }
-        call.map_or(Ok(()), |_| self.admit_call(false))?;
-
+        let admitted = match work > 0 && ENTRY_WORK_MAX.is_exceeded_by(self.entry_work + work) {
+            true => Err(Refusal::Busy.into()),
+            false => self
+                .admit_transaction(transaction, &routes, &acknowledged)
+                .map_err(RefusalCause::Full),
+        };
+        // The consumer has done its part.
+        admitted.inspect_err(|_| {
+            acknowledged.iter().for_each(|slot| self.messages.excuse_delivery(*slot))
+        })?;
         self.entry_work += work;
         let position = Position { index: context.index, offset: context.offset };
         self.place_next = position;
@@ -93,15 +104,61 @@ impl State {
         self.detached.is_empty()
     }
 
-    fn check_settlements(&self, transaction: &TransactionView<'_>) -> Result<(), Refusal> {
+    /// The messages that the transaction settles.
+    fn check_settlements(&self, transaction: &TransactionView<'_>) -> Result<Vec<Slot>, Refusal> {
         let mut seen = BTreeSet::new();
-        for (ordinal, &(queue, lease, settlement)) in (0..).zip(&transaction.settle) {
-            let counts = self.find_settled(self.queues.find(queue), lease, settlement).is_ok();
-            if !counts || !seen.insert(lease.position) {
-                return Err(Refusal::LeaseLost { ordinal });
-            }
-        }
-        Ok(())
+        let each =
+            (0..).zip(&transaction.settle).map(|(ordinal, &(queue, lease, settlement))| match self
+                .find_settled(self.queues.find(queue), lease, settlement)
+            {
+                Ok((slot, _)) if seen.insert(lease.position) => Ok(slot),
+                Ok(_) | Err(_) => Err(Refusal::LeaseLost { ordinal }),
+            });
+        each.collect()
+    }
+
+    /// The first message that would be discarded as a duplicate of an acknowledged one, so that both would be gone.
+    fn find_duplicate_of_input(
+        &self,
+        acknowledged: &[Slot],
+        puts: &[PutView<'_>],
+        routes: &[Routing],
+    ) -> Option<u32> {
+        acknowledged.first()?;
+        let sent_at = |slot: &Slot| {
+            self.messages
+                .origin(*slot)
+                .map_or_else(|| self.messages.position(*slot), |it| it.position)
+        };
+        let inputs = BTreeSet::from_iter(acknowledged.iter().map(sent_at));
+        let at = puts.iter().zip(routes).position(|(PutView { sending, .. }, route)| {
+            let topic = route.as_ref().map(|route| route.topic);
+            self.find_duplicated(&sending.sent, Some(&sending.options), topic)
+                .is_some_and(|it| inputs.contains(&it))
+        });
+        at.map(|at| at as u32)
+    }
+
+    fn admit_transaction(
+        &self,
+        transaction: &TransactionView<'_>,
+        routes: &[Routing],
+        acknowledged: &[Slot],
+    ) -> Result<(), Box<LimitReached>> {
+        let admit = |credit: &Credit| {
+            transaction.put.iter().zip(routes).try_for_each(|(PutView { sending, .. }, route)| {
+                self.admit_message(
+                    &sending.sent,
+                    Some(&sending.options),
+                    route.as_ref(),
+                    false,
+                    credit,
+                )
+            })
+        };
+        admit(&Credit::NONE)
+            .or_else(|_| admit(&self.credit_for(acknowledged, &transaction.put, routes)))?;
+        transaction.once.map_or(Ok(()), |_| self.admit_call(false))
     }
 
     fn check_put(&self, put: &PutView<'_>, work: &mut u64) -> Result<Routing, Refusal> {
@@ -112,6 +169,7 @@ impl State {
             self.check_revision(self.queues.find(put.to()), put.precondition, Refusal::NoQueue)?;
             let options = &put.sending.options;
             self.check_grouping(put.to(), options.group.is_some(), options.priority > 0)?;
+            self.check_deliverable(Some(put.to()), options.expires_before_due())?;
             return Ok(None);
         };
         let topic = self.queues.find_topic(put.to()).ok_or(Refusal::NoTopic)?;
@@ -119,12 +177,13 @@ impl State {
         if choice.revision != self.queues[topic].topic().counters.filters_revision {
             return Err(Refusal::NeedsChoice);
         }
-        Ok(Some((topic, self.route(topic, put, &choice.chosen, work)?)))
+        self.check_deliverable(None, put.sending.options.expires_before_due())?;
+        self.route(topic, put, &choice.chosen, work).map(Some)
     }
 
     fn put(&mut self, context: CommandContext, put: &PutView<'_>, routing: &Routing) -> Published {
-        if let Some((topic, route)) = routing {
-            return self.publish(context, *topic, put, route);
+        if let Some(route) = routing {
+            return self.publish(context, route.topic, put, route);
         }
         let queue = self.find_or_create(put.to());
         let accepted = self.send_with_options(context, queue, &put.sending);

@@ -5,11 +5,13 @@
 
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
+use crate::queue::protocol::accounting::RemovalCause;
 use crate::queue::protocol::failure::FailureCause;
 use crate::queue::state::State;
 use crate::queue::store::extension::{CopyOf, Urgency};
 use crate::queue::store::holds::LeaseOrDelay;
 use crate::queue::store::message::{DeadLetter, MessageState, QueueId, QueuedMessage, Slot};
+use crate::queue::store::messages::Messages;
 
 impl State {
     /// Appends a message that was just sent.
@@ -27,13 +29,13 @@ impl State {
     }
 
     /// Appends a copy that was just made.
-    pub(super) fn append_copy(&mut self, queue: QueueId, slot: Slot, delay_millis: u64) {
+    pub(super) fn append_copy(&mut self, queue: QueueId, slot: Slot, due: Hlc) {
         self.message_count += 1;
         self.queues.mark_changed(queue);
         self.dead_letters.insert(&self.messages, &mut self.queues, slot);
         self.queues[queue].push_dead_letter(&mut self.messages, slot);
-        if delay_millis > 0 {
-            return self.delay_new_message(slot, self.now.after_millis(delay_millis));
+        if due > self.now {
+            return self.delay_new_message(slot, due);
         }
         self.update_group(queue, slot);
         self.on_message_available(queue);
@@ -82,7 +84,7 @@ impl State {
     /// Marks a message whose lease has ended as leased again, so that it can be settled. Adds no lease record.
     pub(super) fn resume_lease(&mut self, slot: Slot) {
         self.prepare_state_change(slot);
-        if self.messages[slot].state() == MessageState::Delayed {
+        if self.does_delay_restart_age(slot) {
             self.restart_age(slot, self.now);
         }
         self.messages.set_lapsed_lease(slot, LeaseToken::ZERO);
@@ -108,7 +110,9 @@ impl State {
         to: QueueId,
         letter: DeadLetter,
         cause: Option<FailureCause>,
+        removal: RemovalCause,
     ) {
+        self.count_removals(self.messages[slot].queue, removal, 1);
         self.leave_indexes(slot);
         self.messages.reset_for_move(slot);
         let message = self.messages[slot].clone();
@@ -133,20 +137,25 @@ impl State {
     }
 
     /// Removes a message that is in a queue, whatever its state.
-    pub(super) fn remove(&mut self, slot: Slot) {
+    pub(super) fn remove(&mut self, slot: Slot, cause: RemovalCause) {
         self.prepare_state_change(slot);
-        self.remove_hidden(slot);
+        self.remove_hidden(slot, cause);
     }
 
     /// Removes a message that is already hidden from receives. Returns a copy of its record, and its log position.
     // Inlined, like `mark_removed` and `unlink`: three calls per message make taking 256 messages a sixth slower.
     #[inline(always)]
-    pub(super) fn remove_hidden(&mut self, slot: Slot) -> (QueuedMessage, Position) {
+    pub(super) fn remove_hidden(
+        &mut self,
+        slot: Slot,
+        cause: RemovalCause,
+    ) -> (QueuedMessage, Position) {
         self.leave_indexes(slot);
         let (message, position) = self.messages.mark_removed(slot);
         self.queues[message.queue].unlink(&mut self.messages, slot, &message);
         self.queues.mark_changed(message.queue);
         self.message_count -= 1;
+        self.count_removals(message.queue, cause, 1);
         self.release_slot(slot, &message);
         (message, position)
     }
@@ -176,6 +185,14 @@ impl State {
             self.unremembered_publications -= 1;
             self.dedup.remove(&mut self.messages, slot, self.queues.id_scope());
         }
+    }
+
+    /// Changes the extension of a queued message, and the indexes with it.
+    pub(super) fn change_extension(&mut self, slot: Slot, change: impl FnOnce(&mut Messages)) {
+        let queue = self.messages[slot].queue;
+        self.queues[queue].unindex_extension(&self.messages, slot);
+        change(&mut self.messages);
+        self.queues[queue].index_extension(&self.messages, slot);
     }
 
     #[inline]

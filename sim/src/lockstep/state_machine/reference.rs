@@ -7,13 +7,14 @@ use crate::history::CommittedEntry;
 use crate::oracle::{Rule, Violation};
 use engine::agreement::{Agreement, LEVEL_TIMELINE};
 use engine::block::{self, Block, BlockKind};
+use engine::engine::relocate_bodies;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Sequence, SessionId};
 use engine::limits::Limits;
 use engine::record::EntryKind;
 use engine::session::{Sessions, Verdict};
 use engine::state_machine::{CommandContext, StateMachine};
-use engine::timekeeping::Timeline;
+use engine::timekeeping::{TimeChange, Timeline};
 use std::collections::BTreeMap;
 
 /// A query that a client waits for.
@@ -68,15 +69,13 @@ impl<S: StateMachine> Reference<S> {
     }
 
     /// Applies the next committed entry.
-    ///
-    /// # Panics
-    /// If the entry is a relocation, which only the engine can decode.
     pub(super) fn apply(&mut self, entry: &CommittedEntry) {
         assert_eq!(entry.index, self.applied.next());
         self.record_entry_time(entry);
         self.machine.advance(entry.index, entry.stamp);
         let window_millis = self.agreement.map_or(0, |it| it.settings.dedup_window_millis);
         self.sessions.advance(self.timeline.retry_time(entry.stamp, window_millis));
+        self.machine.note_sessions(self.sessions.state_bytes());
         match entry.kind {
             EntryKind::Commands => {
                 for block in block::in_payload(&entry.payload) {
@@ -93,14 +92,19 @@ impl<S: StateMachine> Reference<S> {
             }
             EntryKind::Noop | EntryKind::Tick | EntryKind::Membership => {}
             EntryKind::Relocation => {
-                panic!(
-                    "a state machine that moves bodies cannot be simulated: leave `weigh_entries` out"
-                )
+                let context = CommandContext {
+                    term: entry.term,
+                    index: entry.index,
+                    log_time: entry.stamp,
+                    offset: 0,
+                };
+                relocate_bodies(&mut self.machine, context, &entry.payload)
+                    .expect("a node has applied it");
             }
         }
         self.applied = entry.index;
         for read in self.reads.values_mut() {
-            read.replies.push(self.machine.query(&read.query));
+            read.replies.push(answer(&self.machine, &read.query));
         }
     }
 
@@ -115,6 +119,12 @@ impl<S: StateMachine> Reference<S> {
             None => return,
         }
         self.machine.note_timeline(&self.timeline);
+        if matches!(
+            entry.time_change(),
+            None | Some(TimeChange::Step { .. } | TimeChange::Restored)
+        ) {
+            self.machine.note_outage(entry.index, entry.stamp);
+        }
     }
 
     fn apply_block(&mut self, entry: &CommittedEntry, start: usize, block: &Block<'_>) {
@@ -138,17 +148,19 @@ impl<S: StateMachine> Reference<S> {
                         log_time: entry.stamp,
                         offset: u32::try_from(start + offset).expect("bounded by the record"),
                     };
-                    let reply = self.machine.apply(context, command);
+                    let mut reply = self.machine.apply(context, command);
                     session.record(sequence, reply.clone());
+                    S::tell(&mut reply);
                     self.replies.insert((block.session, sequence), reply);
                 }
+                self.sessions.update_reply_total();
             }
         }
     }
 
     /// Registers a client's new query.
     pub(super) fn expect_read(&mut self, client: u64, query: &[u8], words: String) {
-        let (query, replies) = (query.to_vec(), vec![self.machine.query(query)]);
+        let (query, replies) = (query.to_vec(), vec![answer(&self.machine, query)]);
         self.reads.insert(client, Read { query, words, since: self.applied, replies });
     }
 
@@ -201,4 +213,11 @@ impl<S: StateMachine> Reference<S> {
             format!("command {sequence} of session {session} was answered with {reply:?}; {right}");
         Err(Violation::new(rule, now_us, explanation))
     }
+}
+
+/// The reply to a query, as a client gets it.
+fn answer<S: StateMachine>(machine: &S, query: &[u8]) -> S::Reply {
+    let mut reply = machine.query(query);
+    S::tell(&mut reply);
+    reply
 }

@@ -21,12 +21,17 @@ impl QueueModel {
             let message = &queue.messages[&place];
             (message.arrival.max(message.age_from), place)
         };
+        let may_age = |(since, _): &(Hlc, Position)| {
+            is_too_full || !self.has_contract() || !self.is_expiry_suspended(*since, 0)
+        };
         let oldest = if !self.level_supports_idempotent_calls()
             || queue.settings.grouped && is_too_full
         {
             birth(first)
         } else if queue.settings.grouped {
-            queue.ready.iter().map(|(_, place)| birth(*place)).min()?
+            queue.ready.iter().map(|(_, place)| birth(*place)).filter(may_age).min()?
+        } else if !may_age(&(queue.messages[&first].arrival, first)) {
+            available.map(|(place, _)| *place).chain([first]).map(birth).filter(may_age).min()?
         } else {
             // A message's age starts no earlier than its arrival, and arrivals are in order, so the search can stop
             // early.
@@ -44,7 +49,8 @@ impl QueueModel {
             (since, place) = (self.leaps.ages_from, *queue.messages.keys().next()?);
         }
         let is_aging = !(self.level_supports_idempotent_calls() && queue.settings.paused);
-        is_aging.then_some(((since.after_millis(max_age_millis?), place), oldest.1))
+        let grace = (self.leaps.grace_end(max_age_millis?), *queue.messages.keys().next()?);
+        is_aging.then_some((grace.max((since.after_millis(max_age_millis?), place)), oldest.1))
     }
 
     /// Call before a message is leased, delayed or made available. May reset the age that retention limits use, both
@@ -63,8 +69,10 @@ impl QueueModel {
         let birth = message.arrival.max(message.age_from);
         let is_too_old = max_age.is_some_and(|max| birth.after_millis(max) <= now);
         let is_from_first =
-            new == HoldState::Nobody && message.attempts - message.attempts_before <= 1;
-        if matches!(message.holder, HoldState::Delay { .. }) || is_from_first && is_too_old {
+            new == HoldState::Nobody && (message.counted_deliveries() <= 1 || message.is_excused);
+        if matches!(message.holder, HoldState::Delay { .. }) && !message.is_backing_off
+            || is_from_first && is_too_old
+        {
             message.age_from = now;
         }
         if new == HoldState::Nobody {

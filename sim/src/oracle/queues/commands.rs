@@ -2,6 +2,7 @@
 //! purges.
 
 use super::queue::{HoldState, QueueNumber, QueuedMessage};
+use super::room::Credit;
 use super::{IdRetention, QueueModel, RememberedMessageId};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
@@ -112,7 +113,10 @@ impl QueueModel {
 
     fn send(&mut self, context: CommandContext, messages: &[Message], ids: IdRetention) -> Reply {
         let plain = SendOptions::default();
-        if let Err(full) = messages.iter().try_for_each(|it| self.admit_message(it, &plain, ids)) {
+        if let Err(full) = messages
+            .iter()
+            .try_for_each(|it| self.admit_message(it, &plain, ids, &Credit::default()))
+        {
             return Outcome::Full(Box::new(full)).to_reply();
         }
         let mut offset = context.offset + SEND_HEADER_BYTES;
@@ -257,7 +261,7 @@ impl QueueModel {
             let message = self.message_mut(queue, delivered.position);
             (message.previous, message.is_seen) =
                 (message.lapsed.filter(|_| level_supports_idempotent_calls), false);
-            message.attempts = delivered.attempt;
+            (message.attempts, message.is_excused) = (delivered.attempt, false);
             if notes_time {
                 message.first_delivered = Some(*first_delivered);
             }

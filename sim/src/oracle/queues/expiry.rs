@@ -42,7 +42,7 @@ impl QueueModel {
         let each = self.limited.iter().filter_map(|queue| self.next_due_in(*queue));
         let first = each
             .min_by_key(|it| (it.at, self.queues[it.queue].is_topic, &self.queues[it.queue].name));
-        first.filter(|due| !self.leaps.postpones_expiry(due.at.0))
+        first.filter(|due| self.has_contract() || !self.leaps.postpones_expiry(due.at.0))
     }
 
     fn next_due_in(&self, queue: QueueNumber) -> Option<DueMessage> {
@@ -50,7 +50,10 @@ impl QueueModel {
             let cause = if at.0 == Hlc::ZERO { Cause::Size } else { Cause::Age };
             DueMessage { at, queue, place, cause }
         });
-        let ending = self.queues[queue].expiring.first();
+        let ttl_at = |place| self.queues[queue].messages[place].ttl;
+        let ending = self.queues[queue].expiring.iter().find(|(_, place)| {
+            ttl_at(place).is_some_and(|(end, millis)| !self.is_expiry_suspended(end, millis))
+        });
         let by_ttl =
             ending.map(|&at| DueMessage { at, queue, place: at.1, cause: Cause::TimeToLive });
         by_ttl.into_iter().chain(by_limit).min_by_key(|due| due.at)
@@ -58,7 +61,9 @@ impl QueueModel {
 
     /// Whether a message's time to live has ended, so that nobody may get it.
     pub(super) fn has_expired(&self, message: &QueuedMessage) -> bool {
-        message.ttl.is_some_and(|(end, _)| end <= self.now && !self.leaps.postpones_expiry(end))
+        message
+            .ttl
+            .is_some_and(|(end, millis)| end <= self.now && !self.is_expiry_suspended(end, millis))
             && self.renewed_ttl(message).is_none()
     }
 
@@ -85,7 +90,7 @@ impl QueueModel {
             };
             let (position, to) =
                 (message.receipt.position, millis.and(settings.expired_to.clone()));
-            if to.is_some() && !may_move {
+            if (to.is_some() || self.has_contract() && self.is_replayed(queue)) && !may_move {
                 return;
             }
             let renewed = self.renewed_ttl(message).filter(|_| cause == Cause::TimeToLive);

@@ -15,13 +15,42 @@ impl QueueModel {
         mut delay_millis: u64,
         cause: FailureCause,
     ) {
+        let is_backing_off = self.has_contract() && delay_millis == 0;
         if let (0, Some(backoff)) = (delay_millis, self.queues[queue].settings.backoff) {
             let message = self.message_mut(queue, position);
             let doublings = 1..message.attempts - message.attempts_before;
             delay_millis =
                 doublings.fold(backoff.first_millis, |it, _| backoff.max_millis.min(2 * it));
         }
+        let is_delayed = delay_millis > 0 && !self.is_at_delivery_limit(queue, position);
         self.release(queue, position, delay_millis, cause);
+        if is_delayed {
+            self.message_mut(queue, position).is_backing_off = is_backing_off;
+            if is_backing_off {
+                self.journal_backoff();
+            }
+        }
+    }
+
+    pub(super) fn end_delay(&mut self, queue: QueueNumber, position: Position) {
+        let (place, mut cause) = (self.sort_key(position), None);
+        self.queues[queue].change_message(place, |it| cause = it.pending_cause.take());
+        let settings = &self.queues[queue].settings;
+        match (cause.unwrap_or(FailureCause::LimitLowered), settings.expired_to.clone()) {
+            (FailureCause::Expired, to @ Some(_)) => {
+                self.dead_letter_or_drop(queue, position, to, FailureCause::Expired)
+            }
+            (cause, _)
+                if cause != FailureCause::Expired
+                    && (settings.retention.dead_letter.is_some() || !self.has_contract()) =>
+            {
+                self.release(queue, position, 0, cause)
+            }
+            _ => {
+                self.set_holder(queue, position, HoldState::Nobody);
+                self.queues[queue].returned += 1;
+            }
+        }
     }
 
     pub(super) fn nack(&mut self, queue: QueueNumber, position: Position, delay_millis: u64) {
@@ -65,15 +94,19 @@ impl QueueModel {
         to: Option<&str>,
     ) -> Result<(), Refusal> {
         let found = self.find(from, id).and_then(|(queue, position)| self.message(queue, position));
-        let message =
-            found.filter(|it| it.holder == HoldState::Nobody).ok_or(Refusal::NoMessage)?;
+        let other =
+            || self.queues[from].available().find(|it| it.name.0 == *id && self.has_contract());
+        let message = found
+            .filter(|it| it.holder == HoldState::Nobody)
+            .or_else(other)
+            .ok_or(Refusal::NoMessage)?;
         let origin = message.source.or(message.sent_to).map(|queue| &*self.queues[queue].name);
         let to = to.or(origin).and_then(|to| self.destination(from, to));
-        self.move_to_be_tried_anew(
-            from,
-            message.receipt.position,
-            to.ok_or(Refusal::NoDestination)?,
-        );
+        let to = to.ok_or(Refusal::NoDestination)?;
+        if self.is_too_large(to, message.len) || !self.has_room_for_backlog(to, message.len) {
+            return Err(Refusal::NoRoom);
+        }
+        self.move_to_be_tried_anew(from, message.receipt.position, to);
         Ok(())
     }
 

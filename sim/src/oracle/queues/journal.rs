@@ -17,8 +17,14 @@ pub(crate) enum MessageChange {
         /// For a copy in a queue, the position in the receipt of its publish.
         published: Option<Position>,
     },
+    /// A replaying subscription is to copy the published message later.
+    Owed {
+        queue: QueueNumber,
+    },
     Leased,
     Delayed,
+    /// It waits for its queue's back-off, during which it ages.
+    BackedOff,
     /// The message's lease or delay has ended.
     Freed,
     Departed(Box<RemovedMessage>),
@@ -54,7 +60,11 @@ impl QueueModel {
         &self.queues[queue].settings
     }
 
-    fn journal_change(&mut self, position: Position, fact: impl FnOnce(&Self) -> MessageChange) {
+    pub(super) fn journal_change(
+        &mut self,
+        position: Position,
+        fact: impl FnOnce(&Self) -> MessageChange,
+    ) {
         if let Some(mut journal) = self.journal.take() {
             journal.push((position, fact(self)));
             self.journal = Some(journal);
@@ -78,6 +88,13 @@ impl QueueModel {
         });
     }
 
+    /// Says that the delay which has just begun is a back-off.
+    pub(super) fn journal_backoff(&mut self) {
+        if let Some((_, last)) = self.journal.as_mut().and_then(|all| all.last_mut()) {
+            *last = MessageChange::BackedOff;
+        }
+    }
+
     pub(super) fn journal_removal(&mut self, queue: QueueNumber, position: Position) {
         self.journal_change(position, |model| {
             let message = model.message(queue, position).expect("the caller found the message");
@@ -93,7 +110,7 @@ impl QueueModel {
                 is_grouped: queue.settings.grouped,
                 available,
                 bytes,
-                deliveries: message.attempts - message.attempts_before,
+                deliveries: message.counted_deliveries(),
                 is_retained: queue.is_topic,
                 expires: message.ttl.map(|(_, millis)| message.receipt.stamp.after_millis(millis)),
                 abandon_after_millis: abandon_after_millis.map(|millis| (millis, owner)),

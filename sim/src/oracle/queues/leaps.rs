@@ -4,6 +4,8 @@ use super::QueueModel;
 use crate::history::CommittedEntry;
 use engine::agreement::LEVEL_TIMELINE;
 use engine::hlc::Hlc;
+use engine::ids::LeaseToken;
+use engine::limits::OUTAGE_GRACE_MILLIS_MAX;
 use engine::limits::bounds::LEAP_MILLIS_MAX;
 use engine::record::EntryKind;
 use engine::timekeeping::TimeChange;
@@ -18,6 +20,12 @@ pub(super) struct LogTimeJumps {
     /// How far log time is ahead of UTC.
     pub(super) ahead_millis: u64,
     expiries: Vec<Expiry>,
+    /// When the last outage ended, and the last lease before that.
+    outage_end: Option<Hlc>,
+    pub(super) token_before_outage: LeaseToken,
+    pub(super) token_before_contract: LeaseToken,
+    /// From level 9 on, a suspension is only for ages that began up to this time.
+    suspended_up_to: Hlc,
 }
 
 /// Records that a message was dropped for exceeding its maximum age, or a queue was deleted for being unused.
@@ -44,6 +52,12 @@ impl LogTimeJumps {
         self.latest.is_some_and(|(_, to)| until <= to)
     }
 
+    /// No age limit or idle timeout of this length removes anything before this time.
+    pub(super) fn grace_end(&self, millis: u64) -> Hlc {
+        self.outage_end
+            .map_or(Hlc::ZERO, |end| end.after_millis(OUTAGE_GRACE_MILLIS_MAX.min(millis)))
+    }
+
     fn restart_ages_after_time_jump(&mut self) {
         if let Some((_, to)) = self.latest.filter(|_| self.is_held) {
             (self.ages_from, self.is_held) = (to, false);
@@ -68,13 +82,41 @@ impl QueueModel {
                 leaps.ahead_millis = ahead_millis;
             }
             Some(TimeChange::Restored) => begins_hold = true,
-            Some(TimeChange::Release) => leaps.is_held = false,
+            Some(TimeChange::Release) => {
+                leaps.outage_end = leaps.outage_end.filter(|_| !leaps.is_held);
+                leaps.is_held = false;
+            }
             Some(TimeChange::Keep) => leaps.restart_ages_after_time_jump(),
             Some(other) => unimplemented!("the model does not know {other:?}"),
         }
         if begins_hold && self.level >= LEVEL_TIMELINE {
             let from = leaps.latest.filter(|_| leaps.is_held).map_or(self.now, |(from, _)| from);
             (leaps.latest, leaps.is_held) = (Some((from, entry.stamp)), true);
+        }
+        let is_step =
+            matches!(entry.time_change(), Some(TimeChange::Step { .. } | TimeChange::Restored));
+        if is_step || entry.kind == EntryKind::Noop {
+            self.note_outage(entry.stamp);
+        }
+    }
+
+    /// Records that clients may not have been served until the entry with this stamp.
+    #[doc(hidden)]
+    pub fn note_outage(&mut self, stamp: Hlc) {
+        if self.has_contract() {
+            let leaps = &mut self.leaps;
+            (leaps.outage_end, leaps.token_before_outage) = (Some(stamp), self.token_last);
+            if leaps.is_held && leaps.latest.is_some_and(|(_, to)| to > leaps.suspended_up_to) {
+                leaps.suspended_up_to = stamp;
+            }
+        }
+    }
+
+    /// Whether a message is kept whose span of `millis` ends at `end`.
+    pub(super) fn is_expiry_suspended(&self, end: Hlc, millis: u64) -> bool {
+        match self.has_contract() {
+            true => self.leaps.is_held && end <= self.leaps.suspended_up_to.after_millis(millis),
+            false => self.leaps.postpones_expiry(end),
         }
     }
 

@@ -87,9 +87,12 @@ impl QueueModel {
             (other.settings.paused && Some(&other.name) == name)
                 || (other.settings.retention.dead_letter.as_ref() == name && !is_its_room)
                 || (other.redrive_at.is_some() && other.redrives[0].to.as_ref() == name)
+                || (self.has_contract() && other.settings.expired_to.as_ref() == name)
                 || other.messages.values().any(|it| it.sent_to == queue || it.source == queue)
         };
-        self.queues.iter().any(needs_it)
+        let is_fallback =
+            self.topics.subscriptions.values().any(|it| it.settings.fallback.as_ref() == name);
+        self.queues.iter().any(needs_it) || is_fallback && self.has_contract()
     }
 
     /// Counts the settling of a lease (such as an acknowledgement) as a use of this queue, which postpones its expiry.
@@ -129,8 +132,11 @@ impl QueueModel {
             if let Some(at) = self.queues[queue].ends_at.filter(is_due) {
                 let (it, ages_from) = (&mut self.queues[queue], self.leaps.ages_from);
                 let millis = it.settings.unused_millis_max.unwrap_or(0);
-                if ages_from != Hlc::ZERO && self.now < ages_from.after_millis(millis) {
-                    it.touch(ages_from);
+                let kept =
+                    if ages_from == Hlc::ZERO { Hlc::ZERO } else { ages_from.after_millis(millis) };
+                let earliest = kept.max(self.leaps.grace_end(millis));
+                if self.now < earliest {
+                    it.ends_at = Some(earliest);
                     continue;
                 }
                 it.touch(self.now);
@@ -159,8 +165,9 @@ impl QueueModel {
             let it = &mut self.queues[queue];
             let millis = it.settings.abandon_after_millis.expect("it has a timer");
             let end = it.received_at.max(self.leaps.ages_from).after_millis(millis);
-            if self.now < end {
-                it.abandon_at = Some(end);
+            let earliest = end.max(self.leaps.grace_end(millis));
+            if self.now < earliest {
+                it.abandon_at = Some(earliest);
             } else if it.settings.paused || it.counts.leased > 0 {
                 it.abandon_at = Some(self.now.after_millis(millis.max(EXPIRY_RECHECK_MILLIS_MIN)));
             } else {
@@ -231,12 +238,22 @@ impl QueueModel {
             .available()
             .filter(|it| Some(self.sort_key(it.receipt.position)) > queue.skipped_last);
         let left = later.take((total - moved - skipped) as usize);
-        let left: Vec<_> = left.map(|it| (it.receipt.position, it.source.or(it.sent_to))).collect();
+        let left: Vec<_> =
+            left.map(|it| (it.receipt.position, it.len, it.source.or(it.sent_to))).collect();
         let count =
             left.len().min(per_second.unwrap_or(u32::MAX).min(MOVES_PER_ENTRY_MAX.get()) as usize);
-        for &(position, source) in &left[..count] {
+        for &(position, len, source) in &left[..count] {
             let name = to.clone().or_else(|| source.map(|queue| self.queues[queue].name.clone()));
-            if let Some(to) = name.as_ref().and_then(|name| self.destination(from, name)) {
+            let found = name.as_ref().and_then(|name| self.destination(from, name));
+            if found.is_some_and(|to| self.is_too_large(to, len)) {
+                self.skip_in_redrive(from, position, None);
+            } else if found.is_some_and(|to| !self.has_room_for_backlog(to, len)) {
+                let is_flowing =
+                    per_second.is_none() && self.queues[from].redrives[0].moved > moved;
+                self.queues[from].redrive_at =
+                    Some(self.now.after_millis(if is_flowing { 50 } else { 1_000 }));
+                return;
+            } else if let Some(to) = found {
                 self.move_to_be_tried_anew(from, position, to);
                 self.queues[from].redrives[0].moved += 1;
             } else if to.is_none() && self.level_supports_idempotent_calls() {

@@ -3,6 +3,7 @@
 use super::calls::CallScope;
 use super::commands::{encoded_len, length_prefixed_len, varint_len};
 use super::queue::{HoldState, QueueNumber, REORDER_PREFIX};
+use super::room::Credit;
 use super::{IdRetention, QueueModel};
 use engine::ids::{LeaseToken, MessageId, Position};
 use engine::queue::{
@@ -92,8 +93,15 @@ impl QueueModel {
         Ok(match action {
             Action::Send(all) => {
                 all.iter().try_for_each(|(_, options)| self.check_grouping(queue.ok(), options))?;
+                all.iter()
+                    .try_for_each(|(_, options)| self.check_deliverable(queue.ok(), options))?;
                 all.iter().try_for_each(|(message, options)| {
-                    self.admit_message(message, options, IdRetention::DedupWindow)
+                    self.admit_message(
+                        message,
+                        options,
+                        IdRetention::DedupWindow,
+                        &Credit::default(),
+                    )
                 })?;
                 Outcome::Sent(self.send_with_options(context, all))
             }
@@ -201,6 +209,20 @@ impl QueueModel {
         }
     }
 
+    pub(super) fn check_deliverable(
+        &self,
+        queue: Option<QueueNumber>,
+        options: &SendOptions,
+    ) -> Result<(), Refusal> {
+        let is_caught = queue.is_some_and(|it| self.queues[it].settings.expired_to.is_some());
+        let is_in_time = options.ttl_millis.is_none_or(|ttl| options.delay_millis < ttl);
+        if is_in_time || is_caught || !self.has_contract() {
+            Ok(())
+        } else {
+            Err(Refusal::ExpiresBeforeDue)
+        }
+    }
+
     pub(super) fn send_with_key(
         &mut self,
         message: &Message,
@@ -287,6 +309,8 @@ impl QueueModel {
             Settlement::Return => {
                 let message = self.message_mut(queue, position);
                 message.attempts -= 1;
+                message.excused -= u32::from(core::mem::take(&mut message.is_excused));
+                message.excused = message.excused.min(message.attempts - message.attempts_before);
                 message.first_delivered = message.first_delivered.filter(|_| message.attempts > 0);
                 message.lapsed = message.previous.take();
                 message.is_seen = message.lapsed.is_some();

@@ -6,12 +6,15 @@
 
 use super::calls::CallKey;
 use super::queue::{Queue, QueueNumber, REORDER_PREFIX};
+use super::room::Credit;
 use super::routing::Route;
 use super::{IdRetention, QueueModel};
 use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::limits::bounds::{CALLS_MAX, FORGOTTEN_PER_ENTRY_MAX, KEYS_MAX, REMEMBERED_IDS_MAX};
-use engine::queue::{Condition, Message, Put, QueueSettings, SendOptions, SubscriptionSettings};
+use engine::queue::{
+    Condition, Message, Put, QueueSettings, Receipt, SendOptions, SubscriptionSettings,
+};
 use engine::usage::{LimitReached, Pool, PoolUse, QueueUsage, weight};
 use std::collections::BTreeMap;
 
@@ -240,27 +243,49 @@ impl QueueModel {
         message: &Message,
         options: &SendOptions,
         ids: IdRetention,
+        credit: &Credit,
     ) -> Result<(), LimitReached> {
         let queue = self.numbers.get(&message.to).copied();
-        let own_id = self.queue_number(&message.to).map(|to| (message.id, Some(to)));
-        if queue.is_some_and(|queue| self.find_key(queue, options).is_some())
-            || own_id.is_some_and(|name| self.ids.contains_key(&name))
-            || self.find_duplicate_by_global_id(message).is_some()
-        {
+        if self.find_earlier_send(message, options).is_some() {
             return Ok(());
         }
-        queue.into_iter().try_for_each(|queue| self.check_share(queue))?;
-        self.admit_new_id(queue, options, ids)
+        queue
+            .into_iter()
+            .filter(|it| !credit.queues.contains(it))
+            .try_for_each(|queue| self.check_share(queue))?;
+        self.admit_new_id(queue, options, ids, credit)
+    }
+
+    /// The receipt of the message that a send would duplicate.
+    pub(super) fn find_earlier_send(
+        &self,
+        message: &Message,
+        options: &SendOptions,
+    ) -> Option<Receipt> {
+        let by_key = self.numbers.get(&message.to).and_then(|queue| self.find_key(*queue, options));
+        let own =
+            self.queue_number(&message.to).and_then(|to| self.ids.get(&(message.id, Some(to))));
+        let by_id = own.or_else(|| self.find_duplicate_by_global_id(message));
+        by_key.map(|it| it.sent.receipt).or(by_id.map(|it| it.receipt))
     }
 
     /// Like [`admit_message`](Self::admit_message), for a publish, which needs room in every queue that it reaches.
-    pub(super) fn admit_publish(&self, put: &Put, route: &Route) -> Result<(), LimitReached> {
+    pub(super) fn admit_publish(
+        &self,
+        put: &Put,
+        route: &Route,
+        credit: &Credit,
+    ) -> Result<(), LimitReached> {
         if self.find_earlier_publish(put).is_some() {
             return Ok(());
         }
-        route.copies.iter().try_for_each(|(_, queue)| self.check_share(*queue))?;
+        route
+            .copies
+            .iter()
+            .filter(|it| !credit.queues.contains(&it.1))
+            .try_for_each(|(_, queue)| self.check_share(*queue))?;
         let topic = self.topics.by_name[&put.message.to].queue;
-        self.admit_new_id(Some(topic), &put.options, IdRetention::DedupWindow)
+        self.admit_new_id(Some(topic), &put.options, IdRetention::DedupWindow, credit)
     }
 
     pub(super) fn check_share(&self, queue: QueueNumber) -> Result<(), LimitReached> {
@@ -273,14 +298,28 @@ impl QueueModel {
         self.state_usage().used - self.pools.sessions_bytes >= self.pools.state_bytes_max
     }
 
+    /// The bytes of state of the queues without their leases and delays, and those of ids, keys and calls.
+    pub(super) fn backlog_and_expiring_bytes(&self) -> (u64, u64) {
+        let queues: u64 = self.queues_and_topics().map(|it| self.bytes_without_keys(*it)).sum();
+        let held: u64 =
+            self.queues.iter().map(|it| it.counts.leased + it.counts.delayed + it.returned).sum();
+        (
+            queues - held * weight::LEASE_OR_DELAY_BYTES,
+            self.state_usage().used - self.pools.sessions_bytes - queues,
+        )
+    }
+
     fn admit_new_id(
         &self,
         queue: Option<QueueNumber>,
         options: &SendOptions,
         ids: IdRetention,
+        credit: &Credit,
     ) -> Result<(), LimitReached> {
         let own = || queue.map(|queue| self.queue_use(queue));
-        self.check_state_size_limit()?;
+        if !credit.state {
+            self.check_state_size_limit()?;
+        }
         let ids_max = self.pools.ids_max.min(REMEMBERED_IDS_MAX.get());
         if ids == IdRetention::DedupWindow {
             self.check(PoolUse::new(Pool::Ids, self.removed_id_count(), ids_max), || None)?;

@@ -69,6 +69,15 @@ pub(super) struct QueuedMessage {
     pub(super) origin: Option<Origin>,
     /// The subject of a message that a topic retains; empty otherwise.
     pub(super) subject: String,
+    /// For a retained message: the end of its delay, and how many replays were owed a copy when it was published.
+    pub(super) due: Option<Hlc>,
+    pub(super) owed_count: u64,
+    /// The deliveries in this queue that do not count, and whether the last is one.
+    pub(super) excused: u32,
+    pub(super) is_excused: bool,
+    pub(super) is_backing_off: bool,
+    /// Its failure, while it waits for room in a dead-letter queue.
+    pub(super) pending_cause: Option<FailureCause>,
 }
 
 impl QueuedMessage {
@@ -96,17 +105,41 @@ impl QueuedMessage {
             ttl: options.ttl_millis.map(|millis| (receipt.stamp.after_millis(millis), millis)),
             origin: None,
             subject: String::new(),
+            due: None,
+            owed_count: 0,
+            excused: 0,
+            is_excused: false,
+            is_backing_off: false,
+            pending_cause: None,
         }
     }
 
+    pub(super) fn counted_deliveries(&self) -> u32 {
+        self.attempts - self.attempts_before - self.excused
+    }
+
+    pub(super) fn excuse(&mut self) {
+        self.excused += u32::from(!self.is_excused && self.counted_deliveries() > 0);
+        self.is_excused = true;
+    }
+
     /// The bytes of state that the message takes beyond those of a plain one.
-    fn extra_bytes(&self) -> u64 {
+    pub(super) fn extra_bytes(&self) -> u64 {
         let subject = weight::SUBJECT_OVERHEAD_BYTES + self.subject.len() as u64;
-        let reason = self.cause.as_ref().map(|cause| cause.reason().unwrap_or_default());
+        let reasons = self
+            .cause
+            .iter()
+            .chain(&self.pending_cause)
+            .map(|cause| cause.reason().unwrap_or_default());
         u64::from(self.origin.is_some()) * weight::COPY_EXTRA_BYTES
             + u64::from(!self.subject.is_empty()) * subject
             + u64::from(self.priority > 0 || self.ttl.is_some()) * weight::URGENCY_BYTES
-            + reason.map_or(0, |reason| weight::FAILURE_OVERHEAD_BYTES + reason.len() as u64)
+            + reasons
+                .map(|reason| weight::FAILURE_OVERHEAD_BYTES + reason.len() as u64)
+                .sum::<u64>()
+            + u64::from(self.due.is_some() || self.owed_count > 0)
+                * weight::PENDING_COPIES_OVERHEAD_BYTES
+            + self.owed_count * weight::PENDING_COPY_BYTES
     }
 }
 

@@ -19,9 +19,9 @@ impl QueueModel {
         settings: &SubscriptionSettings,
         to: SeekTo,
         is_replaying: bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<SeekTo, Refusal> {
         if to == SeekTo::Now {
-            Ok(())
+            Ok(to)
         } else if !self.topics.by_name.get(topic).is_some_and(|it| it.settings.retains()) {
             Err(Refusal::NotRetained)
         } else if settings.filter.is_some() || !settings.conditions.is_empty() {
@@ -29,8 +29,59 @@ impl QueueModel {
         } else if !is_replaying && self.replays().count() >= REPLAYS_MAX.get() {
             Err(Refusal::TooManyReplays { max: REPLAYS_MAX.get() as u64 })
         } else {
-            Ok(())
+            self.resolve_seek(self.topics.by_name[topic].queue, to)
         }
+    }
+
+    fn resolve_seek(&self, topic: QueueNumber, to: SeekTo) -> Result<SeekTo, Refusal> {
+        match to {
+            _ if !self.has_contract() => Ok(to),
+            SeekTo::UnixMillis(at)
+                if at > self.now.millis().saturating_sub(self.leaps.ahead_millis) + 5_000 =>
+            {
+                Err(Refusal::SeekToFuture)
+            }
+            SeekTo::Position(copy) if engine::queue::is_copy(copy) => {
+                let batch = Vec::from_iter(
+                    self.queues[topic].messages.iter().filter(|it| it.0.index == copy.index),
+                );
+                match (batch.iter().find(|it| it.1.receipt.position >= copy), &batch[..]) {
+                    (Some(found), _) | (None, [found]) => Ok(SeekTo::Position(*found.0)),
+                    (None, []) => Ok(to),
+                    (None, _) => Err(Refusal::AmbiguousPosition),
+                }
+            }
+            _ => Ok(to),
+        }
+    }
+
+    pub(super) fn adopt_running_replays(&mut self) {
+        let here = Position { index: self.index, offset: 0 };
+        for id in Vec::from_iter(self.replays().map(|it| it.id)) {
+            let replay = self.topics.replays.entry(id).or_default();
+            (replay.history, replay.owed_after) = ((Position::default(), here), here);
+        }
+    }
+
+    pub(super) fn is_replayed(&self, topic: QueueNumber) -> bool {
+        self.replays().any(|it| self.topics.by_name[&it.topic].queue == topic)
+    }
+
+    /// Whether a subscription gets its copy of a new message only when its replay comes to it.
+    pub(super) fn defers_copies(&self, id: u64) -> bool {
+        let it = &self.topics.subscriptions[&id];
+        it.replayed_to.is_some() && self.target_exists(&it.settings.target)
+    }
+
+    fn is_sought(&self, it: &Subscription, place: Position, subject: &str) -> bool {
+        let (after, up_to) = self.topics.replays[&it.id].history;
+        (!self.has_contract() || after < place && place <= up_to)
+            && takes_subject(&it.settings, subject)
+    }
+
+    fn has_room_for_replay(&self, queue: QueueNumber, len: u32) -> bool {
+        (!self.is_state_full_without_sessions() || self.has_reserve_for(&[queue]))
+            && self.has_room_for_backlog(queue, len)
     }
 
     /// Sets a subscription's cursor to the last place that it is to skip.
@@ -41,7 +92,7 @@ impl QueueModel {
             let skipped = retained.take_while(|(_, it)| it.arrival.millis() < millis);
             Some(skipped.last().map(|(place, _)| *place).unwrap_or_default())
         };
-        let cursor = match to {
+        let mut cursor = match to {
             SeekTo::Now => None,
             SeekTo::Start => Some(Position::default()),
             SeekTo::UnixMillis(millis) => last_before(millis + self.leaps.ahead_millis),
@@ -52,6 +103,15 @@ impl QueueModel {
             }),
             other => panic!("the reference model does not know {other:?}"),
         };
+        let (has_contract, here) = (self.has_contract(), self.place_next);
+        let replay = self.topics.replays.entry(id).or_default();
+        (replay.history, replay.blocked_len) = ((cursor.unwrap_or(here), here), 0);
+        if replay.owed.is_empty() {
+            replay.owed_after = here;
+        }
+        if has_contract && (cursor.is_some() || !replay.owed.is_empty()) {
+            cursor = Some(replay.owed_after.min(replay.history.0));
+        }
         self.topics.subscription_mut(id).replayed_to = cursor;
     }
 
@@ -59,9 +119,10 @@ impl QueueModel {
         let has_room = |queue: QueueNumber| {
             let counts = self.queues[queue].counts;
             counts.available + counts.delayed < REPLAY_BACKLOG_TARGET.get()
-                && self.check_share(queue).is_ok()
+                && (self.has_contract() || self.check_share(queue).is_ok())
+                && self.has_room_for_replay(queue, self.topics.replays[&it.id].blocked_len)
         };
-        !self.is_state_full_without_sessions()
+        (self.has_contract() || !self.is_state_full_without_sessions())
             && self.queue_for_copies(&it.settings).is_none_or(has_room)
     }
 
@@ -84,6 +145,7 @@ impl QueueModel {
         };
         self.topics.replayed_last = id;
         let (retained, mut cursor, mut spent) = (self.topics.by_name[&topic].queue, replayed_to, 0);
+        let (mut blocked_len, mut reached) = (0, cursor);
         while let Some(after) = cursor {
             let mut later = self.queues[retained].messages.range((Excluded(after), Unbounded));
             let Some((&place, message)) = later.next() else {
@@ -94,34 +156,52 @@ impl QueueModel {
                 break;
             }
             spent += work_of_trying(&settings, &message.subject);
-            cursor = Some(place);
-            if takes_subject(&settings, &message.subject) {
+            let is_owed = self.topics.replays[&id].owed.contains(&place);
+            if is_owed || self.is_sought(&self.topics.subscriptions[&id], place, &message.subject) {
+                let to = self.queue_for_copies(&settings).filter(|_| self.has_contract());
+                if to.is_some_and(|to| !self.has_room_for_replay(to, message.len)) {
+                    blocked_len = message.len;
+                    break;
+                }
                 self.replay_message(id, message.clone());
             }
+            (cursor, reached) = (Some(place), Some(place));
         }
+        let replay = self.topics.replays.entry(id).or_default();
+        (replay.blocked_len, replay.owed_after) =
+            (blocked_len, replay.owed_after.max(reached.unwrap_or_default()));
         self.topics.subscription_mut(id).replayed_to = cursor;
     }
 
     fn replay_message(&mut self, id: u64, mut copy: QueuedMessage) {
         let queue = self.queue_for_copies(&self.topics.subscriptions[&id].settings);
         self.topics.count_copy(id, queue.is_some());
-        let Some(queue) = queue else { return };
         copy.receipt.position = copy.origin.expect("a retained message is a copy").position;
+        self.topics.replays.entry(id).or_default().owed.remove(&copy.receipt.position);
+        let Some(queue) = queue else { return };
         (copy.arrival, copy.arrived_in, copy.subject) = (self.now, self.index, String::new());
         let place = self.place_next;
         self.place_next.offset += 1;
-        self.add_copy(copy, id, (queue, place), 0);
+        let due = copy.due.take();
+        self.add_copy(QueuedMessage { owed_count: 0, ..copy }, id, (queue, place), due);
     }
 
-    /// Call before a topic drops a retained message: the replays that have not come to it yet miss it. The work of
-    /// finding that out counts as drops.
+    /// Call before a topic drops a retained message: the replays that have not come to it yet miss it, unless they
+    /// are owed it. The work of finding that out counts as drops.
     pub(super) fn note_missed_by_replays(&mut self, retained: QueueNumber, place: Position) {
         let (topic, subject) =
             (&self.queues[retained].name, &self.queues[retained].messages[&place].subject);
         let behind = self.replays().filter(|it| it.topic == *topic && it.replayed_to < Some(place));
         let work: u64 = behind.clone().map(|it| work_of_trying(&it.settings, subject)).sum();
-        let ids = behind.filter(|it| takes_subject(&it.settings, subject)).map(|it| it.id);
-        Vec::from_iter(ids).into_iter().for_each(|id| self.topics.count_copy(id, false));
+        let (owed, others): (Vec<_>, Vec<_>) =
+            behind.partition(|it| self.topics.replays[&it.id].owed.contains(&place));
+        let missed = Vec::from_iter(
+            others.iter().filter(|it| self.is_sought(it, place, subject)).map(|it| it.id),
+        );
+        for id in Vec::from_iter(owed.iter().map(|it| it.id)) {
+            self.replay_message(id, self.queues[retained].messages[&place].clone());
+        }
+        missed.into_iter().for_each(|id| self.topics.count_copy(id, false));
         self.drops_left = self.drops_left.saturating_sub(work as u32);
     }
 }

@@ -80,7 +80,7 @@ impl QueueModel {
                 }
                 let is_match = takes_subject(settings, subject)
                     && takes_headers(settings, &message.headers)
-                    && replayed_to.is_none()
+                    && (replayed_to.is_none() || self.has_contract())
                     && (settings.filter.is_none() || topic == message.to && chosen.contains(id));
                 match &settings.target {
                     _ if !is_match => {}
@@ -94,9 +94,10 @@ impl QueueModel {
                 }
             }
         }
-        route.copies.sort_unstable();
+        route.copies.sort_unstable_by_key(|(id, _)| (self.defers_copies(*id), *id));
         let mut reached = BTreeSet::new();
         route.copies.retain(|(_, queue)| reached.insert(*queue));
+        route.copies.sort_unstable();
         let topics = visited.into_iter().map(|name| &self.topics.by_name[name]);
         route.retained = topics.filter(|it| it.settings.retains()).map(|it| it.queue).collect();
         route.work += (route.copies.len() + route.retained.len()) as u64;

@@ -15,7 +15,7 @@ use engine::queue::{
     Outcome, Precondition, QueueSettings, Refusal, SeekTo, Subscription, SubscriptionSettings,
     Target, TopicAction, TopicOperation, TopicSettings,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug)]
 pub(super) struct Topic {
@@ -25,6 +25,17 @@ pub(super) struct Topic {
     pub(super) published_total: u64,
     pub(super) copies_total: u64,
     pub(super) missed_total: u64,
+}
+
+/// What a subscription's replay copies, since level 9.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Replay {
+    /// The seek asked for the places after the first, up to the second.
+    pub(super) history: (Position, Position),
+    /// The messages that it took while replaying, and a place before them.
+    pub(super) owed: BTreeSet<Position>,
+    pub(super) owed_after: Position,
+    pub(super) blocked_len: u32,
 }
 
 /// All topics, and what the copies of their messages need.
@@ -42,6 +53,7 @@ pub(super) struct Topics {
     pub(super) entry_work: u64,
     /// The subscription whose replay ran last.
     pub(super) replayed_last: u64,
+    pub(super) replays: BTreeMap<u64, Replay>,
 }
 
 impl Topics {
@@ -118,11 +130,12 @@ impl QueueModel {
             }
             TopicAction::Seek { id, queue, to, purge } => {
                 let found = self.find_subscription(name, *id, &Target::Queue(queue.clone()))?;
-                self.check_seek(name, &found.settings, *to, found.replayed_to.is_some())?;
+                let to =
+                    self.check_seek(name, &found.settings, *to, found.replayed_to.is_some())?;
                 if *purge {
                     self.purge(queue);
                 }
-                self.seek(*id, *to);
+                self.seek(*id, to);
             }
             other => panic!("the reference model does not know {other:?}"),
         }
@@ -220,7 +233,7 @@ impl QueueModel {
         if settings.filter.is_some() {
             self.check_room_for_filter(topic)?;
         }
-        self.check_seek(topic, settings, from, false)?;
+        let from = self.check_seek(topic, settings, from, false)?;
         self.check_state_size_limit()?;
         if !self.topics.by_name.contains_key(topic) {
             self.create_topic(topic, &TopicSettings::default());
@@ -262,6 +275,9 @@ impl QueueModel {
     }
 
     fn unsubscribe(&mut self, id: u64) {
+        for _ in self.topics.replays.remove(&id).unwrap_or_default().owed {
+            self.topics.count_copy(id, false);
+        }
         let it = self.topics.subscriptions.remove(&id).expect("the caller found the subscription");
         self.note_subscriptions_changed(&it.topic, it.settings.filter.is_some());
     }

@@ -3,15 +3,17 @@
 //! A copy is a message like any other, which also names its origin. Next: `routing` for the queues that get one.
 
 use super::commands::{encoded_len, length_prefixed_len, varint_len};
+use super::journal::MessageChange;
 use super::operations::{Refused, options_len};
 use super::queue::{HoldState, QueueNumber, QueuedMessage, REORDER_PREFIX};
 use super::routing::{Route, subject_of};
 use super::{IdRetention, QueueModel, RememberedMessageId};
+use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::limits::bounds::{COMMAND_WORK_MAX, ENTRY_WORK_MAX};
 use engine::queue::{
     Accepted, FilterChoice, Origin, Outcome, Precondition, Published, Put, Receipt, Refusal, Sent,
-    Settled, Transaction,
+    Settled, Settlement, Transaction,
 };
 use engine::state_machine::CommandContext;
 use engine::wire;
@@ -86,20 +88,64 @@ impl QueueModel {
             }
             routes.push(route);
         }
+        let removed = it.settle.iter().filter(|it| {
+            self.has_contract() && matches!(it.2, Settlement::Acknowledge | Settlement::Remove)
+        });
+        let inputs =
+            Vec::from_iter(removed.map(|(queue, held, _)| (self.numbers[queue], held.position)));
+        if let Some((ordinal, _)) =
+            (0..).zip(&it.put).find(|(_, put)| self.duplicates_one_of(put, &inputs))
+        {
+            return Err(Refused(Outcome::PutRefused {
+                ordinal,
+                refusal: Refusal::DuplicateOfInput,
+            }));
+        }
+        self.admit_transaction(it, &routes, &inputs, work).inspect_err(|_| {
+            inputs.iter().for_each(|(queue, position)| self.message_mut(*queue, *position).excuse())
+        })?;
+        self.topics.entry_work += work;
+        Ok(routes)
+    }
+
+    fn duplicates_one_of(&self, put: &Put, inputs: &[(QueueNumber, Position)]) -> bool {
+        let earlier = || match put.publish {
+            Some(_) => self.find_earlier_publish(put).map(|it| it.sent.receipt),
+            None => self.find_earlier_send(&put.message, &put.options),
+        };
+        inputs.iter().any(|&(queue, position)| {
+            let origin = self.message(queue, position).and_then(|it| it.origin);
+            earlier()
+                .is_some_and(|it| it.position == origin.map_or(position, |origin| origin.position))
+        })
+    }
+
+    fn admit_transaction(
+        &self,
+        it: &Transaction,
+        routes: &[Option<Route>],
+        inputs: &[(QueueNumber, Position)],
+        work: u64,
+    ) -> Result<(), Refused> {
+        let credit = self.credit(inputs, &it.put, routes);
         if self.topics.entry_work + work > ENTRY_WORK_MAX.get() {
             return Err(Refusal::Busy.into());
         }
-        for (put, route) in it.put.iter().zip(&routes) {
+        for (put, route) in it.put.iter().zip(routes) {
             match route {
-                Some(route) => self.admit_publish(put, route)?,
-                None => self.admit_message(&put.message, &put.options, IdRetention::DedupWindow)?,
+                Some(route) => self.admit_publish(put, route, &credit)?,
+                None => self.admit_message(
+                    &put.message,
+                    &put.options,
+                    IdRetention::DedupWindow,
+                    &credit,
+                )?,
             }
         }
         if it.once.is_some() {
             self.admit_call(false)?;
         }
-        self.topics.entry_work += work;
-        Ok(routes)
+        Ok(())
     }
 
     fn check_send(&self, put: &Put) -> Result<(), Refusal> {
@@ -110,7 +156,8 @@ impl QueueModel {
         if put.precondition != Precondition::None {
             self.check_revision(queue.ok_or(Refusal::NoQueue)?, put.precondition)?;
         }
-        self.check_grouping(queue, &put.options)
+        self.check_grouping(queue, &put.options)?;
+        self.check_deliverable(queue, &put.options)
     }
 
     fn check_publish(&self, put: &Put, choice: &FilterChoice) -> Result<Route, Refusal> {
@@ -118,6 +165,7 @@ impl QueueModel {
         {
             return Err(Refusal::NeedsChoice);
         }
+        self.check_deliverable(None, &put.options)?;
         Ok(self.route(&put.message, &choice.chosen))
     }
 
@@ -148,16 +196,30 @@ impl QueueModel {
         self.ids.insert(name, known);
         self.window.push_back((receipt.stamp, name));
         let original = QueuedMessage::new(name, receipt, encoded_len(message), options);
+        let due = (options.delay_millis > 0).then(|| self.now.after_millis(options.delay_millis));
+        let mut owed_by = Vec::new();
         for &(subscription, queue) in &route.copies {
+            if self.defers_copies(subscription) {
+                self.topics.replays.entry(subscription).or_default().owed.insert(receipt.position);
+                self.journal_change(receipt.position, |_| MessageChange::Owed { queue });
+                owed_by.push(
+                    self.topics.by_name[&self.topics.subscriptions[&subscription].topic].queue,
+                );
+                continue;
+            }
             self.topics.count_copy(subscription, true);
             let (copy, place) = (original.clone(), receipt.position);
-            self.add_copy(copy, subscription, (queue, place), options.delay_millis);
+            self.add_copy(copy, subscription, (queue, place), due);
         }
         route.missed.iter().for_each(|subscription| self.topics.count_copy(*subscription, false));
         for &queue in &route.retained {
-            let copy =
-                QueuedMessage { subject: subject_of(message).to_owned(), ..original.clone() };
-            self.add_copy(copy, 0, (queue, receipt.position), 0);
+            let copy = QueuedMessage {
+                subject: subject_of(message).to_owned(),
+                due: due.filter(|_| self.has_contract()),
+                owed_count: owed_by.iter().filter(|it| **it == queue).count() as u64,
+                ..original.clone()
+            };
+            self.add_copy(copy, 0, (queue, receipt.position), None);
         }
         Accepted { id: message.id, sent: Sent { receipt, duplicate: false } }
     }
@@ -168,7 +230,7 @@ impl QueueModel {
         mut copy: QueuedMessage,
         subscription: u64,
         (queue, place): (QueueNumber, Position),
-        delay_millis: u64,
+        due: Option<Hlc>,
     ) {
         let published = copy.receipt.position;
         let made = self.topics.copies_made.entry(published.index).or_default();
@@ -181,13 +243,12 @@ impl QueueModel {
         copy.origin = Some(Origin::new(published, subscription, wrapped));
         (copy.receipt.position, copy.sent_to) = (position, Some(queue));
         let it = &self.queues[queue];
-        copy.group = copy.group.filter(|_| it.settings.grouped || it.is_topic);
-        let delay_millis =
-            if delay_millis > 0 { delay_millis } else { it.settings.copy_delay_millis };
+        copy.group =
+            copy.group.filter(|_| it.settings.grouped || it.is_topic || self.has_contract());
+        let until = due.unwrap_or(self.now.after_millis(it.settings.copy_delay_millis));
         self.letters.insert(position, place);
         self.insert(queue, place, copy);
-        if delay_millis > 0 {
-            let until = self.now.after_millis(delay_millis);
+        if until > self.now {
             self.set_holder(queue, position, HoldState::Delay { until });
         }
     }

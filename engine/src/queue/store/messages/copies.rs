@@ -8,7 +8,9 @@ use super::{KeyAndPosition, Messages};
 use crate::ids::Position;
 use crate::queue::protocol::failure::FailureCause;
 use crate::queue::protocol::topic::{COPY_OFFSET_FIRST, Origin};
-use crate::queue::store::extension::{CopyOf, ENTRY_COPIES_END, Extension, Role, Sharing, Urgency};
+use crate::queue::store::extension::{
+    CopyOf, ENTRY_COPIES_END, Extension, Pending, Role, Sharing, Urgency,
+};
 use crate::queue::store::key::MessageKey;
 use crate::queue::store::message::{
     DeadLetter, MessageState, NO_SLOT, QueueId, QueuedMessage, Slot,
@@ -164,22 +166,45 @@ impl Messages {
         }
     }
 
+    #[inline]
+    pub(crate) fn pending(&self, slot: Slot) -> Option<&Pending> {
+        self.pending.find(slot)?.as_deref()
+    }
+
+    /// Sets what is pending for a message that is in no index of its queue.
+    #[inline]
+    pub(crate) fn set_pending(&mut self, slot: Slot, pending: Option<Arc<Pending>>) {
+        if pending.is_some() || self.pending(slot).is_some() {
+            self.pending.put(slot, pending);
+        }
+    }
+
     /// False if the message is sure to have no [`Extension`].
     #[inline]
     pub(crate) fn may_be_extended(&self, slot: Slot) -> bool {
         self.sharing.find(slot).is_some()
             || self.urgencies.find(slot).is_some()
             || self.causes.find(slot).is_some()
+            || self.pending.find(slot).is_some()
     }
 
     /// The bytes of state that a queued message's [`Extension`] accounts for.
     pub(crate) fn extension_bytes(&self, slot: Slot) -> u64 {
+        let cause_bytes = |it: &FailureCause| {
+            weight::FAILURE_OVERHEAD_BYTES + it.reason().map_or(0, str::len) as u64
+        };
+        let pending_bytes = |it: &Pending| match it {
+            Pending::Copies { owed_to, .. } => {
+                weight::PENDING_COPIES_OVERHEAD_BYTES
+                    + owed_to.len() as u64 * weight::PENDING_COPY_BYTES
+            }
+            Pending::DeadLetter(cause) => cause_bytes(cause),
+        };
         self.copy_of(slot).map_or(0, |_| weight::COPY_EXTRA_BYTES)
             + self.urgency(slot).map_or(0, |_| weight::URGENCY_BYTES)
             + self.subject(slot).map_or(0, |it| weight::SUBJECT_OVERHEAD_BYTES + it.len() as u64)
-            + self.failure_cause(slot).map_or(0, |it| {
-                weight::FAILURE_OVERHEAD_BYTES + it.reason().map_or(0, str::len) as u64
-            })
+            + self.failure_cause(slot).map_or(0, cause_bytes)
+            + self.pending(slot).map_or(0, pending_bytes)
     }
 
     /// The extension of a message that is not gone, if it has one.
@@ -187,13 +212,19 @@ impl Messages {
         let (sharing, urgency) =
             (self.sharing.get_at_version(at, slot), self.urgencies.get_at_version(at, slot));
         let cause = self.causes.get_at_version(at, slot).cloned().flatten();
-        if sharing.is_none() && urgency.is_none() && cause.is_none() {
+        let pending = self.pending.get_at_version(at, slot).cloned().flatten();
+        if sharing.is_none() && urgency.is_none() && cause.is_none() && pending.is_none() {
             return None;
         }
         let role = self.role_at(at, slot, sharing.copied().unwrap_or_default());
         let subject = self.subjects.get_at_version(at, slot).cloned().flatten();
-        let extension =
-            Extension { role, urgency: urgency.copied().unwrap_or_default(), subject, cause };
+        let extension = Extension {
+            role,
+            urgency: urgency.copied().unwrap_or_default(),
+            subject,
+            cause,
+            pending,
+        };
         (extension != Extension::default()).then_some(extension)
     }
 

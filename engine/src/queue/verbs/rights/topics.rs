@@ -38,9 +38,10 @@ fn check_transaction(user: &User, transaction: &TransactionView<'_>) -> Result<(
 fn check_operation(user: &User, operation: &TopicOperation) -> Result<(), Denied> {
     let on_topic = |right| user.check_topic(right, &operation.topic);
     match &operation.action {
-        TopicAction::Create(_) | TopicAction::Update(_) | TopicAction::Delete => {
-            on_topic(Right::Manage)
-        }
+        TopicAction::Create(_)
+        | TopicAction::Update(_)
+        | TopicAction::Delete
+        | TopicAction::Isolate(_) => on_topic(Right::Manage),
         TopicAction::Subscribe { settings, .. } | TopicAction::Change { settings, .. } => {
             on_topic(Right::Receive)?;
             let fallback = settings.fallback.clone().map(Target::Queue);

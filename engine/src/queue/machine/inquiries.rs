@@ -1,0 +1,70 @@
+//! Answers inquiries. Next: `verbs::read` and `verbs::read_topics`.
+
+use crate::limits;
+use crate::queue::compat::v1::Reply;
+use crate::queue::machine::Queues;
+use crate::queue::protocol::inquiry::Inquiry;
+use crate::queue::protocol::invalid::Invalid;
+use crate::queue::protocol::outcome::{Outcome, Refusal};
+use crate::queue::protocol::response::Page;
+use crate::queue::protocol::topic::{Target, TopicInquiry};
+
+impl Queues {
+    pub(super) fn answer_inquiry(&self, inquiry: &Inquiry) -> Result<Reply, Refusal> {
+        let state = &self.state;
+        let describe = |queue| state.describe(queue).ok_or(Refusal::NoQueue);
+        // The arms are in the order of the levels that added them.
+        let outcome = match inquiry {
+            Inquiry::Leases { queue, positions } => {
+                Outcome::Leases(state.find_leases(queue, positions))
+            }
+            Inquiry::Describe { queue } => Outcome::Described(describe(queue)?.0.into()),
+            _ if !state.features.calls => return Ok(Reply::Invalid(Invalid::Undecodable)),
+            Inquiry::DescribeInDetail { queue } => {
+                let (description, details) = describe(queue)?;
+                return Ok(
+                    Outcome::Described(description.into()).wrap_in_reply_with_details(&details)
+                );
+            }
+            Inquiry::Topics(inquiry) => return self.answer_topic_inquiry(inquiry),
+            Inquiry::Failures { queue, ids } => Outcome::Failures(state.find_failures(queue, ids)),
+            _ if !state.features.contract => return Ok(Reply::Invalid(Invalid::Undecodable)),
+            Inquiry::Details { queue, messages } => {
+                Outcome::Details(state.find_details(queue, messages))
+            }
+            Inquiry::Flow(Target::Queue(name)) => {
+                Outcome::Flow(self.flow(name).ok_or(Refusal::NoQueue)?.into())
+            }
+            Inquiry::Flow(Target::Topic(name)) => {
+                Outcome::Flow(state.flow(state.existing_topic(name)?).into())
+            }
+            Inquiry::Routing { topic } => {
+                Outcome::Routing(self.routing(topic).ok_or(Refusal::NoTopic)?)
+            }
+            Inquiry::Losses => Outcome::Losses(self.recent_losses().cloned().collect()),
+            Inquiry::Definitions => Outcome::Definitions(state.definitions.clone().into()),
+        };
+        Ok(outcome.wrap_in_reply())
+    }
+
+    fn answer_topic_inquiry(&self, inquiry: &TopicInquiry) -> Result<Reply, Refusal> {
+        let state = &self.state;
+        let outcome = match inquiry {
+            TopicInquiry::Describe { topic } => state.describe_topic(state.existing_topic(topic)?),
+            TopicInquiry::List { after, max } => state.list_topics(after.as_deref(), *max),
+            TopicInquiry::Subscriptions { of, after, max } => {
+                state.list_subscriptions(of, *after, *max)?
+            }
+            TopicInquiry::Filters { topic, after } => {
+                state.list_filters(state.existing_topic(topic)?, *after)
+            }
+            TopicInquiry::Browse { topic, after, max } => {
+                let max = (*max).min(limits::MESSAGES_PER_RECEIVE_MAX as u32);
+                let Page { messages, relocated } =
+                    state.browse(Some(state.existing_topic(topic)?), *after, max);
+                return Ok(Reply::Browsed(messages).with_relocated_bodies(&relocated));
+            }
+        };
+        Ok(outcome.wrap_in_reply())
+    }
+}
