@@ -37,6 +37,7 @@ compile_error!(
     "feature `sim` needs `--cfg madsim`: build inside the workspace, whose .cargo/config.toml sets it"
 );
 
+mod accounting;
 mod api;
 mod backup;
 mod compat;
@@ -103,6 +104,7 @@ pub use engine::queue::{
 };
 #[doc(hidden)]
 pub use engine::queue::{CallId, Held};
+pub use engine::queue::{Loss, LossCause, MessageDetails, QueueFlow, RemovalCause, TopicRouting};
 pub use engine::raft::{
     Change, ChangeError, ChangeRequest, Claim, FlowStatus, FollowerStatus, Leave, Member,
     Membership, SnapshotMeta, Step, TimeoutStatus,
@@ -133,4 +135,6 @@ pub use transaction::Transaction;
 #[doc(hidden)]
 pub use withdrawal::Withdrawal;
 pub use worker::{Job, Jobs, WorkError, WorkEvent, WorkOptions};
+#[doc(hidden)]
+pub use worker::{JobEnd, is_valid_traceparent};
 pub use zeroize::Zeroizing;

@@ -57,7 +57,7 @@ pub(super) fn malformed_error_text(reason: &str) -> String {
 pub(super) fn remedy_for_malformed_error(reason: &str) -> &'static str {
     match (Denied::of_text(reason), parse_full_error(reason)) {
         (Some(_), _) => "`posthaste whoami` shows what this user may do",
-        (None, Some(full)) => full.usage.pool.remedy(),
+        (None, Some(full)) => full.remedy(),
         (None, None) if reason.starts_with(NO_QUEUES_PREFIX) => {
             "check the addresses, or use the client of that machine"
         }

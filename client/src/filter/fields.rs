@@ -1,9 +1,8 @@
 //! Reads from a message the values of the keys that policies name, in one pass. Builds no tree of its body.
 
-use super::rule::{Scalar, Values, rank};
-use super::{ATTRIBUTE_TYPE_PREFIX, PATH_BYTES_MAX};
-use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
-use std::fmt;
+use super::json::{self, Token};
+use super::rule::{Scalar, Values, parse_rank};
+use super::{ATTRIBUTE_TYPE_PREFIX, PATH_BYTES_MAX, TOPIC_ARN_HEADER};
 
 /// The values at each path that a policy names, sorted by path.
 pub(super) struct Fields<'p>(Vec<(&'p str, Values)>);
@@ -14,19 +13,24 @@ impl<'p> Fields<'p> {
         // Posthaste and its gateways describe a message in headers with a colon, which no attribute of SNS has.
         headers.iter().find(|(name, _)| !name.contains(':'))?;
         let mut fields = Self::new(paths)?;
+        let has_types = headers.iter().any(|(name, _)| name == TOPIC_ARN_HEADER);
         for (name, text) in headers {
             let Some(at) = fields.find(name) else { continue };
             let is_type = |key: &str| key.strip_prefix(ATTRIBUTE_TYPE_PREFIX) == Some(name);
-            let kind = headers.iter().find(|(key, _)| is_type(key)).map_or("String", |it| &it.1);
-            fields.add_attribute(at, kind, text);
+            let kind = headers.iter().find(|(key, _)| is_type(key));
+            fields.add_attribute(at, kind.map_or("String", |it| &it.1), text);
+            if kind.is_none() && !has_types {
+                fields.0[at].1.numerals.extend(parse_rank(text));
+            }
         }
         Some(fields)
     }
 
     /// `None` if no policy can pass the message, because its body is no JSON object.
     pub(super) fn of_body(paths: Vec<&'p str>, body: &[u8]) -> Option<Self> {
-        let mut fields = Self::new(paths).filter(|_| body.trim_ascii_start().starts_with(b"{"))?;
-        fields.read(body).ok().map(|()| fields)
+        let mut fields = Self::new(paths)?;
+        fields.read(json::tokens(body, b'{')?);
+        Some(fields)
     }
 
     pub(super) fn at(&self, path: &str) -> &Values {
@@ -48,106 +52,69 @@ impl<'p> Fields<'p> {
         let values = &mut self.0[at].1;
         match kind.split('.').next() {
             Some("Binary") => {}
-            // The parser of policies comes first, so that equal digits are rounded alike.
-            Some("Number") => match serde_json::from_str(text).or_else(|_| text.parse()) {
-                Ok(number) => values.insert(Scalar::Number(rank(number))),
-                Err(_) => values.insert(Scalar::Text(text.to_owned())),
-            },
+            Some("Number") => values.insert(
+                parse_rank(text).map_or_else(|| Scalar::Text(text.to_owned()), Scalar::Number),
+            ),
             _ if kind == "String.Array" => {
                 values.exists = true;
-                match serde_json::from_str::<Vec<serde_json::Value>>(text) {
-                    Ok(items) => {
-                        items.iter().filter_map(Scalar::of).for_each(|it| values.insert(it))
-                    }
-                    Err(_) => values.insert(Scalar::Text(text.to_owned())),
+                match json::tokens(text.as_bytes(), b'[') {
+                    Some(tokens) => add_items(values, tokens),
+                    None => values.insert(Scalar::Text(text.to_owned())),
                 }
             }
             _ => values.insert(Scalar::Text(text.to_owned())),
         }
     }
 
-    fn read(&mut self, json: &[u8]) -> serde_json::Result<()> {
-        let mut parser = serde_json::Deserializer::from_slice(json);
-        Reader { fields: self, path: &mut String::new(), at: None }.deserialize(&mut parser)?;
-        parser.end()
-    }
-}
-
-/// Reads one value of JSON. It skips nothing, so that what counts as malformed does not depend on the policies.
-struct Reader<'a, 'p> {
-    fields: &'a mut Fields<'p>,
-    /// The keys that lead here, each with a dot after it.
-    path: &'a mut String,
-    /// Where this value's scalars are kept, if a policy names its path.
-    at: Option<usize>,
-}
-
-impl<'p> Reader<'_, 'p> {
-    fn keep<E>(self, value: impl FnOnce() -> Scalar) -> Result<(), E> {
-        if let Some(at) = self.at {
-            self.fields.0[at].1.insert(value());
+    fn read<'a>(&mut self, tokens: impl Iterator<Item = Token<'a>>) {
+        // For each open object: the length of the path before and after its dot, and the field that it is a value of.
+        let mut open = Vec::<(usize, usize, Option<usize>)>::new();
+        let (mut path, mut field, mut skipped_depth) = (String::new(), None, 0_usize);
+        for token in tokens {
+            match token {
+                Token::ObjectStart if skipped_depth > 0 || path.len() > PATH_BYTES_MAX => {
+                    skipped_depth += 1
+                }
+                Token::ObjectEnd if skipped_depth > 0 => skipped_depth -= 1,
+                Token::Key(_) | Token::Scalar(_) if skipped_depth > 0 => {}
+                Token::ObjectStart => {
+                    let outer_len = path.len();
+                    path.extend((!open.is_empty()).then_some('.'));
+                    open.push((outer_len, path.len(), field));
+                }
+                Token::ObjectEnd => {
+                    let (outer_len, _, outer_field) = open.pop().unwrap_or_default();
+                    path.truncate(outer_len);
+                    field = outer_field;
+                }
+                Token::Key(key) => {
+                    path.truncate(open.last().map_or(0, |it| it.1));
+                    path.push_str(&json::decode_string(key));
+                    field = self.find(&path);
+                }
+                Token::Scalar(scalar) => {
+                    if let Some(at) = field {
+                        json::decode_scalar(scalar)
+                            .into_iter()
+                            .for_each(|it| self.0[at].1.insert(it));
+                    }
+                }
+            }
         }
-        Ok(())
-    }
-
-    fn part(&mut self, at: Option<usize>) -> Reader<'_, 'p> {
-        Reader { fields: self.fields, path: self.path, at }
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Reader<'_, '_> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<(), D::Error> {
-        parser.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for Reader<'_, '_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("any JSON value")
-    }
-
-    fn visit_unit<E>(self) -> Result<(), E> {
-        self.keep(|| Scalar::Null)
-    }
-
-    fn visit_bool<E>(self, value: bool) -> Result<(), E> {
-        self.keep(|| Scalar::Bool(value))
-    }
-
-    fn visit_i64<E>(self, value: i64) -> Result<(), E> {
-        self.keep(|| Scalar::Number(rank(value as f64)))
-    }
-
-    fn visit_u64<E>(self, value: u64) -> Result<(), E> {
-        self.keep(|| Scalar::Number(rank(value as f64)))
-    }
-
-    fn visit_f64<E>(self, value: f64) -> Result<(), E> {
-        self.keep(|| Scalar::Number(rank(value)))
-    }
-
-    fn visit_str<E>(self, value: &str) -> Result<(), E> {
-        self.keep(|| Scalar::Text(value.to_owned()))
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<(), A::Error> {
-        while items.next_element_seed(self.part(self.at))?.is_some() {}
-        Ok(())
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, mut members: A) -> Result<(), A::Error> {
-        let outer_bytes = self.path.len();
-        while let Some(key) = members.next_key::<String>()? {
-            self.path.push_str(&key);
-            let at = (self.path.len() <= PATH_BYTES_MAX).then(|| self.fields.find(self.path));
-            self.path.push('.');
-            members.next_value_seed(self.part(at.flatten()))?;
-            self.path.truncate(outer_bytes);
+/// Adds the items of an array, except those within objects.
+fn add_items<'a>(values: &mut Values, tokens: impl Iterator<Item = Token<'a>>) {
+    let mut depth = 0_usize;
+    for token in tokens {
+        match token {
+            Token::ObjectStart => depth += 1,
+            Token::ObjectEnd => depth -= 1,
+            Token::Scalar(it) if depth == 0 => {
+                json::decode_scalar(it).into_iter().for_each(|it| values.insert(it))
+            }
+            Token::Scalar(_) | Token::Key(_) => {}
         }
-        Ok(())
     }
 }

@@ -7,6 +7,7 @@
 
 pub(crate) mod cache;
 mod fields;
+mod json;
 mod parse;
 mod rule;
 #[cfg(test)]
@@ -18,6 +19,9 @@ use rule::Rule;
 
 /// The type of the attribute `color`, unless it is `String`, stands in the header of this prefix and `color`.
 pub const ATTRIBUTE_TYPE_PREFIX: &str = "sqs:type:";
+/// The header with a topic's ARN, which marks a message as published through SNS.
+pub const TOPIC_ARN_HEADER: &str = "sns:topic-arn";
+
 /// The longest key, with the keys of the objects around it.
 const PATH_BYTES_MAX: usize = 1_024;
 

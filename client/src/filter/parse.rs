@@ -8,7 +8,7 @@
 //!        | {"numeric": ["=" | "<" | "<=" | ">" | ">=", n] | [">" | ">=", low, "<" | "<=", high]}
 //! ```
 
-use super::rule::{Rule, Scalar, rank, reversed};
+use super::rule::{Rule, Scalar, exact_rank, reversed};
 use super::{Clause, PATH_BYTES_MAX};
 use engine::limits::FILTER_BYTES_MAX;
 use engine::queue::{BadValue, Filter, FilterScope};
@@ -156,9 +156,9 @@ fn anything_but(operand: &Value) -> Option<Rule> {
     values.iter().map(Scalar::of).collect::<Option<_>>().map(Rule::AnythingBut)
 }
 
-fn numeric(operand: &Value) -> Option<RangeInclusive<i64>> {
+fn numeric(operand: &Value) -> Option<RangeInclusive<i128>> {
     let compare = |operator: &Value, number: &Value| {
-        let rank = rank(number.as_f64()?);
+        let rank = exact_rank(number.as_number()?)?;
         Some(match operator.as_str()? {
             "=" => (Some(rank), Some(rank)),
             ">" => (Some(rank + 1), None),
@@ -171,7 +171,7 @@ fn numeric(operand: &Value) -> Option<RangeInclusive<i64>> {
     match operand.as_array()?.as_slice() {
         [operator, number] => {
             let (low, high) = compare(operator, number)?;
-            Some(low.unwrap_or(i64::MIN)..=high.unwrap_or(i64::MAX))
+            Some(low.unwrap_or(i128::MIN)..=high.unwrap_or(i128::MAX))
         }
         [above, low, below, high] => match (compare(above, low)?, compare(below, high)?) {
             ((Some(low), None), (None, Some(high))) if low <= high => Some(low..=high),

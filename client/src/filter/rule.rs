@@ -1,7 +1,7 @@
 //! The rules of a policy, and the sorted values of one key among which they look.
 
 use ipnet::IpNet;
-use serde_json::Value;
+use serde_json::{Number, Value};
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ pub(super) enum Scalar {
     Null,
     Bool(bool),
     /// The [`rank`] of a number.
-    Number(i64),
+    Number(i128),
     Text(String),
 }
 
@@ -30,7 +30,7 @@ pub(super) enum Rule {
     EqualsIgnoringCase(String),
     Network(IpNet),
     /// The [`rank`]s of the numbers; not empty.
-    Numeric(RangeInclusive<i64>),
+    Numeric(RangeInclusive<i128>),
     AnythingBut(BTreeSet<Scalar>),
     AnythingButPrefix(String),
 }
@@ -40,15 +40,29 @@ pub(super) enum Rule {
 pub(super) struct Values {
     pub(super) exists: bool,
     scalars: BTreeSet<Scalar>,
+    /// The [`rank`]s of untyped headers that spell a number. Rules about numbers take them too.
+    pub(super) numerals: BTreeSet<i128>,
     reversed: OnceCell<BTreeSet<String>>,
     lower_case: OnceCell<BTreeSet<String>>,
     addresses: OnceCell<BTreeSet<IpAddr>>,
 }
 
-/// An integer that sorts as the number does. Neighbouring numbers have neighbouring ranks.
-pub(super) fn rank(number: f64) -> i64 {
-    let magnitude = number.abs().to_bits().cast_signed();
+/// An integer that sorts as the number does. Its low bits leave room for the 64-bit integers between two floats.
+pub(super) fn rank(number: f64) -> i128 {
+    let magnitude = i128::from(number.abs().to_bits()) << 16;
     if number < 0.0 { -magnitude } else { magnitude }
+}
+
+pub(super) fn exact_rank(number: &Number) -> Option<i128> {
+    let rounded = number.as_f64()?;
+    Some(rank(rounded) + number.as_i128().map_or(0, |exact| exact - rounded as i128))
+}
+
+/// The parser of policies comes first, so that equal digits are rounded alike.
+pub(super) fn parse_rank(text: &str) -> Option<i128> {
+    let other =
+        || text.parse().ok().filter(|_| text.contains(|it: char| it.is_ascii_digit())).map(rank);
+    text.parse().map_or_else(|_| other(), |number| exact_rank(&number))
 }
 
 pub(super) fn reversed(text: &str) -> String {
@@ -60,7 +74,7 @@ impl Scalar {
         match value {
             Value::Null => Some(Self::Null),
             Value::Bool(value) => Some(Self::Bool(*value)),
-            Value::Number(number) => number.as_f64().map(rank).map(Self::Number),
+            Value::Number(number) => exact_rank(number).map(Self::Number),
             Value::String(text) => Some(Self::Text(text.clone())),
             Value::Array(_) | Value::Object(_) => None,
         }
@@ -90,6 +104,7 @@ impl Rule {
     pub(super) fn holds(&self, values: &Values) -> bool {
         let scalars = &values.scalars;
         match self {
+            Self::Equals(Scalar::Number(rank)) if values.numerals.contains(rank) => true,
             Self::Equals(value) => scalars.contains(value),
             Self::Exists(exists) => values.exists == *exists,
             Self::Prefix(prefix) => {
@@ -113,6 +128,7 @@ impl Rule {
             Self::Numeric(ranks) => {
                 let (low, high) = (Scalar::Number(*ranks.start()), Scalar::Number(*ranks.end()));
                 scalars.range(low..=high).next().is_some()
+                    || values.numerals.range(ranks.clone()).next().is_some()
             }
             // The values are distinct, so this looks at no more of them than the rule lists, and one.
             Self::AnythingBut(excluded) => scalars.iter().any(|value| !excluded.contains(value)),

@@ -25,6 +25,39 @@ fn attributes_pass(policy: &str, headers: &[(&str, &str)]) -> bool {
 }
 
 #[test]
+fn no_valid_json_in_another_field_keeps_a_body_from_matching() {
+    let nested =
+        |open: &str, close: &str| format!("{}1{}", open.repeat(100_000), close.repeat(100_000));
+    let (arrays, objects, digits) = (nested("[", "]"), nested(r#"{"":"#, "}"), "9".repeat(401));
+    for other in [r#""hi \ud83d""#, r#"{"\udc00\"":"}\\"}"#, "1e999", &digits, &arrays, &objects] {
+        let body = |kind| format!("\u{feff}{{\"note\" : {other}, \"k\\u0069nd\": \"{kind}\"}}");
+        assert!(body_passes(r#"{"kind":["paid"]}"#, &body("paid")), "{other:.20}");
+        assert!(!body_passes(r#"{"kind":["paid"]}"#, &body("open")), "{other:.20}");
+    }
+    assert!(body_passes(r#"{"a":[{"prefix":"hi"}]}"#, r#"{"a":"hi \ud83d"}"#));
+    assert!(body_passes(r#"{"a":[{"numeric":[">",5]}]}"#, r#"{"a":1e999}"#));
+    assert!(attributes_pass(
+        r#"{"a":["b"]}"#,
+        &[("a", r#"["\ud83d","b"]"#), ("sqs:type:a", "String.Array")]
+    ));
+}
+
+#[test]
+fn large_integers_are_compared_exactly() {
+    let policy = r#"{"id":[1234567890123456789]}"#;
+    assert!(body_passes(policy, r#"{"id":1234567890123456789}"#));
+    assert!(!body_passes(policy, r#"{"id":1234567890123456790}"#));
+}
+
+#[test]
+fn a_header_is_a_number_too_unless_it_came_through_sns() {
+    let policy = r#"{"price":[{"numeric":[">",100]}]}"#;
+    assert!(attributes_pass(policy, &[("price", "150")]));
+    assert!(["99", "inf", "many"].iter().all(|it| !attributes_pass(policy, &[("price", it)])));
+    assert!(!attributes_pass(policy, &[("price", "150"), (TOPIC_ARN_HEADER, "arn")]));
+}
+
+#[test]
 fn each_rule_takes_its_values_and_no_others() {
     let cases: &[(&str, &[&str], &[&str])] = &[
         (r#""a""#, &[r#""a""#, r#"["b",["a"]]"#], &[r#""A""#, r#""ab""#, "[]", r#"{"a":"a"}"#]),
@@ -82,8 +115,7 @@ fn a_body_is_an_object_whose_dots_and_arrays_are_looked_through() {
     }
     let absent = r#"{"a":[{"exists":false}]}"#;
     assert!(body_passes(absent, "{}"));
-    let deep = format!(r#"{{"b":{}{}}}"#, "[".repeat(100_000), "]".repeat(100_000));
-    for body in ["", "boots", "[{}]", "{} {}", r#"{"b":"#, &deep] {
+    for body in ["", "boots", "[{}]", "{} {}", r#"{"b":"#] {
         assert!(!body_passes(absent, body), "{body:.20}");
     }
 }
@@ -94,7 +126,7 @@ fn attributes_have_the_types_that_the_gateway_notes() {
         attributes_pass(&format!(r#"{{"k":[{rule}]}}"#), &[("k", text), ("sqs:type:k", kind)])
     };
     assert!(attributes_pass(r#"{"k":["5"]}"#, &[("k", "4"), ("k", "5")]));
-    assert!(!attributes_pass(r#"{"k":[5]}"#, &[("k", "5")]));
+    assert!(!attributes_pass(r#"{"k":[5]}"#, &[("k", "5"), (TOPIC_ARN_HEADER, "arn")]));
     assert!(typed("5", "Number", "5.0") && typed("5", "Number.int", "+005"));
     assert!(!typed(r#""5""#, "Number", "5"));
     assert!(typed("5", "String.Array", r#"["a",5]"#) && !typed("5", "String.List", "[5]"));

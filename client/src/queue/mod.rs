@@ -20,8 +20,8 @@ use engine::ids::{LogIndex, Position};
 use engine::limits;
 use engine::queue::{
     Accepted, Action, BadValue, CallId, CallOptions, DeliveryInfo, Description, Inquiry, Lease,
-    LeaseRef, Message, Operation, Origin, Outcome, OutcomeDetail, Precondition, QueueSettings,
-    ReceiveMode, Redrive, Refusal, Reply, SendOptions, Settled, Settlement,
+    LeaseRef, Message, Operation, Origin, Outcome, OutcomeDetail, Precondition, QueueFlow,
+    QueueSettings, ReceiveMode, Redrive, Refusal, Reply, SendOptions, Settled, Settlement, Target,
 };
 use engine::usage::LimitReached;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ pub enum QueueError {
         refusal: Refusal,
     },
     /// The cluster or the queue has no room for what the call would add. Nothing has changed, and it may succeed later.
-    #[error("{0}; {remedy}", remedy = .0.usage.pool.remedy())]
+    #[error("{0}; {remedy}", remedy = .0.remedy())]
     Full(Box<LimitReached>),
     /// A value is too long or empty. Nothing has changed.
     #[error("{what}: {found}; it must be 1 to {max}")]
@@ -251,6 +251,14 @@ impl Queue {
                 self.fetch_description(Inquiry::Describe { queue: self.name.clone() }).await
             }
             detailed => detailed,
+        }
+    }
+
+    /// How many messages came to the queue, how many it holds, and why the others left. Needs cluster level 9.
+    pub async fn flow(&self) -> Result<QueueFlow, QueueError> {
+        match self.run_query(Inquiry::Flow(Target::Queue(self.name.clone()))).await?.0 {
+            Outcome::Flow(flow) => Ok(*flow),
+            other => Err(unexpected(&other).into()),
         }
     }
 

@@ -16,9 +16,9 @@ use crate::reader::to_stored_message;
 use crate::transaction::Transaction;
 use engine::ids::Position;
 use engine::queue::{
-    CallId, Inquiry, Outcome, Precondition, Published, Refusal, Reply, SeekTo, SendOptions,
-    Subscription, SubscriptionSettings, SubscriptionsOf, Target, TopicAction, TopicDescription,
-    TopicInfo, TopicInquiry, TopicOperation, TopicSettings,
+    CallId, Inquiry, Outcome, Precondition, Published, QueueFlow, Refusal, Reply, SeekTo,
+    SendOptions, Subscription, SubscriptionSettings, SubscriptionsOf, Target, TopicAction,
+    TopicDescription, TopicInfo, TopicInquiry, TopicOperation, TopicRouting, TopicSettings,
 };
 use pipeline::Pipeline;
 use std::sync::{Arc, OnceLock};
@@ -120,6 +120,38 @@ impl Client {
     }
 }
 
+impl Client {
+    async fn query_leader(&self, inquiry: Inquiry) -> Result<ReplyWithBodies, QueueError> {
+        self.check_has_queues()?;
+        let query = inquiry.encode().into();
+        let read = self.send_sessionless_request(|caller| IdempotentRequest::Query {
+            query,
+            from: ReadFrom::Leader,
+            caller,
+        });
+        Ok(read.await?.value)
+    }
+
+    /// `refused` says what a refusal is about.
+    pub(crate) async fn inquire(
+        &self,
+        inquiry: Inquiry,
+        refused: impl FnOnce(Refusal) -> QueueError,
+    ) -> Result<Outcome, QueueError> {
+        Ok(outcome_of(self.query_leader(inquiry).await?.0, refused)?.0)
+    }
+
+    pub(crate) async fn submit_encoded(
+        &self,
+        command: Vec<u8>,
+        refused: impl FnOnce(Refusal) -> QueueError,
+    ) -> Result<Outcome, QueueError> {
+        let (len, reply) = (command.len(), ReplySize::Items(REPLY_ITEMS_WITH_QUEUE_NAME));
+        let answer = self.submit_payload(Payload::Encoded(command.into()), len, reply).await?;
+        Ok(outcome_of(answer.await.map_err(client_closed_error)??.0, refused)?.0)
+    }
+}
+
 impl Topic {
     /// The topic's name.
     #[must_use]
@@ -182,6 +214,37 @@ impl Topic {
                     if Instant::now() < deadline => {}
                 done => return done.map(|()| settings),
             }
+        }
+    }
+
+    /// Sets whether no subscriber can hold up publishers. A subscriber whose share is full then misses its copies, unless
+    /// it has a fallback, and a subscription that would make routing too costly is refused. Needs cluster level 9.
+    pub async fn isolate_subscribers(&self, is_on: bool) -> Result<(), QueueError> {
+        self.perform(TopicAction::Isolate(is_on)).await.map(drop)
+    }
+
+    /// Whether the topic isolates its subscribers, and what did not reach them. Needs cluster level 9.
+    pub async fn routing(&self) -> Result<TopicRouting, QueueError> {
+        match self
+            .client
+            .inquire(Inquiry::Routing { topic: self.name.clone() }, |it| self.refusal_error(it))
+            .await?
+        {
+            Outcome::Routing(routing) => Ok(routing),
+            other => Err(unexpected(&other).into()),
+        }
+    }
+
+    /// The balance of the retained messages. Needs cluster level 9.
+    #[doc(hidden)]
+    pub async fn flow(&self) -> Result<QueueFlow, QueueError> {
+        match self
+            .client
+            .inquire(Inquiry::Flow(Target::Topic(self.name.clone())), |it| self.refusal_error(it))
+            .await?
+        {
+            Outcome::Flow(flow) => Ok(*flow),
+            other => Err(unexpected(&other).into()),
         }
     }
 
@@ -315,9 +378,7 @@ impl Topic {
         operation.check()?;
         let mut bytes = Vec::new();
         operation.encode_into(&mut bytes);
-        let (len, reply) = (bytes.len(), ReplySize::Items(REPLY_ITEMS_WITH_QUEUE_NAME));
-        let answer = self.client.submit_payload(Payload::Encoded(bytes.into()), len, reply).await?;
-        self.decode_outcome(answer.await.map_err(client_closed_error)??.0)
+        self.client.submit_encoded(bytes, |it| self.refusal_error(it)).await
     }
 
     async fn inquire(&self, inquiry: TopicInquiry) -> Result<Outcome, QueueError> {
@@ -325,14 +386,7 @@ impl Topic {
     }
 
     async fn query(&self, inquiry: TopicInquiry) -> Result<ReplyWithBodies, QueueError> {
-        self.client.check_has_queues()?;
-        let query = Inquiry::Topics(inquiry).encode().into();
-        let read = self.client.send_sessionless_request(|caller| IdempotentRequest::Query {
-            query,
-            from: ReadFrom::Leader,
-            caller,
-        });
-        Ok(read.await?.value)
+        self.client.query_leader(Inquiry::Topics(inquiry)).await
     }
 
     fn decode_outcome(&self, reply: Reply) -> Result<Outcome, QueueError> {

@@ -50,6 +50,11 @@ impl Job {
         self.guard.fail_and_wait(reason.to_string(), Some(delay))
     }
 
+    /// Gives the message back without a failure: it is available at once, and this delivery does not count.
+    pub async fn give_back(self) -> Result<Settled, QueueError> {
+        self.guard.settle_and_wait(Verdict::Return).await
+    }
+
     /// Whether the lease is lost: the cluster has refused to extend it, or has not confirmed that in time.
     #[must_use]
     pub fn is_lost(&self) -> bool {
@@ -95,13 +100,17 @@ impl SettleGuard {
         self.submit(verdict, None);
     }
 
+    pub(super) fn interrupt(mut self, reason: String) {
+        self.report_failure(reason, None);
+        self.submit(Verdict::Return, None);
+    }
+
     /// Gives the message back because its lease is lost, or nearly over. The cluster may still count it as leased.
     pub(super) fn abandon(mut self) {
         let Held { id, attempt, .. } = *self.held();
         self.options.report(&WorkEvent::LeaseLost { id, attempt });
         if self.is_started {
-            let reason = "the worker could not extend its lease in time".to_owned();
-            self.submit(Verdict::Nack { reason, delay: Some(Duration::ZERO) }, None);
+            self.submit(Verdict::Expire, None);
         }
     }
 

@@ -21,4 +21,6 @@ pub use error::WorkError;
 pub use event::WorkEvent;
 pub use job::Job;
 pub use options::WorkOptions;
+pub use run::JobEnd;
 pub use stream::Jobs;
+pub use trace::is_valid_traceparent;

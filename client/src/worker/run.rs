@@ -62,6 +62,30 @@ impl Queue {
         F: Future<Output = Result<(), E>> + Send + 'static,
         E: Display + 'static,
     {
+        let ends = |delivery| {
+            let work = handler(delivery);
+            // The alternate form includes the causes of errors such as anyhow's.
+            async move {
+                work.await.map_or_else(
+                    |error| JobEnd::Failed(format!("{error:#}")),
+                    |()| JobEnd::Succeeded,
+                )
+            }
+        };
+        self.run_jobs(options, stop, ends).await
+    }
+
+    /// Like [`work_until`](Self::work_until), for a handler that can also be interrupted.
+    #[doc(hidden)]
+    pub async fn run_jobs<F>(
+        &self,
+        options: WorkOptions,
+        stop: impl Future,
+        mut handler: impl FnMut(Delivery) -> F,
+    ) -> Result<(), WorkError>
+    where
+        F: Future<Output = JobEnd> + Send + 'static,
+    {
         let (grace, time_limit) = (options.grace, options.time_limit);
         // Nothing is sent: dropping the receiver cancels the handlers.
         let (cancellation, cancel_on_drop) = mpsc::channel(1);
@@ -98,16 +122,22 @@ impl Queue {
 }
 
 /// How a handler has ended.
-enum End {
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum JobEnd {
+    /// The message is acknowledged.
     Succeeded,
+    /// The message is nacked with this reason.
     Failed(String),
+    /// The worker could not run the job to its end, for this reason. The delivery does not count.
+    Interrupted(String),
+    /// Another consumer may have the message by now.
     LeaseLost,
-    Stopped,
 }
 
-async fn run_job<E: Display>(
+async fn run_job(
     guard: SettleGuard,
-    work: impl Future<Output = Result<(), E>>,
+    work: impl Future<Output = JobEnd>,
     time_limit: Option<Duration>,
     cancellation: mpsc::Sender<Infallible>,
 ) {
@@ -119,38 +149,33 @@ async fn run_job<E: Display>(
     };
     let end = tokio::select! {
         biased;
-        () = guard.lease().lost() => End::LeaseLost,
-        () = cancellation.closed() => End::Stopped,
+        () = guard.lease().lost() => JobEnd::LeaseLost,
+        () = cancellation.closed() => JobEnd::Interrupted("the worker was stopped".to_owned()),
         end = poll_while_leased(work.as_mut(), guard.lease()) => end,
-        reason = too_long => End::Failed(reason),
+        reason = too_long => JobEnd::Failed(reason),
     };
     // The handler must be gone before another receiver can get its message. Its destructors may panic too.
     let _dropped = catch_unwind(AssertUnwindSafe(|| drop(work)));
     match end {
-        End::Succeeded => guard.ack(),
-        End::Failed(reason) => guard.fail(reason, None),
-        End::LeaseLost => guard.abandon(),
-        End::Stopped => guard.fail("the worker was stopped".to_owned(), Some(Duration::ZERO)),
+        JobEnd::Succeeded => guard.ack(),
+        JobEnd::Failed(reason) => guard.fail(reason, None),
+        JobEnd::LeaseLost => guard.abandon(),
+        JobEnd::Interrupted(reason) => guard.interrupt(reason),
     }
 }
 
 /// Catches panics here and not at the task's handle, because a simulated runtime ends at a task's panic.
-fn poll_while_leased<E: Display>(
-    mut work: Pin<&mut impl Future<Output = Result<(), E>>>,
+fn poll_while_leased(
+    mut work: Pin<&mut impl Future<Output = JobEnd>>,
     lease: &Lease,
-) -> impl Future<Output = End> {
+) -> impl Future<Output = JobEnd> {
     poll_fn(move |cx| {
         // After the process was frozen, the handler may be woken before the lease's timer fires.
         if lease.is_lost() {
-            return Poll::Ready(End::LeaseLost);
+            return Poll::Ready(JobEnd::LeaseLost);
         }
-        let poll = || match std::task::ready!(work.as_mut().poll(cx)) {
-            Ok(()) => Poll::Ready(End::Succeeded),
-            // The alternate form includes the causes of errors such as anyhow's.
-            Err(error) => Poll::Ready(End::Failed(format!("{error:#}"))),
-        };
-        catch_unwind(AssertUnwindSafe(poll))
-            .unwrap_or_else(|panic| Poll::Ready(End::Failed(panic_reason(&*panic))))
+        catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(cx)))
+            .unwrap_or_else(|panic| Poll::Ready(JobEnd::Failed(panic_reason(&*panic))))
     })
 }
 

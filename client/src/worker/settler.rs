@@ -40,8 +40,10 @@ pub(super) enum Verdict {
         reason: String,
         delay: Option<Duration>,
     },
-    /// No job has seen the message, so the delivery should not count.
+    /// The worker did not start or finish the job, so the delivery should not count.
     Return,
+    /// The lease ends now. Only the cluster knows whether an outage is to blame, and so whether the delivery counts.
+    Expire,
 }
 
 /// A settlement that the cluster has not answered yet.
@@ -106,7 +108,8 @@ impl<'a> Settler<'a> {
         batch.sort_by_key(|request| match request.verdict {
             Verdict::Ack => 0,
             Verdict::Return => 1,
-            Verdict::Nack { .. } => 2,
+            Verdict::Expire => 2,
+            Verdict::Nack { .. } => 3,
         });
         let handles = |is_wanted: fn(&Verdict) -> bool| -> Vec<Handle> {
             let wanted = batch.iter().filter(|request| is_wanted(&request.verdict));
@@ -114,11 +117,14 @@ impl<'a> Settler<'a> {
         };
         let acks = handles(|verdict| matches!(verdict, Verdict::Ack));
         let returns = handles(|verdict| matches!(verdict, Verdict::Return));
+        let expiries = handles(|verdict| matches!(verdict, Verdict::Expire));
         let queue = self.queue;
         let mut calls = Vec::new();
-        for (handles, settlement) in
-            [(acks, Settlement::Acknowledge), (returns, Settlement::Return)]
-        {
+        for (handles, settlement) in [
+            (acks, Settlement::Acknowledge),
+            (returns, Settlement::Return),
+            (expiries, Settlement::Extend { lease_millis: 1 }),
+        ] {
             if !handles.is_empty() {
                 calls.push((handles.len(), start(settle_all(queue, handles, settlement)).await));
             }
@@ -184,7 +190,7 @@ impl<'a> Settler<'a> {
             (Ok(Settled::Expired), Verdict::Ack) => {
                 self.options.report(&WorkEvent::LeaseLost { id, attempt });
             }
-            (Ok(_), Verdict::Nack { .. } | Verdict::Return) => {}
+            (Ok(_), Verdict::Nack { .. } | Verdict::Return | Verdict::Expire) => {}
             (Err(error), _) => {
                 request.failures_while_stopping += u32::from(is_stopping);
                 if is_transient(&error)
@@ -200,20 +206,22 @@ impl<'a> Settler<'a> {
     }
 }
 
-/// Acknowledges or returns messages. An older cluster gets the plain calls, which refuse a lease that has just ended and
-/// count a returned delivery.
+/// Settles messages alike. An older cluster gets the plain calls, which refuse a lease that has just ended.
 async fn settle_all(
     queue: &Queue,
     handles: Vec<Handle>,
     settlement: Settlement,
 ) -> Result<Vec<Settled>, QueueError> {
     let each: Vec<_> = handles.iter().map(|handle| (*handle, settlement)).collect();
-    let held = match queue.settle(&each).await {
-        Err(QueueError::TooOld) if settlement == Settlement::Acknowledge => {
-            queue.ack(&handles).await?
+    let held = match settlement {
+        Settlement::Return => return queue.give_back(&handles).await,
+        Settlement::Extend { lease_millis } => {
+            queue.extend(&handles, Duration::from_millis(lease_millis)).await?
         }
-        Err(QueueError::TooOld) => queue.nack(&handles, Duration::ZERO).await?,
-        answered => return answered,
+        _ => match queue.settle(&each).await {
+            Err(QueueError::TooOld) => queue.ack(&handles).await?,
+            answered => return answered,
+        },
     };
     Ok(held.into_iter().map(settled_if_held).collect())
 }

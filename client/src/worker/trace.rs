@@ -13,6 +13,12 @@ impl Delivery {
     }
 }
 
+/// Whether a header has the form of W3C Trace Context.
+#[must_use]
+pub fn is_valid_traceparent(header: &str) -> bool {
+    trace_and_parent_id(header).is_some()
+}
+
 pub(super) fn job_span(queue: &str, delivery: &Delivery) -> Span {
     let (trace_id, parent_id) = delivery.traceparent().and_then(trace_and_parent_id).unzip();
     let (id, attempt) = (delivery.message.id, delivery.attempt);

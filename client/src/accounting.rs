@@ -1,0 +1,29 @@
+//! What the cluster knows of lost messages and of applied definitions. Every call needs cluster level 9.
+
+use crate::api::Client;
+use crate::error::unexpected;
+use crate::queue::QueueError;
+use engine::queue::{AppliedDefinitions, DefinitionsRecord, Inquiry, Loss, Outcome};
+
+impl Client {
+    /// For each cause, the 16 queues or topics that lost messages last. Needs the permission to observe.
+    pub async fn losses(&self) -> Result<Vec<Loss>, QueueError> {
+        match self.inquire(Inquiry::Losses, QueueError::Aborted).await? {
+            Outcome::Losses(all) => Ok(all),
+            other => Err(unexpected(&other).into()),
+        }
+    }
+
+    #[doc(hidden)]
+    pub async fn applied_definitions(&self) -> Result<AppliedDefinitions, QueueError> {
+        match self.inquire(Inquiry::Definitions, QueueError::Aborted).await? {
+            Outcome::Definitions(applied) => Ok(*applied),
+            other => Err(unexpected(&other).into()),
+        }
+    }
+
+    #[doc(hidden)]
+    pub async fn record_definitions(&self, record: &DefinitionsRecord) -> Result<(), QueueError> {
+        self.submit_encoded(record.encode(), QueueError::Aborted).await.map(drop)
+    }
+}
