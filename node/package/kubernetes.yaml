@@ -75,6 +75,8 @@ spec:
         runAsGroup: 7400
         fsGroup: 7400
         fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -120,6 +122,8 @@ spec:
               value: 0.0.0.0:9324
             - name: POSTHASTE_PUBLIC_URL
               value: $(SCHEME)://posthaste-http.$(DOMAIN):9324
+            - name: POSTHASTE_HTTP_NAMES
+              value: posthaste-http,posthaste-http.$(NAMESPACE),posthaste-http.$(NAMESPACE).svc
             # Until every machine has taken a stopping node out of the Service.
             - name: POSTHASTE_HTTP_STOP_DELAY
               value: 5s

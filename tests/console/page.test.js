@@ -132,6 +132,7 @@ test("topics show their copies, misses, fullest queue and subscriptions, in both
   for (const width of [1920, 375]) {
     const page = await open(t, `${cluster.url}/#search=billing`, { viewport: { width, height: 800 } });
     await lists(page, ".topic dd", ["1", "1", "1", "0", "billing 1"]);
+    await says(page, "#sentence", /Topic orders could not copy 1 message/);
     await press(page, "2 subscriptions");
     await says(page, ".topic ul", /billing takes eu\.#, kind=paid · 1 copied, 0 missed\s+absent takes everything · 0 copied, 1 missed/);
     await isTidy(page);

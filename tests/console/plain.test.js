@@ -331,6 +331,15 @@ test("a secured cluster gives each token its user's rights", async (t) => {
   assert.deepEqual([first, rest], ["audit", "shop"].map((name) => printed.filter((it) => it.user === name)));
 });
 
+test("a position names one message, and a receive shows details on request", async () => {
+  await call("PUT /queues/exact-to", {}, { status: 201 });
+  const { id, position } = await call("POST /queues/exact/messages?priority=7", "boots");
+  await call(`DELETE /queues/exact/messages/${id}?position=1.1`, "", { status: 404 });
+  await call(`POST /queues/exact/messages/${id}/redrive?to=exact-to&position=${position}`);
+  assert.equal((await call("POST /queues/exact-to/receive?details")).messages[0].priority, 7);
+  await call(`DELETE /queues/exact-to/messages/${id}?position=${position}`);
+});
+
 test("requests outlast the leader, and stale reads the quorum", async () => {
   const [leader, second, { url }] = await cluster.byRole();
   const polled = call("POST /queues/last/receive?wait=50s", "", { url });

@@ -145,6 +145,9 @@ def one_node_dies_and_then_a_second(cluster, recording):
     cluster.kill(leader)
     recording.minutes(4)
     recording.expect("NodeDown", "NodeDown", "NodeDown", "NoLeader")
+    # Service discovery drops them.
+    recording.scrapes += [{}] * 4
+    recording.expect("TargetsAbsent")
 
 
 @scenario(nodes=3)
@@ -293,6 +296,34 @@ def a_queue_overflows_and_a_subscriber_is_deleted(cluster, recording):
     cluster.posthaste("queue", "delete", "billing")
     recording.minutes(1, lambda: cluster.posthaste("publish", "shop", "a hat"))
     recording.expect("MessagesDropped", "TopicMissesCopies")
+
+
+@scenario()
+def a_subscriber_is_abandoned_and_its_copies_fall_back(cluster, recording):
+    cluster.start_all()
+    cluster.posthaste("queue", "create", "billing")
+    cluster.posthaste("subscribe", "billing", "shop", "--outlive", "--fallback=unbilled")
+    recording.minutes(3, lambda: cluster.posthaste("publish", "shop", "a hat"))
+    recording.expect()
+    cluster.posthaste("queue", "change", "billing", "--abandon-after=1s")
+    cluster.wait_for(1, 'undelivered_total{cause="idle_queue"}')
+    recording.minutes(1, lambda: cluster.posthaste("publish", "shop", "a hat"))
+    recording.expect("IdleQueueDeleted", "TopicUsesFallback")
+
+
+@scenario()
+def a_definitions_file_has_many_queues_and_a_limit_that_would_drop_messages(cluster, recording):
+    begin(cluster, recording)
+    cluster.send("kept", 2)
+    cluster.kill(1)
+    file = cluster.home / "definitions.toml"
+    file.write_text("[queues]\nkept.max_messages = 1\n" + "".join(f"q{number} = {{}}\n" for number in range(1_000)))
+    cluster.start_all(f"--definitions={file}")
+    cluster.wait_for(1, "has_unapplied_definitions")
+    recording.minutes(12)
+    # promtool would take long over the series of so many empty queues.
+    recording.scrapes = [{key: it[key] for key in it if 'queue="q' not in key} for it in recording.scrapes]
+    recording.expect("DefinitionsNotApplied", "QueuesUnmonitored")
 
 
 @scenario()

@@ -38,6 +38,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the rest of a refused body is read and dropped. Closing at once would reset the connection, and the client
 /// could lose the refusal (RFC 9112 §9.6).
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a send goes on whose client has closed its writing side. It may still read the answer, as netcat does.
+const HALF_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a gateway that is shutting down checks whether a connection has become idle.
 const IDLE_CHECK_PAUSE: Duration = Duration::from_millis(50);
 /// The size of a connection's read buffer, which also limits the size of the request line and headers.
@@ -50,6 +52,8 @@ pub(crate) struct Connection {
     /// Whether any bytes of an unanswered request have arrived.
     has_input: Cell<bool>,
     is_body_unread: Cell<bool>,
+    /// Whether the unanswered request stores messages. Any other is cancelled as soon as its client's input ends.
+    is_sending: Cell<bool>,
     /// The memory and the leases of responses that are not fully written to the socket yet.
     unwritten: RefCell<Vec<(MemoryReservation, Option<Leases>)>>,
     /// Dropped last: a stopping gateway looks for leases to give back as soon as all slots are free.
@@ -59,8 +63,17 @@ pub(crate) struct Connection {
 impl Connection {
     pub(crate) fn new(routes: Rc<Routes>, place: ConnectionSlot, idle_timeout: Duration) -> Self {
         let deadline = Cell::new(Instant::now() + FIRST_REQUEST_TIMEOUT);
-        let (has_input, is_body_unread, unwritten) = Default::default();
-        Self { routes, place, idle_timeout, deadline, has_input, is_body_unread, unwritten }
+        let (has_input, is_body_unread, is_sending, unwritten) = Default::default();
+        Self {
+            routes,
+            place,
+            idle_timeout,
+            deadline,
+            has_input,
+            is_body_unread,
+            is_sending,
+            unwritten,
+        }
     }
 
     pub(crate) async fn run(self, stream: TcpStream) {
@@ -110,6 +123,7 @@ impl Connection {
             if let Some(certificate) = &certificate {
                 request.extensions_mut().insert(certificate.clone());
             }
+            self.is_sending.set(is_send(&request));
             self.answer(request, arrival)
         });
         let socket = TokioIo::new(Socket::new(&mut wire, self));
@@ -159,10 +173,20 @@ impl Connection {
                 .filter_map(|(_, leases)| leases)
                 .for_each(Leases::cancel_release_on_drop);
             self.has_input.set(false);
+            self.is_sending.set(false);
             self.place.set_idle();
             self.deadline.set(Instant::now() + self.idle_timeout);
         }
     }
+}
+
+fn is_send(request: &hyper::Request<Incoming>) -> bool {
+    let target = request.headers().get("x-amz-target").map(HeaderValue::as_bytes);
+    let is_plain = ["/messages", "/batch", "/transactions"]
+        .iter()
+        .any(|it| request.uri().path().ends_with(it));
+    request.method() == hyper::Method::POST
+        && target.map_or(is_plain, |it| it.starts_with(b"AmazonSQS.SendMessage"))
 }
 
 /// A socket wrapper that notifies the connection when responses are fully written. A flush signals that, because hyper
@@ -175,11 +199,28 @@ struct Socket<'a> {
     /// Whether hyper is waiting to read from the socket, and so will detect a client disconnect itself.
     is_reading: bool,
     read_ahead: BytesMut,
+    /// A timer that runs from the end of the input during a send.
+    half_close: Option<Pin<Box<Sleep>>>,
 }
 
 impl<'a> Socket<'a> {
     fn new(wire: &'a mut Wire, connection: &'a Connection) -> Self {
-        Self { wire, connection, stall: None, is_reading: false, read_ahead: BytesMut::new() }
+        Self {
+            wire,
+            connection,
+            stall: None,
+            is_reading: false,
+            read_ahead: BytesMut::new(),
+            half_close: None,
+        }
+    }
+
+    /// Completes when the end of the input is to count as a hang-up.
+    fn poll_half_close(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if !self.connection.is_sending.get() {
+            return Poll::Ready(());
+        }
+        self.half_close.get_or_insert_with(|| Box::pin(sleep(HALF_CLOSE_TIMEOUT))).as_mut().poll(cx)
     }
 
     /// Fails if the client has disconnected during a request. hyper does not notice that while it buffers a pipelined
@@ -191,6 +232,7 @@ impl<'a> Socket<'a> {
         }
         while self.read_ahead.len() < HEAD_BYTES_MAX {
             match pin!(self.wire.read_buf(&mut self.read_ahead)).poll(cx)? {
+                Poll::Ready(0) if self.poll_half_close(cx).is_pending() => break,
                 Poll::Ready(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Poll::Ready(_) => {}
                 Poll::Pending => break,
@@ -228,9 +270,13 @@ impl AsyncRead for Socket<'_> {
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.read_ahead.is_empty() {
+            let filled = into.filled().len();
             let read = Pin::new(&mut *self.wire).poll_read(cx, into);
             self.is_reading = read.is_pending();
             ready!(read)?;
+            if into.filled().len() == filled {
+                ready!(self.poll_half_close(cx));
+            }
         } else {
             let count = self.read_ahead.len().min(into.remaining());
             into.put_slice(&self.read_ahead[..count]);
@@ -269,6 +315,9 @@ impl AsyncWrite for Socket<'_> {
         let flush = Pin::new(&mut *self.wire).poll_flush(cx);
         ready!(self.fail_if_stalled(cx, flush))?;
         self.connection.on_flushed();
+        if !self.connection.is_sending.get() && self.half_close.take().is_some() {
+            cx.waker().wake_by_ref();
+        }
         // hyper flushes whenever it is woken, so this is the place to check for a hang-up.
         Poll::Ready(self.check_hang_up(cx))
     }

@@ -2,6 +2,7 @@
 //!
 //! Queries the cluster as an ordinary client. A check that cannot run is a finding too; see `unanswered`.
 
+mod losses;
 mod unanswered;
 
 pub use unanswered::query_failed_finding;
@@ -11,10 +12,11 @@ pub(crate) use unanswered::{no_answer_finding, no_leader_finding};
 
 use Urgency::{Later, Now, Soon};
 use client::tls::HandshakeFailure;
-use client::{CallError, Client, Members, Node, OperateError};
+use client::{CallError, Client, Loss, Members, Node, OperateError, QueueError};
 use engine::agreement::AgreementStatus;
 use engine::divergence::StateChecks;
 use engine::ids::{LogIndex, NodeId};
+use engine::queue::AppliedDefinitions;
 use engine::raft::TimeoutStatus;
 use engine::timekeeping::{TimeStatus, TimelineStatus};
 use engine::usage::{LimitReached, Pool, PoolUse, Usage};
@@ -104,6 +106,8 @@ pub struct Examination {
     pub(crate) time: Result<TimeStatus, OperateError>,
     agreement: Result<AgreementStatus, OperateError>,
     usage: Result<Usage, OperateError>,
+    losses: Result<Vec<Loss>, QueueError>,
+    definitions: Result<AppliedDefinitions, QueueError>,
     /// Whether the nodes are those of another program than `posthasted`.
     is_embedded: bool,
 }
@@ -141,8 +145,14 @@ impl Examination {
                 }
             }));
         }
-        let (members, time, agreement, usage) =
-            tokio::join!(client.members(), client.time(), client.agreement(), client.usage());
+        let (members, time, agreement, usage, losses, definitions) = tokio::join!(
+            client.members(),
+            client.time(),
+            client.agreement(),
+            client.usage(),
+            client.losses(),
+            client.applied_definitions()
+        );
         let mut nodes = Vec::new();
         for examined in asked {
             nodes.push(examined.await.expect("asking a node does not panic"));
@@ -153,6 +163,8 @@ impl Examination {
             time,
             agreement,
             usage,
+            losses,
+            definitions,
             is_embedded: client.custom_machine().is_some(),
         }
     }
@@ -184,6 +196,7 @@ impl Examination {
         }
         found.extend(self.agreement.iter().flat_map(version_findings));
         found.extend(self.usage.iter().flat_map(usage_findings));
+        found.extend(self.of_losses(now_millis));
         found
     }
 
@@ -259,9 +272,9 @@ fn usage_findings(usage: &Usage) -> Vec<Finding> {
     let shared = usage.pools.iter().map(|pool| (pool, largest(pool)));
     let all = shared.chain(usage.crowded.iter().map(|(queue, pool)| (pool, Some(queue))));
     let near = all.filter(|(pool, _)| pool.is_nearly_full()).map(|(pool, queue)| {
-        let what = LimitReached::new(*pool, queue.cloned()).to_string();
+        let full = LimitReached::new(*pool, queue.cloned());
         let is_refusing = pool.is_full() && pool.pool != Pool::Sessions;
-        if is_refusing { Now } else { Soon }.new_finding(what, pool.pool.remedy())
+        if is_refusing { Now } else { Soon }.new_finding(full.to_string(), full.remedy())
     });
     let small = usage.members_with_too_little_memory().map(|(node, bytes)| {
         Soon.new_finding(

@@ -63,14 +63,22 @@ impl CrossSiteGuard {
                 || name.ends_with(".localhost")
                 || self.names.contains(&name)
                 // Names without a dot are safe: containers and proxy upstreams have them, websites do not.
-                || public.is_some_and(|url| name == url.host() || !name.contains('.'))
+                || public.is_some_and(|url| name == url.host().trim_end_matches('.') || !name.contains('.'))
         };
         proxy::host(request).is_some_and(|host| !host_name(host).is_some_and(is_own))
     }
 }
 
 fn host_name(address: &str) -> Option<String> {
-    Some(address.parse::<Authority>().ok()?.host().trim_matches(['[', ']']).to_lowercase())
+    Some(
+        address
+            .parse::<Authority>()
+            .ok()?
+            .host()
+            .trim_matches(['[', ']'])
+            .trim_end_matches('.')
+            .to_lowercase(),
+    )
 }
 
 fn is_cross_origin(request: &Request) -> bool {
@@ -111,7 +119,13 @@ mod tests {
         let public_url = Some("http://mq.example.test");
         assert!(passes(None, "site.test:9324"));
         assert!(!passes(public_url, "site.test:9324"));
-        for host in ["mq.example.test", "posthaste:9324", "localhost:9324", "172.17.0.2:9324"] {
+        for host in [
+            "mq.example.test",
+            "mq.example.test.",
+            "posthaste:9324",
+            "localhost:9324",
+            "172.17.0.2:9324",
+        ] {
             assert!(passes(public_url, host), "{host}");
         }
     }

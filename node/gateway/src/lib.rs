@@ -61,6 +61,8 @@ mod topic_cache;
 pub mod topic_forms;
 mod traffic;
 mod view;
+#[doc(hidden)]
+pub mod warnings;
 
 pub use config::{Config, url};
 #[doc(hidden)]

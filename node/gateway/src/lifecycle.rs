@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 pub(crate) enum Phase {
     #[default]
     Serving,
-    /// The gateway reports "not ready", long polls return at once, and every response closes its connection.
+    /// The gateway reports "not ready", long polls return early, and every response closes its connection.
     Stopping,
     /// The gateway accepts no connections, and closes idle ones.
     Closing,
@@ -39,7 +39,7 @@ pub enum DefinitionsState {
     Applied,
     /// The node is not ready, and requests wait.
     Pending,
-    /// The cluster has refused them. The node is not ready, and requests do not wait.
+    /// The cluster's level is too low for them. The node is not ready, and requests do not wait.
     Refused,
 }
 

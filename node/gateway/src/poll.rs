@@ -22,6 +22,9 @@ const BURST_WINDOW: Duration = Duration::from_millis(20);
 /// The grace period after a long poll's deadline, in which the poll still waits for the leader to answer its watch.
 const WATCH_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
+/// How long a poll waits that comes while the gateway stops. Answered at once, its consumer would poll in a busy loop.
+const STOPPING_WAIT: Duration = Duration::from_millis(500);
+
 /// A guard that counts a poll in its queue's [`QueueTraffic`] until it is dropped.
 struct PollCountGuard<'a>(&'a QueueTraffic);
 
@@ -42,11 +45,19 @@ pub(crate) async fn receive(
     let _counted = PollCountGuard(&traffic);
     let mut is_due = is_worth_receiving(caller, receive).await?;
     // A queue that expires when unused is kept alive by receives, so a poll repeats its receive before the expiry.
-    let unused = caller
-        .cached_description(receive.queue)
-        .and_then(|it| it.description.settings.unused_millis_max);
+    let unused = caller.cached_description(receive.queue).and_then(|it| {
+        let settings = &it.description.settings;
+        settings.unused_millis_max.into_iter().chain(settings.abandon_after_millis).min()
+    });
     let sleep_max = unused.map_or(wait, |millis| Duration::from_millis(millis.div_ceil(2)));
     let mut watcher = None;
+    let lifecycle = &caller.resources.lifecycle;
+    let (until, last_phase) = match lifecycle.phase() {
+        Phase::Serving => (until, Phase::Stopping),
+        Phase::Stopping | Phase::Closing => {
+            (until.min(Instant::now() + STOPPING_WAIT), Phase::Closing)
+        }
+    };
     loop {
         if is_due || unused.is_some() {
             let more = match watcher {
@@ -71,7 +82,7 @@ pub(crate) async fn receive(
         }
         is_due = tokio::select! {
             biased;
-            () = caller.resources.lifecycle.wait_for_phase(Phase::Stopping) => break,
+            () = lifecycle.wait_for_phase(last_phase) => break,
             woken = Box::pin(sleep(caller, receive.queue, &traffic, &mut watcher, until, sleep_max)) => woken?,
             () = caller.wait_until_memory_contended() => break,
             () = sleep_until(until + WATCH_GRACE_PERIOD) => break,

@@ -2,7 +2,8 @@
 //! these forms.
 
 use client::{
-    Condition, FilterScope, SeekTo, Subscription, Target, TopicDescription, TopicInfo,
+    Client, Condition, FilterScope, QueueError, QueueFlow, QueueSettings, Refusal, SeekTo,
+    Subscription, SubscriptionSettings, Target, TopicDescription, TopicInfo, TopicRouting,
     TopicSettings,
 };
 use engine::hlc::Hlc;
@@ -111,6 +112,49 @@ pub fn description_json(description: &TopicDescription, utc_millis: impl Fn(Hlc)
     value["fullest_queue"] =
         fullest.map(|(queue, messages)| json!({"queue": queue, "messages": messages})).into();
     value
+}
+
+/// Adds a topic's isolation and its counters of routing to an object.
+#[must_use]
+pub fn with_routing(mut value: Value, routing: TopicRouting) -> Value {
+    value["isolate"] = routing.isolates_subscribers.into();
+    value["unroutable_total"] = routing.unroutable_total.into();
+    value["fallback_total"] = routing.fallback_total.into();
+    value
+}
+
+/// A queue's balance.
+#[must_use]
+pub fn flow_json(flow: &QueueFlow) -> Value {
+    let removed =
+        Value::from_iter(flow.removed.iter().map(|(cause, count)| (cause.name(), *count)));
+    json!({"entered": flow.entered, "held": flow.held, "removed": removed})
+}
+
+/// `None` in place of the error that the cluster's level is too low.
+///
+/// # Errors
+/// Any other.
+pub fn if_supported<T>(result: Result<T, QueueError>) -> Result<Option<T>, QueueError> {
+    match result {
+        Err(QueueError::TooOld) => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Creates a subscription's fallback queue, unless that exists. Without it, copies would be missed.
+///
+/// # Errors
+/// The cluster refused, or did not answer.
+pub async fn create_fallback(
+    client: &Client,
+    settings: &SubscriptionSettings,
+) -> Result<(), QueueError> {
+    let Some(name) = &settings.fallback else { return Ok(()) };
+    match client.queue(name).create(QueueSettings::default()).await {
+        Err(QueueError::Refused { refusal: Refusal::Exists, .. }) => Ok(()),
+        other => other,
+    }
 }
 
 /// A subscription's settings and counters.

@@ -40,6 +40,52 @@ groups:
             most nodes, give them faster disks. Otherwise check the network between the nodes; see
             docs/guide/regions.md#what-distance-costs.
 
+      - alert: PosthasteTargetsAbsent
+        expr: group by (job) (last_over_time(up{job=~"posthaste.*"}[1d])) unless on (job) up
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Prometheus has no target left for {{ $labels.job }}."
+          description: >-
+            All nodes have left service discovery, so no other alert can fire. Start them, or correct the discovery.
+            If the cluster was retired, this alert ends after a day.
+
+      - alert: PosthasteDefinitionsNotApplied
+        expr: max by (job) (posthaste_has_unapplied_definitions and on (job, instance) posthaste_is_leader == 1) == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node of {{ $labels.job }} could not apply all of its definitions file."
+          description: >-
+            `posthaste doctor` names the line and the reason; see docs/guide/definitions.md#when-a-node-starts.
+
+      - alert: PosthasteQueuesUnmonitored
+        expr: max by (job) (posthaste_queues > 1000 or posthaste_topics > 1000)
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} has more than 1,000 queues or topics, and only those have alerts."
+          description: >-
+            Delete those that are unused, or watch posthaste_undelivered_total, which counts the losses of all; see
+            docs/guide/delivery.md#nothing-is-dropped-in-silence.
+
+      - alert: PosthasteIdleQueueDeleted
+        expr: |
+          max by (job) (
+            increase(posthaste_undelivered_total{cause="idle_queue"}[15m]) > 0
+            and on (job, instance) posthaste_is_leader == 1
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} has deleted a queue with its messages, because no consumer used it."
+          description: >-
+            `posthaste doctor` names the queue. If it is needed, create it with a longer --abandon-after and subscribe
+            it again; see docs/guide/topics.md#when-a-subscriber-goes-away.
+
       - alert: PosthasteOutOfDiskSpace
         expr: max by (job) (posthaste_is_refusing_sends) == 1
         for: 1m
@@ -320,3 +366,17 @@ groups:
           description: >-
             `posthaste topic show` lists the subscriptions of this topic of {{ $labels.job }}. Create the queue again,
             or end its subscription; see docs/guide/topics.md#when-a-subscriber-goes-away.
+
+      - alert: PosthasteTopicUsesFallback
+        expr: |
+          max by (job, topic) (
+            increase(posthaste_topic_fallback_total[15m]) > 0
+            and on (job, instance) posthaste_is_leader == 1
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: "Copies from {{ $labels.topic }} go to a fallback queue, because a subscriber is gone or full."
+          description: >-
+            `posthaste topic show` lists the subscriptions of this topic of {{ $labels.job }}. Create or drain the
+            queue, and redrive the fallback queue there; see docs/guide/topics.md#when-a-subscriber-goes-away.

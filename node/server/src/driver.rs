@@ -18,6 +18,7 @@ mod damage;
 mod divergence;
 mod holders;
 mod links;
+mod losses;
 mod memory;
 mod opener;
 mod place;
@@ -300,6 +301,7 @@ struct Driver<D, C, S: Service> {
     logged_time: LoggedTimeProblems,
     holders: Holders,
     memory: MemoryReportState,
+    losses: losses::LossLog,
     http_url: Option<String>,
 }
 
@@ -392,6 +394,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             logged_time: LoggedTimeProblems::default(),
             holders: Holders::default(),
             memory: MemoryReportState::default(),
+            losses: losses::LossLog::default(),
             http_url: None,
         })
     }
@@ -644,6 +647,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.replica.note_places(misplaced);
         self.log_election_timeout_changes();
         self.report_memory_and_log_full_pools();
+        self.log_losses();
         self.warn_of_time_problems();
         let view = self.peers.view(self.now.monotonic, &self.replica.status());
         self.service.on_view(&view);

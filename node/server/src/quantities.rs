@@ -87,7 +87,13 @@ impl FromStr for Span {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         // Units are case-sensitive: `M` might be months.
-        let micros = parse_quantity(text, &SPAN_UNITS, |name, unit| name == unit);
+        let parse = |part| parse_quantity(part, &SPAN_UNITS, |name, unit| name == unit);
+        // Several parts add up, as in `1h30m`.
+        let mut parts =
+            text.as_bytes().chunk_by(|a, b| !(a.is_ascii_alphabetic() && b.is_ascii_digit()));
+        let micros = parts
+            .try_fold(0_u64, |sum, part| sum.checked_add(parse(str::from_utf8(part).ok()?)?))
+            .filter(|_| !text.is_empty());
         micros.map(|micros| Self(Micros(micros))).ok_or_else(|| {
             format!(
                 "`{text}` is not a span of time; write a whole number and its unit, like {SPAN_EXAMPLES}"

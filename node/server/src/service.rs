@@ -12,7 +12,8 @@ use engine::engine::Status;
 use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::queue::{
-    Action, Command, LeaseRef, Operation, QueueLeases, Queues, Reply, TopicAction, TopicOperation,
+    Action, Command, LeaseRef, Loss, Operation, QueueLeases, Queues, Reply, TopicAction,
+    TopicOperation,
 };
 use engine::replica::{Effect, Input, Replica};
 use engine::state_machine::StateMachine;
@@ -57,6 +58,11 @@ pub(crate) trait Service: Send + 'static {
     /// The leases of a queue; `None` for custom state machines.
     fn leases_of(_machine: &Self::Machine, _queue: &str) -> Option<QueueLeases> {
         None
+    }
+
+    /// The queues and topics that lost messages last.
+    fn recent_losses(_machine: &Self::Machine) -> Vec<Loss> {
+        Vec::new()
     }
 
     /// The lease of the last message that a reply delivers, if any.
@@ -117,6 +123,10 @@ impl Service for QueueService {
         Some(machine.leases_of(queue))
     }
 
+    fn recent_losses(machine: &Queues) -> Vec<Loss> {
+        machine.recent_losses().cloned().collect()
+    }
+
     fn last_lease(reply: &Reply) -> Option<LeaseRef> {
         reply.last_lease()
     }
@@ -148,7 +158,8 @@ impl Service for QueueService {
                 Action::Create(_) => "creates",
                 Action::Delete => "deletes",
                 Action::StartRedrive { .. } => "redrives",
-                Action::RedriveMessage { .. } => "redrives a message of",
+                Action::RedriveMessage { .. } | Action::RedriveAt { .. } => "redrives a message of",
+                Action::RemoveAt { .. } => "deletes a message of",
                 Action::CancelRedrive { .. } => "cancels the redrive of",
                 _ => "configures",
             };

@@ -132,7 +132,7 @@ fn print_http_instructions(nodes: &Nodes, leader: u64, is_for_sqs: bool, is_secu
     if is_for_sqs {
         say!("\nFor AWS clients:\n");
         say!(
-            "  export AWS_ENDPOINT_URL_SQS={url} AWS_REGION=us-east-1 AWS_DEFAULT_REGION=us-east-1"
+            "  export AWS_ENDPOINT_URL_SQS={url} AWS_ENDPOINT_URL_SNS={url} AWS_REGION=us-east-1 AWS_DEFAULT_REGION=us-east-1"
         );
         if is_secured {
             say!("  posthaste pass authority > authority.pem");

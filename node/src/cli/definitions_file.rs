@@ -3,9 +3,9 @@
 //! Never deletes anything. Next: `gateway::definitions` for the file and the changes.
 
 use super::{Failure, data};
-use client::{Client, Options};
+use client::Options;
 use engine::storage::Identity;
-use gateway::definitions::{Definitions, Error, PlanOptions, plan, read_bounded};
+use gateway::definitions::{Change, Definitions, Error, Startup, apply_at_start, read_bounded};
 use gateway::{DefinitionsState, Lifecycle};
 use server::escape::Escaped;
 use server::program::program;
@@ -28,12 +28,6 @@ pub(super) struct DefinitionsFile {
     definitions: Definitions,
     /// Whether the node is that of a test suite, which is better stopped than left waiting.
     is_for_tests: bool,
-}
-
-/// Why an attempt failed, in lines for the log.
-enum Setback {
-    Unanswered(String),
-    Refused(Vec<String>),
 }
 
 impl DefinitionsFile {
@@ -60,7 +54,8 @@ impl DefinitionsFile {
         Ok(Self { name, definitions, is_for_tests })
     }
 
-    /// Applies the file, and tries until that succeeds. Only a node for tests gives up, when the cluster refuses.
+    /// Applies the file, and makes the node ready as soon as the cluster has answered, so that consumers can always reach
+    /// it. Only a node for tests gives up, when something cannot be applied.
     pub(super) async fn apply(
         self,
         data: PathBuf,
@@ -69,65 +64,59 @@ impl DefinitionsFile {
     ) -> Result<(), String> {
         let mut logged = Vec::new();
         loop {
-            let (lines, pause) = match self.connect_and_apply(&data, &identity).await {
-                Ok(changes) => {
+            let (lines, pause) = match self.connect_and_apply(&data, &identity, &lifecycle).await {
+                Ok(startup) if self.is_for_tests && !startup.problems.is_empty() => {
+                    return Err(startup.problems.join("\n  "));
+                }
+                Ok(startup) => {
                     lifecycle.set_definitions_state(DefinitionsState::Applied);
-                    tracing::info!(changes, "definitions applied from {}", self.name);
-                    return Ok(());
+                    if startup.problems.is_empty() {
+                        self.log_success(&startup);
+                    }
+                    (startup.problems, startup.is_unfinished.then_some(REFUSED_PAUSE))
                 }
-                Err(Setback::Unanswered(line)) => (vec![line], UNANSWERED_PAUSE),
-                Err(Setback::Refused(lines)) if self.is_for_tests => {
-                    return Err(lines.join("\n  "));
-                }
-                Err(Setback::Refused(lines)) => {
-                    lifecycle.set_definitions_state(DefinitionsState::Refused);
-                    (lines, REFUSED_PAUSE)
-                }
+                Err(error) => (vec![format!("{}: {error}", self.name)], Some(UNANSWERED_PAUSE)),
             };
             for line in lines.iter().filter(|line| !logged.contains(*line)) {
-                tracing::warn!("not ready until the definitions are applied: {}", Escaped(line));
+                tracing::warn!("the definitions are not fully applied: {}", Escaped(line));
             }
+            let Some(pause) = pause else { return Ok(()) };
             logged = lines;
             sleep(pause).await;
         }
     }
 
-    async fn connect_and_apply(&self, data: &Path, identity: &Identity) -> Result<usize, Setback> {
+    fn log_success(&self, &Startup { changes, kept, .. }: &Startup) {
+        let name = &self.name;
+        tracing::info!(changes, "definitions applied from {name}");
+        if kept > 0 {
+            tracing::warn!(
+                "the cluster differs from {name} in {kept} place(s), which a start does not revert; `posthaste apply` does"
+            );
+        }
+    }
+
+    async fn connect_and_apply(
+        &self,
+        data: &Path,
+        identity: &Identity,
+        lifecycle: &Lifecycle,
+    ) -> Result<Startup, String> {
         let others = identity.members.iter().filter(|(node, _)| *node != identity.node);
         let addresses = [&identity.address].into_iter().chain(others.map(|(_, address)| address));
         let addresses = Vec::from_iter(addresses.cloned());
         let options = Options { cluster: Some(identity.cluster), ..Options::default() };
         let client = data::connect(data, &addresses, options).await;
-        let client = client.map_err(|error: Failure| Setback::Unanswered(error.to_string()))?;
-        let applied = self.apply_once(&client).await;
+        let client = client.map_err(|error: Failure| error.to_string())?;
+        let log = |change: &Change| {
+            tracing::info!("{}: {}", self.name, change.to_string().replace("\n ", ";"))
+        };
+        let applied =
+            apply_at_start(&client, &self.name, &self.definitions, LEVEL_TIMEOUT, log).await;
         client.close(CLOSE_TIMEOUT).await;
-        applied
-    }
-
-    /// Returns the number of changes.
-    async fn apply_once(&self, client: &Client) -> Result<usize, Setback> {
-        let plan = plan(client, &self.definitions, PlanOptions::default(), LEVEL_TIMEOUT).await;
-        let changes = plan.map_err(|error| self.setback(error, ""))?.changes;
-        for change in &changes {
-            let title = change.title();
-            let failed = |error| self.setback(error, &format!("cannot {title}: "));
-            change.perform(client).await.map_err(failed)?;
-            tracing::info!("{}: {}", self.name, change.to_string().replace("\n ", ";"));
+        if matches!(applied, Err(Error::Level(_))) && !self.is_for_tests {
+            lifecycle.set_definitions_state(DefinitionsState::Refused);
         }
-        Ok(changes.len())
-    }
-
-    fn setback(&self, error: Error, context: &str) -> Setback {
-        let line = format!("{}: {context}{error}", self.name);
-        match error {
-            Error::Problems(all) => {
-                Setback::Refused(all.iter().map(|it| it.located_in(&self.name)).collect())
-            }
-            Error::Call(error) if error.full().is_none() && error.denied().is_none() => {
-                Setback::Unanswered(line)
-            }
-            Error::Level(_) if self.is_for_tests => Setback::Unanswered(line),
-            _ => Setback::Refused(vec![line]),
-        }
+        applied.map_err(|error| error.to_string())
     }
 }

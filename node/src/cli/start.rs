@@ -313,8 +313,9 @@ impl ValidatedSettings {
             }
         }
         let mut security = set_up_security(&self.data, identity)?;
-        if let Some(url) = self.http.parsed_public_url() {
-            security = security.with_http_names(vec![url.host().to_owned()])?;
+        let names = self.http.certificate_names();
+        if !names.is_empty() {
+            security = security.with_http_names(names)?;
         }
         watch(&self.data, identity, &security, self.security.own_files())?;
         tracing::info!(

@@ -35,12 +35,23 @@ pub struct HttpSettings {
     /// How long a stopping node says "not ready" and still accepts, so that load balancers notice [default: 2s].
     #[arg(long, value_name = "SPAN", help_heading = "HTTP")]
     pub http_stop_delay: Option<Span>,
+    /// Further host names under which callers reach the listener; its certificate includes them [default: none].
+    #[arg(long, value_name = "NAME", value_delimiter = ',', help_heading = "HTTP")]
+    #[serde(deserialize_with = "deserialize_string_list")]
+    pub http_names: Option<Vec<String>>,
 }
 
 impl HttpSettings {
     /// The names of these settings; `http` and `sqs` are aliases for the listener's address.
-    pub(super) const KEYS: [&'static str; 6] =
-        ["http", "sqs", "public_url", "trusted_proxies", "http_idle_timeout", "http_stop_delay"];
+    pub(super) const KEYS: [&'static str; 7] = [
+        "http",
+        "sqs",
+        "public_url",
+        "trusted_proxies",
+        "http_idle_timeout",
+        "http_stop_delay",
+        "http_names",
+    ];
 
     pub(super) fn configured_keys(&self) -> impl Iterator<Item = &'static str> {
         let is_set = [
@@ -49,6 +60,7 @@ impl HttpSettings {
             self.trusted_proxies.is_some(),
             self.http_idle_timeout.is_some(),
             self.http_stop_delay.is_some(),
+            self.http_names.is_some(),
         ];
         Self::KEYS.into_iter().skip(1).zip(is_set).filter_map(|(key, is_set)| is_set.then_some(key))
     }
@@ -60,6 +72,7 @@ impl HttpSettings {
             trusted_proxies: self.trusted_proxies.or(lower.trusted_proxies),
             http_idle_timeout: self.http_idle_timeout.or(lower.http_idle_timeout),
             http_stop_delay: self.http_stop_delay.or(lower.http_stop_delay),
+            http_names: self.http_names.or(lower.http_names),
         }
     }
 
@@ -82,6 +95,18 @@ impl HttpSettings {
                 refuse("trusted_proxies", format!("`{network}`"), rule);
             }
         }
+        for name in self.http_names.iter().flatten() {
+            if !format!("http://{name}")
+                .parse::<PublicUrl>()
+                .is_ok_and(|url| url.host().eq_ignore_ascii_case(name))
+            {
+                refuse(
+                    "http_names",
+                    format!("`{name}`"),
+                    "it must be a host name, without scheme, port or path",
+                );
+            }
+        }
         for (key, span, [least, most]) in [
             ("http_idle_timeout", self.http_idle_timeout, IDLE_TIMEOUT_RANGE),
             ("http_stop_delay", self.http_stop_delay, STOP_DELAY_RANGE),
@@ -99,6 +124,13 @@ impl HttpSettings {
         self.public_url.as_ref()?.parse().ok()
     }
 
+    /// The names that the listener's certificate needs besides the node's own.
+    #[cfg(not(feature = "sim"))]
+    pub(crate) fn certificate_names(&self) -> Vec<String> {
+        let public = self.parsed_public_url().map(|url| url.host().to_owned());
+        public.into_iter().chain(self.http_names.iter().flatten().cloned()).collect()
+    }
+
     /// The URL that the node at `address` advertises to `posthaste top` and the other nodes' consoles. With TLS it is
     /// never the public URL: `top` trusts only the cluster's authority, and a proxy's certificate may come from a
     /// different one.
@@ -113,6 +145,7 @@ impl HttpSettings {
     #[cfg(not(feature = "sim"))]
     pub(crate) fn apply(&self, config: &mut gateway::Config) {
         config.public_url = self.parsed_public_url();
+        config.host_names.extend(self.http_names.iter().flatten().cloned());
         let networks = self.trusted_proxies.iter().flatten();
         config.trusted_proxies = networks.filter_map(|network| network.parse().ok()).collect();
         config.idle_timeout = self.http_idle_timeout.map_or(config.idle_timeout, Into::into);

@@ -7,14 +7,13 @@ use crate::aws::content::{DEDUPLICATION_HEADER, body_and_attributes};
 use crate::aws::names::sequence_number;
 use crate::aws::names::subscription_uuid;
 use crate::proxy;
+use client::filter::TOPIC_ARN_HEADER;
 use client::{Message, NewMessage, Origin, Received};
 use engine::hlc::Hlc;
 use engine::limits::SUBJECT_BYTES_MAX;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// The topic's ARN, in the publisher's region.
-const TOPIC_ARN_HEADER: &str = "sns:topic-arn";
 /// A `Subject` whose 100 characters take more bytes than the engine's subjects have.
 const LONG_SUBJECT_HEADER: &str = "sns:long-subject";
 

@@ -9,8 +9,8 @@ use super::error::Error;
 use super::queue::{self, QueueDefinition};
 use super::subscription::{subscribe_action, target_key};
 use client::{
-    AccessError, AskError, Client, OperateError, Order, QueueError, QueueSettings, Refusal, Rights,
-    SettingsChange, SubscriptionSettings, Target, TopicSettings, User,
+    AccessError, AskError, Client, OperateError, Order, Precondition, QueueError, QueueSettings,
+    Refusal, Rights, SettingsChange, SubscriptionSettings, Target, TopicSettings, User,
 };
 use engine::access::{Denied, Right};
 use engine::queue::{Queues, TopicAction, TopicOperation};
@@ -33,6 +33,8 @@ pub struct Change {
     pub(super) differences: Vec<Difference>,
     /// A consequence that the user should know of.
     pub(super) note: Option<String>,
+    /// The revision of the queue or topic that the change was planned for.
+    pub(super) revision: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -59,6 +61,10 @@ pub(super) enum Step {
     Topic {
         name: String,
         settings: TopicSettings,
+    },
+    Isolate {
+        name: String,
+        is_on: bool,
     },
     /// Adds a subscription, or changes that with the id.
     Subscription {
@@ -139,7 +145,7 @@ impl Change {
                 (kind, Some(target.name()), None)
             }
             Step::Queue { name, .. } | Step::Order { name, .. } => ("queue", Some(name), None),
-            Step::Topic { name, .. } => ("topic", Some(name), None),
+            Step::Topic { name, .. } | Step::Isolate { name, .. } => ("topic", Some(name), None),
             Step::Subscription { topic, settings, .. } => {
                 ("subscription", Some(topic), Some(&settings.target))
             }
@@ -168,13 +174,47 @@ impl Change {
                 Queues::permits(user, &queue::command(name, &queue.settings))
             }
             Step::Order { name, .. } => user.check(Right::Manage, name),
-            Step::Topic { name, .. } => user.check_topic(Right::Manage, name),
+            Step::Topic { name, .. } | Step::Isolate { name, .. } => {
+                user.check_topic(Right::Manage, name)
+            }
             Step::Subscription { topic, settings, .. } => {
                 on_topic(topic, subscribe_action(settings))
             }
             Step::Unsubscribe { topic, id, target } => {
                 on_topic(topic, TopicAction::Unsubscribe { id: *id, target: target.clone() })
             }
+        }
+    }
+
+    /// Like [`perform`](Self::perform), but leaves a queue or topic alone that has changed since the plan, and returns
+    /// false then.
+    pub(super) async fn perform_as_planned(&self, client: &Client) -> Result<bool, Error> {
+        let done = match (&self.step, self.revision.map(Precondition::Revision)) {
+            (Step::Queue { name, queue }, None) => {
+                client.queue(name).create(queue.settings.clone()).await
+            }
+            (Step::Queue { name, queue }, Some(unchanged)) => client
+                .queue(name)
+                .provided(unchanged)
+                .update(|it| *it = queue.settings_over(it))
+                .await
+                .map(drop),
+            (Step::Topic { name, settings }, None) => {
+                client.topic(name).create(settings.clone()).await
+            }
+            (Step::Topic { name, settings }, Some(unchanged)) => {
+                client.topic(name).provided(unchanged).set(settings.clone()).await
+            }
+            _ => return self.perform(client).await.map(|()| true),
+        };
+        match done {
+            Err(error)
+                if is_missing(&error)
+                    || matches!(refusal_of(&error), Some(Refusal::Exists | Refusal::Changed)) =>
+            {
+                Ok(false)
+            }
+            done => Ok(done.map(|()| true)?),
         }
     }
 
@@ -210,6 +250,7 @@ impl Change {
                     topic.set(settings.clone()).await?;
                 }
             }
+            Step::Isolate { name, is_on } => client.topic(name).isolate_subscribers(*is_on).await?,
             Step::Subscription { topic, id: None, settings } => {
                 client.topic(topic).subscribe((**settings).clone()).await?;
             }

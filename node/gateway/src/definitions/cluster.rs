@@ -7,9 +7,10 @@ use super::settings::SettingsDefinition;
 use super::subscription::SubscriptionDefinition;
 use super::topic::TopicDefinition;
 use super::user::UserDefinition;
+use crate::topic_forms::if_supported;
 use client::{
-    AskError, Client, Pool, QueueError, QueueInfo, Refusal, Subscription, SubscriptionsOf, Target,
-    TopicInfo, User,
+    AskError, Client, Pool, QueueError, QueueFlow, QueueInfo, Refusal, Subscription,
+    SubscriptionsOf, Target, TopicInfo, User,
 };
 use engine::agreement::{Agreement, LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,6 +65,11 @@ pub(super) struct ClusterState {
     pub(super) definitions: Definitions,
     pub(super) queues: BTreeMap<String, QueueInfo>,
     pub(super) topics: BTreeMap<String, TopicInfo>,
+    /// The revisions of the queues and topics that were asked for, and from cluster level 9 on their balances.
+    pub(super) details: BTreeMap<Target, (u64, Option<QueueFlow>)>,
+    /// The cluster's time, in milliseconds since 1970.
+    pub(super) now_millis: Option<u64>,
+    pub(super) state_bytes_max: Option<u64>,
     /// Ordered by topic, target and id.
     pub(super) subscriptions: Vec<Subscription>,
     /// `None` for a caller without a pass.
@@ -85,6 +91,8 @@ impl ClusterState {
             state.read_topics(client, |name| is_wanted(Target::Topic(name.to_owned()))).await?;
             let usage = client.usage().await?;
             let bound = usage.pool(Pool::State).map(|pool| pool.max);
+            state.state_bytes_max = bound;
+            state.now_millis = client.time().await?.cluster.map(|it| it.claim.middle().as_millis());
             state_bytes_max = Some(bound.filter(|_| usage.is_bound_set));
         }
         state.definitions.settings =
@@ -112,9 +120,12 @@ impl ClusterState {
         let windows = client.ordered_queues().await?;
         let describe = |name: &str| {
             let queue = client.queue(name);
-            async move { queue.describe().await }
+            async move { Ok((queue.describe().await?, if_supported(queue.flow().await)?)) }
         };
-        for (name, described) in describe_each(&mut self.queues, is_wanted, describe).await? {
+        for (name, (described, flow)) in
+            describe_each(&mut self.queues, is_wanted, describe).await?
+        {
+            self.details.insert(Target::Queue(name.clone()), (described.revision, flow));
             let window_millis = windows.get(&name).map(|window| window.as_millis() as u64);
             let queue = QueueDefinition {
                 settings: described.settings,
@@ -134,10 +145,20 @@ impl ClusterState {
         self.topics.extend(client.topics().await?.into_iter().map(|it| (it.name.clone(), it)));
         let describe = |name: &str| {
             let topic = client.topic(name);
-            async move { topic.describe().await }
+            async move {
+                Ok((
+                    topic.describe().await?,
+                    if_supported(topic.flow().await)?,
+                    if_supported(topic.routing().await)?,
+                ))
+            }
         };
-        for (name, described) in describe_each(&mut self.topics, is_wanted, describe).await? {
-            let topic = TopicDefinition { line: None, settings: described.settings };
+        for (name, (described, flow, routing)) in
+            describe_each(&mut self.topics, is_wanted, describe).await?
+        {
+            self.details.insert(Target::Topic(name.clone()), (described.revision, flow));
+            let isolates = routing.is_some_and(|it| it.isolates_subscribers);
+            let topic = TopicDefinition { line: None, settings: described.settings, isolates };
             self.definitions.topics.insert(name, topic);
         }
         self.subscriptions = client.subscriptions(SubscriptionsOf::Cluster).await?;

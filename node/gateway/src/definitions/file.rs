@@ -10,7 +10,7 @@ use super::subscription::SubscriptionDefinition;
 use super::topic::TopicDefinition;
 use super::user::UserDefinition;
 use client::Target;
-use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
+use engine::agreement::{LEVEL_DELIVERY_CONTRACT, LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
 use engine::limits::Limits;
 use engine::queue::Queues;
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,11 +105,17 @@ impl Definitions {
 
     /// The cluster level that the file needs.
     pub(super) fn level(&self) -> u16 {
-        let needs_newest = !self.topics.is_empty()
+        let needs_topics = !self.topics.is_empty()
             || !self.subscriptions.is_empty()
             || self.settings.state_bytes_max.is_some()
             || self.queues.values().any(|it| it.settings.non_default_settings_mask() != 0);
-        if needs_newest { LEVEL_IDEMPOTENT_CALLS } else { LEVEL_OPERATIONS }
+        if self.topics.values().any(|it| it.isolates) {
+            LEVEL_DELIVERY_CONTRACT
+        } else if needs_topics {
+            LEVEL_IDEMPOTENT_CALLS
+        } else {
+            LEVEL_OPERATIONS
+        }
     }
 
     /// The queues and topics that have to exist because the file refers to them, each with a line that does.
@@ -121,6 +127,7 @@ impl Definitions {
         }
         for SubscriptionDefinition { line, topic, settings } in &self.subscriptions {
             required.insert(Target::Topic(topic.clone()), *line);
+            required.extend(settings.fallback.clone().map(|name| (Target::Queue(name), *line)));
             required.extend((!settings.outlives_target).then(|| (settings.target.clone(), *line)));
         }
         required
@@ -136,7 +143,6 @@ impl Definitions {
         }
         for SubscriptionDefinition { settings, .. } in &self.subscriptions {
             named.insert(settings.target.clone());
-            named.extend(settings.fallback.clone().map(Target::Queue));
         }
         named
     }

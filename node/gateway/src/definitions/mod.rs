@@ -8,7 +8,7 @@
 //! |---|---|
 //! | from text to definitions and back | `file`, then `queue`, `topic`, `subscription`, `user`, `settings` |
 //! | TOML with lines; SQS and SNS attributes | `source`, `field`, `entries`; `attributes` |
-//! | from definitions to a cluster | `cluster`, `plan`, `change` |
+//! | from definitions to a cluster | `cluster`, `plan`, `limits`, `change`; `startup` for a node |
 
 mod attributes;
 mod change;
@@ -17,10 +17,12 @@ mod entries;
 mod error;
 mod field;
 mod file;
+mod limits;
 mod plan;
 mod queue;
 mod settings;
 mod source;
+mod startup;
 mod subscription;
 mod topic;
 mod user;
@@ -31,3 +33,4 @@ pub use error::{Error, Problem};
 pub use file::Definitions;
 pub use plan::{Plan, PlanOptions, plan};
 pub use source::{decode_text, read_bounded};
+pub use startup::{Startup, apply_at_start, record_applied};

@@ -9,13 +9,12 @@ use super::cluster::{ClusterState, wait_for_level};
 use super::entries::{Difference, Entries};
 use super::error::{Error, Problem, check_none};
 use super::file::Definitions;
+use super::limits::Limits;
 use super::queue::{QueueDefinition, message_count};
 use super::subscription::SubscriptionDefinition;
 use super::user;
-use client::{
-    AccessError, Client, QueueSettings, Refusal, Retention, Rights, Subscription,
-    SubscriptionSettings, Target,
-};
+use crate::warnings;
+use client::{AccessError, Client, Refusal, Rights, Subscription, SubscriptionSettings, Target};
 use engine::access::USERS_MAX;
 use engine::limits::{
     FILTERS_PER_TOPIC_MAX, SUBSCRIPTIONS_PER_TARGET_MAX, SUBSCRIPTIONS_PER_TOPIC_MAX,
@@ -29,7 +28,7 @@ use std::time::Duration;
 pub struct PlanOptions {
     /// Whether what the file does not name is deleted.
     pub prune: bool,
-    /// Whether messages may be deleted with their queue, their topic or its retention.
+    /// Whether messages may be deleted with their queue, their topic or its retention, or by a tighter limit.
     pub delete_messages: bool,
 }
 
@@ -51,16 +50,27 @@ pub async fn plan(
     options: PlanOptions,
     patience: Duration,
 ) -> Result<Plan, Error> {
+    let (changes, problems) = changes_and_problems(client, file, options, patience).await?;
+    check_none(problems).map(|()| Plan { changes }).map_err(Error::Problems)
+}
+
+/// Like [`plan`]. A change cannot be made if a problem has its line.
+pub(super) async fn changes_and_problems(
+    client: &Client,
+    file: &Definitions,
+    options: PlanOptions,
+    patience: Duration,
+) -> Result<(Vec<Change>, Vec<Problem>), Error> {
     let agreement = wait_for_level(client, file.level(), patience).await?;
     let cluster = ClusterState::read(client, &agreement, Some(&file.named())).await?;
-    compare(file, &cluster, options).map_err(Error::Problems)
+    Ok(compare(file, &cluster, options))
 }
 
 fn compare(
     file: &Definitions,
     cluster: &ClusterState,
     options: PlanOptions,
-) -> Result<Plan, Vec<Problem>> {
+) -> (Vec<Change>, Vec<Problem>) {
     let problems = file.redrive_problems(Some(&cluster.definitions));
     let mut planner = Planner { file, cluster, options, changes: Vec::new(), problems };
     planner.settings();
@@ -68,6 +78,7 @@ fn compare(
     dead_letter_queues_first(file).into_iter().for_each(|name| planner.queue(name));
     planner.topics();
     let unnamed_subscriptions = planner.subscriptions();
+    planner.isolation();
     planner.users();
     planner.check_subscription_limits();
     if options.prune {
@@ -79,7 +90,7 @@ fn compare(
             |it: &Change| Some(Problem::new(it.line, it.check_rights(caller).err()?.reason));
         problems.extend(changes.iter().filter_map(denied));
     }
-    check_none(problems).map(|()| Plan { changes })
+    (changes, problems)
 }
 
 struct Planner<'a> {
@@ -101,7 +112,13 @@ impl<'a> Planner<'a> {
         if action == Action::Create {
             differences.iter_mut().for_each(|it| it.from = None);
         }
-        self.changes.push(Change { action, step, line, differences, note: None });
+        let target = match &step {
+            Step::Queue { name, .. } => Some(Target::Queue(name.clone())),
+            Step::Topic { name, .. } => Some(Target::Topic(name.clone())),
+            _ => None,
+        };
+        let revision = target.and_then(|it| Some(self.cluster.details.get(&it)?.0));
+        self.changes.push(Change { action, step, line, differences, note: None, revision });
         self.changes.last_mut().expect("one was pushed")
     }
 
@@ -155,8 +172,14 @@ impl<'a> Planner<'a> {
         if old.is_none() || before != after {
             let step = Step::Queue { name: name.to_owned(), queue: Box::new(new.clone()) };
             let differences = all_entries(&before).differences(&all_entries(&after));
+            let loss = self.check_limits(
+                new.line,
+                &Target::Queue(name.to_owned()),
+                count,
+                [&before, &after].map(Limits::of_queue),
+            );
             self.add(action_for(old), new.line, step, differences).note =
-                note_on_limits(count, limits_of(&before), limits_of(&after));
+                note_of(loss, warnings::of_queue(name, &after));
         }
         let (before, window_millis) = (old.and_then(|it| it.window_millis), new.window_millis);
         if before != window_millis {
@@ -175,9 +198,16 @@ impl<'a> Planner<'a> {
             }
             let info = self.cluster.topics.get(name).cloned().unwrap_or_default();
             let note = if after.retains() {
-                let [before, after] =
-                    [&before, after].map(|it| [it.max_age_millis, it.max_bytes, it.max_messages]);
-                note_on_limits(info.retained, before, after)
+                let loss = self.check_limits(
+                    new.line,
+                    &Target::Topic(name.clone()),
+                    info.retained,
+                    [&before, after].map(Limits::of_topic),
+                );
+                note_of(
+                    loss,
+                    self.cluster.state_bytes_max.and_then(|max| warnings::of_topic(after, max)),
+                )
             } else {
                 if info.replaying > 0 {
                     self.refuse(new.line, format!("topic `{name}`: {}", Refusal::ReplayRunning));
@@ -190,6 +220,21 @@ impl<'a> Planner<'a> {
         }
     }
 
+    fn isolation(&mut self) {
+        for (name, new) in &self.file.topics {
+            let old = self.cluster.definitions.topics.get(name).cloned().unwrap_or_default();
+            if old.isolates != new.isolates {
+                let step = Step::Isolate { name: name.clone(), is_on: new.isolates };
+                self.add(
+                    Action::Change,
+                    new.line,
+                    step,
+                    old.isolation_entries().differences(&new.isolation_entries()),
+                );
+            }
+        }
+    }
+
     /// Refuses to delete messages unless that is allowed, and returns a note on them.
     fn check_loss(&mut self, line: Option<usize>, target: &Target, count: u64) -> Option<String> {
         if count > 0 && !self.options.delete_messages {
@@ -198,26 +243,47 @@ impl<'a> Planner<'a> {
         (count > 0).then(|| format!("this deletes {}", messages(count)))
     }
 
+    /// Like [`check_loss`](Self::check_loss), for the messages that a tighter limit would drop.
+    fn check_limits(
+        &mut self,
+        line: Option<usize>,
+        target: &Target,
+        count: u64,
+        [before, after]: [Limits; 2],
+    ) -> Option<String> {
+        let (key, held) =
+            (after.newly_exceeded(before, self.cluster, target, count)?, messages(count));
+        if !self.options.delete_messages {
+            self.refuse(line, format!("{target} holds {held}, and the new `{key}` would drop some; keep the old limit, or allow that with `posthaste apply --delete-messages`"));
+        }
+        Some(format!("it holds {held}, and drops what exceeds the new limits"))
+    }
+
     /// Plans the file's subscriptions, and returns those of the cluster that stand for none of them.
     fn subscriptions(&mut self) -> Vec<&'a Subscription> {
         let mut existing = BTreeMap::<_, Vec<_>>::new();
         for it in &self.cluster.subscriptions {
             existing.entry((&*it.topic, &it.settings.target)).or_default().push(it);
         }
-        let required = self.file.required();
+        let (required, mut replaced) = (self.file.required(), Vec::new());
         for wanted in self.file.subscriptions.chunk_by(|a, b| a.ends() == b.ends()) {
             let others = existing.entry(wanted[0].ends()).or_default();
             let is_missing = |new: &&SubscriptionDefinition| {
                 let at = others.iter().position(|old| old.settings == new.settings);
                 at.map(|at| others.remove(at)).is_none()
             };
-            for new in Vec::from_iter(wanted.iter().filter(is_missing)) {
-                let old = (!others.is_empty()).then(|| others.remove(0));
+            let missing = Vec::from_iter(wanted.iter().filter(is_missing));
+            // One change is atomic. Several could leave a gap between them, so the new ones are added first.
+            let mut old = Vec::from_iter(others.drain(..missing.len().min(others.len())));
+            let changed = old.pop_if(|_| missing.len() == 1);
+            replaced.extend(old.into_iter().zip(missing.iter().map(|it| it.line)));
+            for new in missing {
                 let target = &new.settings.target;
                 let has_target = self.is_known(target) || required.contains_key(target);
-                self.subscription(new, old, has_target);
+                self.subscription(new, changed, has_target);
             }
         }
+        replaced.into_iter().for_each(|(old, line)| self.unsubscribe(old, line));
         existing.into_values().flatten().collect()
     }
 
@@ -236,9 +302,22 @@ impl<'a> Planner<'a> {
         let before = all_entries(old.map_or(&plain, |it| &it.settings));
         let differences = before.differences(&all_entries(&settings));
         let note = (!has_target).then(|| format!("{} does not exist", settings.target));
+        let note = note_of(note, warnings::of_subscription(&settings));
         let (id, settings) = (old.map(|it| it.id), Box::new(settings));
         let step = Step::Subscription { topic, id, settings };
         self.add(action_for(old), line, step, differences).note = note;
+    }
+
+    fn unsubscribe(
+        &mut self,
+        Subscription { id, topic, settings, .. }: &Subscription,
+        line: Option<usize>,
+    ) {
+        let (topic, target) = (topic.clone(), settings.target.clone());
+        let step = Step::Unsubscribe { topic, id: *id, target };
+        let plain = all_entries(&SubscriptionSettings::to(settings.target.clone()));
+        let differences = all_entries(settings).without(&plain).differences(&Entries::default());
+        self.add(Action::Delete, line, step, differences);
     }
 
     /// Counts subscriptions as the changes so far add them.
@@ -324,14 +403,7 @@ impl<'a> Planner<'a> {
             let why = "it defines no queue, topic, subscription or user, so --prune would delete all of them";
             return self.refuse(None, why);
         }
-        for Subscription { id, topic, settings, .. } in subscriptions {
-            let (topic, target) = (topic.clone(), settings.target.clone());
-            let step = Step::Unsubscribe { topic, id: *id, target };
-            let plain = all_entries(&SubscriptionSettings::to(settings.target.clone()));
-            let differences =
-                all_entries(settings).without(&plain).differences(&Entries::default());
-            self.add(Action::Delete, None, step, differences);
-        }
+        subscriptions.iter().for_each(|it| self.unsubscribe(it, None));
         let (named, cluster) = (self.file.named(), self.cluster);
         let topics =
             cluster.topics.values().map(|it| (Target::Topic(it.name.clone()), it.retained));
@@ -351,21 +423,12 @@ impl<'a> Planner<'a> {
     }
 }
 
+fn note_of(first: Option<String>, warnings: impl IntoIterator<Item = String>) -> Option<String> {
+    first.into_iter().chain(warnings).reduce(|all, next| format!("{all}; {next}"))
+}
+
 fn action_for<T>(old: Option<T>) -> Action {
     if old.is_some() { Action::Change } else { Action::Create }
-}
-
-fn limits_of(settings: &QueueSettings) -> [Option<u64>; 3] {
-    let Retention { max_age_millis, max_bytes, max_messages, .. } = settings.retention;
-    [max_age_millis, max_bytes, max_messages]
-}
-
-/// A warning if there are messages, and a limit becomes tighter.
-fn note_on_limits(count: u64, before: [Option<u64>; 3], after: [Option<u64>; 3]) -> Option<String> {
-    let is_tighter =
-        |(old, new): (Option<u64>, Option<u64>)| new.unwrap_or(u64::MAX) < old.unwrap_or(u64::MAX);
-    (count > 0 && before.into_iter().zip(after).any(is_tighter))
-        .then(|| format!("it holds {}, and drops what exceeds the new limits", messages(count)))
 }
 
 /// The file's queues, each after its dead-letter queue, which it would otherwise create without settings.

@@ -7,13 +7,15 @@ use crate::sns;
 use client::{BadValue, TopicSettings};
 use engine::queue::{TopicAction, TopicOperation};
 
-const KEYS: &[&str] = &["max_age", "max_bytes", "max_messages", "tags", "sns", "attributes"];
+const KEYS: &[&str] =
+    &["max_age", "max_bytes", "max_messages", "isolate", "tags", "sns", "attributes"];
 const FIFO: &str = "FifoTopic";
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(super) struct TopicDefinition {
     pub(super) line: Option<usize>,
     pub(super) settings: TopicSettings,
+    pub(super) isolates: bool,
 }
 
 impl TopicDefinition {
@@ -40,7 +42,9 @@ impl TopicDefinition {
                 ));
             }
         }
-        Self { line: Some(table.line), settings }
+        let isolates =
+            fields.iter().any(|it| it.key == "isolate" && it.ok(it.flag()) == Some(true));
+        Self { line: Some(table.line), settings, isolates }
     }
 
     /// The lines of an export.
@@ -49,7 +53,17 @@ impl TopicDefinition {
         if name.ends_with(".fifo") && !sns::is_fifo(&self.settings) {
             tables.aws.insert(FIFO.to_owned(), false.to_string());
         }
-        tables.export(&self.settings, TopicSettings::default())
+        let mut entries = self.isolation_entries();
+        entries.append(tables.export(&self.settings, TopicSettings::default()));
+        entries
+    }
+
+    pub(super) fn isolation_entries(&self) -> Entries {
+        let mut entries = Entries::default();
+        if self.isolates {
+            entries.flag("isolate", true);
+        }
+        entries
     }
 }
 

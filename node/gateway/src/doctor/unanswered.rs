@@ -4,7 +4,7 @@
 use super::Urgency::{Later, Now, Soon};
 use super::{Examination, Finding, NodeReport};
 use client::tls::HandshakeFailure;
-use client::{AskError, CallError, OperateError, Rejected};
+use client::{AskError, CallError, OperateError, QueueError, Rejected};
 use engine::ids::NodeId;
 use std::fmt::Display;
 
@@ -14,7 +14,12 @@ impl Examination {
     /// A finding for each query that got no answer, unless another finding explains that.
     pub fn of_failures(&self) -> Vec<Finding> {
         let of_nodes = self.nodes.iter().map(|it| self.of_silent_node(it));
+        let losses = match &self.losses {
+            Err(QueueError::Call(error)) if !self.is_embedded => Some(error.clone().into()),
+            Ok(_) | Err(_) => None,
+        };
         let queries = [
+            ("lost messages", losses.as_ref()),
             ("the time", self.time.as_ref().err()),
             ("what the nodes speak", self.agreement.as_ref().err()),
             ("how full the cluster is", self.usage.as_ref().err()),

@@ -70,7 +70,9 @@ impl Forwarded {
         let port = outermost("x-forwarded-port").and_then(|port| port.parse().ok());
         let is_https = outermost("x-forwarded-proto").map(is_https);
         let port = port.filter(|port| *port != if is_https == Some(true) { 443 } else { 80 });
-        Self { client, is_https, host: outermost("x-forwarded-host").and_then(|it| host(it, port)) }
+        let name =
+            outermost("x-forwarded-host").or_else(|| port.and(headers.get("host")?.to_str().ok()));
+        Self { client, is_https, host: name.and_then(|it| host(it, port)) }
     }
 }
 
@@ -82,6 +84,8 @@ fn entries_right_to_left<'a>(
 ) -> impl Iterator<Item = &'a str> + use<'a> {
     let lines = headers.get_all(name).into_iter().rev();
     let entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
+    // Empty elements do not count (RFC 9110 §5.6.1).
+    let entries = entries.filter(|entry| !entry.trim_ascii().is_empty());
     entries.take(HOPS_MAX).map(|entry| str::from_utf8(entry).unwrap_or_default().trim())
 }
 
@@ -131,7 +135,7 @@ mod tests {
         let standard =
             r#"for="1.1.1.1;proto=http, For="[2001:db8::1]:7";proto=https;host="a:8443""#;
         assert_eq!(
-            read(&[("forwarded", standard), ("forwarded", "for=10.0.0.2;proto=http")]),
+            read(&[("forwarded", standard), ("forwarded", "for=10.0.0.2;proto=http, ")]),
             expected
         );
         let customary = [
@@ -141,6 +145,7 @@ mod tests {
             ("x-forwarded-port", "8443"),
         ];
         assert_eq!(read(&customary), expected);
+        assert_eq!(read(&[("host", "a"), ("x-forwarded-port", "8443")]).2, expected.2);
     }
 
     #[test]

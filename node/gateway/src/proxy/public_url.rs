@@ -9,8 +9,8 @@ use std::str::FromStr;
 const BYTES_MAX: usize = 512;
 /// The first segments of the listener's own routes. A public URL's path must not begin with one: it would be unclear
 /// whether a proxy has already stripped it from a request.
-const RESERVED_PATH_SEGMENTS: [&str; 5] =
-    ["queues", "console", "openapi.json", "readyz", "healthz"];
+const RESERVED_PATH_SEGMENTS: [&str; 7] =
+    ["queues", "topics", "transactions", "console", "openapi.json", "readyz", "healthz"];
 
 /// A URL like `https://mq.example.com` or `http://example.com:8080/mq`, in the form that browsers and SDKs send: the
 /// host in lower case, and no default port.
@@ -116,8 +116,21 @@ mod tests {
             let url: PublicUrl = given.parse().unwrap();
             assert_eq!((&*url.to_string(), url.host()), (kept, host));
         }
-        let tails =
-            ["", ":1", "a:", "a:99999", "u@a", "[a]", "a/b?c", "a#b", "a//b", "a/..", "a/queues"];
+        let tails = [
+            "",
+            ":1",
+            "a:",
+            "a:99999",
+            "u@a",
+            "[a]",
+            "a/b?c",
+            "a#b",
+            "a//b",
+            "a/..",
+            "a/queues",
+            "a/topics",
+            "a/transactions",
+        ];
         for wrong in tails.map(|it| format!("http://{it}")).into_iter().chain(["a:1".into()]) {
             assert!(wrong.parse::<PublicUrl>().is_err(), "{wrong}");
         }

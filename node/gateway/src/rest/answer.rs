@@ -22,6 +22,14 @@ pub(super) fn ok(value: &Value) -> Answer {
     Ok(with_status(StatusCode::OK, value))
 }
 
+/// Adds the field `warnings`, if there are any.
+pub(super) fn with_warnings(mut value: Value, warnings: Vec<String>) -> Value {
+    if !warnings.is_empty() {
+        value["warnings"] = warnings.into();
+    }
+    value
+}
+
 pub(super) fn bad_request(reason: impl Into<String>) -> Rejection {
     Rejection::new(StatusCode::BAD_REQUEST, reason)
 }
@@ -44,6 +52,9 @@ pub(super) fn message(
         "stored_at_millis": stored_at_millis,
         "body_bytes": message.body.len(),
     });
+    if let Some(subject) = message.subject() {
+        value["subject"] = subject.into();
+    }
     if is_copy(position) {
         (value["topic"], value["queue"]) = (message.to.as_str().into(), queue.into());
     }
@@ -103,7 +114,10 @@ impl From<QueueError> for Rejection {
                 | Refusal::NoSubscription => StatusCode::NOT_FOUND,
                 Refusal::TooMuchWork { .. } => StatusCode::PAYLOAD_TOO_LARGE,
                 Refusal::Busy | Refusal::NeedsChoice => StatusCode::SERVICE_UNAVAILABLE,
-                Refusal::Reserved => StatusCode::BAD_REQUEST,
+                Refusal::NoRoom => StatusCode::INSUFFICIENT_STORAGE,
+                Refusal::Reserved | Refusal::ExpiresBeforeDue | Refusal::SeekToFuture => {
+                    StatusCode::BAD_REQUEST
+                }
                 _ => StatusCode::CONFLICT,
             },
             QueueError::Full(_) => StatusCode::INSUFFICIENT_STORAGE,

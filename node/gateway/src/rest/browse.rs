@@ -2,7 +2,7 @@
 
 use super::answer::{Answer, bad_request, message, ok};
 use super::call::{Call, message_id};
-use super::failures;
+use super::details;
 use crate::caller::Caller;
 use crate::exchange::Rejection;
 use crate::topic_forms;
@@ -96,14 +96,23 @@ pub(super) async fn get(call: Call<'_>) -> Answer {
 }
 
 pub(super) async fn delete(call: Call<'_>) -> Answer {
-    let found = call.caller.client.queue(call.queue.name()).remove(&[message_id(call.id)?]).await?;
-    if found == [true] { ok(&json!({"removed": 1})) } else { Err(message_not_found(&call)) }
+    let id = message_id(call.id)?;
+    let is_found = match position(&call)? {
+        Some(position) => call.queue.remove_at(id, position).await?,
+        None => call.queue.remove(&[id]).await? == [true],
+    };
+    if is_found { ok(&json!({"removed": 1})) } else { Err(message_not_found(&call)) }
 }
 
 pub(super) async fn redrive(call: Call<'_>) -> Answer {
     call.check_no_body()?;
     let Call { queue, id, .. } = &call;
-    if queue.redrive_message(message_id(id)?, call.parameters.text("to")).await? {
+    let (parsed, to) = (message_id(id)?, call.parameters.text("to"));
+    let is_found = match position(&call)? {
+        Some(position) => queue.redrive_at(parsed, position, to).await?,
+        None => queue.redrive_message(parsed, to).await?,
+    };
+    if is_found {
         return ok(&json!({"moved": 1}));
     }
     let reason = format!(
@@ -111,6 +120,15 @@ pub(super) async fn redrive(call: Call<'_>) -> Answer {
         queue.name()
     );
     Err(Rejection::new(StatusCode::NOT_FOUND, reason))
+}
+
+fn position(call: &Call<'_>) -> Result<Option<Position>, Rejection> {
+    let parse = |text| {
+        topic_forms::parse_position(text).ok_or_else(|| {
+            bad_request(format!("position: `{text}` is not the `position` of a message"))
+        })
+    };
+    call.parameters.text("position").map(parse).transpose()
 }
 
 fn message_not_found(Call { queue, id, .. }: &Call<'_>) -> Rejection {
@@ -122,7 +140,7 @@ fn parse_position(text: &str) -> Result<Position, Rejection> {
     place.ok_or_else(|| bad_request(format!("after: `{text}` is not the `next` of a page")))
 }
 
-/// Messages with their states and failures, and with as much of their leases as the caller may see.
+/// Messages with their states and details, and with as much of their leases as the caller may see.
 pub(super) async fn messages_json_with_leases(
     call: &Call<'_>,
     found: &[Stored],
@@ -133,7 +151,7 @@ pub(super) async fn messages_json_with_leases(
             .iter()
             .map(|it| stored_message_json(call.caller, Some(call.queue.name()), it, body_max)),
     );
-    failures::add_to_json(call, &mut values, &failures::of_stored(call, found).await?);
+    details::add_to_json(call, &mut values, &details::of_stored(call, found).await?);
     let user = call.caller.user.as_ref();
     let may = |right| user.is_none_or(|user| user.check(right, call.queue.name()).is_ok());
     let sees_leases =

@@ -2,7 +2,7 @@
 
 use super::answer::{Answer, bad_request, message, ok, with_status};
 use super::call::Call;
-use super::failures;
+use super::details;
 use super::json::{self, BoundedList};
 use super::parameters::Parameters;
 use crate::exchange::Rejection;
@@ -33,6 +33,7 @@ pub(super) async fn receive(call: Call<'_>) -> Answer {
             "wait: {wait:?} is more than {LONG_POLL_WAIT_MAX:?}; poll in a loop"
         )));
     }
+    let with_details = call.parameters.flag("details")?;
     let is_take = call.parameters.flag("take")?;
     let millis = match (is_take, call.parameters.millis("lease")?) {
         (_, None) => LEASE_MILLIS_DEFAULT,
@@ -46,14 +47,14 @@ pub(super) async fn receive(call: Call<'_>) -> Answer {
     let receive =
         Receive { queue: call.queue.name(), precondition: Precondition::None, max, mode, id: None };
     let (received, mut leases) = poll::receive(call.caller, receive, wait).await?;
-    let failed = failures::of_received(&call, &received).await?;
+    let details = details::of_received(&call, &received, with_details).await?;
     let mut settled = Vec::new();
     if is_take && !received.is_empty() {
         settled = receive::settle(&call.queue, &received, Settlement::Acknowledge).await?;
         std::mem::take(&mut leases).cancel_release_on_drop();
     }
     let mut messages = Vec::from_iter(received.iter().map(|it| delivery(&call, it, is_take)));
-    failures::add_to_json(&call, &mut messages, &failed);
+    details::add_to_json(&call, &mut messages, &details);
     // A message whose lease ended before it was taken may be another receiver's.
     let mut settled = settled.into_iter();
     messages.retain(|_| settled.next().is_none_or(|it| it == Settled::Done));

@@ -58,8 +58,10 @@ pub(super) fn content_headers(request: &Request) -> Vec<(String, String)> {
 /// The headers with which a receiver continues the sender's trace.
 pub(super) fn trace_headers(request: &Request) -> Vec<(String, String)> {
     let pair = |name: &str| {
-        let value = header(request, name).filter(|it| (1..=TRACE_BYTES_MAX).contains(&it.len()))?;
-        Some((name.to_owned(), value.to_owned()))
+        let lines = request.headers().get_all(name).iter().filter_map(|it| it.to_str().ok());
+        let value = Vec::from_iter(lines.filter(|it| !it.is_empty())).join(",");
+        let is_valid = name != "traceparent" || client::is_valid_traceparent(&value);
+        (is_valid && (1..=TRACE_BYTES_MAX).contains(&value.len())).then(|| (name.to_owned(), value))
     };
     ["traceparent", "tracestate"].into_iter().map_while(pair).collect()
 }

@@ -8,7 +8,7 @@ mod body;
 mod browse;
 mod call;
 mod deliveries;
-mod failures;
+mod details;
 pub(crate) mod fuzzing;
 mod headers;
 mod json;
@@ -25,6 +25,7 @@ mod users;
 
 pub(crate) use parameters::Parameters;
 
+use crate::aws::names::AWS_ACCOUNT_ID;
 use crate::exchange::{Rejection, Request, Response, respond};
 use crate::gateway::Gateway;
 use crate::proxy;
@@ -49,7 +50,7 @@ type Route = (&'static str, &'static str, &'static [&'static str], Body, Handler
 const ROUTES: &[Route] = &[
     ("POST", "/queues/{queue}/messages", &["id", "from", "header", "delay", "group", "key", "key_window", "priority", "ttl"], Body::Message, |it| Box::pin(send::send_one(it))),
     ("POST", "/queues/{queue}/batch", &[], Body::Batch, |it| Box::pin(send::batch(it))),
-    ("POST", "/queues/{queue}/receive", &["max", "wait", "lease", "take"], Body::None, |it| Box::pin(deliveries::receive(it))),
+    ("POST", "/queues/{queue}/receive", &["max", "wait", "lease", "take", "details"], Body::None, |it| Box::pin(deliveries::receive(it))),
     ("POST", "/queues/{queue}/ack", &["handle"], Body::Handles, |it| Box::pin(deliveries::ack(it))),
     ("POST", "/queues/{queue}/nack", &["handle", "delay", "reason"], Body::Handles, |it| Box::pin(deliveries::nack(it))),
     ("POST", "/queues/{queue}/extend", &["handle", "lease"], Body::Handles, |it| Box::pin(deliveries::extend(it))),
@@ -57,8 +58,8 @@ const ROUTES: &[Route] = &[
     ("GET", "/queues/{queue}/search", &["text", "after", "max", "body_max", "stale"], Body::None, |it| Box::pin(search::search(it))),
     ("GET", "/queues/{queue}/receivers", &[], Body::None, |it| Box::pin(receivers::list(it))),
     ("GET", "/queues/{queue}/messages/{id}", &["body_max"], Body::None, |it| Box::pin(browse::get(it))),
-    ("DELETE", "/queues/{queue}/messages/{id}", &[], Body::None, |it| Box::pin(browse::delete(it))),
-    ("POST", "/queues/{queue}/messages/{id}/redrive", &["to"], Body::None, |it| Box::pin(browse::redrive(it))),
+    ("DELETE", "/queues/{queue}/messages/{id}", &["position"], Body::None, |it| Box::pin(browse::delete(it))),
+    ("POST", "/queues/{queue}/messages/{id}/redrive", &["to", "position"], Body::None, |it| Box::pin(browse::redrive(it))),
     ("GET", "/queues", &["after", "max", "stale"], Body::None, |it| Box::pin(queues::list(it))),
     ("PUT", "/queues/{queue}", &[], Body::Settings, |it| Box::pin(queues::create(it))),
     ("GET", "/queues/{queue}", &[], Body::None, |it| Box::pin(queues::describe(it))),
@@ -172,6 +173,14 @@ fn no_route_response(method: &str, path: &str, is_page: bool) -> Response {
     let mut methods = BTreeSet::from_iter(routes.map(|route| route.0));
     if methods.contains("GET") || path == OPENAPI_PATH || is_page {
         methods.extend(["GET", "HEAD"]);
+    }
+    // Amazon's answer to a queue's URL without an action.
+    if path.split('/').nth(1) == Some(AWS_ACCOUNT_ID) {
+        return respond(
+            StatusCode::NOT_FOUND,
+            "text/xml",
+            "<UnknownOperationException/>\n".to_owned(),
+        );
     }
     if methods.is_empty() {
         let reason = format!("there is nothing at {path}; GET {OPENAPI_PATH} lists the routes");

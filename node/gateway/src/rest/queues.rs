@@ -1,10 +1,11 @@
 //! The routes for queues: listing, creation and deletion, settings and redrives.
 
-use super::answer::{Answer, bad_request, ok, with_status};
+use super::answer::{Answer, bad_request, ok, with_status, with_warnings};
 use super::call::Call;
 use super::settings::{apply, with_settings};
 use crate::exchange::{Rejection, header};
-use crate::fence;
+use crate::topic_forms::{flow_json, if_supported};
+use crate::{fence, warnings};
 use client::{Precondition, Queue, QueueSettings, Redrive, RedriveState};
 use engine::queue::QueueInfo;
 use hyper::StatusCode;
@@ -25,7 +26,7 @@ pub(super) async fn list(call: Call<'_>) -> Answer {
 pub(super) async fn create(call: Call<'_>) -> Answer {
     let mut settings = QueueSettings::default();
     call.parse(|body| apply(body, &mut settings))?;
-    let value = with_settings(json!({}), &settings);
+    let value = settings_json(&call, &settings);
     let create = async |queue: Queue| queue.create(settings.clone()).await;
     fence::run_fenced_change(call.caller, call.queue.name(), create).await.map_err(|error| {
         match Rejection::from(error) {
@@ -43,11 +44,13 @@ pub(super) async fn create(call: Call<'_>) -> Answer {
 }
 
 pub(super) async fn describe(call: Call<'_>) -> Answer {
-    let description = call.queue.describe().await?;
+    let (description, flow) = tokio::join!(biased; call.queue.describe(), call.queue.flow());
+    let description = description?;
     let mut value = with_settings(counters(&description.info), &description.settings);
     value["created_at_millis"] = call.caller.utc_millis(description.created).into();
     value["modified_at_millis"] = call.caller.utc_millis(description.modified).into();
     value["state_bytes"] = description.state_bytes.into();
+    value["flow"] = if_supported(flow)?.as_ref().map(flow_json).into();
     value["redrives"] =
         description.redrives.iter().map(|it| redrive_progress_json(&call, it)).collect();
     ok(&value)
@@ -59,7 +62,7 @@ pub(super) async fn change(call: Call<'_>) -> Answer {
         queue.update(|it| apply(call.body, it).expect("they were applied above")).await
     };
     let changed = fence::run_fenced_change(call.caller, call.queue.name(), update);
-    ok(&with_settings(json!({}), &changed.await?))
+    ok(&settings_json(&call, &changed.await?))
 }
 
 pub(super) async fn delete(call: Call<'_>) -> Answer {
@@ -88,6 +91,13 @@ pub(super) async fn cancel_redrive(call: Call<'_>) -> Answer {
     let Call { queue, id, .. } = &call;
     let id = id.parse().map_err(|_| bad_request(format!("`{id}` is not the id of a redrive")))?;
     ok(&redrive_progress_json(&call, &queue.cancel_redrive(id).await?))
+}
+
+fn settings_json(call: &Call<'_>, settings: &QueueSettings) -> Value {
+    with_warnings(
+        with_settings(json!({}), settings),
+        warnings::of_queue(call.queue.name(), settings),
+    )
 }
 
 fn counters(queue: &QueueInfo) -> Value {

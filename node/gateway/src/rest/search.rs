@@ -4,7 +4,7 @@
 use super::answer::{Answer, bad_request, ok};
 use super::browse;
 use super::call::Call;
-use super::failures;
+use super::details;
 use client::{Failure, Stored};
 
 /// The most messages that one request looks at. The cluster bounds their bytes.
@@ -26,11 +26,11 @@ pub(super) async fn search(call: Call<'_>) -> Answer {
     let body_max = browse::body_max(&call)?;
     let (found, mut page) = browse::fetch_queue_page(&call, SCANNED_MAX).await?;
     let (mut matches, mut scanned, count) = (Vec::new(), 0, found.len());
-    let failed = failures::of_stored(&call, &found).await?;
-    for (stored, failure) in found.into_iter().zip(failed) {
+    let details = details::of_stored(&call, &found).await?;
+    for (stored, details) in found.into_iter().zip(details) {
         scanned += 1;
         let place = stored.place;
-        if is_match(&stored, failure.as_ref(), &text) {
+        if is_match(&stored, details.failure.as_ref(), &text) {
             matches.push(stored);
         }
         if matches.len() == max && scanned < count {

@@ -1,11 +1,12 @@
 //! The routes for the subscriptions of a topic.
 
-use super::answer::{Answer, bad_request, ok, with_status};
+use super::answer::{Answer, bad_request, ok, with_status, with_warnings};
 use super::call::Call;
 use super::json::{self, BoundedList};
 use super::topics::PAGE_SIZE_MAX;
 use crate::exchange::Rejection;
-use crate::topic_forms::{parse_condition, parse_seek, subscription_json};
+use crate::topic_forms::{create_fallback, parse_condition, parse_seek, subscription_json};
+use crate::warnings;
 use client::{FilterScope, SeekTo, SubscriptionSettings, SubscriptionsOf};
 use engine::limits::CONDITIONS_MAX;
 use hyper::StatusCode;
@@ -27,6 +28,7 @@ struct SubscriptionInput {
     filter_body: bool,
     fallback: Option<String>,
     wrapped: bool,
+    #[serde(alias = "outlive")]
     outlives: bool,
 }
 
@@ -89,9 +91,12 @@ pub(super) async fn list(call: Call<'_>) -> Answer {
 
 pub(super) async fn create(call: Call<'_>) -> Answer {
     let from = parse_from(&call)?.unwrap_or(SeekTo::Now);
-    let subscribed = call.topic().subscribe_from(call.parse(parse_settings)?, from).await?;
+    let settings = call.parse(parse_settings)?;
+    let warnings = warnings::of_subscription(&settings);
+    create_fallback(&call.caller.client, &settings).await?;
+    let subscribed = call.topic().subscribe_from(settings, from).await?;
     let status = if subscribed.is_new { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(with_status(status, &json!({"id": subscribed.id})))
+    Ok(with_status(status, &with_warnings(json!({"id": subscribed.id}), warnings)))
 }
 
 pub(super) async fn describe(call: Call<'_>) -> Answer {
@@ -102,8 +107,10 @@ pub(super) async fn replace(call: Call<'_>) -> Answer {
     let (id, mut settings) = (parse_id(call.id)?, call.parse(parse_settings)?);
     // They belong to SNS, and this API does not show them.
     settings.attributes = call.topic().subscription(id).await?.settings.attributes;
+    let warnings = warnings::of_subscription(&settings);
+    create_fallback(&call.caller.client, &settings).await?;
     call.topic().change(id, settings).await?;
-    ok(&json!({"id": id}))
+    ok(&with_warnings(json!({"id": id}), warnings))
 }
 
 pub(super) async fn delete(call: Call<'_>) -> Answer {

@@ -6,7 +6,9 @@ use super::json::{self, JsonInteger};
 use super::settings::Tags;
 use crate::account::CALL_TIMEOUT;
 use crate::exchange::Rejection;
-use crate::topic_forms::{counters_json, description_json, with_settings};
+use crate::topic_forms::{
+    counters_json, description_json, if_supported, with_routing, with_settings,
+};
 use client::{Precondition, QueueError, Refusal, TopicSettings};
 use hyper::StatusCode;
 use serde::{Deserialize, Deserializer};
@@ -27,6 +29,7 @@ struct SettingsUpdate {
     #[serde(deserialize_with = "limit")]
     max_messages: Option<Option<u64>>,
     tags: Option<Tags>,
+    isolate: Option<bool>,
 }
 
 fn limit<'a, D: Deserializer<'a>>(parser: D) -> Result<Option<Option<u64>>, D::Error> {
@@ -36,6 +39,13 @@ fn limit<'a, D: Deserializer<'a>>(parser: D) -> Result<Option<Option<u64>>, D::E
 impl SettingsUpdate {
     fn of(call: &Call<'_>) -> Result<Self, Rejection> {
         call.parse(|body| json::read(body, PhantomData))
+    }
+
+    async fn apply_isolation(&self, call: &Call<'_>) -> Result<(), QueueError> {
+        match self.isolate {
+            Some(is_on) => call.topic().isolate_subscribers(is_on).await,
+            None => Ok(()),
+        }
     }
 
     fn apply(&self, settings: &mut TopicSettings) {
@@ -59,19 +69,25 @@ pub(super) async fn list(call: Call<'_>) -> Answer {
 
 pub(super) async fn create(call: Call<'_>) -> Answer {
     let mut settings = TopicSettings::default();
-    SettingsUpdate::of(&call)?.apply(&mut settings);
+    let update = SettingsUpdate::of(&call)?;
+    update.apply(&mut settings);
     let value = with_settings(json!({}), &settings);
     call.topic().create(settings).await?;
+    update.apply_isolation(&call).await?;
     Ok(with_status(StatusCode::CREATED, &value))
 }
 
 pub(super) async fn describe(call: Call<'_>) -> Answer {
-    ok(&description_json(&call.topic().describe().await?, |stamp| call.caller.utc_millis(stamp)))
+    let value =
+        description_json(&call.topic().describe().await?, |stamp| call.caller.utc_millis(stamp));
+    ok(&with_routing(value, if_supported(call.topic().routing().await)?.unwrap_or_default()))
 }
 
 pub(super) async fn change(call: Call<'_>) -> Answer {
     let update = SettingsUpdate::of(&call)?;
-    ok(&with_settings(json!({}), &call.topic().update(|settings| update.apply(settings)).await?))
+    let settings = call.topic().update(|settings| update.apply(settings)).await?;
+    update.apply_isolation(&call).await?;
+    ok(&with_settings(json!({}), &settings))
 }
 
 pub(super) async fn delete(call: Call<'_>) -> Answer {

@@ -174,9 +174,12 @@ fn parse_subject<'a>(input: &'a Value<'_>) -> Result<Option<&'a str>> {
 /// Chooses among the messages for each protocol that `MessageStructure=json` gives.
 fn message_for_queues(json: &str) -> Result<String> {
     let wrong = |reason| Error::invalid_parameter(format_args!("Message Structure - {reason}"));
-    let all = Value::from_json(json.as_bytes())
-        .map_err(|_| wrong("JSON message body failed to parse"))?;
-    let default =
-        all.required("default").map_err(|_| wrong("No default entry in JSON message body"))?;
-    Ok(all.required("sqs").unwrap_or(default).to_owned())
+    let malformed = || wrong("JSON message body failed to parse");
+    // This bounds the number of values before a tree of them is built.
+    Value::from_json(json.as_bytes()).map_err(|_| malformed())?;
+    let all: serde_json::Value = serde_json::from_str(json).map_err(|_| malformed())?;
+    // Amazon ignores a value that is no string.
+    let text = |key: &str| all[key].as_str().map(str::to_owned);
+    let default = text("default").ok_or_else(|| wrong("No default entry in JSON message body"))?;
+    Ok(text("sqs").unwrap_or(default))
 }

@@ -23,7 +23,7 @@ const MESSAGE_BYTES_DEFAULT: usize = 1 << 18;
 const DISPLAY_NAME_CHARACTERS_MAX: usize = 100;
 /// The protocols whose names begin the attributes about delivery logs.
 const LOGGED_PROTOCOLS: [&str; 5] = ["Application", "Firehose", "HTTP", "Lambda", "SQS"];
-const DEFAULT_DELIVERY_POLICY: &str = r#"{"http":{"defaultHealthyRetryPolicy":{"minDelayTarget":20,"maxDelayTarget":20,"numRetries":3,"numMaxDelayRetries":0,"numNoDelayRetries":0,"numMinDelayRetries":0,"backoffFunction":"linear"},"disableSubscriptionOverrides":false}}"#;
+const DEFAULT_DELIVERY_POLICY: &str = r#"{"http":{"defaultHealthyRetryPolicy":{"minDelayTarget":20,"maxDelayTarget":20,"numRetries":3,"numMaxDelayRetries":0,"numNoDelayRetries":0,"numMinDelayRetries":0,"backoffFunction":"linear"},"disableSubscriptionOverrides":false,"defaultRequestPolicy":{"headerContentType":"text/plain; charset=UTF-8"}}}"#;
 
 pub(crate) fn is_fifo(settings: &TopicSettings) -> bool {
     has(settings, FIFO, "true")
@@ -104,7 +104,15 @@ pub(super) fn check_are_equal(call: &Call<'_>, topic: &TopicDescription) -> Resu
     let mut changed = topic.clone();
     let mut pairs = call.input.pairs("Attributes")?.into_iter();
     let written = pairs.try_for_each(|(name, text)| write(&mut changed.settings, name, text));
-    if written.is_ok() && read(call, &changed) == read(call, topic) {
+    let meaning = |topic| {
+        Vec::from_iter(read(call, topic).into_iter().map(|(name, text)| {
+            let json = serde_json::from_str::<serde_json::Value>(&text)
+                .ok()
+                .filter(|_| name.ends_with(POLICY));
+            (name, json.ok_or(text))
+        }))
+    };
+    if written.is_ok() && meaning(&changed) == meaning(topic) {
         return Ok(());
     }
     // An attribute that no topic may have is not reported as a conflict.

@@ -45,6 +45,11 @@ pub(super) async fn create<'a>(call: &Call<'a>) -> Result<Output<'a>> {
 }
 
 async fn try_create(call: &Call<'_>, name: &str) -> Result<()> {
+    if call.input.text("DataProtectionPolicy")?.is_some_and(|policy| !policy.is_empty()) {
+        return Err(Error::invalid_parameter(
+            "DataProtectionPolicy Reason: Not supported, so nothing would be masked or blocked",
+        ));
+    }
     if let Some(existing) = if_found(describe(call, name).await)? {
         return topic_attributes::check_are_equal(call, &existing);
     }

@@ -294,7 +294,8 @@ fn write(settings: &mut QueueSettings, name: &str, text: &str) -> Result<()> {
             text
         }
     };
-    if (name, kept) == (MANAGED_ENCRYPTION, "true") && settings.attributes.remove(KMS_KEY).is_some()
+    if matches!((name, kept), (MANAGED_ENCRYPTION, "true") | (KMS_KEY, ""))
+        && settings.attributes.remove(KMS_KEY).is_some()
     {
         settings.attributes.remove(KMS_KEY_REUSE_PERIOD.name);
     }

@@ -21,15 +21,25 @@ const RESULTS_MAX: u32 = 1_000;
 pub(super) async fn create<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     let name = call.input.text("QueueName")?.ok_or_else(|| Error::missing("QueueName"))?;
     let known = loop {
-        if let Some(known) = call.find(name).await? {
-            break known;
-        }
+        // A dead letter recreates a deleted FIFO queue with no settings but its type. This call gives it the others.
+        let is_recreated = match call.find(name).await? {
+            Some(known)
+                if known.description.revision != 0 || !known.description.settings.grouped =>
+            {
+                break known;
+            }
+            known => known.is_some(),
+        };
         let mut settings = attributes::initial_settings(call)?;
         check_name(name, settings.grouped)?;
         check_dead_letter_queue(call, name, &settings).await?;
         tags::add(call, &mut settings.tags)?;
         let queue = with_retry_deduplication(call, fence::fenced_queue(call.caller, name).await?);
-        match change_outcome(call, queue.create(settings).await) {
+        let created = match is_recreated {
+            true => queue.provided(Precondition::Revision(0)).set(settings).await,
+            false => queue.create(settings).await,
+        };
+        match change_outcome(call, created) {
             Err(error) if call.should_retry(&error) => {}
             created => return created.map(|_| url_output(call, name)),
         }

@@ -17,10 +17,13 @@ pub(super) struct ApplyArgs {
     /// Show the changes, and make none
     #[arg(long)]
     dry_run: bool,
+    /// With --dry-run, exit with 1 if the cluster differs from the file
+    #[arg(long, requires = "dry_run")]
+    exit_code: bool,
     /// Also delete the queues, topics, subscriptions and users that the file does not name
     #[arg(long)]
     prune: bool,
-    /// Allow deleting a queue or topic that holds messages, and ending a topic's retention
+    /// Allow deleting a queue or topic that holds messages, ending a topic's retention, and a limit that drops messages
     #[arg(long)]
     delete_messages: bool,
 }
@@ -35,7 +38,7 @@ pub(super) async fn apply(shared: &GlobalArgs, args: ApplyArgs, printer: Printer
     let client = shared.connect(Options::default()).await?;
     let patience = shared.timeout.unwrap_or(CALL_TIMEOUT);
     let outcome = match definitions::plan(&client, &file, options, patience).await {
-        Ok(plan) => args.perform(&client, &plan.changes, printer).await,
+        Ok(plan) => args.perform(&client, &file, &plan.changes, printer).await,
         Err(Error::Problems(problems)) => Err(args.report(&problems, printer)),
         Err(error) => Err(failure_of(error)),
     };
@@ -74,7 +77,13 @@ impl ApplyArgs {
         Failure::Refused("nothing is applied".to_owned())
     }
 
-    async fn perform(&self, client: &Client, changes: &[Change], printer: Printer) -> Outcome {
+    async fn perform(
+        &self,
+        client: &Client,
+        file: &Definitions,
+        changes: &[Change],
+        printer: Printer,
+    ) -> Outcome {
         // A closed or full standard output does not stop the changes.
         let mut printed = Ok(());
         for (made, change) in changes.iter().enumerate() {
@@ -85,14 +94,23 @@ impl ApplyArgs {
             printed =
                 printed.and_then(|()| printer.print_result(&change.to_json(), &change.to_string()));
         }
+        if !self.dry_run
+            && let Err(error) = definitions::record_applied(client, file).await
+        {
+            printer.print_warnings([format!("the cluster has not recorded this file, so a starting node may apply it again: {error}")]);
+        }
         let summary = match (changes.len(), self.dry_run) {
             (0, _) => "nothing to change".to_owned(),
             (count, true) => format!("{} would be made", counted(count)),
             (count, false) => format!("{} made", counted(count)),
         };
         printed?;
-        Ok(printer
-            .print_result(&json!({"changes": changes.len(), "dry_run": self.dry_run}), &summary)?)
+        printer
+            .print_result(&json!({"changes": changes.len(), "dry_run": self.dry_run}), &summary)?;
+        match self.exit_code && !changes.is_empty() {
+            true => Err(Failure::Refused(format!("the cluster differs from {}", self.name()))),
+            false => Ok(()),
+        }
     }
 
     /// The failure of the change after the first `made`.

@@ -1,12 +1,12 @@
 //! Commands that inspect queues and nodes or delete messages: `get`, `browse`, `list`, `delete`, `purge`, `nodes`.
 //! Next: `status` for the details of one node.
 
-use super::dead_letter::DeadLetters;
+use super::details::Details;
 use super::metadata::{Metadata, MetadataText};
 use super::output::{
     Printer, format_brief_time, format_message, format_sender, format_timestamp, message_json,
 };
-use super::values::{escape, parse_id};
+use super::values::{escape, parse_id, parse_position};
 use super::{Failure, Outcome};
 use clap::Args;
 use client::{Client, Cluster, Node, Read, ReadFrom, Reader, Stored};
@@ -72,14 +72,16 @@ impl ReadArgs {
     }
 
     /// A stale read shows no failures, as only the leader tells them.
-    async fn dead_letters(
+    async fn details(
         &self,
         client: &Client,
         queue: &str,
         messages: &[Stored],
         printer: Printer,
-    ) -> Result<DeadLetters, Failure> {
-        DeadLetters::fetch(client, queue, if self.stale { &[] } else { messages }, printer).await
+    ) -> Result<Details, Failure> {
+        let names =
+            messages.iter().filter(|_| !self.stale).map(|it| (it.message.id, it.receipt.position));
+        Details::fetch(client, queue, &Vec::from_iter(names), printer).await
     }
 
     /// With `--here` or `--stale`, reports which node answered and how fresh the answer is.
@@ -126,6 +128,9 @@ pub(super) struct DeleteArgs {
     /// Ids of the messages, UUIDs
     #[arg(required = true, value_name = "ID", value_parser = parse_id)]
     ids: Vec<MessageId>,
+    /// Of several messages with the id, the one with this position, as `browse --json` shows it
+    #[arg(long, value_parser = parse_position)]
+    position: Option<client::Position>,
 }
 
 #[derive(Args, Debug)]
@@ -171,9 +176,9 @@ pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Out
     }
     let (mut value, MetadataText { within, sender }) =
         stored_message_json(&args.queue, &stored, &Metadata::fetch(client).await);
-    let dead =
-        args.read.dead_letters(client, &args.queue, std::slice::from_ref(&stored), printer).await?;
-    dead.add_to_json(&stored, &mut value);
+    let details =
+        args.read.details(client, &args.queue, std::slice::from_ref(&stored), printer).await?;
+    details.add_to_json(stored.receipt.position, &mut value);
     let mut lines = vec![
         format!("id           {}", message.id),
         format!("from         {}{sender}", escape(message.from.as_bytes())),
@@ -183,7 +188,7 @@ pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Out
         format!("attempts     {}", stored.attempts),
         format!("unavailable  {}", stored.unavailable_until.map_or("no".into(), format_deadline)),
     ];
-    lines.extend(dead.describe(&stored).map(|text| format!("failed       {text}")));
+    lines.extend(details.describe(&stored).map(|(name, text)| format!("{name:<13}{text}")));
     lines.extend(stored.topic().map(|topic| format!("topic        {}", escape(topic.as_bytes()))));
     for (key, value) in &message.headers {
         lines.push(format!("header       {}={}", escape(key.as_bytes()), escape(value.as_bytes())));
@@ -221,12 +226,12 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
     if found.is_empty() {
         return Err(Failure::Nothing(format!("`{}` holds no messages", args.queue)));
     }
-    let dead = args.read.dead_letters(client, &args.queue, &found, printer).await?;
+    let details = args.read.details(client, &args.queue, &found, printer).await?;
     match printer.terminal_width() {
-        Some(BROWSE_TABLE_WIDTH_MIN..) if dead.is_empty() => {
+        Some(BROWSE_TABLE_WIDTH_MIN..) if details.is_empty() => {
             return print_table_with_senders(&found, printer);
         }
-        Some(width) => return print_lines_for_each(&found, &dead, width, printer),
+        Some(width) => return print_lines_for_each(&found, &details, width, printer),
         None => {}
     }
     // Only JSON output shows the metadata; the table has no column for it.
@@ -240,7 +245,7 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
             escape(&stored.message.body).chars().take(PREVIEW_CHARS).collect(),
         ];
         let mut value = stored_message_json(&args.queue, stored, &metadata).0;
-        dead.add_to_json(stored, &mut value);
+        details.add_to_json(stored.receipt.position, &mut value);
         (value, cells)
     });
     Ok(printer.table_truncated(&["id", "attempts", "state", "body"], rows)?)
@@ -269,7 +274,7 @@ fn print_table_with_senders(found: &[Stored], printer: Printer) -> Outcome {
 /// Prints browsed messages on a narrow terminal, and dead letters on any.
 fn print_lines_for_each(
     found: &[Stored],
-    dead: &DeadLetters,
+    details: &Details,
     width: u16,
     printer: Printer,
 ) -> Outcome {
@@ -278,7 +283,7 @@ fn print_lines_for_each(
         let line = shortened(&format!("  {}", format_message(message)), width.into());
         let mut text =
             format!("{}  {}, attempts: {attempts}\n{line}", message.id, format_state(stored));
-        text.extend(dead.describe(stored).map(|failure| format!("\n  failed {failure}")));
+        text.extend(details.describe(stored).map(|(name, text)| format!("\n  {name} {text}")));
         printer.print_result(&Value::Null, &text)?;
     }
     Ok(())
@@ -325,7 +330,11 @@ pub(super) fn counts_json(queue: &QueueInfo) -> Value {
 }
 
 pub(super) async fn delete(client: &Client, args: DeleteArgs, printer: Printer) -> Outcome {
-    let deleted = client.queue(&args.queue).remove(&args.ids).await?;
+    let deleted = match (args.position, &args.ids[..]) {
+        (None, ids) => client.queue(&args.queue).remove(ids).await?,
+        (Some(position), [id]) => vec![client.queue(&args.queue).remove_at(*id, position).await?],
+        (Some(_), _) => return Err(Failure::Usage("--position takes exactly one id".to_owned())),
+    };
     for (id, deleted) in args.ids.iter().zip(&deleted) {
         let value = json!({"id": id.to_string(), "deleted": deleted});
         printer.print_result(
@@ -343,6 +352,12 @@ pub(super) async fn delete(client: &Client, args: DeleteArgs, printer: Printer) 
 
 pub(super) async fn purge(client: &Client, args: QueueArg, printer: Printer) -> Outcome {
     let purged = client.queue(&args.queue).purge().await?;
+    if purged == 0
+        && let Ok(topic) = client.topic(&args.queue).describe().await
+        && topic.info.retained > 0
+    {
+        printer.print_warnings([format!("`purge` is for queues; the topic of this name still retains {} messages, which `posthaste topic set` limits", topic.info.retained)]);
+    }
     let value = json!({"queue": args.queue, "purged": purged});
     Ok(printer.print_result(
         &value,

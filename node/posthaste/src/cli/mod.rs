@@ -5,8 +5,8 @@
 
 mod backup;
 mod bench;
-mod dead_letter;
 mod definitions;
+mod details;
 mod doctor;
 mod failure;
 mod input;

@@ -61,6 +61,15 @@ impl StdoutMonitor {
     }
 }
 
+/// Whether standard output or standard error is a pipe whose reader has gone.
+pub(super) fn is_any_output_closed() -> bool {
+    [pipe(io::stdout()), pipe(io::stderr())]
+        .iter()
+        .flatten()
+        .flatten()
+        .any(|it| is_pipe_closed(it).unwrap_or(false))
+}
+
 fn pipe(output: impl AsFd) -> io::Result<Option<OwnedFd>> {
     let is_pipe = FileType::from_raw_mode(fstat(&output)?.st_mode) == FileType::Fifo;
     is_pipe.then(|| output.as_fd().try_clone_to_owned()).transpose()

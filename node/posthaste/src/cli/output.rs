@@ -143,6 +143,16 @@ impl Printer {
         self.print_to_stderr(value, &format!("{DIM}{}{DIM:#}", escape_each_line(text)));
     }
 
+    /// Prints warnings on standard error.
+    pub(super) fn print_warnings(self, warnings: impl IntoIterator<Item = String>) {
+        for warning in warnings {
+            self.print_note(
+                &serde_json::json!({"event": "warning", "warning": warning}),
+                &format!("warning: {warning}"),
+            );
+        }
+    }
+
     /// Starts a progress display for a long-running operation.
     pub(super) fn wait_progress(self) -> WaitProgress {
         WaitProgress {
@@ -298,6 +308,9 @@ pub(super) fn message_json(message: &Message, position: Position, queue: Option<
         "sent_at_millis": message.sent_at.millis(),
         "headers": message.headers,
     });
+    if let Some(subject) = message.subject() {
+        value["subject"] = subject.into();
+    }
     if is_copy(position) {
         (value["topic"], value["queue"]) = (json!(message.to), json!(queue));
     }

@@ -2,21 +2,28 @@
 
 use super::output::{Printer, format_timestamp};
 use super::queues::{self, LimitArgs, SetArgs};
-use super::values::{escape, millis, parse_duration, parse_header, parse_id, parse_size};
+use super::values::{
+    escape, millis, parse_duration, parse_header, parse_id, parse_position, parse_size,
+};
 use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
 use client::{
     Backoff, Client, Description, MessageId, Queue, QueueError, QueueSettings, Redrive,
-    RedriveState, Refusal,
+    RedriveState, Refusal, SubscriptionsOf, Target,
 };
 use engine::hlc::Hlc;
 use engine::limits::LEASE_MILLIS_MAX;
+use node::cli::topic_forms::{flow_json, if_supported};
+use node::cli::warnings;
 use node::settings::{Size, Span};
 use serde_json::{Value, json};
 use std::time::Duration;
 
 /// Interval for polling a running redrive.
 const REDRIVE_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A redrive that has moved nothing for this many polls waits for room: even the slowest moves each second.
+const REDRIVE_IDLE_POLLS: u32 = 25;
 
 #[derive(Subcommand, Debug)]
 pub(super) enum QueueCommand {
@@ -44,10 +51,10 @@ pub(super) enum QueueCommand {
     Resume(QueueNameArg),
     /// Move the available messages of a dead-letter queue back to the queues in which they last failed
     ///
-    /// The cluster does the work, and goes on if this command is interrupted. Deliveries and age of a moved message
-    /// count from zero.
+    /// The cluster does the work, and goes on if this command is interrupted. It waits while a destination is at its size
+    /// limit or its share. Deliveries and age of a moved message count from zero.
     Redrive(RedriveArgs),
-    /// Delete a queue with its messages and settings
+    /// Delete a queue with its messages, settings and subscriptions
     Delete(QueueNameArg),
 }
 
@@ -162,6 +169,9 @@ pub(super) struct RedriveArgs {
     /// Move only the message with this id
     #[arg(long, value_parser = parse_id, conflicts_with_all = ["cancel", "per_second"])]
     id: Option<MessageId>,
+    /// Of several messages with the id, the one with this position, as `browse --json` shows it
+    #[arg(long, value_parser = parse_position, requires = "id")]
+    position: Option<client::Position>,
     /// Stop the running redrive
     #[arg(long, conflicts_with_all = ["to", "per_second"])]
     cancel: bool,
@@ -190,7 +200,9 @@ pub(super) async fn run(client: &Client, command: QueueCommand, printer: Printer
         QueueCommand::Change(args) => change(client, args, printer).await,
         QueueCommand::Tag(args) => tag(client, args, printer).await,
         QueueCommand::Share(ShareArgs { queue, share, .. }) => {
-            client.queue(&queue).update(|settings| settings.share_bytes = share).await?;
+            let settings =
+                client.queue(&queue).update(|settings| settings.share_bytes = share).await?;
+            printer.print_warnings(warnings::of_queue(&queue, &settings));
             let text = share
                 .map_or("has no share".to_owned(), |it| format!("has a share of {}", Size(it)));
             print_queue_result(printer, &queue, json!({"share_bytes": share}), &text)
@@ -220,6 +232,7 @@ async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome 
     settings.share_bytes = args.share;
     args.more.apply(&mut settings);
     settings.tags.extend(args.tags);
+    printer.print_warnings(warnings::of_queue(&args.queue, &settings));
     let queue = client.queue(&args.queue);
     let is_new = match queue.create(settings.clone()).await {
         Err(QueueError::Refused { refusal: Refusal::Exists, .. }) => false,
@@ -251,7 +264,8 @@ async fn change(client: &Client, args: ChangeArgs, printer: Printer) -> Outcome 
         }
         args.set.apply(settings);
     };
-    client.queue(&args.queue).update(change).await?;
+    let settings = client.queue(&args.queue).update(change).await?;
+    printer.print_warnings(warnings::of_queue(&args.queue, &settings));
     show(client, &args.queue, printer).await
 }
 
@@ -332,14 +346,49 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
     value["redrives"] =
         redrives.iter().map(|redrive| describe_redrive(redrive, printer).0).collect();
     rows.extend(redrives.first().map(|redrive| ("redrive", describe_redrive(redrive, printer).1)));
+    add_flow_and_topics(client, queue, &mut value, &mut rows).await?;
     let lines = rows.iter().map(|(name, text)| format!("{name:<12}{}", escape(text.as_bytes())));
     Ok(printer.print_result(&value, &lines.collect::<Vec<_>>().join("\n"))?)
+}
+
+/// Adds why messages left the queue, and its subscriptions if the user may see them.
+async fn add_flow_and_topics(
+    client: &Client,
+    queue: &str,
+    value: &mut Value,
+    rows: &mut Vec<(&str, String)>,
+) -> Outcome {
+    let flow = if_supported(client.queue(queue).flow().await)?;
+    value["flow"] = flow.as_ref().map(flow_json).into();
+    let removed = flow.iter().flat_map(|it| &it.removed).filter(|(_, count)| *count > 0);
+    rows.extend(removed.map(|(cause, count)| ("removed", format!("{count} {}", cause.name()))));
+    let subscriptions = match client
+        .subscriptions(SubscriptionsOf::Target(Target::Queue(queue.to_owned())))
+        .await
+    {
+        Err(QueueError::Call(error)) if error.denied().is_some() => None,
+        other => if_supported(other)?,
+    };
+    rows.extend(
+        subscriptions
+            .iter()
+            .flatten()
+            .map(|it| ("subscribes", format!("to {}, as subscription {}", it.topic, it.id))),
+    );
+    value["subscriptions"] = subscriptions
+        .map(|all| Value::from_iter(all.iter().map(|it| json!({"id": it.id, "topic": it.topic}))))
+        .into();
+    Ok(())
 }
 
 async fn redrive(client: &Client, args: RedriveArgs, printer: Printer) -> Outcome {
     let queue = client.queue(&args.queue);
     if let Some(id) = args.id {
-        if !queue.redrive_message(id, args.to.as_deref()).await? {
+        let is_found = match args.position {
+            Some(position) => queue.redrive_at(id, position, args.to.as_deref()).await?,
+            None => queue.redrive_message(id, args.to.as_deref()).await?,
+        };
+        if !is_found {
             return Err(Failure::Nothing(format!(
                 "queue `{}`: {}",
                 args.queue,
@@ -366,7 +415,9 @@ async fn redrive(client: &Client, args: RedriveArgs, printer: Printer) -> Outcom
     };
     let (value, text) = describe_redrive(&ended, printer);
     let remedy = match ended.state {
-        RedriveState::Failed => "the others have no queue to go to; name one with --to",
+        RedriveState::Failed => {
+            "the others have no queue to go to that could hold them; name one with --to"
+        }
         RedriveState::Cancelled if !args.cancel => "another client stopped it",
         _ => return print_queue_result(printer, &args.queue, value, &format!("redrive {text}")),
     };
@@ -384,12 +435,22 @@ async fn follow_redrive_progress(
     let lost = |why: String| {
         Failure::InPart(format!("the redrive has begun, and its progress cannot be read: {why}"))
     };
+    let mut idle_polls = 0;
     while redrive.state == RedriveState::Running {
+        let moved_before = redrive.moved;
         tokio::time::sleep(REDRIVE_POLL_INTERVAL).await;
         let all = queue.describe().await.map_err(|error| lost(error.to_string()))?.redrives;
         let own = all.into_iter().find(|other| other.id == redrive.id);
         redrive = own.ok_or_else(|| lost("the queue no longer lists it".to_owned()))?;
         progress.set_position(redrive.moved);
+        idle_polls = if redrive.moved == moved_before { idle_polls + 1 } else { 0 };
+        if idle_polls == REDRIVE_IDLE_POLLS {
+            let text = format!(
+                "{} of {} moved; the rest waits for room in its destination. Receive there, raise its limit, or stop with --cancel",
+                redrive.moved, redrive.total
+            );
+            progress.suspend(|| printer.print_warnings([text]));
+        }
     }
     progress.finish_and_clear();
     Ok(redrive)

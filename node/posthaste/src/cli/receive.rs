@@ -4,6 +4,7 @@
 //! its reader may be slow or gone: only messages that were read are acknowledged, and the rest are given back. Next:
 //! `outlet` for how reading is detected, `settle` for ack, nack and extend.
 
+use super::details::Details;
 use super::metadata::Metadata;
 use super::outlet::StdoutMonitor;
 use super::output::{Printer, format_message, format_timestamp, message_json};
@@ -159,6 +160,7 @@ struct DeliveryPrinter<'a> {
     is_reader_late: bool,
     has_told_of_lease: bool,
     metadata: Metadata,
+    details: Details,
 }
 
 impl<'a> DeliveryPrinter<'a> {
@@ -174,6 +176,7 @@ impl<'a> DeliveryPrinter<'a> {
             is_reader_late: false,
             has_told_of_lease: false,
             metadata: Metadata::default(),
+            details: Details::default(),
         }
     }
 
@@ -191,6 +194,15 @@ impl<'a> DeliveryPrinter<'a> {
         // Only JSON output shows the metadata, which costs requests to the leader.
         if self.printer.is_json() && !deliveries.is_empty() {
             self.metadata = Metadata::fetch_with_timestamps(self.client, deliveries).await;
+            let held = deliveries
+                .iter()
+                .filter(|_| !self.args.take)
+                .map(|it| (it.message.id, it.handle.0.position));
+            // The messages are printed even if this read fails.
+            self.details =
+                Details::fetch(self.client, &self.args.queue, &Vec::from_iter(held), self.printer)
+                    .await
+                    .unwrap_or_default();
         }
         let mut rest = deliveries;
         while !rest.is_empty() {
@@ -210,7 +222,7 @@ impl<'a> DeliveryPrinter<'a> {
             };
             self.acknowledge(&portion[..read]).await?;
             if let Err(error) = printed {
-                self.nack_unread(&rest[read..]).await;
+                self.give_back(&rest[read..]).await;
                 return Err(error.into());
             }
             rest = later;
@@ -232,7 +244,8 @@ impl<'a> DeliveryPrinter<'a> {
         self.taken = 0;
         // If this command ends without being interrupted, the pipe's reader may be waiting for it to exit before
         // reading anything.
-        self.is_reader_late = !self.args.follow || self.args.max.is_some() && !self.has_reader;
+        self.is_reader_late = !(self.args.follow || self.args.ack && self.has_reader)
+            || self.args.max.is_some() && !self.has_reader;
         if self.is_reader_late {
             return Ok(());
         }
@@ -268,13 +281,12 @@ impl<'a> DeliveryPrinter<'a> {
         check_all_leases_held(&handles, &self.client.queue(&self.args.queue).ack(&handles).await?)
     }
 
-    async fn nack_unread(&self, unread: &[Delivery]) {
+    async fn give_back(&self, unread: &[Delivery]) {
         if self.args.take || unread.is_empty() {
             return;
         }
-        // If the nack fails, the leases expire anyway.
-        let _held =
-            self.client.queue(&self.args.queue).nack(&handles(unread), Duration::ZERO).await;
+        // If this fails, the leases expire anyway.
+        let _held = self.client.queue(&self.args.queue).give_back(&handles(unread)).await;
     }
 
     fn text(&self, delivery: &Delivery) -> Vec<u8> {
@@ -292,6 +304,7 @@ impl<'a> DeliveryPrinter<'a> {
         let mut value = message_json(message, handle.0.position, Some(&self.args.queue));
         value["position"] = json!(handle.0.position.to_string());
         self.metadata.annotate(self.printer, handle.0.position, &mut value);
+        self.details.add_to_json(handle.0.position, &mut value);
         value["attempt"] = json!(attempt);
         value["attempts"] = json!(attempt);
         // With `--take` the message has left the queue, so it has no handle.

@@ -5,7 +5,9 @@ use super::values::escape;
 use super::{Failure, Outcome};
 use clap::Args;
 use client::{Client, Condition, FilterScope, SeekTo, Subscription, SubscriptionSettings, Target};
+use node::cli::topic_forms::create_fallback;
 use node::cli::topic_forms::{parse_condition, parse_seek};
+use node::cli::warnings;
 use serde_json::{Value, json};
 
 #[derive(Args, Debug)]
@@ -41,7 +43,7 @@ pub(super) struct SubscribeArgs {
     /// Keep the subscription when the queue is deleted, and do not create the queue
     #[arg(long)]
     outlive: bool,
-    /// Queue that gets the copies while the other does not exist
+    /// Queue that gets the copies while the other does not exist; created if need be
     #[arg(long, value_name = "QUEUE", requires = "outlive")]
     fallback: Option<String>,
     /// First replay what the topic retains, from: start, a span ago like 2h, a time like 2026-01-31T09:00:00Z, or a
@@ -67,7 +69,7 @@ pub(super) struct SeekArgs {
     /// replay
     #[arg(long, value_name = "WHEN", value_parser = parse_seek)]
     from: SeekTo,
-    /// Purge the queue in the same step
+    /// Purge the queue in the same step, also of messages that the topic cannot replay
     #[arg(long)]
     purge: bool,
 }
@@ -116,6 +118,8 @@ pub(super) async fn subscribe(client: &Client, args: SubscribeArgs, printer: Pri
             if args.filter_body { FilterScope::Body } else { FilterScope::Attributes },
         );
     }
+    printer.print_warnings(warnings::of_subscription(&settings));
+    create_fallback(client, &settings).await?;
     let from = args.from.unwrap_or(SeekTo::Now);
     let subscribed = client.topic(&args.ends.topic).subscribe_from(settings, from).await?;
     let text = match (subscribed.is_new, from) {
@@ -149,6 +153,15 @@ pub(super) async fn seek(client: &Client, args: SeekArgs, printer: Printer) -> O
         )));
     };
     let topic = client.topic(&ends.topic);
+    if args.purge
+        && let Ok(queue) = client.queue(&ends.queue).describe().await
+    {
+        let (held, retained) = (
+            queue.info.available + queue.info.leased + queue.info.delayed,
+            topic.describe().await?.info.retained,
+        );
+        printer.print_warnings((held > 0).then(|| format!("--purge removes all {held} messages of the queue; only those among the {retained} that the topic retains can come back")));
+    }
     match args.purge {
         true => topic.purge_and_seek(id, args.from).await?,
         false => topic.seek(id, args.from).await?,

@@ -5,10 +5,14 @@ use super::queue::parse_tag;
 use super::values::{escape, millis, parse_duration, parse_size};
 use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
-use client::{Client, QueueError, Refusal, Stored, Subscription, Target, TopicInfo, TopicSettings};
+use client::{
+    Client, Pool, QueueError, Refusal, Stored, Subscription, Target, TopicInfo, TopicSettings,
+};
 use node::cli::topic_forms::{
     condition_text, counters_json, description_json, subscription_json, with_settings,
 };
+use node::cli::topic_forms::{if_supported, with_routing};
+use node::cli::warnings;
 use node::settings::{Size, Span};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -26,6 +30,8 @@ pub(super) enum TopicCommand {
     Show(TopicNameArg),
     /// Replace a topic's limits; without any, it retains nothing, and what it has retained is removed
     Set(SetArgs),
+    /// Keep subscribers from holding up publishers: one whose share is full misses its copies
+    Isolate(IsolateArgs),
     /// Show the messages that a topic retains
     Browse(BrowseArgs),
     /// Delete a topic with its subscriptions and retained messages; copies in queues stay
@@ -71,6 +77,15 @@ pub(super) struct BrowseArgs {
     max: usize,
 }
 
+#[derive(Args, Debug)]
+pub(super) struct IsolateArgs {
+    /// Name of the topic
+    topic: String,
+    /// End the isolation, so that a publish reaches all subscribers or is refused
+    #[arg(long)]
+    off: bool,
+}
+
 impl SetArgs {
     fn apply(&self, settings: &mut TopicSettings) {
         settings.max_age_millis = self.max_age.map(millis);
@@ -85,8 +100,15 @@ pub(super) async fn run(client: &Client, command: TopicCommand, printer: Printer
         TopicCommand::Set(args) => {
             let settings =
                 client.topic(&args.topic).update(|settings| args.apply(settings)).await?;
+            warn_of_size(client, &settings, printer).await;
             let text = format!("retains {}", retention_text(&settings));
             print_topic_result(printer, &args.topic, with_settings(json!({}), &settings), &text)
+        }
+        TopicCommand::Isolate(IsolateArgs { topic, off }) => {
+            client.topic(&topic).isolate_subscribers(!off).await?;
+            let text =
+                if off { "waits for all its subscribers" } else { "isolates its subscribers" };
+            print_topic_result(printer, &topic, json!({"isolate": !off}), text)
         }
         TopicCommand::Browse(args) => browse(client, args, printer).await,
         TopicCommand::Delete(TopicNameArg { topic }) => {
@@ -135,8 +157,20 @@ async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome 
         let what = format!("topic `{}` exists with other settings", topic.name());
         return Err(Failure::Refused(format!("{what}; `posthaste topic set` replaces its limits")));
     }
+    warn_of_size(client, &settings, printer).await;
     let text = if is_new { "created" } else { "exists already" };
     print_topic_result(printer, topic.name(), json!({"created": is_new}), text)
+}
+
+/// Says nothing to a user who may not observe the cluster.
+async fn warn_of_size(client: &Client, settings: &TopicSettings, printer: Printer) {
+    if settings.retains()
+        && let Ok(usage) = client.usage().await
+    {
+        printer.print_warnings(
+            usage.pool(Pool::State).and_then(|it| warnings::of_topic(settings, it.max)),
+        );
+    }
 }
 
 fn retention_text(settings: &TopicSettings) -> String {
@@ -158,13 +192,18 @@ async fn show(client: &Client, name: &str, printer: Printer) -> Outcome {
         Err(QueueError::Call(error)) if error.denied().is_some() => None,
         other => Some(other?),
     };
-    let mut value = description_json(&description, |stamp| printer.utc(stamp).millis());
+    let routing = if_supported(client.topic(name).routing().await)?.unwrap_or_default();
+    let mut value =
+        with_routing(description_json(&description, |stamp| printer.utc(stamp).millis()), routing);
     value["subscribers"] = subscriptions
         .as_ref()
         .map(|all| Value::from_iter(all.iter().map(subscription_json)))
         .into();
     let mut rows: Vec<_> =
         COUNTER_TITLES.into_iter().zip(counter_cells(&description.info)).collect();
+    rows.push(("unroutable", routing.unroutable_total.to_string()));
+    rows.push(("to fallbacks", routing.fallback_total.to_string()));
+    rows.extend(routing.isolates_subscribers.then(|| ("subscribers", "isolated".to_owned())));
     rows.push(("retains", retention_text(&description.settings)));
     rows.push(("created", format_timestamp(printer.utc(description.created))));
     rows.extend(

@@ -49,6 +49,11 @@ pub(super) fn parse_id(text: &str) -> Result<MessageId, String> {
     Ok(MessageId(id.into_bytes()))
 }
 
+pub(super) fn parse_position(text: &str) -> Result<client::Position, String> {
+    node::cli::topic_forms::parse_position(text)
+        .ok_or_else(|| format!("`{text}` is not a position; write it like 42.160"))
+}
+
 /// Reads `key=value`.
 pub(super) fn parse_header(text: &str) -> Result<(String, String), String> {
     let (key, value) = text

@@ -1,14 +1,15 @@
 //! `posthaste work`: the library's worker, with a program as its handler. Next: `program`, which runs it.
 
+mod process;
 mod program;
 
 use super::output::Printer;
 use super::values::parse_duration;
 use super::{CLOSE_TIMEOUT, Failure, GlobalArgs, Outcome};
 use clap::Args;
-use client::{Options, Queue, WorkError, WorkEvent, WorkOptions};
+use client::{Options, Queue, QueueError, Refusal, WorkError, WorkEvent, WorkOptions};
 use node::settings::Span;
-use program::Program;
+use program::{Limits, Program};
 use serde_json::json;
 use std::ffi::OsString;
 use std::io;
@@ -23,9 +24,10 @@ const EXIT_OUTCOME_UNKNOWN: u8 = 3;
 
 const AFTER_HELP: &str = "\
 The program's environment has POSTHASTE_QUEUE, POSTHASTE_MESSAGE_ID, POSTHASTE_ATTEMPT and POSTHASTE_HEADERS, and if the \
-message has them POSTHASTE_FROM, POSTHASTE_GROUP, TRACEPARENT and TRACESTATE.
+message has them POSTHASTE_FROM, POSTHASTE_GROUP, POSTHASTE_TOPIC, POSTHASTE_SUBJECT, TRACEPARENT and TRACESTATE.
 
-SIGTERM or SIGINT lets running programs finish; a second one kills them.";
+SIGTERM or SIGINT lets running programs finish; a second one kills them. At the end of --grace or --time-limit a \
+program gets SIGTERM, and SIGKILL two seconds later.";
 
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
@@ -47,15 +49,18 @@ pub(super) struct WorkArgs {
     /// Longest delay after a failure [default: the queue's back-off, or 5m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     max_backoff: Option<Duration>,
-    /// Kill a program that runs for longer, and fail its message [default: no limit]
+    /// Terminate a program that runs for longer, and fail its message [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     time_limit: Option<Duration>,
-    /// After a signal to stop, wait this long for running programs; then kill them and give their messages back
+    /// After a signal to stop, wait this long for running programs; then terminate them and give their messages back
     #[arg(long, value_name = "DURATION", default_value = "25s", value_parser = parse_duration)]
     grace: Duration,
     /// Exit when no program runs and no message is available
     #[arg(long)]
     until_empty: bool,
+    /// With --until-empty, exit with 1 if a job has failed, or the queue is paused or does not exist
+    #[arg(long, requires = "until_empty")]
+    exit_code: bool,
 }
 
 impl WorkArgs {
@@ -63,42 +68,70 @@ impl WorkArgs {
         let mut options = WorkOptions::default()
             .concurrency(self.concurrency)
             .lease(self.lease)
-            .grace(self.grace);
+            .grace(self.grace.saturating_add(2 * process::TERMINATION_TIMEOUT));
         options = match (self.backoff, self.max_backoff) {
             (Some(first), max) => options.backoff(first, max.unwrap_or(BACKOFF_MAX.max(first))),
             (None, Some(max)) => options.backoff(BACKOFF_FIRST.min(max), max),
             (None, None) => options,
         };
-        if let Some(limit) = self.time_limit {
-            options = options.time_limit(limit);
-        }
         if self.until_empty { options.until_empty() } else { options }
     }
 }
 
 pub(super) async fn work(shared: &GlobalArgs, args: WorkArgs, printer: Printer) -> Outcome {
     let options = args.options().on_event(move |event| print_event(printer, event));
-    options.validate().map_err(to_failure)?;
-    let program = Program::find(&args.command, &args.queue).map_err(Failure::Usage)?;
+    // The program keeps its time limit itself, so that it can be terminated gracefully.
+    args.time_limit
+        .into_iter()
+        .fold(args.options(), WorkOptions::time_limit)
+        .validate()
+        .map_err(to_failure)?;
+    let limits = Limits { grace: args.grace, time: args.time_limit };
+    let program = Arc::new(
+        Program::find(&args.command, &args.queue, limits, printer).map_err(Failure::Usage)?,
+    );
     let client = shared.connect(Options::default()).await?;
-    let outcome = run(client.queue(&args.queue), options, program, args.grace, printer).await;
+    let mut outcome = run(client.queue(&args.queue), options, &program, args.grace, printer).await;
+    if outcome.is_ok()
+        && args.until_empty
+        && let Some(why) = why_work_is_left(&client.queue(&args.queue), &program).await
+    {
+        match args.exit_code {
+            true => outcome = Err(Failure::Refused(why)),
+            // Each failure has been reported already.
+            false => printer.print_warnings((program.failures() == 0).then_some(why)),
+        }
+    }
     // After a second signal, this is the time in which the messages are given back.
     client.close(CLOSE_TIMEOUT).await;
     outcome
 }
 
+/// Why finding no available message does not mean that the work is done.
+async fn why_work_is_left(queue: &Queue, program: &Program) -> Option<String> {
+    match (queue.describe().await, program.failures()) {
+        (Err(error @ QueueError::Refused { refusal: Refusal::NoQueue, .. }), _) => {
+            Some(error.to_string())
+        }
+        (Ok(it), _) if it.settings.paused => {
+            Some(format!("queue `{}` is paused; `posthaste queue resume` ends that", queue.name()))
+        }
+        (_, 0) => None,
+        (_, failures) => Some(format!("{failures} job(s) failed")),
+    }
+}
+
 async fn run(
     queue: Queue,
     options: WorkOptions,
-    program: Program,
+    program: &Arc<Program>,
     grace: Duration,
     printer: Printer,
 ) -> Outcome {
-    let (program, mut signals) = (Arc::new(program), StopSignals::listen()?);
-    let (stop, stopped) = tokio::sync::oneshot::channel();
+    let mut signals = StopSignals::listen()?;
     let second_signal = async {
         signals.next().await;
-        let _awaited = stop.send(());
+        program.stop();
         let text = format!(
             "stopping: running programs have {} to finish; a second signal kills them",
             Span::from(grace)
@@ -106,23 +139,16 @@ async fn run(
         printer.print_note(&json!({"event": "stopping"}), &text);
         signals.next().await;
     };
-    let stop = async {
-        tokio::select! {
-            biased;
-            _ = stopped => {}
-            () = program.broken() => {}
-        }
-    };
-    let handler = |delivery| Arc::clone(&program).run(delivery);
+    let handler = |delivery| Arc::clone(program).run(delivery);
     let worked = tokio::select! {
         biased;
-        worked = queue.work_until(options, stop, handler) => worked,
+        worked = queue.run_jobs(options, program.stopping(), handler) => worked,
         () = second_signal => {
             let what = "stopped by a second signal: running programs are killed, and their messages come again";
             return Err(Failure::InPart(what.to_owned()));
         }
     };
-    match program.start_error() {
+    match program.fault() {
         Some(error) => Err(Failure::Input(format!("{error}; mend it, and start the worker again"))),
         None => worked.map_err(to_failure),
     }

@@ -229,7 +229,7 @@ async fn a_program_that_cannot_be_started_stops_the_worker() {
     let output = output_of(work(&cluster, "", &["./script"]));
     assert_contains(&stderr_of_failure(6, &output), "must name an interpreter that exists");
     let attempts = queue.browse(None, 9).await.unwrap().into_iter().map(|it| it.attempts);
-    assert_eq!(attempts.sum::<u32>(), 1);
+    assert_eq!(attempts.sum::<u32>(), 0);
 }
 
 #[tokio::test]

@@ -39,8 +39,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             if pool.is_full() && !was_full {
                 self.memory.full.push(pool.pool);
                 let queue = usage.largest.clone().filter(|_| pool.pool == Pool::State);
-                let full = LimitReached::new(pool, queue).to_string();
-                log::warn!("calls are REFUSED: {}; {}", Escaped(full), pool.pool.remedy());
+                let full = LimitReached::new(pool, queue);
+                log::warn!("calls are REFUSED: {}; {}", Escaped(&full), full.remedy());
             } else if was_full && !pool.is_nearly_full() {
                 self.memory.full.retain(|other| *other != pool.pool);
                 log::info!("there is room again: {pool}");

@@ -1,8 +1,8 @@
 //! The metrics of queues and topics: their values in one scrape, their names and their help texts.
 
-use super::encoding::{Metric, encode_labelled};
+use super::encoding::{Metric, describe, encode_labelled, write_value};
 use super::watches::Watches;
-use engine::queue::{Queues, Summary, TopicInfo};
+use engine::queue::{LossCause, QueueFlow, Queues, Summary, TopicInfo, TopicRouting};
 use engine::replica::Replica;
 use engine::time::Now;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -22,10 +22,21 @@ pub(super) struct QueuesSample {
     pub(super) topic_count: u64,
     queues: Vec<(String, [Metric; QUEUE_METRICS])>,
     /// Each topic with the number of messages in its fullest queue.
-    topics: Vec<(TopicInfo, Option<u64>)>,
+    topics: Vec<(TopicInfo, Option<u64>, TopicRouting)>,
+    /// The balance of each of `queues`, from cluster level 9 on.
+    flows: Vec<Option<QueueFlow>>,
+    losses: Vec<(LossCause, u64)>,
+    pub(super) has_unapplied_definitions: bool,
+    /// Until then counters are left out: they are below their values before the restart, which would look like a reset.
+    has_replayed_log: bool,
 }
 
-const QUEUE_METRICS: usize = 17;
+const QUEUE_METRICS: usize = 19;
+
+#[rustfmt::skip] // As the tables below.
+const REMOVED: (&str, &str) = ("posthaste_queue_removed_total", "messages that left the queue, by the label `cause`");
+#[rustfmt::skip] // As the tables below.
+const UNDELIVERED: (&str, &str) = ("posthaste_undelivered_total", "messages of all queues and topics that were dropped, missed or unroutable, by the label `cause`");
 
 /// What a scrape knows of a queue besides its [`Summary`].
 struct QueueDetails {
@@ -34,6 +45,7 @@ struct QueueDetails {
     oldest_age_millis: u64,
     waiting_receivers: u64,
     takes_dead_letters: bool,
+    entered_and_held: Option<(u64, u64)>,
 }
 
 impl QueuesSample {
@@ -42,7 +54,8 @@ impl QueuesSample {
         let summaries = Vec::from_iter(machine.summaries(None).take(QUEUES_MAX));
         let dead_letter_queues: BTreeSet<&str> =
             summaries.iter().filter_map(|it| it.retention.dead_letter.as_deref()).collect();
-        let queues = summaries.iter().map(|queue| {
+        let flows = Vec::from_iter(summaries.iter().map(|it| machine.flow(it.name)));
+        let queues = summaries.iter().zip(&flows).map(|(queue, flow)| {
             let (state_bytes, share_bytes) = machine.state_bytes_of(queue.name).unwrap_or_default();
             let oldest_millis = queue.oldest.map(|stamp| replica.timeline().utc(stamp).millis());
             let details = QueueDetails {
@@ -51,6 +64,7 @@ impl QueuesSample {
                 oldest_age_millis: oldest_millis.map_or(0, |then| now_millis.saturating_sub(then)),
                 waiting_receivers: watches.count(queue.name),
                 takes_dead_letters: dead_letter_queues.contains(queue.name),
+                entered_and_held: flow.as_ref().map(|it| (it.entered, it.held)),
             };
             (queue.name.to_owned(), queue_metrics(queue, &details))
         });
@@ -59,7 +73,8 @@ impl QueuesSample {
             searched += topic.subscriptions;
             let fullest = (searched <= SUBSCRIPTIONS_SEARCHED_MAX)
                 .then(|| machine.fullest_queue_len(&topic.name));
-            (topic, fullest)
+            let routing = machine.routing(&topic.name).unwrap_or_default();
+            (topic, fullest, routing)
         });
         Self {
             message_count: machine.message_count(),
@@ -67,14 +82,46 @@ impl QueuesSample {
             topic_count: machine.topic_count(),
             queues: queues.collect(),
             topics: topics.collect(),
+            flows,
+            losses: machine.loss_totals().collect(),
+            has_unapplied_definitions: machine.has_unapplied_definitions(),
+            has_replayed_log: replica.has_replayed_log(),
         }
     }
 
     pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let queues = self.queues.iter().map(|(name, metrics)| (name, *metrics));
-        encode_labelled(encoder, "queue", queues)?;
-        let topics = self.topics.iter().map(|topic| (&topic.0.name, topic_metrics(topic)));
-        encode_labelled(encoder, "topic", topics)
+        let known = |(name, help, value): Metric| {
+            (name, help, value.filter(|_| self.has_replayed_log || !name.ends_with("_total")))
+        };
+        encode_labelled(
+            encoder,
+            "queue",
+            self.queues.iter().map(|(name, all)| (name, all.map(known))),
+        )?;
+        encode_labelled(
+            encoder,
+            "topic",
+            self.topics.iter().map(|it| (&it.0.name, topic_metrics(it).map(known))),
+        )?;
+        if self.has_replayed_log { self.encode_causes(encoder) } else { Ok(()) }
+    }
+
+    fn encode_causes(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let (mut metric, kind) = describe(encoder, REMOVED.0, REMOVED.1)?;
+        for ((name, _), flow) in self.queues.iter().zip(&self.flows) {
+            for (cause, count) in flow.iter().flat_map(|it| &it.removed) {
+                write_value(
+                    &mut metric
+                        .encode_family(&[("queue", name.as_str()), ("cause", cause.name())])?,
+                    kind,
+                    *count,
+                )?;
+            }
+        }
+        let (mut metric, kind) = describe(encoder, UNDELIVERED.0, UNDELIVERED.1)?;
+        self.losses.iter().try_for_each(|(cause, count)| {
+            write_value(&mut metric.encode_family(&[("cause", cause.name())])?, kind, *count)
+        })
     }
 }
 
@@ -92,6 +139,8 @@ fn queue_metrics(queue: &Summary<'_>, details: &QueueDetails) -> [Metric; QUEUE_
         ("posthaste_queue_leased_messages", "messages under a lease", Some(queue.leased)),
         ("posthaste_queue_delayed_messages", "messages that a send or a nack put off", Some(queue.delayed)),
         ("posthaste_queue_sent_total", "messages that ever came to the queue, dead letters too", Some(queue.sent_total)),
+        ("posthaste_queue_entered_total", "messages that the queue ever accepted; equals the held and the removed together", details.entered_and_held.map(|it| it.0)),
+        ("posthaste_queue_held_messages", "messages that are available, leased or delayed", details.entered_and_held.map(|it| it.1)),
         ("posthaste_queue_dropped_total", "messages that were dropped because the queue exceeded its limits", Some(queue.dropped_total)),
         ("posthaste_queue_dead_lettered_total", "messages that went on to a dead-letter queue", Some(queue.dead_lettered_total)),
         ("posthaste_queue_delivered_total", "deliveries to receivers, repeated ones too", Some(queue.delivered_total)),
@@ -108,13 +157,15 @@ fn queue_metrics(queue: &Summary<'_>, details: &QueueDetails) -> [Metric; QUEUE_
 }
 
 #[rustfmt::skip] // As above.
-fn topic_metrics((topic, fullest): &(TopicInfo, Option<u64>)) -> [Metric; 8] {
+fn topic_metrics((topic, fullest, routing): &(TopicInfo, Option<u64>, TopicRouting)) -> [Metric; 10] {
     [
         ("posthaste_topic_subscriptions", "subscriptions of the topic", Some(topic.subscriptions)),
         ("posthaste_topic_replaying_subscriptions", "subscriptions that are replaying", Some(topic.replaying)),
         ("posthaste_topic_published_total", "messages that were ever published to the topic", Some(topic.published_total)),
         ("posthaste_topic_copies_total", "copies that its subscriptions ever made", Some(topic.copies_total)),
         ("posthaste_topic_missed_total", "copies that had no queue to go to, or were dropped before a replay came to them", Some(topic.missed_total)),
+        ("posthaste_topic_unroutable_total", "published messages that no subscription matched", Some(routing.unroutable_total)),
+        ("posthaste_topic_fallback_total", "copies that went to a fallback queue", Some(routing.fallback_total)),
         ("posthaste_topic_retained_messages", "messages that the topic retains for replay", Some(topic.retained)),
         ("posthaste_topic_retained_bytes", "bytes of the messages that it retains", Some(topic.retained_bytes)),
         ("posthaste_topic_fullest_queue_messages", "messages in the subscribed queue that holds most", *fullest),

@@ -129,6 +129,7 @@ impl Sample {
             ("posthaste_messages", "messages that wait or are leased, over all queues, and those that topics retain", queues.map(|it| it.message_count)),
             ("posthaste_queues", "queues that there are", queues.map(|it| it.queue_count)),
             ("posthaste_topics", "topics that there are", queues.map(|it| it.topic_count)),
+            ("posthaste_has_unapplied_definitions", "1 if a node could not apply all of its definitions file", queues.map(|it| it.has_unapplied_definitions.into())),
             ("posthaste_sessions", "open sessions of clients", Some(status.sessions as u64)),
             ("posthaste_waiting_requests", "requests that wait for their answer", Some(status.waiting_requests as u64)),
             ("posthaste_segments", "segment files", Some(self.segments)),

@@ -106,31 +106,31 @@ export const giveBack = (queue, { handle, id }) => confirm({
   },
 });
 
-export const deleteMessage = (queue, { id, state }) => confirm({
+export const deleteMessage = (queue, { id, position, state }) => confirm({
   question: `Delete 1 message from ${named(queue)}?`,
   consequence: `${id} is removed${state === "leased" ? ", though its holder may still be working on it" : ""}. This cannot be undone.`,
   verb: "Delete",
   destroys: true,
   async perform() {
-    await call("DELETE", `${pathOf(queue.queue)}/messages/${id}`);
+    await call("DELETE", `${pathOf(queue.queue)}/messages/${id}`, { query: { position } });
     return "deleted 1 message";
   },
 });
 
-export const redriveMessage = (queue, { id, failure }) => confirm({
+export const redriveMessage = (queue, { id, position, failure }) => confirm({
   question: `Move 1 message out of ${named(queue)}?`,
   consequence: `${id} goes to the end of the destination, to be tried anew.`,
   fields: field("to", "Destination", failure?.queue, { required: "" }),
   verb: "Move",
   async perform({ to }) {
-    await call("POST", `${pathOf(queue.queue)}/messages/${id}/redrive`, { query: { to: to !== failure?.queue && to } });
+    await call("POST", `${pathOf(queue.queue)}/messages/${id}/redrive`, { query: { to: to !== failure?.queue && to, position } });
     return `moved 1 message to ${named({ queue: to })}`;
   },
 });
 
 export const deleteQueue = (queue) => confirm({
   question: `Delete ${named(queue)} with ${messages(total(queue))}?`,
-  consequence: "Its settings go too, and a later send creates it anew without them. This cannot be undone.",
+  consequence: "Its settings and its subscriptions to topics go too, and a later send creates it anew without them. This cannot be undone.",
   verb: "Delete",
   destroys: true,
   perform: async () => `deleted ${named(queue)} with ${messages((await call("DELETE", pathOf(queue.queue))).removed)}`,

@@ -71,6 +71,8 @@ function details(it, queue, row) {
       it.from !== "" && fact("From", format.visible(it.from)),
       it.queue !== queue.name && it.queue !== it.failure?.queue && fact("Sent to", queueLink(it.queue)),
       it.topic && fact("Published to", format.visible(it.topic)),
+      it.priority !== undefined && fact("Priority", format.number(it.priority)),
+      it.expires_at_millis !== undefined && fact("Expires", format.time(it.expires_at_millis)),
       it.attempts > 0 && fact("Delivered", format.count(it.attempts, "time")),
       fact("Size", format.size(it.body_bytes) + cut)),
     it.headers.length > 0 && h("dl", { class: "fields headers" },

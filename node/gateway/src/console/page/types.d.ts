@@ -19,6 +19,8 @@ interface Message {
   id: string;
   queue: string;
   topic?: string;
+  priority?: number;
+  expires_at_millis?: number;
   from: string;
   headers: [string, string][];
   position: string;

@@ -116,6 +116,9 @@ fn message_words(name: &str, rest: &str) -> Result<Vec<String>, String> {
     if text.is_empty() {
         return Err(format!("say where to and what, as in `{name} news hello`"));
     }
+    if name == "publish" && [target, text].iter().any(|it| it.starts_with("--subject")) {
+        return Err("the shell publishes without a subject: use `posthaste publish --subject`, or put the text in quotes".to_owned());
+    }
     let is_quoted = ['\'', '"'].iter().any(|it| text.starts_with(*it) && text.ends_with(*it));
     let text = if is_quoted { unquoted(text) } else { text.to_owned() };
     Ok(vec![name.to_owned(), "--".to_owned(), unquoted(target), text])
@@ -180,6 +183,7 @@ mod tests {
             ("send bob", "as in `send news hello`"),
             ("receive 'q", "a quote is not closed"),
             ("receive --max none", "see `help receive`"),
+            ("publish news --subject eu hello", "posthaste publish --subject"),
             ("sned", "the commands are send, publish"),
         ];
         for (line, part) in lines {

@@ -1,21 +1,42 @@
-//! The program of `posthaste work`: how it is found, what it is given, and how its processes end.
+//! The program of `posthaste work`: how it is found, what it is given, and whose fault its failure is.
 
-use client::Delivery;
+use super::process::ProcessGroup;
+use crate::cli::outlet::is_any_output_closed;
+use crate::cli::output::Printer;
+use client::{Delivery, JobEnd};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::Signal;
 use std::ffi::{OsStr, OsString};
+use std::future::pending;
 use std::io;
+use std::io::Read;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::sync::{Arc, OnceLock};
+use std::process::{ExitStatus, Stdio};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Once, OnceLock};
+use std::time::Duration;
 use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
-use tokio::sync::Notify;
+use tokio::process::{Child, Command};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 
 /// Half of what Linux allows for one variable; with a longer one the program could not be started.
 const VARIABLE_BYTES_MAX: usize = 64 << 10;
+
+/// The pause before the next attempt to start a program, while the system lacks processes, memory or descriptors.
+const START_RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// A service manager signals the worker and its programs together, and either may notice first.
+const SIGNAL_SKEW: Duration = Duration::from_millis(100);
+const STOPPED: &str = "the worker was stopped";
+
+/// How long a program may run after the worker was told to stop, and in all.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    pub(super) grace: Duration,
+    pub(super) time: Option<Duration>,
+}
 
 /// A program that exists, with its arguments.
 #[derive(Debug)]
@@ -24,58 +45,150 @@ pub(super) struct Program {
     path: PathBuf,
     arguments: Vec<OsString>,
     queue: String,
-    /// Why the program cannot be started any more, whatever the message.
-    start_error: OnceLock<String>,
-    has_broken: Notify,
+    limits: Limits,
+    printer: Printer,
+    /// Why no job can succeed any more, whatever its message.
+    fault: OnceLock<String>,
+    is_stopping: watch::Sender<bool>,
+    failures: AtomicU64,
+    shortage_warning: Once,
 }
 
 impl Program {
     /// Looks the first word of `command` up as a shell would.
-    pub(super) fn find(command: &[OsString], queue: &str) -> Result<Self, String> {
+    pub(super) fn find(
+        command: &[OsString],
+        queue: &str,
+        limits: Limits,
+        printer: Printer,
+    ) -> Result<Self, String> {
         let (name, arguments) = command.split_first().expect("a required argument");
         Ok(Self {
             name: name.clone(),
             path: find_executable(name)?,
             arguments: arguments.to_vec(),
             queue: queue.to_owned(),
-            start_error: OnceLock::new(),
-            has_broken: Notify::new(),
+            limits,
+            printer,
+            fault: OnceLock::new(),
+            is_stopping: watch::Sender::new(false),
+            failures: AtomicU64::new(0),
+            shortage_warning: Once::new(),
         })
     }
 
-    pub(super) fn start_error(&self) -> Option<&str> {
-        self.start_error.get().map(String::as_str)
+    pub(super) fn fault(&self) -> Option<&str> {
+        self.fault.get().map(String::as_str)
     }
 
-    /// Completes when there is a [`start_error`](Self::start_error).
-    pub(super) async fn broken(&self) {
-        self.has_broken.notified().await;
+    pub(super) fn failures(&self) -> u64 {
+        self.failures.load(Ordering::Relaxed)
+    }
+
+    /// Begins the grace period.
+    pub(super) fn stop(&self) {
+        self.is_stopping.send_replace(true);
+    }
+
+    /// Completes after [`stop`](Self::stop), or when there is a [`fault`](Self::fault).
+    pub(super) async fn stopping(&self) {
+        let _open = self.is_stopping.subscribe().wait_for(|it| *it).await.is_ok();
     }
 
     /// Runs the program for one message. Its process group is killed when the future ends or is dropped.
-    pub(super) async fn run(self: Arc<Self>, delivery: Delivery) -> Result<(), String> {
-        let mut child = self.command(&delivery).spawn().map_err(|it| self.on_start_error(&it))?;
-        let leader = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
-        let _group = ProcessGroup(leader.expect("a child has an id until it is waited for"));
-        let mut input = child.stdin.take().expect("piped");
-        let feed = async move {
+    pub(super) async fn run(self: Arc<Self>, delivery: Delivery) -> JobEnd {
+        let mut child = match self.start(&delivery).await {
+            Ok(child) => child,
+            Err(end) => return end,
+        };
+        let (group, mut input) = (ProcessGroup::of(&child), child.stdin.take().expect("piped"));
+        let feed = async {
             // A program need not read its input.
             let _read = input.write_all(&delivery.message.body).await;
             drop(input);
-            std::future::pending().await
+            group.suspended().await;
+            let name = self.name.display();
+            self.printer.print_warnings([format!("`{name}` is suspended, probably for reading from the terminal; a job cannot ask questions")]);
+            pending().await
         };
-        let status = tokio::select! {
+        let end = tokio::select! {
             biased;
-            status = child.wait() => status,
+            status = child.wait() => self.judge(status).await,
+            end = self.deadline() => {
+                group.terminate();
+                end
+            }
             never = feed => never,
         };
-        let name = self.name.display();
-        let status = status.map_err(|error| format!("cannot wait for `{name}`: {error}"))?;
-        match (status.code(), status.signal()) {
-            (Some(0), _) => Ok(()),
-            (Some(code), _) => Err(format!("`{name}` exited with code {code}")),
-            (None, signal) => Err(format!("`{name}` was killed by signal {}", signal.unwrap_or(0))),
+        group.finish(&mut child).await;
+        self.failures.fetch_add(matches!(end, JobEnd::Failed(_)).into(), Ordering::Relaxed);
+        end
+    }
+
+    async fn start(&self, delivery: &Delivery) -> Result<Child, JobEnd> {
+        while !*self.is_stopping.borrow() {
+            let error = match self.command(delivery).spawn() {
+                Ok(child) => return Ok(child),
+                Err(error) => error,
+            };
+            let text = format!("cannot start `{}`: {error}", self.name.display());
+            match Errno::from_io_error(&error) {
+                Some(Errno::MFILE | Errno::NFILE | Errno::AGAIN | Errno::NOMEM | Errno::TXTBSY) => {}
+                // The message's headers do not fit into the environment.
+                Some(Errno::TOOBIG) => return Err(JobEnd::Failed(text)),
+                Some(Errno::NOENT | Errno::NOEXEC) if self.path.exists() => return Err(self.give_up(text + "; its first line must name an interpreter that exists, like #!/bin/sh")),
+                _ => return Err(self.give_up(text)),
+            }
+            self.shortage_warning.call_once(|| self.printer.print_warnings([format!("{text}; jobs wait until it can. Lower --concurrency, or raise the system's limits")]));
+            sleep(START_RETRY_PAUSE).await;
         }
+        Err(JobEnd::Interrupted(STOPPED.to_owned()))
+    }
+
+    /// Completes when a job that starts now has to be terminated.
+    async fn deadline(&self) -> JobEnd {
+        let stopped = async {
+            self.stopping().await;
+            sleep(self.limits.grace).await;
+            JobEnd::Interrupted(STOPPED.to_owned())
+        };
+        let Some(limit) = self.limits.time else { return stopped.await };
+        timeout(limit, stopped).await.unwrap_or_else(|_| {
+            JobEnd::Failed(format!("it ran for longer than its time limit of {limit:?}"))
+        })
+    }
+
+    /// A failure counts against the message only if the worker's own trouble does not explain it.
+    async fn judge(&self, status: io::Result<ExitStatus>) -> JobEnd {
+        let name = self.name.display();
+        let status = match status {
+            Ok(status) if status.success() => return JobEnd::Succeeded,
+            Ok(status) => status,
+            Err(error) => return self.give_up(format!("cannot wait for `{name}`: {error}")),
+        };
+        // A shell reports the signal that killed its command as 128 and the signal's number.
+        let signal = status.signal().or(status.code().map(|code| code - 128)).unwrap_or(0);
+        if is_any_output_closed() {
+            self.give_up("the reader of the worker's output has exited".to_owned())
+        } else if has_crlf_shebang(&self.path) && status.code() == Some(127) {
+            self.give_up(format!(
+                "cannot start `{name}`: its first line ends in CRLF, and must end in LF"
+            ))
+        } else if [Signal::TERM, Signal::INT].map(Signal::as_raw).contains(&signal)
+            && timeout(SIGNAL_SKEW, self.stopping()).await.is_ok()
+        {
+            JobEnd::Interrupted(STOPPED.to_owned())
+        } else if let Some(code) = status.code() {
+            JobEnd::Failed(format!("`{name}` exited with code {code}"))
+        } else {
+            JobEnd::Failed(format!("`{name}` was killed by signal {signal}"))
+        }
+    }
+
+    fn give_up(&self, fault: String) -> JobEnd {
+        self.fault.get_or_init(|| fault.clone());
+        self.stop();
+        JobEnd::Interrupted(fault)
     }
 
     fn command(&self, delivery: &Delivery) -> Command {
@@ -92,33 +205,17 @@ impl Program {
         }
         command
     }
-
-    fn on_start_error(&self, error: &io::Error) -> String {
-        let mut text = format!("cannot start `{}`: {error}", self.name.display());
-        let errno = Errno::from_io_error(error);
-        if matches!(errno, Some(Errno::NOENT | Errno::NOEXEC)) && self.path.exists() {
-            text += "; its first line must name an interpreter that exists, like #!/bin/sh";
-        }
-        // Other errors, such as a lack of memory, may pass.
-        if matches!(errno, Some(Errno::NOENT | Errno::NOEXEC | Errno::ACCESS)) {
-            self.start_error.get_or_init(|| text.clone());
-            self.has_broken.notify_one();
-        }
-        text
-    }
 }
 
-/// Kills all processes of a group when it is dropped.
-struct ProcessGroup(Pid);
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        // Fails if the group is empty already.
-        let _killed = kill_process_group(self.0, Signal::KILL);
-    }
+/// With `#!/usr/bin/env` such a script starts, and `env` then fails to find the interpreter.
+fn has_crlf_shebang(path: &Path) -> bool {
+    let mut start = Vec::new();
+    let _read = std::fs::File::open(path).and_then(|file| file.take(256).read_to_end(&mut start));
+    start.starts_with(b"#!")
+        && start.split(|byte| *byte == b'\n').next().is_some_and(|line| line.ends_with(b"\r"))
 }
 
-fn variables(queue: &str, delivery: &Delivery) -> [(&'static str, Option<String>); 8] {
+fn variables(queue: &str, delivery: &Delivery) -> [(&'static str, Option<String>); 10] {
     let (message, traceparent) = (&delivery.message, delivery.traceparent());
     let tracestate = message.headers.iter().find(|it| it.0.eq_ignore_ascii_case("tracestate"));
     [
@@ -127,6 +224,11 @@ fn variables(queue: &str, delivery: &Delivery) -> [(&'static str, Option<String>
         ("POSTHASTE_ATTEMPT", Some(delivery.attempt.to_string())),
         ("POSTHASTE_FROM", Some(message.from.clone()).filter(|from| !from.is_empty())),
         ("POSTHASTE_GROUP", message.group().map(str::to_owned)),
+        (
+            "POSTHASTE_TOPIC",
+            engine::queue::is_copy(delivery.handle.0.position).then(|| message.to.clone()),
+        ),
+        ("POSTHASTE_SUBJECT", message.subject().map(str::to_owned)),
         ("POSTHASTE_HEADERS", serde_json::to_string(&message.headers).ok()),
         ("TRACEPARENT", traceparent.map(str::to_owned)),
         ("TRACESTATE", traceparent.and(tracestate).map(|(_, state)| state.clone())),

@@ -43,7 +43,6 @@ change queue `orders`
   max_messages = 9
   max_deliveries = 8 (was 5)
   tags.team is removed (was \"shop\")
-  note: it holds 1 message, and drops what exceeds the new limits
 change queue `orders`
   order is removed (was \"sent-at\")
   window is removed (was \"200ms\")

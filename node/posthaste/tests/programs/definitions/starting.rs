@@ -1,6 +1,6 @@
 //! Nodes that are started with `--definitions`.
 
-use super::sqs;
+use super::{Site, sqs};
 use crate::secured::curl;
 use crate::support::{
     Cluster, Process, assert_contains, command, connect_to, free_addresses, output_of, run,
@@ -58,21 +58,56 @@ fn a_wrong_file_is_refused_before_anything_starts() {
 }
 
 #[tokio::test]
-async fn a_member_whose_file_is_refused_runs_and_is_ready_once_it_could_apply_it() {
-    let (mut cluster, client) = Cluster::with_client(1, &[]).await;
-    client.queue("orders").push(NewMessage::default()).await.unwrap();
-    cluster.kill_all();
-    let (file, metrics) = (cluster.file("shop.toml"), free_addresses(1).remove(0));
-    std::fs::write(&file, "[queues.orders]\ngrouped = true").unwrap();
-    cluster.start_all(&["--definitions", &file, "--metrics", &metrics]);
-    cluster.process(NodeId(1)).wait_for_line("line 1: queue `orders`: it has messages");
-    let is_refused = async || readiness(&metrics).contains("has not applied its definitions");
-    until("only the definitions are missing", is_refused).await;
-
-    client.queue("orders").purge().await.unwrap();
-    cluster.process(NodeId(1)).wait_for_line("definitions applied");
+async fn a_member_skips_and_reports_what_would_drop_messages_and_is_ready() {
+    let mut site = Site::open().await;
+    site.client.send_many(vec![NewMessage::to("orders"); 100]).await.unwrap();
+    let text = "queues.orders.max_messages = 1\nqueues.new = {}";
+    assert_contains(&stderr_of_failure(1, &site.apply(text, &[])), "--delete-messages");
+    site.cluster.kill_all();
+    let (file, metrics) = (site.cluster.file("shop.toml"), free_addresses(1).remove(0));
+    site.cluster.start_all(&["--definitions", &file, "--metrics", &metrics]);
+    site.cluster.process(NodeId(1)).wait_for_line("not fully applied");
     until("it is ready", async || readiness(&metrics).ends_with(" 200")).await;
-    assert!(client.queue("orders").describe().await.unwrap().settings.grouped);
+    assert_eq!(site.client.queue("orders").describe().await.unwrap().info.available, 100);
+    site.client.queue("new").describe().await.unwrap();
+    let is_reported = || {
+        String::from_utf8(site.run(&["doctor", "--json"]).stdout)
+            .unwrap()
+            .contains("shop.toml, line 1")
+    };
+    assert!(is_reported());
+    assert_eq!(
+        site.apply(text, &["--delete-messages", "--dry-run", "--exit-code"]).status.code(),
+        Some(1)
+    );
+    site.applied(text, &["--delete-messages"]);
+    assert!(!is_reported());
+}
+
+#[tokio::test]
+async fn a_restart_reverts_no_limit_and_no_permission() {
+    let mut site = Site::secured().await;
+    let file = site.cluster.file("nodes.toml");
+    std::fs::write(
+        &file,
+        "queues.orders.max_messages = 10\ntopics.events = {}\nusers.shop.send = ['orders']",
+    )
+    .unwrap();
+    let restart = |cluster: &mut Cluster| {
+        cluster.kill_all();
+        cluster.start_all(&["--definitions", &file]);
+        cluster.process(NodeId(1)).wait_for_line("definitions applied");
+    };
+    restart(&mut site.cluster);
+    site.applied(
+        "queues.orders.max_messages = 100_000\ntopics.events.max_age = '1h'\nusers.shop = {}",
+        &[],
+    );
+    site.client.send_many(vec![NewMessage::to("orders"); 1_000]).await.unwrap();
+    let before = site.export();
+    restart(&mut site.cluster);
+    assert_eq!(site.export(), before);
+    assert_eq!(site.client.queue("orders").describe().await.unwrap().info.available, 1_000);
 }
 
 #[tokio::test]

@@ -1,0 +1,48 @@
+//! The findings about lost messages, and about definitions that were not applied.
+
+use super::Urgency::{Later, Soon};
+use super::{Examination, Finding};
+use client::{Loss, LossCause};
+use server::shell::quoted;
+
+const HOUR_MILLIS: u64 = 60 * 60 * 1_000;
+
+impl Examination {
+    pub(super) fn of_losses(&self, now_millis: u64) -> impl Iterator<Item = Finding> {
+        let losses =
+            self.losses.iter().flatten().filter_map(move |it| loss_finding(it, now_millis));
+        losses.chain(
+            self.definitions.iter().filter_map(|it| it.problem.as_deref()).map(definitions_finding),
+        )
+    }
+}
+
+/// A loss is a finding for a day. One that its owner is unlikely to want is urgent for an hour.
+fn loss_finding(loss: &Loss, now_millis: u64) -> Option<Finding> {
+    let age_millis = Some(now_millis.saturating_sub(loss.last.millis()))
+        .filter(|age| *age < 24 * HOUR_MILLIS)?;
+    // Backticks mark the command to run, so a name that contains one could inject a command.
+    let mut loss = loss.clone();
+    loss.name = loss.name.replace('`', "?");
+    let name = quoted(&loss.name);
+    let (is_urgent, remedy) = match loss.cause {
+        LossCause::SizeLimit => (false, format!("if that is not meant, add consumers, or raise the limit that `posthaste queue show {name}` has")),
+        LossCause::MaxAge | LossCause::TimeToLive => (false, format!("add consumers, or keep such messages: `posthaste queue change {name} --expired-to QUEUE`")),
+        LossCause::MaxDeliveries => (true, format!("keep such messages: `posthaste queue set {name} --max-deliveries N --dead-letter QUEUE`, with its other limits")),
+        LossCause::IdleQueue => (loss.count > 0, "if it is needed, create it with a longer --abandon-after or --max-unused, and subscribe it again".to_owned()),
+        LossCause::Unroutable => (false, format!("compare their subjects and headers with the subscriptions in `posthaste topic show {name}`")),
+        LossCause::Fallback => (true, format!("create or drain the subscriber in `posthaste topic show {name}`, and redrive the fallback queue there with --to")),
+        _ => (true, format!("`posthaste topic show {name}` names the subscription; create or drain its queue, or retain more for its replay")),
+    };
+    let urgency = if is_urgent && age_millis < HOUR_MILLIS { Soon } else { Later };
+    Some(
+        urgency.new_finding(format!("{loss}, most recently at {}", loss.last.to_rfc3339()), remedy),
+    )
+}
+
+fn definitions_finding(problem: &str) -> Finding {
+    Soon.new_finding(
+        format!("a starting node could not apply all of its definitions: {problem}"),
+        "correct the file or the cluster, and then run `posthaste apply FILE` as an administrator",
+    )
+}

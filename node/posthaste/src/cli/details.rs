@@ -1,0 +1,70 @@
+//! A message's priority, time to live and failure, which take a read of their own.
+
+use super::Failure;
+use super::output::{Printer, format_timestamp};
+use super::values::escape;
+use client::{Client, MessageDetails, Stored};
+use engine::ids::{MessageId, Position};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The details of those messages that have any, by the positions in their receipts, with times in UTC.
+#[derive(Default)]
+pub(super) struct Details(BTreeMap<Position, MessageDetails>);
+
+impl Details {
+    pub(super) async fn fetch(
+        client: &Client,
+        queue: &str,
+        messages: &[(MessageId, Position)],
+        printer: Printer,
+    ) -> Result<Self, Failure> {
+        let mut all = client.queue(queue).details(messages).await?;
+        for details in all.iter_mut().flatten() {
+            details.failure.iter_mut().for_each(|it| it.at = printer.utc(it.at));
+            details.expires_at = details.expires_at.map(|at| printer.utc(at));
+        }
+        let found =
+            messages.iter().zip(all).filter_map(|((_, position), it)| Some((*position, it?)));
+        Ok(Self(found.filter(|(_, it)| *it != MessageDetails::default()).collect()))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// A name and a text for each detail of a message.
+    pub(super) fn describe(&self, stored: &Stored) -> impl Iterator<Item = (&'static str, String)> {
+        let details = self.0.get(&stored.receipt.position).cloned().unwrap_or_default();
+        let failure = details
+            .failure
+            .map(|it| format!("in {} at {}: {}", it.queue, format_timestamp(it.at), it.cause));
+        [
+            (details.priority > 0).then(|| ("priority", details.priority.to_string())),
+            details.expires_at.map(|at| ("expires", format_timestamp(at))),
+            failure.map(|text| ("failed", escape(text.as_bytes()))),
+        ]
+        .into_iter()
+        .flatten()
+    }
+
+    pub(super) fn add_to_json(&self, position: Position, value: &mut Value) {
+        let Some(details) = self.0.get(&position) else { return };
+        if details.priority > 0 {
+            value["priority"] = details.priority.into();
+        }
+        if let Some(at) = details.expires_at {
+            (value["expires_at"], value["expires_at_millis"]) =
+                (format_timestamp(at).into(), at.millis().into());
+        }
+        let Some(it) = &details.failure else { return };
+        value["failure"] = json!({
+            "queue": it.queue,
+            "at": format_timestamp(it.at),
+            "at_millis": it.at.millis(),
+            "deliveries": it.deliveries,
+            "cause": it.cause.name(),
+            "reason": it.cause.reason(),
+        });
+    }
+}
