@@ -139,6 +139,7 @@ step_sweeps() {
     sweep lockstep 0 200
     sweep madsim 100 30
     sweep gateway 100 30
+    sweep lockstep 4000000100 100
 }
 
 # ---- The slow checks

@@ -18,7 +18,7 @@
 //! | parts | [`streams`] of random numbers, the [`disk`], its [`damage`] and the [`damage_budget`] |
 //! | scenario | [`scenario`] and its [`line_parser`]; requests of clients ([`workload`]) and the operator ([`admin`]) |
 //! | worlds | [`lockstep`], `madsim`, `processes` |
-//! | rules | [`history`] with its [`envelope`]s, [`oracle`], [`outcome`] |
+//! | rules | [`history`] with its [`envelope`]s, [`oracle`], [`outcome`]; the black-box `contract` |
 //! | many runs | [`sweep`], [`watchdog`], [`coverage`] with its `bounds`, [`clocks`], [`corpus`], and the command line, [`cli`] |
 //! | explaining a failure | [`trace`], [`report`], [`shrink`], [`determinism`]; for typed machines, `harness` |
 //! | tools to skip | the model [`check`], planted bugs ([`mutants`]), [`bench`](mod@bench) |
@@ -30,6 +30,8 @@ pub mod check;
 pub mod cli;
 pub mod clocks;
 mod compat;
+#[doc(hidden)]
+pub mod contract;
 pub mod corpus;
 pub mod coverage;
 pub mod damage;

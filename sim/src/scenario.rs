@@ -7,6 +7,7 @@
 //! Next: [`draw`](Scenario::from_seed) generates a scenario from a seed, `lockstep` runs it.
 
 mod bounds;
+pub(crate) mod contract;
 mod draw;
 mod fault;
 mod gateway;

@@ -11,6 +11,7 @@ mod backup;
 mod bodies;
 mod bounds;
 mod conformance;
+mod contract;
 mod crash_points;
 mod dead_letters;
 mod divergence;

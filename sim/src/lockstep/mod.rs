@@ -6,6 +6,8 @@
 //! engine, and [`state_machine`] a state machine of your own.
 
 pub(crate) mod clock;
+#[doc(hidden)]
+pub mod contract;
 mod drive;
 mod event;
 mod faults;
@@ -20,13 +22,14 @@ mod tracing;
 mod turn;
 mod world;
 
+use crate::contract::Workload;
 use crate::history::{CommittedLog, History};
 use crate::outcome::Outcome;
 use crate::scenario::Scenario;
 use crate::scenario::tape::{Recorder, Tape};
 use crate::sweep;
 use crate::trace::Trace;
-use queues::run;
+use engine::agreement::LEVEL_MAX;
 
 pub use queues::judge::judge_again;
 
@@ -66,4 +69,12 @@ pub fn record(scenario: &Scenario) -> (Outcome, Tape) {
     let recorder = Recorder::new();
     let run = || run(scenario, Trace::hash_only(), &recorder).outcome;
     (sweep::outcome_catching_panic(scenario.seed, run), recorder.tape())
+}
+
+fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run {
+    if !scenario.tests_contract() {
+        return queues::run(scenario, trace, recorder);
+    }
+    let outcome = contract::run(scenario, &Workload::of(scenario), LEVEL_MAX, trace);
+    Run { outcome, history: History::default(), log: CommittedLog::default() }
 }

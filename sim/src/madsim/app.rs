@@ -67,6 +67,7 @@ pub struct Simulation {
     scenario: Scenario,
     programs: Vec<(String, Program)>,
     limit: Duration,
+    pub(super) has_gateways: bool,
 }
 
 impl Simulation {
@@ -89,7 +90,7 @@ impl Simulation {
     /// Uses the nodes, network, disks and faults of a scenario, but not its clients.
     #[must_use]
     pub fn of(scenario: Scenario) -> Self {
-        Self { scenario, programs: Vec::new(), limit: TIME_LIMIT_DEFAULT }
+        Self { scenario, programs: Vec::new(), limit: TIME_LIMIT_DEFAULT, has_gateways: false }
     }
 
     /// Whether a clock of this run goes wrong. A lease may then end earlier or later than it should.
@@ -157,8 +158,9 @@ impl Simulation {
     where
         R: Future<Output = Result<(), E>> + Send + 'static,
     {
-        let Self { scenario, programs, limit } = self;
+        let Self { scenario, programs, limit, has_gateways } = self;
         let shared = SharedWorld::new(scenario.clone(), trace);
+        shared.lock().has_gateways = has_gateways;
         let nodes = process::start_all(&shared);
         let cluster = Cluster::new(&shared);
         let admin = Admin::start(&shared);
@@ -187,7 +189,9 @@ impl Simulation {
         };
         let stage = RunningCluster { shared: shared.clone(), scenario, faults, admin };
         let result = stage.run_to_convergence(deadline_us, on_repair, obstacles).await;
-        shared.lock().outcome(result)
+        let outcome = shared.lock().outcome(result);
+        shared.end_trace();
+        outcome
     }
 }
 

@@ -14,6 +14,7 @@ mod admin;
 pub mod app;
 mod calls;
 mod clients;
+mod contract;
 mod course;
 mod damage;
 mod disk;
@@ -66,6 +67,13 @@ pub fn run_scenario(scenario: &Scenario) -> Outcome {
 /// As [`run_scenario`].
 #[must_use]
 pub fn run_traced(scenario: &Scenario, trace: Trace) -> Run {
+    if scenario.tests_contract() {
+        return Run {
+            outcome: contract::run(scenario, None, trace),
+            history: History::default(),
+            log: CommittedLog::default(),
+        };
+    }
     simulate(scenario.clone(), |scenario| course::run(scenario, trace))
         .unwrap_or_else(|message| panic!("{message}"))
 }

@@ -224,7 +224,7 @@ fn search_all_mutants(
                 loop {
                     let next = waiting.lock().expect("the lock is not poisoned").recv();
                     let Ok((mutant, program)) = next else { break };
-                    let hunted = search_mutant(&mutant.finder, &program, effort);
+                    let hunted = search_mutant(&mutant, &program, effort);
                     let _ = std::fs::remove_file(&program);
                     if sender.send((mutant, hunted)).is_err() {
                         break;
@@ -237,10 +237,17 @@ fn search_all_mutants(
     });
 }
 
-fn search_mutant(finder: &DetectionMethod, program: &Path, effort: SearchLimits) -> SearchResult {
+fn search_mutant(mutant: &Mutant, program: &Path, effort: SearchLimits) -> SearchResult {
+    let finder = &mutant.finder;
     let starts = if finder.has_seeds() { effort.starts } else { 1 };
-    let search =
-        |ordinal| hunt::search(program, finder, hunt::first_seed(ordinal), effort.seeds_max);
+    let search = |ordinal| {
+        hunt::search(
+            program,
+            finder,
+            mutant.first_seed() + hunt::first_seed(ordinal),
+            effort.seeds_max,
+        )
+    };
     let trials = (0..starts).map(search).collect::<Result<Vec<Trial>, Error>>()?;
     let seed = score::median_trial(&trials).failed_seed().filter(|_| effort.shrinks);
     let shrunk = seed.map(|seed| hunt::shrink(program, finder, seed)).transpose()?;

@@ -4,7 +4,7 @@
 //! What is wrong, in a sentence.
 //!
 //! Stands for: the project, and what happened.
-//! Seen by: the rules that should see it, by their names.
+//! Seen by: the rules that should see it, by their names; or "the delivery contract", for its seeds.
 //! Found by: lockstep | madsim | gateway | check PROFILE | test SUITE | test PACKAGE/MODULE
 //! Short form: yes                                            (if it is one of the few for every build)
 //! ```
@@ -83,6 +83,15 @@ pub struct Mutant {
 }
 
 impl Mutant {
+    /// Where the seeds begin whose rules should see this bug.
+    pub(super) fn first_seed(&self) -> u64 {
+        if self.seen_by.starts_with("the delivery contract") {
+            crate::contract::SEEDS.start
+        } else {
+            0
+        }
+    }
+
     /// Parses the header of the patch `text`.
     ///
     /// # Errors

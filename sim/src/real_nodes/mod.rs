@@ -23,10 +23,10 @@ pub(crate) mod topics;
 pub(crate) mod verdict;
 
 #[cfg(feature = "sim")]
-use madsim_tokio as runtime;
+pub(crate) use madsim_tokio as runtime;
 use std::sync::{Mutex, MutexGuard};
 #[cfg(not(feature = "sim"))]
-use tokio as runtime;
+pub(crate) use tokio as runtime;
 
 /// Locks state that tasks share. Never keep the guard across an await.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

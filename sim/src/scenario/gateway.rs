@@ -21,6 +21,9 @@ impl Scenario {
     /// Generates the gateway runner's scenario for a seed.
     #[must_use]
     pub fn for_gateway(seed: u64) -> Self {
+        if super::contract::SEEDS.contains(&seed) {
+            return Self::for_contract(seed);
+        }
         let stream = &mut Stream::new(seed, "gateway scenario");
         let mut scenario = match stream.weighted(&[8, 6, 4, 2]) {
             _ if Self::has_overloading_client(seed) => Self::without_faults(seed, stream, 4_000),
@@ -72,7 +75,7 @@ impl Scenario {
     }
 
     /// A gateway scenario without any faults.
-    fn without_faults(seed: u64, stream: &mut Stream, faults_ms: u64) -> Self {
+    pub(super) fn without_faults(seed: u64, stream: &mut Stream, faults_ms: u64) -> Self {
         let election_timeout_ms = stream.pick(&[150, 400, 400, 400]);
         let mut engine = EngineSettings {
             election_timeout_ms,
@@ -131,7 +134,7 @@ impl Scenario {
     }
 
     /// Cuts one node after the other off from its peers, in one direction or both. Clients still reach it.
-    fn with_node_isolations(mut self, stream: &mut Stream) -> Self {
+    pub(super) fn with_node_isolations(mut self, stream: &mut Stream) -> Self {
         let mut at_ms = stream.between(1_200, 2_500);
         while at_ms + 2_000 < self.faults_ms {
             let node = stream.between(1, self.nodes);
@@ -150,7 +153,7 @@ impl Scenario {
     }
 
     /// Adds a rolling restart: one node after the other stops gracefully and starts again.
-    fn with_rolling_restart(mut self, stream: &mut Stream) -> Self {
+    pub(super) fn with_rolling_restart(mut self, stream: &mut Stream) -> Self {
         let mut at_ms = stream.between(1_200, 3_000);
         while at_ms < self.faults_ms {
             let node = stream.between(1, self.machines());
@@ -161,7 +164,7 @@ impl Scenario {
         self
     }
 
-    fn add(&mut self, at_ms: u64, fault: Fault) {
+    pub(super) fn add(&mut self, at_ms: u64, fault: Fault) {
         self.faults.push(TimedFault { at_ms, fault });
     }
 }

@@ -28,7 +28,10 @@ enum VersionMix {
 impl Scenario {
     fn version_mix(&self) -> VersionMix {
         // Older builds cannot cope with links of high latency or low bandwidth, and have no topics.
-        if self.performance_model().is_enabled() || TOPIC_SEEDS.contains(&self.seed) {
+        if self.performance_model().is_enabled()
+            || TOPIC_SEEDS.contains(&self.seed)
+            || self.tests_contract()
+        {
             return VersionMix::New;
         }
         let weights =

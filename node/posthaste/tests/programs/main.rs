@@ -12,10 +12,12 @@
 mod allocator;
 mod backup;
 mod certificates;
+mod contract;
 mod crowds;
 mod damage;
 mod dead_letters;
 mod definitions;
+mod delivery;
 mod directory;
 mod distance;
 mod docs;

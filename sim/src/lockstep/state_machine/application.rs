@@ -5,6 +5,8 @@
 use super::client::Operation;
 use crate::oracle::Violation;
 use crate::streams::Stream;
+use bytes::Bytes;
+use engine::agreement::LEVEL_MAX;
 use engine::ids::NodeId;
 use engine::state_machine::StateMachine;
 
@@ -45,6 +47,15 @@ pub trait Application {
 
     /// The next step of a client without an operation.
     fn next_step(&mut self, client: u64, now_us: u64, stream: &mut Stream) -> ClientStep;
+    /// The level that the nodes announce, if any. A machine with versions needs the newest, and a typed one is never run by
+    /// an older engine.
+    fn level(&self) -> Option<u16> {
+        (Self::Machine::VERSION > 1 || Self::Machine::IS_DETACHED).then_some(LEVEL_MAX)
+    }
+
+    /// The bodies that come with the next reply.
+    fn on_bodies(&mut self, bodies: &[Bytes]) {}
+
     /// A client's operation has ended; without a reply if its outcome is unknown.
     fn on_reply(&mut self, client: u64, reply: Option<ReplyOf<Self>>);
     /// The faults have ended, and the clients should come to an end.
@@ -54,6 +65,11 @@ pub trait Application {
     /// An operation in words.
     fn describe(&self, operation: &Operation) -> String {
         format!("{operation:?}")
+    }
+
+    /// A reply in words.
+    fn describe_reply(&self, reply: &ReplyOf<Self>) -> String {
+        format!("{reply:?}")
     }
 
     /// Whether a node's machine has work to do beside the loop.

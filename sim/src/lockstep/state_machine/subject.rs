@@ -22,7 +22,6 @@ use crate::scenario::tape::{Address, Kind, Recorder};
 use crate::scenario::{Fault, follow_time_server};
 use crate::streams::Stream;
 use crate::trace::{NodeEventKind, NodeState, Party, Trace, TraceEventKind, format};
-use engine::agreement::LEVEL_MAX;
 use engine::api::{Response, Token};
 use engine::engine::RoleName;
 use engine::ids::{LogIndex, NodeId};
@@ -331,12 +330,9 @@ impl<A: Application> World<'_, MachineTest<'_, A>> {
         self.deliver(arrivals, event);
     }
 
-    /// Tells every node the builds of the others. A machine with versions needs the newest level, and a typed one is
-    /// never run by an older engine.
+    /// Tells every node the builds of the others.
     fn announce_builds(&mut self) {
-        if A::Machine::VERSION == 1 && !A::Machine::IS_DETACHED {
-            return;
-        }
+        let Some(level) = self.own.application.level() else { return };
         let versions = self
             .nodes
             .iter()
@@ -344,7 +340,7 @@ impl<A: Application> World<'_, MachineTest<'_, A>> {
         let versions: Vec<_> = versions.collect();
         for replica in self.nodes.iter_mut().filter_map(|node| node.replica.as_mut()) {
             for (node, version) in &versions {
-                replica.note_level(*node, LEVEL_MAX);
+                replica.note_level(*node, level);
                 replica.note_machine_version(*node, *version);
             }
         }
@@ -490,17 +486,24 @@ impl<A: Application> World<'_, MachineTest<'_, A>> {
             return Ok(());
         }
         self.add_to_trace_hash(kind::TAG_RESPONSE, client, [asked, 0]);
+        if let Response::Applied { bodies, .. } = &response {
+            self.own.application.on_bodies(bodies);
+        }
         let it = &mut self.own.clients[client as usize];
         let after_us = match it.on_response(now_us, response, &mut self.own.reference)? {
             NextStep::Ask => 0,
             NextStep::Retry => RETRY_US,
             NextStep::Rest(reply) => {
                 let (operation, pause_us) = (it.ordinal, it.stream.between(0, 2 * pause_us));
-                self.trace_step(Party::Client(client), || {
-                    let what =
-                        reply.as_ref().map_or("unknown".to_owned(), |reply| format!("{reply:?}"));
-                    TraceEventKind::IsTold { operation, what }
-                });
+                if self.trace.is_read() {
+                    let what = reply
+                        .as_ref()
+                        .map_or("unknown".to_owned(), |it| self.own.application.describe_reply(it));
+                    self.trace_step(Party::Client(client), || TraceEventKind::IsTold {
+                        operation,
+                        what,
+                    });
+                }
                 self.own.application.on_reply(client, reply);
                 self.own.counts.answered += 1;
                 pause_us

@@ -9,6 +9,7 @@
 
 mod balancer;
 mod context;
+mod contract;
 mod course;
 mod crowd;
 mod fan_out;
@@ -43,6 +44,9 @@ pub fn run_scenario(scenario: &Scenario) -> Outcome {
 /// As [`run_scenario`].
 #[must_use]
 pub fn run_traced(scenario: &Scenario, trace: Trace) -> Outcome {
+    if scenario.tests_contract() {
+        return super::contract::run(scenario, Some(contract::broker), trace);
+    }
     super::simulate(scenario.clone(), |scenario| course::run(scenario, trace))
         .unwrap_or_else(|message| panic!("{message}"))
 }

@@ -1,0 +1,58 @@
+//! The applications and the checker of the delivery contract, on three real nodes that are all killed, again and again.
+
+use crate::support::{Cluster, TEST_TIMEOUT, until};
+use client::Client;
+use sim::contract::native::Native;
+use sim::contract::{Application, Span, Workload};
+use std::pin::pin;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+async fn cluster() -> (Cluster, Client) {
+    let (cluster, client) = Cluster::with_client(3, &[]).await;
+    until("the level has risen", async || client.losses().await.is_ok()).await;
+    (cluster, client)
+}
+
+/// Runs a workload through outages of these lengths, and returns the number of messages that were owed.
+async fn run(
+    mut cluster: Cluster,
+    client: Client,
+    workload: &Workload,
+    outage_seconds: &[u64],
+) -> u64 {
+    let native = Native { client, origin: Instant::now() };
+    let now = || native.origin.elapsed().as_millis() as u64;
+    let (mut running, mut outages) = (pin!(workload.run_natively(&native)), Vec::new());
+    for &seconds in outage_seconds {
+        timeout(Duration::from_secs(2), &mut running)
+            .await
+            .expect_err("the applications are still at work");
+        cluster.kill_all();
+        let from = now();
+        timeout(Duration::from_secs(seconds), &mut running).await.expect_err("the cluster is down");
+        outages.push(Span { from, to: now() });
+        cluster.start_all(&[]);
+    }
+    timeout(10 * TEST_TIMEOUT, running).await.expect("the queues drain").check(&outages).unwrap()
+}
+
+#[tokio::test]
+async fn a_pipeline_drains_a_full_cluster_through_outages_with_one_output_for_each_input() {
+    let (cluster, client) = cluster().await;
+    client.set_state_bytes_max(Some(1 << 20)).await.unwrap();
+    let workload =
+        Workload { seed: 0, applications: vec![Application::Pipeline], until_ms: 0, batch: 200 };
+    // Each input is owed to four queues.
+    let inputs = run(cluster, client, &workload, &[2, 2, 2]).await / 4;
+    println!("{inputs} inputs");
+    assert!(inputs > 10_000, "{inputs} inputs do not fill the cluster");
+}
+
+#[tokio::test]
+async fn applications_lose_nothing_in_an_outage_that_outlasts_their_time_limits() {
+    let (cluster, client) = cluster().await;
+    let workload =
+        Workload { seed: 0, applications: Application::SHARING.into(), until_ms: 13_000, batch: 1 };
+    assert!(run(cluster, client, &workload, &[7]).await > 20);
+}
