@@ -38,7 +38,10 @@ fn wait_for_doctor_finding(cluster: &Cluster, what: &str) {
 
 /// A cluster with one message in a queue that limits its age.
 fn start_cluster_with_one_message(nodes: usize) -> Cluster {
-    let cluster = Cluster::start(nodes, &[]);
+    let mut cluster = Cluster::start(nodes, &[]);
+    if nodes > 1 {
+        cluster.process(FIRST).wait_for_line("all members speak level");
+    }
     run_json(&cluster, &["queue", "create", "q", "--max-age", "1h"]);
     run_json(&cluster, &["send", "q", "old"]);
     cluster
