@@ -4,6 +4,10 @@
 //! the [damage budget](crate::damage_budget) does. The kinds of damage are the ones observed in practice
 //! (Bairavasundaram et al., "An Analysis of Data Corruption in the Storage Stack", FAST 2008).
 
+mod last_write;
+
+pub(crate) use last_write::LastWriteDamage;
+
 use crate::disk::{SECTOR_BYTES, SimDisk};
 use crate::streams::Stream;
 use bytes::Bytes;

@@ -1,11 +1,18 @@
 //! The damage budget: limits injected disk damage to what a correct cluster can recover from.
 //!
 //! Owns the limit on disk damage: every committed entry, and every entry that the victim (the node to be damaged)
-//! acknowledged, must be durable and intact on a quorum of the other voters. If the victim will still know how far its
-//! log reached, and so votes for no shorter log, only one member of that quorum needs all those entries. No replicated
-//! log survives more damage than this (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST
-//! 2018, §3.2). Reads copies of the disks instead of trusting the running processes. Never damages anything. Next:
-//! [`crate::damage`], which does.
+//! acknowledged, must be durable and intact on a quorum of the other voters. If nodes promise to notice that kind of
+//! damage, only one member of that quorum needs all those entries. No replicated log survives more damage than this
+//! (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018, §3.2). Never damages anything.
+//! Next: `survey` for the facts, [`crate::damage`] for the damage.
+
+mod compat;
+mod survey;
+
+#[doc(hidden)]
+pub use compat::RaftHardState as Promises;
+pub use compat::RaftHardState;
+pub(crate) use survey::{ObservedLog, ObservedMachine, Survey};
 
 use crate::disk::{SimDisk, UnsyncedOutcome};
 use engine::engine::Config;
@@ -57,54 +64,6 @@ impl RecoveredReplica {
     pub fn holds(&self, position: LogPosition) -> bool {
         let raft = self.replica.raft();
         position.index < raft.base().index || raft.term_at(position.index) == Some(position.term)
-    }
-}
-
-/// The Raft state that a member must not forget: its vote, so that it does not vote twice in a term, and its last
-/// acknowledged entry, so that it does not vote for a candidate whose log ends earlier.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct RaftHardState {
-    /// The latest term.
-    pub term: Term,
-    /// The candidate that the member voted for in `term`.
-    pub voted_for: Option<NodeId>,
-    /// The last entry that the member acknowledged, even if its log no longer reaches that far.
-    pub vouched: LogPosition,
-}
-
-#[doc(hidden)]
-pub use RaftHardState as Promises;
-
-impl RaftHardState {
-    /// Whether a process recovers the same term, vote and acknowledged entry from `damaged` as from `disk`: both after
-    /// a power failure and after a kill, which keeps the writes that a lying disk never synced.
-    #[must_use]
-    pub fn outlive(disk: &SimDisk, damaged: &SimDisk, config: &Config) -> bool {
-        // Without unsynced writes, a power failure and a kill leave the same disk.
-        let fates = if disk.is_durable() { 1 } else { 2 };
-        [UnsyncedOutcome::Lost, UnsyncedOutcome::Kept][..fates].iter().all(|fate| {
-            let known = Self::recover_from_disk(disk, config, fate);
-            known.is_some() && known == Self::recover_from_disk(damaged, config, fate)
-        })
-    }
-
-    /// The term, vote and acknowledged entry that the process would recover if it were killed now, which cover all that
-    /// it has sent; `None` if it could not restart.
-    #[must_use]
-    pub fn claimed(disk: &SimDisk, config: &Config) -> Option<Self> {
-        Self::recover_from_disk(disk, config, &UnsyncedOutcome::Kept)
-    }
-
-    fn recover_from_disk(disk: &SimDisk, config: &Config, fate: &UnsyncedOutcome) -> Option<Self> {
-        start_after_crash(disk, config.clone(), fate).map(|replica| Self::of(&replica))
-    }
-
-    /// Reads the term, the vote and the last acknowledged entry from a replica.
-    #[must_use]
-    pub fn of(replica: &Replica<Queues>) -> Self {
-        let raft = replica.raft();
-        let vouched = raft.vouched().max(last_position(replica));
-        Self { term: raft.term(), voted_for: raft.voted_for(), vouched }
     }
 }
 
@@ -203,8 +162,8 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Checks whether the disk of `node` may be damaged now. `will_remember` means that the damage leaves the node's
-/// [`RaftHardState`] intact. `membership` is the newest one known to be committed.
+/// Checks whether the disk of `node` may be damaged now. `will_remember` means that the node must keep its
+/// vote, and notice what it lacks. `membership` is the newest one known to be committed.
 ///
 /// # Errors
 /// The reason why the damage would be unsafe.

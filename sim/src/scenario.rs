@@ -11,6 +11,7 @@ pub(crate) mod contract;
 mod draw;
 mod fault;
 mod gateway;
+mod last_write;
 mod leaps;
 mod levels;
 mod mix;

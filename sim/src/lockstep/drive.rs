@@ -242,15 +242,6 @@ impl Drive {
         Some(what)
     }
 
-    /// A copy of the disk with this damage applied.
-    pub(super) fn damaged_copy(&self, how: Decay) -> SimDisk {
-        let mut disk = self.disk.clone();
-        let damage =
-            self.aim.pick_target(&mut disk, DamageCause::Decay(how), &mut self.stream.clone());
-        let _ = damage.and_then(|damage| damage.spot.decay(&mut disk, how));
-        disk
-    }
-
     /// Replaces the disk with an empty one.
     pub(super) fn wipe_disk(&mut self) {
         self.disk.vanish();

@@ -13,7 +13,7 @@ use crate::oracle::excuses::{self, AcceptedDownReason};
 use crate::oracle::log_time::LogTimeRateChecker;
 use crate::oracle::progress::NodeState;
 use crate::oracle::wake_ups::WakeUps;
-use crate::oracle::{Rule, Violation};
+use crate::oracle::{Rule, Violation, corruption};
 use crate::scenario::tape::Recorder;
 use crate::scenario::{BuggifyPoint, CLUSTER, Fault, GROUP, InjectionPoints, Scenario};
 use crate::streams::Stream;
@@ -278,6 +278,12 @@ impl<S: StateMachine> Node<S> {
         let machine = machine(&config.limits);
         match Replica::open(config, machine, self.clock.now(now_us), &mut self.drive.disk) {
             Ok(mut replica) => {
+                corruption::check_start(
+                    now_us,
+                    self.id,
+                    &self.drive.disk,
+                    replica.damaged_at_start(),
+                )?;
                 replica.note_level(self.id, self.level);
                 replica.enable_state_checks();
                 replica.set_adaptive_timeout(scenario.has_adaptive_timeout());

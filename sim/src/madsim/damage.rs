@@ -4,31 +4,39 @@
 use super::hosts::address;
 use super::machine::Machine;
 use super::world::World;
-use crate::damage::{self, Decay};
-use crate::damage_budget::{self, MachineFacts, RaftHardState, RecoveredReplica, StateToPreserve};
+use crate::damage::{self, Decay, LastWriteDamage};
+use crate::damage_budget::{ObservedMachine, RecoveredReplica, Survey};
 use crate::disk::UnsyncedOutcome;
+use crate::oracle::corruption;
 use crate::real_nodes::node_index;
 use crate::trace::Party;
 use engine::agreement::LEVEL_MAX;
 use engine::engine::Config;
 use engine::ids::{NodeId, Term};
-use engine::raft::LogPosition;
 use engine::storage::disk::DiskOp;
 
 impl World {
-    /// Whether the node's disk may be damaged in any way now. If so, marks it as damaged, and lets the vote oracle
-    /// accept that the node forgets its past votes.
+    /// Whether the node's disk may be damaged in any way now. If so, marks it as damaged.
     pub(super) fn try_mark_damaged(&mut self, node: u64) -> bool {
+        self.try_allow_damage(node, Decay::File)
+    }
+
+    /// Whether the cluster can survive this damage. If the node may forget its votes by it, the vote oracle does too.
+    pub(super) fn try_allow_damage(&mut self, node: u64, how: Decay) -> bool {
         // Raising the cluster's feature level needs all members, and a node with a damaged disk may refuse to start.
         if self.has_gateways && self.agreed < LEVEL_MAX {
             return false;
         }
-        if let Err(refusal) = self.may_damage(node) {
+        let survey = self.survey(node);
+        let must_remember = survey.must_remember(how);
+        if let Err(refusal) = survey.allows(must_remember) {
             self.trace_text(Party::Node(node), format_args!("is not damaged: {refusal}"));
             return false;
         }
         self.machine(node).is_struck = true;
-        self.votes.forgive(NodeId(node));
+        if !must_remember {
+            self.votes.forgive(NodeId(node));
+        }
         true
     }
 
@@ -39,29 +47,48 @@ impl World {
             && RecoveredReplica::claimed(&machine.disk, self.config(machine)).is_none()
     }
 
-    fn may_damage(&self, node: u64) -> Result<(), damage_budget::Refusal> {
-        let (_, membership) = self.committed.memberships().newest();
-        let log = self.committed.log();
-        let index = log.last_index();
-        let term = log.entry(index).map_or_else(Default::default, |entry| entry.term);
-        let committed = LogPosition { term, index };
-        let machine = &self.machines[node_index(node)];
-        let promises = RaftHardState::claimed(&machine.disk, &self.config(machine));
-        let RaftHardState { vouched: claimed, term, .. } = promises.unwrap_or_default();
-        let needs = StateToPreserve { committed, claimed, term };
+    pub(super) fn corrupt_last_write(&mut self, node: u64, byte: u64, blanks_sector: bool) {
+        let is_stopped = !self.machine(node).is_alive();
+        let damage =
+            LastWriteDamage::locate(&mut self.machine(node).disk, node, byte, blanks_sector);
+        if let Some(damage) =
+            damage.filter(|it| is_stopped && self.survey(node).allows_last_write(it))
+        {
+            self.machine(node).is_struck = true;
+            self.inject_corruption(node, |machine| Some(damage.apply(&mut machine.disk)));
+        }
+    }
+
+    pub(super) fn inject_corruption(
+        &mut self,
+        node: u64,
+        corrupt: impl FnOnce(&mut Machine) -> Option<String>,
+    ) {
+        let before = self.machine(node).disk.clone();
+        if let Some(what) = corrupt(self.machine(node)) {
+            self.trace_text(Party::Node(node), format_args!("{what}"));
+        }
+        let result = corruption::check_is_reported(
+            self.now_us(),
+            NodeId(node),
+            &before,
+            &self.machine(node).disk,
+        );
+        self.record_if_violation(result);
+    }
+
+    fn survey(&self, victim: u64) -> Survey<'_> {
         // A term without a leader may still have an election in progress.
         let led = self.last_leader.map_or(Term::ZERO, |(term, _)| term);
-        let place = |machine: &Machine| {
-            let copy = RecoveredReplica::durable(&machine.disk, self.config(machine));
-            MachineFacts {
-                node: machine.id,
-                is_whole: copy.is_some(),
-                has_all: copy.as_ref().is_some_and(|copy| needs.are_met_by(copy)),
-                is_campaigning: copy.is_some_and(|copy| copy.term() > led),
-            }
-        };
-        let places: Vec<MachineFacts> = self.machines.iter().map(place).collect();
-        damage_budget::may_damage(machine.id, false, &needs, membership, &places)
+        let machines = self.machines.iter().map(|machine| ObservedMachine {
+            config: self.config(machine),
+            disk: &machine.disk,
+            log: machine.log,
+            was_corrupted: machine.is_struck,
+            ignores_syncs: machine.is_lying || self.scenario.disk.lying_sync,
+            is_campaigning: machine.log.term > led,
+        });
+        Survey::new(NodeId(victim), &self.committed, machines)
     }
 
     fn config(&self, machine: &Machine) -> Config {
@@ -75,11 +102,7 @@ impl World {
             return false;
         }
         self.machine(node).misdirects -= 1;
-        let before = self.machine(node).disk.clone();
-        drop(engine::storage::disk::Disk::perform(&mut self.machine(node).disk, op));
-        let may_strike = self.try_mark_damaged(node);
-        self.machine(node).disk = before;
-        may_strike && self.machine(node).misdirect(op)
+        self.try_mark_damaged(node) && self.machine(node).misdirect(op)
     }
 }
 

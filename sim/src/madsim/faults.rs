@@ -145,6 +145,9 @@ impl Faults {
             }
             Fault::DiskFree { node } => self.with_machine(node, |it| it.disk.set_room(None)),
             Fault::DiskRot { node, how } => self.corrupt_disk(node, how),
+            Fault::CorruptLastWrite { node, byte, blanks_sector } => {
+                self.shared.lock().corrupt_last_write(node, byte, blanks_sector);
+            }
             Fault::DiskMisdirect { node } => {
                 self.with_machine(node, |it| it.misdirects = MISDIRECT_ATTEMPTS_MAX)
             }
@@ -209,16 +212,13 @@ impl Faults {
 
     /// Damages durable bytes. If a whole file disappears, the process is killed first, so that it has no open handle.
     fn corrupt_disk(&mut self, node: u64, how: Decay) {
-        if !self.shared.lock().try_mark_damaged(node) {
+        if !self.shared.lock().try_allow_damage(node, how) {
             return;
         }
         if how == Decay::File {
             self.kill(node);
         }
-        let mut world = self.shared.lock();
-        if let Some(what) = world.machine(node).corrupt_durable_bytes(how) {
-            world.trace_text(Party::Node(node), format_args!("{what}"));
-        }
+        self.shared.lock().inject_corruption(node, |it| it.corrupt_durable_bytes(how));
     }
 
     /// Erases the machine's whole disk, if the cluster can survive that.

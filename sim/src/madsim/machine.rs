@@ -4,6 +4,7 @@
 //! Next: `disk` for the port to the disk, `process` for what runs on it.
 
 use super::hosts::address;
+use crate::damage_budget::ObservedLog;
 use crate::disk::{CrashMode, SimDisk};
 use crate::lockstep::clock::Clock;
 use crate::oracle::excuses::AcceptedDownReason;
@@ -76,6 +77,7 @@ pub(super) struct Machine {
     /// The last log entry known to be durable on the machine's disk, in any incarnation; the term is `None` if a
     /// snapshot covers the entry.
     pub(super) durable: (Option<Term>, LogIndex),
+    pub(super) log: ObservedLog,
     /// Extra latency of each disk operation, in microseconds.
     pub(super) disk_slow_us: u64,
     /// The queue of disk reads, which share the disk's bandwidth.
@@ -127,6 +129,7 @@ impl Machine {
             process: ProcessState::Killed,
             seen: None,
             durable: (None, LogIndex::ZERO),
+            log: ObservedLog::default(),
             disk_slow_us: 0,
             reads: FifoLink::default(),
             work_owed_us: 0,

@@ -5,6 +5,7 @@
 use super::machine::ObservedState;
 use super::work;
 use super::world::{SharedWorld, World, kind};
+use crate::damage_budget::ObservedLog;
 use crate::lockstep::clock::EPOCH_US;
 use crate::oracle::committed::{Applied, Indices};
 use crate::oracle::digests::Digests;
@@ -13,7 +14,7 @@ use crate::oracle::progress::NodeState;
 use crate::oracle::timeliness::Turn;
 use crate::oracle::true_time::ClockSample;
 use crate::oracle::wake_ups::WakeUps;
-use crate::oracle::{Rule, Violation, quorums};
+use crate::oracle::{Rule, Violation, corruption, quorums};
 use crate::real_nodes::node_index;
 use crate::real_nodes::verdict::{LIST_ALL_QUEUES, QueueContentReplies, browse_queries};
 use crate::trace::{NodeState as NodeNumbers, Party, Role, TraceEventKind, format};
@@ -100,7 +101,10 @@ impl NodeObserver {
         self.wake_ups.settle(now_us, replica, has_applied || replica.is_entry_partly_applied())?;
         let raft = replica.raft();
         let durable = raft.durable_index();
-        world.machine(self.node.0).durable = (raft.term_at(durable), durable);
+        let machine = world.machine(self.node.0);
+        (machine.durable, machine.log) =
+            ((raft.term_at(durable), durable), ObservedLog::of(replica));
+        corruption::check_start(now_us, self.node, &machine.disk, replica.damaged_at_start())?;
         if let Some(term) = replica.term_at(indices.commit)
             && has_committed
             && raft.is_leader()
@@ -317,7 +321,15 @@ impl Observer for NodeObserver {
             Effect::Respond { token, response } => {
                 self.wake_ups.answered(world.now_us(), self.node, *token, response)
             }
-            Effect::Event(event) => return self.on_event(world, event),
+            Effect::Event(event) => {
+                self.on_event(world, event);
+                corruption::check_event(
+                    world.now_us(),
+                    self.node,
+                    &world.machine(self.node.0).disk,
+                    event,
+                )
+            }
             Effect::Disk(_) => return,
         };
         world.record_if_violation(result);

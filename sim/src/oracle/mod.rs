@@ -46,6 +46,7 @@ mod asked;
 pub(crate) mod bodies;
 pub mod committed;
 mod conservation;
+pub(crate) mod corruption;
 pub mod digests;
 pub mod durable;
 pub mod exactly_once;
@@ -131,7 +132,7 @@ pub enum Rule {
     Integrity,
     /// Every client request gets exactly one response.
     ResolvedOnce,
-    /// A data directory that the node itself wrote can be opened again.
+    /// A data directory that the node itself wrote can be opened again, and exactly its corruption is reported.
     Recovery,
     /// An invariant of a user's application; see `sim::app` and `sim::state_machine`.
     Application,

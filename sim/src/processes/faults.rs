@@ -131,6 +131,7 @@ impl Faults {
             Fault::DiskError { .. } => self.note_skipped("disk_error"),
             Fault::DiskFull { .. } => self.note_skipped("disk_full"),
             Fault::DiskRot { .. } => self.note_skipped("disk_rot"),
+            Fault::CorruptLastWrite { .. } => self.note_skipped("corrupt_last_write"),
             Fault::DiskMisdirect { .. } => self.note_skipped("disk_misdirect"),
             Fault::DiskLies { .. } => self.note_skipped("disk_lies"),
             Fault::DiskVanish { .. } => self.note_skipped("disk_vanish"),

@@ -17,7 +17,9 @@ impl Scenario {
         if super::contract::SEEDS.contains(&seed) {
             return Self::for_contract(seed);
         }
-        Self::without_performance_model(seed).with_performance_model().with_topics()
+        Self::for_last_write(seed)
+            .unwrap_or_else(|| Self::without_performance_model(seed).with_performance_model())
+            .with_topics()
     }
 
     /// The scenario of a seed, without simulated link rates, disk rates or processing time, for callers that cannot

@@ -295,6 +295,15 @@ pub enum Fault {
         /// The time that one unit of work takes, in nanoseconds. A unit is roughly the handling of one stored message.
         unit_ns: u64,
     },
+    /// Corrupts the last write to the log of a stopped node, if another voter has an intact copy of its entries.
+    CorruptLastWrite {
+        /// The id of the affected node.
+        node: u64,
+        /// The offset in the write, modulo its length.
+        byte: u64,
+        /// Whether the sector with that byte becomes zeros. Otherwise one bit flips.
+        blanks_sector: bool,
+    },
 }
 
 /// An operator's response to a wrong or jumped log time; see [`TimeRequest`].
@@ -471,6 +480,7 @@ impl Fault {
             | Self::DiskFree { node }
             | Self::DiskRot { node, .. }
             | Self::DiskMisdirect { node }
+            | Self::CorruptLastWrite { node, .. }
             | Self::DiskLies { node, .. }
             | Self::DiskVanish { node } => vec![*node],
         }

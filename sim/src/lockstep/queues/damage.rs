@@ -1,51 +1,65 @@
 //! Injects disk damage, but only as much as the cluster can survive without losing data.
 
 use super::QueueTest;
-use crate::damage::{DamageCause, Decay};
-use crate::damage_budget::{self, MachineFacts, RaftHardState, RecoveredReplica, StateToPreserve};
+use crate::damage::{DamageCause, Decay, LastWriteDamage};
+use crate::damage_budget::{self, ObservedLog, ObservedMachine, RecoveredReplica, Survey};
+use crate::lockstep::drive::Drive;
 use crate::lockstep::node::{DownReason, Node, address, node_index};
 use crate::lockstep::world::{CheckResult, SimulationTest, World};
+use crate::oracle::corruption;
 use engine::engine::{Config, RoleName};
 use engine::ids::NodeId;
-use engine::raft::{LogPosition, Membership};
+use engine::raft::LogPosition;
 
 /// How many consecutive write jobs a misdirected-write fault may try to hit before it is dropped.
 const MISDIRECT_ATTEMPTS_MAX: u32 = 20;
 
-/// The cluster state needed to decide whether a disk may be damaged.
-struct DamageSurvey {
-    node: NodeId,
-    needs: StateToPreserve,
-    membership: Membership,
-    places: Vec<MachineFacts>,
-}
-
-impl DamageSurvey {
-    /// See [`damage_budget::may_damage`].
-    fn may_damage(&self, will_remember: bool) -> Result<(), damage_budget::Refusal> {
-        damage_budget::may_damage(
-            self.node,
-            will_remember,
-            &self.needs,
-            &self.membership,
-            &self.places,
-        )
-    }
-}
-
 impl World<'_, QueueTest> {
     /// Damages stored bytes. Losing a whole file also stops the process.
-    pub(super) fn corrupt_disk(&mut self, node: u64, how: Decay) {
+    pub(super) fn corrupt_disk(&mut self, node: u64, how: Decay) -> CheckResult {
         self.node(node).drive.aim.record_damage_attempt(DamageCause::Decay(how));
-        if !self.allow_partial_damage(node, how) {
-            return;
+        if !self.try_allow_damage(node, how) {
+            return Ok(());
         }
         if how == Decay::File {
             self.node(node).stop(DownReason::Crashed, false);
         }
-        if let Some(what) = self.node(node).drive.corrupt_durable_bytes(how) {
+        self.inject_corruption(node, |drive| drive.corrupt_durable_bytes(how))
+    }
+
+    pub(super) fn corrupt_last_write(
+        &mut self,
+        node: u64,
+        byte: u64,
+        blanks_sector: bool,
+    ) -> CheckResult {
+        let machine = self.node(node);
+        let is_stopped = machine.replica.is_none();
+        let damage = LastWriteDamage::locate(&mut machine.drive.disk, node, byte, blanks_sector);
+        let Some(damage) =
+            damage.filter(|it| is_stopped && self.survey(node).allows_last_write(it))
+        else {
+            return Ok(());
+        };
+        self.record_damage_verdict(node, &Ok(()));
+        self.inject_corruption(node, |drive| Some(damage.apply(&mut drive.disk)))
+    }
+
+    fn inject_corruption(
+        &mut self,
+        node: u64,
+        corrupt: impl FnOnce(&mut Drive) -> Option<String>,
+    ) -> CheckResult {
+        let before = self.node(node).drive.disk.clone();
+        if let Some(what) = corrupt(&mut self.node(node).drive) {
             self.trace_text(node, format_args!("{what}"));
         }
+        corruption::check_is_reported(
+            self.now_us,
+            NodeId(node),
+            &before,
+            &self.node(node).drive.disk,
+        )
     }
 
     /// Arranges for one of the node's next writes to be misdirected.
@@ -77,46 +91,20 @@ impl World<'_, QueueTest> {
         }
     }
 
-    /// Whether the cluster can survive this machine losing all its data now. If so, the vote oracle also forgets the
-    /// machine's past votes.
+    /// Whether the cluster can survive this machine losing all its data now.
     pub(super) fn try_allow_data_loss(&mut self, node: u64) -> bool {
-        let survey = self.damage_survey(node);
-        self.allow_total_loss(node, &survey)
+        self.try_allow_damage(node, Decay::File)
     }
 
-    fn allow_total_loss(&mut self, node: u64, survey: &DamageSurvey) -> bool {
-        let may_strike = self.record_damage_verdict(node, &survey.may_damage(false));
-        if may_strike {
+    /// Whether the cluster can survive this damage. If the node may forget its votes by it, the vote oracle does too.
+    fn try_allow_damage(&mut self, node: u64, how: Decay) -> bool {
+        let survey = self.survey(node);
+        let must_remember = survey.must_remember(how);
+        let verdict = survey.allows(must_remember);
+        if verdict.is_ok() && !must_remember {
             self.own.votes.forgive(NodeId(node));
         }
-        may_strike
-    }
-
-    /// Whether the cluster can survive partial damage to this machine's disk. Unlike after a total loss, the node may
-    /// still know which entries it is missing.
-    fn allow_partial_damage(&mut self, node: u64, how: Decay) -> bool {
-        // Losing a whole file also ends the process and its pending writes.
-        if how == Decay::File {
-            return self.try_allow_data_loss(node);
-        }
-        let survey = self.damage_survey(node);
-        let verdict = survey.may_damage(true);
-        // `raft_state_survives_damage` is called last, because it takes several copies of the disk.
-        if verdict.is_ok() && !self.raft_state_survives_damage(node, how) {
-            return self.allow_total_loss(node, &survey);
-        }
         self.record_damage_verdict(node, &verdict)
-    }
-
-    /// Whether a machine that is about to lose some bytes will still know its term, its vote and how much of the log it
-    /// has acknowledged.
-    fn raft_state_survives_damage(&self, node: u64, how: Decay) -> bool {
-        let machine = &self.nodes[node_index(node)];
-        RaftHardState::outlive(
-            &machine.drive.disk,
-            &machine.drive.damaged_copy(how),
-            &self.config(machine),
-        )
     }
 
     fn record_damage_verdict(
@@ -134,34 +122,25 @@ impl World<'_, QueueTest> {
         verdict.is_ok()
     }
 
-    fn damage_survey(&self, node: u64) -> DamageSurvey {
-        let (_, membership) = self.committed.memberships().newest();
-        let log = self.committed.log();
-        let index = log.last_index();
-        let term = log.entry(index).map_or_else(Default::default, |entry| entry.term);
-        let committed = LogPosition { term, index };
-        let machine = &self.nodes[node_index(node)];
-        let RaftHardState { vouched: claimed, term, .. } = match &machine.replica {
-            Some(replica) => RaftHardState::of(replica),
-            None => RaftHardState::claimed(&machine.drive.disk, &self.config(machine))
-                .unwrap_or_default(),
-        };
-        let needs = StateToPreserve { committed, claimed, term };
-        let is_campaigning = |role| matches!(role, RoleName::PreCandidate | RoleName::Candidate);
-        let place = |machine: &Node| {
-            // Only the other voters' disks decide whether the damage is survivable, so no other disk is opened.
-            let counts = machine.id != NodeId(node) && membership.is_voter(machine.id);
-            let open = || RecoveredReplica::durable(&machine.drive.disk, self.config(machine));
-            let copy = counts.then(open).flatten();
-            MachineFacts {
-                node: machine.id,
-                is_whole: copy.is_some(),
-                has_all: copy.is_some_and(|copy| needs.are_met_by(&copy)),
-                is_campaigning: machine.replica.is_some() && is_campaigning(machine.role.0),
+    fn survey(&self, victim: u64) -> Survey<'_> {
+        let machines = self.nodes.iter().map(|machine| {
+            let mut log = machine.latest_replica().map(ObservedLog::of).unwrap_or_default();
+            if !machine.has_durable_entry(log.durable.index, log.durable.term) {
+                log.durable = LogPosition::default();
             }
-        };
-        let places = self.nodes.iter().map(place).collect();
-        DamageSurvey { node: NodeId(node), needs, membership: membership.clone(), places }
+            ObservedMachine {
+                config: self.config(machine),
+                disk: &machine.drive.disk,
+                log,
+                was_corrupted: machine.drive.is_struck,
+                ignores_syncs: machine.drive.is_lying || self.scenario.disk.lying_sync,
+                is_campaigning: matches!(
+                    machine.role.0,
+                    RoleName::PreCandidate | RoleName::Candidate
+                ),
+            }
+        });
+        Survey::new(NodeId(victim), &self.committed, machines)
     }
 
     fn config(&self, machine: &Node) -> Config {

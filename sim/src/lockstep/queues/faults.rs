@@ -39,7 +39,10 @@ impl World<'_, QueueTest> {
             // Every node gets the operator's request; all but the leader refuse it.
             Fault::DecideOnTime { decision } => (1..=self.scenario.machines())
                 .for_each(|node| self.queue_input(node, NodeInput::Decision(decision.into()))),
-            Fault::DiskRot { node, how } => self.corrupt_disk(node, how),
+            Fault::DiskRot { node, how } => self.corrupt_disk(node, how)?,
+            Fault::CorruptLastWrite { node, byte, blanks_sector } => {
+                self.corrupt_last_write(node, byte, blanks_sector)?
+            }
             Fault::DiskMisdirect { node } => self.misdirect(node),
             Fault::DiskLies { node, lies } => self.node(node).drive.set_syncs_ignored(lies),
             Fault::DiskVanish { node } => self.wipe_disk(node),

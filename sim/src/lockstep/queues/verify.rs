@@ -8,11 +8,11 @@ use crate::lockstep::node::{Node, node_index};
 use crate::lockstep::world::{CheckResult, World, kind};
 use crate::oracle::committed::{Applied, Indices, check_logs_match};
 use crate::oracle::digests::Digests;
-use crate::oracle::pools;
 use crate::oracle::progress::{ClientState, no_progress_violation, obstacles};
 use crate::oracle::timeliness::Turn;
 use crate::oracle::true_time::ClockSample;
 use crate::oracle::{Rule, bodies, levels, nothing_lost, quorums};
+use crate::oracle::{corruption, pools};
 use crate::scenario::IsolationTrigger as Turning;
 use crate::trace::{Party, format};
 use engine::agreement::LEVEL_WITH_TIME_EXCHANGE;
@@ -31,6 +31,7 @@ impl World<'_, QueueTest> {
             self.trace_with_role(Party::Node(node), what);
         }
         let now_us = self.now_us;
+        corruption::check_event(now_us, NodeId(node), &self.node(node).drive.disk, event)?;
         match *event {
             Event::Role { role, term, leader } => {
                 self.add_to_trace_hash(

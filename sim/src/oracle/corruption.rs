@@ -1,0 +1,93 @@
+//! Compares the corruption that is reported with the corruption that was injected, in both directions.
+
+use engine::ids::NodeId;
+use engine::replica::Event;
+use engine::storage::disk::FileName;
+use engine::storage::{Damaged, Inspection};
+
+use super::{Rule, Violation};
+use crate::disk::SimDisk;
+
+/// Checks that an offline inspection reports each file whose bytes were just overwritten: `before` is the disk without
+/// that corruption.
+pub(crate) fn check_is_reported(
+    at_us: u64,
+    node: NodeId,
+    before: &SimDisk,
+    disk: &SimDisk,
+) -> Result<(), Violation> {
+    let mut copy = disk.clone();
+    copy.mend();
+    let report = Inspection::of(&mut copy).ok().filter(|it| it.identity.is_ok());
+    let Some(report) = report else { return Ok(()) };
+    for &(file, _) in disk.injuries() {
+        // A log that was cut between two flushes is a valid log.
+        let is_cut =
+            matches!(file, FileName::Segment(_)) && disk.len_of(file) < before.len_of(file);
+        if is_cut || disk.len_of(file).is_none() || disk.contents(file) == before.contents(file) {
+            continue;
+        }
+        let segment = |number| report.segments.iter().find(|it| it.segment == number);
+        let is_reported = report.damaged.iter().any(|it| it.file == file)
+            || matches!(file, FileName::Segment(number) if segment(number).is_some_and(|it| it.torn_bytes > 0));
+        let is_leftover = matches!(file, FileName::Index(number) if segment(number).is_none_or(|it| it.index_bytes.is_none()));
+        if !is_reported && !is_leftover {
+            let what = format!(
+                "{file} of node {node} was corrupted, and an inspection does not report it"
+            );
+            return Err(Violation::new(Rule::Recovery, at_us, what));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that what a node reported when it started was injected.
+pub(crate) fn check_start(
+    at_us: u64,
+    node: NodeId,
+    disk: &SimDisk,
+    found: &[Damaged],
+) -> Result<(), Violation> {
+    // These are overwritten in place, so a power loss can tear them. Both are redundant.
+    let mut files = found
+        .iter()
+        .map(|it| it.file)
+        .filter(|file| !matches!(file, FileName::Vote | FileName::Index(_)));
+    files.try_for_each(|file| check_is_injected(at_us, node, disk, file))
+}
+
+/// Checks that what a running node reports was injected.
+pub(crate) fn check_event(
+    at_us: u64,
+    node: NodeId,
+    disk: &SimDisk,
+    event: &Event,
+) -> Result<(), Violation> {
+    let file = match *event {
+        Event::FileDamaged(damaged) => return check_start(at_us, node, disk, &[damaged]),
+        Event::Damaged { index, is_snapshot: true } => FileName::Snapshot(index),
+        Event::Damaged { is_snapshot: false, .. } => FileName::Segment(u64::MAX),
+        _ => return Ok(()),
+    };
+    check_is_injected(at_us, node, disk, file)
+}
+
+fn check_is_injected(
+    at_us: u64,
+    node: NodeId,
+    disk: &SimDisk,
+    file: FileName,
+) -> Result<(), Violation> {
+    let explains = |injured: FileName| match (injured, file) {
+        // A gap at the end of one segment shows in the next.
+        (FileName::Segment(injured), FileName::Segment(reported)) => injured <= reported,
+        _ => injured == file,
+    };
+    if disk.injuries().iter().any(|(injured, _)| explains(*injured)) {
+        return Ok(());
+    }
+    let place =
+        if matches!(file, FileName::Segment(_)) { "its log".to_owned() } else { file.to_string() };
+    let what = format!("node {node} reports corruption in {place}, where none was injected");
+    Err(Violation::new(Rule::Recovery, at_us, what))
+}
