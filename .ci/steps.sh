@@ -159,6 +159,26 @@ step_upgrades() {
     done < <(grep -oP 'level: \K\d+' sim/src/releases.rs)
 }
 
+step_durability() {
+    local tests=(last_write::)
+    if unshare -rm true; then tests+=(disk_reserve::); else not_checked "a full tmpfs: there are no mount namespaces"; fi
+    real_tests --test programs -- --ignored "${tests[@]}"
+}
+
+# Each test keeps both cores busy, and asks that its nodes stay ready, so nothing runs beside it.
+step_overload() {
+    local mib threads skipped=()
+    for mib in 256 1024; do
+        for threads in 0 4; do
+            echo "+ $mib MiB, $threads I/O threads"
+            OVERLOAD_MIB=$mib OVERLOAD_THREADS=$threads real_tests --test programs -- overload:: --include-ignored \
+                "${skipped[@]}" --test-threads 1 --show-output | grep -vE '^[0-9]{4}-|^\{|^posthaste |^$'
+        done
+        # Filling a larger state takes minutes.
+        skipped=(--skip=leases::)
+    done
+}
+
 # The platform layer of macOS, on Linux.
 step_portable() {
     real_tests --features server/portable --lib --bins --test programs

@@ -33,8 +33,8 @@ use engine::state_machine::MachineName;
 use engine::wire::client::NodeStatus;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -66,7 +66,7 @@ pub(crate) struct Shared {
     entropy: Arc<Entropy>,
     pub(crate) unfinished: ResumableRequests,
     transient: TransientIdSupport,
-    pub(crate) policies: PolicyCache,
+    pub(crate) policies: OnceLock<Arc<PolicyCache>>,
     /// The client's credentials, in a secured cluster.
     pass: Option<Arc<Pass>>,
 }

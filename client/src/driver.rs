@@ -13,13 +13,14 @@ mod unsequenced;
 
 use crate::entropy::Entropy;
 use crate::handover::{CommandCall, IdempotentRequest, Route, WaitingCaller, micros};
-use crate::leadership::{Leadership, REDIRECT_RETRY_DELAY};
+use crate::leadership::{Leadership, OVERLOAD_RETRY_DELAY, REDIRECT_RETRY_DELAY};
 use crate::options::{Cluster, Node, Options};
 use crate::pass::Pass;
 use crate::peers::{LinkId, PeerEvent, Peers};
 use crate::sending_clock::SendTimestampClock;
 use crate::session::{CommandOutcome, Window};
 use crate::tls::HandshakeFailure;
+use crate::withdrawal::Withdrawal;
 use bytes::Bytes;
 use engine::api::{AskError, Rejection, Response};
 use engine::ids::{LogIndex, NodeId};
@@ -101,6 +102,8 @@ pub(crate) struct Driver {
     session: Session,
     /// The expected body bytes of one receive, estimated from recent receives.
     receive_bytes: usize,
+    /// For each unanswered block, the tokens of its large commands; see [`Withdrawal::hold`].
+    large_commands: VecDeque<Vec<Withdrawal>>,
     asks: UnsequencedRequests,
     clock: SendTimestampClock,
     /// The origin of monotonic time for `clock`.
@@ -158,6 +161,7 @@ impl Driver {
             waiting: VecDeque::new(),
             session: Session::Closed { opening: None },
             receive_bytes: 0,
+            large_commands: VecDeque::new(),
             asks: UnsequencedRequests::default(),
             clock: SendTimestampClock::default(),
             started_at: Instant::now(),
@@ -305,6 +309,10 @@ impl Driver {
                     | Response::SessionOpened(_)
                     | Response::Changed { .. } => self.on_served_by_leader(node),
                     Response::Rejected(rejection) => self.on_rejection(now, node, rejection),
+                    // The node still leads, and had no memory for the response.
+                    Response::Unknown { leader } if *leader == Some(node) => {
+                        self.paused_until = Some(now + self.entropy.jittered(OVERLOAD_RETRY_DELAY));
+                    }
                     Response::Unknown { leader } => self.leadership.on_not_leader(node, *leader),
                     Response::BodyMissing { entry, is_lost } => {
                         self.on_body_missing(now, node, *entry, *is_lost)

@@ -26,7 +26,7 @@ pub(crate) struct WaitingCaller<R = ReplyWithBodies> {
     done: oneshot::Sender<Result<R, CallError>>,
     pub(crate) deadline: Instant,
     timeout: Duration,
-    withdrawal: Option<Withdrawal>,
+    pub(crate) withdrawal: Option<Withdrawal>,
     /// Whether the call is a receive. A receive that is cancelled after its command was sent still gets its response.
     pub(crate) is_receiver: bool,
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// loop.
 pub(crate) const REDIRECT_RETRY_DELAY: Duration = Duration::from_millis(5);
 /// Delay before a retry after the leader rejected a request as overloaded.
-const OVERLOAD_RETRY_DELAY: Duration = Duration::from_millis(20);
+pub(crate) const OVERLOAD_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Which node the client presumes to be the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

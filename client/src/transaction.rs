@@ -3,6 +3,7 @@
 
 use crate::api::{Answer, Client};
 use crate::error::{client_closed_error, unexpected};
+use crate::filter::cache::Policies;
 use crate::handover::{Payload, ReplySize};
 use crate::message::{Handle, NewMessage};
 use crate::queue::{
@@ -122,17 +123,23 @@ impl Transaction {
     pub async fn commit(self) -> Result<Vec<Published>, QueueError> {
         let client = self.client.clone();
         let (mut steps, deadline) = (Arc::new(self.finish()?), Instant::now() + client.timeout());
+        choose_subscriptions(&mut steps, |topic| client.policy_cache().find(topic));
         loop {
-            for put in Arc::make_mut(&mut steps).put.iter_mut().filter(|it| it.publish.is_some()) {
-                let policies = client.shared.policies.find(&put.message.to);
-                put.publish = Some(policies.map(|it| it.choose(&put.message)).unwrap_or_default());
-            }
             let mut answer = client.submit_transaction(Arc::clone(&steps)).await?;
             let result = read_committed(&steps, &mut answer).await;
-            match topic_with_changed_policies(&result).filter(|_| Instant::now() < deadline) {
-                Some(topic) => drop(client.read_policies(topic).await?),
-                None => return result,
-            }
+            let Some(topic) =
+                topic_with_changed_policies(&result).filter(|_| Instant::now() < deadline)
+            else {
+                return result;
+            };
+            let choice = steps
+                .put
+                .iter()
+                .find_map(|it| it.publish.as_ref().filter(|_| it.message.to == topic));
+            let policies =
+                client.refresh_policies(topic, choice.map_or(0, |it| it.revision)).await?;
+            // The choices for other topics stand, even if the cache has evicted their policies.
+            choose_subscriptions(&mut steps, |other| (other == topic).then(|| policies.clone()));
         }
     }
 
@@ -151,7 +158,7 @@ impl Transaction {
             if !(1..=limits::TOPIC_NAME_BYTES_MAX).contains(&to.len()) {
                 let place = format!("message {}", steps.put.len() + 1);
                 let problem = format!(
-                    "the name of its queue or topic has {} bytes, and may have 1 to 255",
+                    "the name of its queue or topic has {} bytes, and may have 1 to 255 for a queue, or 256 for a topic",
                     to.len()
                 );
                 return Err(BadValue::new(place, problem).into());
@@ -160,6 +167,17 @@ impl Transaction {
             Ok(steps)
         });
         self
+    }
+}
+
+fn choose_subscriptions(
+    steps: &mut Arc<queue::Transaction>,
+    policies_of: impl Fn(&str) -> Option<Arc<Policies>>,
+) {
+    for put in Arc::make_mut(steps).put.iter_mut().filter(|it| it.publish.is_some()) {
+        if let Some(policies) = policies_of(&put.message.to) {
+            put.publish = Some(policies.choose(&put.message));
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 //! A withdrawn call ends as if it had timed out: an unsent request is never sent, and a sent one is not retried. Only a
 //! receive that was sent still gets its answer, so that its messages can be given back. Next: `driver`.
 
+use std::any::Any;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;
@@ -18,6 +19,7 @@ struct WithdrawalState {
     is_withdrawn: AtomicBool,
     /// Channels that wake the background task of each client that may have calls to cancel.
     drivers: Mutex<Vec<mpsc::Sender<()>>>,
+    guards: Mutex<Vec<Box<dyn Any + Send>>>,
 }
 
 impl Withdrawal {
@@ -35,6 +37,12 @@ impl Withdrawal {
     #[must_use]
     pub fn is_withdrawn(&self) -> bool {
         self.0.is_withdrawn.load(Ordering::Acquire)
+    }
+
+    /// Keeps `guard` until this token is dropped, and no client holds a large command that was sent with it.
+    #[doc(hidden)]
+    pub fn hold(&self, guard: impl Any + Send) {
+        self.0.guards.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(guard));
     }
 
     pub(crate) fn register(&self, driver: &mpsc::Sender<()>) {

@@ -75,8 +75,6 @@ pub const LEVEL_PAGE_CHECKSUMS: u16 = 8;
 pub const LEVEL_MACHINE_VERSIONS: u16 = 8;
 /// The first cluster level at which members compare their states; see [`divergence`](crate::divergence).
 pub const LEVEL_STATE_CHECKS: u16 = 8;
-/// From this level on, new segments of the log may overwrite the files of deleted ones.
-pub(crate) const LEVEL_RECYCLED_SEGMENTS: u16 = 8;
 /// The first cluster level at which the queues keep all of the delivery contract; see docs/guide/delivery.md.
 pub const LEVEL_DELIVERY_CONTRACT: u16 = 9;
 

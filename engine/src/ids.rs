@@ -132,6 +132,13 @@ pub struct LogPosition {
     pub index: LogIndex,
 }
 
+impl LogPosition {
+    /// An upper bound of all entries up to `term`, which is below those of later terms.
+    pub(crate) fn end_of_term(term: Term) -> Self {
+        Self { term, index: LogIndex(u64::MAX) }
+    }
+}
+
 /// The caller's id for a request; the engine only hands it back. Unique among pending requests.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Token(pub u64);

@@ -27,6 +27,8 @@ pub mod host;
 pub mod ids;
 pub mod limits;
 pub mod manual;
+#[doc(hidden)]
+pub mod memory_budget;
 pub mod queue;
 pub mod raft;
 pub mod record;

@@ -30,6 +30,8 @@ pub const REASON_BYTES_MAX: usize = 512;
 /// While the state is at its bound, a dead letter keeps only this much of its reason, and so weighs no more than it did
 /// under its lease.
 pub const REASON_BYTES_WHEN_FULL_MAX: usize = 96;
+/// The leased and delayed messages that a queue may have however full the cluster is.
+pub const LEASES_PER_QUEUE_GUARANTEED: u64 = 16;
 /// Most dead letters whose failures one read returns.
 pub const FAILURES_PER_READ_MAX: usize = 256;
 /// Most deduplication keys in all queues; beyond it, sends with new keys are refused. Below level 8 the key that would
@@ -90,6 +92,9 @@ pub const RECORD_PAYLOAD_BYTES_MAX: usize = BATCH_BYTES_TARGET + BLOCK_BYTES_MAX
 /// The limit on the total size of the message bodies in one reply to a receive or browse. Further messages are left for
 /// the next call.
 pub const DELIVERY_BYTES_TARGET: usize = 4 * 1024 * 1024;
+/// The most messages of a receive while cached replies take too much of the state.
+#[doc(hidden)]
+pub const SHORT_RECEIVE_MAX: u32 = 64;
 /// Largest frame head (the part that is decoded into structures), bytes.
 pub const FRAME_HEAD_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Most body bytes in one answer: at least one message of any size fits. A block whose replies exceed this still takes

@@ -16,6 +16,7 @@
 //! Next: `engine` and `storage` for the two halves.
 
 mod reads;
+mod shutdown;
 mod snapshots;
 mod space;
 mod state_checks;
@@ -44,6 +45,7 @@ use reads::PendingRead;
 use space::SpaceMonitor;
 
 pub use crate::engine::Event;
+pub use shutdown::Shutdown;
 
 /// An input to a replica.
 #[derive(Clone, PartialEq, Debug)]
@@ -155,7 +157,8 @@ const SCRUB_START_DELAY: Micros = Micros::from_millis(10);
 /// 5. **Looking**, at any time and without effect: all methods that take `&self`, such as [`status`](Self::status),
 ///    [`machine`](Self::machine), [`agreement_status`](Self::agreement_status), [`access`](Self::access),
 ///    [`time_status`](Self::time_status), [`wear`](Self::wear), [`failure`](Self::failure).
-/// 6. **Checking**, in tests: [`check_invariants`](Self::check_invariants), [`check_latest`](Self::check_latest).
+/// 6. **Stopping** gracefully: [`shut_down`](Self::shut_down).
+/// 7. **Checking**, in tests: [`check_invariants`](Self::check_invariants), [`check_latest`](Self::check_latest).
 #[derive(Debug)]
 pub struct Replica<S: StateMachine> {
     engine: Engine<S>,
@@ -220,6 +223,7 @@ impl<S: StateMachine> Replica<S> {
         let seal_at = (!store.is_sealed()).then(|| now.monotonic + IDLE_SEAL_DELAY);
         let mut engine = Engine::new_without_snapshot(config, machine, &recovered, now);
         engine.enable_snapshot_streaming();
+        engine.note_possibly_acknowledged(store.possibly_acknowledged());
         if !engine.resume_from_checkpoint()?
             && let Some(snapshot) = &recovered.snapshot
         {
@@ -337,6 +341,12 @@ impl<S: StateMachine> Replica<S> {
     /// value, unless an operator has set a limit.
     pub fn note_memory(&mut self, node: NodeId, bytes: u64) {
         self.engine.note_memory(node, bytes);
+    }
+
+    /// Reports the responses that clients have not read yet, at the start of a turn.
+    #[doc(hidden)]
+    pub fn set_response_budget(&mut self, budget: engine::ResponseBudget) {
+        self.engine.set_response_budget(budget);
     }
 
     /// The usage and the limit of each resource pool, as of the last applied entry.
@@ -589,6 +599,7 @@ impl<S: StateMachine> Replica<S> {
         let id = self.next_job();
         if let Some(job) = self.store.next_write(id) {
             self.write = Some(id);
+            self.charge_write(&job);
             self.seal_at = None;
             self.engine.note_unwritten_snapshot_bytes(self.store.unwritten_snapshot_bytes());
             effects.push(Effect::Disk(job));

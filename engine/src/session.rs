@@ -5,6 +5,7 @@
 //! the least recently active session when there are too many. Replies are opaque to this module. Every operation is
 //! O(1), amortised. Next: `engine::apply` for the caller, `block` for what a client sends.
 
+mod large_replies;
 mod restore;
 
 pub(crate) use restore::RestoringSessions;
@@ -21,6 +22,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::ops::Range;
 use hashbrown::HashTable;
+use large_replies::LargeReplies;
 use xxhash_rust::xxh3::Xxh3;
 
 /// The result of deduplicating a command against its session: apply it, replay its reply, or refuse it.
@@ -46,6 +48,7 @@ pub struct Session<R> {
     replies: VecDeque<R>,
     /// How many of `replies` are counted in [`Sessions::replies_len`].
     counted: usize,
+    large: LargeReplies,
     /// The next less recently active session, or [`NO_SLOT`].
     older: SlotIndex,
     /// The next more recently active session; in a free slot, the next free slot.
@@ -64,6 +67,7 @@ impl<R: Clone> Session<R> {
             expected,
             replies,
             counted: 0,
+            large: LargeReplies::default(),
             older: NO_SLOT,
             newer: NO_SLOT,
             rank: 0,
@@ -173,6 +177,8 @@ pub struct Sessions<R> {
     sessions_max: usize,
     /// The total number of cached replies in all sessions, as of the last `update_reply_total`.
     replies_len: usize,
+    large_reply_bytes: u64,
+    weigh_reply: Option<fn(&R) -> u64>,
     snapshot: Option<SessionSnapshotProgress<R>>,
 }
 
@@ -272,6 +278,8 @@ impl<R: Clone> Sessions<R> {
             idle_millis_max: limits.dedup_window_millis,
             sessions_max: limits.sessions_max.clamp(1, limits::SESSIONS_MAX),
             replies_len: 0,
+            large_reply_bytes: 0,
+            weigh_reply: None,
             snapshot: None,
         }
     }
@@ -329,6 +337,22 @@ impl<R: Clone> Sessions<R> {
         if let Some(session) = self.slots.get_mut(self.most_recent as usize) {
             self.replies_len = self.replies_len - session.counted + session.replies.len();
             session.counted = session.replies.len();
+            if let Some(weigh) = self.weigh_reply {
+                self.large_reply_bytes -= session.large.bytes;
+                session.large.update(&session.replies, session.expected, weigh);
+                self.large_reply_bytes += session.large.bytes;
+            }
+        }
+    }
+
+    /// From now on, [`state_bytes`](Self::state_bytes) includes what `weigh` returns for each cached reply.
+    #[doc(hidden)]
+    pub fn weigh_replies_with(&mut self, weigh: fn(&R) -> u64) {
+        if self.weigh_reply.replace(weigh).is_none() {
+            for session in &mut self.slots {
+                session.large.update(&session.replies, session.expected, weigh);
+                self.large_reply_bytes += session.large.bytes;
+            }
         }
     }
 
@@ -338,6 +362,7 @@ impl<R: Clone> Sessions<R> {
     pub fn state_bytes(&self) -> u64 {
         self.len() as u64 * weight::SESSION_BYTES
             + self.replies_len as u64 * weight::CACHED_REPLY_BYTES
+            + self.large_reply_bytes.saturating_sub(weight::LARGE_REPLY_BYTES_FREE)
     }
 
     /// Closes a session and returns whether it was open.
@@ -614,6 +639,7 @@ impl<R: Clone> Sessions<R> {
         self.replies_len -= core::mem::take(&mut session.counted);
         self.owned -= usize::from(session.owner != UserId::ZERO);
         session.replies = VecDeque::new();
+        self.large_reply_bytes -= core::mem::take(&mut session.large).bytes;
         session.newer = self.free;
         self.free = number;
     }

@@ -215,9 +215,21 @@ pub trait StateMachine {
         false
     }
 
+    /// Whether a command that [`grows`](Self::grows) also removes stored data, and so may borrow from the disk reserve.
+    #[doc(hidden)]
+    fn frees(&self, _command: &[u8]) -> bool {
+        false
+    }
+
     /// Reports how many bytes of state the sessions account for. Called for every entry, before its commands.
     #[doc(hidden)]
     fn note_sessions(&mut self, bytes: u64) {}
+
+    /// The bytes of state that a cached reply accounts for beyond its fixed weight. Must be equal on all members.
+    #[doc(hidden)]
+    fn large_reply_bytes(reply: &Self::Reply) -> u64 {
+        0
+    }
 
     /// Adds the machine's resource pools to a usage report. `sessions_bytes` is what the sessions add to the accounted
     /// size of the state.

@@ -52,12 +52,11 @@ pub mod weight {
     pub const SESSION_BYTES: u64 = 256;
     /// The accounted size of a reply that a session caches for retries.
     pub const CACHED_REPLY_BYTES: u64 = 96;
+    /// A receipt or delivery in a large cached reply.
+    pub const REPLY_ITEM_BYTES: u64 = 32;
+    /// Large cached replies count only beyond this sum, so that a few idle clients cannot keep a small state full.
+    pub const LARGE_REPLY_BYTES_FREE: u64 = 2 << 20;
 }
-
-/// The default limit on the state's size is the smallest member's memory divided by this. The remaining memory is for
-/// buffers and leases: receives are not refused at the limit, and a leased message takes nearly three times the memory
-/// of a waiting one.
-pub(crate) const MEMORY_PER_STATE_BYTE: u64 = 4;
 
 /// A resource of which a cluster holds a limited amount.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
@@ -83,6 +82,8 @@ pub enum Pool {
     Watches,
     /// Pending requests on a node, other than watches.
     Requests,
+    /// The accounted size of leases and delays, in bytes. Limited only while the state is far beyond its own limit.
+    Leases,
 }
 
 impl Pool {
@@ -100,6 +101,7 @@ impl Pool {
             Self::Sessions => "sessions",
             Self::Watches => "watches",
             Self::Requests => "requests",
+            Self::Leases => "lease_bytes",
         }
     }
 
@@ -125,6 +127,9 @@ impl Pool {
             }
             Self::Receives => "wait up to five minutes, or receive without an attempt id",
             Self::Sessions => "share clients within each process, and close those that are done",
+            Self::Leases => {
+                "acknowledge the messages that consumers hold, or wait until leases and delays end"
+            }
             Self::Watches => "let fewer receivers wait at a time",
             Self::Requests => "let fewer calls run at a time, or raise waiting_requests_max",
         }
@@ -141,6 +146,7 @@ impl Pool {
             Self::Sessions => "sessions",
             Self::Watches => "waiting receivers",
             Self::Requests => "waiting requests",
+            Self::Leases => "bytes of leases and delays",
         }
     }
 }
@@ -151,7 +157,7 @@ impl Pool {
 pub struct PoolUse {
     /// The resource that these figures describe.
     pub pool: Pool,
-    /// The amount in use. It can exceed `max`: the last admitted command may overshoot, leases are never refused, and
+    /// The amount in use. It can exceed `max`: the last admitted command may overshoot, leases are added to it, and
     /// the limit may have been lowered.
     pub used: u64,
     /// The pool's limit, in the same unit as `used`.

@@ -4,10 +4,6 @@
 //! the [damage budget](crate::damage_budget) does. The kinds of damage are the ones observed in practice
 //! (Bairavasundaram et al., "An Analysis of Data Corruption in the Storage Stack", FAST 2008).
 
-mod last_write;
-
-pub(crate) use last_write::LastWriteDamage;
-
 use crate::disk::{SECTOR_BYTES, SimDisk};
 use crate::streams::Stream;
 use bytes::Bytes;
@@ -172,7 +168,7 @@ pub struct DamageLocation {
 pub use DamageLocation as Spot;
 
 /// Spare segments are left out: nothing reads them.
-fn files_in_use(disk: &mut SimDisk) -> Vec<(FileName, u64)> {
+pub(crate) fn files_in_use(disk: &mut SimDisk) -> Vec<(FileName, u64)> {
     let mut files = disk.list().expect("a simulated directory can be listed");
     files.retain(|(file, _)| !file.is_spare());
     files

@@ -3,15 +3,17 @@
 //! Owns the limit on disk damage: every committed entry, and every entry that the victim (the node to be damaged)
 //! acknowledged, must be durable and intact on a quorum of the other voters. If nodes promise to notice that kind of
 //! damage, only one member of that quorum needs all those entries. No replicated log survives more damage than this
-//! (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018, §3.2). Never damages anything.
+//! (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018, §3.2).
 //! Next: `survey` for the facts, [`crate::damage`] for the damage.
 
 mod compat;
+mod last_write;
 mod survey;
 
 #[doc(hidden)]
 pub use compat::RaftHardState as Promises;
 pub use compat::RaftHardState;
+pub(crate) use last_write::LastWriteDamage;
 pub(crate) use survey::{ObservedLog, ObservedMachine, Survey};
 
 use crate::disk::{SimDisk, UnsyncedOutcome};
@@ -49,7 +51,10 @@ impl RecoveredReplica {
     fn open_if_intact(disk: &SimDisk, config: Config, fate: &UnsyncedOutcome) -> Option<Self> {
         let replica = start_after_crash(disk, config, fate)?;
         let status = replica.status();
-        let is_whole = status.missing == 0 && status.lost == 0 && !replica.raft().is_healing();
+        let is_whole = status.missing == 0
+            && status.lost == 0
+            && !replica.raft().is_healing()
+            && !replica.raft().has_uncertain_tail();
         is_whole.then_some(Self { replica })
     }
 

@@ -181,12 +181,12 @@ fn the_bound_on_the_state_follows_the_smallest_member_unless_an_operator_sets_it
         let bounds = cluster.nodes.replicas().map(|it| it.usage().pool(Pool::State).unwrap().max);
         assert_eq!(Vec::from_iter(bounds), [bytes; 3]);
     };
-    tell(&mut cluster, 1, 400 * MIB);
+    tell(&mut cluster, 1, 600 * MIB);
     tell(&mut cluster, 2, 800 * MIB);
-    expect(&mut cluster, 100 * MIB);
+    expect(&mut cluster, 150 * MIB);
     tell(&mut cluster, 1, 1_600 * MIB);
     // The limit on the state's size does not rise: node 3 has not reported its memory size, which may be the smallest.
-    expect(&mut cluster, 100 * MIB);
+    expect(&mut cluster, 150 * MIB);
     tell(&mut cluster, 3, 1_600 * MIB);
     expect(&mut cluster, 200 * MIB);
 

@@ -25,13 +25,13 @@ const FIXED: &[(&str, &str)] = &[
         "BODY_BYTES_MAX WAITING_REQUESTS_MAX",
     ),
     (
-        "no simulated actor comes near it: backups, users, definitions files, snapshots held in memory, the list of receivers",
-        "HOLDS_EXAMINED_MAX BACKUP_READS_MAX USERS_MAX SNAPSHOT_BYTES_MAX DEFINITIONS_REMEMBERED_MAX",
+        "no simulated actor comes near it: backups, users, definitions files, snapshots held in memory, the list of receivers, megabytes of cached replies",
+        "HOLDS_EXAMINED_MAX BACKUP_READS_MAX USERS_MAX SNAPSHOT_BYTES_MAX DEFINITIONS_REMEMBERED_MAX SHORT_RECEIVE_MAX",
     ),
     (
         "it tunes a cache, a report or a check, and no answer depends on it",
         "AHEAD_BYTES_MAX NEARLY_FULL_LISTED_MAX CURSORS_MAX ENTRIES_CHECKED_MAX PREFETCH_MAX ROUNDS_MAX SLOTS_KEPT_MAX \
-         UNITS_PER_ITEM_MAX LOSSES_PER_CAUSE_MAX",
+         UNITS_PER_ITEM_MAX LOSSES_PER_CAUSE_MAX COPIED_RECORD_BYTES_MAX",
     ),
     (
         "it follows from the weights of the state; seeds lower the bound at which it applies",

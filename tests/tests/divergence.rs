@@ -98,3 +98,36 @@ fn upgraded_members_are_compared_once_the_level_has_risen() {
         assert!(matches!(replica.state_checks().diverged[..], [(NodeId(2), _)]));
     }
 }
+
+/// No entry is applied until a digest has begun.
+#[test]
+fn a_digest_of_many_queues_begins_at_once_and_ignores_later_commands() {
+    let mut queues = Queues::new(&Limits::default());
+    let configure = |queues: &mut Queues, index: u64, queue: u64| {
+        let retention = Retention { max_messages: Some(index), ..Retention::default() };
+        let command =
+            engine::host::encode(&Command::Configure { queue: queue.to_string(), retention });
+        queues.advance(LogIndex(index), Hlc(index));
+        queues.apply(
+            CommandContext {
+                term: Term(1),
+                index: LogIndex(index),
+                log_time: Hlc(index),
+                offset: 0,
+            },
+            &command,
+        );
+    };
+    (1..=10_000).for_each(|number| configure(&mut queues, number, number));
+    let (mut expected, mut pieces, mut index) = (Vec::new(), Vec::new(), 10_000);
+    queues.snapshot(&mut expected);
+    queues.take_work();
+    assert!(queues.prepare_snapshot(1_024));
+    queues.begin_snapshot();
+    assert!(queues.take_work().units < 10);
+    while !queues.snapshot_piece(1_024, &mut pieces) {
+        index += 1;
+        configure(&mut queues, index, index * 7_919 % 12_000);
+    }
+    assert!(pieces == expected && index > 11_000);
+}

@@ -130,6 +130,9 @@ fn a_disk_that_fills_up_at_any_byte_holds_a_node_up_and_nothing_more() {
     let (mut held_up, mut in_snapshots) = (0, 0);
     for room in (0..script_bytes()).step_by(29) {
         let mut node = Node::new();
+        // Another program takes the space after the node has polled it.
+        node.host.disk.set_room(Some(1 << 20));
+        node.wait(Micros::ZERO);
         node.host.disk.set_room(Some(room));
         node.run_script();
         assert_eq!(node.host.replica.failure(), None, "room for {room} bytes");
@@ -409,7 +412,12 @@ fn a_log_of_dead_entries_does_not_keep_a_quiet_node_short() {
     let (data_bytes_max, snapshot_log_bytes) = (200_000, 1_000_000);
     let limits = Limits { reserve_bytes: 40_000, data_bytes_max, snapshot_log_bytes, ..small() };
     let mut node = SoleVoter::new(&limits);
-    (1..=17).for_each(|ordinal| _ = node.command(&commands::send("q", ordinal, 10_000)));
+    for ordinal in 1.. {
+        node.command(&commands::send("q", ordinal, 10_000));
+        if node.host.replica.status().room.is_short {
+            break;
+        }
+    }
     node.command(&purge());
     let mut shortages = Vec::from_iter((0..50).map(|_| {
         node.wait(limits::SPACE_CHECK_INTERVAL);

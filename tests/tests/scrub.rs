@@ -1,10 +1,10 @@
 //! The background disk scrub: how soon it finds damage, and how much it reads.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use engine::host::{Host, Session};
+use engine::host::Host;
 use engine::limits::{self, Limits};
 use engine::queue::{Command, Queues};
-use engine::replica::{Event, Input};
+use engine::replica::Event;
 use engine::storage::disk::{DiskOp, FileName, Job, Lane};
 use engine::time::Micros;
 use sim::disk::SimDisk;
@@ -109,35 +109,4 @@ fn a_round_takes_its_time_and_no_more_is_read_than_was_said() {
             assert!((kept * 7 / 4..kept * 5 / 2).contains(&total), "{total} of {kept}");
         }
     }
-}
-
-#[test]
-fn a_segment_that_is_recycled_while_it_is_read_is_not_taken_for_damaged() {
-    let reads_headers = |job: &Job| {
-        let from_start =
-            |op: &DiskOp| matches!(op, DiskOp::Read { file: FileName::Segment(_), offset: 0, .. });
-        job.ops.iter().any(from_start)
-    };
-    let mut host = node(small_limits(), 60, 1);
-    while !host.jobs.iter().any(reads_headers) {
-        host.perform_jobs();
-        host.now.monotonic = host.replica.next_deadline().unwrap().max(host.now.monotonic);
-        host.turn();
-    }
-    let read = host.jobs.remove(host.jobs.iter().position(reads_headers).unwrap());
-    let Some(&DiskOp::Read { file, .. }) = read.ops.last() else { panic!("{read:?}") };
-    // The reader has opened the file, and gets the bytes of the segment that it becomes.
-    let mut done = read.perform(&mut host.disk);
-    for bytes in done.result.as_mut().unwrap() {
-        *bytes = vec![7; bytes.len()].into();
-    }
-    let mut node = SoleVoter { host, session: Session::default(), reads: 0 };
-    node.open_session();
-    for _ in 0..300 {
-        node.command(&Command::Purge { queue: "q".into() });
-    }
-    assert_eq!(node.host.disk.contents(file), None);
-    node.host.events.clear();
-    node.host.run(Input::Disk(done));
-    assert_eq!(node.host.events, []);
 }

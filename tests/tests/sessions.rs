@@ -452,3 +452,21 @@ fn a_reply_out_of_sequence_is_a_bug_and_not_a_value() {
     let id = sessions.open(Hlc(1));
     sessions.record(id, Sequence(2), 0);
 }
+
+#[test]
+fn large_replies_count_until_they_are_acknowledged_also_after_a_restore() {
+    let mut sessions = Sessions::<u64>::new(&limits());
+    sessions.weigh_replies_with(|mib| mib << 20);
+    let id = sessions.open(Hlc::ZERO);
+    (1..).zip([5, 0, 7]).for_each(|(number, mib)| sessions.record(id, Sequence(number), mib));
+    sessions.update_reply_total();
+    assert_eq!(sessions.state_bytes() >> 20, 10, "the first 2 MiB are free");
+    let mut restored = restore(&snapshot(&sessions)).unwrap();
+    restored.weigh_replies_with(|mib| mib << 20);
+    assert_eq!(restored.state_bytes(), sessions.state_bytes());
+    restored.touch(id, Sequence(2), Hlc::ZERO);
+    restored.update_reply_total();
+    assert_eq!(restored.state_bytes() >> 20, 5);
+    restored.close(id);
+    assert_eq!(restored.state_bytes(), 0);
+}

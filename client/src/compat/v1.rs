@@ -213,7 +213,7 @@ fn decode_send_reply(reply: Reply) -> Result<Sent, CallError> {
 fn decode_receive_reply(answered: ReplyWithBodies) -> Result<Vec<Delivery>, CallError> {
     let (reply, bodies) = answered;
     let Reply::Received { token, until, deliveries } = reply else {
-        return Err(unexpected(&reply));
+        return Err(full_or_unexpected_error(&reply));
     };
     let delivery = |(delivered, body): (engine::queue::Delivered, Bytes)| {
         Ok(Delivery {

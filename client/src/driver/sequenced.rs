@@ -26,9 +26,16 @@ use tokio::time::Instant;
 
 /// Timeout for closing the session.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
+const LARGE_COMMAND_BYTES: usize = 64 << 10;
 
 impl Driver {
     pub(super) fn send_session_requests(&mut self, now: Instant) {
+        let unanswered = if let Session::Open(window) = &self.session {
+            window.unanswered_block_count()
+        } else {
+            0
+        };
+        self.large_commands.drain(..self.large_commands.len().saturating_sub(unanswered));
         let Some(link) = self.leader_link() else { return };
         if !self.waiting.is_empty() {
             self.request_cluster_time_if_due(link);
@@ -78,9 +85,13 @@ impl Driver {
         let now = self.now();
         let mut builder = window.start_block();
         let bytes: usize = self.waiting.iter().take(count_max).map(|call| call.bytes_max).sum();
-        builder.reserve(bytes.min(BLOCK_BYTES_TARGET.get()));
+        builder.reserve(
+            bytes
+                .min(BLOCK_BYTES_TARGET.get())
+                .max(self.waiting.front().map_or(0, |call| call.bytes_max)),
+        );
         let mut callers = Vec::with_capacity(count_max.min(self.waiting.len()));
-        let (mut items, mut receives) = (0, 0);
+        let (mut items, mut receives, mut large) = (0, 0, Vec::new());
         while callers.len() < count_max
             && let Some(call) = self.waiting.front()
         {
@@ -94,7 +105,10 @@ impl Driver {
                 break;
             }
             let Some(call) = self.waiting.pop_front() else { break };
-            let CommandCall { payload, caller, reply_items, .. } = call;
+            let CommandCall { payload, caller, reply_items, bytes_max } = call;
+            large.extend(
+                caller.withdrawal.as_ref().filter(|_| bytes_max > LARGE_COMMAND_BYTES).cloned(),
+            );
             items += reply_items;
             receives += usize::from(caller.is_receiver);
             match payload {
@@ -122,6 +136,7 @@ impl Driver {
             callers.push(caller);
         }
         window.push_block(builder, callers);
+        self.large_commands.push_back(large);
     }
 
     /// Piggybacks a request for the cluster time on a call, if a refresh is due and the node's build supports it.

@@ -3,24 +3,44 @@
 use super::Policy;
 use engine::queue::{FilterChoice, Message};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use tokio::sync::OnceCell;
 
 /// The most topics whose policies a client remembers. Forgetting one costs its next publish a second attempt.
 const CACHED_TOPICS_MAX: usize = 1_024;
-/// The most JSON that the remembered policies were parsed from; more than one topic can have.
-const CACHED_POLICY_BYTES_MAX: usize = 16 << 20;
+/// The most memory for parsed policies. Those of the topic that was read last are kept in any case.
+const CACHED_BYTES_MAX: usize = 128 << 20;
 
 /// The policies of one topic. The default suits a topic that never had any.
 #[derive(Default, Debug)]
 pub(crate) struct Policies {
     pub(crate) revision: u64,
     pub(crate) by_subscription: Vec<(u64, Policy)>,
-    pub(crate) json_bytes: usize,
+    pub(crate) memory_bytes: usize,
 }
 
-/// The policies of the topics that have or had any; shared by a client and its clones.
+/// A read of one topic's policies, shared by all who need them meanwhile.
+type SharedRead = OnceCell<Arc<Policies>>;
+
+/// The policies of the topics that have or had any. Clients of one cluster may share it.
+#[derive(Debug)]
+pub struct PolicyCache {
+    bytes_max: usize,
+    entries: Mutex<Entries>,
+    /// One topic is read at a time, since its size is not known before.
+    reading: tokio::sync::Mutex<()>,
+}
+
+// `reading` guards no data, and a read that panics is left to the next caller.
+impl std::panic::RefUnwindSafe for PolicyCache {}
+
 #[derive(Default, Debug)]
-pub(crate) struct PolicyCache(Mutex<BTreeMap<String, Arc<Policies>>>);
+struct Entries {
+    /// Each with the value of `uses` at its last use.
+    cached: BTreeMap<String, (u64, Arc<Policies>)>,
+    uses: u64,
+    reads: BTreeMap<String, Weak<SharedRead>>,
+}
 
 impl Policies {
     pub(crate) fn choose(&self, message: &Message) -> FilterChoice {
@@ -31,35 +51,66 @@ impl Policies {
 }
 
 impl PolicyCache {
-    pub(crate) fn find(&self, topic: &str) -> Option<Arc<Policies>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(topic).cloned()
-    }
-
-    pub(crate) fn insert(&self, topic: &str, policies: Arc<Policies>) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.remove(topic);
-        let mut bytes = all.values().chain([&policies]).map(|it| it.json_bytes).sum::<usize>();
-        while all.len() >= CACHED_TOPICS_MAX || bytes > CACHED_POLICY_BYTES_MAX {
-            let Some((_, forgotten)) = all.pop_first() else { break };
-            bytes -= forgotten.json_bytes;
+    /// An empty cache for at most this much memory.
+    #[must_use]
+    pub fn new(bytes_max: usize) -> Self {
+        Self {
+            bytes_max: bytes_max.min(CACHED_BYTES_MAX),
+            entries: Mutex::default(),
+            reading: Default::default(),
         }
-        all.insert(topic.to_owned(), policies);
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    fn lock(&self) -> MutexGuard<'_, Entries> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 
-    #[test]
-    fn the_cache_is_bounded_in_topics_and_in_bytes_and_keeps_the_newest() {
-        for (json_bytes, kept) in [(1, CACHED_TOPICS_MAX), (CACHED_POLICY_BYTES_MAX / 3, 3)] {
-            let cache = PolicyCache::default();
-            for topic in (0..2 * CACHED_TOPICS_MAX).rev().map(|it| format!("{it:04}")) {
-                cache.insert(&topic, Arc::new(Policies { json_bytes, ..Policies::default() }));
-                assert!(cache.find(&topic).is_some());
+    pub(crate) fn find(&self, topic: &str) -> Option<Arc<Policies>> {
+        let Entries { cached, uses, .. } = &mut *self.lock();
+        let (used_at, policies) = cached.get_mut(topic)?;
+        *uses += 1;
+        *used_at = *uses;
+        Some(policies.clone())
+    }
+
+    /// Replaces the `outdated` revision of a topic's policies. Concurrent callers share one `read`, and if that fails, the
+    /// next tries its own.
+    pub(crate) async fn refresh<E>(
+        &self,
+        topic: &str,
+        outdated: u64,
+        read: impl Future<Output = Result<Policies, E>>,
+    ) -> Result<Arc<Policies>, E> {
+        let shared = {
+            let Entries { cached, reads, .. } = &mut *self.lock();
+            if let Some((_, other)) = cached.get(topic).filter(|it| it.1.revision != outdated) {
+                return Ok(other.clone());
             }
-            assert_eq!(cache.0.lock().expect("not poisoned").len(), kept);
+            cached.remove(topic);
+            reads.retain(|_, read| read.upgrade().is_some_and(|it| !it.initialized()));
+            let shared = reads.get(topic).and_then(Weak::upgrade).unwrap_or_default();
+            reads.insert(topic.to_owned(), Arc::downgrade(&shared));
+            shared
+        };
+        let read_and_keep = async {
+            let _turn = self.reading.lock().await;
+            let policies = Arc::new(read.await?);
+            self.make_room(policies.memory_bytes);
+            let Entries { cached, uses, .. } = &mut *self.lock();
+            cached.insert(topic.to_owned(), (*uses, policies.clone()));
+            Ok(policies)
+        };
+        shared.get_or_try_init(|| read_and_keep).await.cloned()
+    }
+
+    /// Evicts the least recently used topics until one more of this size fits.
+    pub(crate) fn make_room(&self, wanted: usize) {
+        let cached = &mut self.lock().cached;
+        let mut bytes = wanted + cached.values().map(|it| it.1.memory_bytes).sum::<usize>();
+        while cached.len() >= CACHED_TOPICS_MAX || bytes > self.bytes_max {
+            let oldest = cached.iter().min_by_key(|(_, it)| it.0).map(|(topic, _)| topic.clone());
+            let Some((_, evicted)) = oldest.and_then(|topic| cached.remove(&topic)) else { break };
+            bytes -= evicted.memory_bytes;
         }
     }
 }

@@ -10,8 +10,11 @@ mod fields;
 mod json;
 mod parse;
 mod rule;
+mod scalar_set;
 #[cfg(test)]
 mod tests;
+
+pub use cache::PolicyCache;
 
 use engine::queue::{BadValue, Filter, FilterScope, Message};
 use fields::Fields;
@@ -34,10 +37,10 @@ pub struct Policy {
 
 #[derive(Debug)]
 enum Clause {
-    All(Vec<Clause>),
-    Any(Vec<Clause>),
+    All(Box<[Clause]>),
+    Any(Box<[Clause]>),
     /// One of the rules holds for the values at this path, whose keys are joined by dots.
-    Key(String, Vec<Rule>),
+    Key(String, Box<[Rule]>),
 }
 
 impl Policy {
@@ -76,12 +79,29 @@ impl Policy {
         })
     }
 
+    /// About the memory that this policy takes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.root.memory_bytes()
+    }
+
     fn reads_body(&self) -> bool {
         self.scope == FilterScope::Body
     }
 }
 
 impl Clause {
+    fn memory_bytes(&self) -> usize {
+        size_of::<Self>()
+            + match self {
+                Self::All(clauses) | Self::Any(clauses) => {
+                    clauses.iter().map(Self::memory_bytes).sum()
+                }
+                Self::Key(path, rules) => {
+                    path.len() + rules.iter().map(Rule::memory_bytes).sum::<usize>()
+                }
+            }
+    }
+
     fn add_paths<'a>(&'a self, paths: &mut Vec<&'a str>) {
         match self {
             Self::All(clauses) | Self::Any(clauses) => {

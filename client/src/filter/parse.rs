@@ -66,8 +66,8 @@ impl Nesting<'_> {
             ));
         }
         let each = members.iter().map(|(key, value)| self.member(key, value));
-        let (clauses, counts): (_, Vec<_>) = each.collect::<Result<_, _>>()?;
-        Ok((Clause::All(clauses), counts.into_iter().fold(1, usize::saturating_mul)))
+        let (clauses, counts): (Vec<_>, Vec<_>) = each.collect::<Result<_, _>>()?;
+        Ok((Clause::All(clauses.into()), counts.into_iter().fold(1, usize::saturating_mul)))
     }
 
     fn member(self, key: &str, value: &Value) -> Result<(Clause, usize), BadValue> {
@@ -81,8 +81,8 @@ impl Nesting<'_> {
                 if key == OR && items.len() > 1 && items.iter().all(Value::is_object) =>
             {
                 let each = items.iter().filter_map(Value::as_object).map(|it| self.object(it));
-                let (clauses, counts): (_, Vec<_>) = each.collect::<Result<_, _>>()?;
-                Ok((Clause::Any(clauses), counts.into_iter().fold(0, usize::saturating_add)))
+                let (clauses, counts): (Vec<_>, Vec<_>) = each.collect::<Result<_, _>>()?;
+                Ok((Clause::Any(clauses.into()), counts.into_iter().fold(0, usize::saturating_add)))
             }
             _ if key == OR => wrong("it must be a list of two or more objects"),
             Value::Array(items) if items.is_empty() => wrong("a list must have a rule"),

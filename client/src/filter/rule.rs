@@ -1,5 +1,6 @@
 //! The rules of a policy, and the sorted values of one key among which they look.
 
+use super::scalar_set::ScalarSet;
 use ipnet::IpNet;
 use serde_json::{Number, Value};
 use std::cell::OnceCell;
@@ -31,7 +32,7 @@ pub(super) enum Rule {
     Network(IpNet),
     /// The [`rank`]s of the numbers; not empty.
     Numeric(RangeInclusive<i128>),
-    AnythingBut(BTreeSet<Scalar>),
+    AnythingBut(ScalarSet),
     AnythingButPrefix(String),
 }
 
@@ -101,6 +102,19 @@ impl Values {
 }
 
 impl Rule {
+    pub(super) fn memory_bytes(&self) -> usize {
+        size_of::<Self>()
+            + match self {
+                Self::Equals(value) => value.text().map_or(0, str::len),
+                Self::Prefix(text)
+                | Self::Suffix(text)
+                | Self::EqualsIgnoringCase(text)
+                | Self::AnythingButPrefix(text) => text.capacity(),
+                Self::AnythingBut(excluded) => excluded.memory_bytes(),
+                Self::Exists(_) | Self::Network(_) | Self::Numeric(_) => 0,
+            }
+    }
+
     pub(super) fn holds(&self, values: &Values) -> bool {
         let scalars = &values.scalars;
         match self {

@@ -34,7 +34,7 @@ struct InFlight {
 
 impl Pipeline {
     pub(super) fn start(client: &Client, topic: &str) -> Self {
-        let policies = Arc::new(Mutex::new(client.shared.policies.find(topic).unwrap_or_default()));
+        let policies = Arc::new(Mutex::new(client.policy_cache().find(topic).unwrap_or_default()));
         let (in_flight, submitted) = mpsc::unbounded_channel();
         drop(tokio::spawn(follow(client.clone(), topic.into(), Arc::clone(&policies), submitted)));
         Self { policies, in_flight }
@@ -98,7 +98,8 @@ async fn follow(
         while let Some(later) = repeated.pop_front().or_else(|| submitted.try_recv().ok()) {
             refused.extend(later.finish().await);
         }
-        let read = client.read_policies(&topic).await.map(|read| *policies = read);
+        let read =
+            client.refresh_policies(&topic, policies.revision).await.map(|read| *policies = read);
         for mut publish in refused {
             let again = async {
                 read.clone()?;

@@ -8,8 +8,8 @@
 use super::apply::ApplyError;
 use super::{Effects, Engine, respond_all};
 use crate::agreement::{
-    Agreement, AgreementStatus, LEVEL_MACHINE_VERSIONS, LEVEL_MAX, LEVEL_MIN, LEVEL_SETTINGS,
-    MemberLevel, SettingsChange,
+    Agreement, AgreementStatus, LEVEL_DELIVERY_CONTRACT, LEVEL_MACHINE_VERSIONS, LEVEL_MAX,
+    LEVEL_MIN, LEVEL_SETTINGS, MemberLevel, SettingsChange,
 };
 use crate::api::{AskError, Response, Token};
 use crate::ids::{LogIndex, NodeId};
@@ -260,6 +260,9 @@ impl<S: StateMachine> Engine<S> {
         self.agreeing.agreed = agreed;
         self.raft.note_agreement(agreed.since);
         self.sessions.limit(&agreed.settings);
+        if agreed.level >= LEVEL_DELIVERY_CONTRACT {
+            self.sessions.weigh_replies_with(S::large_reply_bytes);
+        }
         self.machine.agree(index, &agreed);
         self.update_senders_verified_since(index);
     }

@@ -172,6 +172,10 @@ impl<R> PendingBodyReads<R> {
         waiters.map(|(answer, slot)| payload_range_of(self.waiting[answer].wanted[*slot]))
     }
 
+    pub(super) fn limit_cache(&mut self, bytes_max: usize) {
+        self.recent.bytes_max = Some(bytes_max);
+    }
+
     /// A fetched entry, if it is still cached.
     pub(super) fn cached_record(&self, index: LogIndex) -> Option<&Record> {
         self.recent.entries.get(&index)
@@ -242,6 +246,8 @@ struct RecordCache {
     entries: BTreeMap<LogIndex, Record>,
     ages: VecDeque<LogIndex>,
     bytes: usize,
+    /// A lower limit, on a node with little memory.
+    bytes_max: Option<usize>,
 }
 
 impl RecordCache {
@@ -251,7 +257,9 @@ impl RecordCache {
             self.ages.push_back(index);
             self.bytes += bytes;
         }
-        while bounds::FETCHED_BYTES_MAX.is_exceeded_by(self.bytes) {
+        while bounds::FETCHED_BYTES_MAX.is_exceeded_by(self.bytes)
+            || self.bytes_max.is_some_and(|max| self.bytes > max)
+        {
             let oldest = self.ages.pop_front().expect("a cache over its limit is not empty");
             let record = self.entries.remove(&oldest).expect("every index in `ages` is cached");
             self.bytes -= record.bytes().len();
@@ -313,6 +321,11 @@ impl<S: StateMachine> Engine<S> {
             let response = Response::BodyMissing { entry: lost.position.index, is_lost: true };
             return effects.push(Effect::Respond { token, response });
         }
+        if !self.response_budget.admits(bytes) {
+            let response = self.response_budget.substitute_for(&response, self.raft.leader());
+            return effects.push(Effect::Respond { token, response });
+        }
+        self.response_budget.used += bytes;
         let answer = self.bodies.last_answer + 1;
         let mut found = Vec::with_capacity(wanted.len());
         let (mut missing, mut old_bytes) = (0, 0);
@@ -497,8 +510,9 @@ impl<S: StateMachine> Engine<S> {
     /// Fails all pending responses: the log is being reset, so the entries with their message bodies may be gone.
     pub(super) fn abandon_pending_responses(&mut self, effects: &mut Effects<S>) {
         let leader = self.raft.leader();
-        for PendingResponse { token, .. } in core::mem::take(&mut self.bodies).waiting.into_values()
-        {
+        let abandoned = core::mem::take(&mut self.bodies);
+        self.bodies.recent.bytes_max = abandoned.recent.bytes_max;
+        for PendingResponse { token, .. } in abandoned.waiting.into_values() {
             effects.push(Effect::Respond { token, response: Response::Unknown { leader } });
         }
         self.fetches.under_way.retain(|_, purpose| !matches!(purpose, FetchPurpose::Bodies(_)));

@@ -9,13 +9,17 @@ use crate::api::{AskError, Token};
 use crate::ids::NodeId;
 use crate::limits::bounds::STATE_BYTES_MAX;
 use crate::limits::{STATE_LIMIT_BYTES_MAX, STATE_LIMIT_BYTES_MIN};
+use crate::memory_budget::MemoryBudget;
 use crate::state_machine::StateMachine;
 use crate::time::Now;
-use crate::usage::{MEMORY_PER_STATE_BYTE, Pool, PoolUse, Usage};
+use crate::usage::{Pool, PoolUse, Usage};
 
 impl<S: StateMachine> Engine<S> {
     /// See [`Replica::note_memory`](crate::replica::Replica::note_memory).
     pub fn note_memory(&mut self, node: NodeId, bytes: u64) {
+        if node == self.raft.node() {
+            self.bodies.limit_cache(MemoryBudget::of(Some(bytes)).buffer_bytes());
+        }
         if node == self.raft.node() || self.raft.membership().contains(node) {
             self.memory.insert(node, bytes);
         }
@@ -41,7 +45,9 @@ impl<S: StateMachine> Engine<S> {
         let members = self.raft.membership().members().iter();
         let before = self.agreement().state.bytes_max;
         let each = members.map(|member| {
-            self.memory.get(&member.node).map_or(before, |bytes| bytes / MEMORY_PER_STATE_BYTE)
+            self.memory
+                .get(&member.node)
+                .map_or(before, |bytes| MemoryBudget::of(Some(*bytes)).state_bytes())
         });
         StateSizeLimit { bytes_max: each.fold(STATE_BYTES_MAX.get(), u64::min), is_set: false }
     }

@@ -46,6 +46,7 @@ mod relocation;
 mod repair;
 mod repair_count;
 mod repair_server;
+mod response_budget;
 mod snapshots;
 mod space;
 mod stamping;
@@ -60,6 +61,8 @@ pub use io::{Effect, Fetch, FetchId, Input, SnapshotRead};
 pub(crate) use read::request_bytes;
 #[doc(hidden)]
 pub use relocation::relocate_bodies;
+#[doc(hidden)]
+pub use response_budget::ResponseBudget;
 pub use space::Space;
 
 use crate::access::Who;
@@ -145,6 +148,7 @@ pub struct Engine<S: StateMachine> {
     held: HeldResponses<S::Reply>,
     fetches: Fetches,
     read_credit: ReadAheadCredit,
+    response_budget: ResponseBudget,
     live: ReferencedEntries,
     relocation: RelocationPass,
     repair: Repair,
@@ -258,6 +262,7 @@ impl<S: StateMachine> Engine<S> {
             held: HeldResponses::new(),
             fetches: Fetches::default(),
             read_credit: ReadAheadCredit::default(),
+            response_budget: ResponseBudget::UNLIMITED,
             live: ReferencedEntries::default(),
             relocation: RelocationPass::default(),
             repair: Repair::default(),

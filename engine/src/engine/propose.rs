@@ -42,6 +42,10 @@ impl Proposals {
         self.tokens.len()
     }
 
+    pub(super) fn unapplied_bytes(&self) -> u64 {
+        (self.uncommitted_bytes + self.batch.payload_len()) as u64
+    }
+
     /// Whether clients wait for the results of entry `index`. True only if this member proposed it in its current term.
     pub(super) fn is_awaited(&self, index: LogIndex) -> bool {
         self.appended.front().is_some_and(|appended| appended.index == index)
@@ -74,7 +78,7 @@ impl<S: StateMachine> Engine<S> {
     /// Adds a client's block of commands to the batch that becomes the next log entry.
     pub(super) fn propose(&mut self, now: Now, token: Token, bytes: &[u8]) -> ServeResult<S> {
         let max = self.limits.uncommitted_bytes_max as u64;
-        let used = (self.proposals.uncommitted_bytes + self.proposals.batch.payload_len()) as u64;
+        let used = self.proposals.unapplied_bytes();
         if bounds::UNCOMMITTED_BYTES_MAX.note_if(used >= max) {
             let what = LimitedResource::UncommittedBytes;
             return Err(Response::Rejected(Rejection::Full { what, used, max }));
@@ -126,7 +130,7 @@ impl<S: StateMachine> Engine<S> {
                 return Err(Response::Invalid { command, reply });
             }
         }
-        self.check_space(now, &block).map_err(Response::Rejected).map(|()| cost)
+        self.check_space(now, &block, bytes.len()).map_err(Response::Rejected).map(|()| cost)
     }
 
     /// At the end of a turn, appends the open batch as an entry, unless the disk is busy: the batch then keeps growing,

@@ -60,6 +60,11 @@ impl RepairCount {
 }
 
 impl<S: StateMachine> Engine<S> {
+    pub(crate) fn note_possibly_acknowledged(&mut self, end: LogPosition) {
+        self.raft.note_possibly_acknowledged(end);
+        self.repair.count.was_cut |= self.raft.has_uncertain_tail();
+    }
+
     /// Handles a damaged snapshot file by requesting a new snapshot at once.
     pub(super) fn on_snapshot_damaged(&mut self, index: LogIndex) {
         self.snapshots.request_snapshot_covering(index);

@@ -8,12 +8,15 @@
 //! During a shortage, commands that grow the store are refused before they enter the log. All others continue, using
 //! the reserve: acknowledging and deleting is what frees space.
 //!
+//! No timer protects the reserve. A node deducts each write from its free space before it acknowledges it, the leader
+//! holds sends back from the first such report on, and only a quarter of the reserve is ever uncommitted.
+//!
 //! Never looks at a disk. Next: `replica::space` for where the numbers come from, `raft::space` for the
 //! quorum.
 
 use super::apply::ApplyError;
 use super::{Engine, Event};
-use crate::api::{DiskSpace, Rejection, Shortage};
+use crate::api::{DiskSpace, LimitedResource, Rejection, Shortage};
 use crate::block::Block;
 use crate::encoding;
 use crate::ids::{LogIndex, Sequence};
@@ -44,6 +47,8 @@ pub(super) struct DiskSpaceState {
     opinion: Option<(bool, Micros)>,
     /// On a leader: the index of its last entry that logs the start or the end of a disk space shortage.
     appended: Option<LogIndex>,
+    /// This node's free bytes when it learned of the shortage.
+    free_at_shortage: Option<u64>,
 }
 
 impl DiskSpaceState {
@@ -83,6 +88,13 @@ impl<S: StateMachine> Engine<S> {
     /// Records the free space that the disk reports.
     pub fn set_space(&mut self, space: Space) {
         self.space.own = Some(space);
+        self.space.update_low_space_flag(self.reserve_bytes());
+        self.raft.set_short(self.space.is_short);
+        self.space.free_at_shortage = self
+            .space
+            .shortage
+            .as_ref()
+            .map(|_| self.space.free_at_shortage.unwrap_or(space.free_bytes));
     }
 
     /// Whether the disk is rejecting writes because it is full.
@@ -148,25 +160,53 @@ impl<S: StateMachine> Engine<S> {
 
     /// Refuses a block that would add stored data while disk space is short. Retries of applied commands are allowed:
     /// they add nothing, and the client needs their outcome.
-    pub(super) fn check_space(&self, now: Now, block: &Block<'_>) -> Result<(), Rejection> {
+    pub(super) fn check_space(
+        &self,
+        now: Now,
+        block: &Block<'_>,
+        bytes: usize,
+    ) -> Result<(), Rejection> {
         let opinion =
             self.space.stable_quorum_low_on_space(self.twice_election_timeout(), now.monotonic);
         // Full disks may be unable to commit the entry that declares the shortage, so also refuse on the leader's own
         // assessment.
-        if self.space.shortage.is_none() && opinion != Some(true) {
+        let is_short = self.space.shortage.is_some() || opinion == Some(true);
+        let (used, max) = (self.proposals.unapplied_bytes(), self.reserve_bytes() / 4);
+        let must_wait = matches!(self.space.opinion, Some((true, _))) || max > 0 && used >= max;
+        if !is_short && !must_wait {
             return Ok(());
         }
+        let may_borrow = self.may_lend_space(used + bytes as u64);
+        let needs_space =
+            |command| self.machine.grows(command) && !(may_borrow && self.machine.frees(command));
         let session = self.sessions.session(block.session);
         let expected = session.map_or(Sequence::ZERO, |session| session.expected());
         let sequences = block.first_sequence.0..;
         let mut commands = block.commands().zip(sequences);
-        let grows = commands
-            .any(|((_, command), sequence)| sequence >= expected.0 && self.machine.grows(command));
+        let grows =
+            commands.any(|((_, command), sequence)| sequence >= expected.0 && needs_space(command));
         if !grows {
             return Ok(());
         }
+        if !is_short {
+            return Err(Rejection::Full {
+                what: LimitedResource::UncommittedBytes,
+                used,
+                max: max.min(used),
+            });
+        }
         let shortage = self.space.shortage.clone();
         Err(Rejection::NoSpace(shortage.unwrap_or_else(|| self.raft.shortage(now.monotonic))))
+    }
+
+    /// During a shortage, commands that also free data may use a quarter of the reserve. All members store the same, so
+    /// this node's use stands for theirs.
+    fn may_lend_space(&self, bytes: u64) -> bool {
+        let quarter = self.reserve_bytes() / 4;
+        let floor = |before: u64| before.saturating_sub(quarter).max(quarter);
+        self.space
+            .free_at_shortage
+            .is_some_and(|before| self.space.has_free_bytes(floor(before).saturating_add(bytes)))
     }
 
     /// Disk space, for status reports.

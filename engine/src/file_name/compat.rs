@@ -15,7 +15,7 @@ impl FileName {
         (number & SPARE != 0).then_some(number & !SPARE)
     }
 
-    /// Whether this is the file of a deleted segment, which is kept to be overwritten. It is no part of the log.
+    /// Whether this is the file of a deleted segment, which a build of level 8 kept. Recovery deletes it.
     #[must_use]
     pub fn is_spare(self) -> bool {
         self.spare_number().is_some()

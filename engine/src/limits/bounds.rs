@@ -221,8 +221,6 @@ crate::bounds! {
     FILLED_FLUSH_BYTES_MAX: u64 = 32 * 1024, lowest 256;
     /// The most filler bytes that are written ahead at the end of a segment file to preallocate it.
     FILLER_BYTES_MAX: u64 = 256 * 1024, lowest 256;
-    /// The most files of deleted segments that are kept for new segments to overwrite. Further ones are deleted.
-    SPARE_SEGMENTS_MAX: usize = 4, lowest 1;
     /// The most file locations of archived records in one chunk of the in-memory index; a full chunk is split.
     PLACES_PER_CHUNK_MAX: usize = 512, lowest 4;
     /// Bytes that recovery reads at a time.

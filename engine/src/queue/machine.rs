@@ -11,7 +11,7 @@ use super::protocol::outcome::{Outcome, Refusal};
 use super::protocol::request::{Request, RequestKind};
 use super::protocol::response::Page;
 use super::protocol::topic::{TopicInfo, TopicOperation};
-use super::protocol::transaction::{Transaction, TransactionView};
+use super::protocol::transaction::TransactionView;
 use super::snapshot::{self, Snapshots};
 use super::state::dedup::Dedup;
 use super::state::queue::watch_key;
@@ -19,6 +19,7 @@ use super::state::{CommandPauseState, State};
 use super::store::key::IdScope;
 use super::verbs::read::Summary;
 use super::verbs::rights::{check_command, check_query};
+use super::{Settlement, Transaction};
 use crate::access::{Denied, User};
 use crate::agreement::Agreement;
 use crate::encoding;
@@ -284,8 +285,17 @@ impl StateMachine for Queues {
         Command::is_send(command)
     }
 
+    fn frees(&self, command: &[u8]) -> bool {
+        Transaction::decode(command)
+            .is_ok_and(|it| it.settle.iter().any(|(.., how)| *how == Settlement::Acknowledge))
+    }
+
     fn note_sessions(&mut self, bytes: u64) {
         self.state.accounts.sessions_bytes = bytes;
+    }
+
+    fn large_reply_bytes(reply: &Reply) -> u64 {
+        reply.large_bytes()
     }
 
     fn usage(&self, sessions_bytes: u64, usage: &mut Usage) {
@@ -480,10 +490,6 @@ impl StateMachine for Queues {
 
     fn snapshot(&self, out: &mut Vec<u8>) {
         snapshot::write(&self.state, out);
-    }
-
-    fn prepare_snapshot(&mut self, bytes_max: usize) -> bool {
-        self.snapshots.prepare(&mut self.state, bytes_max)
     }
 
     fn begin_snapshot(&mut self) {

@@ -15,6 +15,7 @@ impl Raft {
     /// The election timeout passed without a message from a leader and without a won election.
     #[cold]
     pub(super) fn on_election_timeout(&mut self, now: Micros, out: &mut Vec<Output>) {
+        self.report_log_end(out);
         // A candidate must persist its vote at once; with a stalled disk it would only disrupt the others.
         if self.may_campaign() && !self.is_disk_stalled(now) {
             self.become_pre_candidate(now, out);
@@ -63,11 +64,12 @@ impl Raft {
         (self.membership().is_voter(me) || committed.is_voter(me))
             && !self.is_removed()
             && self.is_whole()
+            && self.covers_uncertain_tail(self.log.last())
             && self.receiving.has_state()
     }
 
     /// The other voters, copied so that the caller may change `self` while it asks them.
-    fn other_voters(&self) -> Vec<NodeId> {
+    pub(super) fn other_voters(&self) -> Vec<NodeId> {
         self.membership().voters().filter(|node| *node != self.settings.node).collect()
     }
 
@@ -77,12 +79,16 @@ impl Raft {
         votes.note(self.settings.node, true);
         let election_at = self.draw_election_deadline(now);
         self.role = Role::PreCandidate(PreCandidate { votes, election_at });
-        let last = self.log.last();
         for to in self.other_voters() {
-            let message = Message { term: self.term.next(), body: Body::PreVoteRequest { last } };
-            out.push(Output::Send { to, message });
+            self.request_pre_vote(to, out);
         }
         self.count_pre_votes(now, out);
+    }
+
+    /// The request waits for the disk, because `uncertain_tail` relies on its sender never returning to an earlier term.
+    pub(super) fn request_pre_vote(&mut self, to: NodeId, out: &mut Vec<Output>) {
+        let body = Body::PreVoteRequest { last: self.vouched_position() };
+        self.withhold_until_durable(to, Message { term: self.term.next(), body }, out);
     }
 
     pub(super) fn become_candidate(
@@ -110,7 +116,7 @@ impl Raft {
 
     /// §5.4.1: whether a log that ends at `last` is at least as up to date as ours.
     fn is_up_to_date(&self, last: LogPosition) -> bool {
-        last >= self.vouched_position()
+        last >= self.vouched_position() && self.covers_uncertain_tail(last)
     }
 
     /// Answers a removed member's vote request with `Removed`, and returns true if it did. That member was unreachable
@@ -151,6 +157,7 @@ impl Raft {
         now: Micros,
         out: &mut Vec<Output>,
     ) {
+        self.note_asker(from, now);
         let granted = asked_term > self.term && self.is_up_to_date(last) && !self.hears_leader(now);
         let body = Body::PreVoteResponse { granted };
         if granted {

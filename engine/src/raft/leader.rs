@@ -18,6 +18,7 @@ use alloc::vec::Vec;
 impl Raft {
     pub(super) fn become_leader(&mut self, now: Micros) {
         let first_index = self.log.last_index().next();
+        self.uncertain_tail.on_led(LogPosition { term: self.term, index: first_index });
         self.role = Role::Leader(Leader {
             followers: Vec::new(),
             membership_version: self.log.memberships().version(),

@@ -8,7 +8,7 @@
 //! Read `role` for the states, then `election`, `follower` with `install`, and `leader` with `replicate`, `reads`,
 //! `reconfigure` and `transfer`; `log`, `membership_history`, `progress` and `quorum` are their bookkeeping.
 //! `promises` has what a member must never forget, and what waits for the disk. `timeout` and `liveness` fit the
-//! timers to far and slow links.
+//! timers to far and slow links. `uncertain_tail` has the elections after a torn write.
 
 mod compact;
 mod election;
@@ -37,6 +37,7 @@ mod status;
 mod timeout;
 mod timing;
 mod transfer;
+mod uncertain_tail;
 
 pub use crate::ids::LogPosition;
 pub(crate) use compact::Joiner;
@@ -64,6 +65,7 @@ use rand::{RngExt, SeedableRng};
 use receiving::Receiving;
 use role::{Follower, Role};
 use timing::Timing;
+use uncertain_tail::UncertainTail;
 
 /// A term that no cluster reaches: an election every microsecond takes 36,000 years to get there.
 /// A message with a greater one is damaged or malicious, and believing it would end all elections.
@@ -128,6 +130,7 @@ pub struct Raft {
     deferred_base: Option<LogIndex>,
     receiving: Receiving,
     promises: Promises,
+    uncertain_tail: UncertainTail,
     /// The entry that removed this member, as reported by another.
     removed_at: Option<LogIndex>,
     /// The entry since which the members agree on settings; 0 if they do not yet.
@@ -170,7 +173,7 @@ impl Hash for Raft {
         let Self { agreed_at, handicap, is_fit, is_short, .. } = self;
         (agreed_at, handicap, is_fit, is_short).hash(state);
         let Self { validated_index, read_id, role, .. } = self;
-        (validated_index, read_id, role).hash(state);
+        (validated_index, read_id, role, &self.uncertain_tail).hash(state);
     }
 }
 
@@ -197,6 +200,7 @@ impl Raft {
             deferred_base: None,
             receiving: Receiving::default(),
             promises: Promises::recovered(recovered.vouched),
+            uncertain_tail: UncertainTail::default(),
             removed_at: None,
             agreed_at: LogIndex::ZERO,
             handicap: HealthFlags::default(),
@@ -253,6 +257,7 @@ impl Raft {
         if let Body::Removed { membership_index } = message.body {
             return self.on_removed(membership_index, now, out);
         }
+        self.resolve_uncertain_tail(from, &message, now, out);
         if self.tell_removed(from, &message, out) || !self.admit_term(from, &message, now, out) {
             return;
         }
@@ -404,7 +409,8 @@ impl Raft {
             Role::Follower(role) => {
                 // A member that cannot campaign needs the timer only to give up on its leader and its reads.
                 let has_hope = role.leader.is_some() || !role.reads.waiting.is_empty();
-                let needs_timer = self.may_campaign() || has_hope;
+                let needs_timer =
+                    self.may_campaign() || has_hope || self.uncertain_tail.needs_timer();
                 let election_at = if needs_timer { role.election_at } else { Micros::MAX };
                 let under_way = role.reads.under_way.as_ref();
                 under_way.map_or(election_at, |request| request.repeat_at.min(role.election_at))

@@ -7,7 +7,7 @@
 //! next flush and into the vote file, and syncs both (`finish_flush` in `storage::log::writer`); then
 //! [`Raft::on_persisted`] is called. Until then these wait:
 //!
-//! - vote requests, votes, refused pre-votes and answers to appends and snapshots, in `send_after_hard_state`;
+//! - requests for votes and pre-votes, votes, refused pre-votes and answers to appends and snapshots, in `send_after_hard_state`;
 //! - a candidate's own vote, and so its leadership (`count_own_vote` in `election`).
 //!
 //! # This member's acknowledgements
@@ -126,8 +126,16 @@ impl Raft {
     /// Sends a message once the current term and vote are durable. Their persist also carries, or follows, every entry
     /// that was in the log when they changed.
     pub(super) fn send_after_hard_state(&mut self, to: NodeId, body: Body, out: &mut Vec<Output>) {
+        self.withhold_until_durable(to, Message { term: self.term, body }, out);
+    }
+
+    pub(super) fn withhold_until_durable(
+        &mut self,
+        to: NodeId,
+        message: Message,
+        out: &mut Vec<Output>,
+    ) {
         let until = self.hard_state_io;
-        let message = Message { term: self.term, body };
         if until <= self.log.durable_io() {
             out.push(Output::Send { to, message });
             return;
@@ -190,6 +198,7 @@ impl Raft {
     /// entries. If the old log ended in the same term, this log is no shorter; if in an earlier term, that leader was
     /// elected with every entry committed by then.
     pub(super) fn note_growth(&mut self) {
+        self.uncertain_tail.on_led(self.log.last());
         if self.log.last() >= self.promises.vouched {
             self.promises.vouched = LogPosition::default();
         }

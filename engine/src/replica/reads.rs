@@ -143,8 +143,6 @@ impl<S: StateMachine> Replica<S> {
     ) {
         let file = read.file();
         let reads = match result {
-            // The file may have been overwritten as a new segment while it was read.
-            Ok(_) if matches!(file, FileName::Segment(_)) && !self.store.keeps(file) => None,
             Ok(reads) => Some(reads),
             // The file was deleted meanwhile.
             Err(_) if !self.store.keeps(file) => None,

@@ -7,9 +7,9 @@
 //! failure stops the node, whatever the cause. Next: `engine::space` for how the numbers are used.
 
 use super::{Effect, Replica};
-use crate::agreement::LEVEL_RECYCLED_SEGMENTS;
+
 use crate::engine::Space;
-use crate::limits::{self, Limits, bounds};
+use crate::limits::{self, Limits};
 use crate::state_machine::StateMachine;
 use crate::storage::disk::{DiskOp, FileName, Job, JobDone, JobId, Lane, free_bytes_in};
 use crate::time::{Micros, Now};
@@ -26,8 +26,15 @@ pub(super) struct SpaceMonitor {
     /// The result of the last poll; `None` if unknown.
     free_bytes: Option<u64>,
     refused: Option<DiskFullRetry>,
-    /// With less free space, spare segments could be the reason why sends are refused.
-    recycling_needs_bytes: u64,
+    /// The bytes of all write jobs so far, and how many of them were complete when the running poll began, and when the
+    /// last answered one did.
+    written_bytes: u64,
+    written_at_poll: u64,
+    written_at_answer: u64,
+    /// The bytes of the last write job.
+    job_bytes: u64,
+    /// Others may write to the same file system, so polls also follow the bytes written.
+    poll_every_bytes: u64,
 }
 
 /// The remaining operations of a write job that failed because the disk was full.
@@ -41,10 +48,9 @@ struct DiskFullRetry {
 
 impl SpaceMonitor {
     pub(super) fn new(limits: &Limits) -> Self {
-        let spares = (bounds::SPARE_SEGMENTS_MAX.get() as u64 + 1)
-            * limits.segment_bytes_max.min(limits::SEGMENT_BYTES_MAX);
-        let recycling_needs_bytes = limits.reserve_bytes.saturating_add(spares).saturating_mul(4);
-        Self { recycling_needs_bytes, ..Self::default() }
+        let poll_every_bytes =
+            Some(limits.reserve_bytes / 16).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
+        Self { poll_every_bytes, ..Self::default() }
     }
 
     /// Whether writes are blocked, because a job failed on a full disk and has not been retried successfully.
@@ -63,7 +69,11 @@ impl SpaceMonitor {
 impl<S: StateMachine> Replica<S> {
     /// Polls the free disk space and retries a write that failed on a full disk, when they are due.
     pub(super) fn poll_free_space(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
-        if self.room.asked.is_none() && self.room.ask_at <= now.monotonic {
+        let completed = self.room.written_bytes - self.write.map_or(0, |_| self.room.job_bytes);
+        let is_outdated =
+            completed >= self.room.written_at_poll.saturating_add(self.room.poll_every_bytes);
+        if self.room.asked.is_none() && (is_outdated || self.room.ask_at <= now.monotonic) {
+            self.room.written_at_poll = completed;
             let id = self.next_job();
             self.room.asked = Some(id);
             self.room.ask_at = now.monotonic + limits::SPACE_CHECK_INTERVAL;
@@ -79,14 +89,6 @@ impl<S: StateMachine> Replica<S> {
         let id = self.next_job();
         let refused = self.room.refused.as_mut().expect("checked above");
         refused.is_under_way = true;
-        // To become a spare, a segment may need room in the directory. It is deleted instead.
-        for op in &mut refused.ops {
-            if let DiskOp::Rename { from, to } = *op
-                && to.is_spare()
-            {
-                *op = DiskOp::Delete { file: from };
-            }
-        }
         // Delete obsolete files first to make room, unless the job itself still has segments to delete: segments must
         // be deleted in order, or a gap could remain.
         let is_deletion = |op: &DiskOp| matches!(op, DiskOp::Delete { file: FileName::Segment(_) });
@@ -105,11 +107,28 @@ impl<S: StateMachine> Replica<S> {
             return false;
         }
         self.room.asked = None;
+        self.room.written_at_answer = self.room.written_at_poll;
         let answer = done.result.as_ref().ok().and_then(|answers| answers.first());
         // If the poll failed, the free space is unknown: the node neither stops nor assumes that the disk is full.
         self.room.free_bytes = answer.and_then(|answer: &Bytes| free_bytes_in(answer));
         self.report_space();
         true
+    }
+
+    /// Deducts a new write job from the free space, without waiting for a poll.
+    pub(super) fn charge_write(&mut self, job: &Job) {
+        let bytes_of = |op: &DiskOp| {
+            if let DiskOp::Write { parts, .. } = op {
+                parts.iter().map(Bytes::len).sum()
+            } else {
+                0
+            }
+        };
+        self.room.job_bytes = job.ops.iter().map(bytes_of).sum::<usize>() as u64;
+        self.room.written_bytes += self.room.job_bytes;
+        if self.room.free_bytes.is_some() {
+            self.report_space();
+        }
     }
 
     /// A write job failed because the disk is full: keeps its remaining operations for a retry.
@@ -129,18 +148,13 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn report_space(&mut self) {
-        let free_bytes = self.room.free_bytes.unwrap_or(u64::MAX);
+        let free_bytes = self.room.free_bytes.map_or(u64::MAX, |polled| {
+            polled.saturating_sub(self.room.written_bytes - self.room.written_at_answer)
+        });
         let quota_left = self.data_bytes_max.saturating_sub(self.store.disk_bytes());
         let is_refusing = self.room.is_blocked_by_full_disk();
         let free_bytes = free_bytes.min(quota_left);
         self.store.fill_ahead(free_bytes >= limits::SEGMENT_BYTES_MAX);
-        // Damage to a last flush over old bytes is not told from a torn write, so another member must have the entries.
-        self.store.recycle_segments(
-            self.engine.agreement().level >= LEVEL_RECYCLED_SEGMENTS
-                && self.engine.raft().membership().voters().nth(1).is_some()
-                && !is_refusing
-                && free_bytes >= self.room.recycling_needs_bytes,
-        );
         self.engine.set_space(Space { free_bytes, is_refusing });
     }
 }

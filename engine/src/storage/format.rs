@@ -3,8 +3,7 @@
 //! Owns the layouts and their checks, as pure functions over bytes. Never reads a file, and never decides what a failed
 //! check means. Next: `scan`, which does.
 //!
-//! A segment is a header, then flushes one after another; the last segment may end with `filler`, or with bytes of
-//! the deleted segment whose file it reuses:
+//! A segment is a header, then flushes one after another; the last segment may end with `filler`:
 //!
 //! ```text
 //!  0                64                   64 + f1           64 + f1 + f2
@@ -62,7 +61,8 @@
 //! exactly what was once written and no mixture. `count` is of all records, and the last `archived
 //! count` of them are the archived ones.
 //!
-//! A flush that overwrites bytes of a deleted segment has version 4, from level 8 on. It is otherwise the same.
+//! Builds of level 8 recycled the files of deleted segments. A flush over such old bytes has version 4, and is otherwise
+//! the same. It is read, and never written.
 //!
 //! `first index` and `entries` are the [`EntrySpan`] that the flush leaves at the end of the log. The previous flush's
 //! span is repeated, so that the entries of a destroyed flush are known from the next header. `vouched` is the position
@@ -491,15 +491,6 @@ impl FlushHeader {
     /// The header's bytes at `place` of `owner`'s log.
     #[must_use]
     pub fn encode(&self, owner: &Owner, place: Place) -> [u8; FLUSH_HEADER_BYTES] {
-        self.encode_marked(owner, place, false)
-    }
-
-    pub(super) fn encode_marked(
-        &self,
-        owner: &Owner,
-        place: Place,
-        is_over_old_bytes: bool,
-    ) -> [u8; FLUSH_HEADER_BYTES] {
         let voted_for = self.hard_state.voted_for.unwrap_or(NodeId::ZERO);
         let mut bytes = [0; FLUSH_HEADER_BYTES];
         bytes[12..16].copy_from_slice(&self.records_bytes.to_le_bytes());
@@ -516,8 +507,7 @@ impl FlushHeader {
         bytes[84..88].copy_from_slice(&self.previous.count.to_le_bytes());
         bytes[88..96].copy_from_slice(&self.vouched.term.0.to_le_bytes());
         bytes[96..104].copy_from_slice(&self.vouched.index.0.to_le_bytes());
-        let prefix = if is_over_old_bytes { FLUSH_OVER_OLD_BYTES } else { FLUSH };
-        prefix.write(&mut bytes, |fields| flush_checksum(owner, place, fields));
+        FLUSH.write(&mut bytes, |fields| flush_checksum(owner, place, fields));
         bytes
     }
 

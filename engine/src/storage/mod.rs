@@ -15,7 +15,7 @@
 //!
 //! Each snapshot has its own file. A snapshot from a leader resets the log, with a specially marked segment (§7).
 //! Entries that a snapshot covers leave the log; the live ones are archived. The oldest segment is deleted once its
-//! live records have been rewritten at the end; its file may be kept, for a new segment to overwrite.
+//! live records have been rewritten at the end.
 //!
 //! Each closed segment has an index file, so that recovery need not read the segment.
 //!

@@ -8,9 +8,9 @@
 //! nothing after it is either torn (never acknowledged) or damaged. A torn write lacks sectors: the file ends early, or
 //! they read as zeros or as `filler`. So a bad flush that has all its sectors is damaged, and a hole. If sectors may be
 //! absent, one log alone cannot distinguish the two cases (Alagappan et al., "Protocol-Aware Recovery for
-//! Consensus-Based Storage", FAST 2018), and the whole flush is truncated, since a flush is atomic.
+//! Consensus-Based Storage", FAST 2018), so the flush is truncated, but counts as possibly acknowledged.
 //!
-//! In a flush over old bytes (see `log::spares`), an absent sector may hold anything, even whole records. So such a
+//! In a flush over old bytes (see `format`), an absent sector may hold anything, even whole records. So such a
 //! flush is torn if it is bad and the last, and if it is damaged only its digest tells its records from old ones.
 //!
 //! After a hole the scan resumes at the next valid flush. A header's checksum covers its location, so no header is
@@ -26,7 +26,7 @@ use super::format::{
 use super::prefix::{if_intact, u64_at};
 use crate::damage::Damage;
 use crate::hlc::Hlc;
-use crate::ids::{LogIndex, Term};
+use crate::ids::{LogIndex, LogPosition, Term};
 use crate::limits::bounds;
 use crate::record::{EntryKind, RECORD_HEADER_BYTES, Record, RecordError};
 use alloc::collections::VecDeque;
@@ -155,6 +155,17 @@ impl<'a, D: Disk> Window<'a, D> {
         let read_end = end.min(self.offset + self.bytes.len());
         Ok(&self.bytes[start - self.offset..read_end - self.offset])
     }
+}
+
+/// What the bytes after the last durable flush may have held.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum RemovedTail {
+    /// Nothing that was ever durable.
+    Unwritten,
+    /// One flush, whose intact header says that the log ended here.
+    UpTo(LogPosition),
+    /// Any number of flushes.
+    Unknown,
 }
 
 /// A result that has not been returned yet.
@@ -336,9 +347,30 @@ impl<'a, D: Disk> Scan<'a, D> {
 
     /// The bytes after the durable ones that are neither filler nor known to be old, valid once the scan is finished.
     pub(super) fn torn_bytes(&mut self) -> Result<u64, StorageError> {
+        self.written_bytes_from(self.end)
+    }
+
+    /// Classifies the torn bytes, once the scan is finished.
+    pub(super) fn removed_tail(&mut self) -> Result<RemovedTail, StorageError> {
+        // A message may look like filler, but a header cannot.
+        let header = self.window.at(self.end, FLUSH_HEADER_BYTES)?;
+        if self.is_torn
+            || header.chunks(FLUSH_ALIGNMENT).any(filler::is_unit)
+            || self.torn_bytes()? == 0
+        {
+            return Ok(RemovedTail::Unwritten);
+        }
+        let Some(header) = self.flush_header(self.end)? else { return Ok(RemovedTail::Unknown) };
+        Ok(match self.written_bytes_from(self.end + header.flush_bytes() as usize)? {
+            0 => RemovedTail::UpTo(header.vouched),
+            _ => RemovedTail::Unknown,
+        })
+    }
+
+    fn written_bytes_from(&mut self, from: usize) -> Result<u64, StorageError> {
         let mut torn = 0;
         let end = self.window.len.min(self.old_bytes_start.unwrap_or(usize::MAX));
-        for start in (self.end..end).step_by(FLUSH_ALIGNMENT) {
+        for start in (from..end).step_by(FLUSH_ALIGNMENT) {
             let unit = self.window.at(start, FLUSH_ALIGNMENT)?;
             torn += if filler::is_unit(unit) { 0 } else { unit.len() as u64 };
         }
@@ -381,7 +413,6 @@ impl<'a, D: Disk> Scan<'a, D> {
         let next = if is_whole { Some(from) } else { self.next_flush(from, sequence)? };
         if next.is_none() && self.expected.is_last {
             if flush.is_err() || self.may_be_torn()? {
-                // Treat the flush as torn, and so as never acknowledged.
                 self.end = start;
                 return Ok(());
             }

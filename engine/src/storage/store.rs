@@ -4,18 +4,18 @@
 //! node: it issues jobs and handles their results. Next: `log`.
 
 use super::archive::{Archive, CleaningPlan, Places};
-use super::directory::{create_log, read_identity, write_identity};
+use super::directory::{create_log, perform_all, read_identity, write_identity};
 use super::disk::{Disk, DiskOp, FileName, Job, JobId, Lane};
 use super::error::StorageError;
 use super::excerpts::Pages;
 use super::format::{Owner, SEGMENT_FIRST, SEGMENT_HEADER_BYTES};
 use super::identity::Identity;
-use super::log::Log;
+use super::log::{HighWaterMark, Log};
 use super::read::ReadPlan;
 use super::recovery::{Load, Opened, recover};
 use super::scrub::{Scrub, ScrubPlan, Scrubbed, Stored};
 use super::snapshots::Snapshots;
-use crate::ids::{ClusterId, GroupId, LogIndex, NodeId};
+use crate::ids::{ClusterId, GroupId, LogIndex, LogPosition, NodeId};
 use crate::limits::Limits;
 use crate::raft::{IoId, Persist, Recovered, Snapshot, SnapshotWrite};
 use crate::record::{ChecksumSeed, Record};
@@ -178,11 +178,7 @@ impl Store {
         }
         let mut ops = Vec::new();
         // Delete first: on a full disk this frees the space that the writes need.
-        if !self.log.is_recycling() {
-            self.log.delete_spares(&mut ops);
-            self.log.cut_old_bytes(&mut ops);
-        }
-        self.delete_oldest(self.log.is_recycling(), &mut ops);
+        self.delete_oldest(&mut ops);
         let has_flush = self.write_flush(&mut ops);
         let snapshot = self.snapshots.next_piece(self.log.owner(), self.log.flushed_io(), &mut ops);
         if ops.is_empty() {
@@ -207,11 +203,11 @@ impl Store {
     }
 
     /// Deletes the oldest segment if nothing in it is needed. Returns whether it did.
-    fn delete_oldest(&mut self, as_spare: bool, ops: &mut Vec<DiskOp>) -> bool {
+    fn delete_oldest(&mut self, ops: &mut Vec<DiskOp>) -> bool {
         let may_go = self.log.can_spare_oldest()
             && self.archive.places().first_segment() != Some(self.log.segments().first());
         if may_go {
-            self.log.delete_oldest(as_spare, ops);
+            self.log.delete_oldest(ops);
         }
         may_go
     }
@@ -219,8 +215,7 @@ impl Store {
     /// Deletes all unneeded segments at once, to free space on a full disk. Safe while a job is under way: these
     /// segments are not needed, whether or not that job completes.
     pub fn delete_all_that_may_go(&mut self, ops: &mut Vec<DiskOp>) {
-        self.log.delete_spares(ops);
-        while self.delete_oldest(false, ops) {}
+        while self.delete_oldest(ops) {}
     }
 
     /// The job of the write lane has succeeded: what it carried is durable.
@@ -244,11 +239,40 @@ impl Store {
         self.log.fill_ahead(is_on);
     }
 
-    /// Sets whether new segments overwrite the files of deleted ones, which makes the syncs of large flushes quicker.
-    /// Off at first. A few such files are kept until the log is [sealed](Self::seal) or this is switched off. Builds
-    /// below level 8 cannot read a log that was written so.
-    pub fn recycle_segments(&mut self, is_on: bool) {
-        self.log.recycle_segments(is_on);
+    /// Has no effect: in a recycled file, corruption of the last write cannot be told from old contents.
+    #[deprecated(note = "segments are never recycled")]
+    pub fn recycle_segments(&mut self, _is_on: bool) {}
+
+    /// The last position that this node may have acknowledged. It is beyond the log if recovery removed a last write
+    /// that may have been torn or corrupt. Pass it to [`Raft::note_possibly_acknowledged`](crate::raft::Raft::note_possibly_acknowledged).
+    #[must_use]
+    pub fn possibly_acknowledged(&self) -> LogPosition {
+        self.log.high_water_mark().position
+    }
+
+    /// Declares that what recovery removed from a stopped node's log was never acknowledged. If it was, and no other
+    /// running member has it, it is lost. Returns whether there was such a write.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub fn discard_torn_write(disk: &mut impl Disk) -> Result<bool, StorageError> {
+        let owner = Owner::of(read_identity(disk)?.whose());
+        let (store, recovered) =
+            Self::open_loading(disk, &owner, &Limits::default(), Load::Description)?;
+        let term = recovered.term_runs.last().map(|(_, term)| *term).unwrap_or_default();
+        let snapshot = recovered.snapshot.map(|it| it.meta.last).unwrap_or_default();
+        let known =
+            LogPosition { term, index: recovered.last_index }.max(recovered.vouched).max(snapshot);
+        perform_all(disk, &HighWaterMark { position: known, is_sealed: false }.write_ops(&owner))?;
+        Ok(store.possibly_acknowledged() > known)
+    }
+
+    /// The last job of a graceful shutdown. No other may be under way.
+    pub(crate) fn close(&mut self, id: JobId) -> Job {
+        assert!(self.under_way.is_none());
+        let mut ops = Vec::new();
+        self.log.close(&self.snapshots, &mut ops);
+        Job { id, lane: Lane::Write, ops }
     }
 
     /// Requests a flush even if nothing is queued, unless the last flush was already empty. The new flush proves that
@@ -449,7 +473,7 @@ impl Store {
     #[must_use]
     pub fn scrubbed_bytes(&self) -> u64 {
         // With small flushes, checking the headers means reading the whole segments.
-        self.live_bytes() + self.used_bytes()
+        self.live_bytes() + self.disk_bytes()
     }
 
     /// Number of records, headers and files, other than snapshots, found damaged since the store was opened.
@@ -525,13 +549,9 @@ impl Store {
         self.log.segments().bytes()
     }
 
-    /// Bytes in all files of the log, its indices, spares and snapshots, with what is being written.
+    /// Bytes in all files of the log, its indices and snapshots, with what is being written.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
-        self.used_bytes() + self.log.old_bytes()
-    }
-
-    fn used_bytes(&self) -> u64 {
         self.bytes() + self.log.segments().index_bytes() + self.snapshots.bytes()
     }
 

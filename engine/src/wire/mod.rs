@@ -66,16 +66,28 @@ pub enum TailCheck {
 
 /// Appends a frame to `out`: the head is encoded in place, the tail parts are copied once.
 pub fn write_frame(out: &mut BytesMut, head: &impl Encode, tail: &[Bytes], check: TailCheck) {
+    write_frame_start(out, head, tail, check, 0);
+}
+
+/// Like [`write_frame`], for a tail of which `rest_bytes` more are sent from elsewhere.
+fn write_frame_start(
+    out: &mut BytesMut,
+    head: &impl Encode,
+    tail: &[Bytes],
+    check: TailCheck,
+    rest_bytes: usize,
+) {
     let start = out.len();
     out.extend_from_slice(&[0; FRAME_HEADER_BYTES]);
     encode_into_frame(head, out);
     let head_end = out.len();
+    out.reserve(tail.iter().map(Bytes::len).sum());
     for part in tail {
         out.extend_from_slice(part);
     }
     let head_len =
         u32::try_from(head_end - start - FRAME_HEADER_BYTES).expect("bounded by the limits");
-    let tail_len = u32::try_from(out.len() - head_end).expect("bounded by the limits");
+    let tail_len = u32::try_from(out.len() - head_end + rest_bytes).expect("bounded by the limits");
     let tail_checksum = match check {
         TailCheck::Frame if tail_len > 0 => xxh3_64(&out[head_end..]).max(1),
         TailCheck::Frame | TailCheck::Records => 0,

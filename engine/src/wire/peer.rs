@@ -4,7 +4,7 @@
 //! [`Caller::Peer`](super::client::Caller::Peer). The log records of an append message are sent in the frame's tail, in
 //! their on-disk format. Next: `raft::message` for what the messages mean.
 
-use super::{Frame, TailCheck, WireError, decode, write_frame};
+use super::{Frame, TailCheck, WireError, decode, write_frame, write_frame_start};
 use crate::divergence::StateDigest;
 use crate::ids::{GroupId, LogIndex, NodeId, Term};
 use crate::limits;
@@ -100,8 +100,19 @@ pub fn write_time(out: &mut BytesMut, group: GroupId, message: &TimeMessage) {
     write_frame(out, &head, &[], TailCheck::Records);
 }
 
+/// Up to this average size, copying records is cheaper than a write for each.
+const COPIED_RECORD_BYTES_MAX: usize = 64 << 10;
+
 /// Appends a message as a frame.
 pub fn write_message(out: &mut BytesMut, group: GroupId, message: &Message) {
+    write_message_start(out, group, message)
+        .iter()
+        .for_each(|record| out.extend_from_slice(record));
+}
+
+/// Like [`write_message`], but does not copy large records. Returns them: they have to follow `out` on the wire.
+#[must_use]
+pub fn write_message_start(out: &mut BytesMut, group: GroupId, message: &Message) -> Vec<Bytes> {
     let mut tail: Vec<Bytes> = Vec::new();
     let mut check = TailCheck::Records;
     let mut to_tail = |records: &[Record]| {
@@ -140,7 +151,19 @@ pub fn write_message(out: &mut BytesMut, group: GroupId, message: &Message) {
         Body::OlderCopy { matched } => PeerBody::OlderCopy { matched },
         Body::Vouched { ref by } => PeerBody::Vouched { by: by.clone() },
     };
-    write_frame(out, &PeerHead { group, term: message.term, body }, &tail, check);
+    let bytes: usize = tail.iter().map(Bytes::len).sum();
+    let is_shared =
+        matches!(check, TailCheck::Records) && bytes > tail.len() * COPIED_RECORD_BYTES_MAX;
+    let (copied, rest, rest_bytes) =
+        if is_shared { (Vec::new(), tail, bytes) } else { (tail, Vec::new(), 0) };
+    write_frame_start(
+        out,
+        &PeerHead { group, term: message.term, body },
+        &copied,
+        check,
+        rest_bytes,
+    );
+    rest
 }
 
 /// Decodes a Raft message and verifies every record in it.

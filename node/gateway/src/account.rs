@@ -4,14 +4,15 @@
 //! for any other client. The caches are shared by all edges. The clients are not, so that a call stays on one thread.
 
 use crate::budget::SMALL_BODY_BYTES;
-use crate::locked::Locked;
 use crate::ports::Environment;
 use crate::topic_cache::TopicCache;
 use crate::traffic::QueueTraffic;
+use client::filter::PolicyCache;
 use client::{Client, ConnectError, Description, Options, Pass, QueueError};
 use engine::access::User;
 use engine::ids::ClusterId;
 use engine::limits::bounds::gateway as bounds;
+use server::locked::Locked;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -39,6 +40,7 @@ pub(crate) struct ConnectParams {
     pub(crate) edges: usize,
     pub(crate) edge: usize,
     pub(crate) environment: Arc<Environment>,
+    pub(crate) policies: Arc<PolicyCache>,
 }
 
 impl ConnectParams {
@@ -46,10 +48,12 @@ impl ConnectParams {
         let cluster = Some(self.cluster);
         let options =
             Options { timeout: CALL_TIMEOUT, cluster, ..self.environment.client_options() };
-        match &self.pass {
+        let client = match &self.pass {
             Some(pass) => Client::connect_as(pass.clone(), options).await,
             None => Client::connect(&self.addresses, options).await,
-        }
+        }?;
+        client.share_policy_cache(self.policies.clone());
+        Ok(client)
     }
 }
 

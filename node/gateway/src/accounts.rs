@@ -3,9 +3,9 @@
 //! One table serves all edges. Next: `account` for what is in one, `gateway` for who gets one.
 
 use crate::account::{CLIENTS_MAX, UserConnections};
-use crate::locked::Locked;
 use engine::access::{Access, User};
 use engine::ids::UserId;
+use server::locked::Locked;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::OnceCell;

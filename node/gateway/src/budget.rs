@@ -5,10 +5,11 @@
 //! fetched from the cluster.
 
 use crate::exchange::Rejection;
-use crate::pool::{MemoryReservation, Pool};
 use bytes::Bytes;
+use engine::memory_budget::MemoryBudget;
 use hyper::StatusCode;
 use hyper::body::{Body, Incoming};
+use server::memory::pool::{MemoryReservation, Pool};
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::Poll;
@@ -23,9 +24,6 @@ pub(crate) const BODY_BYTES_MAX: usize = 8 * MIB;
 pub(crate) const SMALL_BODY_BYTES: usize = 64 << 10;
 /// The minimum memory reservation for fetching messages; receives that are expected to be small reserve less.
 pub(crate) const FETCH_BYTES_MIN: usize = MIB;
-/// The memory limit for all parsed REST send batches in flight, not counting twice the size of their request bodies. A
-/// batch that does not fit waits unparsed.
-pub(crate) const PARSED_BYTES_MAX: usize = 32 * MIB;
 /// How long a request waits for memory before it is refused.
 pub(crate) const CAPACITY_WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// A transfer has stalled if it takes this long to move [`SMALL_BODY_BYTES`].
@@ -44,6 +42,12 @@ pub(crate) struct Budget {
     pub(crate) small_receives: Pool,
     /// Memory for responses, held until they are written to the socket.
     pub(crate) answers: Pools,
+    /// Memory for pages of lists that are being fetched.
+    pub(crate) listings: Pool,
+    /// The limit for all parsed batches in flight, beyond twice their request bodies. One that does not fit waits unparsed.
+    pub(crate) parsed_bytes_max: usize,
+    /// The most bytes of one read from a socket. hyper doubles a connection's buffer whenever a read fills it.
+    pub(crate) read_bytes_max: usize,
 }
 
 /// One pool for small reservations and one for large ones.
@@ -64,14 +68,20 @@ impl Pools {
 }
 
 impl Budget {
-    /// Creates the pools. Below 1 GiB of process memory they shrink in proportion, down to a quarter of their size.
+    /// Creates the pools. Below 1 GiB of process memory they shrink in proportion, down to an eighth of their size.
     pub(crate) fn new(memory_bytes: Option<u64>) -> Self {
-        let unit =
-            memory_bytes.map_or(MIB, |bytes| (bytes >> 10).min(MIB as u64) as usize).max(MIB / 4);
+        let unit = MemoryBudget::of(memory_bytes).http_unit_bytes();
         Self {
             requests: Pools::new(SMALL_BODY_BYTES, 16 * unit, 24 * unit),
             fetches: Pools::new(FETCH_BYTES_MIN, 20 * unit, 16 * unit),
             small_receives: Pool::new(8 * unit),
+            listings: Pool::new(8 * unit),
+            parsed_bytes_max: 32 * unit,
+            read_bytes_max: match memory_bytes.map(|bytes| bytes >> 30) {
+                Some(0) => (8 << 10) - 1,
+                Some(1..4) => (16 << 10) - 1,
+                _ => usize::MAX,
+            },
             answers: Pools::new(256 << 10, 16 * unit, 40 * unit),
         }
     }

@@ -5,18 +5,19 @@
 
 use crate::account::{CachedQueue, UserConnections};
 use crate::budget::{
-    Budget, CAPACITY_WAIT_TIMEOUT, SMALL_BODY_BYTES, STALL_TIMEOUT, wait_for_capacity,
+    Budget, CAPACITY_WAIT_TIMEOUT, FETCH_BYTES_MIN, SMALL_BODY_BYTES, STALL_TIMEOUT,
+    wait_for_capacity,
 };
 use crate::chores::Chores;
 use crate::exchange::Request;
 use crate::lifecycle::Lifecycle;
-use crate::pool::MemoryReservation;
 use crate::traffic::QueueTraffic;
 use client::{CallError, Client, QueueError, Rejected, Withdrawal};
 use engine::agreement::LEVEL_IDEMPOTENT_CALLS;
 use engine::hlc::Hlc;
 use engine::queue::Message;
 use engine::timekeeping::Timeline;
+use server::memory::pool::MemoryReservation;
 use std::cell::Cell;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -46,6 +47,13 @@ pub(crate) struct Caller {
     request_bytes: usize,
     /// The memory reserved for the response, until the response is built.
     room: Cell<Option<MemoryReservation>>,
+}
+
+impl Drop for Caller {
+    /// Another thread would take the memory before the response is charged for it.
+    fn drop(&mut self) {
+        self.room.take().into_iter().for_each(|room| self.withdrawal.hold(room));
+    }
 }
 
 impl Deref for Caller {
@@ -149,6 +157,14 @@ impl Caller {
             return Ok(None);
         }
         Ok(Some(fetched))
+    }
+
+    /// Waits until there is memory to fetch a page of a list, and for its response.
+    pub(crate) async fn admit_listing(&self) -> Result<MemoryReservation, CallError> {
+        let fetch = wait_for_capacity(self.resources.budget.listings.reserve(FETCH_BYTES_MIN))
+            .await
+            .ok_or_else(out_of_memory_error)?;
+        self.reserve_response_memory(FETCH_BYTES_MIN).await.map(|()| fetch)
     }
 
     async fn reserve_response_memory(&self, bytes: usize) -> Result<(), CallError> {

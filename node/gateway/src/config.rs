@@ -3,6 +3,7 @@
 use crate::accounts::FILE_DESCRIPTORS_PER_LANE;
 use crate::lifecycle::Lifecycle;
 use crate::proxy::{Network, PublicUrl};
+use engine::memory_budget::MemoryBudget;
 use engine::storage::Identity;
 use server::address_book::host_of;
 use server::security::Security;
@@ -64,12 +65,13 @@ impl Config {
 
     /// The most connections of HTTP clients that the gateway keeps open.
     pub(crate) fn connections_max(&self) -> usize {
-        self.descriptors_max - self.descriptors_max / 3
+        (self.descriptors_max - self.cluster_descriptors_max())
+            .min(MemoryBudget::of(self.memory_bytes).http_connections())
     }
 
     /// The most connections that the gateway has to the cluster.
     pub(crate) fn cluster_descriptors_max(&self) -> usize {
-        self.descriptors_max - self.connections_max()
+        self.descriptors_max / 3
     }
 
     /// The number of edges. A user with clients on each must fit into half of the descriptors for the cluster.

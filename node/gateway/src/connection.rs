@@ -8,7 +8,6 @@ use crate::budget::STALL_TIMEOUT;
 use crate::exchange::{ConnectionInfo, Response};
 use crate::lifecycle::Phase;
 use crate::listener::ConnectionSlot;
-use crate::pool::MemoryReservation;
 use crate::receive::Leases;
 use crate::routes::Routes;
 use bytes::{Buf, BytesMut};
@@ -18,6 +17,7 @@ use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use server::memory::pool::MemoryReservation;
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -148,18 +148,13 @@ impl Connection {
         self.deadline.set(Instant::now() + REQUEST_TIMEOUT);
         let (head, mut body) = request.into_parts();
         let has_body = !body.is_end_stream();
-        let (mut response, is_read) =
+        let (mut response, charge, is_read) =
             self.routes.handle_request(head, &mut body, arrival, &self.place).await;
         self.is_body_unread.set(has_body && !is_read);
         let is_stopping = resources.lifecycle.phase() > Phase::Serving;
         if is_stopping || self.place.is_contended() || self.is_body_unread.get() {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        if response.body().capacity() > HEAD_BYTES_MAX {
-            response.body_mut().shrink_to_fit();
-        }
-        let bytes = response.body().capacity();
-        let charge = resources.budget.answers.pool_for_size(bytes).force_reserve(bytes);
         self.unwritten.borrow_mut().push((charge, Leases::take_from_response(&mut response)));
         self.deadline.set(Instant::now() + REQUEST_TIMEOUT);
         Ok(response)
@@ -230,7 +225,8 @@ impl<'a> Socket<'a> {
         if self.is_reading || place.is_idle() || !unwritten.borrow().is_empty() {
             return Ok(());
         }
-        while self.read_ahead.len() < HEAD_BYTES_MAX {
+        let bytes_max = self.connection.routes.gateway.resources.budget.read_bytes_max;
+        while self.read_ahead.len() < HEAD_BYTES_MAX.min(bytes_max) {
             match pin!(self.wire.read_buf(&mut self.read_ahead)).poll(cx)? {
                 Poll::Ready(0) if self.poll_half_close(cx).is_pending() => break,
                 Poll::Ready(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
@@ -271,7 +267,8 @@ impl AsyncRead for Socket<'_> {
     ) -> Poll<io::Result<()>> {
         if self.read_ahead.is_empty() {
             let filled = into.filled().len();
-            let read = Pin::new(&mut *self.wire).poll_read(cx, into);
+            let bytes_max = self.connection.routes.gateway.resources.budget.read_bytes_max;
+            let read = Pin::new(&mut (&mut *self.wire).take(bytes_max as u64)).poll_read(cx, into);
             self.is_reading = read.is_pending();
             ready!(read)?;
             if into.filled().len() == filled {

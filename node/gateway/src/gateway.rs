@@ -5,23 +5,25 @@
 
 use crate::account::{CALL_TIMEOUT, ConnectParams, UserConnections};
 use crate::accounts::{AccountKey, Accounts, LazyAccount};
-use crate::budget::{Budget, PARSED_BYTES_MAX};
+use crate::budget::Budget;
 use crate::caller::{Caller, SharedResources};
 use crate::chores::Chores;
 use crate::config::Config;
 use crate::exchange::{Rejection, Request, bearer_token, is_encrypted};
 use crate::lifecycle::DefinitionsState;
-use crate::locked::Locked;
 use crate::ports::Environment;
 use crate::view::NodeView;
+use client::filter::PolicyCache;
 use client::{Pass, ReadFrom};
 use engine::access::{ADMINISTRATOR, Access, User};
 use engine::agreement::LEVEL_OPERATIONS;
 use engine::ids::{LogIndex, MessageId};
+use engine::memory_budget::MemoryBudget;
 use engine::storage::Identity;
 use engine::time::Micros;
 use engine::wire::access::Denial;
 use hyper::StatusCode;
+use server::locked::Locked;
 use server::log_limit::LogLimit;
 use server::security::{HttpCertificate, Security, hash_token};
 use std::rc::Rc;
@@ -54,6 +56,7 @@ pub(crate) struct Gateway {
     pub(crate) resources: Arc<SharedResources>,
     edges: usize,
     accounts: Accounts,
+    policies: Arc<PolicyCache>,
     /// The gateway's own account, whose connections carry no traffic of callers.
     own: Locked<(AccountKey, LazyAccount)>,
     started: Instant,
@@ -79,10 +82,11 @@ impl Gateway {
             security: config.security.clone(),
             node,
             environment: Arc::new(environment),
-            parsed_bytes: tokio::sync::Semaphore::new(PARSED_BYTES_MAX),
+            parsed_bytes: tokio::sync::Semaphore::new(resources.budget.parsed_bytes_max),
             resources: Arc::new(resources),
             edges: config.edges(),
             accounts: Accounts::new(config.cluster_descriptors_max(), config.edges()),
+            policies: PolicyCache::new(MemoryBudget::of(config.memory_bytes).policy_bytes()).into(),
             own: Locked::default(),
             started: Instant::now(),
             log_limit: Locked::default(),
@@ -331,7 +335,16 @@ impl Gateway {
         });
         let (cluster, edges, environment) =
             (self.identity.cluster, self.edges, self.environment.clone());
-        let dial = ConnectParams { cluster, addresses, pass, is_full, edges, edge, environment };
+        let dial = ConnectParams {
+            cluster,
+            addresses,
+            pass,
+            is_full,
+            edges,
+            edge,
+            environment,
+            policies: self.policies.clone(),
+        };
         // The administrator's token is this node's own, so a denial of it is not the caller's fault.
         let is_administrator = login.as_ref().is_some_and(|login| login.user.is_none());
         let account = UserConnections::connect(dial, login.and_then(|login| login.user)).await;

@@ -40,11 +40,9 @@ mod guard;
 mod health;
 mod lifecycle;
 mod listener;
-mod locked;
 pub mod metrics;
 mod observers;
 mod poll;
-mod pool;
 mod ports;
 #[cfg(not(feature = "sim"))]
 mod process;

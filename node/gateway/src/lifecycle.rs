@@ -3,7 +3,7 @@
 //!
 //! Next: `service` for the shutdown sequence, `reach` for the probe, `health` for what load balancers see.
 
-use crate::locked::Locked;
+use server::locked::Locked;
 use std::sync::{Arc, MutexGuard};
 use tokio::sync::Notify;
 

@@ -4,7 +4,7 @@
 //! which health probes are answered and other requests wait for a regular slot. The limit is for all edges together.
 //! Next: `edge` and `metrics`, which serve what is accepted.
 
-use crate::locked::Locked;
+use server::locked::Locked;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::pin::pin;

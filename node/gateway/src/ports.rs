@@ -3,10 +3,10 @@
 //! Timers and outgoing connections are tokio's, which madsim replaces itself. Next: `process` for the real
 //! implementations.
 
-use crate::locked::Locked;
 use client::Options;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, RngExt, SeedableRng};
+use server::locked::Locked;
 use std::fmt;
 use std::sync::Arc;
 use tokio::net::TcpListener;

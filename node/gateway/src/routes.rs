@@ -2,12 +2,12 @@
 
 use crate::budget::{BODY_BYTES_MAX, SMALL_BODY_BYTES, wait_for_capacity};
 use crate::config::Config;
+use crate::connection::HEAD_BYTES_MAX;
 use crate::console::{self, Console};
 use crate::exchange::{ConnectionInfo, Rejection, Request, Response};
 use crate::gateway::Gateway;
 use crate::guard::CrossSiteGuard;
 use crate::listener::ConnectionSlot;
-use crate::pool::MemoryReservation;
 use crate::proxy::Ingress;
 use crate::{aws_dispatch, health, rest};
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use hyper::body::{Body, Incoming};
 use hyper::header::{DATE, HeaderValue, RETRY_AFTER};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
+use server::memory::pool::MemoryReservation;
 use std::cell::RefCell;
 use std::pin::pin;
 use std::sync::Arc;
@@ -57,19 +58,23 @@ impl Routes {
         Self { edge, gateway, ingress, guard, console, date: RefCell::default() }
     }
 
-    /// The answer to a request, and whether its body was read.
+    /// The answer to a request, its memory, and whether its body was read.
     pub(crate) async fn handle_request(
         &self,
         head: Parts,
         body: &mut Incoming,
         arrival: ConnectionInfo,
         place: &ConnectionSlot,
-    ) -> (Response, bool) {
+    ) -> (Response, MemoryReservation, bool) {
         let mut request = self.ingress.resolve(head, arrival);
         let (mut response, is_read) = match self.answer_health_probe(&request).await {
             Some(response) => (response, false),
             None => match self.read(&request, body, place).await {
-                Ok((bytes, _charge)) => {
+                Ok((bytes, mut charge)) => {
+                    if bytes.len() > SMALL_BODY_BYTES {
+                        // A command that was sent outlives a caller who hangs up.
+                        request.withdrawal.hold(charge.take());
+                    }
                     *request.http.body_mut() = bytes;
                     (self.serve(&request).await, true)
                 }
@@ -80,7 +85,13 @@ impl Routes {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
         response.headers_mut().insert(DATE, self.date());
-        (response, is_read)
+        if response.body().capacity() > HEAD_BYTES_MAX {
+            response.body_mut().shrink_to_fit();
+        }
+        let bytes = response.body().capacity();
+        let charge =
+            self.gateway.resources.budget.answers.pool_for_size(bytes).force_reserve(bytes);
+        (response, charge, is_read)
     }
 
     /// Answers a health probe, for any caller and any `Host`: a load balancer has no credentials.

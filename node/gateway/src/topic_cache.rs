@@ -1,7 +1,7 @@
 //! What a publish needs to know of its topic, cached for one user. Next: `sns::publish`.
 
-use crate::locked::Locked;
 use engine::limits::bounds::gateway::DESCRIPTION_CACHE_BYTES_MAX;
+use server::locked::Locked;
 use std::collections::BTreeMap;
 
 /// The most memory of one topic in a [`TopicCache`].

@@ -1,10 +1,10 @@
 //! State shared by one user's requests for one queue: the watch for new messages, and a memory quota for fetches.
 
 use crate::budget::FETCH_BYTES_MIN;
-use crate::locked::Locked;
-use crate::pool::Pool;
 use engine::limits::DELIVERY_BYTES_TARGET;
 use engine::limits::bounds::gateway::SMALL_RECEIVE_BYTES_MAX;
+use server::locked::Locked;
+use server::memory::pool::Pool;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
 

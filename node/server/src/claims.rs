@@ -8,7 +8,7 @@
 //! nobody.
 //!
 //! A directory may also have been restored from an older copy. The members remember how far each one's log has reached
-//! (`raft::promises`), and a node persists this at shutdown, since all nodes may be stopped together. Owns the files
+//! (`raft::promises`), and a node persists this now and then, since all nodes may stop together. Owns the files
 //! `claim`, `known`, `vouched`, `settings`, `address` and `machine`, beside the engine's.
 //!
 //! Also records the settings under which the log was written before the cluster agreed on any: see
@@ -172,11 +172,13 @@ impl DirectoryIdRegistry {
     }
 
     /// Saves how far each member's log has reached, for the next start.
-    pub(crate) fn save_log_positions(&self, by: &BTreeMap<NodeId, LogPosition>) {
-        let Some((_, home)) = &self.own else { return };
-        if let Err(error) = home.write(MEMBER_LOG_POSITIONS, &encode(by)) {
-            log::warn!("cannot write down what the members have had: {error}");
-        }
+    pub(crate) fn save_log_positions(&self, by: &BTreeMap<NodeId, LogPosition>) -> io::Result<()> {
+        self.own.iter().try_for_each(|(_, home)| home.write(MEMBER_LOG_POSITIONS, &encode(by)))
+    }
+
+    /// False in a simulation.
+    pub(crate) fn is_on_disk(&self) -> bool {
+        self.own.is_some()
     }
 
     /// Resets the replicated settings in `limits` to those of the directory's first start, and returns the values that

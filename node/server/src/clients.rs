@@ -3,17 +3,21 @@
 //! Owns the engine's request tokens and the identity of each client. Never looks into a request. Next: `driver`, which
 //! calls this module.
 
+mod backpressure;
+
 use crate::connection::ConnectionId;
 use crate::escape::Escaped;
 use crate::log;
 use crate::log_limit::LogLimit;
 use crate::outbound::Outbound;
 use crate::proposal_room::ProposalReservation;
+use crate::responses::ResponseMemory;
 use bytes::{Bytes, BytesMut};
 use engine::access::{Denied, TokenHash, Who};
 use engine::api::{AskError, LimitedResource, Rejection, Token};
 use engine::ids::UserId;
 use engine::limits::bounds::network as bounds;
+use engine::memory_budget::MemoryBudget;
 use engine::time::Micros;
 use engine::wire::access::{Denial, write_denial};
 use engine::wire::client::{Greeting, MachineBuild, Refusal, ServerFrame, Welcome};
@@ -49,6 +53,10 @@ pub(crate) struct Clients {
     calls: Vec<Slot>,
     /// The indices of the free slots in `calls`.
     vacant: Vec<u32>,
+    pub(crate) responses: Arc<ResponseMemory>,
+    /// Whether a client that keeps up has had a response put off, since the last search for stalled readers.
+    is_starving: bool,
+    stall_check_at: Micros,
 }
 
 /// The identity under which a client was admitted.
@@ -138,6 +146,9 @@ impl Clients {
             login_limit: LogLimit::default(),
             calls: Vec::new(),
             vacant: Vec::new(),
+            responses: Arc::new(ResponseMemory::new(MemoryBudget::of(None))),
+            is_starving: false,
+            stall_check_at: Micros::ZERO,
         }
     }
 
@@ -281,6 +292,7 @@ impl Clients {
 
     /// Disconnects silent clients. Their tasks report the close as usual.
     pub(crate) fn expire(&mut self, now: Micros) {
+        self.disconnect_stalled_readers(now);
         if now < self.silent_at {
             return;
         }
@@ -371,10 +383,20 @@ impl Clients {
         self.calls[split_token(token).1].share = share;
     }
 
-    /// Answers the call of `token`; `write` gets the client's request number. Does nothing if the call was cancelled.
-    pub(crate) fn respond(&mut self, token: Token, write: impl FnOnce(&mut BytesMut, u64)) {
-        if let Some((request, client)) = self.end_call(token) {
-            client.append(|out| write(out, request));
+    /// Answers the call of `token`, unless it was cancelled. Both writers get the client's request number. `put_off`
+    /// is used if there is no memory for the response.
+    pub(crate) fn respond(
+        &mut self,
+        token: Token,
+        write: impl FnOnce(&mut BytesMut, u64),
+        put_off: impl FnOnce(&mut BytesMut, u64),
+    ) {
+        let budget = self.response_budget();
+        if let Some((request, client)) = self.end_call(token)
+            && !client.try_append(budget, |out| write(out, request))
+        {
+            client.append(|out| put_off(out, request));
+            self.is_starving |= client.keeps_up();
         }
     }
 
@@ -404,7 +426,16 @@ impl Clients {
         told: &AdminResponse,
     ) {
         if let Some(client) = self.connections.get(&connection) {
-            client.append(|out| write_admin_response(out, request, told));
+            let budget = self.response_budget();
+            if !client.try_append(budget, |out| write_admin_response(out, request, told)) {
+                client.append(|out| {
+                    write_admin_response(
+                        out,
+                        request,
+                        &AdminResponse::Refused(budget.rejection().into()),
+                    )
+                });
+            }
         }
     }
 
@@ -561,7 +592,7 @@ mod tests {
         let first = clients.on_call(ConnectionId(1), 70).unwrap();
         let answered = clients.on_call(ConnectionId(1), 71).unwrap();
         let others = clients.on_call(ConnectionId(2), 70).unwrap();
-        clients.respond(answered, say_ready);
+        clients.respond(answered, say_ready, say_ready);
         let mut forgotten = Vec::new();
         clients.on_closed(ConnectionId(1), &mut forgotten);
         assert_eq!(forgotten, [first]);
@@ -577,9 +608,9 @@ mod tests {
         clients.on_closed(ConnectionId(1), &mut Vec::new());
         let next = clients.on_call(ConnectionId(2), 1).unwrap();
         assert_eq!(split_token(late).1, split_token(next).1, "the slot is used again");
-        clients.respond(late, say_ready);
+        clients.respond(late, say_ready, say_ready);
         assert_eq!(clients.connections[&ConnectionId(2)].unanswered, 1);
-        clients.respond(next, say_ready);
+        clients.respond(next, say_ready, say_ready);
         assert_eq!(clients.connections[&ConnectionId(2)].unanswered, 0);
     }
 

@@ -5,6 +5,7 @@
 //! becomes of the events.
 
 use crate::address_book::DialledAddresses;
+use crate::memory::pool::MemoryReservation;
 use crate::outbound::Outbound;
 use crate::peers::DialerId;
 use crate::proposal_room::ProposalReservation;
@@ -55,6 +56,7 @@ pub(crate) enum Inbound {
         calls: Vec<DecodedFrame>,
         room: InboxPermit,
         share: ProposalReservation,
+        upload: Option<MemoryReservation>,
     },
     /// A long frame of a client is still arriving.
     Uploading { connection: ConnectionId },
@@ -131,7 +133,10 @@ impl InboxBudget {
 
     /// Waits until the budget can hold `frames`. A batch larger than the budget takes the whole budget.
     pub(crate) async fn acquire(&self, frames: &[Frame]) -> InboxPermit {
-        let bytes: usize = frames.iter().map(|frame| frame.head.len() + frame.tail.len()).sum();
+        let bytes: usize = frames
+            .iter()
+            .map(|frame| frame.head.len() + frame.tail.len() + size_of::<DecodedFrame>())
+            .sum();
         let wanted = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX);
         let wanted = wanted.min(self.kilobytes_max);
         bounds::INBOX_BYTES_MAX.note_if(self.kilobytes.available_permits() <= wanted as usize);
@@ -160,6 +165,8 @@ pub(crate) enum ConnectionError {
     LongHello { max: usize },
     #[error("no handshake within {millis} ms")]
     Silent { millis: u128 },
+    #[error("a request of {bytes} bytes arrives too slowly, and others need its memory")]
+    StalledUpload { bytes: usize },
 }
 
 /// Reads frames from a byte stream.
@@ -204,8 +211,22 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
             // The buffer grows by doubling, so a long frame is copied once on average, whatever its length.
             let wanted =
                 missing.min(self.buffer.len().max(2 * self.taken_bytes)).max(self.read_bytes);
-            self.buffer.reserve(wanted);
+            if wanted <= READ_BYTES_MAX {
+                self.buffer.reserve(wanted);
+            } else if room < READ_CAPACITY_MIN || wanted == missing {
+                // `reserve` would round up to twice the old capacity.
+                self.replace_buffer(self.buffer.len() + wanted);
+            }
         }
+        self.read_into_buffer().await
+    }
+
+    fn replace_buffer(&mut self, capacity: usize) {
+        let old = std::mem::replace(&mut self.buffer, BytesMut::with_capacity(capacity));
+        self.buffer.extend_from_slice(&old);
+    }
+
+    async fn read_into_buffer(&mut self) -> Result<bool, ConnectionError> {
         let room = self.buffer.capacity() - self.buffer.len();
         let read = self.stream.read_buf(&mut self.buffer).await;
         self.is_within_record =
@@ -241,6 +262,42 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
             }
             has_read = true;
         }
+    }
+
+    /// For a client: reads once, and appends all complete frames. Returns the bytes read, or `None` at the end of the
+    /// stream. The buffer has about `buffer_bytes`, or exactly the size of a [long frame](Self::long_frame_bytes).
+    pub(crate) async fn read_within(
+        &mut self,
+        buffer_bytes: usize,
+        frames: &mut Vec<Frame>,
+    ) -> Result<Option<usize>, ConnectionError> {
+        let (before, missing) = (self.buffer.len(), wire::missing_bytes(&self.buffer));
+        let room = self.buffer.capacity() - before;
+        self.read_bytes = self.read_bytes.min(buffer_bytes).max(READ_BYTES_MIN);
+        let long = self.long_frame_bytes(buffer_bytes);
+        if room < missing || long.is_none() && room < READ_CAPACITY_MIN {
+            self.replace_buffer(long.unwrap_or(self.read_bytes.max(before + missing)));
+        }
+        if missing > 0 && !self.read_into_buffer().await? {
+            return Ok(None);
+        }
+        let count = self.buffer.len() - before;
+        while let Some(frame) = wire::take_frame(&mut self.buffer)? {
+            frames.push(frame);
+        }
+        if long.is_some() && !frames.is_empty() {
+            // The rest would keep the frame's memory alive.
+            self.buffer = BytesMut::from(&self.buffer[..]);
+        }
+        Ok(Some(count))
+    }
+
+    /// The size of the frame that is arriving, if a read buffer cannot hold it.
+    pub(crate) fn long_frame_bytes(&self, buffer_bytes: usize) -> Option<usize> {
+        let missing = wire::missing_bytes(&self.buffer);
+        Some(self.buffer.len() + missing).filter(|bytes| {
+            missing > 0 && *bytes > buffer_bytes.clamp(READ_BYTES_MIN, READ_BYTES_MAX)
+        })
     }
 
     /// Whether the last read ended inside a frame that may be long.
@@ -305,8 +362,8 @@ mod tests {
         block_on(async {
             let frame = |bytes| Frame { head: Bytes::new(), tail: Bytes::from(vec![0; bytes]) };
             let room = InboxBudget::new(10 * 1024);
-            let first = room.acquire(&[frame(3_000), frame(3_000)]).await;
-            let second = room.acquire(&[frame(4_000)]).await;
+            let first = room.acquire(&[frame(2_800), frame(2_800)]).await;
+            let second = room.acquire(&[frame(3_800)]).await;
             let small = [frame(1)];
             let mut third = std::pin::pin!(room.acquire(&small));
             let poll = poll_once(third.as_mut());

@@ -288,15 +288,7 @@ impl Directory {
                 self.files.remove(from);
                 self.files.remove(to);
                 let directory = self.handle.as_ref();
-                let name = from.to_string();
-                // A spare is overwritten, which must not change a copy made of hard links. The store does without it.
-                if to.is_spare()
-                    && rustix::fs::statat(directory, &name, AtFlags::empty())?.st_nlink > 1
-                {
-                    rustix::fs::unlinkat(directory, name, AtFlags::empty())?;
-                } else {
-                    rustix::fs::renameat(directory, name, directory, to.to_string())?;
-                }
+                rustix::fs::renameat(directory, from.to_string(), directory, to.to_string())?;
             }
             DiskOp::Delete { file } => {
                 self.files.remove(file);

@@ -18,6 +18,7 @@ mod damage;
 mod divergence;
 mod holders;
 mod links;
+mod log_positions;
 mod losses;
 mod memory;
 mod opener;
@@ -52,7 +53,7 @@ use admission::Admission;
 use agreement::LoggedClusterSettings;
 use clock::Clock;
 use engine::agreement::ReplicatedSettings;
-use engine::api::{Response, Token};
+use engine::api::{LimitedResource, Rejection, Response, Token};
 use engine::divergence::StateChecks;
 use engine::engine::RoleName;
 use engine::hlc::Hlc;
@@ -210,6 +211,8 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let mut reports = Vec::with_capacity(inputs_max);
     let mut timer = pin!(sleep_until(Instant::now()));
     let mut is_asked_to_stop = false;
+    let mut positions =
+        log_positions::PositionSaver::new(driver.dialling.claims.clone(), driver.now.monotonic);
     driver.run_turn()?;
     edges.wake_writers();
     while !driver.is_stopped() {
@@ -261,9 +264,11 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
             }
             return Err(error);
         }
+        positions.save_if_due(driver.now.monotonic, driver.replica.raft().vouched_by());
     }
-    driver.dialling.claims.save_log_positions(driver.replica.raft().vouched_by());
+    positions.save_at_shutdown(driver.replica.raft().vouched_by());
     edges.flush().await;
+    stop::seal_log(driver.replica.shut_down(), &mut driver.disk, &mut disk_done).await;
     Ok(())
 }
 
@@ -302,6 +307,8 @@ struct Driver<D, C, S: Service> {
     holders: Holders,
     memory: MemoryReportState,
     losses: losses::LossLog,
+    /// When to say next that an election waits for voters.
+    awaited_voters_warning_at: Micros,
     http_url: Option<String>,
 }
 
@@ -351,7 +358,11 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             listen = config.listen,
             "log recovered"
         );
-        damage::log_damage_found_in_recovery(replica.damaged_at_start(), &replica.wear());
+        damage::log_damage_found_in_recovery(
+            replica.damaged_at_start(),
+            &replica.wear(),
+            replica.raft().has_uncertain_tail(),
+        );
         service.on_open(&status);
         let mut peers = Peers::new(config, dialling.claims.configured_addresses(), now.monotonic);
         peers.on_membership(now.monotonic, &status.membership);
@@ -395,6 +406,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             holders: Holders::default(),
             memory: MemoryReportState::default(),
             losses: losses::LossLog::default(),
+            awaited_voters_warning_at: now.monotonic + damage::AWAITED_VOTERS_PATIENCE,
             http_url: None,
         })
     }
@@ -407,8 +419,15 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         edges: &[Arc<Edge>],
         handshakes_max: usize,
     ) -> AbortOnDrop {
-        let accepting =
-            listener::accept_all(listener, config, &self.dialling, edges, handshakes_max);
+        let accepting = listener::accept_all(
+            listener,
+            config,
+            &self.dialling,
+            edges,
+            handshakes_max,
+            self.memory.budget(),
+            self.clients.responses.clone(),
+        );
         AbortOnDrop(edges[0].spawn(accepting))
     }
 
@@ -423,6 +442,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     fn begin_turn(&mut self) {
         self.now = self.clock.now();
         self.replica.note_steady(self.now, self.clock.steady_now());
+        self.replica.set_response_budget(self.clients.response_budget());
     }
 
     fn step(&mut self, input: Input) {
@@ -490,7 +510,18 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             }
         }
         self.record_lease_holder(token, &response);
-        self.clients.respond(token, |out, request| S::write_response(out, request, response));
+        if matches!(
+            response,
+            Response::Unknown { .. }
+                | Response::Rejected(Rejection::Full { what: LimitedResource::WaitingBytes, .. })
+        ) {
+            self.clients.note_put_off(token);
+        }
+        let substitute =
+            self.clients.response_budget().substitute_for(&response, self.replica.raft().leader());
+        let writer =
+            |response| move |out: &mut _, request| S::write_response(out, request, response);
+        self.clients.respond(token, writer(response), writer(substitute));
     }
 
     fn on_event(&mut self, event: Event) -> Result<(), NodeError> {
@@ -560,7 +591,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                     }
                 }
             }
-            Inbound::Calls { connection, calls, room: _room, mut share } => {
+            Inbound::Calls { connection, calls, room: _room, upload: _upload, mut share } => {
                 self.clients.on_heard(self.now.monotonic, connection);
                 for asked in calls {
                     match asked {
@@ -648,6 +679,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.log_election_timeout_changes();
         self.report_memory_and_log_full_pools();
         self.log_losses();
+        self.warn_of_awaited_voters();
         self.warn_of_time_problems();
         let view = self.peers.view(self.now.monotonic, &self.replica.status());
         self.service.on_view(&view);

@@ -36,6 +36,8 @@ pub mod escape;
 mod handshake_slots;
 mod levels;
 mod listener;
+#[doc(hidden)]
+pub mod locked;
 mod log;
 #[doc(hidden)]
 pub mod log_limit;
@@ -57,6 +59,7 @@ pub mod program;
 mod proposal_room;
 pub mod quantities;
 mod resolver;
+mod responses;
 pub mod security;
 mod service;
 pub mod shell;

@@ -5,6 +5,7 @@
 //! `engine::wire::client` for the protocol, `dialer` for the other end of a peer connection.
 
 mod admitted;
+mod requests;
 
 use crate::claims::{DirectoryIdRegistry, DirectoryMismatch};
 use crate::config::NodeConfig;
@@ -19,7 +20,9 @@ use crate::handshake_slots::{HandshakeSlots, Slot};
 use crate::levels::ProtocolLevels;
 use crate::log;
 use crate::log_limit::LogLimit;
+use crate::memory::pool::Pool;
 use crate::proposal_room::ProposalBudget;
+use crate::responses::ResponseMemory;
 use crate::security::{PresentedIdentity, PresentedTlsIdentity};
 use admitted::{Admitted, Connection};
 use bytes::BytesMut;
@@ -27,6 +30,7 @@ use client::tls::Wire;
 use engine::agreement::LEVEL_MACHINE_VERSIONS;
 use engine::ids::NodeId;
 use engine::limits::bounds::network as bounds;
+use engine::memory_budget::MemoryBudget;
 use engine::record::ChecksumSeed;
 use engine::state_machine::MachineName;
 use engine::storage::Identity;
@@ -98,6 +102,10 @@ struct Shared {
     heartbeat_interval: Duration,
     client_room: InboxBudget,
     proposal_room: ProposalBudget,
+    /// Long frames of clients, from their first bytes until the driver has them.
+    uploads: Pool,
+    memory: MemoryBudget,
+    responses: Arc<ResponseMemory>,
     /// A separate inbox budget for peers, so that a flood of clients cannot block peer traffic.
     peer_room: InboxBudget,
     started: Instant,
@@ -111,6 +119,8 @@ pub(crate) fn accept_all(
     dialling: &DialerContext,
     edges: &[Arc<Edge>],
     handshakes_max: usize,
+    memory: MemoryBudget,
+    responses: Arc<ResponseMemory>,
 ) -> impl Future<Output = ()> + use<> {
     let identity = &config.identity;
     let shared = Arc::new(Shared {
@@ -118,9 +128,12 @@ pub(crate) fn accept_all(
         node: dialling.clone(),
         outbound_bytes_max: config.connection_outbound_bytes_max,
         heartbeat_interval: Duration::from_micros(config.heartbeat_interval.0),
-        client_room: InboxBudget::new(bounds::INBOX_BYTES_MAX.get()),
+        client_room: InboxBudget::new(bounds::INBOX_BYTES_MAX.get().min(memory.buffer_bytes())),
         proposal_room: ProposalBudget::new(config.limits.uncommitted_bytes_max),
-        peer_room: InboxBudget::new(bounds::INBOX_BYTES_MAX.get()),
+        peer_room: InboxBudget::new(bounds::INBOX_BYTES_MAX.get().min(memory.buffer_bytes())),
+        uploads: Pool::new(bounds::UPLOAD_BYTES_MAX.get().min(memory.buffer_bytes())),
+        memory,
+        responses,
         started: Instant::now(),
         log_limit: Mutex::default(),
     });

@@ -3,8 +3,11 @@
 //! Owns the reading of the limits: the machine's memory, control groups of both versions, and resource limits. Next:
 //! `driver::memory` tells the leader, and `engine::usage` has the resulting limits on the replicated state.
 
+pub mod pool;
+
 use crate::NodeConfig;
-use engine::limits::{FRAME_BYTES_MAX, RECORD_PAYLOAD_BYTES_MAX};
+use engine::limits::FRAME_BYTES_MAX;
+use engine::memory_budget::MemoryBudget;
 use std::path::Path;
 
 /// Access to the operating system's memory limits and usage.
@@ -61,6 +64,14 @@ pub fn resident_memory_bytes(port: &impl MemoryPort) -> Option<u64> {
     read_proc_field_bytes(port, "/proc/self/status", "VmRSS:")
 }
 
+/// `None` in a simulation, and where the system does not say.
+pub(crate) fn own_resident_bytes() -> Option<u64> {
+    #[cfg(feature = "sim")]
+    return None;
+    #[cfg(not(feature = "sim"))]
+    resident_memory_bytes(&SystemMemory)
+}
+
 /// The bytes in a line like `MemTotal:  24680448 kB`.
 fn read_proc_field_bytes(port: &impl MemoryPort, path: &str, name: &str) -> Option<u64> {
     let text = port.read(Path::new(path))?;
@@ -74,14 +85,22 @@ fn cgroup_memory_limit(port: &impl MemoryPort) -> Option<u64> {
     let groups = port.read(Path::new("/proc/self/cgroup"))?;
     let of_group = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        let (mount, file) = match controllers {
-            "" => ("/sys/fs/cgroup", "memory.max"),
+        let (mount, files): (_, &[_]) = match controllers {
+            // Above `memory.high` the kernel throttles the process until it is of no use.
+            "" => ("/sys/fs/cgroup", &["memory.max", "memory.high"]),
             _ if controllers.split(',').any(|it| it == "memory") => {
-                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+                ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
             }
             _ => return None,
         };
-        let read = |group| port.read(&Path::new(mount).join(group).join(file))?.trim().parse().ok();
+        let read = |group| {
+            files
+                .iter()
+                .filter_map(|file| {
+                    port.read(&Path::new(mount).join(group).join(file))?.trim().parse().ok()
+                })
+                .min()
+        };
         Path::new(group.trim_start_matches('/')).ancestors().filter_map(read).min()
     };
     groups.lines().filter_map(of_group).min()
@@ -89,13 +108,16 @@ fn cgroup_memory_limit(port: &impl MemoryPort) -> Option<u64> {
 
 /// Shrinks a node's caches and buffers to fit `memory_bytes`. With 2 GiB or more they keep their default sizes.
 pub fn shrink_buffers_to_fit(config: &mut NodeConfig, memory_bytes: u64) {
-    let part = usize::try_from(memory_bytes / 32).unwrap_or(usize::MAX).max(2 << 20);
+    let budget = MemoryBudget::of(Some(memory_bytes));
+    let part = budget.buffer_bytes();
     let limits = &mut config.limits;
     let buffers = [
         (&mut limits.uncommitted_bytes_max, part),
         (&mut limits.waiting_bytes_max, part),
         (&mut limits.inflight_bytes_max, part),
-        (&mut limits.log_cache_bytes_max, part.max(2 * RECORD_PAYLOAD_BYTES_MAX)),
+        (&mut limits.log_cache_bytes_max, part),
+        (&mut limits.waiting_requests_max, budget.waiting_requests()),
+        (&mut config.client_connections_max, budget.connections()),
         // The send queue has to hold what is in flight to a follower, and any one frame.
         (&mut config.connection_outbound_bytes_max, part + FRAME_BYTES_MAX),
     ];
@@ -158,7 +180,13 @@ mod tests {
             ("/proc/self/cgroup", "5:cpu,cpuacct:/docker/1f\n4:memory:/docker/1f\n0::/\n"),
             ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "419430400\n"),
         ];
-        for files in [&second[..], first_in_a_container] {
+        let throttled = &[
+            MACHINE,
+            ("/proc/self/cgroup", "0::/\n"),
+            ("/sys/fs/cgroup/memory.max", "838860800\n"),
+            ("/sys/fs/cgroup/memory.high", "419430400\n"),
+        ];
+        for files in [&second[..], throttled, first_in_a_container] {
             assert_eq!(
                 effective_memory_limit(&Fake(files, [None; 2])),
                 Some((400 * MIB, "its control group"))

@@ -4,8 +4,9 @@
 //! thread. The writer checks for bytes and goes to sleep under one lock, so no append can miss it.
 //! Bounded: an append to a full queue fails, and the caller decides what to do. Next: `connection` for reading.
 
+use crate::responses::ResponseMemory;
 use crate::window::FlowControlWindow;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use engine::limits::bounds::network as bounds;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,6 +17,11 @@ use tokio::sync::Notify;
 /// A buffer that once grew beyond this is given back to the allocator after it has been written.
 const KEPT_BUFFER_BYTES: usize = 1024 * 1024;
 
+/// The same for a client's connection, of which there may be thousands.
+const KEPT_CLIENT_BUFFER_BYTES: usize = 2 * 1024;
+/// A client makes progress when it reads this much.
+pub(crate) const PROGRESS_BYTES: usize = 128 * 1024;
+
 /// The queue of bytes towards one connection.
 #[derive(Debug)]
 pub(crate) struct Outbound {
@@ -23,16 +29,23 @@ pub(crate) struct Outbound {
     bytes_max: usize,
     /// Notified when the connection is to be dropped at once.
     cut: Notify,
+    /// What a client's queued bytes are charged to.
+    memory: Option<Arc<ResponseMemory>>,
 }
 
 #[derive(Debug)]
 struct Pending {
+    /// What precedes `bytes`: buffers that are shared with the log, and what was queued before each.
+    shared: Vec<Bytes>,
+    shared_bytes: usize,
     bytes: BytesMut,
     /// The bytes of the write in progress, which the socket has not accepted yet.
     writing: usize,
     state: State,
     /// Whether anything was appended since [`Outbound::take_has_appended_flag`] was last called.
     has_appended: bool,
+    /// Whether the queue was empty, or was read from, since [`Outbound::is_stalled`] was last called.
+    has_progressed: bool,
     /// The writer, while it waits for bytes or for the connection's end.
     writer: Option<IdleWriter>,
 }
@@ -86,8 +99,21 @@ pub(crate) struct SendQueueFull {
 }
 
 impl Pending {
+    fn waiting_bytes(&self) -> usize {
+        self.writing + self.shared_bytes + self.bytes.len()
+    }
+
     fn new(state: State) -> Self {
-        Self { bytes: BytesMut::new(), writing: 0, state, has_appended: false, writer: None }
+        Self {
+            shared: Vec::new(),
+            shared_bytes: 0,
+            bytes: BytesMut::new(),
+            writing: 0,
+            state,
+            has_appended: false,
+            has_progressed: true,
+            writer: None,
+        }
     }
 }
 
@@ -97,6 +123,10 @@ impl Outbound {
         Self::new(bytes_max, State::Open)
     }
 
+    pub(crate) fn of_client(bytes_max: usize, memory: Arc<ResponseMemory>) -> Self {
+        Self { memory: Some(memory), ..Self::open(bytes_max) }
+    }
+
     /// A queue for a dialer, reopened for each connection that it makes.
     pub(crate) fn closed(bytes_max: usize) -> Self {
         Self::new(bytes_max, State::Closed)
@@ -104,7 +134,7 @@ impl Outbound {
 
     fn new(bytes_max: usize, state: State) -> Self {
         let pending = Mutex::new(Pending::new(state));
-        Self { pending, bytes_max, cut: Notify::new() }
+        Self { pending, bytes_max, cut: Notify::new(), memory: None }
     }
 
     fn lock(&self) -> MutexGuard<'_, Pending> {
@@ -114,24 +144,58 @@ impl Outbound {
     /// Appends what `write` writes, unless the queue is already full; so one frame may exceed the bound. Without a
     /// connection the bytes are dropped, like a lost message.
     pub(crate) fn append(&self, write: impl FnOnce(&mut BytesMut)) -> Result<(), SendQueueFull> {
+        self.append_with_shared(|out| {
+            write(out);
+            Vec::new()
+        })
+    }
+
+    /// Like [`append`](Self::append), and then queues the buffers that `write` returns without copying them.
+    pub(crate) fn append_with_shared(
+        &self,
+        write: impl FnOnce(&mut BytesMut) -> Vec<Bytes>,
+    ) -> Result<(), SendQueueFull> {
         let mut pending = self.lock();
         if pending.state != State::Open {
             return Ok(());
         }
-        let waiting = pending.bytes.len() + pending.writing;
+        let waiting = pending.waiting_bytes();
         if bounds::CONNECTION_OUTBOUND_BYTES_MAX.note_if(waiting >= self.bytes_max) {
             return Err(SendQueueFull { waiting });
         }
-        write(&mut pending.bytes);
+        let shared = write(&mut pending.bytes);
+        if !shared.is_empty() {
+            for part in [pending.bytes.split().freeze()].into_iter().chain(shared) {
+                pending.shared_bytes += part.len();
+                pending.shared.push(part);
+            }
+        }
+        self.memory.iter().for_each(|it| it.charge(pending.waiting_bytes() - waiting));
+        pending.has_progressed |= waiting == 0;
         pending.has_appended = true;
         unlock_and_wake_writer(pending);
         Ok(())
     }
 
+    pub(crate) fn waiting_bytes(&self) -> usize {
+        self.lock().waiting_bytes()
+    }
+
+    /// Whether this client has unread responses although the node has no memory left even for small ones.
+    pub(crate) fn must_pause_requests(&self) -> bool {
+        self.memory.as_ref().is_some_and(|it| !it.budget().admits(0))
+            && self.waiting_bytes() > KEPT_CLIENT_BUFFER_BYTES
+    }
+
+    /// Whether bytes have waited without progress since the last call.
+    pub(crate) fn is_stalled(&self) -> bool {
+        let mut pending = self.lock();
+        !core::mem::take(&mut pending.has_progressed) && pending.writing > 0
+    }
+
     /// If the queue is more than half full, returns the number of queued bytes and that threshold (half the limit).
     pub(crate) fn congestion(&self) -> Option<(usize, usize)> {
-        let pending = self.lock();
-        let (waiting, half) = (pending.bytes.len() + pending.writing, self.bytes_max / 2);
+        let (waiting, half) = (self.waiting_bytes(), self.bytes_max / 2);
         (waiting > half).then_some((waiting, half))
     }
 
@@ -145,6 +209,7 @@ impl Outbound {
     /// Marks the connection as closed, and drops the queued bytes.
     pub(crate) fn close(&self) {
         let mut pending = self.lock();
+        self.memory.iter().for_each(|it| it.release(pending.waiting_bytes()));
         *pending = Pending::new(State::Closed);
     }
 
@@ -188,13 +253,19 @@ impl Outbound {
         &self,
         mut written: BytesMut,
         wakes: Option<&Arc<DeferredWakes>>,
-    ) -> Option<BytesMut> {
+    ) -> Option<(Vec<Bytes>, BytesMut)> {
         poll_fn(|cx| {
             let mut pending = self.lock();
-            pending.writing = pending.bytes.len();
-            if !pending.bytes.is_empty() {
+            if let Some(memory) = self.memory.as_ref().filter(|_| pending.writing > 0) {
+                memory.release(pending.writing);
+            }
+            pending.writing = core::mem::take(&mut pending.shared_bytes) + pending.bytes.len();
+            if pending.writing > 0 {
                 let empty = core::mem::take(&mut written);
-                return Poll::Ready(Some(core::mem::replace(&mut pending.bytes, empty)));
+                return Poll::Ready(Some((
+                    core::mem::take(&mut pending.shared),
+                    core::mem::replace(&mut pending.bytes, empty),
+                )));
             }
             if pending.state != State::Open {
                 return Poll::Ready(None);
@@ -217,12 +288,22 @@ impl Outbound {
         wakes: Option<&Arc<DeferredWakes>>,
     ) -> std::io::Result<()> {
         let mut written = BytesMut::new();
-        while let Some(mut bytes) = self.take(written, wakes).await {
-            window.write(&mut stream, &bytes).await?;
+        let (piece_bytes, kept_bytes) = match self.memory {
+            Some(_) => (PROGRESS_BYTES, KEPT_CLIENT_BUFFER_BYTES),
+            None => (usize::MAX, KEPT_BUFFER_BYTES),
+        };
+        while let Some((shared, mut bytes)) = self.take(written, wakes).await {
+            for part in shared {
+                window.write(&mut stream, &part).await?;
+            }
+            for piece in bytes.chunks(piece_bytes) {
+                window.write(&mut stream, piece).await?;
+                self.lock().has_progressed = true;
+            }
             // TLS may still buffer some of the bytes.
             stream.flush().await?;
             bytes.clear();
-            written = if bytes.capacity() > KEPT_BUFFER_BYTES { BytesMut::new() } else { bytes };
+            written = if bytes.capacity() > kept_bytes { BytesMut::new() } else { bytes };
         }
         Ok(())
     }
@@ -247,7 +328,7 @@ mod tests {
         outbound.append(|bytes| bytes.extend_from_slice(b"two")).unwrap();
         outbound.finish();
         let bytes = runtime().block_on(outbound.take(BytesMut::new(), None));
-        assert_eq!(bytes.as_deref(), Some(b"onetwo".as_slice()));
+        assert_eq!(bytes.map(|it| it.1).as_deref(), Some(b"onetwo".as_slice()));
         assert_eq!(runtime().block_on(outbound.take(BytesMut::new(), None)), None);
     }
 
@@ -267,7 +348,7 @@ mod tests {
         outbound.reopen();
         outbound.append(|bytes| bytes.extend_from_slice(b"kept")).unwrap();
         let bytes = runtime().block_on(outbound.take(BytesMut::new(), None));
-        assert_eq!(bytes.as_deref(), Some(b"kept".as_slice()));
+        assert_eq!(bytes.map(|it| it.1).as_deref(), Some(b"kept".as_slice()));
         outbound.append(|bytes| bytes.extend_from_slice(b"late")).unwrap();
         outbound.abort();
         assert_eq!(runtime().block_on(outbound.take(BytesMut::new(), None)), None);
@@ -278,7 +359,10 @@ mod tests {
         runtime().block_on(async {
             let (near, mut far) = tokio::io::duplex(3);
             let outbound = Outbound::open(1_000);
-            outbound.append(|bytes| bytes.extend_from_slice(b"in pieces")).unwrap();
+            outbound.append(|bytes| bytes.extend_from_slice(b"in ")).unwrap();
+            outbound.append_with_shared(|_| vec!["pi".into(), "ec".into()]).unwrap();
+            outbound.append(|bytes| bytes.extend_from_slice(b"es")).unwrap();
+            assert_eq!(outbound.waiting_bytes(), 9);
             outbound.finish();
             let window = FlowControlWindow::new(None, ([127, 0, 0, 1], 1).into());
             let mut read = Vec::new();

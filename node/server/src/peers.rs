@@ -18,7 +18,9 @@ use engine::raft::{Membership, Message};
 use engine::time::Micros;
 use engine::timekeeping::TimeMessage;
 use engine::wire::client::{ClusterView, Health, NodeView};
-use engine::wire::peer::{write_memory_report, write_message, write_state_digest, write_time};
+use engine::wire::peer::{
+    write_memory_report, write_message_start, write_state_digest, write_time,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -252,7 +254,8 @@ impl Peers {
             peer.outbound.abort();
             return;
         }
-        let queued = peer.outbound.append(|out| write_message(out, group, message));
+        let queued =
+            peer.outbound.append_with_shared(|out| write_message_start(out, group, message));
         match queued {
             Ok(()) => peer.is_overflowing = false,
             Err(overflow) => {

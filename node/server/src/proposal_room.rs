@@ -6,6 +6,7 @@
 //! blocks have a budget of their own, and so wait only for the large ones that are already in the log. Next:
 //! `listener`, which reserves from the budget, and `clients`, which holds the reservation until the answer.
 
+use crate::memory::pool::MemoryReservation;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -27,7 +28,11 @@ pub(crate) struct ProposalBudget {
 
 /// A reservation from the budget, returned on drop.
 #[derive(Debug, Default)]
-pub(crate) struct ProposalReservation(Option<OwnedSemaphorePermit>);
+pub(crate) struct ProposalReservation {
+    permit: Option<OwnedSemaphorePermit>,
+    /// The memory of a block that the budget [undercounts](ProposalBudget::undercounts).
+    pub(crate) upload: Option<MemoryReservation>,
+}
 
 impl ProposalBudget {
     /// Small and large blocks each get a quarter of the engine's limit on uncommitted bytes. By default this equals the
@@ -41,13 +46,20 @@ impl ProposalBudget {
     /// Reserves `bytes` if they fit and no block of the same size class waits.
     pub(crate) fn try_take(&self, bytes: usize) -> Option<ProposalReservation> {
         let (room, permits) = self.semaphore_and_permits(bytes);
-        room.try_acquire_many_owned(permits).ok().map(|permit| ProposalReservation(Some(permit)))
+        room.try_acquire_many_owned(permits)
+            .ok()
+            .map(|permit| ProposalReservation { permit: Some(permit), upload: None })
+    }
+
+    /// Whether a block is larger than any reservation.
+    pub(crate) fn undercounts(&self, bytes: usize) -> bool {
+        bytes > self.bytes_max / 2
     }
 
     /// Waits until `bytes` can be reserved from the budget.
     pub(crate) async fn reserve(&self, bytes: usize) -> ProposalReservation {
         let (room, permits) = self.semaphore_and_permits(bytes);
-        ProposalReservation(room.acquire_many_owned(permits).await.ok())
+        ProposalReservation { permit: room.acquire_many_owned(permits).await.ok(), upload: None }
     }
 
     /// Selects the semaphore for a command block of `bytes`, and the number of permits to take. That is at most half of
@@ -62,7 +74,8 @@ impl ProposalBudget {
 impl ProposalReservation {
     /// Splits off the part of this reservation that covers one block of `bytes`.
     pub(crate) fn split(&mut self, bytes: usize) -> Self {
-        Self(self.0.as_mut().and_then(|all| all.split(bytes.min(all.num_permits()))))
+        let permit = self.permit.as_mut().and_then(|all| all.split(bytes.min(all.num_permits())));
+        Self { permit, upload: self.upload.take() }
     }
 }
 

@@ -4,6 +4,10 @@
 //! next. After a large purge that would stall the node for tens of milliseconds. The library links no allocator: a
 //! binary brings it with [`main_with_mimalloc!`](crate::main_with_mimalloc).
 
+use server::memory::{MemoryPort, SystemMemory};
+use std::env;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -23,6 +27,22 @@ pub struct AllocatorHooks {
 }
 
 impl AllocatorHooks {
+    /// Under a limit that counts mapped memory, replaces this process by one with these environment variables, unless they
+    /// are set. An allocator maps its first arena before `main`, and may leave no room for the stacks of threads.
+    pub fn restart_if_mapped_memory_is_limited(variables: &[(&str, &str)]) {
+        let mut unset =
+            variables.iter().copied().filter(|(name, _)| env::var_os(name).is_none()).peekable();
+        let is_limited = SystemMemory.resource_limits().iter().any(Option::is_some);
+        let mut args = env::args_os();
+        if is_limited
+            && unset.peek().is_some()
+            && let (Ok(program), Some(name)) = (env::current_exe(), args.next())
+        {
+            // If that fails, this process runs with the arena that it has.
+            let _ = Command::new(program).arg0(name).args(args).envs(unset).exec();
+        }
+    }
+
     /// Lets nodes of this process control the allocator.
     pub fn install(self) {
         // A huge page stays resident while any byte of it is in use.
@@ -42,6 +62,11 @@ macro_rules! main_with_mimalloc {
         fn main() -> std::process::ExitCode {
             use mimalloc::{collect, option_set, sys};
             option_set(sys::mi_option_allow_thp, 0);
+            $crate::cli::AllocatorHooks::restart_if_mapped_memory_is_limited(&[
+                ("MIMALLOC_ARENA_EAGER_COMMIT", "0"),
+                ("MIMALLOC_PAGE_COMMIT_ON_DEMAND", "1"),
+                ("RUST_MIN_STACK", "1048576"),
+            ]);
             let hooks = $crate::cli::AllocatorHooks {
                 disable_timed_release: || {
                     option_set(sys::mi_option_purge_delay, std::ffi::c_long::MAX);

@@ -140,7 +140,12 @@ impl Inspect {
         for error in claims {
             say!("  {BOLD_STYLE}unreadable{BOLD_STYLE:#}    {error}");
         }
-        if !inspection.is_damaged() && claims.is_empty() {
+        if inspection.segments.iter().any(|segment| segment.torn_bytes > 0) {
+            say!(
+                "  The last write is torn or corrupt. The node fetches it from any other that has it. Unless the node \
+                 crashed or lost power, check the disk."
+            );
+        } else if !inspection.is_damaged() && claims.is_empty() {
             say!("  Nothing is damaged.");
         }
     }

@@ -14,6 +14,7 @@ mod cluster_time;
 mod data;
 mod definitions_file;
 mod demo;
+mod discard_torn_write;
 mod founding;
 mod init;
 mod inspect;
@@ -73,6 +74,7 @@ enum Command {
     Start(Box<start::StartArgs>),
     Single(Box<single::SingleNodeArgs>),
     Inspect(inspect::Inspect),
+    DiscardTornWrite(discard_torn_write::DiscardTornWrite),
     RecoverFromLostQuorum(recover::Recover),
     Restore(restore::Restore),
     Secret(secret::NewSecret),
@@ -102,6 +104,7 @@ pub fn main() -> ExitCode {
         Command::Single(single) => single.run(),
         Command::RecoverFromLostQuorum(recover) => recover.run(),
         Command::Inspect(inspect) => inspect.run(),
+        Command::DiscardTornWrite(discard) => discard.run(),
         Command::Bench(bench) => bench.run(),
         Command::Restore(restore) => restore.run(),
         Command::Secret(secret) => secret.run(),

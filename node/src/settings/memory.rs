@@ -11,7 +11,7 @@ const MEMORY_MIN: Size = Size(64 << 20);
 #[serde(default)]
 #[non_exhaustive]
 pub struct MemorySettings {
-    /// Memory that this node may use. Its buffers are fitted to it, and the cluster's state to a quarter of the
+    /// Memory that this node may use. Its buffers are fitted to it, and the cluster's state to at most a quarter of the
     /// smallest node's [default: the least of the machine's memory, its container's limit and ulimit].
     #[arg(long, value_name = "SIZE", help_heading = "Limits")]
     pub memory_bytes: Option<Size>,

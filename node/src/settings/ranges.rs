@@ -91,14 +91,13 @@ impl Ranges {
             limits.segment_bytes_max = size.0;
         }
         let batch_max = limits::BATCH_BYTES_TARGET as u64;
-        let cache_min = 2 * limits::RECORD_PAYLOAD_BYTES_MAX as u64;
         let much = 64 * 1024 * MIB;
         #[rustfmt::skip] // A table: a setting a line.
         let sizes = [
             ("batch_bytes_target", settings.batch_bytes_target, 1, batch_max, &mut limits.batch_bytes_target),
             ("uncommitted_bytes_max", settings.uncommitted_bytes_max, MIB, much, &mut limits.uncommitted_bytes_max),
             ("inflight_bytes_max", settings.inflight_bytes_max, MIB, 1024 * MIB, &mut limits.inflight_bytes_max),
-            ("log_cache_bytes_max", settings.log_cache_bytes_max, cache_min, 1024 * 1024 * MIB, &mut limits.log_cache_bytes_max),
+            ("log_cache_bytes_max", settings.log_cache_bytes_max, 2 * MIB, 1024 * 1024 * MIB, &mut limits.log_cache_bytes_max),
             ("waiting_bytes_max", settings.waiting_bytes_max, MIB, much, &mut limits.waiting_bytes_max),
             ("connection_outbound_bytes_max", settings.connection_outbound_bytes_max, MIB, much, &mut config.connection_outbound_bytes_max),
         ];

@@ -10,8 +10,11 @@ use engine::raft::{LogPosition, Membership};
 use engine::replica::Replica;
 use engine::storage::disk::FileName;
 
-use super::{MachineFacts, RecoveredReplica, Refusal, StateToPreserve, last_position, may_damage};
-use crate::damage::{Decay, LastWriteDamage};
+use super::{
+    LastWriteDamage, MachineFacts, RecoveredReplica, Refusal, StateToPreserve, last_position,
+    may_damage,
+};
+use crate::damage::Decay;
 use crate::disk::SimDisk;
 use crate::oracle::committed::Committed;
 
@@ -61,7 +64,8 @@ impl ObservedMachine<'_> {
             let repaired = RecoveredReplica::durable(self.disk, self.config.clone());
             (repaired.is_some(), repaired.is_some_and(|copy| needs.are_met_by(&copy)))
         } else {
-            let is_whole = !self.ignores_syncs && !self.log.lacks_records;
+            let may_lose_writes = self.ignores_syncs && self.log.term > Term::ZERO;
+            let is_whole = !may_lose_writes && !self.log.lacks_records;
             let has_entries = self.log.covers(needs.committed) && self.log.covers(needs.claimed);
             (is_whole, is_whole && has_entries && self.log.durable.term >= needs.term)
         };

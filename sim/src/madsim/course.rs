@@ -73,6 +73,7 @@ impl RunningCluster {
     ) -> Result<(), Violation> {
         let all_obstacles = async |stage: &mut Self| {
             stage.faults.restart_failed_or_outdated();
+            stage.faults.discard_torn_writes();
             let mut found = obstacles(&stage.shared.lock())?;
             if stage.admin.is_busy() {
                 found.push("the operator waits for an answer".to_owned());

@@ -4,8 +4,8 @@
 use super::hosts::address;
 use super::machine::Machine;
 use super::world::World;
-use crate::damage::{self, Decay, LastWriteDamage};
-use crate::damage_budget::{ObservedMachine, RecoveredReplica, Survey};
+use crate::damage::{self, Decay};
+use crate::damage_budget::{LastWriteDamage, ObservedMachine, RecoveredReplica, Survey};
 use crate::disk::UnsyncedOutcome;
 use crate::oracle::corruption;
 use crate::real_nodes::node_index;

@@ -12,6 +12,7 @@ use crate::real_nodes::cuts::{Endpoint, LinkCut, links_cut_by};
 use crate::real_nodes::node_index;
 use crate::scenario::{Fault, follow_time_server};
 use crate::trace::{NodeEventKind, Party, TraceEventKind, format};
+use engine::storage::Store;
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::NodeId as Host;
@@ -322,6 +323,26 @@ impl Faults {
                 self.restart(node);
             }
             if let ProcessState::DiskFailed(_) | ProcessState::Stopped = process {
+                self.restart(node);
+            }
+        }
+    }
+
+    /// Does what the manual tells an operator whose cluster waits for a node that is lost for good.
+    pub(super) fn discard_torn_writes(&mut self) {
+        for node in 1..=self.nodes.len() as u64 {
+            let awaited = self.with_machine(node, |it| std::mem::take(&mut it.awaited_voters));
+            if awaited
+                .iter()
+                .any(|voter| self.with_machine(voter.0, |it| it.refuses_damaged_disk()))
+            {
+                self.kill(node);
+                let discarded =
+                    self.with_machine(node, |it| Store::discard_torn_write(&mut it.disk));
+                self.shared.lock().trace_text(
+                    Party::Node(node),
+                    format_args!("has its torn write discarded: {discarded:?}"),
+                );
                 self.restart(node);
             }
         }

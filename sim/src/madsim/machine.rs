@@ -78,6 +78,8 @@ pub(super) struct Machine {
     /// snapshot covers the entry.
     pub(super) durable: (Option<Term>, LogIndex),
     pub(super) log: ObservedLog,
+    /// The voters without which the node elects no leader, after a torn write.
+    pub(super) awaited_voters: Vec<NodeId>,
     /// Extra latency of each disk operation, in microseconds.
     pub(super) disk_slow_us: u64,
     /// The queue of disk reads, which share the disk's bandwidth.
@@ -130,6 +132,7 @@ impl Machine {
             seen: None,
             durable: (None, LogIndex::ZERO),
             log: ObservedLog::default(),
+            awaited_voters: Vec::new(),
             disk_slow_us: 0,
             reads: FifoLink::default(),
             work_owed_us: 0,

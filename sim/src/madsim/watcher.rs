@@ -104,6 +104,8 @@ impl NodeObserver {
         let machine = world.machine(self.node.0);
         (machine.durable, machine.log) =
             ((raft.term_at(durable), durable), ObservedLog::of(replica));
+        machine.awaited_voters =
+            raft.awaited_voters().filter(|_| raft.leader().is_none()).collect();
         corruption::check_start(now_us, self.node, &machine.disk, replica.damaged_at_start())?;
         if let Some(term) = replica.term_at(indices.commit)
             && has_committed

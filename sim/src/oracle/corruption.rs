@@ -6,7 +6,7 @@ use engine::storage::disk::FileName;
 use engine::storage::{Damaged, Inspection};
 
 use super::{Rule, Violation};
-use crate::disk::SimDisk;
+use crate::disk::{FileDamageKind, SimDisk};
 
 /// Checks that an offline inspection reports each file whose bytes were just overwritten: `before` is the disk without
 /// that corruption.
@@ -81,9 +81,21 @@ fn check_is_injected(
     let explains = |injured: FileName| match (injured, file) {
         // A gap at the end of one segment shows in the next.
         (FileName::Segment(injured), FileName::Segment(reported)) => injured <= reported,
+        (FileName::SnapshotTemporary, FileName::Snapshot(_)) => true,
         _ => injured == file,
     };
-    if disk.injuries().iter().any(|(injured, _)| explains(*injured)) {
+    // The loss of the last segment shows in the one before.
+    let is_lost_segment = |injured, how| {
+        matches!(
+            (injured, file, how),
+            (FileName::Segment(_), FileName::Segment(_), FileDamageKind::Existence)
+        )
+    };
+    if disk
+        .injuries()
+        .iter()
+        .any(|&(injured, how)| explains(injured) || is_lost_segment(injured, how))
+    {
         return Ok(());
     }
     let place =

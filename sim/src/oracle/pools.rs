@@ -20,7 +20,7 @@ pub(crate) fn full_pool_refusal(reply: &Reply) -> Option<LimitReached> {
 pub(super) fn violation_if_not_refused(told: &Reply, expected: &Reply) -> Option<(Rule, String)> {
     let due = full_pool_refusal(expected).filter(|_| full_pool_refusal(told).is_none())?;
     let rule = match due.usage.pool {
-        Pool::State | Pool::Share => Rule::StateSizeLimit,
+        Pool::State | Pool::Share | Pool::Leases => Rule::StateSizeLimit,
         _ => Rule::SilentEnd,
     };
     Some((rule, format!("a command was not refused although {due}")))

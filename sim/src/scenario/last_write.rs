@@ -4,6 +4,7 @@
 //! The node with the intact copy usually starts last.
 
 use super::draw::convergence_timeout_ms;
+use super::physics::PERFORMANCE_MODEL_SEEDS;
 use super::{EngineSettings, Fault, Scenario};
 use crate::streams::Stream;
 
@@ -13,7 +14,7 @@ impl Scenario {
     /// Such a scenario, for one seed in twelve.
     pub(super) fn for_last_write(seed: u64) -> Option<Self> {
         let stream = &mut Stream::new(seed, "last write");
-        if !stream.one_in(12) {
+        if !stream.one_in(12) || PERFORMANCE_MODEL_SEEDS.contains(&seed) {
             return None;
         }
         let mut scenario = Self::without_faults(seed, stream, 0);

@@ -23,6 +23,7 @@ mod safety;
 mod snapshots;
 mod terms;
 mod transfer;
+mod uncertain_tail;
 
 use engine::raft::RoleName;
 

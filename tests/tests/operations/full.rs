@@ -247,3 +247,21 @@ fn a_full_cluster_keeps_only_the_beginning_of_a_reason() {
     let kept = it.failures("dead").into_iter().flatten().map(|it| it.cause.to_string().len());
     assert_eq!(Vec::from_iter(kept), [512, 96]);
 }
+
+#[test]
+fn leases_stop_at_half_beyond_the_bound_and_every_queue_can_still_be_drained() {
+    const BOUND: u64 = 2 * EMPTY + 240 * weight::MESSAGE_BYTES;
+    let _lowered = LoweredBoundsGuard::new([("STATE_BYTES_MAX", BOUND)]);
+    let mut it = Subject::with(|_| ());
+    assert!((0..40).all(|number| it.stores("z", number, plain())));
+    it.send_each(vec![plain(); 200]);
+    let (_, held, _) = it.receive((BOUND / 2).div_ceil(weight::LEASE_OR_DELAY_BYTES) as u32);
+    let lease = Action::Receive { max: 40, mode: ReceiveMode::Lease { millis: DAY / 2 } };
+    assert_eq!(full(it.act("q", lease.clone())).usage.pool, Pool::Leases);
+    it.act("z", lease);
+    assert_eq!(it.describe("z").map(|it| it.info.leased), Some(16));
+    it.settle(held[0], Settlement::Release { delay_millis: 0 });
+    assert_eq!(it.receive(9).0, [0], "a message that has come back is still charged");
+    held[1..].iter().for_each(|lease| _ = it.acknowledge(*lease));
+    assert_eq!(it.receive(50).0.len(), 50);
+}

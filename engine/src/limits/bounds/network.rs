@@ -16,6 +16,10 @@ crate::bounds! {
     TURN_INPUTS_MAX: usize = 1_024, lowest 1;
     /// The default size limit of one connection's outbound buffer.
     CONNECTION_OUTBOUND_BYTES_MAX: usize = limits::CONNECTION_OUTBOUND_BYTES_MAX, lowest 4 * 1024;
+    /// The unread responses of all clients, in bytes. Beyond it, clients have to ask again for large responses.
+    RESPONSE_BYTES_MAX: usize = 512 * 1024 * 1024, lowest 16 * 1024;
+    /// The long requests that are being received from all clients, in bytes. Further ones are not read yet.
+    UPLOAD_BYTES_MAX: usize = 256 * 1024 * 1024, lowest 16 * 1024;
     /// The default limit on the number of client connections to one node.
     CLIENT_CONNECTIONS_MAX: usize = limits::CLIENT_CONNECTIONS_MAX, lowest 2;
     /// To report which client holds a lease, a node records receives in two lists. This is the length limit of each

@@ -14,6 +14,7 @@ use crate::queue::protocol::message::{Browsed, Delivered, LeaseRef};
 use crate::queue::protocol::outcome::{DeliveryInfo, Outcome, OutcomeDetail};
 use crate::queue::protocol::response::{Batch, BatchMetadata, RefusalCause, Response};
 use crate::state_machine::{BodyRef, read_value};
+use crate::usage::weight;
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -191,6 +192,19 @@ impl Reply {
             Self::Moved { bodies, .. } => bodies.len(),
             _ => 0,
         }
+    }
+
+    /// The weight of this reply's lists in whole KiB, wherever its bodies are stored.
+    pub(in crate::queue) fn large_bytes(&self) -> u64 {
+        let (items, encoded) = match self {
+            Self::SentMany(sent) => (sent.len(), 0),
+            Self::Settled(flags) | Self::Deleted(flags) => (0, flags.len()),
+            Self::Moved { bodies, reply } if reply.first() == Some(&OUTCOME_TAG) => {
+                (bodies.len(), reply.len())
+            }
+            _ => (self.body_count(), 0),
+        };
+        (items as u64 * weight::REPLY_ITEM_BYTES + encoded as u64) / 1024 * 1024
     }
 
     /// The lease on the last delivered message, if this is the reply to a leasing receive. Other outcomes are not

@@ -212,7 +212,7 @@ pub enum Refusal {
     /// One command would try too many subscriptions and make too many copies.
     #[error(
         "it would try more subscriptions and make more copies than the {max} of one command; publish fewer messages at \
-         a time"
+         a time, or give the topic fewer subscriptions with wildcards"
     )]
     TooMuchWork {
         /// The most work of one command.

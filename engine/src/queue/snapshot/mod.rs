@@ -18,42 +18,33 @@ use crate::state_machine::{RestoreError, RestoreProgress};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use restore::IncrementalRestore;
-use write::{QueueHeaders, SnapshotWriter};
+use write::SnapshotWriter;
 
 /// Writing this many snapshot bytes counts as one unit of work.
 const BYTES_PER_WORK_UNIT: usize = 32;
 
 /// Appends a whole snapshot.
 pub(crate) fn write(state: &State, out: &mut Vec<u8>) {
-    let mut writer = SnapshotWriter::new(state, StateVersion::Now, QueueHeaders::copy_all(state));
+    let mut writer = SnapshotWriter::new(state, StateVersion::Now);
+    writer.copy_all_headers(state);
     while !writer.write(state, usize::MAX, out) {}
 }
 
 /// The snapshot that is being written or restored incrementally.
 #[derive(Default, Debug)]
 pub(crate) struct Snapshots {
-    /// The queue headers that are copied in advance for the next snapshot.
-    headers: QueueHeaders,
     writer: Option<Box<SnapshotWriter>>,
     /// The restore in progress; the machine's state is empty until it completes.
     restoring: Option<Box<IncrementalRestore>>,
 }
 
 impl Snapshots {
-    pub(crate) fn prepare(&mut self, state: &mut State, bytes_max: usize) -> bool {
-        self.headers.copy_next_headers(state, bytes_max)
-    }
-
     pub(crate) fn begin(&mut self, state: &mut State) {
         free_snapshot_copies(state, usize::MAX);
         state.free_detached(usize::MAX);
         state.queues.free_tombstones(&state.messages.work);
-        let mut headers = core::mem::take(&mut self.headers);
-        if !headers.is_complete(state) {
-            state.messages.work.charge(state.queues.id_count() as u64);
-            headers = QueueHeaders::copy_all(state);
-        }
-        self.writer = Some(Box::new(SnapshotWriter::new(state, StateVersion::Freeze, headers)));
+        self.writer = Some(Box::new(SnapshotWriter::new(state, StateVersion::Freeze)));
+        state.queues.freeze(state.features);
         state.messages.freeze();
         state.send_keys.records.freeze();
         state.calls.done.freeze();
@@ -72,7 +63,9 @@ impl Snapshots {
         if let Some(mut writer) = self.writer.take() {
             let start = out.len();
             // A budget of at least 1 guarantees progress.
-            let is_whole = writer.write(state, bytes_max.max(1), out);
+            let is_whole = writer
+                .take_frozen_headers(state, bytes_max.max(1))
+                .is_some_and(|left| writer.write(state, left, out));
             let units = |bytes: usize| (bytes / BYTES_PER_WORK_UNIT) as u64;
             let done = if is_whole { bytes_max.min(out.len() - start) } else { bytes_max };
             state

@@ -9,18 +9,13 @@ use super::runs::{RunSearch, Walk, next_in_run};
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};
-use crate::limits::bounds::SNAPSHOT_BYTES_PER_TURN;
 use crate::queue::features::Features;
-use crate::queue::protocol::accounting::TopicRouting;
 use crate::queue::protocol::message::Receipt;
 use crate::queue::protocol::settings::Retention;
 use crate::queue::snapshot::format::VERSION_WITH_DELIVERY_CONTRACT;
 use crate::queue::state::State;
 use crate::queue::state::calls::QueueDeletionTable;
-use crate::queue::state::meta::{QueueHistory, QueueMeta};
-use crate::queue::state::queue::Queue;
-use crate::queue::state::removals::Removals;
-use crate::queue::state::subscribers::{Subscriber, TopicCounters};
+use crate::queue::state::catalog::QueueHeader;
 use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable, Expiry};
 use crate::queue::store::extension::CopyOf;
 use crate::queue::store::garbage::Garbage;
@@ -70,91 +65,7 @@ fn put_if_changed(flag: u8, value: u32, last: &mut u32, flags: &mut u8, out: &mu
     }
 }
 
-/// A queue's header fields as of the start of the snapshot.
-#[derive(Debug)]
-struct QueueHeader {
-    name: Arc<str>,
-    is_topic: bool,
-    /// The counters and subscriptions of a topic that exists.
-    topic: Option<(TopicCounters, Arc<BTreeMap<u64, Subscriber>>)>,
-    meta: QueueMeta,
-    /// The queue's past events; `None` below cluster level 8.
-    history: Option<QueueHistory>,
-    first: Slot,
-    has_dead_letters: bool,
-    /// The number of the queue's messages outside the dedup window that are still to be written.
-    unremembered: u64,
-    gone: u64,
-    dropped: u64,
-    dead_lettered: u64,
-    retention: Retention,
-    removals: Removals,
-    routing: TopicRouting,
-}
-
-/// The headers of all queues by their ids, and the ids in the order of their names.
-#[derive(Default, Debug)]
-pub(crate) struct QueueHeaders {
-    /// The log entry as of which the headers were copied, if they are copied incrementally.
-    of_entry: Option<LogIndex>,
-    headers: Vec<QueueHeader>,
-    by_name: Vec<QueueId>,
-}
-
-impl QueueHeaders {
-    pub(crate) fn copy_all(state: &State) -> Self {
-        let headers = state
-            .queues
-            .iter()
-            .map(|(_, queue)| QueueHeader::from_queue(queue, state.features))
-            .collect();
-        Self { of_entry: None, headers, by_name: state.queues_in_snapshot() }
-    }
-
-    /// Copies the next headers for a snapshot at the current entry. All purged messages must have been freed. Returns
-    /// whether all are copied.
-    pub(crate) fn copy_next_headers(&mut self, state: &mut State, bytes_max: usize) -> bool {
-        if self.of_entry != Some(state.index) {
-            let (headers, by_name) = (Vec::with_capacity(state.queues.id_count()), Vec::new());
-            let fresh = Self { of_entry: Some(state.index), headers, by_name };
-            state.garbage.add(core::mem::replace(self, fresh).headers);
-        }
-        let (count, before) = (bytes_max.div_ceil(COST_BYTES_PER_QUEUE_HEADER), self.headers.len());
-        let next = state.queues.iter_from(before).take(count);
-        self.headers.extend(next.map(|(_, queue)| QueueHeader::from_queue(queue, state.features)));
-        let last = self.by_name.last().copied();
-        self.by_name.extend(state.queues.ids_by_name_after(last).take(count));
-        let ration = SNAPSHOT_BYTES_PER_TURN.get().div_ceil(COST_BYTES_PER_QUEUE_HEADER);
-        state.messages.work.charge_with_limit((self.headers.len() - before) as u64, ration as u64);
-        // There are at most as many queue names as ids, so `by_name` is complete once `headers` is.
-        self.is_complete(state)
-    }
-
-    pub(crate) fn is_complete(&self, state: &State) -> bool {
-        self.of_entry == Some(state.index) && self.headers.len() == state.queues.id_count()
-    }
-}
-
 impl QueueHeader {
-    fn from_queue(queue: &Queue, features: Features) -> Self {
-        Self {
-            name: queue.name.clone(),
-            is_topic: queue.is_topic(),
-            topic: queue.topic.as_ref().map(|topic| (topic.counters, topic.subscribers.clone())),
-            meta: queue.meta.clone(),
-            history: features.calls.then(|| queue.history.clone()),
-            first: queue.first().unwrap_or(NO_SLOT),
-            has_dead_letters: queue.has_dead_letters,
-            unremembered: queue.unremembered,
-            gone: queue.sent_total - queue.len(),
-            dropped: queue.dropped_total,
-            dead_lettered: queue.dead_lettered_total,
-            retention: queue.retention().clone(),
-            removals: queue.removals,
-            routing: queue.routing,
-        }
-    }
-
     fn write(&self, features: Features, out: &mut Vec<u8>) {
         if features.calls {
             encoding::encode_into(&self.is_topic, out);
@@ -208,7 +119,7 @@ enum Stage {
 
 /// A snapshot that is being written.
 ///
-/// It reads the messages as of its start, and queue headers that were copied just before.
+/// It reads the messages as of its start, and the queue headers likewise.
 pub(crate) struct SnapshotWriter {
     at: StateVersion,
     stage: Stage,
@@ -230,6 +141,8 @@ pub(crate) struct SnapshotWriter {
     /// The publications that are written as gone; see `State::publications_of_purged_copies`.
     purged_publications: BTreeSet<Slot>,
     headers: Vec<QueueHeader>,
+    /// The queues, and then the topics, that are not in `by_name` yet.
+    sorting: BTreeMap<(bool, Arc<str>), QueueId>,
     /// The ids of the queues in the order of their names.
     by_name: Vec<QueueId>,
     /// Each queue's index in name order. The snapshot uses it instead of the queue id, which may differ between
@@ -266,7 +179,7 @@ const COST_BYTES_PER_STEP: usize = 4;
 const COST_BYTES_PER_RUN_STEP: usize = 28;
 
 impl SnapshotWriter {
-    pub(crate) fn new(state: &State, at: StateVersion, heads: QueueHeaders) -> Self {
+    pub(crate) fn new(state: &State, at: StateVersion) -> Self {
         let ([.., keys], [calls, receives]) =
             (state.operation_counters(), state.calls.call_and_receive_counts());
         let purged_publications = state.publications_of_purged_copies();
@@ -281,8 +194,9 @@ impl SnapshotWriter {
             token_last: state.token_last,
             sends_since_forgetting: state.dedup.sends_since_forgetting,
             used: state.message_count + state.retained_removed_id_count() + publications,
-            headers: heads.headers,
-            by_name: heads.by_name,
+            headers: Vec::with_capacity(state.queues.id_count()),
+            sorting: BTreeMap::new(),
+            by_name: Vec::new(),
             counters: state.features.operations.then(|| state.operation_counters()),
             deletions: state.features.calls.then(|| state.calls.deletions.clone()),
             records_left: [keys, calls, receives],
@@ -303,6 +217,42 @@ impl SnapshotWriter {
 
     pub(crate) fn discard(self, garbage: &mut Garbage) {
         garbage.add(self.headers);
+        garbage.add(self.sorting);
+    }
+
+    /// Copies the headers of a state that does not change while it is written.
+    pub(crate) fn copy_all_headers(&mut self, state: &State) {
+        self.headers
+            .extend(state.queues.iter().map(|(_, it)| QueueHeader::from_queue(it, state.features)));
+        self.by_name = state.queues_in_snapshot();
+    }
+
+    /// Takes and sorts the next frozen headers. Returns what is left of `bytes_max` once all are done.
+    pub(crate) fn take_frozen_headers(
+        &mut self,
+        state: &mut State,
+        mut bytes_max: usize,
+    ) -> Option<usize> {
+        while bytes_max > 0 {
+            let cost = if let Some(header) = state.queues.take_frozen_header() {
+                // A free id has no name.
+                if !header.name.is_empty() {
+                    self.sorting.insert(
+                        (header.is_topic, header.name.clone()),
+                        QueueId(self.headers.len() as u32),
+                    );
+                }
+                self.headers.push(header);
+                COST_BYTES_PER_QUEUE_HEADER
+            } else if let Some((_, id)) = self.sorting.pop_first() {
+                self.by_name.push(id);
+                COST_BYTES_PER_STEP
+            } else {
+                return Some(bytes_max);
+            };
+            bytes_max = bytes_max.saturating_sub(cost);
+        }
+        None
     }
 
     /// Writes about `bytes_max` bytes, or does equivalent work. Returns whether the snapshot is complete.

@@ -5,11 +5,16 @@
 //! tombstone.
 //! Next: `queue` for a queue's messages, `verbs::manage` for its creation and deletion.
 
+mod frozen;
+
+pub(crate) use frozen::QueueHeader;
+
 use super::meta::{QueueMeta, Timer};
 use super::queue::{Queue, QueueKind, watch_key};
 use crate::hlc::Hlc;
 use crate::limits::{self, bounds::FREED_PER_STEP_MAX};
 use crate::queue::compat::reorder;
+use crate::queue::features::Features;
 use crate::queue::protocol::settings::Retention;
 use crate::queue::protocol::topic::Target;
 use crate::queue::store::garbage::Garbage;
@@ -24,6 +29,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::{Bound, Index, IndexMut};
+use frozen::Frozen;
 
 /// One waiting consumer keeps a queue alive; the others stand in if it has hung.
 const WOKEN_FOR_KEEPALIVE: usize = 16;
@@ -36,6 +42,7 @@ pub(crate) type QueueList = Vec<Box<Queue>>;
 #[derive(Default, Debug)]
 pub(crate) struct Catalog {
     list: QueueList,
+    frozen: Frozen,
     scope: IdScope,
     /// Queue ids by the hash of the queue's name.
     by_key: Table<QueueId>,
@@ -84,7 +91,9 @@ impl Index<QueueId> for Catalog {
 impl IndexMut<QueueId> for Catalog {
     #[inline]
     fn index_mut(&mut self, id: QueueId) -> &mut Queue {
-        &mut self.list[id.index()]
+        let queue = &mut *self.list[id.index()];
+        self.frozen.save(id.index(), queue);
+        queue
     }
 }
 
@@ -133,7 +142,19 @@ impl Catalog {
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Queue> {
-        self.list.iter_mut().map(|queue| &mut **queue)
+        self.list.iter_mut().enumerate().map(|(index, queue)| {
+            self.frozen.save(index, queue);
+            &mut **queue
+        })
+    }
+
+    pub(crate) fn freeze(&mut self, features: Features) {
+        self.frozen = Frozen::new(self.list.len(), features);
+    }
+
+    /// The header of the next id, as it was at [`freeze`](Self::freeze).
+    pub(crate) fn take_frozen_header(&mut self) -> Option<QueueHeader> {
+        self.frozen.take_next(|index| &self.list[index])
     }
 
     #[inline]
@@ -291,7 +312,10 @@ impl Catalog {
         let end = QueueId(u32::try_from(self.list.len()).expect("fewer than 2^32 queues"));
         let id = self.free.pop_first().unwrap_or(end);
         match self.list.get_mut(id.index()) {
-            Some(free) => **free = queue,
+            Some(free) => {
+                self.frozen.save(id.index(), free);
+                **free = queue;
+            }
             None => self.list.push(queue.into()),
         }
         id
@@ -301,6 +325,7 @@ impl Catalog {
     pub(crate) fn change_meta(&mut self, id: QueueId, change: impl FnOnce(&mut QueueMeta)) {
         self.mark_changed(id);
         let queue = &mut *self.list[id.index()];
+        self.frozen.save(id.index(), queue);
         let listed = match queue.kind {
             QueueKind::Ordinary => &mut self.listed,
             QueueKind::ReorderBuffer => &mut self.buffers,
@@ -360,6 +385,7 @@ impl Catalog {
         self.set_abandon_timer(id, None);
         self.change_meta(id, |meta| *meta = QueueMeta::deleted());
         let queue = &mut *self.list[id.index()];
+        self.frozen.save(id.index(), queue);
         if queue.woken > 0 {
             self.woken.retain(|woken| *woken != id);
         }
@@ -457,6 +483,7 @@ impl Catalog {
 
     pub(crate) fn set_abandon_timer(&mut self, id: QueueId, at: Option<Hlc>) {
         let queue = &mut *self.list[id.index()];
+        self.frozen.save(id.index(), queue);
         queue.history.abandoned_at = at;
         let timer = at.map(|at| (at, queue.meta.revision, id));
         if let Some(before) = core::mem::replace(&mut queue.abandon_timer, timer) {
@@ -517,6 +544,7 @@ impl Catalog {
     pub(crate) fn shrink(&mut self, work: &WorkMeter) {
         for id in self.unreferenced.drain(..) {
             let queue = &mut *self.list[id.index()];
+            self.frozen.save(id.index(), queue);
             if !queue.is_referenced() && queue.meta.is_deleted && self.free.insert(id) {
                 if queue.is_topic() {
                     self.topics_by_name.remove(&queue.name);
@@ -532,7 +560,8 @@ impl Catalog {
         let mut popped = 0;
         while popped < FREED_PER_STEP_MAX.get() && self.can_shrink() {
             self.free.pop_last();
-            self.list.pop();
+            let queue = self.list.pop().expect("the last id is free");
+            self.frozen.save(self.list.len(), &queue);
             popped += 1;
         }
         work.charge_with_limit(popped as u64, FREED_PER_STEP_MAX.get() as u64);

@@ -6,14 +6,17 @@
 //!
 //! The decision is made when the command is applied, so it is the same on every member, and a repeated send is still
 //! recognised. A command is refused if it needs a resource that is already at its limit, so one command may exceed a
-//! limit. Nothing that delivers, settles or removes is refused because the state is full. Next: `state::accounts` for
+//! limit. Nothing that settles or removes is refused because the state is full. Next: `state::accounts` for
 //! the figures, `state::quotas` for the bounds.
 
 mod credit;
 
 pub(super) use credit::Credit;
 
-use crate::limits::bounds::{CALLS_MAX, KEYS_MAX, REMEMBERED_IDS_MAX, STATE_BYTES_MAX};
+use crate::limits::bounds::{
+    CALLS_MAX, DELIVERY_BYTES_TARGET, KEYS_MAX, REMEMBERED_IDS_MAX, STATE_BYTES_MAX,
+};
+use crate::limits::{LEASES_PER_QUEUE_GUARANTEED, REASON_BYTES_WHEN_FULL_MAX, SHORT_RECEIVE_MAX};
 use crate::queue::protocol::operation::SendOptions;
 use crate::queue::protocol::request::SendMessages;
 use crate::queue::protocol::settings::{QueueSettings, Retention};
@@ -237,6 +240,63 @@ impl State {
         self.refuse_if_full(self.stored_receive_usage())
     }
 
+    /// How many of `max` messages a receive may get, given that its session caches the reply.
+    #[inline]
+    pub(super) fn admit_reply_items(&self, max: u32) -> u32 {
+        let share = (self.quotas.state_bytes / 8).max(weight::LARGE_REPLY_BYTES_FREE);
+        if self.accounts.sessions_bytes >= share && self.features.contract {
+            max.min(SHORT_RECEIVE_MAX)
+        } else {
+            max
+        }
+    }
+
+    /// Whether these are too many bytes of messages for one response. Small nodes get smaller ones, since the HTTP listener
+    /// may need six times as much to escape them.
+    #[inline]
+    pub(super) fn is_delivery_full(&self, bytes: usize) -> bool {
+        DELIVERY_BYTES_TARGET.is_exceeded_by(bytes)
+            || bytes > 1 << 20
+                && self.features.contract
+                && bytes as u64 > self.quotas.state_bytes / 32
+    }
+
+    /// How many of `max` messages a receive may lease. Once leases have taken the state half beyond its bound, a queue gets
+    /// enough to be drained, and the messages that were leased before, which are still charged.
+    #[inline]
+    pub(super) fn admit_leases(&self, id: QueueId, max: u32) -> Result<u32, Box<LimitReached>> {
+        let (bound, queue) = (self.quotas.state_bytes, &self.queues[id]);
+        let leases = PoolUse::new(
+            Pool::Leases,
+            self.accounts.bytes() - self.accounts.backlog_bytes(),
+            bound / 2,
+        );
+        if !leases.is_full()
+            || !self.features.contract
+            || queue.available == 0
+            || self.state_size_usage(0).used < bound + bound / 2
+        {
+            return Ok(max);
+        }
+        match LEASES_PER_QUEUE_GUARANTEED
+            .saturating_sub(queue.leased + queue.delayed)
+            .max(queue.history.returned)
+        {
+            0 => Err(self.refusal(leases, None)),
+            allowed => Ok(allowed.min(max.into()) as u32),
+        }
+    }
+
+    /// How much of its reason a dead letter may keep.
+    pub(super) fn reason_bytes_max(&self) -> usize {
+        if self.features.contract
+            && self.accounts.backlog_bytes() / 5 >= self.quotas.state_bytes / 4
+        {
+            return 0;
+        }
+        if self.is_state_full() { REASON_BYTES_WHEN_FULL_MAX } else { usize::MAX }
+    }
+
     fn refuse_if_full(&self, pool: PoolUse) -> AdmissionResult {
         if self.features.calls && pool.is_full() { Err(self.refusal(pool, None)) } else { Ok(()) }
     }
@@ -252,7 +312,7 @@ impl State {
                 queue.map(|queue| self.accounts.queue_usage(&self.queues, queue))
             }
             Pool::State | Pool::Keys => self.accounts.largest_queue_usage(&self.queues),
-            Pool::Ids | Pool::Calls | Pool::Receives => None,
+            Pool::Ids | Pool::Calls | Pool::Receives | Pool::Leases => None,
             Pool::Sessions | Pool::Watches | Pool::Requests => unreachable!("the engine's pools"),
         };
         Box::new(LimitReached::new(usage, queue))

@@ -2,7 +2,7 @@
 
 use crate::hlc::Hlc;
 use crate::ids::{MessageId, Position};
-use crate::limits::{self, bounds};
+use crate::limits::{self};
 use crate::queue::protocol::accounting::MessageDetails;
 use crate::queue::protocol::failure::Failure;
 use crate::queue::protocol::message::Browsed;
@@ -185,7 +185,7 @@ impl State {
         for slot in self.queues[queue].messages_after(&self.messages, after).take(max as usize) {
             self.messages.work.add_allowance(1);
             bytes += self.messages[slot].len as usize;
-            if bounds::DELIVERY_BYTES_TARGET.is_exceeded_by(bytes) && !page.messages.is_empty() {
+            if self.is_delivery_full(bytes) && !page.messages.is_empty() {
                 break;
             }
             self.add_to_page(slot, &mut page);

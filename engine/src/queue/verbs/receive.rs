@@ -2,7 +2,6 @@
 
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
-use crate::limits::bounds::DELIVERY_BYTES_TARGET;
 use crate::queue::protocol::accounting::RemovalCause;
 use crate::queue::protocol::message::{Delivered, ReceiveMode};
 use crate::queue::protocol::response::{Batch, BatchMetadata, RefusalCause};
@@ -40,7 +39,10 @@ impl State {
             self.admit_receive()?;
         }
         if let Some(queue) = queue {
-            self.fill_batch(queue, max, mode, &mut batch);
+            // A consumer that is refused has not abandoned its queue.
+            self.queues.touch_by_receiver(queue, self.now);
+            let max = if mode == ReceiveMode::Take { max } else { self.admit_leases(queue, max)? };
+            self.fill_batch(queue, self.admit_reply_items(max), mode, &mut batch);
         }
         if let Some((call, position)) = call {
             self.remember_receive(call, position, &batch);
@@ -50,7 +52,6 @@ impl State {
 
     #[inline]
     fn fill_batch(&mut self, queue: QueueId, max: u32, mode: ReceiveMode, batch: &mut Batch) {
-        self.queues.touch_by_receiver(queue, self.now);
         let count = self.queues[queue].ready_count().min(u64::from(max));
         let may_expire = self.queues[queue].urgency.has_expiring();
         let first = || self.queues[queue].next_to_deliver(&self.messages, &mut None);
@@ -67,7 +68,7 @@ impl State {
         while let Some(slot) = self.queues[queue].next_to_deliver(&self.messages, &mut last) {
             let message = &self.messages[slot];
             bytes += message.len as usize;
-            let is_full = DELIVERY_BYTES_TARGET.is_exceeded_by(bytes) && !deliveries.is_empty();
+            let is_full = self.is_delivery_full(bytes) && !deliveries.is_empty();
             if is_full || deliveries.len() == max as usize || may_expire && self.is_expired(slot) {
                 break;
             }

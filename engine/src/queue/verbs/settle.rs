@@ -90,8 +90,7 @@ impl State {
         reason: &str,
     ) -> Vec<Settled> {
         self.messages.work.charge_with_limit(leases.len() as u64, leases.len() as u64);
-        let bytes_max =
-            if self.is_state_full() { limits::REASON_BYTES_WHEN_FULL_MAX } else { reason.len() };
+        let bytes_max = self.reason_bytes_max().min(reason.len());
         let reason = Arc::<str>::from(truncate_reason(reason, bytes_max));
         let nack = |lease: &LeaseRef| {
             let hold = self.end_current_or_lapsed_lease(

@@ -68,13 +68,11 @@ impl Draft {
         mut self,
         owner: &Owner,
         header: &FlushHeader,
-        is_over_old_bytes: bool,
         filler_bytes: u64,
         ops: &mut Vec<DiskOp>,
     ) {
         let place = self.place;
-        let header_bytes =
-            Bytes::copy_from_slice(&header.encode_marked(owner, place, is_over_old_bytes));
+        let header_bytes = Bytes::copy_from_slice(&header.encode(owner, place));
         // The placeholder owns no memory, and dropping it would cost a call.
         core::mem::forget(core::mem::replace(&mut self.parts[0], header_bytes));
         let padding = place.offset + header.flush_bytes() - self.offset;

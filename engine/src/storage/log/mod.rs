@@ -6,13 +6,15 @@
 
 mod entries;
 mod flush;
+mod high_water_mark;
 mod index;
 mod segments;
-mod spares;
+
 mod vote;
 mod writer;
 
 pub(crate) use entries::{Entries, Slot};
+pub(crate) use high_water_mark::HighWaterMark;
 pub(crate) use index::{Contradiction, Index, IndexDraft};
 pub(crate) use segments::Segments;
 pub(crate) use vote::Vote;
@@ -31,7 +33,7 @@ use crate::record::Record;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use flush::Draft;
-use spares::Spares;
+
 use writer::Writer;
 
 /// Disk operations of an ordinary flush: a write and a sync.
@@ -48,9 +50,6 @@ pub(super) struct Log {
     entries: Entries,
     segments: Segments,
     writer: Writer,
-    spares: Spares,
-    /// Whether deleted segments become spares, while the log is not sealed.
-    may_recycle: bool,
     /// True if the last flush is empty: losing it loses nothing.
     is_sealed: bool,
     /// Whether to write a flush even if it is empty.
@@ -99,8 +98,7 @@ impl Log {
             commit: end.hard_state.commit,
             last_index: end.last.index,
             writer: Writer::at(end),
-            spares: Spares::default(),
-            may_recycle: false,
+
             queue: VecDeque::new(),
             last_io: IoId(0),
             flushed_io: IoId(0),
@@ -118,6 +116,7 @@ impl Log {
             span: EntrySpan::none_before(first),
             last: LogPosition::default(),
             vouched: LogPosition::default(),
+            possibly_acknowledged: LogPosition::default(),
             index: IndexDraft::begin(first, 1),
         };
         let segments = Segments::one(SEGMENT_FIRST, first, SEGMENT_HEADER_BYTES as u64);
@@ -195,29 +194,17 @@ impl Log {
         self.writer.fill_up_to(if is_on { self.segment_bytes_max } else { 0 });
     }
 
-    pub(super) fn recycle_segments(&mut self, is_on: bool) {
-        self.may_recycle = is_on;
-    }
-
-    /// A sealed log is idle, and keeps no space for later.
-    pub(super) fn is_recycling(&self) -> bool {
-        self.may_recycle && !self.is_sealed
-    }
-
-    pub(super) fn delete_spares(&mut self, ops: &mut Vec<DiskOp>) {
-        self.spares.delete_all(ops);
-    }
-
-    /// Cuts off what the open segment has left of an older one.
-    pub(super) fn cut_old_bytes(&mut self, ops: &mut Vec<DiskOp>) {
-        if self.writer.old_bytes_after(self.segments.tail_bytes()) > 0 {
-            self.writer.cut_at_tail(&self.segments, ops);
+    /// Adds an empty flush, without the queued persists, and then records where the log ends.
+    pub(super) fn close(&mut self, snapshots: &Snapshots, ops: &mut Vec<DiskOp>) {
+        self.wants_flush = !self.is_sealed;
+        if let Some(draft) = self.begin_flush(Batch::default(), [].iter(), snapshots, ops) {
+            self.finish_flush(draft, ops);
         }
+        ops.extend(self.writer.high_water_mark().write_ops(&self.owner));
     }
 
-    /// Bytes of deleted segments that wait to be overwritten.
-    pub(super) fn old_bytes(&self) -> u64 {
-        self.spares.bytes() + self.writer.old_bytes_after(self.segments.tail_bytes())
+    pub(super) fn high_water_mark(&self) -> HighWaterMark {
+        self.writer.high_water_mark()
     }
 
     /// Has the next job rewrite the vote file.
@@ -275,7 +262,7 @@ impl Log {
                 .note_if(self.segments.tail_bytes() + flush_bytes > self.segment_bytes_max);
         if is_full || batch.reset.is_some() {
             let mark = batch.reset.map(|reset| self.writer.reset(reset, snapshots));
-            self.writer.begin_segment(mark, &self.owner, &mut self.segments, &mut self.spares, ops);
+            self.writer.begin_segment(mark, &self.owner, &mut self.segments, ops);
         }
         let place = Place { segment: self.segments.last(), offset: self.segments.tail_bytes() };
         let entries: usize = self.queue.range(..batch.persists).map(|it| it.records.len()).sum();
@@ -327,8 +314,8 @@ impl Log {
         self.segments.is_deletable(self.segments.first()) && !self.is_reset_pending()
     }
 
-    pub(super) fn delete_oldest(&mut self, as_spare: bool, ops: &mut Vec<DiskOp>) {
-        self.segments.delete_oldest(as_spare.then_some(&mut self.spares), ops);
+    pub(super) fn delete_oldest(&mut self, ops: &mut Vec<DiskOp>) {
+        self.segments.delete_oldest(ops);
     }
 
     /// Marks an entry of the log as missing.

@@ -4,7 +4,6 @@
 //! per job and with a directory sync, so that the rest never has a gap. The segment with the last durable hard state is
 //! never deleted. Next: `archive`, for how archived entries delay a deletion.
 
-use super::spares::Spares;
 use crate::ids::LogIndex;
 use crate::storage::disk::{DiskOp, FileName};
 use crate::storage::format::SEGMENT_HEADER_BYTES;
@@ -138,8 +137,8 @@ impl Segments {
         numbers.zip(self.closed.iter().map(|closed| closed.bytes))
     }
 
-    /// Deletes the oldest segment, which must be deletable; or leaves its file to `spares`.
-    pub(super) fn delete_oldest(&mut self, spares: Option<&mut Spares>, ops: &mut Vec<DiskOp>) {
+    /// Deletes the oldest segment, which must be deletable.
+    pub(super) fn delete_oldest(&mut self, ops: &mut Vec<DiskOp>) {
         assert!(self.is_deletable(self.first));
         let closed = self.closed.pop_front().expect("the last one is never deleted");
         self.closed_bytes -= closed.bytes;
@@ -147,10 +146,7 @@ impl Segments {
         if closed.index_bytes > 0 {
             ops.push(DiskOp::Delete { file: FileName::Index(self.first) });
         }
-        // A segment without an index was damaged, and its file may be missing.
-        let spares = spares.filter(|_| closed.index_bytes > 0);
-        let kept = spares.and_then(|spares| spares.keep(self.first, closed.bytes));
-        ops.push(kept.unwrap_or(DiskOp::Delete { file: FileName::Segment(self.first) }));
+        ops.push(DiskOp::Delete { file: FileName::Segment(self.first) });
         ops.push(DiskOp::SyncDirectory);
         self.first += 1;
     }
@@ -163,7 +159,7 @@ impl Segments {
         self.last
     }
 
-    pub(super) fn tail_bytes(&self) -> u64 {
+    pub(crate) fn tail_bytes(&self) -> u64 {
         self.tail_bytes
     }
 

@@ -23,8 +23,8 @@ use crate::storage::error::StorageError;
 use crate::storage::format::Owner;
 use crate::storage::prefix::{Prefix, if_intact, u64_at};
 
-/// Bytes of the file.
-const VOTE_BYTES: usize = 32;
+/// Bytes of the vote, which `high_water_mark` may follow.
+pub(super) const VOTE_BYTES: usize = 32;
 const VOTE: Prefix = Prefix(*b"PHV", 1);
 
 /// Whom a node has voted for in its latest term (Raft, Figure 2).
@@ -75,7 +75,7 @@ impl Vote {
         Ok(Some(Self { term: Term(u64_at(bytes, 16)), voted_for }))
     }
 
-    /// The operation that reads the file. It ignores trailing bytes, which damage may have left.
+    /// The operation that reads the vote.
     pub(crate) fn read_op() -> DiskOp {
         DiskOp::Read { file: FileName::Vote, offset: 0, len: VOTE_BYTES }
     }

@@ -3,11 +3,11 @@
 //! Owns what each flush header takes over from the previous one, the index and filler of the open segment, and the vote
 //! file. Never decides what is written or when: `log` does. Next: `flush` for one flush, `vote` for the vote file.
 
+use super::HighWaterMark;
 use super::entries::{Entries, Slot};
 use super::flush::Draft;
 use super::index::IndexDraft;
 use super::segments::Segments;
-use super::spares::Spares;
 use super::vote::Vote;
 use crate::ids::LogIndex;
 use crate::raft::{HardState, LogPosition, Persist, Reset};
@@ -35,6 +35,8 @@ pub(crate) struct LogEnd {
     /// The position that this node has vouched for, while the log ends before it; see
     /// [`Recovered::vouched`](crate::raft::Recovered::vouched).
     pub(crate) vouched: LogPosition,
+    /// The high-water mark that recovery found or raised.
+    pub(crate) possibly_acknowledged: LogPosition,
     /// The index of the last segment, as far as that is written.
     pub(crate) index: IndexDraft,
 }
@@ -45,17 +47,15 @@ pub(super) struct Writer {
     end: LogEnd,
     /// The places of the entries that the flush under way leaves in the log, in order.
     slots: Vec<(LogIndex, Slot)>,
-    /// The length of the open segment's file, with its filler or old bytes; 0 if this writer has added neither.
+    /// The length of the open segment's file, with its filler; 0 if this writer has added none.
     filled_to: u64,
-    /// The offset up to which the open segment's file was that of an older segment.
-    old_bytes_end: u64,
     /// The offset up to which filler may be written.
     fill_limit: u64,
 }
 
 impl Writer {
     pub(super) fn at(end: LogEnd) -> Self {
-        Self { end, slots: Vec::new(), filled_to: 0, old_bytes_end: 0, fill_limit: 0 }
+        Self { end, slots: Vec::new(), filled_to: 0, fill_limit: 0 }
     }
 
     /// Allows filler in the first `bytes` of a segment.
@@ -121,8 +121,8 @@ impl Writer {
             if flush_end > self.filled_to { self.fill_limit.saturating_sub(flush_end) } else { 0 };
         let filler_bytes = filler::bytes_after(header.flush_bytes(), room);
         self.filled_to = self.filled_to.max(flush_end + filler_bytes);
-        let is_over_old_bytes = self.old_bytes_end > segments.tail_bytes();
-        draft.finish(owner, &header, is_over_old_bytes, filler_bytes, ops);
+
+        draft.finish(owner, &header, filler_bytes, ops);
         let vote = Vote::of(&end.hard_state);
         if end.vote_written != Some(vote) {
             end.vote_written = Some(vote);
@@ -156,13 +156,13 @@ impl Writer {
         ResetMark { snapshot: reset.snapshot, base_term: reset.base.term }
     }
 
-    pub(super) fn old_bytes_after(&self, offset: u64) -> u64 {
-        self.old_bytes_end.saturating_sub(offset)
+    pub(super) fn high_water_mark(&self) -> HighWaterMark {
+        let position = self.end.last.max(self.end.vouched).max(self.end.possibly_acknowledged);
+        HighWaterMark { position, is_sealed: position == self.end.last }
     }
 
     /// Makes the open segment's file end with its last flush.
-    pub(super) fn cut_at_tail(&mut self, segments: &Segments, ops: &mut Vec<DiskOp>) {
-        self.old_bytes_end = 0;
+    fn cut_at_tail(&mut self, segments: &Segments, ops: &mut Vec<DiskOp>) {
         if core::mem::take(&mut self.filled_to) > segments.tail_bytes() {
             let (file, len) = (FileName::Segment(segments.last()), segments.tail_bytes());
             ops.extend([DiskOp::Truncate { file, len }, DiskOp::Sync { file }]);
@@ -178,7 +178,6 @@ impl Writer {
         reset: Option<ResetMark>,
         owner: &Owner,
         segments: &mut Segments,
-        spares: &mut Spares,
         ops: &mut Vec<DiskOp>,
     ) {
         let closed = segments.last();
@@ -193,7 +192,7 @@ impl Writer {
             ops.extend(DiskOp::write_synced(FileName::Index(closed), 0, index));
         }
         self.end.index = IndexDraft::begin(first, sequence);
-        self.old_bytes_end = spares.create(&header, ops);
-        self.filled_to = self.old_bytes_end;
+        ops.extend(DiskOp::write_synced(FileName::Segment(header.segment), 0, header.encode()));
+        ops.push(DiskOp::SyncDirectory);
     }
 }

@@ -13,7 +13,7 @@ use crate::storage::disk::{Disk, DiskError, FileName};
 use crate::storage::error::StorageError;
 use crate::storage::format::{FlushHeader, Owner, SEGMENT_FIRST};
 use crate::storage::identity::Identity;
-use crate::storage::log::{Index, Vote};
+use crate::storage::log::{HighWaterMark, Index, Vote};
 use crate::storage::recovery::{Load, read_snapshot};
 use crate::storage::scan::{Expected, Found, Scan, ScannedFlush, ScannedRecord};
 use crate::storage::store::Store;
@@ -114,8 +114,9 @@ impl Inspection {
             Err(StorageError::Disk(error)) => return Err(error.into()),
             identity => identity,
         };
+        let mut found_at_start = Vec::new();
         let mut inspection = Self {
-            start: open(&mut disk, &identity),
+            start: open(&mut disk, &identity, &mut found_at_start),
             identity,
             segments: Vec::new(),
             snapshots: Vec::new(),
@@ -125,7 +126,8 @@ impl Inspection {
         let owner = find_owner(&mut disk, &inspection.identity, &files)?;
         let Some(owner) = owner else { return Ok(inspection) };
         if files.bytes(FileName::Vote).is_some()
-            && let Some(None) = inspection.unless_refused(Vote::read(&mut disk, &owner))?
+            && let Some(vote) = inspection.unless_refused(Vote::read(&mut disk, &owner))?
+            && vote.and(HighWaterMark::read(&mut disk, &owner)?).is_none()
         {
             inspection.damaged.push(Vote::DAMAGED);
         }
@@ -142,6 +144,10 @@ impl Inspection {
             }
             let is_whole = matches!(read, Some(Ok(_)));
             inspection.snapshots.push(SnapshotFindings { index, bytes, is_whole });
+        }
+        // Only recovery notices that a sealed log has lost its end.
+        if inspection.damaged.is_empty() {
+            inspection.damaged = found_at_start;
         }
         Ok(inspection)
     }
@@ -282,8 +288,10 @@ fn is_same(indexed: &ScannedFlush, found: &ScannedFlush) -> bool {
 fn open(
     disk: &mut ReadOnly<'_, impl Disk>,
     identity: &Result<Identity, StorageError>,
+    damaged: &mut Vec<Damaged>,
 ) -> Result<Start, StorageError> {
     let (store, recovered) = disk.open(&identity.clone()?, Load::Description)?;
+    *damaged = recovered.damaged;
     let meta = recovered.snapshot.as_ref().map(|snapshot| &snapshot.meta);
     Ok(Start {
         hard_state: recovered.hard_state,

@@ -10,7 +10,7 @@
 //! | a start finds | this means | it does |
 //! |---|---|---|
 //! | whole flushes to the end, to filler or to old bytes | a clean log | cuts those off, deletes spare segments, starts |
-//! | a bad flush at the end of the last segment, and no valid one after it | torn: the power failed during a write | cuts the flush off as a whole, starts |
+//! | a bad flush at the end of the last segment, and no valid one after it | torn by a power loss, or corrupt | raises the high-water mark, cuts the flush off, starts |
 //! | a last segment without a valid header, not longer than one, and not the first | torn: the power failed while the segment was created | recreates it, starts |
 //! | a bad flush with a valid one after it or in an earlier segment; a bad header of a segment; a segment missing between others | damaged: these bytes were durable | starts without the entries in it, and gets them from other members |
 //! | a last segment that resets the log and has no whole flush | the power failed while a leader's snapshot was installed | continues with the old log and its snapshot |
@@ -36,8 +36,10 @@ use super::directory::{Files, perform_unless_full, read_identity};
 use super::disk::{Disk, DiskOp, FileName};
 use super::error::StorageError;
 use super::format::{FlushHeader, Owner};
-use super::log::{Log, LogEnd, Vote};
+use super::log::{HighWaterMark, Log, LogEnd, Vote};
+use super::scan::RemovedTail;
 use super::snapshots::Snapshots;
+use crate::damage::{Damage, Damaged};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits::Limits;
@@ -74,8 +76,17 @@ pub(super) fn recover(
     for file in files.spares() {
         disk.perform(&DiskOp::Delete { file })?;
     }
+    let found_mark =
+        if has_vote { HighWaterMark::read(disk, owner)? } else { Some(HighWaterMark::default()) };
+    let mark = raised_mark(found_mark, &replay, vote);
+    // The bad bytes are the only other evidence, so they are removed later. On a full disk that makes room for the mark.
+    let is_mark_saved = found_mark == Some(mark) && replay.removed_tail() == RemovedTail::Unwritten
+        || save_mark(disk, owner, mark)?;
     let Replayed { log, segments, index, next_sequence, last_span: span, torn_bytes, mut damaged } =
         replay.finish(disk, chosen.last_index)?;
+    if !is_mark_saved {
+        save_mark(disk, owner, mark)?;
+    }
     // An unfinished snapshot. If the next one were shorter, old bytes would remain at the end of its file.
     if files.bytes(FileName::SnapshotTemporary).is_some() {
         disk.perform(&DiskOp::Delete { file: FileName::SnapshotTemporary })?;
@@ -94,7 +105,19 @@ pub(super) fn recover(
     let hard_state = not_before(promised, known.term, owner.node);
     let vote_written = renew_vote(disk, owner, vote, Vote::of(&hard_state))?;
 
-    damaged.extend((has_vote && vote.is_none()).then_some(Vote::DAMAGED));
+    // Only a later leader can have shortened the log since it was sealed.
+    let is_short = |it: HighWaterMark| {
+        it.is_sealed && it.position > vouched.max(known) && flushed.term <= it.position.term
+    };
+    if damaged.is_empty() && found_mark.is_some_and(is_short) {
+        let (file, offset) = (FileName::Segment(segments.last()), segments.tail_bytes());
+        damaged.push(Damaged {
+            file,
+            offset,
+            damage: Damage::FlushShort { sequence: next_sequence },
+        });
+    }
+    damaged.extend((has_vote && vote.and(found_mark).is_none()).then_some(Vote::DAMAGED));
     damaged.extend(chosen.damaged);
     let recovered = Recovered {
         hard_state,
@@ -109,11 +132,50 @@ pub(super) fn recover(
         snapshot: chosen.snapshot,
     };
     let vouched = vouched_beyond(last);
-    let end = LogEnd { next_sequence, hard_state, vote_written, span, last, vouched, index };
+    let end = LogEnd {
+        next_sequence,
+        hard_state,
+        vote_written,
+        span,
+        last,
+        vouched,
+        possibly_acknowledged: mark.position,
+        index,
+    };
     let mut log = Log::resume(*owner, limits, kept.entries, segments, end, is_sealed);
     log.want_flush(Vote::of(&hard_state) != Vote::of(&flushed));
     let snapshots = Snapshots::new(limits.snapshot_chunk_bytes_max, chosen.saved, chosen.others);
     Ok(Opened { log, archive: Archive::new(kept.archive, limits), snapshots, recovered })
+}
+
+/// A high-water mark that covers what recovery is about to remove. `found` is `None` if the old one is corrupt.
+fn raised_mark(
+    found: Option<HighWaterMark>,
+    replay: &Replay<'_>,
+    vote: Option<Vote>,
+) -> HighWaterMark {
+    // Nothing is acknowledged in a term before the vote file has that term.
+    let flushed = replay.log().last_flush().unwrap_or_default().hard_state;
+    let term = vote.map_or(flushed, |vote| vote.joined_to(flushed)).term;
+    let removed = match replay.removed_tail() {
+        RemovedTail::Unwritten => LogPosition::default(),
+        RemovedTail::UpTo(end) if found.is_some() => end,
+        RemovedTail::UpTo(_) | RemovedTail::Unknown if term == Term::ZERO => LogPosition::default(),
+        RemovedTail::UpTo(_) | RemovedTail::Unknown => LogPosition::end_of_term(term),
+    };
+    found
+        .filter(|it| it.position >= removed)
+        .unwrap_or(HighWaterMark { position: removed, is_sealed: false })
+}
+
+/// Returns false if the disk is full.
+fn save_mark(
+    disk: &mut impl Disk,
+    owner: &Owner,
+    mark: HighWaterMark,
+) -> Result<bool, StorageError> {
+    let [write, sync] = mark.write_ops(owner);
+    perform_unless_full(disk, &[write, sync, DiskOp::SyncDirectory])
 }
 
 /// Reads the log, using indices for the segments that the newest snapshot covers. Falls back to a full scan if that

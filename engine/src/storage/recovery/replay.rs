@@ -19,7 +19,7 @@ use crate::storage::format::{
     EntrySpan, FLUSH_HEADER_BYTES, Owner, RESET_HEADER_BYTES, SEGMENT_FIRST, SegmentHeader,
 };
 use crate::storage::log::{Contradiction, Index, IndexDraft, Segments};
-use crate::storage::scan::{Expected, Found, Scan, ScannedFlush};
+use crate::storage::scan::{Expected, Found, RemovedTail, Scan, ScannedFlush};
 use alloc::vec::Vec;
 
 /// What the vote file and the snapshots say.
@@ -78,6 +78,7 @@ pub(super) struct Replay<'a> {
     chain: Chain,
     segments: Segments,
     tail: Tail,
+    removed_tail: RemovedTail,
     torn_bytes: u64,
     /// The index of the tail, as far as that was read.
     index: IndexDraft,
@@ -160,6 +161,10 @@ impl<'a> Replay<'a> {
         &self.log
     }
 
+    pub(super) fn removed_tail(&self) -> RemovedTail {
+        self.removed_tail
+    }
+
     pub(super) fn has_used_indices(&self) -> bool {
         self.indices.is_any_used
     }
@@ -209,6 +214,7 @@ impl<'a> Replay<'a> {
             },
             segments: Segments::one(first, LogIndex(1), 0),
             tail: Tail { segment: first - 1, ..Tail::default() },
+            removed_tail: RemovedTail::Unwritten,
             torn_bytes: 0,
             index: IndexDraft::begin(LogIndex(1), 1),
             indices: Indices::default(),
@@ -237,11 +243,12 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Discards a last segment in which nothing is intact. Its contents count as never written, until another member
-    /// reports otherwise. The replacement segment skips a sequence, so that later recoveries still see the gap.
+    /// Discards a last segment in which nothing is intact. The replacement segment skips a sequence,
+    /// so that later recoveries still see the gap.
     fn discard_segment(&mut self, number: u64, snapshot: Option<LogIndex>) {
         self.note_damage(number, 0, Damage::SegmentHeader);
         self.tail.is_damaged = true;
+        self.removed_tail = RemovedTail::Unknown;
         self.chain.next_sequence += 1;
         if number == self.segments.first() {
             self.log.restart(snapshot.map_or(LogIndex(1), LogIndex::next), None);
@@ -258,6 +265,7 @@ impl<'a> Replay<'a> {
     /// Accepts damage that no flush follows. The next flush will continue from the known end of the log.
     fn accept_damaged_end(&mut self) {
         if self.damaged.is_empty() {
+            self.removed_tail = RemovedTail::Unknown;
             let damage = Damage::FlushHeader { sequence: self.chain.next_sequence };
             self.note_damage(self.tail.segment, self.tail.bytes, damage);
         }
@@ -385,6 +393,7 @@ impl<'a> Replay<'a> {
         let is_unwritten = scan.is_torn() || (number == self.segment_last && is_empty_reset);
         if is_unwritten && number > self.segments.first() {
             // The segment has no header, or is a reset without a flush: the log continues in the previous segment.
+            self.removed_tail = self.removed_tail.max(scan.removed_tail()?);
             return Ok(scan.durable_bytes() + scan.torn_bytes()?);
         }
         let header_bytes = header.map_or(0, |header| header.header_bytes() as u64);
@@ -426,6 +435,7 @@ impl<'a> Replay<'a> {
         let (bytes, last_flush_offset) = (scan.durable_bytes(), scan.last_flush_offset());
         self.segments.grow(bytes - header_bytes);
         (self.tail.bytes, self.tail.last_flush_offset) = (bytes, last_flush_offset);
+        self.removed_tail = self.removed_tail.max(scan.removed_tail()?);
         scan.torn_bytes()
     }
 

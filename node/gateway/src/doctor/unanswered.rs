@@ -52,7 +52,7 @@ impl Examination {
         let mut finding = no_leader_finding().with_cause(error);
         if self.nodes.iter().any(|it| it.handshake_failure.is_some()) {
             finding.remedy =
-                "mend the nodes that are named here: a majority has to reach each other".to_owned();
+                "mend the nodes that are named here: a majority has to reach each other; after a torn write all voters may be needed, and the logs of the nodes name them".to_owned();
         }
         Some(finding)
     }

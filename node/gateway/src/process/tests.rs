@@ -3,9 +3,9 @@
 
 use super::*;
 use crate::lifecycle::Phase;
-use crate::locked::Locked;
 use engine::ids::{ClusterId, GroupId, NodeId};
 use engine::storage::Identity;
+use server::locked::Locked;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;

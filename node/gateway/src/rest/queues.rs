@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 const PAGE_SIZE_MAX: u32 = 1_000;
 
 pub(super) async fn list(call: Call<'_>) -> Answer {
+    let _memory = call.caller.admit_listing().await?;
     let max = call.parameters.number("max", 1..=PAGE_SIZE_MAX)?.unwrap_or(PAGE_SIZE_MAX) as usize;
     let after = call.parameters.text("after").map(str::to_owned);
     let queues = call.reader()?.list_page(after).await?.value;

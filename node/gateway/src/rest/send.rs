@@ -5,7 +5,7 @@ use super::call::{Call, message_id};
 use super::headers::{self, IdempotencyHash};
 use super::json::{self, BoundedList, JsonInteger};
 use super::parameters::parse_duration_millis;
-use crate::budget::PARSED_BYTES_MAX;
+
 use crate::exchange::Rejection;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -173,8 +173,9 @@ pub(super) async fn read_messages<'a, T>(
 ) -> Result<(T, Messages, Option<SemaphorePermit<'a>>), Rejection> {
     let trace = headers::trace_headers(call.request);
     let mut parsed = call.parse(parse)?;
-    let excess =
-        overhead_bytes(&parsed.1, &trace).saturating_sub(call.body.len()).min(PARSED_BYTES_MAX);
+    let excess = overhead_bytes(&parsed.1, &trace)
+        .saturating_sub(call.body.len())
+        .min(call.gateway.resources.budget.parsed_bytes_max);
     let room = &call.gateway.parsed_bytes;
     let mut taken = room.try_acquire_many(excess as u32).ok();
     if taken.is_none() && excess > PARSED_BYTES_WITHOUT_RESERVATION_MAX {

@@ -72,6 +72,7 @@ fn parse_from(call: &Call<'_>) -> Result<Option<SeekTo>, Rejection> {
 }
 
 pub(super) async fn list(call: Call<'_>) -> Answer {
+    let _memory = call.caller.admit_listing().await?;
     let max = call.parameters.number("max", 1..=PAGE_SIZE_MAX)?.unwrap_or(PAGE_SIZE_MAX);
     let after = call.parameters.text("after").map_or(Ok(0), parse_id)?;
     let of = || SubscriptionsOf::Topic(call.queue.name().to_owned());

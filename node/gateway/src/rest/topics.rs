@@ -57,6 +57,7 @@ impl SettingsUpdate {
 }
 
 pub(super) async fn list(call: Call<'_>) -> Answer {
+    let _memory = call.caller.admit_listing().await?;
     let max = call.parameters.number("max", 1..=PAGE_SIZE_MAX)?.unwrap_or(PAGE_SIZE_MAX);
     let (client, after) = (&call.caller.client, call.parameters.text("after").map(str::to_owned));
     let topics = client.topics_page(after, max).await?;

@@ -29,7 +29,11 @@ pub(super) async fn subscriptions<'a>(call: &Call<'a>) -> Result<Output<'a>> {
         _ => SubscriptionsOf::Topic(arn::topic(call.input, "TopicArn")?),
     };
     let read = async |after: Option<u64>, max| {
-        call.caller.client.subscriptions_page(of.clone(), after.unwrap_or(0), max).await
+        let mut page =
+            call.caller.client.subscriptions_page(of.clone(), after.unwrap_or(0), max).await?;
+        // They are large, and not listed.
+        page.iter_mut().for_each(|it| it.settings.filter = None);
+        Ok(page)
     };
     page(
         call,
@@ -51,6 +55,7 @@ async fn page<'a, T, K: FromStr + ToString>(
     key: impl Fn(&T) -> K,
     write: impl Fn(&mut Output<'a>, &T),
 ) -> Result<Output<'a>> {
+    let _memory = call.caller.admit_listing().await.map_err(QueueError::from)?;
     let codec = call.token_codec(call.action);
     let decode = |token| {
         let key = codec.decode_token(token).and_then(|text| text.parse().ok());

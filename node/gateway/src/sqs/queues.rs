@@ -244,6 +244,7 @@ async fn list_queues_page<'a>(
             )
         })?),
     };
+    let _memory = call.caller.admit_listing().await?;
     let (reader, mut names) = (call.caller.client.reader(ReadFrom::Leader), Vec::new());
     while names.len() <= max {
         let queues = reader.list_page(after).await?.value;

@@ -30,3 +30,12 @@ fn the_programs_of_a_worker_keep_their_huge_pages() {
     let status = stdout_of_success(&posthaste(&[&nodes, "work", "jobs", "--", "sh", "-c", job]));
     assert_contains(&status, &huge_page_setting("/proc/self/status"));
 }
+
+#[tokio::test]
+async fn a_limit_just_above_the_size_of_an_arena_leaves_room_for_threads() {
+    for mib in [140, 1_030, 1_040] {
+        let mut cluster = Cluster::init(1);
+        cluster.start_node_with_memory_limit(NodeId(1), mib << 20, &["--threads", "8"]);
+        cluster.connect().await.send(client::NewMessage::to("q")).await.unwrap();
+    }
+}

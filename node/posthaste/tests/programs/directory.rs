@@ -239,3 +239,24 @@ async fn a_stale_directory_copy_is_detected_even_after_all_nodes_were_stopped() 
     all.for_each(|node| cluster.start_node(node, LONG_ELECTION_TIMEOUT_FLAGS));
     assert_stops_on_an_older_copy(&mut cluster, node);
 }
+
+#[tokio::test]
+async fn a_stale_directory_copy_is_detected_even_after_all_nodes_were_killed() {
+    let (mut cluster, client, leader) = Cluster::with_leader(LONG_ELECTION_TIMEOUT_FLAGS).await;
+    let node = some_follower(leader);
+    let older = StaleDirectoryCopy::make(&mut cluster, &client, leader, node).await;
+    let saved = || {
+        [leader, NodeId(6 - leader.0 - node.0)]
+            .map(|it| fs::read(format!("{}/vouched", cluster.data(it))).ok())
+    };
+    let before = saved();
+    crate::support::until("both others have saved the log positions", async || {
+        client.send(client::NewMessage::to("q")).await.unwrap();
+        saved().iter().zip(&before).all(|(now, before)| now != before)
+    })
+    .await;
+    cluster.kill_all();
+    older.restore_into(&cluster.data(node));
+    cluster.start_all(LONG_ELECTION_TIMEOUT_FLAGS);
+    assert_stops_on_an_older_copy(&mut cluster, node);
+}

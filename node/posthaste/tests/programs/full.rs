@@ -113,7 +113,7 @@ async fn fill_until_refused_then_free(load: Load) {
     }
     let client = cluster.connect().await.with_timeout(3 * TEST_TIMEOUT);
     let bound = async || client.usage().await.unwrap().pool(Pool::State).unwrap().max;
-    until("the bound follows the cap", async || bound().await == MEMORY_LIMIT_BYTES / 4).await;
+    until("the bound follows the cap", async || bound().await == 86 << 20).await;
     if seconds.is_none() {
         client.set_state_bytes_max(Some(LOWERED_STATE_BYTES_MAX)).await.unwrap();
     }
@@ -121,7 +121,11 @@ async fn fill_until_refused_then_free(load: Load) {
     settings.grouped = load == Load::Grouped;
     client.queue("big").create(settings).await.unwrap();
 
-    let memory = if IS_PORTABLE { "posthaste_state_bytes" } else { "posthaste_resident_bytes" };
+    let memory = if IS_PORTABLE {
+        r#"posthaste_pool_used{pool="state_bytes"}"#
+    } else {
+        "posthaste_resident_bytes"
+    };
     // Reading the metrics of every node also checks that none has crashed.
     let tell = |when: &str| {
         let resident = metrics.iter().map(|it| metric(it, memory) >> 20);
@@ -216,7 +220,7 @@ async fn client_generated_ids_are_not_retained_and_caller_chosen_ids_are() {
 async fn every_interface_reports_which_limit_is_reached_and_the_remedy() {
     let addresses = free_addresses(2);
     let (gateway, metrics) = (&addresses[0], &addresses[1]);
-    let flags = ["--sqs", gateway, "--metrics", metrics, "--memory-bytes", "256MiB"];
+    let flags = ["--sqs", gateway, "--metrics", metrics, "--memory-bytes", "384MiB"];
     let (mut cluster, client) = Cluster::with_client(1, &flags).await;
     let nodes = cluster.addresses[0].clone();
     let run = |line: &str| {
@@ -236,7 +240,7 @@ async fn every_interface_reports_which_limit_is_reached_and_the_remedy() {
     };
     let stored = NewMessage::to("big").id(client.mint_id());
     let receipt = client.send(stored.clone()).await.unwrap().receipt;
-    assert_contains(&stdout_of_success(&run("settings")), "64MiB");
+    assert_contains(&stdout_of_success(&run("settings")), "80MiB");
 
     stdout_of_success(&run("queue create a --share 1k"));
     let json = "Content-Type: application/json\r\n";

@@ -100,7 +100,7 @@ fn a_damaged_file_of_peer_directory_ids_is_rebuilt() {
     assert_eq!(fs::read(&path).unwrap(), whole);
 
     let by = BTreeMap::from([(CALLER, LogPosition { term: Term(3), index: LogIndex(70) })]);
-    open(home.path()).unwrap().save_log_positions(&by);
+    open(home.path()).unwrap().save_log_positions(&by).unwrap();
     assert_eq!(open(home.path()).unwrap().saved_log_positions(), by);
     let path = home.path().join(MEMBER_LOG_POSITIONS.name);
     for damaged in corrupted_variants(&fs::read(&path).unwrap()) {

@@ -236,18 +236,3 @@ fn a_large_file_is_freed_in_steps_unless_it_has_another_name_and_no_reader_takes
     assert_eq!(rustix::fs::fstat(&held).unwrap().st_size, 0);
     assert!(!reader.perform(&read(0, 1)).unwrap_err().is_damage());
 }
-
-#[test]
-fn a_segment_with_another_name_does_not_become_a_spare() {
-    let home = tempfile::tempdir().unwrap();
-    let mut disk = FileDisk::open(home.path()).unwrap();
-    let (disk, spare) = (disk.recovery(), FileName::parse("0000000000000007.spare").unwrap());
-    for (has_copy, expected) in [(true, vec![]), (false, vec![(spare, 3)])] {
-        disk.perform(&write(0, &[b"abc"])).unwrap();
-        if has_copy {
-            fs::hard_link(home.path().join(SEGMENT.to_string()), home.path().join("copy")).unwrap();
-        }
-        disk.perform(&DiskOp::Rename { from: SEGMENT, to: spare }).unwrap();
-        assert_eq!(disk.list().unwrap(), expected);
-    }
-}

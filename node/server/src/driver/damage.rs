@@ -3,18 +3,53 @@
 //! Owns the wording of these lines. Never repairs: the engine does. Next: `engine::replica`, which counts the damage
 //! for `posthaste status`.
 
+use super::Driver;
 use crate::log;
+use crate::ports::{ClockPort, DiskPort};
+use crate::program::program;
+use crate::service::Service;
 use engine::api::DamageStats;
 use engine::ids::LogIndex;
 use engine::storage::{Damage, Damaged};
+use engine::time::Micros;
 
 /// The maximum number of damaged regions that are logged individually at start-up; further ones are only counted.
 const DAMAGE_LINES_MAX: usize = 20;
 
+/// The time after a start within which the other voters are expected to be heard.
+pub(super) const AWAITED_VOTERS_PATIENCE: Micros = Micros::from_secs(3);
+
+impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
+    pub(super) fn warn_of_awaited_voters(&mut self) {
+        let (raft, now) = (self.replica.raft(), self.now.monotonic);
+        let awaited: Vec<String> = raft.awaited_voters().map(|node| node.to_string()).collect();
+        if awaited.is_empty() || raft.leader().is_some() || now < self.awaited_voters_warning_at {
+            return;
+        }
+        self.awaited_voters_warning_at = now + Micros::from_secs(30);
+        log::error!(
+            "no leader can be elected safely: this node's last write is torn or corrupt, and node {} may have the only \
+             copy. Start that node. If it is lost for good, stop this one and run `{} discard-torn-write`",
+            awaited.join(" or "),
+            program()
+        );
+    }
+}
+
 /// Logs the torn writes and the corruption that recovery found.
-pub(super) fn log_damage_found_in_recovery(damaged: &[Damaged], wear: &DamageStats) {
+pub(super) fn log_damage_found_in_recovery(
+    damaged: &[Damaged],
+    wear: &DamageStats,
+    has_uncertain_tail: bool,
+) {
     let torn_bytes = wear.torn_bytes;
-    if torn_bytes > 0 {
+    if has_uncertain_tail {
+        log::warn!(
+            torn_bytes,
+            "cut off the end of the log: its last write is torn or corrupt, and may have been acknowledged; it is \
+             fetched from any node that has it. Unless the node crashed or lost power, check the disk"
+        );
+    } else if torn_bytes > 0 {
         log::info!(
             torn_bytes,
             "cut off the end of the log: a write that was under way when the node died; none of it was \

@@ -4,8 +4,10 @@ use super::Driver;
 use crate::escape::Escaped;
 use crate::log;
 use crate::ports::{ClockPort, DiskPort};
+use crate::responses::ResponseMemory;
 use crate::service::Service;
 use engine::agreement::LEVEL_IDEMPOTENT_CALLS;
+use engine::memory_budget::MemoryBudget;
 use engine::usage::{LimitReached, Pool};
 
 /// This node's memory limit, and which memory pools it has logged as full.
@@ -16,9 +18,16 @@ pub(super) struct MemoryReportState {
     full: Vec<Pool>,
 }
 
+impl MemoryReportState {
+    pub(super) fn budget(&self) -> MemoryBudget {
+        MemoryBudget::of(self.bytes)
+    }
+}
+
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     pub(super) fn set_memory(&mut self, bytes: Option<u64>) {
         self.memory.bytes = bytes;
+        self.clients.responses = ResponseMemory::new(self.memory.budget()).into();
         bytes.into_iter().for_each(|bytes| self.replica.note_memory(self.node, bytes));
     }
 

@@ -1,4 +1,5 @@
-//! Graceful shutdown: a leader first transfers leadership, which saves the cluster an election timeout.
+//! Graceful shutdown: a leader first transfers leadership, which saves the cluster an election timeout. Then
+//! the log is sealed.
 
 use super::Driver;
 use crate::log;
@@ -6,12 +7,19 @@ use crate::ports::{ClockPort, DiskPort};
 use crate::service::{ReplyOf, Service};
 use engine::api::{Request, Response, Token};
 use engine::engine::RoleName;
-use engine::replica::Input;
+use engine::replica::{Input, Shutdown};
+use engine::storage::disk::JobDone;
 use engine::time::Micros;
+use std::time::Duration;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::timeout;
 
 /// A leader stops after this time even if the transfer has not finished, plus the time that network latency adds to the
 /// election timeout.
 const HANDOVER_TIMEOUT: Micros = Micros::from_secs(1);
+/// How long a stalled disk may delay the shutdown.
+const SEAL_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The request token of the leadership transfer at shutdown. `clients` never allocates a token this high.
 const HANDOVER_TOKEN: Token = Token(u64::MAX);
 
@@ -69,5 +77,24 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     /// The deadline at which [`is_stopped`](Self::is_stopped) becomes true in any case.
     pub(super) fn stop_deadline(&self) -> Option<Micros> {
         self.stopping.map(|stopping| stopping.until)
+    }
+}
+
+pub(super) async fn seal_log(
+    mut shutdown: Shutdown,
+    disk: &mut impl DiskPort,
+    done: &mut UnboundedReceiver<JobDone>,
+) {
+    let sealing = async {
+        while shutdown.outcome().is_none() {
+            shutdown.next_job().into_iter().for_each(|job| disk.submit(job));
+            shutdown.on_disk(&done.recv().await?);
+        }
+        shutdown.outcome()
+    };
+    if !matches!(timeout(SEAL_TIMEOUT, sealing).await, Ok(Some(true))) {
+        log::warn!(
+            "the log is not sealed, because the disk is full, slow or failing; the next start recovers as after a crash"
+        );
     }
 }

@@ -1,15 +1,11 @@
 //! An accepted connection after its handshake: one task, which reads frames for the driver and writes what that queues.
 //!
-//! Owns the back-pressure on the socket, and the keepalives that stand in while it is not read. Next: `connection` for
-//! the frames, `outbound` for the writes.
+//! Next: `requests` for the reading side of a client, `connection` for the frames, `outbound` for the writes.
 
 use super::Shared;
-use crate::connection::{
-    AdmittedCaller, ConnectionError, ConnectionId, DecodedFrame, FrameReader, Inbound,
-};
+use crate::connection::{AdmittedCaller, ConnectionError, ConnectionId, FrameReader, Inbound};
 use crate::edge::Edge;
 use crate::outbound::Outbound;
-use crate::proposal_room::ProposalReservation;
 use crate::window::FlowControlWindow;
 use bytes::{BufMut, BytesMut};
 use client::tls::{ProgressReportingStream, Wire};
@@ -23,11 +19,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncRead;
 use tokio::net::TcpStream;
-use tokio::sync::mpsc::Sender;
 use tokio::time::{Instant, sleep_until};
 
 /// The shortest interval between keepalives to a peer or client that is sending.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// An accepted connection, and the edge that it is on.
 pub(super) struct Connection {
@@ -74,7 +69,10 @@ impl Shared {
             AdmittedCaller::Client { .. } => None,
             AdmittedCaller::Peer { from, protocol, .. } => Some((from, protocol)),
         };
-        let outbound = Arc::new(Outbound::open(self.outbound_bytes_max));
+        let outbound = Arc::new(match peer {
+            None => Outbound::of_client(self.outbound_bytes_max, self.responses.clone()),
+            Some(_) => Outbound::open(self.outbound_bytes_max),
+        });
         let opened = Inbound::Opened { connection, caller, outbound: outbound.clone() };
         // The driver's inbox is closed when the node stops, so the connection cannot be served.
         if edge.inbox.send(opened).await.is_err() {
@@ -82,7 +80,7 @@ impl Shared {
         }
         let read = async {
             match peer {
-                None => self.read_calls(&edge.inbox, connection, &mut reader).await,
+                None => self.read_calls(&edge.inbox, connection, &mut reader, &outbound).await,
                 Some((from, protocol)) => {
                     self.read_messages(from, protocol, &mut reader, &outbound).await
                 }
@@ -102,62 +100,6 @@ impl Shared {
             peer.map_or(Inbound::Closed { connection }, |(from, _)| Inbound::PeerClosed { from });
         let _ = edge.inbox.send(closed).await;
         ended.or_else(|error| if is_disconnect(&error) { Ok(()) } else { Err(error) })
-    }
-
-    async fn read_calls(
-        &self,
-        inbox: &Sender<Inbound>,
-        connection: ConnectionId,
-        reader: &mut FrameReader<impl AsyncRead + Unpin>,
-    ) -> Result<(), ConnectionError> {
-        let mut frames = Vec::new();
-        let mut uploading = Throttle::new(KEEPALIVE_INTERVAL);
-        let mut waiting_told_at = Instant::now();
-        while reader.next_frames(&mut frames).await? {
-            if reader.is_within_long_frame() && uploading.admit() {
-                // If the node is stopping, the connection ends anyway.
-                let _ = inbox.send(Inbound::Uploading { connection }).await;
-            }
-            if frames.is_empty() {
-                continue;
-            }
-            let bytes = frames.iter().map(|frame| frame.tail.len()).sum();
-            let share = match self.proposal_room.try_take(bytes) {
-                Some(share) => share,
-                None => {
-                    self.wait_for_proposal_budget(inbox, connection, bytes, &mut waiting_told_at)
-                        .await
-                }
-            };
-            let room = self.client_room.acquire(&frames).await;
-            let calls: Result<Vec<_>, _> = frames.drain(..).map(DecodedFrame::read).collect();
-            let calls = Inbound::Calls { connection, calls: calls?, room, share };
-            if inbox.send(calls).await.is_err() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Waits until a client's commands fit into the byte budget for pending proposals. The client's pings are not read
-    /// meanwhile, so both ends need other keepalives.
-    async fn wait_for_proposal_budget(
-        &self,
-        inbox: &Sender<Inbound>,
-        connection: ConnectionId,
-        bytes: usize,
-        told_at: &mut Instant,
-    ) -> ProposalReservation {
-        let mut share = pin!(self.proposal_room.reserve(bytes));
-        loop {
-            tokio::select! {
-                biased;
-                share = &mut share => return share,
-                () = sleep_until(*told_at + KEEPALIVE_INTERVAL) => *told_at = Instant::now(),
-            }
-            // If the node is stopping, the connection ends anyway.
-            let _ = inbox.send(Inbound::HeldBack { connection }).await;
-        }
     }
 
     async fn read_messages(
@@ -217,17 +159,17 @@ impl Shared {
 }
 
 /// A rate limiter that allows at most one event per interval.
-struct Throttle {
+pub(super) struct Throttle {
     interval: Duration,
     next_at: Instant,
 }
 
 impl Throttle {
-    fn new(interval: Duration) -> Self {
+    pub(super) fn new(interval: Duration) -> Self {
         Self { interval, next_at: Instant::now() }
     }
 
-    fn admit(&mut self) -> bool {
+    pub(super) fn admit(&mut self) -> bool {
         let now = Instant::now();
         let is_due = now >= self.next_at;
         if is_due {
@@ -258,6 +200,7 @@ fn is_disconnect(error: &ConnectionError) -> bool {
         ),
         ConnectionError::Wire(_)
         | ConnectionError::LongHello { .. }
-        | ConnectionError::Silent { .. } => false,
+        | ConnectionError::Silent { .. }
+        | ConnectionError::StalledUpload { .. } => false,
     }
 }

@@ -136,7 +136,7 @@ impl Sample {
             ("posthaste_log_bytes", "bytes in the segment files", Some(self.log_bytes)),
             ("posthaste_damaged_total", "places that were found damaged, by the start and since", Some(wear.damaged_at_start + wear.damaged_since)),
             ("posthaste_repaired_entries_total", "entries that the node lacked, because of damage or behind a snapshot, and has again", Some(wear.repaired)),
-            ("posthaste_torn_bytes_total", "what the start cut off of an unfinished write: no damage", Some(wear.torn_bytes)),
+            ("posthaste_torn_bytes_total", "bytes of an incomplete last write that recovery removed", Some(wear.torn_bytes)),
             ("posthaste_missing_entries", "entries that the node lacks and gets from the others", Some(status.missing)),
             ("posthaste_lost_entries", "entries with messages that no node has any more", Some(status.lost)),
             ("posthaste_free_bytes", "bytes that the node may still write", room.free_bytes),

@@ -23,7 +23,7 @@ fn explore(turns: &'static [fn(&Outbound)], expected: &'static [u8]) {
         let (queue, list) = (outbound.clone(), wakes.clone());
         let writer = shuttle::future::spawn(async move {
             let mut written = Vec::new();
-            while let Some(bytes) = queue.take(BytesMut::new(), Some(&list)).await {
+            while let Some((_, bytes)) = queue.take(BytesMut::new(), Some(&list)).await {
                 written.extend_from_slice(&bytes);
             }
             written

@@ -1,8 +1,10 @@
 //! Injects disk damage, but only as much as the cluster can survive without losing data.
 
 use super::QueueTest;
-use crate::damage::{DamageCause, Decay, LastWriteDamage};
-use crate::damage_budget::{self, ObservedLog, ObservedMachine, RecoveredReplica, Survey};
+use crate::damage::{DamageCause, Decay};
+use crate::damage_budget::{
+    self, LastWriteDamage, ObservedLog, ObservedMachine, RecoveredReplica, Survey,
+};
 use crate::lockstep::drive::Drive;
 use crate::lockstep::node::{DownReason, Node, address, node_index};
 use crate::lockstep::world::{CheckResult, SimulationTest, World};
@@ -10,6 +12,7 @@ use crate::oracle::corruption;
 use engine::engine::{Config, RoleName};
 use engine::ids::NodeId;
 use engine::raft::LogPosition;
+use engine::storage::Store;
 
 /// How many consecutive write jobs a misdirected-write fault may try to hit before it is dropped.
 const MISDIRECT_ATTEMPTS_MAX: u32 = 20;
@@ -151,6 +154,21 @@ impl World<'_, QueueTest> {
     pub(super) fn is_damaged(&self, machine: &Node) -> bool {
         machine.drive.is_struck
             && RecoveredReplica::claimed(&machine.drive.disk, self.config(machine)).is_none()
+    }
+
+    /// Does what the manual tells an operator whose cluster waits for a node that is lost for good.
+    pub(super) fn discard_torn_writes(&mut self) -> CheckResult {
+        for node in 1..=self.scenario.machines() {
+            let Some(replica) = &self.nodes[node_index(node)].replica else { continue };
+            let is_lost = |voter: NodeId| self.nodes[node_index(voter.0)].refuses_damaged_disk();
+            if replica.raft().leader().is_none() && replica.raft().awaited_voters().any(is_lost) {
+                self.crash(node, false);
+                let discarded = Store::discard_torn_write(&mut self.node(node).drive.disk);
+                self.trace_text(node, format_args!("has its torn write discarded: {discarded:?}"));
+                QueueTest::start_node(self, node)?;
+            }
+        }
+        Ok(())
     }
 
     /// Stops a process whose disk is damaged, so that recovery finds the damage.

@@ -260,6 +260,7 @@ impl SimulationTest for QueueTest {
 
     fn has_converged(world: &mut World<Self>) -> CheckResult<bool> {
         world.upgrade_old_builds()?;
+        world.discard_torn_writes()?;
         world.check_convergence()
     }
 

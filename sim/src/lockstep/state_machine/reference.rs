@@ -5,7 +5,7 @@
 
 use crate::history::CommittedEntry;
 use crate::oracle::{Rule, Violation};
-use engine::agreement::{Agreement, LEVEL_TIMELINE};
+use engine::agreement::{Agreement, LEVEL_DELIVERY_CONTRACT, LEVEL_TIMELINE};
 use engine::block::{self, Block, BlockKind};
 use engine::engine::relocate_bodies;
 use engine::hlc::Hlc;
@@ -87,6 +87,9 @@ impl<S: StateMachine> Reference<S> {
                 if let Some(agreement) = entry.agreement() {
                     self.agreement = Some(agreement);
                     self.sessions.limit(&agreement.settings);
+                    if agreement.level >= LEVEL_DELIVERY_CONTRACT {
+                        self.sessions.weigh_replies_with(S::large_reply_bytes);
+                    }
                     self.machine.agree(entry.index, &agreement);
                 }
             }

@@ -136,6 +136,7 @@ impl QueueModel {
         if call.is_some() && repeated.is_none() && mode != ReceiveMode::Take {
             self.admit_receive()?;
         }
+        let max = if repeated.is_none() { self.admit_leases(name, max, mode)? } else { max };
         // Look up where each message comes from before receiving, because a receive without a lease deletes the
         // messages.
         let sources: BTreeMap<_, _> = queue.map_or_else(BTreeMap::new, |queue| {

@@ -6,7 +6,6 @@ use super::room::Credit;
 use super::{IdRetention, QueueModel, RememberedMessageId};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
-use engine::limits::bounds::DELIVERY_BYTES_TARGET;
 use engine::queue::{
     Command, Delivered, DeliveryInfo, LeaseRef, Message, Outcome, Receipt, ReceiveMode, Reply,
     SendOptions, Sent,
@@ -60,7 +59,11 @@ impl QueueModel {
         match command {
             Command::Send { messages } => self.send(context, messages, ids),
             Command::Receive { queue, max, mode } => {
-                let (token, until, handouts) = self.receive(queue, *max, *mode, false);
+                let max = match self.admit_leases(queue, *max, *mode) {
+                    Ok(max) => max,
+                    Err(full) => return Outcome::Full(Box::new(full)).to_reply(),
+                };
+                let (token, until, handouts) = self.receive(queue, max, *mode, false);
                 let deliveries = handouts.iter().map(|handout| handout.delivered).collect();
                 Reply::Received { token, until, deliveries }
             }
@@ -233,6 +236,7 @@ impl QueueModel {
         mode: ReceiveMode,
         notes_time: bool,
     ) -> (LeaseToken, Hlc, Vec<DeliveryInfo>) {
+        let bytes_target = self.delivery_bytes_target();
         let Some(queue) = self.numbers.get(name).copied() else { return Default::default() };
         self.queues[queue].touch_as_receiver(self.now);
         let (mut handouts, mut bytes) = (Vec::new(), 0);
@@ -241,7 +245,7 @@ impl QueueModel {
             let QueuedMessage { receipt: Receipt { position, stamp, .. }, len, attempts, .. } =
                 *message;
             bytes += len as usize;
-            if bytes > DELIVERY_BYTES_TARGET.get() && !handouts.is_empty() {
+            if bytes > bytes_target && !handouts.is_empty() {
                 break;
             }
             let delivered = Delivered { position, len, attempt: attempts + 1 };

@@ -65,6 +65,11 @@ impl QueueModel {
         reason: &str,
     ) -> Vec<Settled> {
         let mut reason = reason.to_owned();
+        if self.has_contract()
+            && self.backlog_and_expiring_bytes().0 >= self.pools.state_bytes_max / 4 * 5
+        {
+            reason.clear();
+        }
         while self.check_state_size_limit().is_err() && reason.len() > REASON_BYTES_WHEN_FULL_MAX {
             reason.pop();
         }

@@ -11,9 +11,12 @@ use super::routing::Route;
 use super::{IdRetention, QueueModel};
 use engine::hlc::Hlc;
 use engine::ids::Position;
-use engine::limits::bounds::{CALLS_MAX, FORGOTTEN_PER_ENTRY_MAX, KEYS_MAX, REMEMBERED_IDS_MAX};
+use engine::limits::bounds::{
+    CALLS_MAX, DELIVERY_BYTES_TARGET, FORGOTTEN_PER_ENTRY_MAX, KEYS_MAX, REMEMBERED_IDS_MAX,
+};
+use engine::limits::{LEASES_PER_QUEUE_GUARANTEED, SHORT_RECEIVE_MAX};
 use engine::queue::{
-    Condition, Message, Put, QueueSettings, Receipt, SendOptions, SubscriptionSettings,
+    Condition, Message, Put, QueueSettings, Receipt, ReceiveMode, SendOptions, SubscriptionSettings,
 };
 use engine::usage::{LimitReached, Pool, PoolUse, QueueUsage, weight};
 use std::collections::BTreeMap;
@@ -113,6 +116,18 @@ impl QueueModel {
     pub fn note_sessions(&mut self, sessions: usize, replies: usize) {
         self.pools.sessions_bytes =
             sessions as u64 * weight::SESSION_BYTES + replies as u64 * weight::CACHED_REPLY_BYTES;
+    }
+
+    pub(crate) fn note_large_replies(&mut self, bytes: u64) {
+        if self.has_contract() {
+            self.pools.sessions_bytes += bytes.saturating_sub(weight::LARGE_REPLY_BYTES_FREE);
+        }
+    }
+
+    pub(super) fn delivery_bytes_target(&self) -> usize {
+        let share =
+            if self.has_contract() { self.pools.state_bytes_max as usize / 32 } else { usize::MAX };
+        DELIVERY_BYTES_TARGET.get().min(share.max(1 << 20))
     }
 
     /// The scope (generation number) of a queue's deduplication keys, assigned on first use.
@@ -355,6 +370,44 @@ impl QueueModel {
     pub(super) fn admit_call(&self, frees: bool) -> Result<(), LimitReached> {
         let max = if frees { self.calls_max() } else { capacity_without_reserve(self.calls_max()) };
         self.check(PoolUse::new(Pool::Calls, self.pools.calls.total_weight(), max), || None)
+    }
+
+    /// How many of `max` messages a receive may get.
+    pub(super) fn admit_leases(
+        &mut self,
+        name: &str,
+        max: u32,
+        mode: ReceiveMode,
+    ) -> Result<u32, LimitReached> {
+        let is_short = self.has_contract()
+            && self.pools.sessions_bytes
+                >= (self.pools.state_bytes_max / 8).max(weight::LARGE_REPLY_BYTES_FREE);
+        let max = if is_short { max.min(SHORT_RECEIVE_MAX) } else { max };
+        let Some(&number) =
+            self.numbers.get(name).filter(|_| mode != ReceiveMode::Take && self.has_contract())
+        else {
+            return Ok(max);
+        };
+        let (bound, Queue { counts, returned, .. }) =
+            (self.pools.state_bytes_max, &self.queues[number]);
+        let held: u64 =
+            self.queues.iter().map(|it| it.counts.leased + it.counts.delayed + it.returned).sum();
+        let leases = PoolUse::new(Pool::Leases, held * weight::LEASE_OR_DELAY_BYTES, bound / 2);
+        if counts.available == 0
+            || !leases.is_full()
+            || self.state_usage().used - self.pools.sessions_bytes < bound * 3 / 2
+        {
+            return Ok(max);
+        }
+        let allowed = LEASES_PER_QUEUE_GUARANTEED
+            .saturating_sub(counts.leased + counts.delayed)
+            .max(*returned);
+        self.queues[number].touch_as_receiver(self.now);
+        if allowed == 0 {
+            Err(LimitReached::new(leases, None))
+        } else {
+            Ok(max.min(allowed as u32))
+        }
     }
 
     pub(super) fn admit_receive(&self) -> Result<(), LimitReached> {

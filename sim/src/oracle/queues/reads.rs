@@ -6,7 +6,6 @@ use super::queue::{
 };
 use crate::envelope;
 use engine::ids::Position;
-use engine::limits::bounds::DELIVERY_BYTES_TARGET;
 use engine::queue::{
     Browsed, Description, Invalid, Outcome, OutcomeDetail, Query, QueueInfo, Refusal, Reply,
 };
@@ -33,7 +32,9 @@ impl QueueModel {
                 Reply::Got(found.map(Box::new))
             }
             Query::Browse { queue, after, max } => {
-                self.queue(queue).map_or(Reply::Browsed(Vec::new()), |it| it.browse(*after, *max))
+                self.queue(queue).map_or(Reply::Browsed(Vec::new()), |it| {
+                    it.browse(*after, *max, self.delivery_bytes_target())
+                })
             }
             Query::List { after, max } => {
                 let shows_rooms =
@@ -123,11 +124,11 @@ impl QueueModel {
 }
 
 impl Queue {
-    pub(super) fn browse(&self, after: Option<Position>, max: u32) -> Reply {
+    pub(super) fn browse(&self, after: Option<Position>, max: u32, bytes_target: usize) -> Reply {
         let (mut found, mut bytes) = (Vec::new(), 0);
         for (place, message) in self.messages.iter().filter(|(place, _)| Some(**place) > after) {
             bytes += message.len as usize;
-            let is_full = bytes > DELIVERY_BYTES_TARGET.get() && !found.is_empty();
+            let is_full = bytes > bytes_target && !found.is_empty();
             if is_full || found.len() == max as usize {
                 break;
             }

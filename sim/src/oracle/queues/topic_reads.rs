@@ -64,7 +64,11 @@ impl QueueModel {
                 Outcome::Filters { revision: find(topic)?.filters_revision, filters }
             }
             TopicInquiry::Browse { topic, after, max } => {
-                return Ok(self.queues[find(topic)?.queue].browse(*after, *max));
+                return Ok(self.queues[find(topic)?.queue].browse(
+                    *after,
+                    *max,
+                    self.delivery_bytes_target(),
+                ));
             }
             other => panic!("the reference model does not know {other:?}"),
         };

@@ -1,7 +1,6 @@
 //! Snapshots, purges and log resets on a faulty disk: the reference, power failures and random workloads.
 
 mod cases;
-mod recycling;
 
 use super::*;
 
@@ -381,8 +380,7 @@ enum Step {
     Install { ahead: u64, kept: u64, sent: u64, state_bytes: usize },
     /// Purge up to `back` entries before the newest snapshot's end.
     Purge { back: u64 },
-    /// Switch the recycling of segments on or off.
-    Recycle(bool),
+
     /// Perform up to `jobs` write jobs.
     Write { jobs: usize },
     /// Perform part of a write job and restart; with a seed in `power_failure`, lose power as well.
@@ -405,7 +403,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         2 => save,
         1 => install,
         1 => (0_u64..4).prop_map(|back| Step::Purge { back }),
-        3 => proptest::bool::weighted(0.9).prop_map(Step::Recycle),
+
         4 => (1_usize..6).prop_map(|jobs| Step::Write { jobs }),
         2 => restart,
     ];
@@ -459,7 +457,7 @@ impl Model {
                 self.writer.store.purge(first, &[], &[]);
                 self.writer.store.check_invariants();
             }
-            Step::Recycle(is_on) => self.writer.store.recycle_segments(*is_on),
+
             Step::Write { jobs } => for _ in (0..*jobs).map_while(|_| self.writer.write()) {},
             Step::Restart { operations, power_failure } => {
                 self.restart(*operations, *power_failure);

@@ -43,8 +43,8 @@ pub(super) fn page() -> String {
         ("name of a queue or a sender", bytes(NAME_BYTES_MAX), "Any UTF-8 will do. A queue's name is not empty."),
         ("headers, by `Queue::push` or `Client::send`", count(HEADERS_MAX), ""),
         ("one such header", bytes(HEADER_BYTES_MAX), "This is its name and value together."),
-        ("headers, by `Queue::send`, HTTP or SQS", count(OPERATION_HEADERS_MAX), ""),
-        ("all such headers", bytes(OPERATION_HEADERS_BYTES_MAX), ""),
+        ("headers, by `Queue::send`, HTTP or SQS", count(OPERATION_HEADERS_MAX), "A subject and a group count as one each."),
+        ("all such headers", bytes(OPERATION_HEADERS_BYTES_MAX), "This includes the id, the names of sender and queue, and the encoding."),
         ("group, or deduplication key", bytes(KEY_BYTES_MAX), ""),
         ("reason of a nack", bytes(REASON_BYTES_MAX), "The rest is cut off."),
     ])

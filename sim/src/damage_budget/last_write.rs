@@ -4,7 +4,7 @@ use engine::ids::NodeId;
 use engine::storage::disk::FileName;
 use engine::storage::format::{FLUSH_ALIGNMENT, FLUSH_HEADER_BYTES, FlushHeader, Owner, Place};
 
-use super::files_in_use;
+use crate::damage::files_in_use;
 use crate::disk::{SECTOR_BYTES, SimDisk};
 use crate::scenario::{CLUSTER, GROUP};
 

@@ -1,7 +1,7 @@
 //! A memory quota from which the requests of all edges reserve bytes.
 //!
 //! Unlike a semaphore it serves the smallest waiter first, and shows when there are waiters, so that stalled transfers
-//! can be aborted. Next: `budget` for the gateway's pools.
+//! can be aborted.
 
 use crate::locked::Locked;
 use std::collections::BTreeMap;
@@ -9,10 +9,10 @@ use std::future::poll_fn;
 use std::sync::{Arc, MutexGuard};
 use std::task::{Poll, Waker};
 
-#[derive(Clone)]
-pub(crate) struct Pool(Arc<Locked<State>>);
+#[derive(Clone, Debug)]
+pub struct Pool(Arc<Locked<State>>);
 
-#[derive(Default)]
+#[derive(Default, Debug)]
 struct State {
     bytes_max: usize,
     used: usize,
@@ -20,11 +20,12 @@ struct State {
     tickets: u64,
 }
 
-/// A waiter's sort key: the bytes that it wants, then its order of arrival.
+/// A waiter's sort key: its rank, then its order of arrival.
 type WaiterKey = (usize, u64);
 
 /// Bytes that count against a pool until this is dropped.
-pub(crate) struct MemoryReservation {
+#[derive(Debug)]
+pub struct MemoryReservation {
     pool: Pool,
     bytes: usize,
 }
@@ -33,16 +34,21 @@ pub(crate) struct MemoryReservation {
 struct WaiterGuard<'a>(&'a Pool, Option<WaiterKey>);
 
 impl Pool {
-    pub(crate) fn new(bytes_max: usize) -> Self {
+    pub fn new(bytes_max: usize) -> Self {
         Self(Arc::new(Locked::new(State { bytes_max, ..State::default() })))
     }
 
     /// Waits until `bytes` are free. A request larger than the pool is granted once the pool is empty.
-    pub(crate) async fn reserve(&self, bytes: usize) -> MemoryReservation {
+    pub async fn reserve(&self, bytes: usize) -> MemoryReservation {
+        self.reserve_with_rank(bytes, bytes).await
+    }
+
+    /// Like [`reserve`](Self::reserve), but waits as if it wanted `rank` bytes. Equal ranks are served in order of arrival.
+    pub(crate) async fn reserve_with_rank(&self, bytes: usize, rank: usize) -> MemoryReservation {
         let mut waiting = WaiterGuard(self, None);
         poll_fn(|cx| {
             let mut state = self.0.lock();
-            let key = waiting.1.unwrap_or((bytes, state.tickets));
+            let key = waiting.1.unwrap_or((rank, state.tickets));
             let is_first = state.waiters.keys().next().is_none_or(|first| *first >= key);
             if is_first && state.used + bytes.min(state.bytes_max) <= state.bytes_max {
                 return Poll::Ready(self.take(state, bytes));
@@ -55,19 +61,19 @@ impl Pool {
     }
 
     /// Reserves without waiting, if enough bytes are free and no other reservation is waiting.
-    pub(crate) fn try_reserve(&self, bytes: usize) -> Option<MemoryReservation> {
+    pub fn try_reserve(&self, bytes: usize) -> Option<MemoryReservation> {
         let state = self.0.lock();
         let has_room = state.used + bytes <= state.bytes_max && state.waiters.is_empty();
         has_room.then(|| self.take(state, bytes))
     }
 
     /// Reserves bytes that are already allocated, without waiting, even if that exceeds the pool's limit.
-    pub(crate) fn force_reserve(&self, bytes: usize) -> MemoryReservation {
+    pub fn force_reserve(&self, bytes: usize) -> MemoryReservation {
         self.take(self.0.lock(), bytes)
     }
 
     /// Whether a reservation is waiting, or the pool is over its limit.
-    pub(crate) fn is_contended(&self) -> bool {
+    pub fn is_contended(&self) -> bool {
         let state = self.0.lock();
         state.used > state.bytes_max || !state.waiters.is_empty()
     }
@@ -87,7 +93,11 @@ fn wake_first_waiter(state: MutexGuard<'_, State>) {
 }
 
 impl MemoryReservation {
-    pub(crate) fn is_contended(&self) -> bool {
+    pub fn has_waiters(&self) -> bool {
+        !self.pool.0.lock().waiters.is_empty()
+    }
+
+    pub fn is_contended(&self) -> bool {
         self.pool.is_contended()
     }
 }

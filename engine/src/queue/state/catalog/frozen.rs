@@ -1,0 +1,94 @@
+//! Copy-on-write for the queues' headers, so that a snapshot or digest begins in constant time.
+
+use crate::queue::features::Features;
+use crate::queue::protocol::accounting::TopicRouting;
+use crate::queue::protocol::settings::Retention;
+use crate::queue::state::meta::{QueueHistory, QueueMeta};
+use crate::queue::state::queue::Queue;
+use crate::queue::state::removals::Removals;
+use crate::queue::state::subscribers::{Subscriber, TopicCounters};
+use crate::queue::store::message::{NO_SLOT, Slot};
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use core::ops::Range;
+
+/// A queue's header fields as of the start of the snapshot.
+#[derive(Debug)]
+pub(crate) struct QueueHeader {
+    pub(crate) name: Arc<str>,
+    pub(crate) is_topic: bool,
+    /// The counters and subscriptions of a topic that exists.
+    pub(crate) topic: Option<(TopicCounters, Arc<BTreeMap<u64, Subscriber>>)>,
+    pub(crate) meta: QueueMeta,
+    /// The queue's past events; `None` below cluster level 8.
+    pub(crate) history: Option<QueueHistory>,
+    pub(crate) first: Slot,
+    pub(crate) has_dead_letters: bool,
+    /// The number of the queue's messages outside the dedup window that are still to be written.
+    pub(crate) unremembered: u64,
+    pub(crate) gone: u64,
+    pub(crate) dropped: u64,
+    pub(crate) dead_lettered: u64,
+    pub(crate) retention: Retention,
+    pub(crate) removals: Removals,
+    pub(crate) routing: TopicRouting,
+}
+
+impl QueueHeader {
+    pub(crate) fn from_queue(queue: &Queue, features: Features) -> Self {
+        Self {
+            name: queue.name.clone(),
+            is_topic: queue.is_topic(),
+            topic: queue.topic.as_ref().map(|topic| (topic.counters, topic.subscribers.clone())),
+            meta: queue.meta.clone(),
+            history: features.calls.then(|| queue.history.clone()),
+            first: queue.first().unwrap_or(NO_SLOT),
+            has_dead_letters: queue.has_dead_letters,
+            unremembered: queue.unremembered,
+            gone: queue.sent_total - queue.len(),
+            dropped: queue.dropped_total,
+            dead_lettered: queue.dead_lettered_total,
+            retention: queue.retention().clone(),
+            removals: queue.removals,
+            routing: queue.routing,
+        }
+    }
+}
+
+#[derive(Default, Debug)]
+pub(super) struct Frozen {
+    /// The ids whose headers the snapshot has yet to take.
+    pending: Range<usize>,
+    /// The original headers of those that have changed.
+    saved: BTreeMap<usize, QueueHeader>,
+    features: Features,
+}
+
+impl Frozen {
+    /// Must precede every change to a queue.
+    #[inline]
+    pub(super) fn save(&mut self, index: usize, queue: &Queue) {
+        if self.pending.contains(&index) {
+            self.save_pending(index, queue);
+        }
+    }
+
+    #[cold]
+    fn save_pending(&mut self, index: usize, queue: &Queue) {
+        self.saved.entry(index).or_insert_with(|| QueueHeader::from_queue(queue, self.features));
+    }
+
+    pub(super) fn new(queues: usize, features: Features) -> Self {
+        Self { pending: 0..queues, saved: BTreeMap::new(), features }
+    }
+
+    pub(super) fn take_next<'a>(
+        &mut self,
+        current: impl FnOnce(usize) -> &'a Queue,
+    ) -> Option<QueueHeader> {
+        let index = self.pending.next()?;
+        self.saved
+            .remove(&index)
+            .or_else(|| Some(QueueHeader::from_queue(current(index), self.features)))
+    }
+}

@@ -1,0 +1,74 @@
+//! However the end of a log is overwritten, the node remembers how far it may have acknowledged.
+
+use super::*;
+use tests::sole_voter::{self, SoleVoter};
+
+fn possibly_acknowledged(disk: &mut SimDisk) -> LogPosition {
+    open(disk, SEGMENT_BYTES_SMALL).unwrap().0.possibly_acknowledged()
+}
+
+fn blank_from(writer: &Writer, offset: u64) -> SimDisk {
+    let mut bytes = writer.disk.bytes_of(writer.tail());
+    bytes[offset as usize..].fill(0);
+    writer.disk.with(writer.tail(), bytes)
+}
+
+#[test]
+fn no_flipped_bit_and_no_blank_end_is_forgotten() {
+    for writer in [SEGMENT_BYTES_SMALL, SEGMENT_BYTES_LARGE].map(written_log) {
+        for offset in 0..writer.disk.size(writer.tail()) {
+            for mut disk in
+                [writer.disk.flipped(writer.tail(), offset, 3), blank_from(&writer, offset)]
+            {
+                for start in 0..2 {
+                    assert!(
+                        possibly_acknowledged(&mut disk) >= writer.latest.last(),
+                        "byte {offset}, start {start}"
+                    );
+                    disk.lose_power();
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_power_loss_during_recovery_forgets_nothing() {
+    let mut writer = written_log(SEGMENT_BYTES_LARGE);
+    writer.append_durably(6, 5, &[200]);
+    let disk = blank_from(&writer, writer.disk.size(writer.tail()) - 128);
+    assert_eq!(possibly_acknowledged(&mut disk.clone()), writer.latest.last());
+    interrupt(
+        &disk,
+        |disk| open(disk, SEGMENT_BYTES_LARGE),
+        |mut left, at| {
+            assert!(possibly_acknowledged(&mut left) >= writer.latest.last(), "operation {at:?}");
+        },
+    );
+}
+
+#[test]
+fn after_a_graceful_shutdown_a_truncated_log_is_reported_and_remembered() {
+    let SoleVoter { mut host, .. } = SoleVoter::new(&Limits::default());
+    let last = host.replica.raft().last_index();
+    let mut shutdown = host.replica.shut_down();
+    while let Some(job) = shutdown.next_job() {
+        shutdown.on_disk(&job.perform(&mut host.disk));
+    }
+    assert_eq!(shutdown.outcome(), Some(true));
+    assert!(!Inspection::of(&mut host.disk).unwrap().is_damaged());
+    for len in (64..=512).step_by(32) {
+        let mut disk = host.disk.clone();
+        disk.truncate_at_rest(FileName::Segment(1), len);
+        let cluster = sole_voter::identity(1, 1).cluster;
+        let is_reported = Inspection::of(&mut disk).unwrap().is_damaged();
+        let (store, recovered) =
+            Store::open(&mut disk, cluster, GROUP, NODE, &Limits::default()).unwrap();
+        assert!(
+            recovered.last_index < last
+                && store.possibly_acknowledged().index >= last
+                && is_reported,
+            "{len} bytes"
+        );
+    }
+}
