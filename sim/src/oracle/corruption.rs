@@ -16,10 +16,7 @@ pub(crate) fn check_is_reported(
     before: &SimDisk,
     disk: &SimDisk,
 ) -> Result<(), Violation> {
-    let mut copy = disk.clone();
-    copy.mend();
-    let report = Inspection::of(&mut copy).ok().filter(|it| it.identity.is_ok());
-    let Some(report) = report else { return Ok(()) };
+    let Some(report) = inspect(disk) else { return Ok(()) };
     for &(file, _) in disk.injuries() {
         // A log that was cut between two flushes is a valid log.
         let is_cut =
@@ -27,11 +24,9 @@ pub(crate) fn check_is_reported(
         if is_cut || disk.len_of(file).is_none() || disk.contents(file) == before.contents(file) {
             continue;
         }
-        let segment = |number| report.segments.iter().find(|it| it.segment == number);
-        let is_reported = report.damaged.iter().any(|it| it.file == file)
-            || matches!(file, FileName::Segment(number) if segment(number).is_some_and(|it| it.torn_bytes > 0));
-        let is_leftover = matches!(file, FileName::Index(number) if segment(number).is_none_or(|it| it.index_bytes.is_none()));
-        if !is_reported && !is_leftover {
+        // A second flip of the same bit undoes the first.
+        let was_corrupt = || inspect(before).is_none_or(|it| accounts_for(&it, file));
+        if !accounts_for(&report, file) && !was_corrupt() {
             let what = format!(
                 "{file} of node {node} was corrupted, and an inspection does not report it"
             );
@@ -39,6 +34,24 @@ pub(crate) fn check_is_reported(
         }
     }
     Ok(())
+}
+
+/// `None` if the directory is refused as a whole.
+fn inspect(disk: &SimDisk) -> Option<Inspection> {
+    let mut copy = disk.clone();
+    copy.mend();
+    Inspection::of(&mut copy).ok().filter(|it| it.identity.is_ok())
+}
+
+/// Whether the report names the file as corrupt or torn, or has no use for it.
+fn accounts_for(report: &Inspection, file: FileName) -> bool {
+    let segment = |number| report.segments.iter().find(|it| it.segment == number);
+    report.damaged.iter().any(|it| it.file == file)
+        || match file {
+            FileName::Segment(number) => segment(number).is_some_and(|it| it.torn_bytes > 0),
+            FileName::Index(number) => segment(number).is_none_or(|it| it.index_bytes.is_none()),
+            _ => false,
+        }
 }
 
 /// Checks that what a node reported when it started was injected.

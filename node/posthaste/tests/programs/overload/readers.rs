@@ -1,6 +1,6 @@
 //! Many consumers ask for 4 MB each, and some never read it.
 
-use super::Capped;
+use super::{Capped, until};
 use bytes::BytesMut;
 use client::{Client, NewMessage, ReceiveMode};
 use engine::block::BlockBuilder;
@@ -73,7 +73,13 @@ async fn consume_beside_stalled_readers(capped: &Capped, stalled: u64) {
         clients.push(capped.connect().await.queue(format!("fan-{number}")));
     }
     for number in 200..200 + stalled {
-        streams.push(stall(&capped.leader, format!("fan-{number}")).await.unwrap());
+        until("a reader has stalled", async || {
+            stall(&capped.leader, format!("fan-{number}"))
+                .await
+                .map(|it| streams.push(it))
+                .is_some()
+        })
+        .await;
     }
     let each = clients.into_iter().map(|queue| async move {
         let mut taken = 0;
