@@ -5,7 +5,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 #[derive(Clone, Hash, Default, Debug)]
-pub(in crate::raft) struct UncertainTail {
+pub(crate) struct UncertainTail {
     /// The furthest that the removed write may have reached, until the log gets there.
     pub(super) end: Option<LogPosition>,
     /// Where the logs of other voters end.
@@ -15,13 +15,13 @@ pub(in crate::raft) struct UncertainTail {
 }
 
 impl UncertainTail {
-    pub(in crate::raft) fn needs_timer(&self) -> bool {
+    pub(crate) fn needs_timer(&self) -> bool {
         self.end.is_some() || !self.askers.is_empty()
     }
 
     /// A leader exists, and the log now ends at `last`.
     #[inline]
-    pub(in crate::raft) fn on_led(&mut self, last: LogPosition) {
+    pub(crate) fn on_led(&mut self, last: LogPosition) {
         self.end.take_if(|end| last >= *end);
         self.askers.clear();
     }
