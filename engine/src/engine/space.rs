@@ -172,7 +172,7 @@ impl<S: StateMachine> Engine<S> {
         // assessment.
         let is_short = self.space.shortage.is_some() || opinion == Some(true);
         let (used, max) = (self.proposals.unapplied_bytes(), self.reserve_bytes() / 4);
-        let must_wait = matches!(self.space.opinion, Some((true, _))) || max > 0 && used >= max;
+        let must_wait = max > 0 && (matches!(self.space.opinion, Some((true, _))) || used >= max);
         if !is_short && !must_wait {
             return Ok(());
         }
