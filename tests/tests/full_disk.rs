@@ -130,7 +130,7 @@ fn a_disk_that_fills_up_at_any_byte_holds_a_node_up_and_nothing_more() {
     let (mut held_up, mut in_snapshots) = (0, 0);
     for room in (0..script_bytes()).step_by(29) {
         let mut node = Node::new();
-        
+
         node.host.disk.set_room(Some(room));
         node.run_script();
         assert_eq!(node.host.replica.failure(), None, "room for {room} bytes");

@@ -268,11 +268,13 @@ impl<S: StateMachine> Engine<S> {
     fn collect_bodies(&mut self, record: &Record) {
         let bytes = record.bytes().len() as u64;
         self.relocation.budget_bytes = self.relocation.budget_bytes.saturating_sub(bytes);
-        for body in bodies_in::<S>(record) {
-            let bytes = body_of(record, body);
-            if self.machine.is_live(body.position, &bytes) {
-                self.relocation.queue_body(body.position, bytes);
-            }
+        let bodies =
+            bodies_in::<S>(record).into_iter().map(|it| (it.position, body_of(record, it)));
+        let live = Vec::from_iter(bodies.filter(|(from, body)| self.machine.is_live(*from, body)));
+        // Headers and checksums alone can make an entry look sparse. A copy that is no smaller would move forever.
+        let copy_bytes = live.iter().map(|(_, body)| ITEM_HEADER_BYTES + body.len()).sum::<usize>();
+        if size_of_val(&PAYLOAD_VERSION) + copy_bytes < record.payload().len() {
+            live.into_iter().for_each(|(from, body)| self.relocation.queue_body(from, body));
         }
     }
 

@@ -384,18 +384,22 @@ impl Replay {
             Ok(reply) => format!("Ok({})", format_reply(reply)),
             Err(_) => format!("{result:?}"),
         };
-                let mut explanation = format!(
+        let mut explanation = format!(
             "a block of {} commands was answered from entry {index} with results that the log does \
              not give: [{}]",
             answer.results.len(),
             answer.results.iter().map(result).collect::<Vec<_>>().join(", ")
         );
-        if let Some(given) = given.iter().find(|it| entry.payload[it.block.clone()] == *answer.block) {
+        if let Some(given) =
+            given.iter().find(|it| entry.payload[it.block.clone()] == *answer.block)
+        {
             let model = &self.state.model;
             let expected = model.results()[given.results.clone()].iter();
             let expected = expected.map(|it| it.map(|reply| model.reply(reply).clone()));
             let mut pairs = (1..).zip(expected.zip(&answer.results));
-            if let Some((number, (expected, _))) = pairs.find(|(_, (expected, told))| expected != *told) {
+            if let Some((number, (expected, _))) =
+                pairs.find(|(_, (expected, told))| expected != *told)
+            {
                 explanation += &format!("; result {number} should be {}", result(&expected));
             }
         }

@@ -49,8 +49,11 @@ impl QueueModel {
         call: Option<CallKey>,
         perform: impl FnOnce(&mut Self) -> Result<Outcome, Refused>,
     ) -> Outcome {
-        if let Some(&(until, result)) = call.as_ref().and_then(|call| self.calls.done.get(call))
+        // A second leap during a hold sets the expiry time back, which revives no call that had expired and was freed.
+        if let Some(call) = &call
+            && let Some(&(until, result)) = self.calls.done.get(call)
             && self.dedup_expiry_time() < until
+            && self.pools.calls.contains(call)
         {
             return Outcome::Refused(Refusal::Repeated { result });
         }

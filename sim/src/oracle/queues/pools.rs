@@ -44,6 +44,10 @@ impl<N: PartialEq> ExpiringRecords<N> {
         self.0.insert(end, (name, weight));
     }
 
+    pub(super) fn contains(&self, name: &N) -> bool {
+        self.0.values().any(|(other, _)| other == name)
+    }
+
     fn free_expired(&mut self, now: Hlc) {
         let ended = self.0.keys().take_while(|end| end.0 <= now).count();
         for _ in 0..FORGOTTEN_PER_ENTRY_MAX.get().min(ended) {
