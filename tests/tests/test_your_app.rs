@@ -8,10 +8,11 @@ mod service;
 mod worker;
 mod worker_faults;
 
-use client::{NewMessage, ReceiveOptions};
+use client::{NewMessage, ReceiveOptions, Withdrawal};
 use service::{DedupStrategy, Payments, run_billing_service, run_order_test};
 use sim::app::{Cluster, Simulation, each_seed, find_failure};
 use sim::outcome::{Outcome, Verdict};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -84,6 +85,30 @@ async fn receive_now_and_then(cluster: Cluster) -> Result<(), String> {
 #[test]
 fn a_receive_that_is_dropped_takes_no_message_with_it() {
     each_seed(0..3, |seed| Simulation::calm(seed).run(receive_now_and_then));
+}
+
+/// The HTTP listener keeps a request's memory charged this way when its caller hangs up.
+#[test]
+fn a_large_command_keeps_its_guard_after_a_cancellation_until_it_is_answered() {
+    async fn cancel_a_send(cluster: Cluster) -> Result<(), String> {
+        let client = cluster.connect().await;
+        client.queue("q").push(NewMessage::default()).await.unwrap();
+        let (guard, token) = (Arc::new(()), Withdrawal::default());
+        token.hold(guard.clone());
+        let queue = client.with_cancellation(&token).queue("q");
+        let sending = madsim_tokio::spawn(async move {
+            queue.push(NewMessage::default().body(vec![0; 100_000])).await
+        });
+        madsim_tokio::time::sleep(Duration::from_millis(1)).await;
+        token.withdraw();
+        drop(token);
+        assert!(sending.await.unwrap().is_err());
+        assert_eq!(Arc::strong_count(&guard), 2);
+        madsim_tokio::time::sleep(Duration::from_secs(5)).await;
+        assert_eq!(Arc::strong_count(&guard), 1);
+        Ok(())
+    }
+    each_seed(0..3, |seed| Simulation::calm(seed).run(cancel_a_send));
 }
 
 #[test]

@@ -265,3 +265,14 @@ fn leases_stop_at_half_beyond_the_bound_and_every_queue_can_still_be_drained() {
     held[1..].iter().for_each(|lease| _ = it.acknowledge(*lease));
     assert_eq!(it.receive(50).0.len(), 50);
 }
+
+#[test]
+fn receives_are_short_while_cached_replies_take_an_eighth_of_the_bound() {
+    let _lowered = LoweredBoundsGuard::new([("STATE_BYTES_MAX", 32 << 20)]);
+    let mut it = Subject::with(|_| ());
+    it.send_each(vec![plain(); 300]);
+    for (cached_bytes, count) in [((4 << 20) - 1, 100), (4 << 20, 64), (0, 100)] {
+        it.queues.feeder.machine.note_sessions(cached_bytes);
+        assert_eq!(it.queues.lease("q", 100, 60_000).0.len(), count, "{cached_bytes} bytes cached");
+    }
+}

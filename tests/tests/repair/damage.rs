@@ -228,18 +228,20 @@ fn a_record_of_another_term_takes_no_damaged_ones_place() {
 fn a_follower_that_can_get_an_entry_nowhere_takes_a_snapshot_instead() {
     for seed in 1..=4 {
         let (mut cluster, follower, number) = with_restarted_follower(seed);
-        let term = cluster.status(follower).term;
         assert!((1..=3).all(|node| cluster.rot(node, number) > 0));
         cluster.run_until("it has asked everybody", |cluster| cluster.status(follower).missing > 0);
         // Append one more entry: the leader makes the requested snapshot only then.
         cluster.send([number + 5]);
+        let leader = cluster.elect();
+        let sent = cluster.status(leader).commit_index;
+        cluster.run_until("it has that entry", |it| it.status(follower).applied_index >= sent);
+        assert_eq!(cluster.reports(follower).installs, 1);
+        // Later entries take a second snapshot, with which the leader's log begins after the lost entry.
         cluster.run_until("it has what the leader has", |cluster| {
             let commit = cluster.leader().map(|leader| cluster.status(leader).commit_index);
             Some(cluster.status(follower).applied_index) == commit
         });
-        // If the leader changes over its own corrupt copy, the next one may send a snapshot too.
-        let leaders = cluster.status(follower).term.0 - term.0 + 1;
-        assert!((1..=leaders).contains(&(cluster.reports(follower).installs as u64)));
+
         cluster.take_all(1..number);
         let Response::BodyMissing { is_lost: true, .. } = cluster.take() else { panic!("lost") };
         cluster.take_all(number + 1..=number + 5);
