@@ -159,6 +159,10 @@ step_upgrades() {
     done < <(grep -oP 'level: \K\d+' sim/src/releases.rs)
 }
 
+step_embedded() { FAULTS=100 real_tests --test embed -- processes:: --show-output; }
+
+step_services() { SEEDS=300 cargo test --locked --features sim --test embed -- services:: --show-output; }
+
 step_durability() {
     local tests=(last_write::)
     if unshare -rm true; then tests+=(disk_reserve::); else not_checked "a full tmpfs: there are no mount namespaces"; fi

@@ -123,13 +123,9 @@ impl Client {
         pass: Option<Pass>,
         patience: Duration,
     ) -> Result<Self, ConnectError> {
-        let entropy = Entropy::new(options.seed).map_err(entropy_unavailable_error)?;
-        let (entropy, pass) = (Arc::new(entropy), pass.map(Arc::new));
-        let (timeout, connect_timeout, start) =
-            (options.timeout, options.connect_timeout, Instant::now());
-        let (driver, ports) = Driver::new(addresses, options, pass.clone(), Arc::clone(&entropy));
-        drop(tokio::spawn(driver));
-        let published = &ports.published;
+        let (connect_timeout, start) = (options.connect_timeout, Instant::now());
+        let client = Self::spawn(addresses, options, pass, None)?;
+        let published = &client.shared.ports.published;
         let is_up = tokio::select! {
             biased;
             is_up = wait_for(published, |news| news.cluster.cluster.is_some()) => is_up,
@@ -148,6 +144,24 @@ impl Client {
             }
             return Err(ConnectError { waited: start.elapsed(), attempts });
         }
+        Ok(client)
+    }
+
+    /// A client that connects in the background. `machine` is the custom state machine of the nodes, if that is known.
+    #[doc(hidden)]
+    pub fn spawn(
+        addresses: &[String],
+        options: Options,
+        pass: Option<Pass>,
+        machine: Option<MachineName>,
+    ) -> Result<Self, ConnectError> {
+        let entropy = Entropy::new(options.seed).map_err(entropy_unavailable_error)?;
+        let (entropy, pass, timeout) = (Arc::new(entropy), pass.map(Arc::new), options.timeout);
+        let (driver, ports) = Driver::new(addresses, options, pass.clone(), Arc::clone(&entropy));
+        if let Some(machine) = machine {
+            ports.custom_machine.get_or_init(|| machine);
+        }
+        drop(tokio::spawn(driver));
         let (unfinished, transient, policies) = Default::default();
         let shared = Arc::new(Shared { ports, entropy, unfinished, transient, policies, pass });
         Ok(Self { shared, timeout, withdrawal: None })
@@ -172,6 +186,10 @@ impl Client {
     pub fn with_cancellation(&self, withdrawal: &Withdrawal) -> Self {
         withdrawal.register(&self.shared.ports.withdrawals);
         Self { shared: self.shared.clone(), withdrawal: Some(withdrawal.clone()), ..*self }
+    }
+
+    pub(crate) fn is_cancellable(&self) -> bool {
+        self.withdrawal.is_some()
     }
 
     /// From now on stays connected only to the leader, and pings it rarely while idle. Meant for a process with
@@ -358,7 +376,9 @@ impl Client {
         .await
     }
 
-    pub(crate) fn timeout(&self) -> Duration {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn timeout(&self) -> Duration {
         self.timeout
     }
 

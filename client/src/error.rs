@@ -45,7 +45,7 @@ pub enum Rejected {
     #[error("{0}")]
     Invalid(Invalid),
     /// The command exceeds the size limit of a block, the batch in which commands are sent.
-    #[error("the messages of this send take {bytes} bytes together, one send takes {max}")]
+    #[error("the request is too large: it has {bytes} bytes, and the limit is {max}")]
     TooLarge {
         /// Upper bound on the encoded size, in bytes.
         bytes: usize,

@@ -125,6 +125,8 @@ pub(crate) enum Payload {
 pub(crate) enum IdempotentRequest {
     /// A read-only query, answered by a node that `from` selects.
     Query { query: Bytes, from: ReadFrom, caller: WaitingCaller<Read<ReplyWithBodies>> },
+    /// Answered by `node` once it has applied all that was committed before.
+    Barrier { node: NodeId, caller: WaitingCaller<()> },
     /// A long poll, answered by the leader: true once a message is available, false at `until`.
     Watch { query: Bytes, until: Instant, caller: WaitingCaller<bool> },
     /// A status request, answered from local state by `node`, or by the leader if `None`.
@@ -139,7 +141,7 @@ pub(crate) enum IdempotentRequest {
     Change { change: ChangeRequest, unanswered: u32, caller: WaitingCaller<Changed> },
     /// An admin request that needs a cluster feature level above 1. Goes to `node`, or to the leader if `None`.
     Operate {
-        question: AdminRequest,
+        question: Box<AdminRequest>,
         node: Option<NodeId>,
         unanswered: u32,
         caller: WaitingCaller<AdminOutcome>,
@@ -160,6 +162,7 @@ macro_rules! with_caller {
     ($ask:expr, |$caller:ident| $then:expr) => {
         match $ask {
             IdempotentRequest::Query { caller: $caller, .. } => $then,
+            IdempotentRequest::Barrier { caller: $caller, .. } => $then,
             IdempotentRequest::Watch { caller: $caller, .. } => $then,
             IdempotentRequest::Status { caller: $caller, .. } => $then,
             IdempotentRequest::Backup { caller: $caller, .. } => $then,
@@ -185,6 +188,7 @@ impl IdempotentRequest {
         match self {
             Self::Status { node: Some(node), .. }
             | Self::Operate { node: Some(node), .. }
+            | Self::Barrier { node, .. }
             | Self::Backup { node, .. } => Route::Node(*node),
             Self::Query { from: ReadFrom::Anywhere | ReadFrom::Stale, .. } => Route::Anybody,
             Self::Query { from: ReadFrom::Leader, .. }
@@ -220,7 +224,9 @@ impl IdempotentRequest {
     pub(crate) fn fail_as_denied(self, now: Instant, why: &str) {
         match self {
             Self::Change { caller, unanswered: 1.., .. } => caller.fail_as_revoked(now, why),
-            Self::Operate { caller, unanswered: 1.., question: AdminRequest::Ask(_), .. } => {
+            Self::Operate { caller, unanswered: 1.., question, .. }
+                if matches!(*question, AdminRequest::Ask(_)) =>
+            {
                 caller.fail_as_revoked(now, why)
             }
             Self::Transfer { caller, unanswered: 1.., .. } => caller.fail_as_revoked(now, why),
@@ -231,8 +237,11 @@ impl IdempotentRequest {
     /// Records that one transmission of the request was refused, and so had no effect; the request may be retried.
     pub(crate) fn on_refused(&mut self) {
         match self {
-            Self::Query { .. } | Self::Watch { .. } | Self::Status { .. } | Self::Backup { .. } => {
-            }
+            Self::Query { .. }
+            | Self::Watch { .. }
+            | Self::Status { .. }
+            | Self::Barrier { .. }
+            | Self::Backup { .. } => {}
             Self::Change { unanswered, .. } | Self::Operate { unanswered, .. } => *unanswered -= 1,
             Self::Transfer { unanswered, asked, .. } => {
                 *unanswered -= 1;

@@ -59,7 +59,8 @@ mod pass;
 mod peers;
 mod queue;
 mod reader;
-mod resolver;
+#[doc(hidden)]
+pub mod resolver;
 mod sending_clock;
 mod session;
 #[doc(hidden)]

@@ -14,6 +14,7 @@ use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, NodeId};
 use engine::queue::Receipt;
 use engine::raft::TimeoutStatus;
+use engine::state_machine::unstable::MachineHealth;
 use engine::time::Micros;
 use engine::timekeeping::{TimeRequest, TimeStatus, TimelineStatus};
 use engine::usage::Usage;
@@ -189,6 +190,14 @@ impl Client {
         }
     }
 
+    #[doc(hidden)]
+    pub async fn machine_health(&self, node: NodeId) -> Result<MachineHealth, OperateError> {
+        match self.admin_query(AdminRequest::MachineHealth, Some(node)).await? {
+            AdminResponse::MachineHealth(health) => Ok(health),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
     /// Waits until a message's timestamp is certainly in the past (commit wait), which takes about twice the error
     /// bound of cluster time. After that, every observer with a correct clock sees the timestamp as past.
     ///
@@ -272,7 +281,7 @@ impl Client {
     ) -> Result<AdminOutcome, OperateError> {
         match self
             .send_sessionless_request(|caller| IdempotentRequest::Operate {
-                question,
+                question: question.into(),
                 node,
                 unanswered: 0,
                 caller,

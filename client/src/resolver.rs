@@ -1,15 +1,15 @@
-//! Name resolution.
+//! Name resolution, for clients and nodes.
 //!
 //! Owns the cached addresses of one `host:port`. The system's resolver may be slow: it waits 5 s for the first name
 //! server before it asks the second (resolv.conf(5)). So lookups run concurrently and without a timeout, and the cached
 //! result is used while the resolver is slow or failing. Next: `peers`, which dials the addresses.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 /// How long to wait for a lookup before falling back to the cached addresses.
 const CACHE_FALLBACK_DELAY: Duration = Duration::from_millis(500);
@@ -17,7 +17,7 @@ const CACHE_FALLBACK_DELAY: Duration = Duration::from_millis(500);
 type DnsLookupFuture = Pin<Box<dyn Future<Output = io::Result<Vec<String>>> + Send>>;
 
 /// Resolves one name and caches its addresses.
-pub(crate) struct Resolver {
+pub struct Resolver {
     look_up: fn(String) -> DnsLookupFuture,
     name: String,
     /// The DNS lookup in progress. It keeps running after a fallback to the cache; the next attempt uses its result.
@@ -28,7 +28,8 @@ pub(crate) struct Resolver {
 
 impl Resolver {
     /// Resolves `name`, a `host:port`, with the system's resolver.
-    pub(crate) fn new(name: String) -> Self {
+    #[must_use]
+    pub fn new(name: String) -> Self {
         Self::with_lookup_function(name, lookup_with_system_resolver)
     }
 
@@ -63,6 +64,27 @@ impl Resolver {
         Poll::Ready(Ok(self.known.clone()))
     }
 
+    /// The addresses to dial, in order; at least one.
+    pub async fn addresses(&mut self) -> io::Result<Vec<String>> {
+        let since = Instant::now();
+        let mut delay = pin!(async { sleep(CACHE_FALLBACK_DELAY).await });
+        tokio::select! {
+            biased;
+            found = poll_fn(|cx| self.poll(cx, since, since)) => return found,
+            () = &mut delay => {}
+        }
+        if self.known.is_empty() {
+            tracing::warn!(target: "node::resolver", "resolving {} is slow; are all name servers reachable?", self.name);
+        }
+        poll_fn(|cx| self.poll(cx, since + CACHE_FALLBACK_DELAY, since)).await
+    }
+
+    /// The `host:port` that is resolved.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
     /// A resolver with cached addresses whose lookups never complete.
     #[cfg(all(test, not(feature = "sim")))]
     pub(crate) fn with_cached_addresses(known: Vec<String>) -> Self {
@@ -79,7 +101,7 @@ impl Resolver {
     }
 
     /// Records that `address` works, so that it is tried first from now on.
-    pub(crate) fn prefer(&mut self, address: &str) {
+    pub fn prefer(&mut self, address: &str) {
         if let Some(at) = self.known.iter().position(|known| known == address) {
             self.known[..=at].rotate_right(1);
         }

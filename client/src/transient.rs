@@ -58,7 +58,7 @@ impl TransientIdSupport {
         } else if asking.minted >= IDS_BETWEEN_FEATURE_LEVEL_CHECKS {
             let (caller, answer) = WaitingCaller::new(timeout, None);
             let ask = IdempotentRequest::Operate {
-                question: AdminRequest::Agreement,
+                question: AdminRequest::Agreement.into(),
                 node: None,
                 unanswered: 0,
                 caller,

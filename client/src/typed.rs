@@ -7,7 +7,9 @@ use crate::api::Client;
 use crate::error::{CallError, Unknown, client_closed_error};
 use crate::freshness::ReadFrom;
 use crate::handover::{IdempotentRequest, Payload, ReplySize, ReplyWithBodies};
+use crate::withdrawal::Withdrawal;
 use bytes::Bytes;
+use engine::ids::NodeId;
 use engine::state_machine::StateMachine;
 use engine::wire::machine::read_reply;
 use std::time::Duration;
@@ -40,13 +42,35 @@ impl Client {
         decode::<M>(read.await?.value)
     }
 
-    /// Waits until the leader's machine finds a watch ready, or for `wait`. Returns whether it was ready.
+    /// Waits until `node` has applied all that was committed before this call.
+    #[doc(hidden)]
+    pub async fn read_barrier(&self, node: NodeId) -> Result<(), CallError> {
+        self.send_sessionless_request(|caller| IdempotentRequest::Barrier { node, caller }).await
+    }
+
+    /// Waits until the leader's machine finds a watch ready, or for `wait`, and returns whether it was ready. Dropping
+    /// the future ends the watch on the leader.
     #[doc(hidden)]
     pub async fn typed_watch(&self, query: Bytes, wait: Duration) -> Result<bool, CallError> {
-        let (until, patient) = (Instant::now() + wait, self.with_timeout(self.timeout() + wait));
-        patient
+        let (until, mut patient) =
+            (Instant::now() + wait, self.with_timeout(self.timeout() + wait));
+        let mut guard = CancelOnDrop(None);
+        if !patient.is_cancellable() {
+            patient = patient.with_cancellation(guard.0.insert(Withdrawal::default()));
+        }
+        let is_ready = patient
             .send_sessionless_request(|caller| IdempotentRequest::Watch { query, until, caller })
-            .await
+            .await;
+        guard.0.take();
+        is_ready
+    }
+}
+
+struct CancelOnDrop(Option<Withdrawal>);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.iter().for_each(Withdrawal::withdraw);
     }
 }
 

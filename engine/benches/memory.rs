@@ -12,6 +12,7 @@ use engine::limits::Limits;
 use engine::queue::{
     Action, Command, Operation, QueueSettings, Queues, ReceiveMode, Reply, SendOptions,
 };
+use engine::state_machine::unstable::Capabilities;
 use engine::state_machine::{BodyChanges, CommandContext, StateMachine};
 use queues::{message, receive};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};

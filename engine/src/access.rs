@@ -7,6 +7,7 @@
 //! checked, `queue::verbs::rights` for what a command needs, and `node::security` for authentication.
 
 mod change;
+mod codec;
 pub mod compat;
 mod users;
 
@@ -66,7 +67,7 @@ pub enum Right {
 }
 
 /// What a user may do. A pattern is a queue name, or a prefix followed by `*`.
-#[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 #[non_exhaustive]
 pub struct Rights {
     /// Name patterns of the queues on which the user has [`Right::Send`].
@@ -85,9 +86,17 @@ pub struct Rights {
     /// Host names. A client certificate for one of these hosts authenticates this user, if its issuer is a certificate
     /// authority that operators configured.
     pub certificates: Vec<String>,
+    /// Patterns of the keys of a replicated map that the user may read and watch.
+    pub read_keys: Vec<String>,
+    /// Patterns of the keys that the user may also write, lease and lock.
+    pub write_keys: Vec<String>,
 }
 
 impl Rights {
+    fn has_key_patterns(&self) -> bool {
+        !self.read_keys.is_empty() || !self.write_keys.is_empty()
+    }
+
     fn patterns(&self, right: Right) -> &[String] {
         match right {
             Right::Send => &self.send,

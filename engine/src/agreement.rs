@@ -77,6 +77,8 @@ pub const LEVEL_MACHINE_VERSIONS: u16 = 8;
 pub const LEVEL_STATE_CHECKS: u16 = 8;
 /// The first cluster level at which the queues keep all of the delivery contract; see docs/guide/delivery.md.
 pub const LEVEL_DELIVERY_CONTRACT: u16 = 9;
+/// The level from which users have permissions on keys.
+pub(crate) const LEVEL_KEY_PERMISSIONS: u16 = 9;
 
 /// Settings that affect the behaviour of the replicated state machine, and so must be equal on every member.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]

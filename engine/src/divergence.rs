@@ -21,7 +21,7 @@ pub struct StateDigest {
     pub index: LogIndex,
     /// The [version](crate::state_machine::StateMachine::VERSION) of the member's build of the machine.
     pub version: u8,
-    /// XXH3-64 of the machine's snapshot.
+    /// XXH3-64 of the machine's snapshot, or a typed machine's fingerprint.
     pub checksum: u64,
 }
 

@@ -21,6 +21,8 @@ mod damage;
 pub mod divergence;
 mod encoding;
 pub mod engine;
+#[doc(hidden)]
+pub mod fencing;
 mod file_name;
 pub mod hlc;
 pub mod host;

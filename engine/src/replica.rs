@@ -1,20 +1,15 @@
 //! A replica: an engine and its store behind one interface, which is all that a driver needs.
 //!
-//! A driver performs [`Effect`]s and passes their results back as [`Input`]s, with [`Input::Turn`] after each batch:
-//!
-//! ```text
-//! loop {
-//!     wait for an input, or until next_deadline()
-//!     step(now, input) for every input that waits
-//!     step(now, Turn)
-//!     perform the effects
-//! }
-//! ```
+//! New drivers use [`Replica::handle`]; see [`driver`]. [`Replica::step`] and its [`Input`] and [`Effect`] cover Raft
+//! alone, with [`Input::Turn`] after each batch of inputs.
 //!
 //! Never has more than one write job in flight: writes queued meanwhile share the next job (group commit). A write to
 //! a full disk is retried (`space`), and unreadable data is repaired (`reads`). Any other failure is fatal.
 //! Next: `engine` and `storage` for the two halves.
 
+mod compat;
+pub mod driver;
+mod packet;
 mod reads;
 mod shutdown;
 mod snapshots;
@@ -29,6 +24,7 @@ use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits::IDLE_SEAL_DELAY;
 use crate::raft::{Body, LogPosition, Message, Raft};
 use crate::record::Record;
+use crate::state_machine::unstable::MachineHealth;
 use crate::state_machine::{RestoreError, StateMachine};
 use crate::storage::disk::{Disk, Job, JobDone, JobId};
 use crate::storage::format::Owner;
@@ -138,27 +134,9 @@ const SCRUB_START_DELAY: Micros = Micros::from_millis(10);
 
 /// An engine and its store.
 ///
-/// A driver needs only `open`, `step` and `next_deadline`. All methods, by kind and in the order of their calls:
-///
-/// 1. **Opening**, once: [`open`](Self::open) or [`open_telling`](Self::open_telling); then, before the first step,
-///    [`remember_vouched`](Self::remember_vouched), [`set_time_servers`](Self::set_time_servers),
-///    [`set_adaptive_timeout`](Self::set_adaptive_timeout), [`enable_state_checks`](Self::enable_state_checks).
-/// 2. **Inputs**, any number in a turn: [`step`](Self::step), and for what [`Input`] has no variant for,
-///    [`request_of`](Self::request_of), [`ask`](Self::ask), [`on_time_message`](Self::on_time_message),
-///    [`on_time_server`](Self::on_time_server), [`on_state_digest`](Self::on_state_digest).
-/// 3. **What the driver knows**: [`note_steady`](Self::note_steady) at the start of a turn,
-///    [`note_level`](Self::note_level) at the start and on every connection, [`note_places`](Self::note_places) while
-///    addresses differ, [`note_disconnected`](Self::note_disconnected) when a connection ends,
-///    [`note_round_trip`](Self::note_round_trip) when one is made,
-///    [`note_machine_version`](Self::note_machine_version) at both,
-///    [`note_long_message_progress`](Self::note_long_message_progress) while a long message is on its way.
-/// 4. **Ending a turn**: `step` with [`Input::Turn`], then [`take_time_effects`](Self::take_time_effects),
-///    [`take_state_digest`](Self::take_state_digest) and [`next_deadline`](Self::next_deadline).
-/// 5. **Looking**, at any time and without effect: all methods that take `&self`, such as [`status`](Self::status),
-///    [`machine`](Self::machine), [`agreement_status`](Self::agreement_status), [`access`](Self::access),
-///    [`time_status`](Self::time_status), [`wear`](Self::wear), [`failure`](Self::failure).
-/// 6. **Stopping** gracefully: [`shut_down`](Self::shut_down).
-/// 7. **Checking**, in tests: [`check_invariants`](Self::check_invariants), [`check_latest`](Self::check_latest).
+/// A driver needs [`open`](Self::open), [`handle`](Self::handle), [`next_deadline`](Self::next_deadline) and, for a
+/// graceful shutdown, [`shut_down`](Self::shut_down). The methods that take `&self` only look. Each of the others does
+/// what one of the [inputs](driver::Input) of `handle` does.
 #[derive(Debug)]
 pub struct Replica<S: StateMachine> {
     engine: Engine<S>,
@@ -185,6 +163,7 @@ pub struct Replica<S: StateMachine> {
     /// Whether no input has arrived since the last [`Input::Turn`] ended an event loop iteration.
     is_turn_over: bool,
     turn_work: WorkAmount,
+    driven: driver::State<S::Reply>,
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -247,6 +226,7 @@ impl<S: StateMachine> Replica<S> {
             scratch: Vec::new(),
             is_turn_over: true,
             turn_work: WorkAmount::default(),
+            driven: driver::State::default(),
         })
     }
 
@@ -728,6 +708,12 @@ impl<S: StateMachine> Replica<S> {
     #[must_use]
     pub fn has_disk_failed(&self) -> bool {
         self.engine.has_disk_failed()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn machine_health(&self) -> MachineHealth {
+        self.engine.machine_health()
     }
 
     /// The term of an entry, if it is in the log.

@@ -13,6 +13,7 @@ use crate::session::{RestoringSessions, Sessions};
 use crate::snapshot_state::{
     AgreementSection, LENGTH_BYTES, LENGTH_FIELD_DESCRIPTION, read_agreed, read_shortage,
 };
+use crate::state_machine::unstable::Capabilities;
 use crate::state_machine::{RestoreError, RestoreProgress, SnapshotReader, StateMachine};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;

@@ -101,6 +101,8 @@
 
 mod name;
 mod restore;
+#[doc(hidden)]
+pub mod unstable;
 
 pub use name::MachineName;
 pub use restore::{RestoreError, RestoreProgress, SnapshotReader, read_value};
@@ -110,9 +112,6 @@ use crate::agreement::Agreement;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, Term};
 use crate::timekeeping::Timeline;
-use crate::usage::Usage;
-use crate::work::WorkAmount;
-use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 use core::fmt::Debug;
@@ -192,11 +191,6 @@ pub trait StateMachine {
     /// [`Timeline::holds_back`] returns true.
     fn note_timeline(&mut self, timeline: &Timeline) {}
 
-    /// Reports that clients may not have been served just before this entry: it is the first of a leader, or follows a
-    /// stall or a step of log time. Called between `note_timeline` and `advance`.
-    #[doc(hidden)]
-    fn note_outage(&mut self, index: LogIndex, log_time: Hlc) {}
-
     /// After a large jump of log time, expiry is paused and the leader scans the state in numbered parts. Returns
     /// whether `part` has an item from before the jump that only the pause keeps from expiring; `None` past the last
     /// part. Checking a part should take microseconds. The leader resumes expiry once no part has such an item.
@@ -214,27 +208,6 @@ pub trait StateMachine {
     fn grows(&self, command: &[u8]) -> bool {
         false
     }
-
-    /// Whether a command that [`grows`](Self::grows) also removes stored data, and so may borrow from the disk reserve.
-    #[doc(hidden)]
-    fn frees(&self, _command: &[u8]) -> bool {
-        false
-    }
-
-    /// Reports how many bytes of state the sessions account for. Called for every entry, before its commands.
-    #[doc(hidden)]
-    fn note_sessions(&mut self, bytes: u64) {}
-
-    /// The bytes of state that a cached reply accounts for beyond its fixed weight. Must be equal on all members.
-    #[doc(hidden)]
-    fn large_reply_bytes(reply: &Self::Reply) -> u64 {
-        0
-    }
-
-    /// Adds the machine's resource pools to a usage report. `sessions_bytes` is what the sessions add to the accounted
-    /// size of the state.
-    #[doc(hidden)]
-    fn usage(&self, sessions_bytes: u64, usage: &mut Usage) {}
 
     /// Checks that a user of a secured cluster may issue this command. Called on the leader before the command enters
     /// the log, never when it is applied.
@@ -341,124 +314,47 @@ pub trait StateMachine {
         commands.iter().for_each(|command| self.foresee(command));
     }
 
-    // ---- Optional, for steps that would take too long for one turn.
+    // ---- Unstable capabilities: a machine that has one returns itself.
 
-    /// Returns the work metered since the last call, and resets the meter. The engine uses it to limit the length of a
-    /// turn.
     #[doc(hidden)]
-    fn take_work(&mut self) -> WorkAmount {
-        WorkAmount::default()
-    }
-
-    /// For commands whose work is not proportional to their size: adds an estimate of that work to the cost of the
-    /// command's block. The leader keeps the cost of a log entry near
-    /// [`COMMAND_WORK_MAX`](crate::limits::COMMAND_WORK_MAX).
-    ///
-    /// # Errors
-    /// The block is too dear with this command. The reply tells the caller to repeat it in parts.
-    #[doc(hidden)]
-    #[inline]
-    fn add_cost(&self, command: &[u8], block_cost: &mut u64) -> Result<(), Self::Reply> {
-        Ok(())
-    }
-
-    /// The work of that kind which the entry applied last has taken. It counts towards the next snapshot.
-    #[doc(hidden)]
-    fn entry_cost(&self) -> u64 {
-        0
-    }
-
-    /// Incrementally prepares for [`advance`](Self::advance) to `log_time`, so that that call is short. Does a bounded
-    /// amount of work, and returns whether the preparation is complete. Changes nothing that a reply, a snapshot or a
-    /// digest shows.
-    #[doc(hidden)]
-    fn prepare_advance(&mut self, log_time: Hlc) -> bool {
-        true
-    }
-
-    /// Like [`apply`](Self::apply), but may return `None` after a slice of the work. It is then called again with the
-    /// same arguments, before any other command, query or snapshot.
-    #[doc(hidden)]
-    #[inline]
-    fn apply_part(&mut self, context: CommandContext, command: &[u8]) -> Option<Self::Reply> {
-        Some(self.apply(context, command))
-    }
-
-    /// Does part of the preparation for [`begin_snapshot`](Self::begin_snapshot) in advance, about as much work as
-    /// writing `bytes_max` bytes, and returns whether it is complete. Applying another entry invalidates the
-    /// preparation.
-    #[doc(hidden)]
-    fn prepare_snapshot(&mut self, bytes_max: usize) -> bool {
-        true
-    }
-
-    /// Frees some of the memory whose release earlier commands deferred. Changes nothing that a reply, a snapshot or a
-    /// digest shows. Called in every turn until the machine [`is_tidy`](Self::is_tidy).
-    #[doc(hidden)]
-    fn tidy(&mut self) {}
-
-    /// Whether [`tidy`](Self::tidy) has no memory left to free. Only then does the engine begin a snapshot.
-    #[doc(hidden)]
-    fn is_tidy(&self) -> bool {
-        true
-    }
-
-    // ---- Only for a machine that does its work beside the loop, as those of `posthaste::machine` do. Unstable.
-
-    /// Whether the machine does its work beside the loop. Its driver must run a turn whenever that work progresses.
-    #[doc(hidden)]
-    const IS_DETACHED: bool = false;
-
-    /// Whether `reply` is not computed yet. Replies are completed in order, and the engine holds back their responses.
-    #[doc(hidden)]
-    fn is_pending(reply: &Self::Reply) -> bool {
-        false
-    }
-
-    /// Whether a call has made no progress, and cannot until the work beside the loop has.
-    #[doc(hidden)]
-    fn is_waiting(&self) -> bool {
-        false
-    }
-
-    /// Blocks until the machine no longer [waits](Self::is_waiting). Called only before the loop runs.
-    #[doc(hidden)]
-    fn wait(&mut self) {}
-
-    /// Why the machine cannot go on, if it cannot. The engine then stops.
-    #[doc(hidden)]
-    fn failure(&self) -> Option<String> {
+    fn incremental(&self) -> Option<&dyn unstable::Incremental<Self::Reply>> {
         None
     }
 
-    /// Nobody waits for this wake-up key any more.
     #[doc(hidden)]
-    fn unwatch(&mut self, key: u64) {}
-
-    /// [`VERSION`](Self::VERSION), unless one type stands for several builds, as in a simulated upgrade.
-    #[doc(hidden)]
-    fn version(&self) -> u8 {
-        Self::VERSION
+    fn incremental_mut(&mut self) -> Option<&mut dyn unstable::Incremental<Self::Reply>> {
+        None
     }
 
-    /// Whether the machine keeps its state across restarts, as of its last [`checkpoint`](Self::checkpoint).
     #[doc(hidden)]
-    const KEEPS_STATE: bool = false;
-
-    /// Makes the state durable, atomically with the engine's `mark`. Called once
-    /// [`prepare_snapshot`](Self::prepare_snapshot) is complete, and always before a snapshot begins.
-    #[doc(hidden)]
-    fn checkpoint(&mut self, mark: Vec<u8>) {}
-
-    /// The mark of the checkpoint that the machine was opened with; empty without one.
-    #[doc(hidden)]
-    fn take_checkpoint(&mut self) -> Vec<u8> {
-        Vec::new()
+    fn accounting(&self) -> Option<&dyn unstable::Accounting<Self::Reply>> {
+        None
     }
 
-    /// Empties the state that the machine was opened with, because the log does not continue it.
     #[doc(hidden)]
-    fn discard_checkpoint(&mut self) {}
+    fn accounting_mut(&mut self) -> Option<&mut dyn unstable::Accounting<Self::Reply>> {
+        None
+    }
+
+    #[doc(hidden)]
+    fn detached(&self) -> Option<&dyn unstable::Detached<Self::Reply>> {
+        None
+    }
+
+    #[doc(hidden)]
+    fn detached_mut(&mut self) -> Option<&mut dyn unstable::Detached<Self::Reply>> {
+        None
+    }
+
+    #[doc(hidden)]
+    fn checkpointing(&self) -> Option<&dyn unstable::Checkpointing> {
+        None
+    }
+
+    #[doc(hidden)]
+    fn checkpointing_mut(&mut self) -> Option<&mut dyn unstable::Checkpointing> {
+        None
+    }
 
     // ---- Only for machines that leave bodies in the log, as the queues do.
 

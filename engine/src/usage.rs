@@ -244,6 +244,11 @@ impl LimitReached {
             (Some(QueueUsage { is_topic: true, .. }), Pool::Keys | Pool::QueueKeys) => {
                 "wait until keys expire, or publish with shorter key windows"
             }
+            // No queue is to blame, so this may be an embedded cluster.
+            (None, Pool::State) => {
+                "remove data (messages and queues, or the state of an embedded state machine), or give the nodes more \
+                 memory; `posthaste settings` has the bound, state_bytes_max, and recent calls count for its dedup_window"
+            }
             (_, pool) => pool.remedy(),
         }
     }

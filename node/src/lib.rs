@@ -28,6 +28,9 @@
 //!
 //! This crate has the command line and the [`settings`], and offers the rest from the crate `server`. Read that next.
 
+#[cfg(feature = "sim")]
+extern crate madsim_tokio as tokio;
+
 #[cfg(not(feature = "sim"))]
 pub mod cli;
 /// A stub of the command line, for simulator builds.
@@ -54,6 +57,10 @@ pub mod cli {
         };
     }
 }
+#[doc(hidden)]
+pub mod definitions;
+#[doc(hidden)]
+pub mod launcher;
 pub mod settings;
 
 #[doc(hidden)]

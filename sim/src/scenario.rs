@@ -20,6 +20,8 @@ mod network;
 mod physics;
 mod plan;
 mod point;
+#[cfg(feature = "sim")]
+mod service;
 mod streams;
 pub mod tape;
 mod topics;

@@ -8,6 +8,7 @@ use engine::ids::{LogIndex, NodeId, Term};
 use engine::limits::Limits;
 use engine::queue::{Command, Query, Queues, Retention};
 use engine::replica::Input;
+use engine::state_machine::unstable::Capabilities;
 use engine::state_machine::{CommandContext, StateMachine};
 use engine::time::Micros;
 
@@ -122,7 +123,6 @@ fn a_digest_of_many_queues_begins_at_once_and_ignores_later_commands() {
     let (mut expected, mut pieces, mut index) = (Vec::new(), Vec::new(), 10_000);
     queues.snapshot(&mut expected);
     queues.take_work();
-    assert!(queues.prepare_snapshot(1_024));
     queues.begin_snapshot();
     assert!(queues.take_work().units < 10);
     while !queues.snapshot_piece(1_024, &mut pieces) {

@@ -170,3 +170,18 @@ fn no_circle_in_raft_or_the_store_has_more_than_two_files() {
     found.retain(|circle| circle.len() > 2 && circle.iter().any(is_core));
     assert!(found.is_empty(), "{found:?}");
 }
+
+#[test]
+fn each_layer_of_the_server_imports_only_lower_ones() {
+    let graph = among_children(&imports("node/server"), "");
+    assert!(graph["driver"].contains("net"), "no imports were read");
+    let layers = ["security", "disk", "net", "driver", "bootstrap"];
+    let height = |module: &str| layers.iter().position(|it| *it == module);
+    for layer in layers {
+        assert!(
+            graph[layer].iter().all(|it| height(it) <= height(layer)),
+            "{layer} imports {:?}",
+            graph[layer]
+        );
+    }
+}

@@ -187,6 +187,12 @@ impl UnsequencedRequests {
             (ask, Response::BodyMissing { entry, is_lost: true }) => {
                 ask.reject(Rejected::BodyLost { entry });
             }
+            // The client's back-off does not hold requests for one node.
+            (ask @ IdempotentRequest::Barrier { .. }, Response::Rejected(why))
+                if is_transient(&why) =>
+            {
+                self.held.push((now + NOT_LEADER_RETRY_DELAY, ask));
+            }
             (mut ask, Response::Rejected(why)) if is_transient(&why) => {
                 ask.on_refused();
                 self.waiting.push_front(ask);
@@ -224,6 +230,9 @@ impl UnsequencedRequests {
             }
             (IdempotentRequest::Backup { caller, .. }, Response::Backup { answer, bodies }) => {
                 caller.end(Ok((answer, bodies)));
+            }
+            (IdempotentRequest::Barrier { caller, .. }, Response::Answer { .. }) => {
+                caller.end(Ok(()))
             }
             (IdempotentRequest::Watch { caller, .. }, Response::Ready) => caller.end(Ok(true)),
             (IdempotentRequest::Watch { caller, .. }, Response::TimedOut) => caller.end(Ok(false)),
@@ -313,6 +322,7 @@ fn encode(ask: &mut IdempotentRequest, node: NodeId, request: u64, now: Instant)
             let timeout = micros(until.saturating_duration_since(now));
             (Call::Watch { timeout }, query.clone())
         }
+        IdempotentRequest::Barrier { .. } => (Call::QueryHere, Bytes::new()),
         IdempotentRequest::Status { .. } => (Call::Status, Bytes::new()),
         IdempotentRequest::Backup { request, .. } => (Call::Backup(request.clone()), Bytes::new()),
         IdempotentRequest::Change { change, unanswered, .. } => {
@@ -326,7 +336,7 @@ fn encode(ask: &mut IdempotentRequest, node: NodeId, request: u64, now: Instant)
         }
         IdempotentRequest::Operate { question, unanswered, .. } => {
             *unanswered += 1;
-            return OutgoingFrame::Question(node, request, question.clone());
+            return OutgoingFrame::Question(node, request, AdminRequest::clone(question));
         }
     };
     OutgoingFrame::Frame(ClientFrame::Call { request, call }, tail)

@@ -53,6 +53,12 @@ pub enum AccessChange {
     AdmitStrangers(bool),
 }
 
+impl AccessChange {
+    pub(crate) fn has_key_patterns(&self) -> bool {
+        matches!(self, Self::Add { rights, .. } | Self::SetRights { rights, .. } if rights.has_key_patterns())
+    }
+}
+
 /// Why users cannot be changed as asked.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode, thiserror::Error)]
 #[non_exhaustive]
@@ -110,6 +116,7 @@ pub enum AccessError {
 /// The outcome of a change to the users, as stored in the log.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
+#[allow(clippy::large_enum_variant, reason = "a released variant cannot be boxed")]
 pub enum ResolvedAccessChange {
     /// Adds or replaces this user.
     User(User),
@@ -143,7 +150,15 @@ impl Rights {
         if let Some(name) = reserved.or(self.certificates.iter().find(|name| name.is_empty())) {
             return Err(AccessError::Certificate { name: name.clone() });
         }
-        let all = [&self.send, &self.receive, &self.browse, &self.manage, &self.certificates];
+        let all = [
+            &self.send,
+            &self.receive,
+            &self.browse,
+            &self.manage,
+            &self.read_keys,
+            &self.write_keys,
+            &self.certificates,
+        ];
         let count = all.iter().map(|patterns| patterns.len()).sum::<usize>();
         if count > PATTERNS_MAX {
             return Err(AccessError::TooMany { what: "patterns".into(), max: PATTERNS_MAX as u64 });
@@ -156,7 +171,7 @@ impl Rights {
             };
             pattern.is_empty() || name.contains('*') || is_too_long
         };
-        match all[..4].iter().copied().flatten().find(is_wrong) {
+        match all[..6].iter().copied().flatten().find(is_wrong) {
             Some(pattern) => Err(AccessError::Pattern { pattern: pattern.clone() }),
             None => Ok(()),
         }

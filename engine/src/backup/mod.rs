@@ -17,4 +17,4 @@ pub use contents::{Contents, State, StateReader, check, check_with_state};
 pub use format::{
     CustomMachine, Encoder, FormatError, Header, ReadError, Reader, Section, SectionKind,
 };
-pub use restore::{RestoreFileError, restore, restored_node};
+pub use restore::{RestoreFileError, restore, restore_after_term, restored_node};

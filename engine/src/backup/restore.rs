@@ -7,7 +7,7 @@
 
 use super::format::{FormatError, Header, ReadError, Reader, Section};
 use crate::checksum::RunningChecksum;
-use crate::ids::NodeId;
+use crate::ids::{LogPosition, NodeId, Term};
 use crate::raft::{SnapshotMeta, SnapshotWrite};
 use crate::storage::disk::Disk;
 use crate::storage::{HardState, Identity, LogWriter, StorageError};
@@ -44,6 +44,18 @@ pub fn restore<E: core::error::Error + 'static>(
     target: &mut impl Disk,
     identity: &Identity,
     read: impl FnMut(usize) -> Result<Bytes, E>,
+    tell: impl FnMut(u64),
+) -> Result<(), RestoreFileError<E>> {
+    restore_after_term(target, identity, Term::ZERO, read, tell)
+}
+
+/// As [`restore`]; the new cluster's terms are also above `term`.
+#[doc(hidden)]
+pub fn restore_after_term<E: core::error::Error + 'static>(
+    target: &mut impl Disk,
+    identity: &Identity,
+    term: Term,
+    read: impl FnMut(usize) -> Result<Bytes, E>,
     mut tell: impl FnMut(u64),
 ) -> Result<(), RestoreFileError<E>> {
     let (mut reader, header) = Reader::open(read)?;
@@ -79,6 +91,6 @@ pub fn restore<E: core::error::Error + 'static>(
         }
         (section, _) = next_section()?;
     }
-    copy.finish(None, last, stamp)?;
+    copy.finish(None, LogPosition { term: last.term.max(term), ..last }, stamp)?;
     Ok(())
 }

@@ -15,7 +15,7 @@ use super::{Effect, Engine, ServeResult};
 use crate::access::{
     Access, AccessChange, Denied, ResolvedAccessChange, User, VerifiedSenders, Who,
 };
-use crate::agreement::{LEVEL_USER_ACCOUNTS, LEVEL_VERIFIED_SENDERS};
+use crate::agreement::{LEVEL_KEY_PERMISSIONS, LEVEL_USER_ACCOUNTS, LEVEL_VERIFIED_SENDERS};
 use crate::api::{AskError, CommandError, Request, Response, Token};
 use crate::block::{Block, BlockBuilder, BlockKind};
 use crate::ids::{LogIndex, SessionId, UserId};
@@ -214,6 +214,9 @@ impl<S: StateMachine> Engine<S> {
         change: &AccessChange,
     ) -> Result<(), AskError> {
         self.check_level(now, LEVEL_USER_ACCOUNTS)?;
+        if change.has_key_patterns() {
+            self.check_level(now, LEVEL_KEY_PERMISSIONS)?;
+        }
         self.check_may_append_control_entry()?;
         // Commands already accepted without credentials must precede an entry that makes credentials mandatory.
         self.seal_open_batch(now);

@@ -79,6 +79,9 @@ impl<S: StateMachine> Engine<S> {
             Request::Watch { .. } => {
                 return self.check_is_leader().and_then(|()| self.check_watch_limits());
             }
+            Request::QueryHere(_) | Request::QueryStale(_) if self.stall.is_stalled => {
+                self.check_is_leader()?
+            }
             Request::QueryHere(_) | Request::QueryStale(_) | Request::Backup(_) => {}
         }
         self.check_request_limits()

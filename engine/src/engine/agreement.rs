@@ -16,6 +16,7 @@ use crate::ids::{LogIndex, NodeId};
 use crate::limits::Limits;
 use crate::record::compat::CONTROL_ENTRY_KIND;
 use crate::state_machine::StateMachine;
+use crate::state_machine::unstable::Capabilities;
 use crate::time::{Micros, Now};
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -77,6 +78,10 @@ impl<S: StateMachine> Engine<S> {
         };
     }
 
+    pub(crate) fn own_level(&self) -> u16 {
+        self.agreeing.own_level.unwrap_or(LEVEL_MIN)
+    }
+
     /// The cluster level and the replicated settings, as of the last applied entry.
     #[must_use]
     pub fn agreement(&self) -> &Agreement {
@@ -90,7 +95,7 @@ impl<S: StateMachine> Engine<S> {
         AgreementStatus {
             // Redact `id_secret`: only members may know it.
             agreement: Agreement { id_secret: 0, ..self.agreeing.agreed },
-            level_max: self.agreeing.own_level.unwrap_or(LEVEL_MIN),
+            level_max: self.own_level(),
             members: members.map(|member| self.member_level(member.node, now)).collect(),
         }
     }
@@ -261,7 +266,7 @@ impl<S: StateMachine> Engine<S> {
         self.raft.note_agreement(agreed.since);
         self.sessions.limit(&agreed.settings);
         if agreed.level >= LEVEL_DELIVERY_CONTRACT {
-            self.sessions.weigh_replies_with(S::large_reply_bytes);
+            self.sessions.weigh_replies_with(self.machine.reply_weigher());
         }
         self.machine.agree(index, &agreed);
         self.update_senders_verified_since(index);

@@ -16,6 +16,7 @@ use crate::ids::Sequence;
 use crate::record::compat::{CONTROL_ENTRY_KIND, Control};
 use crate::record::{EntryKind, Record};
 use crate::session::Verdict;
+use crate::state_machine::unstable::Capabilities;
 use crate::state_machine::{CommandContext, StateMachine};
 use crate::timekeeping::StampBound;
 use crate::timekeeping::TimeChange;
@@ -25,7 +26,7 @@ use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::vec::Vec;
 
-/// A unit of [`StateMachine::entry_cost`] takes a restart about as long as this many bytes of log, and so brings the next
+/// A unit of `Incremental::entry_cost` takes a restart about as long as this many bytes of log, and so brings the next
 /// snapshot as much nearer.
 const LOG_BYTES_PER_COST: usize = 16;
 
@@ -190,9 +191,12 @@ impl<S: StateMachine> Engine<S> {
         }
         while !self.machine.prepare_advance(hlc) {
             self.turn.applying.add(self.machine.take_work());
-            if self.turn.applying.has_spent_twice_budget() || self.machine.is_waiting() {
+            if self.turn.applying.has_spent_twice_budget() {
                 return false;
             }
+        }
+        if self.machine.detached_mut().is_some_and(|it| !it.admit_entry(record.term())) {
+            return false;
         }
         self.machine.advance(index, hlc);
         self.machine.note_sessions(self.sessions.state_bytes());

@@ -122,11 +122,15 @@ impl<S: StateMachine> Engine<S> {
             BackupRequest::Begin { backup, at_least } => {
                 let answer = self.begin_backup(now, backup, at_least);
                 self.note_bodies_for_backup();
-                if self.backups.has_unlisted_bodies {
+                let unlisted =
+                    "this state machine leaves bodies in the log, which its backup would lack";
+                let obstacle = self
+                    .backups
+                    .has_unlisted_bodies
+                    .then_some(unlisted)
+                    .or(self.snapshot_obstacle());
+                if let Some(reason) = obstacle.map(Into::into) {
                     self.backups.pin = None;
-                    let reason =
-                        "this state machine leaves bodies in the log, which its backup would lack"
-                            .into();
                     return Err(Response::Rejected(Rejection::Malformed { reason }));
                 }
                 Err(backup_response(answer))

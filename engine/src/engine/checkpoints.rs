@@ -22,6 +22,7 @@ use crate::ids::{LogIndex, LogPosition};
 use crate::limits::bounds::SNAPSHOT_BYTES_PER_TURN;
 use crate::session::{SessionCursor, Sessions};
 use crate::snapshot_state::split_sections;
+use crate::state_machine::unstable::Capabilities;
 use crate::state_machine::{RestoreError, StateMachine, read_value};
 use alloc::vec;
 use alloc::vec::Vec;
@@ -72,13 +73,15 @@ impl<S: StateMachine> Engine<S> {
         let Checkpoints { stamp, applied_bytes, mark_bytes, .. } = self.checkpoints;
         let is_due = applied_bytes > self.limits.snapshot_log_bytes / CHECKPOINTS_PER_SNAPSHOT_LOG
             || self.applied_stamp >= stamp.after_millis(INTERVAL_MILLIS);
-        S::KEEPS_STATE && is_due && mark_bytes <= applied_bytes.max(SMALL_MARK_BYTES)
+        self.machine.checkpointing().is_some()
+            && is_due
+            && mark_bytes <= applied_bytes.max(SMALL_MARK_BYTES)
     }
 
     /// Writes the next slice of a checkpoint's mark, and returns whether the machine has it, or needs none. The applied
     /// entries must be durable in this member's log, and no further one is applied meanwhile.
     pub(super) fn continue_checkpoint(&mut self) -> bool {
-        if !S::KEEPS_STATE {
+        if self.machine.checkpointing().is_none() {
             return true;
         }
         let begun = self.checkpoints.writing.take().filter(|mark| mark.index == self.applied_index);
@@ -106,7 +109,7 @@ impl<S: StateMachine> Engine<S> {
             mark_bytes: bytes.len() as u64,
             ..Checkpoints::default()
         };
-        self.machine.checkpoint(mark.bytes);
+        self.machine.checkpointing_mut().expect("checked above").checkpoint(mark.bytes);
         true
     }
 
@@ -132,7 +135,9 @@ impl<S: StateMachine> Engine<S> {
     /// # Errors
     /// The checkpoint is intact, and this build cannot read it.
     pub(crate) fn resume_from_checkpoint(&mut self) -> Result<bool, RestoreError> {
-        let mark = self.machine.take_checkpoint();
+        let Some(mark) = self.machine.checkpointing_mut().map(|it| it.take_checkpoint()) else {
+            return Ok(false);
+        };
         let intact = mark.split_first_chunk().filter(|(sum, rest)| {
             u64::from_le_bytes(**sum) == self.seed.checksum(&xxh3_64(rest).to_le_bytes())
         });
@@ -143,7 +148,7 @@ impl<S: StateMachine> Engine<S> {
                 return self.adopt_checkpoint(&head, rest).map(|()| true);
             }
         }
-        self.machine.discard_checkpoint();
+        self.machine.checkpointing_mut().expect("checked above").discard_checkpoint();
         Ok(false)
     }
 

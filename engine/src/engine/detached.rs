@@ -3,18 +3,44 @@
 //! Such a machine queues each call and returns a reply that is completed later. To the rest of the engine the command
 //! is applied; only its response waits here. Next: `checkpoints`, for a machine that also keeps its state itself.
 
-use super::{Effect, Effects, Engine};
+use super::{Effect, Effects, Engine, respond_all};
 use crate::api::{Response, Token};
 use crate::state_machine::StateMachine;
+use crate::state_machine::unstable::{Detached, MachineHealth};
+use crate::time::Micros;
 use alloc::collections::VecDeque;
 
 /// Responses whose replies are not computed yet, oldest first.
 pub(super) type HeldResponses<R> = VecDeque<(Token, Response<R>)>;
 
-fn is_pending<S: StateMachine>(response: &Response<S::Reply>) -> bool {
+/// A longer time between two turns is a pause of the whole process, and is not held against the worker.
+const TURN_GAP_MAX: Micros = Micros::from_secs(1);
+
+/// Measures how long the worker has been at its current job.
+#[derive(Default, Debug)]
+pub(super) struct StallDetector {
+    progress: Option<u64>,
+    checked_at: Micros,
+    waited: Micros,
+    pub(super) is_stalled: bool,
+}
+
+impl StallDetector {
+    fn check(&mut self, now: Micros, progress: Option<u64>, timeout: Micros) {
+        let waited = match progress.is_some() && progress == self.progress {
+            true => self.waited + now.since(self.checked_at).min(TURN_GAP_MAX),
+            false => Micros::ZERO,
+        };
+        *self = Self { progress, checked_at: now, waited, is_stalled: waited >= timeout };
+    }
+}
+
+fn is_pending<R>(machine: &dyn Detached<R>, response: &Response<R>) -> bool {
     match response {
-        Response::Applied { results, .. } => results.iter().rev().flatten().any(S::is_pending),
-        Response::Answer { reply, .. } | Response::Stale { reply, .. } => S::is_pending(reply),
+        Response::Applied { results, .. } => {
+            results.iter().rev().flatten().any(|it| machine.is_pending(it))
+        }
+        Response::Answer { reply, .. } | Response::Stale { reply, .. } => machine.is_pending(reply),
         _ => false,
     }
 }
@@ -28,7 +54,11 @@ impl<S: StateMachine> Engine<S> {
         response: Response<S::Reply>,
         effects: &mut Effects<S>,
     ) {
-        if S::IS_DETACHED && (!self.held.is_empty() || is_pending::<S>(&response)) {
+        if self
+            .machine
+            .detached()
+            .is_some_and(|it| !self.held.is_empty() || is_pending(it, &response))
+        {
             self.held.push_back((token, response));
         } else {
             effects.push(Effect::Respond { token, response });
@@ -38,19 +68,32 @@ impl<S: StateMachine> Engine<S> {
     /// Takes what the machine has done since the last turn.
     #[inline]
     pub(super) fn poll_detached_machine(&mut self, effects: &mut Effects<S>) {
-        for key in self.reads.unwatched.drain(..) {
-            self.machine.unwatch(key);
-        }
-        if !S::IS_DETACHED {
-            return;
-        }
-        if let Some(reason) = self.machine.failure() {
+        let Some(machine) = self.machine.detached_mut() else {
+            return self.reads.unwatched.clear();
+        };
+        self.reads.unwatched.drain(..).for_each(|key| machine.unwatch(key));
+        if let Some(reason) = machine.failure() {
             return self.fail_without_disk_fault(reason, effects);
         }
-        while self.held.front().is_some_and(|(_, response)| !is_pending::<S>(response)) {
+        self.stall.check(self.turned_at, machine.progress(), machine.stall_timeout());
+        // Its caller would otherwise take the query to the next member, and stall that too.
+        if self.stall.is_stalled && self.raft.membership().members().len() > 1 {
+            machine.abort_query();
+        }
+        while self.held.front().is_some_and(|(_, response)| !is_pending(machine, response)) {
             let (token, response) = self.held.pop_front().expect("checked above");
             effects.push(Effect::Respond { token, response });
         }
+        if self.stall.is_stalled && !self.raft.is_leader() {
+            self.redirect_queries(effects);
+            let retry = Response::Unknown { leader: self.raft.leader() };
+            respond_all(self.held.drain(..).map(|(token, _)| token), &retry, effects);
+        }
         self.wake_watchers(effects);
+    }
+
+    pub(crate) fn machine_health(&self) -> MachineHealth {
+        let snapshot_error = self.snapshots.discarded.as_ref().map(|it| it.error.clone());
+        MachineHealth { is_stalled: self.stall.is_stalled, snapshot_error }
     }
 }

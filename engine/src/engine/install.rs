@@ -18,6 +18,7 @@ use crate::raft::{Snapshot, SnapshotMeta};
 use crate::restorer::{RestoreFailure, RestoredSections, Restorer};
 use crate::session::Sessions;
 use crate::snapshot_state::{AgreementSection, SnapshotSections, split_sections};
+use crate::state_machine::unstable::Capabilities;
 use crate::state_machine::{RestoreError, StateMachine};
 use alloc::boxed::Box;
 use alloc::format;
@@ -286,7 +287,7 @@ impl<S: StateMachine> Engine<S> {
         let mut restorer = Restorer::begin(meta, &self.limits, &mut self.machine);
         loop {
             let before = restorer.position();
-            self.machine.wait();
+            self.machine.detached_mut().into_iter().for_each(|it| it.wait());
             if let Some((offset, len)) = restorer.next_chunk_range() {
                 restorer.feed(len, &read(offset, len)?);
             }

@@ -14,6 +14,7 @@ use crate::limits::bounds::LEAP_MILLIS_MAX;
 use crate::record::compat::CONTROL_ENTRY_KIND;
 use crate::record::{EntryKind, Record};
 use crate::state_machine::StateMachine;
+use crate::state_machine::unstable::Capabilities;
 use crate::time::{Micros, Now};
 use crate::timekeeping::{
     TOLERANCE, TimeChange, TimeRequest, Timeline, TimelineStatus, ahead, is_exact,

@@ -11,6 +11,7 @@ use crate::limits::bounds::STATE_BYTES_MAX;
 use crate::limits::{STATE_LIMIT_BYTES_MAX, STATE_LIMIT_BYTES_MIN};
 use crate::memory_budget::MemoryBudget;
 use crate::state_machine::StateMachine;
+use crate::state_machine::unstable::Capabilities;
 use crate::time::Now;
 use crate::usage::{Pool, PoolUse, Usage};
 
@@ -30,6 +31,9 @@ impl<S: StateMachine> Engine<S> {
     pub fn usage(&self) -> Usage {
         let mut usage = Usage::default();
         self.machine.usage(self.sessions.state_bytes(), &mut usage);
+        if let Some(bytes) = self.machine.detached().and_then(|it| it.state_bytes()) {
+            usage.pools.push(PoolUse::new(Pool::State, bytes, self.agreement().state.bytes_max));
+        }
         let sessions_max = self.agreement().settings.sessions_max;
         usage.pools.push(PoolUse::new(Pool::Sessions, self.sessions.len() as u64, sessions_max));
         usage.pools.extend([self.watch_pool_usage(), self.request_pool_usage()]);

@@ -73,6 +73,7 @@ use crate::limits::Limits;
 use crate::raft::{Body, HealthFlags, LogPosition, Message, Output, Raft, Recovered, Settings};
 use crate::record::{ChecksumSeed, EntryKind, RecordBuilder};
 use crate::session::Sessions;
+use crate::state_machine::unstable::Capabilities;
 use crate::state_machine::{RestoreError, StateMachine};
 use crate::time::{Micros, Now};
 use crate::timekeeping::Timekeeper;
@@ -87,7 +88,7 @@ use apply::ApplyState;
 use backups::Backups;
 use change::MembershipRequests;
 use checkpoints::Checkpoints;
-use detached::HeldResponses;
+use detached::{HeldResponses, StallDetector};
 use excerpts::ReadAheadCredit;
 use fetches::{FetchPurpose, Fetches, PendingBodyReads};
 use fitness::HealthMonitor;
@@ -146,6 +147,7 @@ pub struct Engine<S: StateMachine> {
     reads: ReadQueue,
     bodies: PendingBodyReads<S::Reply>,
     held: HeldResponses<S::Reply>,
+    stall: StallDetector,
     fetches: Fetches,
     read_credit: ReadAheadCredit,
     response_budget: ResponseBudget,
@@ -161,7 +163,7 @@ pub struct Engine<S: StateMachine> {
     tick_at: Option<Micros>,
     /// The role, term and leader that were last reported in an `Event::Role`.
     told: (RoleName, Term, Option<NodeId>),
-    group: GroupId,
+    pub(crate) group: GroupId,
     seed: ChecksumSeed,
     limits: Limits,
     /// The fatal error that stopped the engine.
@@ -260,6 +262,7 @@ impl<S: StateMachine> Engine<S> {
             reads: ReadQueue::default(),
             bodies: PendingBodyReads::default(),
             held: HeldResponses::new(),
+            stall: StallDetector::default(),
             fetches: Fetches::default(),
             read_credit: ReadAheadCredit::default(),
             response_budget: ResponseBudget::UNLIMITED,
@@ -425,6 +428,7 @@ impl<S: StateMachine> Engine<S> {
             self.reconcile_archive_with_state(effects);
             self.request_missing_entries(now.monotonic, effects);
         }
+        self.machine.detached_mut().into_iter().for_each(|it| it.submit());
         self.raft.trim_cache();
         self.tick_at = self.tick_deadline(now);
         self.end_turn();
@@ -438,8 +442,8 @@ impl<S: StateMachine> Engine<S> {
         let applied = self.applied_index;
         // An entry that takes many turns to apply is not a stall: another leader would need just as long. Nor is
         // the wait for a machine that works beside the loop.
-        let is_working =
-            self.is_entry_partly_applied() || S::IS_DETACHED && self.snapshots.is_preparing;
+        let is_working = self.is_entry_partly_applied()
+            || self.machine.detached().is_some() && self.snapshots.is_preparing;
         let commit = if is_working { applied } else { self.raft.commit_index() };
         let cluster = self.time.cluster_time(now).map(|time| time.claim);
         let handicap = self.fitness.check_health(
@@ -451,7 +455,8 @@ impl<S: StateMachine> Engine<S> {
             cluster,
         );
         let is_disk_full = self.is_disk_rejecting_writes();
-        self.raft.set_handicap(HealthFlags { is_disk_full, ..handicap });
+        let is_apply_stalled = handicap.is_apply_stalled || self.stall.is_stalled;
+        self.raft.set_handicap(HealthFlags { is_disk_full, is_apply_stalled, ..handicap });
     }
 
     /// Handles Raft's outputs, reports a role change, and applies committed entries.

@@ -10,6 +10,7 @@ use crate::ids::{LogIndex, NodeId, UserId};
 use crate::limits::bounds;
 use crate::record::{EntryKind, RecordBuilder, pages};
 use crate::state_machine::StateMachine;
+use crate::state_machine::unstable::Capabilities;
 use crate::time::Now;
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -23,7 +24,7 @@ pub(super) struct Proposals {
     tokens: VecDeque<Token>,
     /// The number of blocks in the batch that is not yet appended to the log.
     batch_blocks: usize,
-    /// The estimated cost of its commands; see [`StateMachine::add_cost`].
+    /// The estimated cost of its commands; see `Incremental::add_cost`.
     batch_cost: u64,
     /// Entries that are not applied yet, oldest first.
     appended: VecDeque<ProposedEntry>,

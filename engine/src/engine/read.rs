@@ -11,6 +11,7 @@ use crate::access::Who;
 use crate::api::{Request, Response, Token};
 use crate::ids::{LogIndex, NodeId};
 use crate::limits::LONG_POLL_HEAD_START;
+use crate::state_machine::unstable::Capabilities;
 use crate::state_machine::{StateMachine, WatchOutcome};
 use crate::time::Micros;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -249,6 +250,15 @@ impl<S: StateMachine> Engine<S> {
             if self.reads.remove_query(token).is_some() {
                 effects.push(Effect::Respond { token, response: not_leader(None) });
             }
+        }
+    }
+
+    /// Sends the callers of all queries that wait for the state machine to another member.
+    pub(super) fn redirect_queries(&mut self, effects: &mut Effects<S>) {
+        self.abandon_reads(effects);
+        for (token, query) in self.reads.deferred.drain(..) {
+            self.reads.bytes -= query.len();
+            effects.push(Effect::Respond { token, response: not_leader(self.raft.leader()) });
         }
     }
 

@@ -9,6 +9,7 @@ use super::Engine;
 use super::index_set::IndexSet;
 use crate::ids::LogIndex;
 use crate::limits::bounds::{PASSED_PER_TURN_MAX, WEIGHED_AT_ONCE_MAX};
+use crate::state_machine::unstable::Capabilities;
 use crate::state_machine::{BodyChanges, StateMachine};
 use crate::work::WorkMeter;
 use alloc::collections::{BTreeSet, VecDeque};

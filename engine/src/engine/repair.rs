@@ -19,6 +19,7 @@ use crate::limits::bounds;
 use crate::raft::{Body, Message, Recovered};
 use crate::record::Record;
 use crate::state_machine::StateMachine;
+use crate::state_machine::unstable::Capabilities;
 use crate::time::Micros;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;

@@ -23,6 +23,7 @@ use crate::snapshot_state::encode_agreement_section;
 use crate::state_machine::StateMachine;
 use crate::time::Micros;
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -48,6 +49,19 @@ pub(super) struct Snapshots {
     /// Whether too many snapshot bytes are queued for writing, so that serialising must pause.
     is_disk_behind: bool,
     pub(super) pace: Pace,
+    /// Set if the last snapshot was discarded.
+    pub(super) discarded: Option<DiscardedSnapshot>,
+}
+
+/// The shortest time between a discarded snapshot and the next attempt.
+const RETRY_DELAY: Micros = Micros::from_secs(5);
+
+/// A snapshot that the state machine could not read back. The log stays instead.
+#[derive(Debug)]
+pub(super) struct DiscardedSnapshot {
+    pub(super) error: String,
+    index: LogIndex,
+    retry_at: Micros,
 }
 
 /// A reason to capture the state between two entries.
@@ -227,7 +241,7 @@ impl<S: StateMachine> Engine<S> {
         let mut is_slice_due =
             self.snapshots.pace.on_turn(self.turned_at) || self.is_slice_urgent();
         if let Some(capture) = self.next_capture() {
-            let is_prepared = self.machine.prepare_snapshot(SNAPSHOT_BYTES_PER_TURN.get());
+            let is_prepared = self.machine.detached_mut().is_none_or(|it| it.is_drained());
             self.snapshots.is_preparing = !(is_prepared && self.continue_checkpoint());
             if !self.snapshots.is_preparing {
                 // The first slice is serialised before another entry is applied.
@@ -274,7 +288,8 @@ impl<S: StateMachine> Engine<S> {
         // Applied entries that are not durable here would be missing from the log after a crash.
         let is_durable = self.applied_index <= self.raft.durable_index();
         if self.checks.is_due {
-            return (is_durable || !S::KEEPS_STATE).then_some(Capture::Digest);
+            return (is_durable || self.machine.checkpointing().is_none())
+                .then_some(Capture::Digest);
         }
         if !is_durable || !self.may_begin_snapshot() {
             return None;
@@ -324,7 +339,14 @@ impl<S: StateMachine> Engine<S> {
     /// another while it runs.
     fn is_snapshot_due(&self, newest: LogIndex) -> bool {
         let by_backup = self.backups.wants_snapshot(newest);
-        by_backup.unwrap_or_else(|| self.snapshots.is_due(self.applied_index, &self.limits))
+        self.snapshot_obstacle().is_none()
+            && by_backup.unwrap_or_else(|| self.snapshots.is_due(self.applied_index, &self.limits))
+    }
+
+    /// The error of the last snapshot, until another attempt makes sense.
+    pub(super) fn snapshot_obstacle(&self) -> Option<&str> {
+        let DiscardedSnapshot { error, index, retry_at } = self.snapshots.discarded.as_ref()?;
+        (*index == self.applied_index || self.turned_at < *retry_at).then_some(error)
     }
 
     /// Begins a snapshot of the current state. Its first slice is written before another entry is applied.
@@ -386,6 +408,13 @@ impl<S: StateMachine> Engine<S> {
         if let Some(writing) = self.snapshots.writing.take_if(|_| is_whole)
             && !writing.is_abandoned
         {
+            let (index, retry_at) = (writing.meta.last.index, self.turned_at + RETRY_DELAY);
+            let error = self.machine.detached().and_then(|it| it.snapshot_error());
+            self.snapshots.discarded =
+                error.map(|error| DiscardedSnapshot { error, index, retry_at });
+            if self.snapshots.discarded.is_some() {
+                return self.snapshots.sink.push(SnapshotWrite::Abandon);
+            }
             let meta = SnapshotMeta { checksum: writing.checksum.value(), ..writing.meta };
             effects.extend(self.snapshots.sink.finish(&meta).map(Effect::SaveSnapshot));
             self.snapshots.newest_bytes = meta.bytes;

@@ -23,6 +23,7 @@ use crate::ids::{LogIndex, Sequence};
 use crate::record::compat::CONTROL_ENTRY_KIND;
 use crate::record::compat::Control;
 use crate::state_machine::StateMachine;
+use crate::state_machine::unstable::Capabilities;
 use crate::time::{Micros, Now};
 use alloc::format;
 

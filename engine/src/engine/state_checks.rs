@@ -13,6 +13,7 @@ use crate::hlc::Hlc;
 use crate::ids::{LogIndex, NodeId};
 use crate::limits::bounds::{SNAPSHOT_BYTES_PER_TURN, STATE_CHECK_MILLIS};
 use crate::state_machine::StateMachine;
+use crate::state_machine::unstable::Capabilities;
 use alloc::format;
 use alloc::vec::Vec;
 
@@ -84,7 +85,10 @@ impl<S: StateMachine> Engine<S> {
     }
 
     pub(super) fn begin_digest(&mut self) {
-        self.machine.begin_snapshot();
+        match self.machine.detached_mut() {
+            Some(machine) => machine.begin_digest(),
+            None => self.machine.begin_snapshot(),
+        }
         let (index, checksum) = (self.applied_index, RunningChecksum::default());
         self.checks.hashing = Some(Hashing { index, checksum, bytes: 0, piece: Vec::new() });
         self.checks.is_due = false;
@@ -93,17 +97,21 @@ impl<S: StateMachine> Engine<S> {
     /// Hashes the next slice of the state.
     pub(super) fn continue_digest(&mut self, effects: &mut Effects<S>) {
         let Some(hashing) = &mut self.checks.hashing else { return };
-        hashing.piece.clear();
-        let is_whole =
-            self.machine.snapshot_piece(SNAPSHOT_BYTES_PER_TURN.get(), &mut hashing.piece);
-        hashing.checksum.update(&hashing.piece);
-        self.snapshots.pace.on_serialised(self.turned_at, hashing.piece.len());
-        hashing.bytes += hashing.piece.len() as u64;
-        if let Some(Hashing { index, checksum, bytes, .. }) =
-            self.checks.hashing.take_if(|_| is_whole)
-        {
+        let result = if let Some(machine) = self.machine.detached_mut() {
+            machine.poll_digest()
+        } else {
+            hashing.piece.clear();
+            let is_whole =
+                self.machine.snapshot_piece(SNAPSHOT_BYTES_PER_TURN.get(), &mut hashing.piece);
+            hashing.checksum.update(&hashing.piece);
+            self.snapshots.pace.on_serialised(self.turned_at, hashing.piece.len());
+            hashing.bytes += hashing.piece.len() as u64;
+            is_whole.then(|| (hashing.checksum.value(), hashing.bytes))
+        };
+        if let Some((checksum, bytes)) = result {
             let digest =
-                StateDigest { index, version: self.machine.version(), checksum: checksum.value() };
+                StateDigest { index: hashing.index, version: self.machine.version(), checksum };
+            self.checks.hashing = None;
             (self.checks.unsent, self.checks.state_bytes) = (Some(digest), Some(bytes));
             self.on_state_digest(self.raft.node(), digest, effects);
         }

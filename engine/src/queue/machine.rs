@@ -32,6 +32,7 @@ use crate::limits::{self, Limits};
 use crate::queue::protocol::accounting::{Loss, LossCause, QueueFlow, TopicRouting};
 use crate::queue::protocol::definitions::DefinitionsRecord;
 use crate::queue::protocol::topic::TopicAction;
+use crate::state_machine::unstable::{Accounting, Incremental};
 use crate::state_machine::{
     BodyChanges, BodyRef, CommandContext, RestoreError, RestoreProgress, SnapshotReader,
     StateMachine, WatchOutcome, read_value,
@@ -258,22 +259,6 @@ impl StateMachine for Queues {
         }
     }
 
-    #[inline]
-    fn add_cost(&self, command: &[u8], block_cost: &mut u64) -> Result<(), Reply> {
-        if !Transaction::is_send(command) {
-            return Ok(());
-        }
-        *block_cost += TransactionView::decode(command).map_or(0, |it| self.state.work_max(&it));
-        match COMMAND_WORK_MAX.is_exceeded_by(*block_cost) {
-            true => Err(Outcome::Refused(Refusal::Busy).wrap_in_reply()),
-            false => Ok(()),
-        }
-    }
-
-    fn entry_cost(&self) -> u64 {
-        self.state.entry_work
-    }
-
     fn apply(&mut self, context: CommandContext, command: &[u8]) -> Reply {
         (self.state.index, self.state.now) = (context.index, context.log_time);
         let reply = self.execute(context, command);
@@ -285,41 +270,24 @@ impl StateMachine for Queues {
         Command::is_send(command)
     }
 
-    fn frees(&self, command: &[u8]) -> bool {
-        Transaction::decode(command)
-            .is_ok_and(|it| it.settle.iter().any(|(.., how)| *how == Settlement::Acknowledge))
-    }
-
-    fn note_sessions(&mut self, bytes: u64) {
-        self.state.accounts.sessions_bytes = bytes;
-    }
-
-    fn large_reply_bytes(reply: &Reply) -> u64 {
-        reply.large_bytes()
-    }
-
-    fn usage(&self, sessions_bytes: u64, usage: &mut Usage) {
-        self.state.report_usage(sessions_bytes, usage);
+    #[inline]
+    fn incremental(&self) -> Option<&dyn Incremental<Reply>> {
+        Some(self)
     }
 
     #[inline]
-    fn apply_part(&mut self, context: CommandContext, command: &[u8]) -> Option<Reply> {
-        self.state.pausing = CommandPauseState::Allowed;
-        let reply = self.apply(context, command);
-        let pausing = core::mem::replace(&mut self.state.pausing, CommandPauseState::Forbidden);
-        (pausing != CommandPauseState::Paused).then_some(reply)
+    fn incremental_mut(&mut self) -> Option<&mut dyn Incremental<Reply>> {
+        Some(self)
     }
 
     #[inline]
-    fn take_work(&mut self) -> WorkAmount {
-        let WorkAmount { units, allowed } = self.state.messages.work.take_work();
-        let weight = if MESSAGES_IN_CACHE_MAX.is_exceeded_by(self.state.messages.used_slot_count())
-        {
-            2
-        } else {
-            1
-        };
-        WorkAmount { units: weight * units, allowed: weight * allowed }
+    fn accounting(&self) -> Option<&dyn Accounting<Reply>> {
+        Some(self)
+    }
+
+    #[inline]
+    fn accounting_mut(&mut self) -> Option<&mut dyn Accounting<Reply>> {
+        Some(self)
     }
 
     fn permits(user: &User, command: &[u8]) -> Result<(), Denied> {
@@ -334,32 +302,12 @@ impl StateMachine for Queues {
         self.state.note_timeline(timeline);
     }
 
-    fn note_outage(&mut self, index: LogIndex, log_time: Hlc) {
-        self.state.note_outage(index, log_time);
-    }
-
-    fn prepare_advance(&mut self, log_time: Hlc) -> bool {
-        self.state.clean_up_before_advance(log_time)
-    }
-
     fn advance(&mut self, index: LogIndex, log_time: Hlc) {
         self.state.advance(index, log_time);
     }
 
     fn next_deadline(&self) -> Option<Hlc> {
         self.state.next_deadline()
-    }
-
-    fn tidy(&mut self) {
-        if !self.state.is_cleanup_done() {
-            self.state.free_detached(FREED_PER_STEP_MAX.get());
-            self.state.queues.shrink(&self.state.messages.work);
-        }
-    }
-
-    #[inline]
-    fn is_tidy(&self) -> bool {
-        self.state.is_cleanup_done()
     }
 
     fn is_holding_back(&self, part: usize) -> Option<bool> {
@@ -529,5 +477,82 @@ impl StateMachine for Queues {
         steps_max: usize,
     ) -> Result<RestoreProgress, RestoreError> {
         self.snapshots.restore_piece(&mut self.state, bytes, is_end, steps_max)
+    }
+}
+
+impl Incremental<Reply> for Queues {
+    #[inline]
+    fn take_work(&mut self) -> WorkAmount {
+        let WorkAmount { units, allowed } = self.state.messages.work.take_work();
+        let weight = if MESSAGES_IN_CACHE_MAX.is_exceeded_by(self.state.messages.used_slot_count())
+        {
+            2
+        } else {
+            1
+        };
+        WorkAmount { units: weight * units, allowed: weight * allowed }
+    }
+
+    #[inline]
+    fn add_cost(&self, command: &[u8], block_cost: &mut u64) -> Result<(), Reply> {
+        if !Transaction::is_send(command) {
+            return Ok(());
+        }
+        *block_cost += TransactionView::decode(command).map_or(0, |it| self.state.work_max(&it));
+        match COMMAND_WORK_MAX.is_exceeded_by(*block_cost) {
+            true => Err(Outcome::Refused(Refusal::Busy).wrap_in_reply()),
+            false => Ok(()),
+        }
+    }
+
+    fn entry_cost(&self) -> u64 {
+        self.state.entry_work
+    }
+
+    fn prepare_advance(&mut self, log_time: Hlc) -> bool {
+        self.state.clean_up_before_advance(log_time)
+    }
+
+    #[inline]
+    fn apply_part(&mut self, context: CommandContext, command: &[u8]) -> Option<Reply> {
+        self.state.pausing = CommandPauseState::Allowed;
+        let reply = self.apply(context, command);
+        let pausing = core::mem::replace(&mut self.state.pausing, CommandPauseState::Forbidden);
+        (pausing != CommandPauseState::Paused).then_some(reply)
+    }
+
+    fn tidy(&mut self) {
+        if !self.state.is_cleanup_done() {
+            self.state.free_detached(FREED_PER_STEP_MAX.get());
+            self.state.queues.shrink(&self.state.messages.work);
+        }
+    }
+
+    #[inline]
+    fn is_tidy(&self) -> bool {
+        self.state.is_cleanup_done()
+    }
+}
+
+impl Accounting<Reply> for Queues {
+    fn frees(&self, command: &[u8]) -> bool {
+        Transaction::decode(command)
+            .is_ok_and(|it| it.settle.iter().any(|(.., how)| *how == Settlement::Acknowledge))
+    }
+
+    fn note_sessions(&mut self, bytes: u64) {
+        self.state.accounts.sessions_bytes = bytes;
+    }
+
+    fn note_outage(&mut self, index: LogIndex, log_time: Hlc) {
+        self.state.note_outage(index, log_time);
+    }
+
+    fn usage(&self, sessions_bytes: u64, usage: &mut Usage) {
+        self.state.report_usage(sessions_bytes, usage);
+    }
+
+    fn reply_weigher(&self) -> fn(&Reply) -> u64 {
+        Reply::large_bytes
     }
 }

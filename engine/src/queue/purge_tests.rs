@@ -8,6 +8,7 @@ use crate::limits::Limits;
 use crate::limits::bounds::{FREED_PER_STEP_MAX, KEPT_PER_PURGE_MAX};
 use crate::queue::*;
 use crate::state_machine::StateMachine;
+use crate::state_machine::unstable::Capabilities;
 use alloc::boxed::Box;
 use alloc::string::ToString;
 use alloc::vec::Vec;

@@ -9,6 +9,7 @@ use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, MessageId, Position, Term};
 use crate::limits::bounds::EXPIRIES_PER_ADVANCE_MAX;
 use crate::limits::{self, Limits};
+use crate::state_machine::unstable::Capabilities;
 use crate::state_machine::{CommandContext, StateMachine, WatchOutcome};
 use alloc::format;
 use alloc::string::{String, ToString};

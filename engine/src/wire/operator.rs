@@ -8,12 +8,13 @@
 use super::access::{SecretKey, SecurityStatus};
 use super::{Frame, TailCheck, WireError, decode, write_frame};
 use crate::access::{User, VerifiedSenders};
-use crate::agreement::AgreementStatus;
+use crate::agreement::{AgreementStatus, LEVEL_KEY_PERMISSIONS};
 use crate::api::{Ask, AskError};
 use crate::divergence::StateChecks;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 use crate::raft::TimeoutStatus;
+use crate::state_machine::unstable::MachineHealth;
 use crate::timekeeping::{ClusterTime, TimeStatus, TimelineStatus};
 use crate::usage::Usage;
 use alloc::boxed::Box;
@@ -55,6 +56,7 @@ pub const PROTOCOL_WITH_TIME_JUMPS: u16 = 8;
 pub const PROTOCOL_WITH_STATE_CHECKS: u16 = 8;
 /// The first protocol version with the request for a queue's receivers.
 pub const PROTOCOL_WITH_RECEIVERS: u16 = 8;
+const PROTOCOL_WITH_MACHINE_HEALTH: u16 = 9;
 
 const ADMIN_REQUEST_TAG: u8 = 2;
 const ADMIN_RESPONSE_TAG: u8 = 4;
@@ -66,6 +68,7 @@ pub use AdminRequest as Question;
 /// An operator's request.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
+#[allow(clippy::large_enum_variant, reason = "a released variant cannot be boxed")]
 pub enum AdminRequest {
     /// The cluster level and settings, and the members that block an upgrade to the next level. Sent to the leader,
     /// which alone knows who is reachable.
@@ -117,6 +120,8 @@ pub enum AdminRequest {
     StateChecks,
     /// The receivers of this queue; sent to the leader. Since protocol [`PROTOCOL_WITH_RECEIVERS`].
     Receivers(String),
+    #[doc(hidden)]
+    MachineHealth,
 }
 
 impl AdminRequest {
@@ -124,6 +129,7 @@ impl AdminRequest {
     #[must_use]
     pub fn protocol(&self) -> u16 {
         match self {
+            Self::Ask(Ask::Access(change)) if change.has_key_patterns() => LEVEL_KEY_PERMISSIONS,
             Self::Ask(Ask::Access(_))
             | Self::Users
             | Self::Me
@@ -140,6 +146,7 @@ impl AdminRequest {
             Self::Timeout => PROTOCOL_WITH_TIMEOUT_QUERY,
             Self::StateChecks => PROTOCOL_WITH_STATE_CHECKS,
             Self::Receivers(_) => PROTOCOL_WITH_RECEIVERS,
+            Self::MachineHealth => PROTOCOL_WITH_MACHINE_HEALTH,
         }
     }
 }
@@ -189,6 +196,8 @@ pub enum AdminResponse {
     StateChecks(StateChecks),
     /// The receivers of a queue.
     Receivers(Receivers),
+    #[doc(hidden)]
+    MachineHealth(MachineHealth),
 }
 
 /// The client that received a message and so holds its lease.

@@ -82,6 +82,16 @@ pub enum PeerMessage {
     Digest(StateDigest),
 }
 
+/// Appends any message as a frame.
+pub fn write_peer_message(out: &mut BytesMut, group: GroupId, message: &PeerMessage) {
+    match message {
+        PeerMessage::Raft(message) => write_message(out, group, message),
+        PeerMessage::Time(message) => write_time(out, group, message),
+        PeerMessage::Memory(bytes) => write_memory_report(out, group, *bytes),
+        PeerMessage::Digest(digest) => write_state_digest(out, group, *digest),
+    }
+}
+
 /// Appends a frame that reports how many bytes of memory this member may use.
 pub fn write_memory_report(out: &mut BytesMut, group: GroupId, bytes: u64) {
     let head = PeerHead { group, term: Term::ZERO, body: PeerBody::Memory { bytes } };

@@ -80,6 +80,11 @@ pub trait DiskMachine: Sized + Send + 'static {
         1
     }
 
+    /// See [`Machine::grows`](crate::Machine::grows).
+    fn grows(command: &Self::Command) -> bool {
+        true
+    }
+
     /// See [`Machine::advance`](crate::Machine::advance).
     fn advance(&mut self, now: Hlc) -> Result<(), StoreError> {
         Ok(())

@@ -1,7 +1,8 @@
 //! The commands that a node applies, for the program around it.
 
 use crate::codec::{self, TypedReply};
-use crate::host::worker::{Follower, LocalError};
+use crate::error::LocalError;
+use crate::host::worker::Follower;
 use crate::replicable::Replicable;
 use engine::state_machine::CommandContext;
 use std::fmt;
@@ -60,18 +61,17 @@ impl<M: Replicable> Feed<M> {
     ///
     /// # Errors
     /// The feed has ended rather than skip a command.
-    ///
-    /// # Panics
-    /// If the machine's reply cannot be read back.
     pub async fn next(&mut self) -> Result<Committed<M::Command, M::Reply>, LocalError> {
         let item = self.items.recv().await.unwrap_or(Err(self.end));
         let Committed { at, command, reply } = item.inspect_err(|end| self.end = *end)?;
         self.unread_bytes.fetch_sub(weight(&command, &reply), Ordering::Relaxed);
-        let command = codec::decode_command(&command).expect("it was decoded to be applied");
-        match codec::decode_reply(&reply) {
-            Ok(TypedReply::Done(reply)) => Ok(Committed { at, command, reply }),
-            other => panic!("the machine's reply cannot be read back: {other:?}"),
+        if let (Ok(command), Ok(TypedReply::Done(reply))) =
+            (codec::decode_command(&command), codec::decode_reply(&reply))
+        {
+            return Ok(Committed { at, command, reply });
         }
+        (self.items, self.end) = (mpsc::unbounded_channel().1, LocalError::Undecodable);
+        Err(self.end)
     }
 }
 

@@ -1,48 +1,17 @@
 //! The client of a typed machine.
 
-use crate::codec::{self, Refusal, TypedReply};
+use crate::codec::{self, TypedReply};
 use crate::disk::DiskMachine;
+use crate::error::{Error, Refusal};
 use crate::host::Hosted;
 use crate::host::reply::DeferredReply;
 use crate::machine::Data;
 use crate::replicable::Replicable;
 use bytes::Bytes;
 use client::{CallError, Client, Invalid, MachineName, ReadFrom, Rejected, Unknown};
+use std::any::type_name;
 use std::fmt;
 use std::marker::PhantomData;
-
-/// Why a call has no reply.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum Error {
-    /// The call was rejected, or its outcome is unknown.
-    #[error(transparent)]
-    Call(#[from] CallError),
-    /// The request has not reached the machine.
-    #[error(transparent)]
-    Refused(#[from] Refusal),
-    /// The reply to a query does not fit a frame.
-    #[error("the reply is too large to be sent; ask for less at a time")]
-    ReplyTooLarge,
-    /// The cluster replicates something else.
-    #[error(
-        "this cluster replicates {found}, and the client is for the state machine `{own}`; check the addresses"
-    )]
-    OtherMachine {
-        /// The name of the client's machine.
-        own: &'static str,
-        /// What the nodes announce.
-        found: MachineName,
-    },
-}
-
-impl Error {
-    /// Whether the call had no effect and never will, so that it can be made again.
-    #[must_use]
-    pub fn has_no_effect(&self) -> bool {
-        !matches!(self, Self::Call(CallError::Unknown(_)))
-    }
-}
 
 /// A client of a cluster that replicates `M`.
 ///
@@ -95,8 +64,22 @@ impl<M: Replicable> Handle<M> {
     /// # Errors
     /// See [`Error`]: [`has_no_effect`](Error::has_no_effect) tells whether it can be repeated.
     pub async fn command(&self, command: M::Command) -> Result<M::Reply, Error> {
-        let bytes = codec::encode_command::<M::Store>(&command).into();
-        own_reply(&self.client.typed_command::<Hosted<M>>(bytes).await?)
+        let bytes = codec::encode_command(M::Store::version_of(&command), &command)?;
+        self.encoded_command(bytes.into()).await
+    }
+
+    pub(crate) async fn encoded_command(&self, command: Bytes) -> Result<M::Reply, Error> {
+        command_reply(&self.client.typed_command::<Hosted<M>>(command.clone()).await?).map_err(
+            |error| match error {
+                // The types are not to blame for differing if this build cannot decode the command either.
+                Error::Refused(Refusal::Undecodable(_)) => {
+                    codec::decode_command::<M::Command>(&command)
+                        .err()
+                        .map_or(error, codec::unencodable::<M::Command>)
+                }
+                error => error,
+            },
+        )
     }
 
     /// Runs a query. Unless it is [stale](ReadFrom::Stale), it sees every command that any client has seen answered.
@@ -104,7 +87,13 @@ impl<M: Replicable> Handle<M> {
     /// # Errors
     /// See [`Error`].
     pub async fn query(&self, query: M::Query) -> Result<M::Reply, Error> {
-        own_reply(&self.encoded_query(codec::encode_query(&query).into()).await?)
+        let query = Bytes::from(codec::encode_query(&query)?);
+        own_reply(&self.encoded_query(query.clone()).await?).map_err(|error| match error {
+            Error::Refused(Refusal::Undecodable(_)) => codec::decode_query::<M::Query>(&query)
+                .err()
+                .map_or(error, codec::unencodable::<M::Query>),
+            error => error,
+        })
     }
 
     pub(crate) async fn encoded_query(
@@ -119,11 +108,24 @@ impl<M: Replicable> Handle<M> {
 }
 
 pub(crate) fn own_reply<R: Data>(reply: &DeferredReply<R>) -> Result<R, Error> {
-    match codec::decode_reply(reply.bytes()) {
-        Ok(TypedReply::Done(reply)) => Ok(reply),
-        Ok(TypedReply::Refused(refusal)) => Err(refusal.into()),
-        Err(reason) => Err(Error::Call(Unknown::Reply { reason }.into())),
-    }
+    let reason = match reply.decode() {
+        Ok(TypedReply::Done(reply)) => return Ok(reply),
+        Ok(TypedReply::Refused(refusal)) => return Err(refusal.into()),
+        Ok(TypedReply::TooLarge) => return Err(Error::ReplyTooLarge),
+        Ok(TypedReply::Unencodable(reason)) => reason,
+        Err(reason) => format!("it does not decode as `{}`: {reason}", type_name::<R>()),
+    };
+    Err(Error::Call(Unknown::Reply { reason }.into()))
+}
+
+/// As [`own_reply`], for a command: one whose reply is too large has taken effect.
+pub(crate) fn command_reply<R: Data>(reply: &DeferredReply<R>) -> Result<R, Error> {
+    let reason =
+        "the command was applied, and its reply exceeds 16 MiB or the memory for cached replies";
+    own_reply(reply).map_err(|error| match error {
+        Error::ReplyTooLarge => Error::Call(Unknown::Reply { reason: reason.to_owned() }.into()),
+        error => error,
+    })
 }
 
 /// The error for a reply that belongs to another kind of request.

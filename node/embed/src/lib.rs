@@ -6,18 +6,20 @@
 //!
 //! To follow a command, read `handle`, `codec`, `host` and `host::worker`.
 
+#[cfg(feature = "sim")]
+extern crate madsim_tokio as tokio;
+
 mod backup;
+mod built_in;
 mod codec;
 mod disk;
-#[cfg(not(feature = "sim"))]
+mod error;
 mod feed;
 mod handle;
-#[cfg_attr(feature = "sim", allow(dead_code, reason = "there is no real node"))]
 mod host;
 mod list;
 mod machine;
 mod map;
-#[cfg(not(feature = "sim"))]
 mod node;
 mod replicable;
 #[cfg(feature = "simulator")]
@@ -26,20 +28,20 @@ mod simulation;
 mod storage;
 mod watch;
 
-pub use codec::Refusal;
 pub use disk::{DiskMachine, OnDisk, Records, StoreError};
 pub use engine::access::User;
 pub use engine::hlc::Hlc;
 pub use engine::state_machine::CommandContext;
-#[cfg(not(feature = "sim"))]
+pub use error::{DecodeError, Error, LocalError, MapError, Refusal};
 pub use feed::{Committed, Feed};
-pub use handle::{Error, Handle};
-pub use host::worker::LocalError;
+pub use handle::Handle;
 pub use list::{ListCommand, ListQuery, ListReply, ReplicatedList};
 pub use machine::{Data, Machine};
-pub use map::{Entry, MapCommand, MapQuery, MapReply, ReplicatedMap};
-#[cfg(not(feature = "sim"))]
-pub use node::{Builder, Node, StartError, replicate};
+pub use map::{
+    Change, ChangeStream, Condition, Entry, Lease, LeaseId, Lock, MapCommand, MapQuery, MapReply,
+    Operation, Page, ReplicatedMap, Transaction, TransactionOutcome, prefix,
+};
+pub use node::{Builder, Node, NodeFailure, StartError, replicate};
 pub use replicable::Replicable;
 pub use server::security::Secret;
 pub use server::{Monitor, NodeError, NotReady};
@@ -53,3 +55,12 @@ pub use watch::Watch;
 #[doc = include_str!("../../../docs/guide/embedding.md")]
 #[doc(test(attr(allow(dead_code))))]
 struct Guide;
+
+#[cfg(all(doctest, not(feature = "sim")))]
+#[doc = include_str!("../../../docs/guide/map.md")]
+#[doc(test(attr(allow(dead_code))))]
+struct MapGuide;
+
+#[cfg(all(doctest, feature = "sim"))]
+#[doc = include_str!("../../../docs/guide/test-your-service.md")]
+struct ServiceGuide;

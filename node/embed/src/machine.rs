@@ -1,5 +1,6 @@
 //! The trait that users implement.
 
+use crate::built_in::BuiltIn;
 use engine::access::User;
 use engine::hlc::Hlc;
 use engine::state_machine::CommandContext;
@@ -16,7 +17,7 @@ impl<T: Serialize + DeserializeOwned + Clone + PartialEq + Debug + Send + 'stati
 ///
 /// It begins as its [`Default`], and its serialised form is its snapshot. Its methods may read only their arguments: no
 /// clock, no entropy, no order of a hash map. They run on a thread of the node, one at a time, so a slow one delays
-/// other calls, and costs no election. A panic stops the node.
+/// other calls, and costs no election. A panic in a query fails that query; one in `apply` or `advance` stops the node.
 #[allow(unused_variables, reason = "the defaults ignore their arguments")]
 pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// A name of 1 to 64 bytes that never changes. Nodes, clients and data directories of other machines are refused.
@@ -43,6 +44,11 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
         1
     }
 
+    /// Whether a command may enlarge the state. Those that do are refused while memory or disks are full.
+    fn grows(command: &Self::Command) -> bool {
+        true
+    }
+
     /// Expires what is due at `now`. Called for every entry of the log, before its commands.
     fn advance(&mut self, now: Hlc) {}
 
@@ -59,5 +65,15 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// Whether a user of a secured cluster who is no administrator may ask this query.
     fn permits_query(user: &User, query: &Self::Query) -> bool {
         false
+    }
+
+    #[doc(hidden)]
+    fn built_in(&self) -> Option<&dyn BuiltIn> {
+        None
+    }
+
+    #[doc(hidden)]
+    fn built_in_mut(&mut self) -> Option<&mut dyn BuiltIn> {
+        None
     }
 }

@@ -1,5 +1,7 @@
 //! Makes one thing of both kinds of machine: one in memory is served as a store that keeps nothing.
 
+use crate::built_in::BuiltIn;
+use crate::codec::fingerprint::{Fingerprint, check_lossless};
 use crate::codec::{self, STATE_DEPTH_MAX};
 use crate::disk::{DiskMachine, OnDisk, Records, StoreError};
 use crate::machine::{Data, Machine};
@@ -32,6 +34,14 @@ pub trait Replicable: 'static {
     const KEEPS_STATE: bool;
     #[doc(hidden)]
     fn state(store: &Self::Store) -> &Self::State;
+    #[doc(hidden)]
+    fn in_memory(_: &Self::Store) -> Option<&dyn MemoryState> {
+        None
+    }
+    #[doc(hidden)]
+    fn built_in_of(_: &mut Self::Store) -> Option<&mut dyn BuiltIn> {
+        None
+    }
 }
 
 impl<D: DiskMachine> Replicable for OnDisk<D> {
@@ -58,6 +68,14 @@ impl<M: Machine> Replicable for M {
     fn state(store: &InMemory<M>) -> &M {
         &store.state
     }
+
+    fn in_memory(store: &InMemory<M>) -> Option<&dyn MemoryState> {
+        Some(store)
+    }
+
+    fn built_in_of(store: &mut InMemory<M>) -> Option<&mut dyn BuiltIn> {
+        store.state.built_in_mut()
+    }
 }
 
 /// A [`Machine`] as a store.
@@ -66,6 +84,58 @@ pub struct InMemory<M> {
     state: M,
     /// The snapshot that is being restored, so far.
     restored: Vec<u8>,
+}
+
+/// What can be done with a whole state at once.
+pub trait MemoryState {
+    fn built_in(&self) -> Option<&dyn BuiltIn>;
+    fn fingerprint(&self) -> Fingerprint;
+    /// A snapshot that has been decoded once, or why there is none.
+    fn verified_snapshot(&self) -> Result<Records<Chunk>, String>;
+}
+
+impl<M: Machine> InMemory<M> {
+    fn save(&self) -> Result<Vec<u8>, String> {
+        self.state.built_in().map_or_else(|| codec::encode(&self.state, Vec::new()), BuiltIn::save)
+    }
+
+    fn load(snapshot: &[u8]) -> Result<M, String> {
+        let mut state = M::default();
+        match state.built_in_mut() {
+            Some(built_in) => built_in.load(snapshot).map(|()| state),
+            None => codec::decode(snapshot, STATE_DEPTH_MAX),
+        }
+    }
+}
+
+fn chunks(snapshot: Vec<u8>) -> Records<Chunk> {
+    let mut rest = Bytes::from(snapshot);
+    Box::new(std::iter::from_fn(move || {
+        (!rest.is_empty()).then(|| Ok(Chunk(rest.split_to(rest.len().min(CHUNK_BYTES)))))
+    }))
+}
+
+impl<M: Machine> MemoryState for InMemory<M> {
+    fn built_in(&self) -> Option<&dyn BuiltIn> {
+        self.state.built_in()
+    }
+
+    /// A state that cannot be serialised is reported by its next snapshot.
+    fn fingerprint(&self) -> Fingerprint {
+        match self.built_in() {
+            Some(built_in) => Fingerprint::new(built_in.checksum(), built_in.bytes()),
+            None => Fingerprint::of(&self.state).unwrap_or_default(),
+        }
+    }
+
+    fn verified_snapshot(&self) -> Result<Records<Chunk>, String> {
+        if self.built_in().is_none() {
+            check_lossless(&self.state)?;
+        }
+        let snapshot = self.save()?;
+        Self::load(&snapshot)?;
+        Ok(chunks(snapshot))
+    }
 }
 
 impl<M: Machine> DiskMachine for InMemory<M> {
@@ -97,11 +167,7 @@ impl<M: Machine> DiskMachine for InMemory<M> {
     }
 
     fn snapshot(&self) -> Result<Records<Chunk>, StoreError> {
-        let mut rest = Bytes::from(rmp_serde::to_vec_named(&self.state)?);
-        let next = move || {
-            (!rest.is_empty()).then(|| Ok(Chunk(rest.split_to(rest.len().min(CHUNK_BYTES)))))
-        };
-        Ok(Box::new(std::iter::from_fn(next)))
+        Ok(chunks(self.save()?))
     }
 
     fn clear(&mut self) -> Result<(), StoreError> {
@@ -115,7 +181,7 @@ impl<M: Machine> DiskMachine for InMemory<M> {
     }
 
     fn finish_restore(&mut self) -> Result<(), StoreError> {
-        let state = codec::decode(&std::mem::take(&mut self.restored), STATE_DEPTH_MAX);
+        let state = Self::load(&std::mem::take(&mut self.restored));
         self.state = state
             .map_err(|why| format!("the snapshot does not decode as this build's state: {why}"))?;
         Ok(())
@@ -123,6 +189,10 @@ impl<M: Machine> DiskMachine for InMemory<M> {
 
     fn version_of(command: &M::Command) -> u8 {
         M::version_of(command)
+    }
+
+    fn grows(command: &M::Command) -> bool {
+        M::grows(command)
     }
 
     fn advance(&mut self, now: Hlc) -> Result<(), StoreError> {

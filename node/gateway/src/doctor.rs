@@ -18,6 +18,7 @@ use engine::divergence::StateChecks;
 use engine::ids::{LogIndex, NodeId};
 use engine::queue::AppliedDefinitions;
 use engine::raft::TimeoutStatus;
+use engine::state_machine::unstable::MachineHealth;
 use engine::timekeeping::{TimeStatus, TimelineStatus};
 use engine::usage::{LimitReached, Pool, PoolUse, Usage};
 use engine::wire::access::SecurityStatus;
@@ -95,6 +96,7 @@ pub(crate) struct NodeReport {
     timeline: Option<TimelineStatus>,
     /// What the node knows from comparing states; `None` from an older build.
     checks: Option<StateChecks>,
+    machine: MachineHealth,
     /// Whether other machines can reach the node's address.
     is_exposed: bool,
 }
@@ -122,13 +124,14 @@ impl Examination {
         for Node { node, address, .. } in client.nodes().nodes {
             let client = client.clone();
             asked.push(tokio::spawn(async move {
-                let (status, security, url, timeout, timeline, checks) = tokio::join!(
+                let (status, security, url, timeout, timeline, checks, machine) = tokio::join!(
                     client.status(node),
                     client.security(node),
                     client.http_url(node),
                     client.timeout_status(node),
                     client.timeline_status(Some(node)),
-                    client.state_checks(node)
+                    client.state_checks(node),
+                    client.machine_health(node)
                 );
                 let is_exposed = is_reachable_from_other_machines(&address).await;
                 NodeReport {
@@ -141,6 +144,7 @@ impl Examination {
                     timeout: timeout.ok(),
                     timeline: timeline.ok(),
                     checks: checks.ok(),
+                    machine: machine.unwrap_or_default(),
                     is_exposed,
                 }
             }));
@@ -185,7 +189,7 @@ impl Examination {
                 .filter_map(|it| election_timeout_finding(it.node, it.timeout.as_ref()?)),
         );
         found.extend(self.members.iter().flat_map(|it| membership_findings(it, self.is_embedded)));
-        found.extend(self.divergence_findings());
+        found.extend(self.state_machine_findings());
         let timelines = self.nodes.iter().filter_map(|it| Some((it.node, it.timeline.as_ref()?)));
         let timelines = Vec::from_iter(timelines);
         found.extend(log_time_findings(&timelines));
@@ -207,7 +211,7 @@ impl Examination {
         Vec::from_iter(BTreeMap::from_iter(all))
     }
 
-    fn divergence_findings(&self) -> Vec<Finding> {
+    fn state_machine_findings(&self) -> Vec<Finding> {
         let named = self.diverged().into_iter().map(|(node, index)| {
             Now.new_finding(
                 format!("the state of node {node} has diverged: after entry {index} it differed from that of a majority"),
@@ -217,10 +221,23 @@ impl Examination {
         let disputed = self.nodes.iter().flat_map(|it| &it.checks).find_map(|it| it.disputed_at).map(|index| {
             Now.new_finding(
                 format!("the states of the voters have diverged after entry {index}, and no majority has the same"),
-                "take a backup from each with `--from`; a state machine of your own is not deterministic, or has a `HashMap`",
+                "take a backup from each with `--from`; a state machine of your own is not deterministic",
             )
         });
-        named.chain(disputed).collect()
+        let stalled = self.nodes.iter().filter(|it| it.machine.is_stalled).map(|it| {
+            Now.new_finding(
+                format!("the state machine of node {} hangs", it.node),
+                "restart the node; raise `stall_timeout` if its calls are only slow",
+            )
+        });
+        let unsaved = self.nodes.iter().filter_map(|it| {
+            let (node, error) = (it.node, it.machine.snapshot_error.as_ref()?);
+            Some(Now.new_finding(
+                format!("node {node} cannot compact its log: {error}"),
+                "change that type, or remove the value, before the disk is full",
+            ))
+        });
+        named.chain(disputed).chain(stalled).chain(unsaved).collect()
     }
 }
 
@@ -304,8 +321,10 @@ fn membership_findings(members: &Members, is_embedded: bool) -> Vec<Finding> {
             );
         } else if !member.is_fit {
             let what = format!("node {node} does not keep up, and will not lead");
-            found
-                .push(Soon.new_finding(what, "its log says whether that is its disk or its clock"));
+            found.push(Soon.new_finding(
+                what,
+                "its log says whether that is its disk, its clock or its state machine",
+            ));
         }
     }
     let voters = members.membership.voters().count();

@@ -10,7 +10,6 @@
 //! | the path of a request | `listener`, `edge`, `connection`, `routes`, then `aws_dispatch` with `sqs` and `sns`, `rest` or [`console`] |
 //! | authentication | `gateway`, `accounts`, `account`, `caller` |
 //! | calls whose caller may disconnect | `poll`, `receive`, `chores`, `fence` |
-//! | the file of queues, topics and users | `definitions` |
 //! | bounds on memory | `budget`, `pool`, `traffic` |
 
 #[cfg(feature = "sim")]
@@ -26,8 +25,6 @@ mod chores;
 mod config;
 mod connection;
 pub mod console;
-#[doc(hidden)]
-pub mod definitions;
 #[doc(hidden)]
 pub mod doctor;
 mod edge;
@@ -52,8 +49,10 @@ mod receive;
 mod rest;
 mod routes;
 mod service;
-mod sns;
-mod sqs;
+#[doc(hidden)]
+pub mod sns;
+#[doc(hidden)]
+pub mod sqs;
 mod topic_cache;
 #[doc(hidden)]
 pub mod topic_forms;

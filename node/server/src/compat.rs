@@ -42,15 +42,50 @@ pub(crate) fn stop_error_text(reason: &str) -> String {
     }
 }
 
-/// The length of the log target for a module's path.
+/// The layers that released log targets do not name: each with the beginning of the paths that lack it.
+const UNNAMED_LAYERS: [(&str, &str); 3] = [
+    ("server::net", "server::net::"),
+    ("server::disk", "server::disk::claims"),
+    ("server::driver", "server::driver::opening"),
+];
+
+/// The part of a module's path that follows `node` in its log target.
+const fn log_target_suffix(module: &str) -> &[u8] {
+    let (module, mut at) = (module.as_bytes(), 0);
+    while at < UNNAMED_LAYERS.len() {
+        let (layer, start) = UNNAMED_LAYERS[at];
+        if module.len() >= start.len()
+            && module.split_at(start.len()).0.eq_ignore_ascii_case(start.as_bytes())
+        {
+            return module.split_at(layer.len()).1;
+        }
+        at += 1;
+    }
+    module.split_at("server".len()).1
+}
+
 pub(crate) const fn log_target_len(module: &str) -> usize {
-    module.len() - "server".len() + "node".len()
+    "node".len() + log_target_suffix(module).len()
 }
 
 pub(crate) const fn log_target_for<const LEN: usize>(module: &str) -> [u8; LEN] {
     let mut target = [0; LEN];
     let (name, rest) = target.split_at_mut("node".len());
     name.copy_from_slice(b"node");
-    rest.copy_from_slice(module.as_bytes().split_at("server".len()).1);
+    rest.copy_from_slice(log_target_suffix(module));
     target
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn log_targets_are_those_of_the_releases() {
+        assert_eq!(&log_target_for("server::net::dialer"), b"node::dialer");
+        assert_eq!(&log_target_for("server::disk::claims::machine"), b"node::claims::machine");
+        assert_eq!(&log_target_for("server::disk::worker"), b"node::disk::worker");
+        assert_eq!(&log_target_for("server::driver::opening"), b"node::opening");
+        assert_eq!(&log_target_for("server::driver"), b"node::driver");
+    }
 }

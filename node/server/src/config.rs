@@ -1,10 +1,12 @@
 //! The configuration that a node needs to run. `settings` reads it from flags, environment and file.
 
+use engine::ids::NodeId;
 use engine::limits::bounds::network as bounds;
 use engine::limits::{self, Limits};
 use engine::raft::Membership;
 use engine::storage::Identity;
 use engine::time::Micros;
+use std::collections::BTreeMap;
 
 /// The configuration of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,4 +68,18 @@ impl NodeConfig {
             seed,
         }
     }
+}
+
+/// The addresses that the operator gave at start-up.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct GivenAddresses {
+    /// Whether the operator gave this node's own address.
+    pub(crate) is_own: bool,
+    /// Additional addresses at which to try to reach other members.
+    pub(crate) others: BTreeMap<NodeId, String>,
+}
+
+/// The host of a `host:port`.
+pub fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
 }

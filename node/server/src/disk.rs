@@ -6,18 +6,20 @@
 //! fsync Failures?", Rebello et al., 2020). Next: `lock` for who may use a directory, `worker` for the threads,
 //! `reaper` for large deletions, and `engine::storage`, which issues the operations.
 
+pub mod claims;
 mod lock;
+pub(crate) mod port;
 mod reaper;
 mod worker;
 
 use crate::log;
 use crate::platform;
-use crate::ports::DiskPort;
-use crate::program::program;
+use crate::text::program::program;
 use bytes::{Bytes, BytesMut};
 use engine::storage::disk::{Disk, DiskError, DiskOp, FileName, Job, JobDone, free_bytes_answer};
 use engine::storage::read_ahead::ReadAhead;
 use lock::AccessMode;
+use port::DiskPort;
 use rustix::fs::{AtFlags, Mode, OFlags, StatVfs};
 use rustix::io::Errno;
 use std::collections::BTreeMap;
@@ -247,7 +249,7 @@ impl Directory {
         let name = name.to_string();
         let file = rustix::fs::openat(&*self.handle, &name, access | OFlags::CLOEXEC, mode)?;
         if access.contains(OFlags::CREATE) {
-            crate::ownership::chown_to_directory_owner(&self.path.join(name));
+            platform::ownership::chown_to_directory_owner(&self.path.join(name));
         }
         Ok(file)
     }

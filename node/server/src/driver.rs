@@ -22,33 +22,33 @@ mod log_positions;
 mod losses;
 mod memory;
 mod opener;
+mod opening;
 mod place;
 mod receivers;
+mod service;
 mod stop;
 mod time;
 
-use crate::clients::{Clients, PendingClient, greet};
 use crate::clock::SystemClock;
 use crate::compat::refused_directory_error;
 use crate::config::NodeConfig;
-use crate::connection::{AdmittedCaller, ConnectionId, DecodedFrame, Inbound};
 use crate::descriptors::{self, ConnectionLimits};
-use crate::dialer::DialerContext;
 use crate::disk::FileDisk;
-use crate::edge::{Edge, Edges};
 use crate::error::NodeError;
-use crate::levels::ProtocolLevels;
-use crate::listener;
 use crate::log;
-use crate::opening::{self, RecoveryProgress};
+use crate::net::clients::{Clients, PendingClient, greet};
+use crate::net::connection::{AdmittedCaller, ConnectionId, DecodedFrame, Inbound};
+use crate::net::dialer::DialerContext;
+use crate::net::edge::{Edge, Edges};
+use crate::net::levels::ProtocolLevels;
+use crate::net::listener;
+use crate::net::outbound::Outbound;
+use crate::net::peers::Peers;
+use crate::net::time_servers::{TimeServers, poll_interval};
 use crate::options::RunOptions;
-use crate::outbound::Outbound;
-use crate::peers::Peers;
 use crate::ports::{ClockPort, DiskPort, MachinePorts, Ports};
-use crate::program::program;
-use crate::service::{MachineService, MachineWithService, QueueService, ReplyOf, Service};
 use crate::task::AbortOnDrop;
-use crate::time_servers::TimeServers;
+use crate::text::program::join_instruction;
 use admission::Admission;
 use agreement::LoggedClusterSettings;
 use clock::Clock;
@@ -62,7 +62,9 @@ use engine::limits;
 use engine::limits::bounds::network as bounds;
 use engine::queue::Queues;
 use engine::raft::Membership;
-use engine::replica::{Effect, Event, Input, Replica};
+use engine::replica::driver::{Input, LinkEvent, Output, Setup};
+use engine::replica::{Effect, Event, Input as ObservedInput, Replica};
+use engine::state_machine::unstable::{Capabilities, MachineHealth};
 use engine::state_machine::{MachineName, StateMachine};
 use engine::storage::Identity;
 use engine::storage::disk::JobDone;
@@ -73,6 +75,8 @@ use holders::Holders;
 use links::LoggedElectionTimeout;
 use memory::MemoryReportState;
 use opener::{Cancellation, open_unless_stopped};
+use opening::RecoveryProgress;
+use service::{MachineService, MachineWithService, QueueService, ReplyOf, Service};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -169,7 +173,8 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     served: MachineWithService<S>,
     options: RunOptions,
 ) -> Result<(), NodeError> {
-    let machine = S::machine_build();
+    let mut machine = S::machine_build();
+    machine.version = served.machine.version();
     ports.claims.check_machine(&machine.name).map_err(refused_directory_error)?;
     ports.claims.check_not_diverged(config.identity.node).map_err(refused_directory_error)?;
     let (inbox, mut inbound) = mpsc::channel(bounds::INBOX_BATCHES_MAX.get());
@@ -189,16 +194,21 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let dialling =
         DialerContext { identity, claims, levels, edge, window, seed, security, machine };
     let (disk, settings) = (ports.disk, config.clone());
+    let mut setup = Box::<Setup>::default();
+    setup.level_max = dialling.levels.max;
+    // A released machine has no name, and may have got by with snapshots whose bytes differ.
+    setup.compares_states = dialling.machine.name != MachineName::Unnamed;
+    setup.is_timeout_adaptive = options.is_timeout_adaptive;
+    setup.memory_bytes = options.memory_bytes;
+    setup.time_servers = options.time_servers.iter().map(|name| poll_interval(name)).collect();
+    setup.log_positions = dialling.claims.saved_log_positions();
     let open = move |cancellation: &Cancellation| {
-        Driver::open(&settings, clock, disk, cancellation, done, dialling, served)
+        Driver::open((&settings, setup), clock, disk, cancellation, done, dialling, served)
     };
     let Some(driver) = open_unless_stopped(&mut shutdown, open).await else { return Ok(()) };
     let mut driver = driver?;
     driver.logged_agreement = LoggedClusterSettings::new(own_settings);
     driver.http_url = options.http_url;
-    if let Some(is_adaptive) = options.is_timeout_adaptive {
-        driver.replica.set_adaptive_timeout(is_adaptive);
-    }
     driver.set_memory(options.memory_bytes);
     driver.configure_time_servers(&options.time_servers);
     if let Ok(local) = listener.local_addr() {
@@ -250,7 +260,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
         bounds::TURN_INPUTS_MAX.note(batches.len());
         bounds::INBOX_BATCHES_MAX.note(batches.len());
         driver.begin_turn();
-        reports.drain(..).for_each(|report| driver.step(Input::Disk(report)));
+        reports.drain(..).for_each(|report| driver.step(ObservedInput::Disk(report)));
         batches.drain(..).for_each(|batch| driver.on_inbound(batch));
         if std::mem::take(&mut is_asked_to_stop) {
             driver.begin_to_stop();
@@ -276,7 +286,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
 struct Driver<D, C, S: Service> {
     replica: Replica<S::Machine>,
     service: S,
-    effects: Vec<Effect<ReplyOf<S>>>,
+    outputs: Vec<Output<ReplyOf<S>>>,
     disk: D,
     clock: Clock<C>,
     /// The current time, read once per iteration of the event loop.
@@ -300,6 +310,7 @@ struct Driver<D, C, S: Service> {
     stopping: Option<Stopping>,
     logged_agreement: LoggedClusterSettings,
     logged_checks: StateChecks,
+    logged_health: MachineHealth,
     admission: Admission,
     time_servers: TimeServers,
     logged_timeout: LoggedElectionTimeout,
@@ -314,7 +325,7 @@ struct Driver<D, C, S: Service> {
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     fn open(
-        config: &NodeConfig,
+        (config, setup): (&NodeConfig, Box<Setup>),
         mut clock: Clock<C>,
         mut disk: D,
         cancellation: &Cancellation,
@@ -336,16 +347,12 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             RecoveryProgress::log_progress,
         )?;
         dialling.claims.record_machine(&dialling.machine.name);
-        replica.remember_vouched(dialling.claims.saved_log_positions());
-        // A released machine has no name, and may have got by with snapshots whose bytes differ.
-        if dialling.machine.name != MachineName::Unnamed {
-            replica.enable_state_checks();
-        }
         if dialling.machine.name != MachineName::Queues {
             replica.serve_backups_without_records();
         }
-        replica.note_level(config.identity.node, dialling.levels.max);
-        replica.note_steady(now, clock.steady_now());
+        let mut outputs = Vec::new();
+        replica.handle(now, Input::Start(setup), &mut outputs);
+        replica.handle(now, Input::SteadyClock(clock.steady_now()), &mut outputs);
         let opened_in_ms = elapsed().as_millis();
         disk.start(done);
         let status = replica.status();
@@ -381,7 +388,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             view: peers.view(now.monotonic, &status),
             replica,
             service,
-            effects: Vec::new(),
+            outputs,
             disk,
             clock,
             now,
@@ -400,6 +407,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             logged_agreement: LoggedClusterSettings::new(ReplicatedSettings::of(&config.limits)),
             admission: Admission::default(),
             logged_checks: StateChecks::default(),
+            logged_health: MachineHealth::default(),
             time_servers: TimeServers::default(),
             logged_timeout: LoggedElectionTimeout::new(config.election_timeout),
             logged_time: LoggedTimeProblems::default(),
@@ -441,13 +449,22 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
 
     fn begin_turn(&mut self) {
         self.now = self.clock.now();
-        self.replica.note_steady(self.now, self.clock.steady_now());
-        self.replica.set_response_budget(self.clients.response_budget());
+        let steady = self.clock.steady_now();
+        self.handle(Input::SteadyClock(steady));
+        self.handle(Input::ResponseBudget(self.clients.response_budget()));
     }
 
-    fn step(&mut self, input: Input) {
+    fn handle(&mut self, input: Input) {
+        self.replica.handle(self.now, input, &mut self.outputs);
+    }
+
+    fn step(&mut self, input: ObservedInput) {
         self.service.on_input(self.now, &input);
-        self.replica.step(self.now, input, &mut self.effects);
+        self.handle(input.into());
+    }
+
+    fn on_link(&mut self, peer: NodeId, event: LinkEvent) {
+        self.handle(Input::Link { peer, event });
     }
 
     /// Runs the engine on the inputs of this loop iteration, and performs its effects.
@@ -456,13 +473,11 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             let Identity { node, address, .. } = self.dialling.identity.clone();
             return Err(NodeError::Forgetful { node, address, by });
         }
-        self.step(Input::Turn);
-        self.send_state_digest();
-        let mut effects = core::mem::take(&mut self.effects);
-        let performed = effects.drain(..).try_for_each(|effect| self.perform(effect));
-        self.effects = effects;
+        self.step(ObservedInput::Turn);
+        let mut outputs = core::mem::take(&mut self.outputs);
+        let performed = outputs.drain(..).try_for_each(|output| self.perform(output));
+        self.outputs = outputs;
         performed?;
-        self.perform_time_effects();
         self.sync_agreed_level_and_settings();
         self.enforce_access_changes();
         self.peers.expire(self.now.monotonic);
@@ -475,7 +490,23 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         Ok(())
     }
 
-    fn perform(&mut self, effect: Effect<ReplyOf<S>>) -> Result<(), NodeError> {
+    fn perform(&mut self, output: Output<ReplyOf<S>>) -> Result<(), NodeError> {
+        match Effect::try_from(output) {
+            Ok(effect) => return self.perform_observed(effect),
+            Err(Output::Send { to, packet }) => self.peers.send_if_connected(to, &packet.message),
+            Err(Output::Broadcast(packet)) => {
+                self.peers.broadcast(&packet.message);
+                self.log_state_checks();
+            }
+            Err(Output::TimeRequest { server, datagram }) => {
+                self.time_servers.queue_request(server, datagram)
+            }
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    fn perform_observed(&mut self, effect: Effect<ReplyOf<S>>) -> Result<(), NodeError> {
         self.service.on_effect(self.now, &effect);
         match effect {
             Effect::Disk(job) => self.disk.submit(job),
@@ -496,7 +527,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         // A small read request can ask for many megabytes, so it is refused if the client's send queue is congested.
         // The client then retries.
         if let Response::Answer { bodies, .. } | Response::Stale { bodies, .. } = &response
-            && !bodies.is_empty()
+            && (S::HAS_LARGE_REPLIES || !bodies.is_empty())
             && let Some(full) = self.clients.rejection_if_congested(token)
         {
             response = Response::Rejected(full);
@@ -581,13 +612,14 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 self.peers.on_heard(self.now.monotonic, from);
                 for message in messages {
                     match message {
-                        PeerMessage::Raft(message) => self.step(Input::Peer { from, message }),
-                        PeerMessage::Time(message) => {
-                            self.replica.on_time_message(self.now, from, &message);
+                        PeerMessage::Raft(message) => {
+                            self.step(ObservedInput::Peer { from, message })
                         }
-                        PeerMessage::Memory(bytes) => self.replica.note_memory(from, bytes),
-                        PeerMessage::Digest(digest) => self.on_state_digest(from, digest),
-                        _ => {}
+                        PeerMessage::Digest(_) => {
+                            self.handle(Input::Packet { from, packet: message.into() });
+                            self.log_state_checks();
+                        }
+                        _ => self.handle(Input::Packet { from, packet: message.into() }),
                     }
                 }
             }
@@ -623,21 +655,21 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 self.admission.on_closed(connection);
                 self.clients.on_closed(connection, &mut forgotten);
                 for token in forgotten {
-                    self.step(Input::Forget { token });
+                    self.step(ObservedInput::Forget { token });
                 }
             }
             Inbound::ServerTime { server, packet } => {
-                self.replica.on_time_server(self.now, server, &packet);
+                self.handle(Input::TimeResponse { server, datagram: packet });
             }
-            Inbound::PeerClosed { from } => self.replica.note_disconnected(self.now, from),
+            Inbound::PeerClosed { from } => self.on_link(from, LinkEvent::Disconnected),
             Inbound::Disowned { by } => self.disowned_by = Some(by),
             Inbound::Speaks { node, level, machine_version } => {
-                self.replica.note_level(node, level);
-                self.replica.note_machine_version(node, machine_version);
+                self.on_link(node, LinkEvent::Level(level));
+                self.on_link(node, LinkEvent::MachineVersion(machine_version));
             }
             Inbound::Dialled { dialer, to, reached } => {
                 if reached.is_none() {
-                    self.replica.note_machine_version(to, None);
+                    self.on_link(to, LinkEvent::MachineVersion(None));
                 }
                 self.peers.on_dialled(self.now.monotonic, dialer, to, reached);
                 self.view_check_at = self.now.monotonic;
@@ -660,7 +692,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 let tail = self.dialling.machine.to_tail(protocol);
                 greet(&outbound, &Greeting::Welcome(self.welcome_message(protocol)), tail);
                 self.peers.on_peer_connected(self.now.monotonic, from, address);
-                self.replica.note_level(from, protocol);
+                self.on_link(from, LinkEvent::Level(protocol));
             }
         }
     }
@@ -675,9 +707,10 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.view_check_at = self.now.monotonic + self.view_check_interval;
         let is_leader = self.replica.raft().is_leader();
         let misplaced = self.peers.check_addresses(self.now.monotonic, is_leader);
-        self.replica.note_places(misplaced);
+        self.handle(Input::Addresses(misplaced));
         self.log_election_timeout_changes();
-        self.report_memory_and_log_full_pools();
+        self.log_full_pools();
+        self.log_machine_health();
         self.log_losses();
         self.warn_of_awaited_voters();
         self.warn_of_time_problems();
@@ -722,7 +755,7 @@ fn log_removal(node: NodeId, index: LogIndex) {
     log::warn!(
         "node {node} WAS REMOVED from the cluster, by entry {index}: it votes, stores and serves no \
          more. Stop it; its data directory may be deleted. To bring this machine back, give it an \
-         empty directory and `{} join`",
-        program()
+         empty directory and {}",
+        join_instruction("")
     );
 }

@@ -1,6 +1,6 @@
 //! Errors that keep a node from starting, or stop it.
 
-use crate::program::program;
+use crate::text::program::join_instruction;
 use engine::ids::NodeId;
 use engine::replica::OpenError;
 use std::io;
@@ -36,9 +36,9 @@ pub enum NodeError {
         "node {node} took part in this cluster before with another data directory, as node {by} remembers. \
          This one has forgotten whom it voted for and what it acknowledged, so the node must not go on under \
          its number. Start it with its own directory. If that is lost, run `posthaste members remove {node}`, \
-         delete this one, and run `{program} join --data DIR --address {address} --cluster-address HOST:PORT`; for \
+         delete this one, and {join}; for \
          a machine at another address there is `posthaste members replace {node} HOST:PORT`",
-        program = program()
+        join = join_instruction(&format!(" --data DIR --address {address} --cluster-address HOST:PORT"))
     )]
     Forgetful {
         /// This node's number.

@@ -3,10 +3,15 @@
 //! Programs use this through the crate `node`, which adds the command line and the settings. The two are separate so
 //! that only the code on the message path needs an optimising build. Items that `node` does not offer may change.
 //!
-//! Read `driver` first: one loop that fits a screen. Then `listener` and `dialer` for incoming and outgoing
-//! connections, `edge` for the threads that they run on, [`claims`] for how peers recognise each other, `connection`
-//! and `outbound` for reading and writing, `clients` and `peers` for the state of either side, and [`disk`] for the
-//! files. HTTP is in the crate `gateway`.
+//! Each layer imports only those below it. Read `driver` first: one loop that fits a screen.
+//!
+//! | layer | job |
+//! |---|---|
+//! | `bootstrap` | opens, founds, joins or restores a data directory |
+//! | `driver` | the event loop |
+//! | `net` | connections with clients and peers; HTTP is in the crate `gateway` |
+//! | [`disk`] | the files, and the directory ids by which peers recognise each other |
+//! | [`security`] | secrets, certificates and TLS |
 
 #[cfg(all(feature = "sim", not(madsim)))]
 compile_error!(
@@ -16,26 +21,16 @@ compile_error!(
 #[cfg(feature = "sim")]
 extern crate madsim_tokio as tokio;
 
-pub mod address_book;
-pub mod claims;
-mod clients;
+#[doc(hidden)]
+pub mod bootstrap;
 pub mod clock;
 mod compat;
 mod config;
-mod connection;
 #[doc(hidden)]
 pub mod descriptors;
-mod dialer;
-pub mod directory;
 pub mod disk;
 mod driver;
-mod edge;
 mod error;
-#[doc(hidden)]
-pub mod escape;
-mod handshake_slots;
-mod levels;
-mod listener;
 #[doc(hidden)]
 pub mod locked;
 mod log;
@@ -47,39 +42,28 @@ pub mod memory;
 pub mod metrics;
 #[doc(hidden)]
 pub mod monitor;
-mod opening;
+mod net;
 mod options;
-mod outbound;
-mod ownership;
-mod peers;
 #[doc(hidden)]
 pub mod platform;
 mod ports;
-pub mod program;
-mod proposal_room;
-pub mod quantities;
-mod resolver;
-mod responses;
-pub mod security;
-mod service;
-pub mod shell;
-pub mod task;
 #[doc(hidden)]
-pub mod time_findings;
-pub mod time_servers;
-mod window;
+pub mod published;
+pub mod security;
+pub mod task;
+mod text;
 
-// These modules are left out of simulator builds.
-#[cfg(not(feature = "sim"))]
-pub mod roll_call;
 #[cfg(not(feature = "sim"))]
 pub mod runtime;
 
+#[doc(inline)]
+pub use bootstrap::{DataDirectory, SetupError};
 pub use config::NodeConfig;
-pub use directory::{DataDirectory, SetupError};
+pub use disk::claims;
 pub use driver::{run, run_machine, run_machine_with, run_with, spawn};
 pub use error::NodeError;
 pub use monitor::{Monitor, NotReady};
+pub use net::{address_book, time_servers};
 pub use options::RunOptions;
 #[doc(hidden)]
 pub use ports::Wall;
@@ -89,6 +73,7 @@ pub use ports::{
     ClockPort, DiskPort, FlowControlPort, MachinePorts, Observer, Ports, Shutdown,
     WallClockReading, WriteCreditFuture,
 };
+pub use text::{escape, program, quantities, shell, time_findings};
 
 // `WriteCreditFuture` was called `Room` in earlier releases.
 #[doc(hidden)]

@@ -3,9 +3,10 @@
 //! Next: `metrics` for the values. The gateway serves both for the queues.
 
 use crate::metrics::{self, Format, Recorder, Sample};
+use crate::published::Published;
 use crate::security::Security;
 use engine::engine::Status;
-use engine::ids::LogIndex;
+use engine::ids::{LogIndex, Term};
 use engine::raft::{Body, Message};
 use engine::replica::{Effect, Input, Replica};
 use engine::state_machine::StateMachine;
@@ -23,6 +24,10 @@ pub const NODE_LOOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Why a node is not ready that hears its leader, and cannot reach it.
 pub const LEADER_UNREACHABLE: &str =
     "the node gets no answer from the leader; can it connect to the other members?";
+/// Why a node is not ready whose state machine hangs.
+pub const MACHINE_STALLED: &str = "a call of the state machine has exceeded stall_timeout; restart the node if it does not return";
+const BOOTSTRAPPING: &str =
+    "the node knows no leader: its first start waits for all initial members; see its log";
 /// The most probes that wait for the loop; further ones wait to be taken.
 const PROBES_MAX: usize = 16;
 
@@ -33,23 +38,49 @@ pub struct NotReady(String);
 
 type Report = (Sample, Result<(), NotReady>);
 
+/// Where a node is in its life.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum Phase {
+    /// It waits for the other initial members.
+    Bootstrapping,
+    #[default]
+    Opening,
+    /// Its loop runs, and it does not lead.
+    Following,
+    /// It leads, and has committed an entry in this term.
+    Leading(Term),
+    Stopped,
+}
+
 /// Asks a node for its metrics and its health. It may be cloned, and outlive the node.
 #[derive(Clone, Debug)]
 pub struct Monitor {
     probes: mpsc::Sender<oneshot::Sender<Report>>,
     wake: Arc<Notify>,
+    phase: Arc<Published<Phase>>,
 }
 
 impl Monitor {
-    pub(crate) fn new(wake: Arc<Notify>) -> (Self, Monitored) {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(wake: Arc<Notify>) -> (Self, Monitored) {
+        let phase = Arc::<Published<Phase>>::default();
         let (probes, pending) = mpsc::channel(PROBES_MAX);
         let monitored = Monitored {
             probes: pending,
+            phase: phase.clone(),
+            wake: wake.clone(),
             recorder: Recorder::default(),
             leader_commit: LogIndex::ZERO,
             is_leader_link_up: true,
         };
-        (Self { probes, wake }, monitored)
+        (Self { probes, wake, phase }, monitored)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn phase(&self) -> &Published<Phase> {
+        &self.phase
     }
 
     /// The node's metrics, in the text format of Prometheus.
@@ -69,6 +100,9 @@ impl Monitor {
     }
 
     async fn probe(&self) -> Result<Report, NotReady> {
+        if self.phase.get() == Phase::Bootstrapping {
+            return Err(NotReady(BOOTSTRAPPING.to_owned()));
+        }
         let probe = async {
             let (answer, answered) = oneshot::channel();
             self.probes.send(answer).await.ok()?;
@@ -86,11 +120,19 @@ impl Monitor {
 
 /// The loop's end of a [`Monitor`], with what the replica itself does not count.
 #[derive(Debug)]
-pub(crate) struct Monitored {
+pub struct Monitored {
+    phase: Arc<Published<Phase>>,
+    pub(crate) wake: Arc<Notify>,
     probes: mpsc::Receiver<oneshot::Sender<Report>>,
     recorder: Recorder,
     leader_commit: LogIndex,
     pub(crate) is_leader_link_up: bool,
+}
+
+impl Drop for Monitored {
+    fn drop(&mut self) {
+        self.phase.set(Phase::Stopped);
+    }
 }
 
 impl Monitored {
@@ -109,12 +151,18 @@ impl Monitored {
         replica: &Replica<impl StateMachine>,
         security: Option<&Security>,
     ) {
-        self.recorder.on_turn(now, replica.raft());
+        let raft = replica.raft();
+        self.recorder.on_turn(now, raft);
+        // Only a committed entry makes sure that no crash lets the term be used again.
+        let leads = raft.is_leader() && raft.term_at(raft.commit_index()) == Some(raft.term());
+        self.phase.set(if leads { Phase::Leading(raft.term()) } else { Phase::Following });
         for _ in 0..PROBES_MAX {
             let Ok(answer) = self.probes.try_recv() else { return };
-            let readiness = check_readiness(&replica.status(), self.leader_commit).and_then(|_| {
-                self.is_leader_link_up.then_some(()).ok_or_else(|| LEADER_UNREACHABLE.to_owned())
-            });
+            let readiness = match check_readiness(&replica.status(), self.leader_commit) {
+                _ if replica.machine_health().is_stalled => Err(MACHINE_STALLED.to_owned()),
+                Ok(_) if !self.is_leader_link_up => Err(LEADER_UNREACHABLE.to_owned()),
+                other => other.map(drop),
+            };
             let _gone = answer.send((
                 Sample::of(now, replica, &self.recorder, security),
                 readiness.map_err(NotReady),

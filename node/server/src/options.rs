@@ -34,6 +34,14 @@ pub struct RunOptions {
 impl RunOptions {
     /// The most [`threads`](Self::threads).
     pub const THREADS_MAX: usize = 64;
+
+    /// The threads that suit a host with so many cores. Below four, wake-ups cost more than they save; eight keep the
+    /// loop busy.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn default_threads(cores: usize) -> usize {
+        if cores < 4 { 0 } else { (cores / 2 - 1).min(8) }
+    }
 }
 
 impl Default for RunOptions {

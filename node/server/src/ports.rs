@@ -3,13 +3,12 @@
 //! Time comes from `tokio::time`, which madsim replaces; everything that it cannot replace is here.
 //! Next: `disk` and `clock` for the real ones.
 
-use crate::claims::DirectoryIdRegistry;
+use crate::disk::claims::DirectoryIdRegistry;
 use crate::monitor::{Monitor, Monitored};
 use engine::api::Token;
 use engine::engine::Status;
 use engine::queue::{Queues, Reply};
 use engine::replica::{Effect, Input, Replica};
-use engine::storage::disk::{Disk, Job, JobDone};
 use engine::time::{Micros, Now};
 use engine::wire::client::ClusterView;
 use std::fmt;
@@ -19,24 +18,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::sync::mpsc::UnboundedSender;
 
-/// Access to a data directory: blocking calls during recovery, then a queue of asynchronous jobs.
-pub trait DiskPort: Send + 'static {
-    /// The blocking interface, which recovery uses.
-    type Recovery: Disk;
-
-    /// Returns the blocking disk interface. Used only before [`start`](Self::start).
-    fn recovery(&mut self) -> &mut Self::Recovery;
-
-    /// Ends recovery and starts accepting jobs. The result of each job is sent on `done` exactly once.
-    fn start(&mut self, done: UnboundedSender<JobDone>);
-
-    /// Queues a job and returns at once. Jobs of [`Lane::Write`](engine::storage::disk::Lane::Write)
-    /// are performed in the order in which they are submitted. Called only after
-    /// [`start`](Self::start).
-    fn submit(&mut self, job: Job);
-}
+pub use crate::disk::port::DiskPort;
 
 /// A reading of the wall clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -196,16 +179,16 @@ impl<D, C> MachinePorts<D, C> {
 
     /// A handle for the metrics and the health of the node that will run on these ports. It replaces an earlier one.
     pub fn monitor(&mut self) -> Monitor {
-        let (monitor, monitored) = Monitor::new(self.waker());
+        let (monitor, monitored) = Monitor::new(self.wake.clone());
         self.monitored = Some(monitored);
         monitor
     }
 
-    /// What makes the node's loop turn, for a machine that works beside it.
+    /// Connects a monitor that was made before these ports, with its way to make the loop turn.
     #[doc(hidden)]
-    #[must_use]
-    pub fn waker(&self) -> Arc<Notify> {
-        self.wake.clone()
+    pub fn attach(&mut self, monitored: Monitored) {
+        self.wake = monitored.wake.clone();
+        self.monitored = Some(monitored);
     }
 }
 

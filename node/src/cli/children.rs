@@ -3,25 +3,22 @@
 //! Owns the child processes, none of which outlives this process. They are killed on drop, and if this process dies
 //! abruptly, they stop when their standard input closes. Next: `cluster`, `demo`.
 
-use super::init::generate_cluster_id;
 use super::start::env_var_names;
 use super::{Failure, data};
 use crate::disk::FileDisk;
+use crate::launcher::{KillOnDrop, free_ports};
 use crate::security::Secret;
 use client::{Client, Options};
 use engine::ids::{ClusterId, NodeId};
 use engine::storage::Identity;
-use rustix::process::{Pid, Signal, kill_process};
-use server::directory::GROUP;
-use std::fs::{self, File};
+use rustix::process::Signal;
+use server::bootstrap::{GROUP, generate_cluster_id};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// Lines of a failed node's log that are shown.
-const LOG_TAIL_LINES: usize = 8;
 /// A node that has not stopped this long after the signal is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the processes are polled.
@@ -81,7 +78,7 @@ pub(super) struct Member {
     pub(super) program: Option<PathBuf>,
     /// Variables to set in its environment.
     pub(super) environment: Vec<(String, String)>,
-    process: Option<Child>,
+    process: Option<KillOnDrop>,
 }
 
 impl Nodes {
@@ -198,12 +195,7 @@ impl Nodes {
 
     /// Sends SIGTERM to all nodes, and waits for them.
     pub(super) fn stop_all(&mut self) {
-        for member in &self.members {
-            if let Some(process) = &member.process {
-                // An error means that the process has exited already.
-                let _ = kill_process(Pid::from_child(process), Signal::TERM);
-            }
-        }
+        self.members.iter().flat_map(|it| &it.process).for_each(|it| it.signal(Signal::TERM));
         let deadline = Instant::now() + STOP_TIMEOUT;
         for member in &mut self.members {
             while member.is_running() && Instant::now() < deadline {
@@ -219,8 +211,7 @@ impl Member {
     pub(super) fn start(&mut self) -> Result<(), Failure> {
         assert!(self.process.is_none(), "one process a node");
         let failed = |error| format!("cannot start node {}: {error}", self.node);
-        let log =
-            File::options().create(true).append(true).open(self.log_path()).map_err(failed)?;
+
         let program =
             self.program.clone().map_or_else(std::env::current_exe, Ok).map_err(failed)?;
         let mut command = Command::new(program);
@@ -228,18 +219,14 @@ impl Member {
             // Remove settings from the child's environment, where they would apply to every node alike.
             command.env_remove(variable);
         }
-        let process = command
+        command
             .envs(self.environment.iter().cloned())
             .arg("start")
             .arg("--data")
             .arg(&self.data)
             .args(self.http.iter().flat_map(|address| ["--http", address]))
-            .args(["--http-stop-delay", "0s", "--stop-with-parent"])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .map_err(failed)?;
+            .args(["--http-stop-delay", "0s"]);
+        let process = KillOnDrop::start_node(&mut command, &self.log_path()).map_err(failed)?;
         self.process = Some(process);
         Ok(())
     }
@@ -249,40 +236,22 @@ impl Member {
     }
 
     pub(super) fn process_id(&self) -> Option<u32> {
-        self.process.as_ref().map(Child::id)
+        self.process.as_ref().map(|it| it.0.id())
     }
 
     /// Sends SIGKILL, and waits until the process has exited.
     pub(super) fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            // Errors mean that the process has exited already.
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
-
-    fn exit_status(&mut self) -> Option<ExitStatus> {
-        self.process.as_mut().and_then(|process| process.try_wait().ok().flatten())
+        self.process = None;
     }
 
     fn is_running(&mut self) -> bool {
-        self.process.is_some() && self.exit_status().is_none()
+        self.process.as_mut().is_some_and(|it| matches!(it.0.try_wait(), Ok(None)))
     }
 
     /// If the process exited unexpectedly, returns its exit status and the last lines of its log.
     fn describe_unexpected_exit(&mut self) -> Option<String> {
-        let status = self.exit_status()?;
-        self.process = None;
-        let log = fs::read_to_string(self.log_path()).unwrap_or_default();
-        let lines: Vec<&str> = log.lines().collect();
-        let last = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n  ");
-        Some(format!("node {} ended with {status}; its last words:\n  {last}", self.node))
-    }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        self.kill();
+        let log = self.log_path();
+        self.process.as_mut()?.exit_report(self.node.0, &log).inspect(|_| self.process = None)
     }
 }
 
@@ -318,12 +287,6 @@ fn initialise(home: &Path, count: u64, first_port: Option<u16>) -> Result<Identi
     Ok(identity(NodeId(1)))
 }
 
-/// Ports for local clusters. They are below the ephemeral range, so that no outgoing connection takes a node's port
-/// while the node restarts.
-const PORTS: std::ops::Range<u16> = 20_000..32_000;
-/// Ports tried before giving up.
-const PORT_ATTEMPTS_MAX: usize = 1_000;
-
 /// `count` consecutive ports from `first`, if all are free. `flag` is where `first` came from.
 fn ports_from(first: u16, count: u64, flag: &str) -> Result<Vec<u16>, Failure> {
     let ports: Vec<u16> = (first..=u16::MAX).zip(0..count).map(|(port, _)| port).collect();
@@ -337,26 +300,4 @@ fn ports_from(first: u16, count: u64, flag: &str) -> Result<Vec<u16>, Failure> {
         })?;
     }
     Ok(ports)
-}
-
-/// Finds free ports. Each stays bound until all are found, so that they differ.
-fn free_ports(count: u64) -> Result<Vec<u16>, Failure> {
-    let mut held = Vec::new();
-    for _ in 0..PORT_ATTEMPTS_MAX {
-        if held.len() as u64 == count {
-            break;
-        }
-        let entropy = getrandom::u32()
-            .map_err(|error| format!("the system gives no entropy for a port: {error}"))?;
-        let width = u32::from(PORTS.end - PORTS.start);
-        let port = PORTS.start + u16::try_from(entropy % width).expect("less than the width");
-        held.extend(TcpListener::bind(("127.0.0.1", port)).ok().map(|listener| (port, listener)));
-    }
-    if (held.len() as u64) < count {
-        let (first, last) = (PORTS.start, PORTS.end - 1);
-        return Err(
-            format!("found no {count} free ports on 127.0.0.1 from {first} to {last}").into()
-        );
-    }
-    Ok(held.into_iter().map(|(port, _)| port).collect())
 }

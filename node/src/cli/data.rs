@@ -1,5 +1,4 @@
-//! Operations on a data directory that several commands share. Next: `directory`, which does the same for embedded
-//! nodes.
+//! Operations on a data directory that several commands share. Next: `server::bootstrap`.
 
 use super::Failure;
 use crate::DiskPort;
@@ -7,7 +6,7 @@ use crate::disk::FileDisk;
 use crate::security::Secret;
 use client::{Client, Options};
 use engine::storage::{Identity, Store};
-use server::directory::read_identity;
+use server::bootstrap::{DataDirectory, read_identity};
 use std::path::Path;
 
 /// Opens and locks the directory of an existing node.
@@ -15,6 +14,12 @@ pub(super) fn open(data: &Path) -> Result<(FileDisk, Identity), Failure> {
     let mut disk = FileDisk::open(data)?;
     let identity = read_identity(&mut disk, data)?;
     Ok((disk, identity))
+}
+
+/// Opens the directory of an existing node, to run it. The errors name commands.
+pub(super) fn open_to_serve(data: &Path) -> Result<DataDirectory, Failure> {
+    let (disk, identity) = open(data)?;
+    Ok(DataDirectory::open_with_identity(data, disk, identity)?)
 }
 
 /// Creates a directory. The secret is stored first, so that the node can never start without it.

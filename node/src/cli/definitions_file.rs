@@ -1,11 +1,11 @@
 //! `--definitions`: a file that is checked before the node starts, and applied before the node is ready.
 //!
-//! Never deletes anything. Next: `gateway::definitions` for the file and the changes.
+//! Never deletes anything. Next: `crate::definitions` for the file and the changes.
 
 use super::{Failure, data};
+use crate::definitions::{Change, Definitions, Error, Startup, apply_at_start, read_bounded};
 use client::Options;
 use engine::storage::Identity;
-use gateway::definitions::{Change, Definitions, Error, Startup, apply_at_start, read_bounded};
 use gateway::{DefinitionsState, Lifecycle};
 use server::escape::Escaped;
 use server::program::program;

@@ -1,26 +1,23 @@
 //! The member flags of `start`: they bootstrap the cluster at the first start, and give current addresses at later
 //! ones.
 //!
-//! Owns the decision whether a data directory may be created. An empty directory may be new or wiped, and looks the
-//! same either way. So every founder has to agree: see `roll_call`. Founders record each other's directory ids (claims)
-//! before the first vote, so a lost directory is recreated only if all founders have lost theirs at once.
+//! Next: `server::bootstrap`, which decides whether a data directory may be created.
 
+use super::Failure;
 use super::addresses::{check_no_loopback_mix, has_host_name, is_local_host, parse_address};
 use super::init::{Member, check_members};
 use super::secure::SecretArgs;
-use super::{Failure, data};
-use crate::claims::{ClaimError, DirectoryIdRegistry, read_or_make_claim};
 use crate::disk::{DirectoryError, FileDisk};
 use crate::security::{Secret, Security};
 use crate::settings::MergedSettings;
 use engine::ids::{ClusterId, NodeId};
-use engine::raft::Claim;
 use engine::storage::Identity;
 use engine::storage::disk::FileName;
-use engine::wire::client::DirectoryIds;
-use server::directory::{GROUP, identity_if_any};
+use server::bootstrap::{
+    DataDirectory, DirectoryMismatchRefusal, Founding, FoundingError, GROUP, identity_if_any,
+};
 use server::program::program;
-use server::roll_call::{DirectoryMismatchRefusal, RollCall};
+
 use server::shell::{quoted, variable};
 use std::path::Path;
 use std::str::FromStr;
@@ -243,39 +240,29 @@ impl Founders {
         secret: &SecretArgs,
         listen: Option<&str>,
         stop: impl Future,
-    ) -> Result<Option<(FileDisk, Identity)>, Failure> {
+    ) -> Result<Option<DataDirectory>, Failure> {
         let identity = self.identity(data)?;
-        let mut disk = FileDisk::create(data)?;
+        let founding = Founding::new(data, identity.clone())?;
         secret.store_secret(data)?;
-        let claim = own_directory_id(data, &identity)?;
-        let listen = listen.unwrap_or(&identity.address);
-        let secret = Secret::of(data)?;
-        let security = secret.map(|secret| Security::new(&secret, &identity, false)).transpose()?;
-        let roll_call = RollCall::begin(&identity, claim, listen, security).await?;
-        let heard = tokio::select! {
+        let security =
+            Secret::of(data)?.map(|secret| Security::new(&secret, &identity, false)).transpose()?;
+        let founded = founding.listen(listen, security).await?;
+        let founded = tokio::select! {
             biased;
             _ = stop => return Ok(None),
-            heard = roll_call.wait_for_all() => heard,
+            founded = founded => founded,
         };
-        match heard {
-            Ok(heard) => {
-                initialise(data, &mut disk, &identity, heard)?;
-                Ok(Some((disk, identity)))
-            }
-            Err(DirectoryMismatchRefusal { by, address }) => {
-                // A node that later joins with this directory must not be mistaken for the founder.
-                clear_directory_ids(data)?;
+        match founded {
+            Err(FoundingError::DirectoryLost(DirectoryMismatchRefusal { by, address })) => {
                 Err(lost_directory_message(data, &identity, by, &address).into())
             }
+            founded => Ok(Some(founded?)),
         }
     }
 
     /// Opens the directory if it holds a node, which must belong to the named cluster. Members are not compared: the
     /// node may have joined later, and the list may have been updated.
-    pub(super) fn open_existing(
-        &self,
-        data: &Path,
-    ) -> Result<Option<(FileDisk, Identity)>, Failure> {
+    pub(super) fn open_existing(&self, data: &Path) -> Result<Option<DataDirectory>, Failure> {
         let mut disk = match FileDisk::open(data) {
             Err(DirectoryError::Missing { .. }) => return Ok(None),
             opened => opened?,
@@ -289,7 +276,7 @@ impl Founders {
             )
             .into());
         }
-        Ok(Some((disk, identity)))
+        Ok(Some(DataDirectory::open_with_identity(data, disk, identity)?))
     }
 
     /// The addresses that the flags give for this node and for the others.
@@ -365,59 +352,6 @@ impl Founders {
             }
         }
     }
-}
-
-/// The random id (claim) of a directory that has no node identity yet. It is kept across restarts, since the other
-/// founders may know it already.
-fn own_directory_id(data: &Path, identity: &Identity) -> Result<Claim, Failure> {
-    let claim = match read_or_make_claim(data, &identity.address) {
-        // An earlier, unfinished first start used a different address.
-        Err(ClaimError::OtherAddress { .. }) => {
-            clear_directory_ids(data)?;
-            read_or_make_claim(data, &identity.address)
-        }
-        claim => claim,
-    };
-    claim.map_err(|error| match error {
-        // The directory id (claim) file is bound to a node id only after the identity file is written. So if it is
-        // already bound here, the identity file was lost.
-        ClaimError::Damaged { file, .. } => format!(
-            "{file} is that of a node, or damaged, and the node's identity is missing beside it. Put the whole \
-             directory back; if it is lost, empty it and start again, to be told how the node comes back"
-        )
-        .into(),
-        error => error.into(),
-    })
-}
-
-fn clear_directory_ids(data: &Path) -> Result<(), Failure> {
-    DirectoryIdRegistry::clear(data)
-        .map_err(|error| format!("cannot clear {}: {error}", data.display()).into())
-}
-
-/// Initialises the directory, and records the other founders' directory ids (claims). The identity file is written
-/// first, since a directory id that is bound to a node id without an identity file is taken to mean that this file was
-/// lost. After a crash in between, the node learns the directory ids when its peers connect.
-fn initialise(
-    data: &Path,
-    disk: &mut FileDisk,
-    identity: &Identity,
-    heard: Vec<(NodeId, Claim)>,
-) -> Result<(), Failure> {
-    data::format(disk, data, identity)?;
-    let claims = DirectoryIdRegistry::open(data, identity)?;
-    for (node, claim) in heard {
-        let said = DirectoryIds { caller: claim, callee: None };
-        claims.meet(node, Some(said)).map_err(|_| {
-            format!(
-                "{} remembers another node {node}; begin with an empty directory",
-                data.display()
-            )
-        })?;
-    }
-    let (cluster, node, data) = (identity.cluster, identity.node, data.display());
-    tracing::info!("the founders agree: made node {node} of cluster {cluster} in {data}");
-    Ok(())
 }
 
 fn lost_directory_message(

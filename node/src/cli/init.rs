@@ -8,7 +8,7 @@ use crate::security::Secret;
 use engine::ids::{ClusterId, NodeId};
 use engine::limits::VOTERS_MAX;
 use engine::storage::Identity;
-use server::directory::GROUP;
+use server::bootstrap::{GROUP, generate_cluster_id};
 use server::program::program;
 use server::shell::quoted;
 use std::path::PathBuf;
@@ -154,22 +154,6 @@ fn print_init_commands_for_other_founders(identity: &Identity, secret: Option<&S
         say!("  {program} init --data DIR --cluster {cluster} --node {id}{member_flags}");
     }
     say!();
-}
-
-/// The id of a new cluster of these members.
-pub(super) fn generate_cluster_id(members: &[(NodeId, String)]) -> Result<ClusterId, Failure> {
-    loop {
-        let mut random = [0; 8];
-        getrandom::fill(&mut random)
-            .map_err(|error| format!("the system gives no entropy for a cluster id: {error}"))?;
-        let id = ClusterId::mint(random, GROUP, members);
-        // Retry until the id is a valid version 4 UUID (RFC 9562), as one in 64 is: some programs accept no other.
-        if uuid::Uuid::from_bytes(id.0).get_version() == Some(uuid::Version::Random)
-            && uuid::Uuid::from_bytes(id.0).get_variant() == uuid::Variant::RFC4122
-        {
-            return Ok(id);
-        }
-    }
 }
 
 /// Validates the members, and sorts them by node.

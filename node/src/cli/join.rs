@@ -8,14 +8,14 @@ use super::addresses::{check_no_loopback_mix, parse_address, parse_dial_address}
 use super::signals::stop_signal;
 use super::start::RunArgs;
 use super::{Failure, data, runtime};
-use crate::claims::{address_of, read_or_make_claim};
+use crate::claims::address_of;
 use crate::disk::FileDisk;
 use crate::settings::MergedSettings;
 use client::{CallError, Client, MemberRole, Options, Rejected};
 use engine::ids::NodeId;
 use engine::raft::ChangeError;
 use engine::storage::Identity;
-use server::directory::{JoinRequest, identity_if_any};
+use server::bootstrap::{DataDirectory, JoinRequest, identity_if_any};
 use server::program::program;
 use server::shell::quoted;
 use server::task::AbortOnDrop;
@@ -65,34 +65,27 @@ impl Join {
         let addresses = cluster_addresses.iter().chain([&address]);
         check_no_loopback_mix(addresses.map(String::as_str))?;
         let setup = run_args.setup(gathered, "any empty directory will do", false)?;
-        let mut disk = FileDisk::create(&setup.data)?;
-        let known = existing_identity(&mut disk, &setup.data, &address)?;
+        check_existing_address(&setup.data, &address)?;
         runtime()?.block_on(async {
             let mut stop = Box::pin(stop_signal()?);
-            let identity = match known {
-                Some(identity) => identity,
-                None => {
-                    setup.secret.store_secret(&setup.data)?;
-                    let claim = read_or_make_claim(&setup.data, &address)?;
-                    let request = JoinRequest { address, claim, is_learner: learner };
-                    let asked = request_join(&request, &setup.data, &cluster_addresses);
-                    let identity = tokio::select! {
-                        biased;
-                        _ = &mut stop => return Ok(ExitCode::SUCCESS),
-                        identity = asked => identity?,
-                    };
-                    data::format(&mut disk, &setup.data, &identity)?;
-                    identity
-                }
+            let (data, secret, nodes) = (&setup.data, &setup.secret, &cluster_addresses);
+            let joined = DataDirectory::join_with(data, &address, learner, |request| async move {
+                secret.store_secret(data)?;
+                request_join(&request, data, nodes).await
+            });
+            let directory = tokio::select! {
+                biased;
+                _ = &mut stop => return Ok(ExitCode::SUCCESS),
+                directory = joined => directory?,
             };
-            let (node, data) = (identity.node, setup.data.clone());
+            let (node, data) = (directory.identity().node, setup.data.clone());
             let _teller = AbortOnDrop(tokio::spawn(async move {
                 // This only logs progress; joining does not depend on it.
                 if let Err(error) = report_progress(node, &data, &cluster_addresses).await {
                     tracing::warn!("cannot tell how far node {node} is: {error}");
                 }
             }));
-            setup.serve(disk, identity, stop).await
+            setup.serve(directory, stop).await
         })
     }
 }
@@ -107,16 +100,14 @@ fn configured_address(settings: &MergedSettings) -> Result<String, Failure> {
     Ok(parse_address(address.trim()).map_err(|error| format!("{place}: address: {error}"))?)
 }
 
-/// The identity that the directory has from an earlier run, if any.
-fn existing_identity(
-    disk: &mut FileDisk,
-    data: &Path,
-    address: &str,
-) -> Result<Option<Identity>, Failure> {
+/// Fails if the directory belongs to a node at another address.
+fn check_existing_address(data: &Path, address: &str) -> Result<(), Failure> {
     let shown = data.display();
-    let Some(identity) = identity_if_any(disk, data)? else { return Ok(None) };
+    let Some(identity) = identity_if_any(&mut FileDisk::create(data)?, data)? else {
+        return Ok(());
+    };
     match address_of(data, &identity) {
-        own if own == address => Ok(Some(identity)),
+        own if own == address => Ok(()),
         own => Err(format!(
             "{shown} belongs to node {node}, which is reached at {own} and not at {address}. If that node has \
              moved, start it with `{program} start --data {quoted} --address {address}`; to add another node, join \

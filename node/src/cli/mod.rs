@@ -45,7 +45,7 @@ pub use addresses::{check_no_loopback_mix, parse_address};
 pub use allocator::AllocatorHooks;
 pub use cluster_time::{describe_span, describe_time};
 #[doc(hidden)]
-pub use gateway::{console::state as console, definitions, doctor, topic_forms, warnings};
+pub use gateway::{console::state as console, doctor, topic_forms, warnings};
 pub use pages::write_pages;
 #[doc(hidden)]
 pub use server::escape;
@@ -96,6 +96,7 @@ fn command() -> clap::Command {
 
 /// Parses the command line and does what it says.
 pub fn main() -> ExitCode {
+    server::program::set_command_line();
     let parsed = Cli::from_arg_matches(&command().get_matches());
     let done = match parsed.unwrap_or_else(|error| error.exit()).command {
         Command::Init(init) => init.run(),

@@ -4,7 +4,6 @@
 //! cluster's id it is a dry run. Next: `engine::storage::Rescue`, which copies.
 
 use super::addresses::parse_address;
-use super::init::generate_cluster_id;
 use super::{BOLD_STYLE, Failure, data};
 use crate::DiskPort;
 use crate::disk::Directory;
@@ -12,6 +11,7 @@ use crate::security::Secret;
 use engine::backup::State;
 use engine::ids::{ClusterId, LogIndex};
 use engine::storage::{Findings, Identity, Rescue};
+use server::bootstrap::generate_cluster_id;
 use server::claims::{custom_machine_of, set_machine};
 use server::program::program;
 use server::shell::quoted;
@@ -39,6 +39,10 @@ pub(super) struct Recover {
     /// Where clients and further nodes will reach the new node [default: the survivor's address].
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     address: Option<String>,
+    /// Start Raft terms, and the revisions of a replicated map, above all that a lower epoch has issued, so that fencing
+    /// tokens keep rising. Give 1 at the first restore or recovery, 2 at the next, and so on.
+    #[arg(long, value_name = "N")]
+    fencing_epoch: Option<u16>,
 }
 
 fn parse_cluster(text: &str) -> Result<ClusterId, String> {
@@ -55,6 +59,7 @@ impl Recover {
             .map_err(|error| format!("cannot recover from {from}: {error}"))?;
         check_is_empty(&self.data)?;
         self.report(rescue.findings());
+        rescue.set_fencing_epoch(self.fencing_epoch)?;
         self.keep_live_entries(&mut rescue);
         let here = rescue.findings().identity.cluster;
         match self.confirm_cluster {
@@ -121,6 +126,9 @@ impl Recover {
 
     /// Prints the risks and the next steps.
     fn print_risks_and_next_steps(&self, cluster: ClusterId) {
+        let epoch = self
+            .fencing_epoch
+            .map_or_else(String::new, |epoch| format!(" --fencing-epoch {epoch}"));
         let address = self.address.as_ref();
         let address =
             address.map_or_else(String::new, |address| format!(" --address {}", quoted(address)));
@@ -139,7 +147,7 @@ impl Recover {
              whose last entry\n\
              \x20    has the highest term, and among those the highest index.\n\
              \x20 4. Then run:\n\n\
-             \x20 {} recover-from-lost-quorum --from {} --data {} --confirm-cluster {cluster}{address}\n\n\
+             \x20 {} recover-from-lost-quorum --from {} --data {} --confirm-cluster {cluster}{address}{epoch}\n\n\
              The new cluster gets a new id. Old nodes never mix with it; they have to join it anew, \
              with empty directories.",
             program(),

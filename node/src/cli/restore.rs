@@ -3,17 +3,14 @@
 //! The whole file is checked before anything is written. Next: `engine::storage::restore`, which writes.
 
 use super::addresses::parse_address;
-use super::init::generate_cluster_id;
 use super::recover::check_is_empty;
 use super::secure::{SecretArgs, print_credentials_file_hint, set_up_security};
-use super::{BOLD_STYLE, Failure, data};
-use crate::DiskPort;
+use super::{BOLD_STYLE, Failure};
 use crate::security::Secret;
 use bytes::Bytes;
 use engine::backup::{Contents, State, check_with_state};
-use engine::storage::{Identity, restore, restored_node};
 use indicatif::{ProgressBar, ProgressStyle};
-use server::claims::set_machine;
+use server::bootstrap;
 use server::program::program;
 use server::shell::quoted;
 use server::time_findings::RESUME_EXPIRY_ADVICE;
@@ -39,6 +36,10 @@ pub(super) struct Restore {
     /// Where clients and further nodes will reach this node.
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     address: String,
+    /// Start Raft terms, and the revisions of a replicated map, above all that a lower epoch has issued, so that fencing
+    /// tokens keep rising. Give 1 at the first restore or recovery, 2 at the next, and so on.
+    #[arg(long, value_name = "N")]
+    fencing_epoch: Option<u16>,
     #[command(flatten)]
     secret: SecretArgs,
 }
@@ -50,23 +51,21 @@ impl Restore {
         let (file, data) = (&source.name, self.data.display());
         let (contents, state) = source.verify()?;
         let header = &contents.header;
-        let node = restored_node(header);
-        let members = vec![(node, self.address.clone())];
-        let identity =
-            Identity::founder(generate_cluster_id(&members)?, header.group, node, members);
         let given = self.secret.read()?;
         // A backup with users must not be restored as an unsecured cluster.
         let is_new = given.is_none() && state.has_users();
         let secret = if is_new { Some(Secret::mint()?) } else { given };
-        let mut target = data::create(&self.data, secret.as_ref())?;
-        if let Some(machine) = state.custom_machine() {
-            set_machine(&self.data, &identity, machine)?;
-        }
         let bar = progress_bar("writing", Some(contents.file_bytes))?;
         let tell = |at| bar.set_position(at);
-        restore(target.recovery(), &identity, source.read_again()?, tell).map_err(|error| {
-            format!("what is in {data} is not complete, and of no use: {error}; delete it")
-        })?;
+        let target = bootstrap::Restore {
+            data: &self.data,
+            address: &self.address,
+            secret: secret.as_ref(),
+            fencing_epoch: self.fencing_epoch,
+        };
+        let identity =
+            target.write((header, &state), source.read_again()?, tell)?.identity().clone();
+        let node = identity.node;
         bar.finish_and_clear();
         let Contents { queues, messages, .. } = &contents;
         let (last, of, at) = (

@@ -13,6 +13,7 @@ use crate::settings::MergedSettings;
 pub(super) use check::{check, open_with_a_secret, open_with_certificates};
 use engine::storage::Identity;
 use replace::RotationStep;
+use server::bootstrap::{load_security, node_addresses};
 use server::program::program;
 use server::shell::{quoted, variable};
 use std::path::{Path, PathBuf};
@@ -111,17 +112,7 @@ impl SecureArgs {
 
 /// Derives a node's keys from the secrets in its directory, and writes the administrator's credentials file there.
 pub(super) fn set_up_security(data: &Path, identity: &Identity) -> Result<Security, Failure> {
-    let secrets = Secret::all_of(data)?;
-    let active = secrets.first().ok_or_else(|| format!("{} has no secret", data.display()))?;
-    active.keep_pass(data, node_addresses(identity))?;
-    Ok(Security::of_all(&secrets, identity, Secret::is_gradual(data))?.kept_in(data))
-}
-
-/// The node addresses for a credentials file: this node first, then the other founders.
-fn node_addresses(identity: &Identity) -> Vec<String> {
-    let members = identity.members.iter().map(|(_, address)| address);
-    let others = members.filter(|address| **address != identity.address);
-    [&identity.address].into_iter().chain(others).cloned().collect()
+    load_security(data, identity)?.ok_or_else(|| format!("{} has no secret", data.display()).into())
 }
 
 /// Prints how to use the administrator's credentials file.

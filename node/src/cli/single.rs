@@ -5,7 +5,6 @@
 //! made. Next: `start` for what runs.
 
 use super::addresses::{is_wildcard_or_multicast, parse_address};
-use super::init::generate_cluster_id;
 use super::signals::stop_signal;
 use super::start::{RunArgs, StartArgs};
 use super::{Failure, data, founding, runtime};
@@ -16,8 +15,9 @@ use engine::ids::NodeId;
 use engine::storage::Identity;
 use engine::storage::disk::FileName;
 use engine::time::Micros;
+use server::DataDirectory;
 use server::address_book::host_of;
-use server::directory::GROUP;
+use server::bootstrap::{GROUP, generate_cluster_id};
 use server::program::program;
 use std::path::Path;
 use std::process::ExitCode;
@@ -78,7 +78,8 @@ impl SingleNodeArgs {
                 false => create(&setup.data, &address, secret.as_ref())?,
             };
             setup.places.own = Some(address);
-            setup.serve(disk, identity, stop).await
+            let directory = DataDirectory::open_with_identity(&setup.data, disk, identity)?;
+            setup.serve(directory, stop).await
         })
     }
 

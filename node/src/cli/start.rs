@@ -8,15 +8,12 @@ use super::log::start_log;
 use super::secure::{self, SecretArgs, set_up_security, watch};
 use super::signals::stop_signal;
 use super::{Failure, data, runtime};
-use crate::claims::DirectoryIdRegistry;
-use crate::clock::SystemClock;
-use crate::disk::FileDisk;
 use crate::security::{OwnFiles, Secret, Security};
 use crate::settings::{
     HttpSettings, MemorySettings, MergedSettings, SecuritySettings, Settings, SettingsError,
     ThreadSettings, TimeSettings,
 };
-use crate::{NodeConfig, Observer, Ports};
+use crate::{DataDirectory, MachinePorts, Observer, Ports};
 use engine::state_machine::MachineName;
 use engine::storage::Identity;
 use gateway::{DefinitionsState, Lifecycle};
@@ -127,11 +124,11 @@ impl StartArgs {
         runtime()?.block_on(async {
             let mut stop = Box::pin(stop_signal()?);
             let opened = match founders {
-                None => Some(data::open(&setup.data)?),
+                None => Some(data::open_to_serve(&setup.data)?),
                 Some(founders) => setup.open_or_bootstrap(&founders, &mut stop).await?,
             };
-            let Some((disk, identity)) = opened else { return Ok(ExitCode::SUCCESS) };
-            setup.serve(disk, identity, stop).await
+            let Some(directory) = opened else { return Ok(ExitCode::SUCCESS) };
+            setup.serve(directory, stop).await
         })
     }
 }
@@ -280,11 +277,11 @@ impl ValidatedSettings {
         &mut self,
         founders: &Founders,
         stop: impl Future,
-    ) -> Result<Option<(FileDisk, Identity)>, Failure> {
+    ) -> Result<Option<DataDirectory>, Failure> {
         self.start_metrics_endpoint()?;
-        if let Some((disk, identity)) = founders.open_existing(&self.data)? {
-            self.places = founders.member_addresses(&identity)?;
-            return Ok(Some((disk, identity)));
+        if let Some(directory) = founders.open_existing(&self.data)? {
+            self.places = founders.member_addresses(directory.identity())?;
+            return Ok(Some(directory));
         }
         founders
             .bootstrap_cluster(&self.data, &self.secret, self.settings.listen.as_deref(), stop)
@@ -341,28 +338,24 @@ impl ValidatedSettings {
         Ok(())
     }
 
-    /// Runs the node of this identity until `stop` completes.
+    /// Runs the node of this directory until `stop` completes.
     pub(super) async fn serve(
         mut self,
-        disk: FileDisk,
-        identity: Identity,
+        directory: DataDirectory,
         stop: impl Future<Output = &'static str> + Send + 'static,
     ) -> Result<ExitCode, Failure> {
-        identity.check_founders()?;
-        let mut claims = DirectoryIdRegistry::open(&self.data, &identity)?;
-        claims.check_machine(&MachineName::Queues)?;
+        directory.check_machine(&MachineName::Queues)?;
         let MemberAddresses { own, others } = std::mem::take(&mut self.places);
-        let identity = claims.locate(identity, own, others)?;
-        let security = self.load_security(&identity)?;
-        let mut config = NodeConfig::new(identity);
+        let directory = directory.with_addresses(own, others)?;
+        let security = self.load_security(directory.identity())?;
+        let (mut config, MachinePorts { disk, claims, clock, seed, .. }) =
+            directory.into_ports(Box::pin(std::future::pending()))?;
         let memory_bytes = self.memory.bytes();
         memory_bytes
             .into_iter()
             .for_each(|bytes| server::memory::shrink_buffers_to_fit(&mut config, bytes));
         self.settings.apply(&mut config)?;
         let threads = self.threads.for_cores(available_parallelism().map_or(1, usize::from));
-        let seed = getrandom::u64()
-            .map_err(|error| format!("the system gives no entropy for a seed: {error}"))?;
         let input = self.stop_with_parent.then(stdin_closed);
         let parent_is_gone = async { Some(input?.await) };
         let _collecting =
@@ -390,7 +383,7 @@ impl ValidatedSettings {
             let _ = self.secured.set(security.clone());
         }
         self.start_metrics_endpoint()?;
-        let (clock, window, observer) = (SystemClock, None, self.observer);
+        let (window, observer) = (None, self.observer);
         let mut ports = Ports { disk, claims, clock, seed, shutdown, window, observer };
         if let Some(address) = &self.http.sqs {
             let mut http = gateway::Config::new(config.identity.clone(), security.clone());

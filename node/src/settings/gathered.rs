@@ -8,9 +8,9 @@ use super::{
     ThreadSettings, TimeSettings,
 };
 use crate::NodeConfig;
+use crate::definitions::decode_text;
 use engine::ids::{ClusterId, GroupId, NodeId};
 use engine::storage::Identity;
-use gateway::definitions::decode_text;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use toml::de::{DeTable, Error as TomlError};

@@ -4,11 +4,6 @@ use super::{SettingsError, deserialize_number};
 use crate::RunOptions;
 use serde::Deserialize;
 
-/// With fewer cores, the wake-ups between threads cost more than they save.
-const CORES_MIN: usize = 4;
-/// So many edges keep the loop busy.
-const DEFAULT_THREADS_MAX: usize = 8;
-
 /// Settings about threads, all optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args, Deserialize)]
 #[serde(default)]
@@ -42,8 +37,7 @@ impl ThreadSettings {
     /// The number of threads on a machine, or in a container, with so many `cores`.
     #[must_use]
     pub fn for_cores(&self, cores: usize) -> usize {
-        let by_cores = if cores < CORES_MIN { 0 } else { cores / 2 - 1 };
-        self.threads.unwrap_or(by_cores.min(DEFAULT_THREADS_MAX))
+        self.threads.unwrap_or(RunOptions::default_threads(cores))
     }
 }
 

@@ -4,7 +4,7 @@ use super::broker::{Answer, Broker, Request, Task, item_of};
 use crate::real_nodes::runtime::time::{Instant, sleep};
 use client::{CallError, Client, Handle, NewMessage, Queue, QueueError, Topic};
 use engine::queue::{Action, Message, Refusal, Settled, TopicAction, Transaction};
-use gateway::definitions::{Definitions, Error, PlanOptions, apply_at_start, plan, record_applied};
+use node::definitions::{Definitions, Error, PlanOptions, apply_at_start, plan, record_applied};
 use std::time::Duration;
 
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(1);

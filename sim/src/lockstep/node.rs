@@ -27,12 +27,14 @@ use engine::ids::{LogIndex, NodeId, Term, UserId};
 use engine::limits::Limits;
 use engine::queue::Queues;
 use engine::raft::{Membership, Message};
-use engine::replica::{Effect, Input, Replica};
+use engine::replica::driver::{Input, LinkEvent, Output, Packet, Setup};
+use engine::replica::{Effect, Replica};
 use engine::state_machine::StateMachine;
 use engine::storage::Identity;
 use engine::storage::disk::JobDone;
 use engine::time::{Micros, Now};
-use engine::timekeeping::{PACKET_BYTES, TimeMessage, TimeRequest};
+use engine::timekeeping::{PACKET_BYTES, TimeEffect, TimeMessage, TimeRequest};
+use engine::wire::peer::PeerMessage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -65,20 +67,13 @@ pub(super) enum ClientRequest {
     /// An encoded batch (block) of commands from an authenticated user.
     OfUser(UserId, Bytes),
     /// An administrator's change to users or rights.
-    Access(AccessChange),
+    Access(Box<AccessChange>),
     /// Waits until a message is available.
     Watch { query: Bytes, timeout_us: u64 },
 }
 
 impl ClientRequest {
-    /// Hands the request to a replica.
-    fn submit_to<S: StateMachine>(
-        self,
-        replica: &mut Replica<S>,
-        now: Now,
-        token: Token,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
+    fn into_input(self, now: Now, token: Token) -> Input {
         let request = match self {
             Self::Propose(block) => Request::Propose(block),
             Self::Query(query) => Request::Query(query),
@@ -90,19 +85,15 @@ impl ClientRequest {
                 Request::Watch { query, until: now.monotonic + Micros(timeout_us) }
             }
             Self::OfUser(id, block) => {
-                let asked = (token, Request::Propose(block));
-                return replica.request_of(now, Who::User(id), asked, effects);
-            }
-            Self::Access(change) => {
-                let why = match replica.ask(now, token, &Ask::Access(change)).err() {
-                    None => return,
-                    Some(AskError::Rejected(rejection)) => rejection,
-                    Some(other) => Denied::new(other.to_string()).into(),
+                return Input::Request {
+                    token,
+                    who: Some(Who::User(id)),
+                    request: Request::Propose(block),
                 };
-                return effects.push(Effect::Respond { token, response: Response::Rejected(why) });
             }
+            Self::Access(change) => return Input::Ask { token, ask: Ask::Access(*change).into() },
         };
-        replica.step(now, Input::Client { token, request }, effects);
+        Input::Request { token, who: None, request }
     }
 }
 
@@ -159,6 +150,9 @@ pub(super) struct Driver {
     pub(super) works_until_us: u64,
     /// The number of consecutive event-loop iterations that had no input and changed nothing.
     pub(super) idle_turns: u32,
+    /// The outputs of the last turn that are no [`Effect`].
+    pub(super) time_effects: Vec<TimeEffect>,
+    pub(super) digest: Option<StateDigest>,
     arrivals: Vec<NodeInput>,
     /// For each unanswered request, by the token given to the replica: the client's number and its request number.
     tokens: BTreeMap<Token, (u64, u64)>,
@@ -169,6 +163,30 @@ impl Driver {
     /// The earliest time of the next event-loop iteration.
     pub(super) fn next_turn_us_min(&self) -> u64 {
         self.busy_until_us.max(self.works_until_us)
+    }
+
+    fn route<R>(&mut self, output: Output<R>, effects: &mut Vec<Effect<R>>) {
+        match Effect::try_from(output) {
+            Ok(effect) => effects.push(effect),
+            Err(Output::Send {
+                to,
+                packet: Packet { message: PeerMessage::Time(message), .. },
+            }) => self.time_effects.push(TimeEffect::Send { to, message }),
+            Err(Output::TimeRequest { server, datagram }) => {
+                self.time_effects.push(TimeEffect::AskServer { server, packet: datagram })
+            }
+            Err(Output::Broadcast(Packet { message: PeerMessage::Digest(digest), .. })) => {
+                self.digest = Some(digest)
+            }
+            Err(Output::Refuse { token, error }) => {
+                let rejection = match error {
+                    AskError::Rejected(rejection) => rejection,
+                    other => Denied::new(other.to_string()).into(),
+                };
+                effects.push(Effect::Respond { token, response: Response::Rejected(rejection) });
+            }
+            Err(_) => unreachable!("the simulator must perform every output of a replica"),
+        }
     }
 }
 
@@ -215,6 +233,7 @@ pub(super) struct Node<S: StateMachine = Queues> {
     pub(super) points_met: u64,
     /// The scenario's seed.
     pub(super) seed: u64,
+    outputs: Vec<Output<S::Reply>>,
     next_token: u64,
     /// How often the replica's invariants were checked, across all restarts.
     checks: u64,
@@ -252,6 +271,7 @@ impl<S: StateMachine> Node<S> {
             points: scenario.turns.points.clone(),
             points_met: 0,
             seed: scenario.seed,
+            outputs: Vec::new(),
             next_token: 1,
             checks: 0,
         }
@@ -284,9 +304,10 @@ impl<S: StateMachine> Node<S> {
                     &self.drive.disk,
                     replica.damaged_at_start(),
                 )?;
-                replica.note_level(self.id, self.level);
-                replica.enable_state_checks();
-                replica.set_adaptive_timeout(scenario.has_adaptive_timeout());
+                let mut setup = Box::<Setup>::default();
+                setup.level_max = self.level;
+                setup.is_timeout_adaptive = Some(scenario.has_adaptive_timeout());
+                replica.handle(self.clock.now(now_us), Input::Start(setup), &mut self.outputs);
                 self.role = (RoleName::Follower, replica.raft().term());
                 let membership = Arc::new(replica.raft().membership().clone());
                 self.seen.memberships = [membership.clone(), membership];
@@ -403,20 +424,26 @@ impl<S: StateMachine> Node<S> {
         let held = self.defer_inputs(&mut arrivals);
         self.driver.busy_until_us = now_us + self.turn_slow_us;
         let Some(replica) = &mut self.replica else { return };
-        replica.note_steady(now, self.clock.steady_time_at(now_us));
+        let mut handle = |input| replica.handle(now, input, &mut self.outputs);
+        let packet = |from, message: PeerMessage| Input::Packet { from, packet: message.into() };
+        handle(Input::SteadyClock(self.clock.steady_time_at(now_us)));
         for arrival in arrivals.drain(..) {
             match arrival {
-                NodeInput::ServerTime(server, packet) => {
-                    replica.on_time_server(now, server, &packet)
+                NodeInput::ServerTime(server, datagram) => {
+                    handle(Input::TimeResponse { server, datagram: datagram.into() })
                 }
-                NodeInput::Time(from, message) => replica.on_time_message(now, from, &message),
-                NodeInput::Digest(from, digest) => replica.on_state_digest(from, digest, effects),
-                NodeInput::Peer(from, message) => {
-                    replica.step(now, Input::Peer { from, message }, effects)
+                NodeInput::Time(from, message) => handle(packet(from, PeerMessage::Time(message))),
+                NodeInput::Digest(from, digest) => {
+                    handle(packet(from, PeerMessage::Digest(digest)))
                 }
-                NodeInput::BytesMoving(peer) => replica.note_long_message_progress(now, peer),
-                NodeInput::RoundTrip(peer, span) => replica.note_round_trip(now, peer, span),
-                NodeInput::Disk(done) => replica.step(now, Input::Disk(done), effects),
+                NodeInput::Peer(from, message) => handle(packet(from, PeerMessage::Raft(message))),
+                NodeInput::BytesMoving(peer) => {
+                    handle(Input::Link { peer, event: LinkEvent::Progress })
+                }
+                NodeInput::RoundTrip(peer, span) => {
+                    handle(Input::Link { peer, event: LinkEvent::RoundTrip(span) })
+                }
+                NodeInput::Disk(done) => handle(Input::Disk(done)),
                 NodeInput::Call(client, number, call) => {
                     let token = Token(self.next_token);
                     self.next_token += 1;
@@ -424,21 +451,20 @@ impl<S: StateMachine> Node<S> {
                     if let ClientRequest::Watch { query, .. } = &call {
                         self.seen.wake_ups.asked(token, query);
                     }
-                    call.submit_to(replica, now, token, effects);
+                    handle(call.into_input(now, token));
                 }
                 NodeInput::Decision(request) => {
                     let token = Token(self.next_token);
                     self.next_token += 1;
-                    if replica.ask(now, token, &Ask::Time(request)).is_ok() {
-                        self.driver.forgotten.insert(token);
-                    }
+                    handle(Input::Ask { token, ask: Ask::Time(request).into() });
+                    self.driver.forgotten.insert(token);
                 }
                 NodeInput::Disconnected(client) => {
                     let tokens =
                         self.driver.tokens.iter().filter(|(_, (other, _))| *other == client);
                     let tokens: Vec<Token> = tokens.map(|(token, _)| *token).collect();
                     for token in tokens {
-                        replica.step(now, Input::Forget { token }, effects);
+                        handle(Input::Cancel { token });
                         self.driver.tokens.remove(&token);
                         self.driver.forgotten.insert(token);
                         self.seen.wake_ups.forgotten(token);
@@ -446,7 +472,8 @@ impl<S: StateMachine> Node<S> {
                 }
             }
         }
-        replica.step(now, Input::Turn, effects);
+        handle(Input::Turn);
+        self.outputs.drain(..).for_each(|output| self.driver.route(output, effects));
         self.checks += 1;
         // A failed replica stopped mid-step, so its invariants need not hold.
         if replica.failure().is_none() {

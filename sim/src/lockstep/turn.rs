@@ -130,7 +130,7 @@ impl<T: SimulationTest> World<'_, T> {
                 format!("node {from} finds its snapshot after entry {index} unlike the others'"),
             );
         }
-        let Some(digest) = replica.take_state_digest() else { return Ok(()) };
+        let Some(digest) = self.node(from).driver.digest.take() else { return Ok(()) };
         for to in (1..=self.scenario.machines()).filter(|to| *to != from) {
             if self.links.is_up(Address::Node(from), Address::Node(to)) {
                 self.events

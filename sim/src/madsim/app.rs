@@ -29,14 +29,16 @@
 //! threads. [`each_seed`] runs the first seed twice and compares, to detect nondeterminism.
 
 use super::admin::Admin;
+pub use super::cluster::Cluster;
 use super::course::RunningCluster;
 use super::faults::Faults;
 use super::hosts::Subnet;
-use super::world::{SharedWorld, World, kind, options_with_clock};
+use super::service::{self, Service};
+pub use super::service::{Host, ServiceError};
+use super::world::{SharedWorld, World, kind};
 use super::{process, simulate, time_servers};
 use crate::oracle::{Rule, Violation};
 use crate::outcome::Outcome;
-use crate::real_nodes::course::POLL_INTERVAL_US;
 use crate::real_nodes::pause::pause_us;
 use crate::scenario::Scenario;
 use crate::streams::Stream;
@@ -44,11 +46,9 @@ use crate::sweep;
 pub use crate::sweep::{SEED_VARIABLE, each_seed, find_failure};
 use crate::trace::{Party, Trace};
 use ::madsim::runtime::{Handle, NodeHandle};
-use client::{Client, Options};
 use core::fmt::Display;
-use madsim_tokio::time::Instant;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -66,6 +66,8 @@ type Program = Arc<dyn Fn(Cluster) -> BoxedFuture + Send + Sync>;
 pub struct Simulation {
     scenario: Scenario,
     programs: Vec<(String, Program)>,
+    service: Option<Service>,
+    upgrades_ms: Vec<u64>,
     limit: Duration,
     pub(super) has_gateways: bool,
 }
@@ -87,10 +89,39 @@ impl Simulation {
         Self::of(Scenario::parse(&text).expect("the calm scenario is valid"))
     }
 
+    /// A cluster of 1 to 5 hosts that each run `service`, which starts an embedded node with `posthaste::machine`. Their
+    /// networks, clocks, processes and power fail for 8 simulated seconds. An error of `service` fails the run.
+    #[must_use]
+    pub fn service<F, R>(seed: u64, service: F) -> Self
+    where
+        F: Fn(Host) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<(), ServiceError>> + 'static,
+    {
+        Self {
+            service: Some(Arc::new(move |host| Box::pin(service(host)))),
+            ..Self::of(Scenario::for_service(seed))
+        }
+    }
+
+    /// Begins a [`service`](Self::service) with the features of the last release, and restarts each host with the newest
+    /// during the faults. [`Host::is_upgraded`] lets the service choose its own types likewise.
+    #[must_use]
+    pub fn rolling_upgrade(mut self) -> Self {
+        self.upgrades_ms = self.scenario.add_service_upgrades();
+        self
+    }
+
     /// Uses the nodes, network, disks and faults of a scenario, but not its clients.
     #[must_use]
     pub fn of(scenario: Scenario) -> Self {
-        Self { scenario, programs: Vec::new(), limit: TIME_LIMIT_DEFAULT, has_gateways: false }
+        Self {
+            scenario,
+            programs: Vec::new(),
+            service: None,
+            upgrades_ms: Vec::new(),
+            limit: TIME_LIMIT_DEFAULT,
+            has_gateways: false,
+        }
     }
 
     /// Whether a clock of this run goes wrong. A lease may then end earlier or later than it should.
@@ -158,11 +189,14 @@ impl Simulation {
     where
         R: Future<Output = Result<(), E>> + Send + 'static,
     {
-        let Self { scenario, programs, limit, has_gateways } = self;
+        let Self { scenario, programs, service, upgrades_ms, limit, has_gateways } = self;
         let shared = SharedWorld::new(scenario.clone(), trace);
         shared.lock().has_gateways = has_gateways;
-        let nodes = process::start_all(&shared);
         let cluster = Cluster::new(&shared);
+        let nodes = match &service {
+            Some(service) => service::start_all(&shared, &cluster, service, &upgrades_ms),
+            None => process::start_all(&shared),
+        };
         let admin = Admin::start(&shared);
         time_servers::start(&shared);
         let story_host = Subnet::Application.host(1, "story");
@@ -178,7 +212,9 @@ impl Simulation {
         let deadline_us = scenario.healed_us() + limit.as_micros() as u64;
         let on_repair = || cluster.is_repaired.store(true, Ordering::Relaxed);
         let obstacles = |world: &World| {
-            let mut found = world.convergence_blockers(&[], true);
+            // A service's nodes are observed only by its story.
+            let mut found =
+                if service.is_some() { Vec::new() } else { world.convergence_blockers(&[], true) };
             match ending.get().cloned() {
                 None => found.insert(0, "the story has not come to its end".to_owned()),
                 Some(end) => {
@@ -192,85 +228,6 @@ impl Simulation {
         let outcome = shared.lock().outcome(result);
         shared.end_trace();
         outcome
-    }
-}
-
-/// Your code's handle on the simulated cluster. Clones share their state.
-#[derive(Clone, Debug)]
-pub struct Cluster {
-    shared: SharedWorld,
-    origin: Instant,
-    clients: Arc<AtomicU64>,
-    is_repaired: Arc<AtomicBool>,
-}
-
-impl Cluster {
-    fn new(shared: &SharedWorld) -> Self {
-        Self {
-            shared: shared.clone(),
-            origin: Instant::now(),
-            clients: Arc::default(),
-            is_repaired: Arc::default(),
-        }
-    }
-
-    /// The seed of the run.
-    #[must_use]
-    pub fn seed(&self) -> u64 {
-        self.shared.lock().scenario.seed
-    }
-
-    /// The nodes' addresses, for [`Client::connect`].
-    #[must_use]
-    pub fn addresses(&self) -> Vec<String> {
-        self.shared.addresses()
-    }
-
-    /// Client options that use the run's entropy and clock. Each call returns a different seed.
-    #[must_use]
-    pub fn options(&self) -> Options {
-        let number = self.clients.fetch_add(1, Ordering::Relaxed);
-        let seed = Some(Stream::of(self.seed(), "application's client", number).next_u64());
-        Options { timeout: Duration::from_secs(2), seed, ..options_with_clock(self.origin, 0) }
-    }
-
-    /// Connects with [`options`](Self::options), retrying until it succeeds.
-    pub async fn connect(&self) -> Client {
-        loop {
-            if let Some(client) = self.shared.connect(self.options()).await {
-                return client;
-            }
-        }
-    }
-
-    /// A named stream of random numbers for your code; it is the same in every run of the seed.
-    #[must_use]
-    pub fn stream(&self, name: &str) -> Stream {
-        Stream::new(self.seed(), &format!("application's {name}"))
-    }
-
-    /// Simulated time since the run began.
-    #[must_use]
-    pub fn elapsed(&self) -> Duration {
-        self.origin.elapsed()
-    }
-
-    /// Whether the faults are over.
-    #[must_use]
-    pub fn is_repaired(&self) -> bool {
-        self.is_repaired.load(Ordering::Relaxed)
-    }
-
-    /// Waits until the faults are over and everything is repaired.
-    pub async fn repaired(&self) {
-        while !self.is_repaired() {
-            pause_us(POLL_INTERVAL_US).await;
-        }
-    }
-
-    /// Writes your own line of text to the human-readable trace.
-    pub fn note(&self, who: &str, what: &str) {
-        self.shared.lock().trace_text(Party::Program(who.to_owned()), format_args!("{what}"));
     }
 }
 

@@ -10,6 +10,7 @@ use engine::ids::{LogIndex, NodeId, Position};
 use engine::queue::Queues;
 use engine::record::EntryKind;
 use engine::state_machine::StateMachine;
+use engine::state_machine::unstable::Capabilities;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The bytes before each body in a relocation entry: the index and offset that it comes from, and its length.

@@ -14,8 +14,8 @@ use engine::block::{Block, BlockKind};
 use engine::hlc::Hlc;
 use engine::ids::{Sequence, SessionId};
 use engine::limits::bounds::SESSION_WINDOW;
-use engine::queue::{Command, Queues, Reply};
-use engine::state_machine::{CommandContext, StateMachine};
+use engine::queue::{Command, Reply};
+use engine::state_machine::CommandContext;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Identifies a command by its session and sequence.
@@ -145,9 +145,7 @@ impl Model {
         let replies = self.sessions.values().map(|session| session.replies.len()).sum();
         self.queues.note_sessions(self.sessions.len(), replies);
         let cached = self.sessions.values().flat_map(|session| &session.replies);
-        self.queues.note_large_replies(
-            cached.map(|it| Queues::large_reply_bytes(&self.replies[*it])).sum(),
-        );
+        self.queues.note_large_replies(cached.map(|it| self.replies[*it].large_bytes()).sum());
         if let Some(agreement) = entry.agreement() {
             self.agree(&agreement);
         }

@@ -12,18 +12,11 @@ use engine::storage::disk::JobId;
 use engine::storage::{Identity, Store};
 use node::DiskPort;
 use node::disk::FileDisk;
-use rustix::process::{Pid, Signal, kill_process};
-use std::fs::File;
-use std::net::TcpListener;
+use node::launcher::{KillOnDrop, free_ports};
+use rustix::process::Signal;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
-/// The range that is searched for free ports.
-const PORTS: std::ops::Range<u16> = 20_000..32_000;
-/// Ports tried before giving up.
-const PORT_ATTEMPTS_MAX: usize = 1_000;
-/// Number of final lines of a process's log file that are shown if it exits unexpectedly.
-const LOG_TAIL_LINES: usize = 8;
 /// The size of each read of a node's Raft log, in bytes.
 const READ_BYTES: usize = 1024 * 1024;
 
@@ -36,28 +29,13 @@ pub(super) struct Member {
     data: PathBuf,
     binary: PathBuf,
     flags: Vec<String>,
-    process: Option<Child>,
+    process: Option<KillOnDrop>,
     /// The number of times that the node's process was started.
     pub(super) lives: u64,
 }
 
-/// Finds free addresses. Each stays bound until all are found, so that they differ.
 pub(super) fn free_addresses(count: u64) -> Result<Vec<String>, String> {
-    let mut held = Vec::new();
-    for _ in 0..PORT_ATTEMPTS_MAX {
-        if held.len() as u64 == count {
-            break;
-        }
-        let entropy = getrandom::u32()
-            .map_err(|error| format!("the system gives no entropy for a port: {error}"))?;
-        let width = u32::from(PORTS.end - PORTS.start);
-        let port = PORTS.start + u16::try_from(entropy % width).expect("less than the width");
-        held.extend(TcpListener::bind(("127.0.0.1", port)).ok().map(|listener| (port, listener)));
-    }
-    if (held.len() as u64) < count {
-        return Err(format!("found no {count} free ports on 127.0.0.1"));
-    }
-    Ok(held.into_iter().map(|(port, _)| format!("127.0.0.1:{port}")).collect())
+    Ok(free_ports(count)?.iter().map(|port| format!("127.0.0.1:{port}")).collect())
 }
 
 /// Generates a cluster id from the founders and their advertised addresses.
@@ -105,19 +83,16 @@ impl Member {
         let failed = |error| {
             format!("cannot start node {} with {}: {error}", self.node, self.binary.display())
         };
-        let log =
-            File::options().create(true).append(true).open(self.log_file_path()).map_err(failed)?;
-        let process = Command::new(&self.binary)
-            .args(["start", "--stop-with-parent", "--listen", &self.address])
+
+        let mut command = Command::new(&self.binary);
+        command
+            .args(["start", "--listen", &self.address])
             .args(&self.flags)
             .arg("--data")
             .arg(&self.data)
-            .env_remove("RUST_LOG")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .map_err(failed)?;
+            .env_remove("RUST_LOG");
+        let process =
+            KillOnDrop::start_node(&mut command, &self.log_file_path()).map_err(failed)?;
         self.process = Some(process);
         self.lives += 1;
         Ok(())
@@ -125,11 +100,7 @@ impl Member {
 
     /// Sends SIGKILL, which also kills a stopped process, and waits until the process is gone.
     pub(super) fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            // An error means that the process has already exited.
-            let _ = process.kill();
-            let _ = process.wait();
-        }
+        self.process = None;
     }
 
     /// Sends SIGSTOP, which has no effect if the process is already stopped.
@@ -143,20 +114,13 @@ impl Member {
     }
 
     fn signal(&self, signal: Signal) {
-        if let Some(process) = &self.process {
-            // An error means that the process has already exited, which `exit_report` reports.
-            let _ = kill_process(Pid::from_child(process), signal);
-        }
+        self.process.iter().for_each(|it| it.signal(signal));
     }
 
     /// If the process has exited without being killed, returns its exit status and the last lines of its log file.
     pub(super) fn exit_report(&mut self) -> Option<String> {
-        let status = self.process.as_mut()?.try_wait().ok().flatten()?;
-        self.process = None;
-        let log = std::fs::read_to_string(self.log_file_path()).unwrap_or_default();
-        let lines: Vec<&str> = log.lines().collect();
-        let last = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n  ");
-        Some(format!("node {} ended with {status}; its last words:\n  {last}", self.node))
+        let log = self.log_file_path();
+        self.process.as_mut()?.exit_report(self.node, &log).inspect(|_| self.process = None)
     }
 
     /// Reads all records of the node's log, from the first entry on. The process must not be running.
@@ -181,12 +145,6 @@ impl Member {
             next = plan.end();
         }
         Ok(records)
-    }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        self.kill();
     }
 }
 

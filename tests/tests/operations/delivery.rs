@@ -6,7 +6,7 @@ use engine::queue::{
     Action, Backoff, Inquiry, Outcome, Put, ReceiveMode, Refusal, SeekTo, SendOptions, Settlement,
     SubscriptionSettings, Target, TopicAction, TopicOperation, TopicSettings, Transaction,
 };
-use engine::state_machine::StateMachine;
+use engine::state_machine::unstable::Capabilities;
 use std::ops::Range;
 use std::time::Duration;
 use tests::queues::message;

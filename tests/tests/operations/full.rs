@@ -10,6 +10,7 @@ use engine::queue::{
     Refusal, Reply, Retention, SendOptions, Settled, Settlement,
 };
 use engine::state_machine::StateMachine;
+use engine::state_machine::unstable::Capabilities;
 use engine::usage::{LimitReached, Pool, QueueUsage, Usage, weight};
 use tests::queues::message;
 

@@ -5,6 +5,7 @@ use engine::agreement::LEVEL_OPERATIONS;
 use engine::bound::lowered::LoweredBoundsGuard;
 use engine::limits::Limits;
 use engine::queue::{Command, Invalid, ReceiveMode, Reply, Retention};
+use engine::state_machine::unstable::Capabilities;
 use engine::state_machine::{BodyChanges, StateMachine};
 use engine::usage::{Pool, Usage};
 use proptest::prelude::*;

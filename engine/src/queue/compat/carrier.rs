@@ -195,7 +195,9 @@ impl Reply {
     }
 
     /// The weight of this reply's lists in whole KiB, wherever its bodies are stored.
-    pub(in crate::queue) fn large_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn large_bytes(&self) -> u64 {
         let (items, encoded) = match self {
             Self::SentMany(sent) => (sent.len(), 0),
             Self::Settled(flags) | Self::Deleted(flags) => (0, flags.len()),

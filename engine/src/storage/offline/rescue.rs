@@ -6,6 +6,7 @@
 
 use super::new_cluster::LogWriter;
 use super::read_only::ReadOnly;
+use crate::fencing::{EpochError, term_before};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::raft::{HardState, LogPosition, Membership, Recovered, Snapshot};
@@ -205,6 +206,14 @@ impl<'a, D: Disk> Rescue<'a, D> {
         let term = self.findings.hard_state.term.max(self.findings.last.term);
         let last = LogPosition { term, index: last };
         copy.finish(self.recovered.snapshot.clone(), last, self.findings.last_stamp)?;
+        Ok(())
+    }
+
+    /// Lets the new cluster begin in this fencing epoch.
+    #[doc(hidden)]
+    pub fn set_fencing_epoch(&mut self, epoch: Option<u16>) -> Result<(), EpochError> {
+        let term = &mut self.findings.hard_state.term;
+        *term = term_before(epoch, *term)?;
         Ok(())
     }
 

@@ -1,48 +1,105 @@
 //! A typed store behind an interface of bytes, so that the worker is compiled once, and the simulator can watch it.
 
-use crate::codec::{self, Refusal, STATE_DEPTH_MAX};
+use crate::built_in::{BuiltIn, EntryContext};
+use crate::codec::fingerprint::{Fingerprint, check_lossless};
+use crate::codec::{self, REPLY_BYTES_MAX, STATE_DEPTH_MAX};
 use crate::disk::{DiskMachine, Records, StoreError};
+use crate::error::Refusal;
+use crate::replicable::{MemoryState, Replicable};
 use engine::hlc::Hlc;
 use engine::ids::LogIndex;
 use engine::state_machine::CommandContext;
-use std::any::Any;
+use std::any::{Any, type_name};
+
+/// A snapshot could not be restored. Unlike other errors of a store, this does not stop the node.
+#[derive(Debug, thiserror::Error)]
+#[error("a snapshot of `{type_name}` cannot be read back: {reason}")]
+pub(super) struct Unrestorable {
+    type_name: &'static str,
+    reason: String,
+}
+
+fn unrestorable<T>(reason: String) -> StoreError {
+    Box::new(Unrestorable { type_name: type_name::<T>(), reason })
+}
 
 /// The methods of a [`DiskMachine`], on encoded values.
 pub(crate) trait Backend: Send {
-    fn advance(&mut self, index: LogIndex, now: Hlc) -> Result<(), StoreError>;
-    fn apply(&mut self, at: CommandContext, command: &[u8]) -> Result<Vec<u8>, StoreError>;
+    fn advance(
+        &mut self,
+        index: LogIndex,
+        now: Hlc,
+        context: EntryContext,
+    ) -> Result<(), StoreError>;
+    fn apply(
+        &mut self,
+        at: CommandContext,
+        command: &[u8],
+        reply_bytes_max: usize,
+    ) -> Result<Vec<u8>, StoreError>;
     fn query(&self, query: &[u8]) -> Result<Vec<u8>, StoreError>;
+    fn is_watch_ready(&self, watch: &[u8]) -> Result<bool, StoreError>;
     fn next_deadline(&self) -> Result<Option<Hlc>, StoreError>;
     fn checkpoint(&mut self, mark: &[u8]) -> Result<(), StoreError>;
     fn mark(&self) -> Result<Vec<u8>, StoreError>;
-    fn snapshot(&self) -> Result<Records<Vec<u8>>, StoreError>;
+    /// With `verify`, all of it is decoded once; the error is then [`Unrestorable`].
+    fn snapshot(&self, verify: bool) -> Result<Records<Vec<u8>>, StoreError>;
+    /// The fingerprint of each record, or of a whole state in memory.
+    fn fingerprints(&self) -> Result<Records<Fingerprint>, StoreError>;
     fn clear(&mut self) -> Result<(), StoreError>;
     fn restore(&mut self, record: &[u8]) -> Result<(), StoreError>;
     fn finish_restore(&mut self) -> Result<(), StoreError>;
+    fn in_memory(&self) -> Option<&dyn MemoryState>;
+    fn built_in(&mut self) -> Option<&mut dyn BuiltIn>;
     /// The [`DiskMachine`].
     fn store(&self) -> &dyn Any;
 }
 
-pub(crate) struct Encoded<D>(pub(crate) D);
+pub(crate) struct Encoded<M: Replicable>(pub(crate) M::Store);
 
-impl<D: DiskMachine> Backend for Encoded<D> {
-    fn advance(&mut self, _: LogIndex, now: Hlc) -> Result<(), StoreError> {
+type Record<M> = <<M as Replicable>::Store as DiskMachine>::Record;
+
+impl<M: Replicable> Backend for Encoded<M> {
+    fn advance(&mut self, _: LogIndex, now: Hlc, context: EntryContext) -> Result<(), StoreError> {
+        self.built_in().into_iter().for_each(|it| it.begin_entry(context));
         self.0.advance(now)
     }
 
-    fn apply(&mut self, at: CommandContext, command: &[u8]) -> Result<Vec<u8>, StoreError> {
+    fn apply(
+        &mut self,
+        at: CommandContext,
+        command: &[u8],
+        reply_bytes_max: usize,
+    ) -> Result<Vec<u8>, StoreError> {
         // The leader has accepted it, so other members apply it. To skip it would split the state.
-        let command = codec::decode_command(command).map_err(|why| {
-            format!("this build does not know a command that another has accepted ({why}); upgrade it, and give new commands a version in `version_of`")
-        })?;
-        Ok(codec::encode_reply(&self.0.apply(at, command)?))
+        let unknown = |why| {
+            format!(
+                "this build does not know a command that another has accepted ({why}); upgrade it, and give new commands a version in `version_of`"
+            )
+        };
+        if let Some(built_in) = self.built_in() {
+            return Ok(built_in.apply_encoded(at, command, reply_bytes_max).map_err(unknown)?);
+        }
+        let command = codec::decode_command(command).map_err(unknown)?;
+        Ok(codec::encode_checked_reply(&self.0.apply(at, command)?, reply_bytes_max))
     }
 
     fn query(&self, query: &[u8]) -> Result<Vec<u8>, StoreError> {
+        let refuse = |why| codec::encode_refusal(Refusal::Undecodable(why));
+        if let Some(built_in) = self.in_memory().and_then(MemoryState::built_in) {
+            return Ok(built_in.query_encoded(query).unwrap_or_else(refuse));
+        }
         Ok(match codec::decode_query(query) {
-            Ok(query) => codec::encode_reply(&self.0.query(query)?),
-            Err(why) => codec::encode_refusal(Refusal::Undecodable(why)),
+            Ok(query) => codec::encode_checked_reply(&self.0.query(query)?, REPLY_BYTES_MAX),
+            Err(why) => refuse(why),
         })
+    }
+
+    fn is_watch_ready(&self, watch: &[u8]) -> Result<bool, StoreError> {
+        match self.in_memory().and_then(|it| it.built_in()?.is_watch_ready(watch)) {
+            Some(is_ready) => Ok(is_ready),
+            None => Ok(!codec::is_known_to_watcher::<M::Reply>(watch, &self.query(watch)?)),
+        }
     }
 
     fn next_deadline(&self) -> Result<Option<Hlc>, StoreError> {
@@ -57,8 +114,33 @@ impl<D: DiskMachine> Backend for Encoded<D> {
         self.0.mark()
     }
 
-    fn snapshot(&self) -> Result<Records<Vec<u8>>, StoreError> {
-        Ok(Box::new(self.0.snapshot()?.map(|record| Ok(rmp_serde::to_vec_named(&record?)?))))
+    fn snapshot(&self, verify: bool) -> Result<Records<Vec<u8>>, StoreError> {
+        if let Some(state) = self.in_memory().filter(|_| verify) {
+            let chunks = state.verified_snapshot().map_err(unrestorable::<M::State>)?;
+            return Ok(Box::new(chunks.map(|chunk| Ok(codec::encode(&chunk?, Vec::new())?))));
+        }
+        let encode = move |record: Record<M>| {
+            let bytes = codec::encode(&record, Vec::new())?;
+            if verify {
+                check_lossless(&record)?;
+                codec::decode::<Record<M>>(&bytes, STATE_DEPTH_MAX)?;
+            }
+            Ok(bytes)
+        };
+        Ok(Box::new(
+            self.0
+                .snapshot()?
+                .map(move |record| encode(record?).map_err(unrestorable::<Record<M>>)),
+        ))
+    }
+
+    fn fingerprints(&self) -> Result<Records<Fingerprint>, StoreError> {
+        Ok(match self.in_memory() {
+            Some(state) => Box::new(std::iter::once(Ok(state.fingerprint()))),
+            None => Box::new(
+                self.0.snapshot()?.map(|record| Ok(Fingerprint::of(&record?).unwrap_or_default())),
+            ),
+        })
     }
 
     fn clear(&mut self) -> Result<(), StoreError> {
@@ -74,6 +156,14 @@ impl<D: DiskMachine> Backend for Encoded<D> {
 
     fn finish_restore(&mut self) -> Result<(), StoreError> {
         self.0.finish_restore()
+    }
+
+    fn in_memory(&self) -> Option<&dyn MemoryState> {
+        M::in_memory(&self.0)
+    }
+
+    fn built_in(&mut self) -> Option<&mut dyn BuiltIn> {
+        M::built_in_of(&mut self.0)
     }
 
     fn store(&self) -> &dyn Any {

@@ -2,13 +2,17 @@
 //!
 //! The worker advances in [steps](Link::step), on a thread of a real node or when the simulator says so.
 
+use super::capture::Captured;
+use super::panic::catch;
+use super::reply::Slot;
 use super::worker::{Job, Worker};
+use crate::codec;
 use crate::disk::StoreError;
+use crate::error::Refusal;
 use engine::hlc::Hlc;
-use std::any::Any;
 use std::collections::VecDeque;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Condvar, Mutex, MutexGuard};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// How many pieces of a snapshot the worker writes ahead of the loop.
 const PIECES_AHEAD_MAX: usize = 8;
@@ -17,23 +21,24 @@ const NO_POISON: &str = "the machine's panics are caught";
 /// The jobs of one turn of the loop.
 #[derive(Default)]
 pub(crate) struct Batch {
-    pub(crate) jobs: Vec<Job>,
+    pub(crate) jobs: VecDeque<Job>,
+    pub(crate) commands: Vec<u8>,
     /// The memory of those jobs that change the state, roughly.
     pub(crate) bytes: usize,
 }
 
-/// The snapshot that the loop is reading.
+/// The snapshot or digest that the loop is reading.
 #[derive(Default)]
-pub(crate) struct SnapshotPipe {
+pub(crate) struct CapturePipe {
     pub(crate) number: u64,
     pub(crate) pieces: VecDeque<Vec<u8>>,
     /// Whether the worker has begun it, and has more to write.
     is_flowing: bool,
-    pub(crate) is_complete: bool,
+    pub(super) end: Option<Captured>,
 }
 
-impl SnapshotPipe {
-    /// Drops what is left of a snapshot, and returns the number of the next.
+impl CapturePipe {
+    /// Drops what is left of a capture, and returns the number of the next.
     pub(crate) fn reset(&mut self) -> u64 {
         *self = Self { number: self.number + 1, ..Self::default() };
         self.number
@@ -51,18 +56,26 @@ pub(crate) struct Exchange {
     pub(crate) backlog_bytes: usize,
     /// How many steps the worker has made.
     pub(crate) steps: u64,
-    pub(crate) snapshot: SnapshotPipe,
+    pub(crate) capture: CapturePipe,
     /// The keys of the watches that have ended.
     pub(crate) woken: Vec<u64>,
     /// The machine's next deadline, as of the last batch.
     pub(crate) deadline: Option<Hlc>,
     pub(crate) failure: Option<String>,
+    pub(super) state_bytes: Option<u64>,
+    /// The size of the replies to queries since the loop's last turn, and whether the worker waits for the next.
+    unsent_bytes: usize,
+    is_throttled: bool,
+    is_working: bool,
+    running_query: Option<Arc<Slot>>,
     is_closed: bool,
 }
 
 impl Exchange {
     pub(crate) fn has_work(&self) -> bool {
-        self.is_open() && (!self.batches.is_empty() || self.snapshot.has_room())
+        self.is_open()
+            && !self.is_throttled
+            && (!self.batches.is_empty() || self.capture.has_room())
     }
 
     fn is_open(&self) -> bool {
@@ -72,15 +85,22 @@ impl Exchange {
 
 pub(crate) struct Link {
     exchange: Mutex<Exchange>,
-    has_work: Condvar,
+    #[cfg(not(feature = "sim"))]
+    has_work: std::sync::Condvar,
+    #[cfg(feature = "sim")]
+    has_work: tokio::sync::Notify,
+    unsent_bytes_max: usize,
+    jobs_done: AtomicU64,
     worker: Mutex<Option<Worker>>,
 }
 
 impl Link {
-    pub(crate) fn new(worker: Worker) -> Self {
+    pub(crate) fn new(worker: Worker, unsent_bytes_max: usize) -> Self {
         Self {
             exchange: Mutex::default(),
-            has_work: Condvar::new(),
+            has_work: Default::default(),
+            unsent_bytes_max,
+            jobs_done: AtomicU64::new(0),
             worker: Mutex::new(Some(worker)),
         }
     }
@@ -104,6 +124,39 @@ impl Link {
         self.has_work.notify_one();
     }
 
+    /// Notes that the loop has sent the replies so far.
+    pub(super) fn end_turn(&self) {
+        let mut exchange = self.exchange();
+        exchange.unsent_bytes = 0;
+        if std::mem::take(&mut exchange.is_throttled) {
+            self.notify_worker();
+        }
+    }
+
+    pub(super) fn progress(&self) -> Option<u64> {
+        let exchange = self.exchange();
+        (exchange.is_working || exchange.has_work())
+            .then(|| exchange.steps + self.jobs_done.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn abort_query(&self) {
+        if let Some(slot) = self.exchange().running_query.take() {
+            slot.fill(codec::encode_refusal(Refusal::QueryTimedOut));
+        }
+    }
+
+    /// Waits for work; false once the link is closed.
+    #[cfg(feature = "sim")]
+    pub(crate) async fn next_work(&self) -> bool {
+        while !self.exchange().is_closed {
+            if self.exchange().has_work() {
+                return true;
+            }
+            self.has_work.notified().await;
+        }
+        false
+    }
+
     /// Lets the worker end after its current step.
     pub(crate) fn close(&self) {
         let mut exchange = self.exchange();
@@ -117,6 +170,7 @@ impl Link {
     }
 
     /// Works until the link is closed, and calls `wake` after each step.
+    #[cfg(not(feature = "sim"))]
     pub(crate) fn serve(&self, wake: impl Fn()) {
         while !self
             .has_work
@@ -134,10 +188,13 @@ impl Link {
     pub(crate) fn step(&self) {
         let mut worker = self.worker.lock().expect(NO_POISON);
         let Some(worker) = worker.as_mut().filter(|_| self.exchange().has_work()) else { return };
-        let result = catch_unwind(AssertUnwindSafe(|| self.work(worker)));
+        let result = catch(|| self.work(worker));
         let mut exchange = self.exchange();
         exchange.steps += 1;
-        if let Err(error) = result.unwrap_or_else(|panic| Err(panic_text(&*panic).into())) {
+        exchange.is_working = false;
+        if let Err(error) =
+            result.unwrap_or_else(|panic| Err(format!("it panicked: {panic}").into()))
+        {
             exchange.failure =
                 Some(format!("the state machine has failed {}: {error}", worker.position()));
             exchange.batches.clear();
@@ -147,36 +204,51 @@ impl Link {
     fn work(&self, worker: &mut Worker) -> Result<(), StoreError> {
         let (batch, is_last) = {
             let mut exchange = self.exchange();
+            exchange.is_working = true;
             (exchange.batches.pop_front(), exchange.batches.is_empty())
         };
-        if let Some(Batch { jobs, bytes }) = batch {
-            jobs.into_iter().try_for_each(|job| worker.run(job))?;
-            let (woken, deadline) = (worker.take_ended_watches(is_last)?, worker.next_deadline()?);
-            let exchange = &mut *self.exchange();
-            exchange.woken.extend(woken);
-            (exchange.deadline, exchange.backlog_bytes) =
-                (deadline, exchange.backlog_bytes - bytes);
-            exchange.snapshot.is_flowing =
-                worker.snapshot_number() == Some(exchange.snapshot.number);
-        }
-        if self.exchange().snapshot.has_room() {
-            let number = worker.snapshot_number();
-            let piece = worker.snapshot_piece()?;
-            let pipe = &mut self.exchange().snapshot;
+        batch.map_or(Ok(()), |batch| self.run_batch(worker, batch, is_last))?;
+        if self.exchange().capture.has_room() {
+            let (number, mut piece) = (worker.capture_number(), Vec::new());
+            let end = worker.continue_capture(&mut piece)?;
+            let pipe = &mut self.exchange().capture;
             if number == Some(pipe.number) {
                 pipe.pieces.push_back(piece);
-                pipe.is_complete = worker.snapshot_number().is_none();
-                pipe.is_flowing = !pipe.is_complete;
+                (pipe.is_flowing, pipe.end) = (end.is_none(), end);
             }
         }
         Ok(())
     }
-}
 
-fn panic_text(panic: &(dyn Any + Send)) -> String {
-    let text = panic
-        .downcast_ref::<String>()
-        .map(String::as_str)
-        .or_else(|| panic.downcast_ref().copied());
-    format!("it panicked: {}", text.unwrap_or("without a message"))
+    fn run_batch(
+        &self,
+        worker: &mut Worker,
+        mut batch: Batch,
+        is_last: bool,
+    ) -> Result<(), StoreError> {
+        while worker.answered_bytes < self.unsent_bytes_max
+            && let Some(job) = batch.jobs.pop_front()
+        {
+            if let Job::Query(_, slot) = &job {
+                self.exchange().running_query = Some(slot.clone());
+            }
+            worker.run(job, &batch.commands)?;
+            self.jobs_done.fetch_add(1, Ordering::Relaxed);
+        }
+        let (woken, state_bytes, deadline) =
+            (worker.take_ended_watches(is_last)?, worker.state_bytes(), worker.next_deadline()?);
+        let exchange = &mut *self.exchange();
+        exchange.woken.extend(woken);
+        (exchange.deadline, exchange.state_bytes, exchange.running_query) =
+            (deadline, state_bytes, None);
+        exchange.unsent_bytes += std::mem::take(&mut worker.answered_bytes);
+        exchange.is_throttled = exchange.unsent_bytes >= self.unsent_bytes_max;
+        exchange.capture.is_flowing = worker.capture_number() == Some(exchange.capture.number);
+        if batch.jobs.is_empty() {
+            exchange.backlog_bytes -= batch.bytes;
+        } else if exchange.is_open() {
+            exchange.batches.push_front(batch);
+        }
+        Ok(())
+    }
 }

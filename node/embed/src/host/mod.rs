@@ -5,24 +5,34 @@
 //! jobs, and `engine::detached` for the engine's side.
 
 pub(crate) mod backend;
+mod capabilities;
+mod capture;
 pub(crate) mod link;
+mod panic;
 pub(crate) mod reply;
+mod size;
 #[cfg(test)]
 mod tests;
+mod watches;
 pub(crate) mod worker;
 
-use crate::codec::{self, Refusal};
+use crate::built_in::EntryContext;
+use crate::codec;
 use crate::disk::{DiskMachine, StoreError};
+use crate::error::Refusal;
 use crate::replicable::Replicable;
 use backend::Backend;
 use engine::access::{Denied, User};
 use engine::agreement::Agreement;
 use engine::hlc::Hlc;
 use engine::ids::LogIndex;
+use engine::state_machine::unstable::{Checkpointing, Detached};
 use engine::state_machine::{
     CommandContext, RestoreError, RestoreProgress, StateMachine, WatchOutcome,
 };
+use engine::time::Micros;
 use link::{Batch, Exchange, Link};
+use panic::catch;
 use reply::DeferredReply;
 use std::cell::{Cell, RefCell};
 use std::marker::PhantomData;
@@ -39,22 +49,41 @@ pub(crate) struct Bounds {
     pub(crate) backlog_bytes: usize,
     /// The size of a piece of a snapshot. Commands run between two pieces.
     pub(crate) piece_bytes: usize,
+    /// The worker pauses when the replies to queries that the loop has not sent reach this size.
+    pub(crate) unsent_bytes: usize,
+    pub(crate) stall_timeout: Micros,
 }
 
 impl Bounds {
-    pub(crate) const DEFAULT: Self = Self { backlog_bytes: 1024 * 1024, piece_bytes: 128 * 1024 };
+    pub(crate) const DEFAULT: Self = Self {
+        backlog_bytes: 1024 * 1024,
+        piece_bytes: 128 * 1024,
+        unsent_bytes: 4 * 1024 * 1024,
+        stall_timeout: Micros::from_secs(5),
+    };
 }
 
 /// What the loop needs to know of a build of the machine.
 #[derive(Clone, Copy)]
 pub(crate) struct Build {
-    version: u8,
-    validate: fn(&[u8], u8) -> Result<(), Refusal>,
+    pub(crate) version: u8,
+    /// Checks a command against the agreed version, and returns whether it grows the state.
+    validate: fn(&[u8], u8) -> Result<bool, Refusal>,
 }
 
 impl Build {
     pub(crate) fn of<M: Replicable>() -> Self {
-        Self { version: M::Store::VERSION, validate: codec::validate::<M::Store> }
+        let validate = |command: &[u8], agreed| {
+            if command.is_empty() {
+                return Ok(false);
+            }
+            catch(|| {
+                codec::validate(command, agreed, M::Store::version_of)
+                    .map(|it| M::Store::grows(&it))
+            })
+            .map_err(Refusal::Panicked)?
+        };
+        Self { version: M::Store::VERSION, validate }
     }
 }
 
@@ -73,7 +102,13 @@ pub(crate) struct Hosted<M> {
     batch: RefCell<Batch>,
     build: Build,
     bounds: Bounds,
-    agreed_version: u8,
+    /// For the next entry.
+    context: EntryContext,
+    /// Whether the machine has yet to learn of a new version, with the next entry.
+    has_new_version: bool,
+    /// As of this turn.
+    state_bytes: Option<u64>,
+    state_bytes_max: u64,
     mark: Vec<u8>,
     restore_stage: RestoreStage,
     last_watch: Cell<u64>,
@@ -90,11 +125,17 @@ impl<M> Hosted<M> {
     ) -> Result<Self, StoreError> {
         Ok(Self {
             mark: backend.mark()?,
-            link: Arc::new(Link::new(Worker::new(backend, bounds.piece_bytes))),
+            link: Arc::new(Link::new(
+                Worker::new(backend, bounds.piece_bytes),
+                bounds.unsent_bytes,
+            )),
             batch: RefCell::default(),
             build,
             bounds,
-            agreed_version: 1,
+            context: EntryContext::default(),
+            has_new_version: false,
+            state_bytes: None,
+            state_bytes_max: u64::MAX,
             restore_stage: RestoreStage::Version,
             last_watch: Cell::new(0),
             blocked_at: None,
@@ -108,12 +149,12 @@ impl<M> Hosted<M> {
 
     /// Queues a job that changes nothing. The engine bounds their number.
     fn push_read(&self, job: Job) {
-        self.batch.borrow_mut().jobs.push(job);
+        self.batch.borrow_mut().jobs.push_back(job);
     }
 
     fn push_write(&mut self, job: Job, bytes: usize) {
         let batch = self.batch.get_mut();
-        batch.jobs.push(job);
+        batch.jobs.push_back(job);
         batch.bytes += JOB_BYTES + bytes;
     }
 
@@ -132,6 +173,14 @@ impl<M> Hosted<M> {
             self.blocked_at = Some(exchange.steps);
         }
         taken
+    }
+
+    /// The next piece of a capture, and whether it is the last.
+    fn take_piece(&mut self) -> Option<(Vec<u8>, bool)> {
+        let taken = self.poll(|Exchange { capture, .. }| {
+            Some((capture.pieces.pop_front()?, capture.end.is_some() && capture.pieces.is_empty()))
+        });
+        taken.inspect(|_| self.link.notify_worker())
     }
 
     /// Whether the jobs that wait weigh less than `bytes`.
@@ -174,10 +223,15 @@ fn check_right<T>(
     permits: fn(&User, &T) -> bool,
 ) -> Result<(), Denied> {
     // What does not decode is refused later, with the reason.
-    if user.rights.administer || request().map_or(true, |it| permits(user, &it)) {
+    if user.rights.administer
+        || catch(|| request().map_or(true, |it| permits(user, &it))) == Ok(true)
+    {
         return Ok(());
     }
-    Err(Denied::new(format!("the state machine does not permit `{}` this request", user.name)))
+    Err(Denied::new(format!(
+        "the state machine does not permit `{}` this request; for a map or list see `posthaste user set --help`",
+        user.name
+    )))
 }
 
 impl<M: Replicable> StateMachine for Hosted<M> {
@@ -185,24 +239,43 @@ impl<M: Replicable> StateMachine for Hosted<M> {
 
     const NAME: Option<&'static str> = Some(M::Store::NAME);
     const VERSION: u8 = M::Store::VERSION;
-    const IS_DETACHED: bool = true;
-    const KEEPS_STATE: bool = M::KEEPS_STATE;
 
-    fn version(&self) -> u8 {
-        self.build.version
+    fn detached(&self) -> Option<&dyn Detached<Self::Reply>> {
+        Some(self)
+    }
+
+    fn detached_mut(&mut self) -> Option<&mut dyn Detached<Self::Reply>> {
+        Some(self)
+    }
+
+    fn checkpointing(&self) -> Option<&dyn Checkpointing> {
+        M::KEEPS_STATE.then_some(self)
+    }
+
+    fn checkpointing_mut(&mut self) -> Option<&mut dyn Checkpointing> {
+        M::KEEPS_STATE.then_some(self)
     }
 
     fn agree(&mut self, _: LogIndex, agreement: &Agreement) {
-        self.agreed_version = agreement.machine_version;
+        self.has_new_version |= self.context.version != agreement.machine_version;
+        (self.context.version, self.state_bytes_max) =
+            (agreement.machine_version, agreement.state.bytes_max);
     }
 
     fn validate(&self, command: &[u8]) -> Result<(), Self::Reply> {
-        (self.build.validate)(command, self.agreed_version)
-            .map_err(|it| DeferredReply::ready(codec::encode_refusal(it)))
+        let refusal = match ((self.build.validate)(command, self.context.version), self.state_bytes)
+        {
+            (Err(refusal), _) => refusal,
+            (Ok(true), Some(bytes)) if bytes >= self.state_bytes_max => {
+                Refusal::StateFull { bytes, bytes_max: self.state_bytes_max }
+            }
+            (Ok(_), _) => return Ok(()),
+        };
+        Err(DeferredReply::ready(codec::encode_refusal(refusal)))
     }
 
     fn grows(&self, command: &[u8]) -> bool {
-        !command.is_empty()
+        (self.build.validate)(command, self.context.version) != Ok(false)
     }
 
     fn permits(user: &User, command: &[u8]) -> Result<(), Denied> {
@@ -213,15 +286,16 @@ impl<M: Replicable> StateMachine for Hosted<M> {
         check_right(user, || codec::decode_query(query), M::Store::permits_query)
     }
 
-    fn prepare_advance(&mut self, _: Hlc) -> bool {
-        self.has_backlog_below(self.bounds.backlog_bytes)
-    }
-
     fn advance(&mut self, index: LogIndex, log_time: Hlc) {
-        self.push_write(Job::Advance(index, log_time), 0);
+        let Self { context, state_bytes_max, .. } = *self;
+        self.push_write(Job::Advance { index, now: log_time, context, state_bytes_max }, 0);
+        self.has_new_version = false;
     }
 
     fn next_deadline(&self) -> Option<Hlc> {
+        if self.has_new_version {
+            return Some(Hlc::ZERO);
+        }
         let exchange = self.link.exchange();
         exchange.deadline.filter(|_| exchange.backlog_bytes + self.batch.borrow().bytes == 0)
     }
@@ -231,7 +305,10 @@ impl<M: Replicable> StateMachine for Hosted<M> {
             return DeferredReply::ready(Vec::new());
         }
         let reply = DeferredReply::pending();
-        self.push_write(Job::Command(context, command.to_vec(), reply.0.clone()), command.len());
+        let commands = &mut self.batch.get_mut().commands;
+        let place = commands.len()..commands.len() + command.len();
+        commands.extend_from_slice(command);
+        self.push_write(Job::Command(context, place, reply.0.clone()), command.len());
         reply
     }
 
@@ -241,12 +318,8 @@ impl<M: Replicable> StateMachine for Hosted<M> {
         reply
     }
 
-    fn is_pending(reply: &Self::Reply) -> bool {
-        reply.0.get().is_none()
-    }
-
     fn write_reply(reply: &Self::Reply, out: &mut Vec<u8>) {
-        codec::write_frame(reply.bytes(), out);
+        reply.with_bytes(|bytes| codec::write_frame(bytes, out));
     }
 
     fn read_reply(bytes: &mut &[u8]) -> Result<Self::Reply, RestoreError> {
@@ -262,74 +335,26 @@ impl<M: Replicable> StateMachine for Hosted<M> {
         WatchOutcome::Wait(key)
     }
 
-    fn unwatch(&mut self, key: u64) {
-        self.push_read(Job::Unwatch(key));
-    }
-
     fn take_woken(&mut self, keys: &mut Vec<u64>) {
-        keys.append(&mut self.link.exchange().woken);
-    }
-
-    fn tidy(&mut self) {
-        self.flush();
-    }
-
-    fn is_tidy(&self) -> bool {
-        self.batch.borrow().jobs.is_empty()
-    }
-
-    fn is_waiting(&self) -> bool {
-        self.blocked_at.is_some_and(|step| step == self.link.exchange().steps)
-    }
-
-    fn wait(&mut self) {
-        self.link.step();
-    }
-
-    fn failure(&self) -> Option<String> {
-        self.link.exchange().failure.clone()
-    }
-
-    /// Waits for all commands, since the engine saves their replies.
-    fn prepare_snapshot(&mut self, _: usize) -> bool {
-        self.has_backlog_below(1)
-    }
-
-    fn checkpoint(&mut self, mark: Vec<u8>) {
-        self.push_write(Job::Checkpoint(mark), 0);
-        self.flush();
-    }
-
-    fn take_checkpoint(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.mark)
-    }
-
-    fn discard_checkpoint(&mut self) {
-        self.push_write(Job::Clear, 0);
-        self.flush();
+        let mut exchange = self.link.exchange();
+        keys.append(&mut exchange.woken);
+        self.state_bytes = exchange.state_bytes;
     }
 
     fn begin_snapshot(&mut self) {
-        let number = self.link.exchange().snapshot.reset();
-        self.push_read(Job::Snapshot(number, self.agreed_version));
+        let number = self.link.exchange().capture.reset();
+        self.push_read(Job::Snapshot(number, self.context.version));
     }
 
     fn snapshot_piece(&mut self, _: usize, out: &mut Vec<u8>) -> bool {
-        let taken = self.poll(|Exchange { snapshot, .. }| {
-            snapshot
-                .pieces
-                .pop_front()
-                .map(|piece| (piece, snapshot.is_complete && snapshot.pieces.is_empty()))
-        });
-        let Some((piece, is_last)) = taken else { return false };
-        self.link.notify_worker();
+        let Some((piece, is_last)) = self.take_piece() else { return false };
         out.extend(piece);
         is_last
     }
 
     fn begin_restore(&mut self) -> bool {
         self.flush();
-        self.link.exchange().snapshot.reset();
+        self.link.exchange().capture.reset();
         (self.restore_stage, self.blocked_at) = (RestoreStage::Version, None);
         true
     }

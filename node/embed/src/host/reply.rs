@@ -1,39 +1,135 @@
-//! A reply that the worker computes after the engine has it.
+//! A reply that the worker computes after the engine has it, and the bound on those that sessions cache.
 
-use crate::codec::{self, TypedReply};
+use crate::codec::{self, REPLY_BYTES_MAX, TypedReply};
 use crate::machine::Data;
+use std::collections::VecDeque;
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-/// The place for an encoded reply, which the worker fills once.
-pub(crate) type Slot = Arc<OnceLock<Vec<u8>>>;
+/// Replies of up to this size are bounded by their number alone.
+const SMALL_REPLY_BYTES: usize = 1_024;
+/// Room for two of the largest replies.
+const CACHE_BYTES_MIN: u64 = 32 << 20;
+
+/// The place for an encoded reply.
+#[derive(Default)]
+pub(crate) struct Slot(Mutex<Option<Vec<u8>>>);
+
+impl Slot {
+    fn lock(&self) -> MutexGuard<'_, Option<Vec<u8>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The first reply counts.
+    pub(super) fn fill(&self, reply: Vec<u8>) {
+        self.lock().get_or_insert(reply);
+    }
+}
 
 /// An encoded reply of type `R`, now or later.
-#[derive(Clone, PartialEq)]
-pub(crate) struct DeferredReply<R>(pub(crate) Slot, PhantomData<fn() -> R>);
+#[derive(Clone)]
+pub(crate) struct DeferredReply<R>(pub(super) Arc<Slot>, PhantomData<fn() -> R>);
 
-impl<R> DeferredReply<R> {
+impl<R: Data> DeferredReply<R> {
     pub(crate) fn pending() -> Self {
-        Self(Slot::default(), PhantomData)
+        Self(Arc::default(), PhantomData)
     }
 
     pub(crate) fn ready(bytes: Vec<u8>) -> Self {
-        Self(Arc::new(bytes.into()), PhantomData)
+        Self(Arc::new(Slot(Mutex::new(Some(bytes)))), PhantomData)
     }
 
-    pub(crate) fn bytes(&self) -> &[u8] {
-        self.0.get().expect("the engine sends and saves only replies that are computed")
+    pub(super) fn is_pending(&self) -> bool {
+        self.0.lock().is_none()
     }
+
+    pub(crate) fn with_bytes<T>(&self, read: impl FnOnce(&[u8]) -> T) -> T {
+        read(
+            self.0
+                .lock()
+                .as_ref()
+                .expect("the engine sends and saves only replies that are computed"),
+        )
+    }
+
+    pub(crate) fn decode(&self) -> Result<TypedReply<R>, String> {
+        self.with_bytes(codec::decode_reply)
+    }
+}
+
+impl<R: Data> PartialEq for DeferredReply<R> {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+            || match (&*self.0.lock(), &*other.0.lock()) {
+                (Some(own), Some(other)) => is_same_reply::<R>(own, other),
+                (own, other) => own == other,
+            }
+    }
+}
+
+/// Equal replies may differ in their bytes, as hash maps do.
+pub(crate) fn is_same_reply<R: Data>(one: &[u8], other: &[u8]) -> bool {
+    one == other
+        || codec::decode_reply::<R>(one).is_ok_and(|it| Ok(it) == codec::decode_reply(other))
 }
 
 impl<R: Data> fmt::Debug for DeferredReply<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0.get().map(|bytes| codec::decode_reply::<R>(bytes)) {
+        match (!self.is_pending()).then(|| self.decode()) {
             Some(Ok(TypedReply::Done(reply))) => reply.fmt(f),
             Some(Ok(TypedReply::Refused(refusal))) => refusal.fmt(f),
+            Some(Ok(error)) => error.fmt(f),
             Some(Err(why)) => write!(f, "undecodable ({why})"),
             None => f.write_str("pending"),
         }
+    }
+}
+
+/// The large replies to commands. They may take as much memory as the state, so all that is taken out of it fits.
+/// Beyond that the oldest become errors, which only a retry would still see.
+#[derive(Default)]
+pub(super) struct LargeReplies {
+    slots: VecDeque<(Weak<Slot>, u64)>,
+    bytes: u64,
+    /// At this size the replies that sessions have released are subtracted.
+    recount_at: u64,
+    entry_bytes: u64,
+    bytes_max: u64,
+}
+
+impl LargeReplies {
+    pub(super) fn begin_entry(&mut self, state_bytes_max: u64) {
+        (self.entry_bytes, self.bytes_max) = (0, state_bytes_max.max(CACHE_BYTES_MIN));
+    }
+
+    /// Keeps one entry from displacing its own replies before they are sent.
+    pub(super) fn next_bytes_max(&self) -> usize {
+        self.bytes_max
+            .saturating_sub(self.entry_bytes)
+            .clamp(SMALL_REPLY_BYTES as u64, REPLY_BYTES_MAX as u64) as usize
+    }
+
+    pub(super) fn add(&mut self, slot: &Arc<Slot>, reply_bytes: usize) {
+        if reply_bytes <= SMALL_REPLY_BYTES {
+            return;
+        }
+        self.slots.push_back((Arc::downgrade(slot), reply_bytes as u64));
+        self.bytes += reply_bytes as u64;
+        self.entry_bytes += reply_bytes as u64;
+        if self.bytes < self.recount_at {
+            return;
+        }
+        self.slots.retain(|(slot, _)| slot.strong_count() > 0);
+        self.bytes = self.slots.iter().map(|(_, bytes)| bytes).sum();
+        while self.bytes > self.bytes_max
+            && let Some((slot, bytes)) = self.slots.pop_front()
+        {
+            self.bytes -= bytes;
+            if let Some(slot) = slot.upgrade() {
+                *slot.lock() = Some(codec::encode_error(&TypedReply::TooLarge));
+            }
+        }
+        self.recount_at = self.bytes + self.bytes / 4;
     }
 }

@@ -1,32 +1,24 @@
 //! Runs the user's code, one job at a time and in the order of the log. Knows nothing of threads; `link` does.
 
 use super::backend::Backend;
-use super::reply::Slot;
+use super::capture::{Capture, Captured};
+use super::panic::catch;
+use super::reply::{LargeReplies, Slot};
+use super::size::StateSize;
+use super::watches::Watches;
+use crate::built_in::EntryContext;
 use crate::codec;
-use crate::disk::{Records, StoreError};
+use crate::disk::StoreError;
+use crate::error::{LocalError, Refusal};
 use engine::hlc::Hlc;
 use engine::ids::LogIndex;
 use engine::state_machine::CommandContext;
 use std::any::Any;
-use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
 
 /// A store commits after restoring this many bytes, so that its transaction stays small.
 const RESTORED_BYTES_PER_CHECKPOINT: usize = 16 * 1024 * 1024;
-
-/// Why a node's own state cannot be read or followed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum LocalError {
-    /// A snapshot replaces the state.
-    #[error("a snapshot is replacing this node's state; read it again in a moment")]
-    Restoring,
-    /// The feed's reader has fallen too far behind.
-    #[error("the feed was read too slowly, and has ended; follow the state again")]
-    Lagged,
-    /// The node has stopped.
-    #[error("the node has stopped")]
-    Stopped,
-}
 
 /// Gets the commands that are applied.
 pub(crate) trait Follower: Send {
@@ -41,15 +33,22 @@ pub(crate) type Look =
     Box<dyn FnOnce(Result<&dyn Any, LocalError>) -> Option<Box<dyn Follower>> + Send>;
 
 pub(crate) enum Job {
-    Advance(LogIndex, Hlc),
-    Command(CommandContext, Vec<u8>, Slot),
-    Query(Vec<u8>, Slot),
+    Advance {
+        index: LogIndex,
+        now: Hlc,
+        context: EntryContext,
+        state_bytes_max: u64,
+    },
+    /// With its place among the commands of its batch.
+    Command(CommandContext, Range<usize>, Arc<Slot>),
+    Query(Vec<u8>, Arc<Slot>),
     Watch(u64, Vec<u8>),
     Unwatch(u64),
     Look(Look),
     Checkpoint(Vec<u8>),
     /// Begins the snapshot with this number, whose first byte is the version.
     Snapshot(u64, u8),
+    Digest(u64),
     Clear,
     BeginRestore,
     /// Framed records of a snapshot.
@@ -57,40 +56,36 @@ pub(crate) enum Job {
     FinishRestore,
 }
 
-struct OpenSnapshot {
-    number: u64,
-    /// What precedes the next record.
-    head: Vec<u8>,
-    records: Records<Vec<u8>>,
-}
-
 pub(crate) struct Worker {
     backend: Box<dyn Backend>,
     piece_bytes: usize,
     index: Option<LogIndex>,
-    snapshot: Option<OpenSnapshot>,
+    /// The capture in progress, with its number.
+    capture: Option<(u64, Capture)>,
     /// During a restore: its bytes since the last checkpoint.
     restoring: Option<usize>,
-    watches: BTreeMap<u64, Vec<u8>>,
-    ended_watches: Vec<u64>,
-    /// How often the state may have changed since all watches were checked.
-    changes: usize,
+    watches: Watches,
+    size: StateSize,
+    large_replies: LargeReplies,
+    /// The size of the replies to the queries of this step.
+    pub(super) answered_bytes: usize,
     followers: Vec<Box<dyn Follower>>,
 }
 
 impl Worker {
     /// A worker that writes snapshots in pieces of about `piece_bytes`.
     pub(crate) fn new(backend: Box<dyn Backend>, piece_bytes: usize) -> Self {
-        let (watches, ended_watches, followers) = Default::default();
+        let (watches, size, large_replies, followers) = Default::default();
         Self {
             backend,
             piece_bytes,
             index: None,
-            snapshot: None,
+            capture: None,
             restoring: None,
             watches,
-            ended_watches,
-            changes: 0,
+            size,
+            large_replies,
+            answered_bytes: 0,
             followers,
         }
     }
@@ -104,21 +99,34 @@ impl Worker {
         }
     }
 
-    pub(super) fn run(&mut self, job: Job) -> Result<(), StoreError> {
+    pub(super) fn run(&mut self, job: Job, commands: &[u8]) -> Result<(), StoreError> {
         match job {
-            Job::Advance(index, now) => {
-                (self.index, self.changes) = (Some(index), self.changes + 1);
-                self.backend.advance(index, now)?;
+            Job::Advance { index, now, context, state_bytes_max } => {
+                self.index = Some(index);
+                self.watches.changes += 1;
+                self.size.begin_entry(now, state_bytes_max);
+                self.large_replies.begin_entry(state_bytes_max);
+                self.backend.advance(index, now, context)?;
             }
-            Job::Command(at, command, slot) => {
-                let reply = self.backend.apply(at, &command)?;
-                self.changes += 1;
-                self.followers.retain_mut(|follower| follower.on_applied(at, &command, &reply));
-                fill(&slot, reply);
+            Job::Command(at, place, slot) => {
+                let command = &commands[place];
+                let reply = self.backend.apply(at, command, self.large_replies.next_bytes_max())?;
+                self.watches.changes += 1;
+                self.size.growth += command.len() as u64;
+                self.followers.retain_mut(|follower| follower.on_applied(at, command, &reply));
+                self.large_replies.add(&slot, reply.len());
+                slot.fill(reply);
             }
-            Job::Query(query, slot) => fill(&slot, self.backend.query(&query)?),
-            Job::Watch(key, watch) => self.check_watch(key, watch)?,
-            Job::Unwatch(key) => _ = self.watches.remove(&key),
+            Job::Query(query, slot) => {
+                // A query changes nothing, so a panic concerns its caller alone.
+                let reply = catch(|| self.backend.query(&query))
+                    .unwrap_or_else(|panic| Ok(codec::encode_refusal(Refusal::Panicked(panic))))?;
+                self.answered_bytes += reply.len();
+                slot.fill(reply);
+            }
+            Job::Watch(id, _) if self.restoring.is_some() => self.watches.ended.push(id),
+            Job::Watch(id, watch) => self.watches.add(&mut *self.backend, id, watch)?,
+            Job::Unwatch(id) => self.watches.remove(&mut *self.backend, id),
             Job::Look(look) => {
                 let store =
                     self.restoring.map_or(Ok(self.backend.store()), |_| Err(LocalError::Restoring));
@@ -126,12 +134,9 @@ impl Worker {
             }
             Job::Checkpoint(mark) => self.backend.checkpoint(&mark)?,
             Job::Snapshot(number, version) => {
-                self.snapshot = Some(OpenSnapshot {
-                    number,
-                    head: vec![version],
-                    records: self.backend.snapshot()?,
-                });
+                self.capture = Some((number, Capture::snapshot(&*self.backend, version)));
             }
+            Job::Digest(number) => self.capture = Some((number, Capture::digest(&*self.backend)?)),
             Job::Clear => self.clear()?,
             Job::BeginRestore => {
                 self.restoring = Some(0);
@@ -149,7 +154,8 @@ impl Worker {
     }
 
     fn clear(&mut self) -> Result<(), StoreError> {
-        self.snapshot = None;
+        (self.capture, self.size) = Default::default();
+        self.watches.end_all();
         // The mark goes first, so that no crash leaves it beside another state.
         self.backend.checkpoint(&[])?;
         self.backend.clear()?;
@@ -165,53 +171,30 @@ impl Worker {
         if bytes < RESTORED_BYTES_PER_CHECKPOINT { Ok(()) } else { self.backend.checkpoint(&[]) }
     }
 
-    fn check_watch(&mut self, key: u64, watch: Vec<u8>) -> Result<(), StoreError> {
-        if self.restoring.is_none()
-            && codec::is_known_to_watcher(&watch, &self.backend.query(&watch)?)
-        {
-            self.watches.insert(key, watch);
-        } else {
-            self.ended_watches.push(key);
-        }
-        Ok(())
+    pub(super) fn take_ended_watches(&mut self, is_idle: bool) -> Result<Vec<u64>, StoreError> {
+        self.watches.take_ended(&mut *self.backend, is_idle)
     }
 
-    /// The watches whose queries have another reply now. Unless the worker `is_idle`, it runs no more of their queries
-    /// than commands.
-    pub(super) fn take_ended_watches(&mut self, is_idle: bool) -> Result<Vec<u64>, StoreError> {
-        if self.changes > 0 && (is_idle || self.changes >= self.watches.len()) {
-            self.changes = 0;
-            std::mem::take(&mut self.watches)
-                .into_iter()
-                .try_for_each(|(key, watch)| self.check_watch(key, watch))?;
-        }
-        Ok(std::mem::take(&mut self.ended_watches))
+    pub(super) fn state_bytes(&mut self) -> Option<u64> {
+        self.backend.in_memory().map(|state| self.size.estimate(state))
     }
 
     pub(super) fn next_deadline(&self) -> Result<Option<Hlc>, StoreError> {
-        if self.restoring.is_some() { Ok(None) } else { self.backend.next_deadline() }
-    }
-
-    /// The number of the snapshot that has more pieces.
-    pub(super) fn snapshot_number(&self) -> Option<u64> {
-        self.snapshot.as_ref().map(|snapshot| snapshot.number)
-    }
-
-    pub(super) fn snapshot_piece(&mut self) -> Result<Vec<u8>, StoreError> {
-        let Some(snapshot) = &mut self.snapshot else { return Ok(Vec::new()) };
-        let mut piece = std::mem::take(&mut snapshot.head);
-        while piece.len() < self.piece_bytes {
-            let Some(record) = snapshot.records.next() else {
-                codec::write_frame(&[], &mut piece);
-                self.snapshot = None;
-                break;
-            };
-            codec::write_frame(&record?, &mut piece);
+        if self.restoring.is_some() {
+            return Ok(None);
         }
-        Ok(piece)
+        Ok(self.backend.next_deadline()?.into_iter().chain(self.size.deadline()).min())
     }
-}
 
-fn fill(slot: &Slot, reply: Vec<u8>) {
-    slot.set(reply).expect("a job runs once");
+    pub(super) fn capture_number(&self) -> Option<u64> {
+        self.capture.as_ref().map(|(number, _)| *number)
+    }
+
+    pub(super) fn continue_capture(
+        &mut self,
+        piece: &mut Vec<u8>,
+    ) -> Result<Option<Captured>, StoreError> {
+        let Some((_, capture)) = &mut self.capture else { return Ok(None) };
+        Ok(capture.advance(self.piece_bytes, piece)?.inspect(|_| self.capture = None))
+    }
 }

@@ -1,12 +1,15 @@
 //! A node that runs within the user's program: its own state, its leadership, its health and its end.
 
+use super::error::NodeFailure;
+use super::lifecycle::Launched;
+use crate::error::{Error, LocalError};
 use crate::feed::Feed;
 use crate::handle::Handle;
-use crate::host::link::{Batch, Link};
-use crate::host::worker::{Follower, Job, LocalError};
+use crate::host::link::Batch;
+use crate::host::worker::{Follower, Job};
 use crate::replicable::Replicable;
-use client::{Cluster, NodeId, Term};
-use server::task::AbortOnDrop;
+use client::{NodeId, Term};
+use server::monitor::Phase;
 use server::{Monitor, NodeError};
 use std::any::Any;
 use std::fmt;
@@ -15,27 +18,21 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use tokio::sync::{Semaphore, oneshot};
 
-pub(super) const NODE_PANICKED: &str = "the node has panicked";
 /// The most local reads that wait for the machine; further ones wait to be taken.
-pub(super) const LOCAL_READS_MAX: usize = 1_024;
+const LOCAL_READS_MAX: usize = 1_024;
 
 /// A running node. It dereferences to a [`Handle`] with the administrator's rights, which works whoever leads.
 ///
-/// To drop it ends the node at once, as a crash would; [`stop`](Self::stop) ends it in good order.
+/// To drop it ends the node at once, as a crash would; [`shutdown`](Self::shutdown) ends it gracefully.
 pub struct Node<M> {
-    pub(super) handle: Handle<M>,
-    pub(super) id: NodeId,
-    pub(super) link: Arc<Link>,
-    pub(super) local_reads: Arc<Semaphore>,
-    pub(super) monitor: Monitor,
-    pub(super) stop: oneshot::Sender<()>,
-    pub(super) ended: oneshot::Receiver<Result<(), NodeError>>,
-    pub(super) _task: AbortOnDrop,
+    handle: Handle<M>,
+    inner: Launched,
+    local_reads: Arc<Semaphore>,
 }
 
 impl<M> fmt::Debug for Node<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Node").field("id", &self.id).finish_non_exhaustive()
+        f.debug_struct("Node").field("id", &self.inner.id).finish_non_exhaustive()
     }
 }
 
@@ -48,16 +45,20 @@ impl<M> Deref for Node<M> {
 }
 
 impl<M: Replicable> Node<M> {
+    pub(super) fn new(inner: Launched, handle: Handle<M>) -> Self {
+        Self { handle, inner, local_reads: Arc::new(Semaphore::new(LOCAL_READS_MAX)) }
+    }
+
     /// This member's number.
     #[must_use]
     pub fn id(&self) -> NodeId {
-        self.id
+        self.inner.id
     }
 
     /// The node's metrics and readiness, for the program's own HTTP server.
     #[must_use]
     pub fn monitor(&self) -> &Monitor {
-        &self.monitor
+        &self.inner.lifecycle.monitor
     }
 
     /// Runs `look` on this node's own state, between two commands. That state may be behind the cluster's, and needs no
@@ -70,6 +71,26 @@ impl<M: Replicable> Node<M> {
         look: impl FnOnce(&M::State) -> T + Send + 'static,
     ) -> Result<T, LocalError> {
         self.look(look, None).await
+    }
+
+    /// Waits until this node has applied every command that was answered anywhere before this call. Needs a quorum.
+    ///
+    /// # Errors
+    /// As [`Handle::query`].
+    pub async fn catch_up(&self) -> Result<(), Error> {
+        Ok(self.client().read_barrier(self.id()).await?)
+    }
+
+    /// A [`read`](Self::read) that is linearizable, on the leader or on a follower.
+    ///
+    /// # Errors
+    /// Those of [`catch_up`](Self::catch_up) and of `read`.
+    pub async fn read_linearizable<T: Send + 'static>(
+        &self,
+        look: impl FnOnce(&M::State) -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        self.catch_up().await?;
+        Ok(self.read(look).await?)
     }
 
     /// Like [`read`](Self::read), and also returns a feed of every command that is applied to that state from then on.
@@ -100,7 +121,7 @@ impl<M: Replicable> Node<M> {
             drop(place);
             follower.filter(|_| store.is_ok())
         }));
-        self.link.submit(Batch { jobs: vec![job], bytes: 0 });
+        self.inner.link.submit(Batch { jobs: [job].into(), ..Batch::default() });
         Ok(answered
             .await
             .map_err(|_| LocalError::Stopped)??
@@ -111,27 +132,35 @@ impl<M: Replicable> Node<M> {
     /// as a fencing token: no two leaders have the same, and a later one has a higher.
     #[must_use]
     pub fn leadership(&self) -> Option<Term> {
-        self.leadership_in(&self.client().nodes())
+        leadership_in(self.monitor().phase().get())
     }
 
     /// Waits until [`leadership`](Self::leadership) differs from `known`, and returns it.
     pub async fn leadership_changed(&self, known: Option<Term>) -> Option<Term> {
-        let mut view = self.client().nodes();
-        while self.leadership_in(&view) == known {
-            view = self
-                .client()
-                .nodes_changed(&view)
-                .await
-                .expect("this handle keeps the client open");
-        }
-        self.leadership_in(&view)
+        self.monitor()
+            .phase()
+            .wait_for(|phase| Some(leadership_in(phase)).filter(|it| *it != known))
+            .await
     }
 
-    fn leadership_in(&self, view: &Cluster) -> Option<Term> {
-        (view.leader == Some(self.id)).then_some(view.term)
+    /// Hands over leadership, answers the calls in flight, and ends. Waits at most the stall timeout for a hung machine.
+    ///
+    /// # Errors
+    /// As [`stopped`](Self::stopped).
+    pub async fn shutdown(&self) -> Result<(), NodeFailure> {
+        self.inner.lifecycle.is_stop_requested.set(true);
+        self.stopped().await
     }
 
-    /// Hands over leadership, answers the calls under way, and ends.
+    /// Waits until the node has ended. Safe to cancel, and for any number of tasks.
+    ///
+    /// # Errors
+    /// It has not ended by a [`shutdown`](Self::shutdown), for instance because its disk or its machine has failed.
+    pub async fn stopped(&self) -> Result<(), NodeFailure> {
+        self.inner.lifecycle.ended().await
+    }
+
+    /// As [`shutdown`](Self::shutdown), for the owner of the node.
     ///
     /// # Errors
     /// The node had stopped before, for instance because its disk or its machine has failed.
@@ -139,15 +168,19 @@ impl<M: Replicable> Node<M> {
     /// # Panics
     /// If the engine has panicked.
     pub async fn stop(self) -> Result<(), NodeError> {
-        drop(self.stop);
-        self.ended.await.expect(NODE_PANICKED)
+        self.inner.lifecycle.is_stop_requested.set(true);
+        self.inner.lifecycle.take_result().await
     }
 
     /// Serves until the node cannot go on, and returns why.
     ///
     /// # Panics
-    /// If the engine panics.
+    /// If the engine panics, or the node was shut down.
     pub async fn serve(self) -> NodeError {
-        self.ended.await.expect(NODE_PANICKED).expect_err("nobody has stopped it")
+        self.inner.lifecycle.take_result().await.expect_err("nobody has stopped it")
     }
+}
+
+fn leadership_in(phase: Phase) -> Option<Term> {
+    if let Phase::Leading(term) = phase { Some(term) } else { None }
 }

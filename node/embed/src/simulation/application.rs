@@ -33,7 +33,7 @@ impl Program {
     pub(super) fn of<M: Replicable>() -> Self {
         Self {
             build: Build::of::<M>(),
-            open: |storage| Ok(Box::new(Encoded(M::Store::open(storage)?))),
+            open: |storage| Ok(Box::new(Encoded::<M>(M::Store::open(storage)?))),
         }
     }
 }
@@ -89,6 +89,7 @@ struct Run<'r, M: Replicable> {
 impl<'r, M: Simulated> Application for Run<'r, M> {
     type Machine = Hosted<M>;
     type Reference = Reference<'r, M>;
+    const IS_DETACHED: bool = true;
 
     fn reference(&mut self) -> Self::Reference {
         Reference::new(&self.setup.checks, self.ledger.clone())
@@ -112,6 +113,7 @@ impl<'r, M: Simulated> Application for Run<'r, M> {
         let bounds = Bounds {
             backlog_bytes,
             piece_bytes: stream.pick(&[8, 100, Bounds::DEFAULT.piece_bytes]),
+            ..Bounds::DEFAULT
         };
         let machine = guarded(|| {
             let probe = Probe::<M>::new(

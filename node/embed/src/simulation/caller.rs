@@ -1,7 +1,9 @@
 //! Simulated clients: the user's async code, polled by the simulator's events.
 
 use crate::codec;
-use crate::handle::{Error, own_reply};
+use crate::disk::DiskMachine;
+use crate::error::Error;
+use crate::handle::{command_reply, own_reply};
 use crate::host::reply::DeferredReply;
 use crate::replicable::Replicable;
 use client::Unknown;
@@ -67,7 +69,9 @@ impl<M: Replicable> Caller<M> {
     /// # Errors
     /// It is refused, or its session has expired, so that its outcome is unknown.
     pub async fn command(&self, command: M::Command) -> Result<M::Reply, Error> {
-        self.call(Operation::Command(codec::encode_command::<M::Store>(&command))).await
+        let command = codec::encode_command(M::Store::version_of(&command), &command)
+            .unwrap_or_else(|error| panic!("{error}"));
+        command_reply(&self.call(Operation::Command(command)).await?)
     }
 
     /// As [`Handle::query`](crate::Handle::query), answered by any node.
@@ -75,7 +79,8 @@ impl<M: Replicable> Caller<M> {
     /// # Errors
     /// It is refused.
     pub async fn query(&self, query: M::Query) -> Result<M::Reply, Error> {
-        self.call(Operation::Query(codec::encode_query(&query))).await
+        let query = codec::encode_query(&query).unwrap_or_else(|error| panic!("{error}"));
+        own_reply(&self.call(Operation::Query(query)).await?)
     }
 
     /// Lets simulated time pass. When the faults have ended, a client has a minute to finish.
@@ -83,13 +88,8 @@ impl<M: Replicable> Caller<M> {
         self.wait_for(Wish::Sleep(span)).await;
     }
 
-    async fn call(&self, operation: Operation) -> Result<M::Reply, Error> {
-        own_reply(
-            &self
-                .wait_for(Wish::Ask(operation))
-                .await
-                .ok_or(Error::Call(Unknown::SessionExpired.into()))?,
-        )
+    async fn call(&self, operation: Operation) -> Result<DeferredReply<M::Reply>, Error> {
+        self.wait_for(Wish::Ask(operation)).await.ok_or(Error::Call(Unknown::SessionExpired.into()))
     }
 
     async fn wait_for(&self, wish: Wish) -> Option<DeferredReply<M::Reply>> {

@@ -75,10 +75,10 @@ impl Contents {
 
 /// A node's file, which outlives its processes.
 #[derive(Clone, Default, Debug)]
-pub(super) struct SimulatedFile(Arc<Mutex<Contents>>);
+pub(crate) struct SimulatedFile(Arc<Mutex<Contents>>);
 
 impl SimulatedFile {
-    pub(super) fn new(seed: u64, node: u64) -> Self {
+    pub(crate) fn new(seed: u64, node: u64) -> Self {
         Self(Arc::new(Mutex::new(Contents { name: [seed, node], ..Contents::default() })))
     }
 
@@ -87,7 +87,7 @@ impl SimulatedFile {
     }
 
     /// Opens the file for a new process. What the last one still does has no effect.
-    pub(super) fn open(&self) -> Storage {
+    pub(crate) fn open(&self) -> Storage {
         let mut contents = self.contents();
         contents.generation += 1;
         Storage(Place::Simulated(StoreFile(Arc::new(OpenFile {
@@ -96,12 +96,12 @@ impl SimulatedFile {
         }))))
     }
 
-    pub(super) fn lose_power(&self) {
+    pub(crate) fn lose_power(&self) {
         self.contents().lose_power();
     }
 
     /// Runs `work`, during whose syncs the power may fail, and returns whether it has.
-    pub(super) fn with_power_failures(&self, may_fail: bool, work: impl FnOnce()) -> bool {
+    pub(crate) fn with_power_failures(&self, may_fail: bool, work: impl FnOnce()) -> bool {
         self.contents().may_fail_in_sync = may_fail;
         work();
         let mut contents = self.contents();
@@ -109,7 +109,7 @@ impl SimulatedFile {
         std::mem::take(&mut contents.has_failed_in_sync)
     }
 
-    pub(super) fn has_failed_in_sync(&self) -> bool {
+    pub(crate) fn has_failed_in_sync(&self) -> bool {
         self.contents().has_failed_in_sync
     }
 }

@@ -1,6 +1,7 @@
 //! What the reference copy has done at each step of the log, and the words for states and steps.
 
 use super::file::SimulatedFile;
+use crate::built_in::EntryContext;
 use crate::codec;
 use crate::disk::{DiskMachine, OnDisk, StoreError};
 use crate::host::backend::{Backend, Encoded};
@@ -46,7 +47,7 @@ pub(super) type Place = (LogIndex, Option<u32>);
 #[derive(Clone)]
 pub(super) enum Step {
     Start,
-    Advance(LogIndex, Hlc),
+    Advance(LogIndex, Hlc, EntryContext),
     Command(CommandContext, Vec<u8>),
 }
 
@@ -54,7 +55,7 @@ impl Step {
     pub(super) fn place(&self) -> Place {
         match self {
             Self::Start => (LogIndex::ZERO, None),
-            Self::Advance(index, _) => (*index, None),
+            Self::Advance(index, ..) => (*index, None),
             Self::Command(at, _) => (at.index, Some(at.offset)),
         }
     }
@@ -63,15 +64,17 @@ impl Step {
     pub(super) fn run(&self, backend: &mut dyn Backend) -> Result<Vec<u8>, StoreError> {
         match self {
             Self::Start => Ok(Vec::new()),
-            Self::Advance(index, now) => backend.advance(*index, *now).map(|()| Vec::new()),
-            Self::Command(at, command) => backend.apply(*at, command),
+            Self::Advance(index, now, context) => {
+                backend.advance(*index, *now, *context).map(|()| Vec::new())
+            }
+            Self::Command(at, command) => backend.apply(*at, command, codec::REPLY_BYTES_MAX),
         }
     }
 
     pub(super) fn describe<M: Simulated>(&self) -> String {
         match self {
             Self::Start => "the start".to_owned(),
-            Self::Advance(index, _) => format!("`advance` at entry {index}"),
+            Self::Advance(index, ..) => format!("`advance` at entry {index}"),
             Self::Command(at, command) => {
                 format!("`{}` at entry {}", describe_command::<M>(command), at.index)
             }
@@ -115,7 +118,7 @@ impl Ledger {
         let mut copy = empty_copy::<M>()?;
         self.lines.range(..=place).try_for_each(|(_, line)| line.step.run(&mut copy).map(drop))?;
         copy.checkpoint(&[])?;
-        let is_same = image_of(&copy)? == self.lines[&place].image;
+        let is_same = is_same_state::<M>(&image_of(&copy)?, &self.lines[&place].image)?;
         // A machine that is not deterministic does not get there again.
         Ok(M::describe(&if is_same { copy } else { copy_of::<M>(&self.lines[&place].image)? }.0))
     }
@@ -131,7 +134,7 @@ impl SharedLedger {
     }
 }
 
-pub(super) fn empty_copy<M: Replicable>() -> Result<Encoded<M::Store>, StoreError> {
+pub(super) fn empty_copy<M: Replicable>() -> Result<Encoded<M>, StoreError> {
     M::Store::open(SimulatedFile::default().open()).map(Encoded)
 }
 
@@ -139,13 +142,13 @@ pub(super) fn empty_copy<M: Replicable>() -> Result<Encoded<M::Store>, StoreErro
 pub(super) fn image_of(backend: &dyn Backend) -> Result<Vec<u8>, StoreError> {
     let mut image = Vec::new();
     backend
-        .snapshot()?
+        .snapshot(false)?
         .try_for_each(|record| record.map(|record| codec::write_frame(&record, &mut image)))?;
     Ok(image)
 }
 
 /// A store of this build, restored from an image.
-pub(super) fn copy_of<M: Replicable>(mut image: &[u8]) -> Result<Encoded<M::Store>, StoreError> {
+pub(super) fn copy_of<M: Replicable>(mut image: &[u8]) -> Result<Encoded<M>, StoreError> {
     let mut copy = empty_copy::<M>()?;
     while let Some(record) = codec::take_frame(&mut image) {
         copy.restore(record)?;
@@ -153,6 +156,17 @@ pub(super) fn copy_of<M: Replicable>(mut image: &[u8]) -> Result<Encoded<M::Stor
     copy.finish_restore()?;
     copy.checkpoint(&[])?;
     Ok(copy)
+}
+
+/// Compares two images as the members compare their states.
+pub(super) fn is_same_state<M: Replicable>(one: &[u8], other: &[u8]) -> Result<bool, StoreError> {
+    let hashes = |image| {
+        copy_of::<M>(image)?
+            .fingerprints()?
+            .map(|it| Ok(it?.hash))
+            .collect::<Result<Vec<_>, StoreError>>()
+    };
+    Ok(one == other || hashes(one)? == hashes(other)?)
 }
 
 /// Runs the user's code, and returns its error or its panic in words.

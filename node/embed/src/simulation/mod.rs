@@ -6,7 +6,7 @@
 
 mod application;
 mod caller;
-mod file;
+pub(crate) mod file;
 mod ledger;
 mod probe;
 mod reference;
@@ -16,7 +16,7 @@ pub use ledger::Simulated;
 pub use reference::Model;
 pub use sim::harness::Failure;
 
-use crate::handle::Error;
+use crate::error::Error;
 use crate::replicable::Replicable;
 use application::{Program, Setup};
 use caller::ClientCode;

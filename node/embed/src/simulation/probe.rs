@@ -5,12 +5,16 @@
 
 use super::file::SimulatedFile;
 use super::ledger::{
-    Ledger, Place, SharedLedger, Simulated, Step, copy_of, guarded, image_of, side_by_side,
+    Ledger, Place, SharedLedger, Simulated, Step, copy_of, guarded, image_of, is_same_state,
+    side_by_side,
 };
+use crate::built_in::{BuiltIn, EntryContext};
+use crate::codec::fingerprint::Fingerprint;
 use crate::codec::{self, TypedReply};
 use crate::disk::{Records, StoreError};
 use crate::host::backend::Backend;
-use crate::host::reply::DeferredReply;
+use crate::host::reply::{DeferredReply, is_same_reply};
+use crate::replicable::MemoryState;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, NodeId};
 use engine::state_machine::CommandContext;
@@ -53,7 +57,7 @@ impl<M: Simulated> Probe<M> {
             is_older,
             file,
             ledger,
-            origin: Origin::Reopened,
+            origin: if M::KEEPS_STATE { Origin::Reopened } else { Origin::Cleared },
             origin_index: None,
             last: None,
             machine: PhantomData,
@@ -121,7 +125,7 @@ impl<M: Simulated> Probe<M> {
             let mut ledger = self.ledger.lock();
             let Some(line) = ledger.lines.get(&place) else { return Ok(()) };
             let image = self.image()?;
-            if image != line.image {
+            if !is_same_state::<M>(&image, &line.image)? {
                 let (step, cause) =
                     (when(line.step.describe::<M>()), self.cause(&ledger, &image, &line.image));
                 let sides = side_by_side([
@@ -142,13 +146,8 @@ impl<M: Simulated> Probe<M> {
 
     /// The likely cause of a difference in state or reply.
     fn cause(&self, ledger: &Ledger, found: &[u8], expected: &[u8]) -> &'static str {
-        let sorted = |bytes: &[u8]| {
-            let mut bytes = bytes.to_vec();
-            bytes.sort_unstable();
-            bytes
-        };
         if sorted(found) == sorted(expected) {
-            "\nboth have the same bytes in another order, as a `HashMap` or `HashSet` gives them; use `BTreeMap` and `BTreeSet`"
+            "\nboth have the same bytes in another order, as iterating over a `HashMap` or `HashSet` gives them; use `BTreeMap` and `BTreeSet`"
         } else if self.is_older {
             "\nthe builds treat it differently; give what is new a version in `version_of`"
         } else if M::KEEPS_STATE && self.last.is_none() && self.origin == Origin::Reopened {
@@ -177,7 +176,7 @@ impl<M: Simulated> Probe<M> {
         {
             let (whole, restored) = (ledger.describe_state::<M>(place)?, self.describe_state()?);
             let sides = side_by_side([("saved", &whole), ("restored", &restored)]);
-            ledger.lossy_snapshot = (whole != restored)
+            ledger.lossy_snapshot = (sorted(whole.as_bytes()) != sorted(restored.as_bytes()))
                 .then(|| format!("the snapshot of entry {} has lost something{sides}", place.0));
         }
         Ok(())
@@ -188,7 +187,11 @@ impl<M: Simulated> Probe<M> {
         let reply = self.in_newer_form(self.checked(result, || step.describe::<M>())?);
         self.last = Some(step.place());
         let mut ledger = self.ledger.lock();
-        if let Some(line) = ledger.lines.get(&step.place()).filter(|line| line.reply != reply) {
+        if let Some(line) = ledger
+            .lines
+            .get(&step.place())
+            .filter(|line| !is_same_reply::<M::Reply>(&line.reply, &reply))
+        {
             let [expected, found] = [&line.reply, &reply]
                 .map(|it| format!("{:?}", DeferredReply::<M::Reply>::ready(it.clone())));
             let (sides, cause) = (
@@ -213,21 +216,37 @@ impl<M: Simulated> Probe<M> {
     /// A reply as the newer build would write it.
     fn in_newer_form(&self, reply: Vec<u8>) -> Vec<u8> {
         match self.is_older.then(|| codec::decode_reply::<M::Reply>(&reply)) {
-            Some(Ok(TypedReply::Done(reply))) => codec::encode_reply(&reply),
+            Some(Ok(TypedReply::Done(reply))) => codec::encode_reply(&reply, usize::MAX),
             _ => reply,
         }
     }
 }
 
+fn sorted(bytes: &[u8]) -> Vec<u8> {
+    let mut bytes = bytes.to_vec();
+    bytes.sort_unstable();
+    bytes
+}
+
 impl<M: Simulated> Backend for Probe<M> {
-    fn advance(&mut self, index: LogIndex, now: Hlc) -> Result<(), StoreError> {
+    fn advance(
+        &mut self,
+        index: LogIndex,
+        now: Hlc,
+        context: EntryContext,
+    ) -> Result<(), StoreError> {
         if self.last.is_none() {
             self.compare_origin(index)?;
         }
-        self.run(&Step::Advance(index, now)).map(drop)
+        self.run(&Step::Advance(index, now, context)).map(drop)
     }
 
-    fn apply(&mut self, at: CommandContext, command: &[u8]) -> Result<Vec<u8>, StoreError> {
+    fn apply(
+        &mut self,
+        at: CommandContext,
+        command: &[u8],
+        _: usize,
+    ) -> Result<Vec<u8>, StoreError> {
         self.run(&Step::Command(at, command.to_vec()))
     }
 
@@ -251,8 +270,8 @@ impl<M: Simulated> Backend for Probe<M> {
         self.backend.mark()
     }
 
-    fn snapshot(&self) -> Result<Records<Vec<u8>>, StoreError> {
-        self.checked(guarded(|| self.backend.snapshot()), || "`snapshot`".to_owned())
+    fn snapshot(&self, verify: bool) -> Result<Records<Vec<u8>>, StoreError> {
+        self.checked(guarded(|| self.backend.snapshot(verify)), || "`snapshot`".to_owned())
     }
 
     fn clear(&mut self) -> Result<(), StoreError> {
@@ -272,5 +291,21 @@ impl<M: Simulated> Backend for Probe<M> {
 
     fn store(&self) -> &dyn Any {
         self.backend.store()
+    }
+
+    fn fingerprints(&self) -> Result<Records<Fingerprint>, StoreError> {
+        self.checked(guarded(|| self.backend.fingerprints()), || "`snapshot`".to_owned())
+    }
+
+    fn is_watch_ready(&self, watch: &[u8]) -> Result<bool, StoreError> {
+        self.backend.is_watch_ready(watch)
+    }
+
+    fn in_memory(&self) -> Option<&dyn MemoryState> {
+        self.backend.in_memory()
+    }
+
+    fn built_in(&mut self) -> Option<&mut dyn BuiltIn> {
+        self.backend.built_in()
     }
 }

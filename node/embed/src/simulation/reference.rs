@@ -4,11 +4,14 @@ use super::ledger::{
     Line, SharedLedger, Simulated, Step, describe_query, empty_copy, guarded, image_of,
     side_by_side,
 };
+use crate::built_in::EntryContext;
 use crate::codec::{self, TypedReply};
 use crate::disk::{DiskMachine, StoreError};
+use crate::handle::own_reply;
 use crate::host::backend::{Backend, Encoded};
-use crate::host::reply::DeferredReply;
+use crate::host::reply::{DeferredReply, is_same_reply};
 use crate::replicable::Replicable;
+use engine::agreement::Agreement;
 use engine::hlc::Hlc;
 use engine::ids::LogIndex;
 use engine::state_machine::{CommandContext, RestoreError, StateMachine};
@@ -46,11 +49,12 @@ fn by_application(what: String) -> Broken {
 }
 
 pub(super) struct Reference<'c, M: Simulated> {
-    backend: Encoded<M::Store>,
+    backend: Encoded<M>,
     checks: &'c Checks<M>,
     model: Option<Box<dyn Model<M>>>,
     ledger: SharedLedger,
     now: Hlc,
+    context: EntryContext,
     recent_queries: RefCell<VecDeque<Vec<u8>>>,
 }
 
@@ -65,6 +69,7 @@ impl<'c, M: Simulated> Reference<'c, M> {
             model,
             ledger,
             now: Hlc::ZERO,
+            context: EntryContext::default(),
             recent_queries: RefCell::default(),
         };
         reference.run(Step::Start);
@@ -91,11 +96,19 @@ impl<'c, M: Simulated> Reference<'c, M> {
     fn run_checked(&mut self, step: &Step) -> Result<(Vec<u8>, Vec<u8>), Broken> {
         let reply = match step {
             Step::Start => Vec::new(),
-            Step::Advance(_, now) => self.advance_checked(*now).map(|()| Vec::new())?,
+            Step::Advance(_, now, context) => {
+                self.backend.built_in().into_iter().for_each(|it| it.begin_entry(*context));
+                self.advance_checked(*now).map(|()| Vec::new())?
+            }
             Step::Command(at, bytes) => {
                 let decode = || codec::decode_command::<M::Command>(bytes);
-                let reply =
-                    guarded(|| self.backend.0.apply(*at, decode()?)).map_err(by_application)?;
+                let reply = guarded(|| match self.backend.built_in() {
+                    Some(built_in) => Ok(own_reply(&DeferredReply::ready(
+                        built_in.apply_encoded(*at, bytes, usize::MAX)?,
+                    ))?),
+                    None => self.backend.0.apply(*at, decode()?),
+                })
+                .map_err(by_application)?;
                 let expected =
                     self.model.as_mut().map(|model| guarded(|| Ok(model.apply(*at, decode()?))));
                 check_reply::<M>(&reply, expected)?
@@ -126,7 +139,11 @@ impl<'c, M: Simulated> Reference<'c, M> {
             Ok((before, ask(&self.backend)?))
         })
         .map_err(by_application)?;
-        let Some(at) = before.iter().zip(&after).position(|(before, after)| before != after) else {
+        let Some(at) = before
+            .iter()
+            .zip(&after)
+            .position(|(before, after)| !is_same_reply::<M::Reply>(before, after))
+        else {
             return Ok(());
         };
         let [before, after] = [before, after]
@@ -164,7 +181,7 @@ fn check_reply<M: Simulated>(
             format!("gets another reply than from the model{sides}"),
         ));
     }
-    let bytes = codec::encode_reply(reply);
+    let bytes = codec::encode_reply(reply, usize::MAX);
     if matches!(codec::decode_reply::<M::Reply>(&bytes), Ok(TypedReply::Done(read)) if read == *reply)
     {
         return Ok(bytes);
@@ -181,7 +198,11 @@ impl<M: Simulated> StateMachine for Reference<'_, M> {
     type Reply = DeferredReply<M::Reply>;
 
     fn advance(&mut self, index: LogIndex, log_time: Hlc) {
-        self.run(Step::Advance(index, log_time));
+        self.run(Step::Advance(index, log_time, self.context));
+    }
+
+    fn agree(&mut self, _: LogIndex, agreement: &Agreement) {
+        self.context.version = agreement.machine_version;
     }
 
     fn apply(&mut self, context: CommandContext, command: &[u8]) -> Self::Reply {

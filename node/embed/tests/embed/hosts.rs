@@ -1,6 +1,6 @@
 //! What the tests of real nodes share.
 
-use embed::{Node, Replicable, replicate};
+use embed::{Handle, Node, Replicable, replicate};
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -34,6 +34,16 @@ impl Hosts {
     pub(crate) async fn start<M: Replicable>(&self, node: u64, founders: usize) -> Node<M> {
         replicate(self.data(node)).founder(node, &self.addresses[..founders]).start().await.unwrap()
     }
+
+    /// Three nodes that have all joined, and agree on their feature level.
+    pub(crate) async fn three<M: Replicable>(&self) -> Vec<Node<M>> {
+        let nodes = vec![self.start(1, 3).await, self.start(2, 3).await, self.start(3, 3).await];
+        until("all have met", async || {
+            nodes[0].client().agreement().await.is_ok_and(|it| it.agreement.level == it.level_max)
+        })
+        .await;
+        nodes
+    }
 }
 
 pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
@@ -43,4 +53,23 @@ pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
         }
     };
     timeout(Duration::from_secs(60), wait).await.expect(what);
+}
+
+/// The position of the leader among `nodes`.
+pub(crate) async fn leader_of<M: Replicable>(nodes: &[Node<M>]) -> usize {
+    let mut leader = None;
+    until("one leads", async || {
+        leader = nodes.iter().position(|node| node.leadership().is_some());
+        leader.is_some()
+    })
+    .await;
+    leader.unwrap()
+}
+
+pub(crate) async fn transfer_to<M: Replicable>(node: &Node<M>) {
+    until("it leads", async || node.client().transfer(Some(node.id())).await.is_ok()).await;
+}
+
+pub(crate) fn impatient<M: Replicable>(handle: &Handle<M>) -> Handle<M> {
+    Handle::new(handle.client().with_timeout(Duration::from_secs(3))).unwrap()
 }

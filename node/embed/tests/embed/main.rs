@@ -1,20 +1,37 @@
 //! Typed machines: alone, on the simulator, and on real nodes.
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
+#[cfg(feature = "sim")]
+extern crate madsim_tokio as tokio;
+
 #[cfg(not(feature = "sim"))]
 mod hosts;
+#[cfg(not(feature = "sim"))]
+mod isolation;
 #[cfg(not(feature = "sim"))]
 mod nodes;
 #[cfg(not(feature = "sim"))]
 mod operating;
+#[cfg(not(feature = "sim"))]
+mod safety;
+#[cfg(not(feature = "sim"))]
+mod serde_types;
 // The simulator is the same with both runtimes, and its seeds need to run once.
+mod history;
+#[cfg(not(feature = "sim"))]
+mod map;
 #[cfg(feature = "sim")]
 mod planted;
+#[cfg(not(feature = "sim"))]
+mod processes;
+#[cfg(feature = "sim")]
+mod services;
 #[cfg(feature = "sim")]
 mod simulated;
 #[path = "../../examples/disk_store/store.rs"]
 mod store;
 mod values;
+mod workload;
 
 use embed::{CommandContext, Machine};
 use engine::access::User;

@@ -121,6 +121,7 @@ async fn a_panic_of_the_machine_stops_its_node_with_the_reason_and_one_of_a_read
     assert_eq!(node.command(4).await, Ok(0));
     let handle = Handle::clone(&node);
     let _call = tokio::spawn(async move { handle.command(0).await });
+    assert!(node.stopped().await.is_err() && node.leadership().is_none());
     let error = std::sync::Arc::into_inner(node).unwrap().serve().await.to_string();
     assert!(
         error.contains("the state machine has failed at entry") && error.contains("divide by zero"),

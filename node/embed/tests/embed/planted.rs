@@ -45,6 +45,7 @@ struct Service<const BUG: u8> {
     #[serde(skip)]
     unsaved_revision: u64,
     deleted: HashSet<u64>,
+    listed: Vec<u64>,
 }
 
 impl<const BUG: u8> Service<BUG> {
@@ -92,7 +93,10 @@ impl<const BUG: u8> Machine for Service<BUG> {
             Command::Delete { .. } if BUG == OLDER_BUILD => Reply::Value(None),
             Command::Delete { key } => {
                 assert!(BUG != PANIC || self.values.contains_key(&key), "no such key");
-                self.deleted.extend((BUG == HASH_ORDER).then_some(key));
+                self.deleted.insert(key);
+                if BUG == HASH_ORDER {
+                    self.listed = self.deleted.iter().copied().collect();
+                }
                 self.write(key, None, None)
             }
         }
@@ -224,7 +228,7 @@ fn a_field_that_the_snapshot_lacks() {
 
 #[test]
 fn the_order_of_a_hash_set() {
-    is_found(service::<HASH_ORDER>(), &["deleted: {", "`HashSet`", "Delete {"]);
+    is_found(service::<HASH_ORDER>(), &["listed: [", "`HashSet`", "Delete {"]);
 }
 
 #[test]

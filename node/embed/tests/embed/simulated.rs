@@ -11,9 +11,10 @@ use std::ops::Bound::Unbounded;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The seeds of each test, or as many as `SEEDS` says.
+/// The seeds of each test, or as many as `SEEDS` says, from `FIRST_SEED` on.
 pub(crate) fn seeds(count: u64) -> std::ops::Range<u64> {
-    0..std::env::var("SEEDS").map_or(count, |count| count.parse().unwrap())
+    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+    number("FIRST_SEED", 0)..number("FIRST_SEED", 0) + number("SEEDS", count)
 }
 
 #[test]

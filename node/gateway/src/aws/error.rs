@@ -126,9 +126,9 @@ impl Kind {
 
 /// Why an action, or an entry of a batch, failed.
 #[derive(Clone, Debug)]
-pub(crate) struct Error {
+pub struct Error {
     pub(crate) kind: Kind,
-    pub(crate) message: String,
+    pub message: String,
 }
 
 impl Error {

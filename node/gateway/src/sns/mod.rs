@@ -11,11 +11,11 @@ mod subscriptions;
 mod topic_attributes;
 mod topics;
 
-pub(crate) use subscription_attributes::{
+pub use subscription_attributes::{
     WRITABLE_NAMES as SUBSCRIPTION_ATTRIBUTES, defaults as subscription_defaults,
     write_checked as write_subscription_attributes,
 };
-pub(crate) use topic_attributes::{
+pub use topic_attributes::{
     is_fifo, writable_names as topic_attribute_names, write_initial as write_topic_attributes,
 };
 

@@ -27,7 +27,7 @@ const ROLE: &str = "SubscriptionRoleArn";
 const BODY_SCOPE: &str = "MessageBody";
 const ATTRIBUTES_SCOPE: &str = "MessageAttributes";
 /// The names of the attributes that can be set.
-pub(crate) const WRITABLE_NAMES: [&str; 6] =
+pub const WRITABLE_NAMES: [&str; 6] =
     [RAW, FILTER_POLICY, FILTER_SCOPE, REDRIVE_POLICY, DELIVERY_POLICY, ROLE];
 
 pub(super) fn subscription_arn(call: &Call<'_>, topic: &str, id: u64) -> String {
@@ -89,17 +89,14 @@ pub(super) fn initial_settings(call: &Call<'_>) -> Result<SubscriptionSettings> 
 }
 
 /// The settings of a subscription without attributes.
-pub(crate) fn defaults(target: Target) -> SubscriptionSettings {
+pub fn defaults(target: Target) -> SubscriptionSettings {
     let mut settings = SubscriptionSettings::to(target);
     (settings.wrapped, settings.outlives_target) = (true, true);
     settings
 }
 
 /// Applies attributes, and checks the filter policy that results.
-pub(crate) fn write_checked(
-    settings: &mut SubscriptionSettings,
-    pairs: &[(&str, &str)],
-) -> Result<()> {
+pub fn write_checked(settings: &mut SubscriptionSettings, pairs: &[(&str, &str)]) -> Result<()> {
     write_all(settings, pairs)?;
     check_filter(settings)
 }

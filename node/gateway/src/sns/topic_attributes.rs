@@ -25,7 +25,7 @@ const DISPLAY_NAME_CHARACTERS_MAX: usize = 100;
 const LOGGED_PROTOCOLS: [&str; 5] = ["Application", "Firehose", "HTTP", "Lambda", "SQS"];
 const DEFAULT_DELIVERY_POLICY: &str = r#"{"http":{"defaultHealthyRetryPolicy":{"minDelayTarget":20,"maxDelayTarget":20,"numRetries":3,"numMaxDelayRetries":0,"numNoDelayRetries":0,"numMinDelayRetries":0,"backoffFunction":"linear"},"disableSubscriptionOverrides":false,"defaultRequestPolicy":{"headerContentType":"text/plain; charset=UTF-8"}}}"#;
 
-pub(crate) fn is_fifo(settings: &TopicSettings) -> bool {
+pub fn is_fifo(settings: &TopicSettings) -> bool {
     has(settings, FIFO, "true")
 }
 
@@ -82,7 +82,7 @@ pub(super) fn initial_settings(call: &Call<'_>) -> Result<TopicSettings> {
 }
 
 /// Applies the attributes of a new topic, which may say whether it is FIFO.
-pub(crate) fn write_initial(settings: &mut TopicSettings, pairs: &[(&str, &str)]) -> Result<()> {
+pub fn write_initial(settings: &mut TopicSettings, pairs: &[(&str, &str)]) -> Result<()> {
     if pairs.iter().any(|(name, text)| *name == FIFO && text.eq_ignore_ascii_case("true")) {
         settings.attributes.insert(FIFO.to_owned(), "true".to_owned());
     }
@@ -90,7 +90,7 @@ pub(crate) fn write_initial(settings: &mut TopicSettings, pairs: &[(&str, &str)]
 }
 
 /// The names of the attributes that can be set.
-pub(crate) fn writable_names() -> impl Iterator<Item = String> {
+pub fn writable_names() -> impl Iterator<Item = String> {
     let of_logs = LOGGED_PROTOCOLS.into_iter().flat_map(|protocol| {
         [SUCCESS_ROLE, FAILURE_ROLE, SAMPLE_RATE].map(|ending| format!("{protocol}{ending}"))
     });

@@ -121,7 +121,7 @@ fn attribute_rule(settings: &QueueSettings, name: &str) -> Result<AttributeRule>
 }
 
 /// The names of the attributes that can be set.
-pub(crate) fn writable_names() -> impl Iterator<Item = &'static str> {
+pub fn writable_names() -> impl Iterator<Item = &'static str> {
     let all = COMMON_ATTRIBUTES.iter().chain(FIFO_ATTRIBUTES);
     all.filter_map(|(name, rule)| match rule {
         AttributeRule::ReadOnly(_) | AttributeRule::Timestamp(_) | AttributeRule::Arn => None,
@@ -130,7 +130,7 @@ pub(crate) fn writable_names() -> impl Iterator<Item = &'static str> {
 }
 
 /// The values that an attribute takes, in words, where Amazon's error texts do not give them.
-pub(crate) fn accepted_values(name: &str) -> Option<String> {
+pub fn accepted_values(name: &str) -> Option<String> {
     let range = |number: NumericAttribute| format!("{} to {}", number.min, number.max);
     let (_, rule) = COMMON_ATTRIBUTES.iter().chain(FIFO_ATTRIBUTES).find(|it| it.0 == name)?;
     Some(match rule {
@@ -210,7 +210,7 @@ pub(super) fn set(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
 }
 
 /// Applies attributes. With `delays_copies`, `DelaySeconds` holds for copies from topics too.
-pub(crate) fn write_all(
+pub fn write_all(
     settings: &mut QueueSettings,
     pairs: &[(&str, &str)],
     delays_copies: bool,

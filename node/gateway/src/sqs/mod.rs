@@ -11,8 +11,9 @@ mod receive;
 mod send;
 mod settle;
 
-pub(crate) use attributes::{accepted_values, writable_names, write_all as write_attributes};
-pub(crate) use queues::{apply_delay_to_copies, check_redrive_target};
+pub use attributes::{accepted_values, writable_names, write_all as write_attributes};
+pub(crate) use queues::apply_delay_to_copies;
+pub use queues::check_redrive_target;
 
 use crate::aws::call::Call;
 use crate::aws::error::{Error, Result};

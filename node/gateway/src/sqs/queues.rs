@@ -84,7 +84,7 @@ async fn check_dead_letter_queue(
 }
 
 /// Checks that the queue `source` may name a queue with the settings `target` in its redrive policy.
-pub(crate) fn check_redrive_target(
+pub fn check_redrive_target(
     source: &str,
     settings: &QueueSettings,
     target: &QueueSettings,

@@ -1,11 +1,11 @@
-//! `posthaste apply` and `export`. Next: `gateway::definitions`, which reads the file and plans the changes.
+//! `posthaste apply` and `export`. Next: `node::definitions`, which reads the file and plans the changes.
 
 use super::failure::{EXIT_PARTIAL_SUCCESS, Failure};
 use super::output::Printer;
 use super::{CALL_TIMEOUT, CLOSE_TIMEOUT, GlobalArgs, Outcome};
 use clap::Args;
 use client::{CallError, Client, Options};
-use node::cli::definitions::{self, Change, Definitions, Error, PlanOptions, Problem};
+use node::definitions::{self, Change, Definitions, Error, PlanOptions, Problem};
 use serde_json::json;
 use std::fs::File;
 use std::path::PathBuf;

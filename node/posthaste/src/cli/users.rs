@@ -86,6 +86,12 @@ pub(super) struct RightsArgs {
     /// May create, configure and delete these topics, and end their subscriptions
     #[arg(long, value_name = "PATTERN")]
     manage_topic: Vec<String>,
+    /// May read and watch these keys of a replicated map, as in 'config/*'; repeatable
+    #[arg(long, value_name = "PATTERN")]
+    read_key: Vec<String>,
+    /// May also write, lease and lock these keys; repeatable
+    #[arg(long, value_name = "PATTERN")]
+    write_key: Vec<String>,
     /// May see the names and statistics of all queues and the status of nodes, but no messages
     #[arg(long)]
     observe: bool,
@@ -109,6 +115,7 @@ impl From<RightsArgs> for Rights {
         rights.manage = both(given.manage, given.manage_topic);
         (rights.observe, rights.administer) = (given.observe, given.administer);
         rights.certificates = given.certificate;
+        (rights.read_keys, rights.write_keys) = (given.read_key, given.write_key);
         rights
     }
 }
@@ -224,7 +231,7 @@ fn list<'a>(users: impl Iterator<Item = &'a User>, printer: Printer) -> Outcome 
 }
 
 /// Each list of patterns, with its field in JSON and its words for people.
-fn pattern_lists(rights: &Rights) -> [(&'static str, &'static str, Vec<&str>); 8] {
+fn pattern_lists(rights: &Rights) -> [(&'static str, &'static str, Vec<&str>); 10] {
     fn queues(all: &[String]) -> Vec<&str> {
         all.iter().map(String::as_str).filter(|it| as_topic_pattern(it).is_none()).collect()
     }
@@ -240,6 +247,8 @@ fn pattern_lists(rights: &Rights) -> [(&'static str, &'static str, Vec<&str>); 8
         ("subscribe", "subscribe to", topics(&rights.receive)),
         ("browse_topic", "browse the topics", topics(&rights.browse)),
         ("manage_topic", "manage the topics", topics(&rights.manage)),
+        ("read_key", "read the keys", rights.read_keys.iter().map(String::as_str).collect()),
+        ("write_key", "write the keys", rights.write_keys.iter().map(String::as_str).collect()),
     ]
 }
 

@@ -184,3 +184,15 @@ async fn another_node_serves_the_backup_if_the_first_dies_midway() {
     assert_eq!(again.header.node, first);
     assert_eq!(again.messages, waiting.len() as u64);
 }
+
+#[tokio::test]
+async fn a_restore_starts_in_its_fencing_epoch() {
+    let (cluster, client) = Cluster::with_client(1, &[]).await;
+    let (waiting, file) = (send_and_consume(&client, 50, 10).await, cluster.file("backup"));
+    std::fs::write(&file, download_backup(&client, NodeId(1)).await.unwrap()).unwrap();
+    let restored = Cluster::restore(&file, &["--fencing-epoch", "2"]);
+    let client = restored.connect().await;
+    let leader = client.members().await.unwrap().leader;
+    assert!(client.status(leader).await.unwrap().term.0 > 2_000_000_000_000_000);
+    assert_eq!(receive_all(&client).await.len(), waiting.len());
+}

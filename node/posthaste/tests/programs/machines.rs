@@ -14,24 +14,24 @@ use std::process::{Command, Stdio};
 use std::time::Instant;
 
 /// A node process that the test inspects through the operating system, and whose log output it can redirect.
-type Node = KillOnDrop;
+struct Node(KillOnDrop);
 
 impl Node {
     fn start(command: &mut Command) -> Self {
-        Self(command.stdin(Stdio::null()).spawn().unwrap())
+        Self(KillOnDrop(command.stdin(Stdio::null()).spawn().unwrap()))
     }
 
     fn is_running(&mut self) -> bool {
-        self.0.try_wait().unwrap().is_none()
+        self.0.0.try_wait().unwrap().is_none()
     }
 
     fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.0), signal).unwrap();
+        kill_process(Pid::from_child(&self.0.0), signal).unwrap();
     }
 
     /// Counts deleted files that the node still has open, and that therefore still take space.
     fn deleted_files(&self) -> usize {
-        let files = std::fs::read_dir(format!("/proc/{}/fd", self.0.id())).unwrap();
+        let files = std::fs::read_dir(format!("/proc/{}/fd", self.0.0.id())).unwrap();
         let links = files.filter_map(|file| std::fs::read_link(file.unwrap().path()).ok());
         links.filter(|link| link.to_string_lossy().ends_with("(deleted)")).count()
     }
@@ -131,9 +131,9 @@ fn a_node_keeps_running_after_a_reload_signal() {
         send(&client, 1).await;
     });
     node.signal(Signal::TERM);
-    assert!(node.0.wait().unwrap().success());
+    assert!(node.0.0.wait().unwrap().success());
     let mut log = String::new();
-    node.0.stderr.take().unwrap().read_to_string(&mut log).unwrap();
+    node.0.0.stderr.take().unwrap().read_to_string(&mut log).unwrap();
     assert_contains(&log, "SIGHUP changes nothing");
     assert!(log.contains(&format!("listening on {}", cluster.addresses[0])), "{log}");
 }

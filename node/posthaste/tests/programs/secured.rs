@@ -523,3 +523,13 @@ fn a_start_with_the_old_secret_writes_admin_credentials_for_the_new_secret() {
     cluster.start_all(&["--secret-file", &old]);
     assert_ne!(run_ok_as_user(&pass_file(&cluster), &["pass", "token"]), old_token);
 }
+
+#[test]
+fn permissions_for_keys_are_stored_and_listed() {
+    let cluster = start_secured(1);
+    let (admin, shop) = (pass_file(&cluster), cluster.file("shop.pass"));
+    let keys = ["--read-key", "config/*", "--write-key", "shop/*"];
+    run_ok_as_user(&admin, &[&["user", "add", "shop", "--out", &shop], &keys[..]].concat());
+    let users = run_ok_as_user(&admin, &["users"]);
+    assert_contains(&users, "read the keys config/*; write the keys shop/*");
+}

@@ -126,15 +126,7 @@ pub(crate) async fn wait_for_view(client: &Client, is_so: impl Fn(&View) -> bool
     view
 }
 
-/// A child process that is killed at the end of its test.
-pub(crate) struct KillOnDrop(pub(crate) Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
+pub(crate) use node::launcher::KillOnDrop;
 
 /// A running program, and the lines that it prints.
 pub(crate) struct Process {

@@ -5,8 +5,8 @@
 //! it does not exist. The OS releases them however the process ends.
 
 use super::{DirectoryError, io_error};
-use crate::ownership::chown_to_directory_owner;
-use crate::program::program;
+use crate::platform::ownership::chown_to_directory_owner;
+use crate::text::program::program;
 use rustix::fs::{FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 use std::fs;

@@ -4,13 +4,13 @@
 //! leader. So new credentials work on every node at once. Next: `security` for the earlier checks.
 
 use super::Driver;
-use crate::clients::{AuthMethod, ClientIdentity, PendingClient};
-use crate::connection::ConnectionId;
+use crate::driver::service::{ReplyOf, Service};
+use crate::net::clients::{AuthMethod, ClientIdentity, PendingClient};
+use crate::net::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
 use crate::security::{
     PresentedIdentity, Security, hash_token, issued_certificate_name, matches_any_token_hash,
 };
-use crate::service::{ReplyOf, Service};
 use bytes::Bytes;
 use engine::access::{AccessChange, User, Who};
 use engine::agreement::LEVEL_VERIFIED_SENDERS;
@@ -247,6 +247,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             | AdminRequest::Receivers(_)
             | AdminRequest::Timeout
             | AdminRequest::StateChecks
+            | AdminRequest::MachineHealth
             | AdminRequest::Usage => self.replica.check(who, User::check_observe),
             _ => Ok(()),
         };

@@ -2,12 +2,12 @@
 
 use super::Driver;
 use super::audit::AuditEvent;
-use crate::connection::ConnectionId;
+use crate::driver::service::Service;
 use crate::log;
+use crate::net::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
-use crate::quantities::Span;
 use crate::security::Security;
-use crate::service::Service;
+use crate::text::quantities::Span;
 use engine::access::User;
 use engine::agreement::{Agreement, LEVEL_SETTINGS, ReplicatedSettings};
 use engine::api::{AskError, Rejection};
@@ -110,6 +110,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             AdminRequest::Timeout => AdminResponse::Timeout(self.replica.raft().timeout_status()),
             AdminRequest::Usage => AdminResponse::Usage(Box::new(self.replica.usage())),
             AdminRequest::StateChecks => AdminResponse::StateChecks(self.replica.state_checks()),
+            AdminRequest::MachineHealth => {
+                AdminResponse::MachineHealth(self.replica.machine_health())
+            }
             AdminRequest::Http => AdminResponse::Http(self.http_url.clone()),
             AdminRequest::Users => AdminResponse::Users(
                 self.replica.access().users().map(User::without_tokens).collect(),

@@ -3,9 +3,9 @@
 //! These lines have the target `audit`. Refusals and denials are logged where they happen.
 
 use super::Driver;
-use crate::connection::ConnectionId;
+use crate::driver::service::Service;
+use crate::net::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
-use crate::service::Service;
 use engine::access::{Access, AccessChange, Denied, User, Who};
 use engine::api::{Ask, BackupRequest, Request};
 use engine::block::Block;

@@ -2,14 +2,14 @@
 
 use super::audit::AuditEvent;
 use super::{Driver, role_name};
-use crate::connection::ConnectionId;
+use crate::driver::service::Service;
+use crate::net::connection::ConnectionId;
+use crate::net::proposal_room::ProposalReservation;
 use crate::ports::{ClockPort, DiskPort};
-use crate::proposal_room::ProposalReservation;
-use crate::service::Service;
 use bytes::Bytes;
 use engine::access::{User, Who};
 use engine::api::{Rejection, Request, Response};
-use engine::replica::Input;
+use engine::replica::{Input, driver};
 use engine::wire::client::{Call, ClientFrame, NodeStatus, ServerFrame};
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
@@ -55,7 +55,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         if who == Who::Anybody && self.dialling.security.is_none() {
             return self.step(Input::Client { token, request: asked });
         }
-        self.replica.request_of(self.now, who, (token, asked), &mut self.effects);
+        self.handle(driver::Input::Request { token, who: Some(who), request: asked });
     }
 
     fn send_status(&mut self, connection: ConnectionId, request: u64) {

@@ -4,10 +4,10 @@
 //! for `posthaste status`.
 
 use super::Driver;
+use crate::driver::service::Service;
 use crate::log;
 use crate::ports::{ClockPort, DiskPort};
-use crate::program::program;
-use crate::service::Service;
+use crate::text::program::program;
 use engine::api::DamageStats;
 use engine::ids::LogIndex;
 use engine::storage::{Damage, Damaged};

@@ -1,28 +1,28 @@
-//! Sends this node's digests of its state, logs what the comparisons show, and turns a failed replica into an error.
+//! Logs the health of the state machine and what comparisons of states show, and turns a failed replica into an error.
 
 use super::Driver;
 use crate::compat::reason_with_sound_disk;
+use crate::driver::service::Service;
 use crate::error::NodeError;
 use crate::log;
+use crate::monitor::MACHINE_STALLED;
 use crate::ports::{ClockPort, DiskPort};
-use crate::service::Service;
-use engine::divergence::StateDigest;
-use engine::ids::NodeId;
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
-    pub(super) fn send_state_digest(&mut self) {
-        if let Some(digest) = self.replica.take_state_digest() {
-            self.peers.broadcast_state_digest(digest);
-            self.log_state_checks();
+    pub(super) fn log_machine_health(&mut self) {
+        let health = self.replica.machine_health();
+        match (self.logged_health.is_stalled, health.is_stalled) {
+            (false, true) => log::error!("{MACHINE_STALLED}"),
+            (true, false) => log::info!("the state machine responds again"),
+            _ => {}
         }
+        if let (None, Some(error)) = (&self.logged_health.snapshot_error, &health.snapshot_error) {
+            log::error!("the log cannot be compacted: {error}");
+        }
+        self.logged_health = health;
     }
 
-    pub(super) fn on_state_digest(&mut self, from: NodeId, digest: StateDigest) {
-        self.replica.on_state_digest(from, digest, &mut self.effects);
-        self.log_state_checks();
-    }
-
-    fn log_state_checks(&mut self) {
+    pub(super) fn log_state_checks(&mut self) {
         let checks = self.replica.state_checks();
         let is_new = |node| self.logged_checks.diverged.iter().all(|(known, _)| *known != node);
         for (node, index) in checks.diverged.iter().filter(|(node, _)| is_new(*node)) {

@@ -4,8 +4,8 @@
 //! and only in memory: one entry per receive request, however many messages it returned.
 
 use super::Driver;
+use crate::driver::service::{ReplyOf, Service};
 use crate::ports::{ClockPort, DiskPort};
-use crate::service::{ReplyOf, Service};
 use engine::access::Who;
 use engine::api::{Response, Token};
 use engine::ids::{LeaseToken, Position};

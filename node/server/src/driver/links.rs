@@ -1,11 +1,12 @@
 //! Reports the round trips and transfer progress of peer links to the engine, and logs changes of the election timeout.
 
 use super::Driver;
+use crate::driver::service::Service;
 use crate::log;
 use crate::ports::{ClockPort, DiskPort};
-use crate::quantities::Span;
-use crate::service::Service;
+use crate::text::quantities::Span;
 use engine::ids::NodeId;
+use engine::replica::driver::LinkEvent;
 use engine::time::Micros;
 use std::time::Duration;
 
@@ -46,12 +47,12 @@ impl LoggedElectionTimeout {
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     pub(super) fn on_long_message_progress(&mut self, node: NodeId) {
         self.peers.on_heard(self.now.monotonic, node);
-        self.replica.note_long_message_progress(self.now, node);
+        self.on_link(node, LinkEvent::Progress);
     }
 
     pub(super) fn on_round_trip(&mut self, node: NodeId, round_trip: Duration) {
         let round_trip = Micros(u64::try_from(round_trip.as_micros()).unwrap_or(u64::MAX));
-        self.replica.note_round_trip(self.now, node, round_trip);
+        self.on_link(node, LinkEvent::RoundTrip(round_trip));
     }
 
     /// Logs when the election timeout changes, when a configured timeout turns out to be too short, and when it no

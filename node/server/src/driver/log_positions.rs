@@ -2,7 +2,7 @@
 //!
 //! Next: `engine::raft::promises` for how the positions are used.
 
-use crate::claims::DirectoryIdRegistry;
+use crate::disk::claims::DirectoryIdRegistry;
 use crate::log;
 use engine::ids::NodeId;
 use engine::raft::LogPosition;

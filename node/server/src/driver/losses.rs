@@ -1,10 +1,10 @@
 //! Logs the messages that limits drop and that topics cannot route: a line for each queue and cause, at a bounded rate.
 
 use super::Driver;
-use crate::escape::Escaped;
+use crate::driver::service::Service;
 use crate::log;
 use crate::ports::{ClockPort, DiskPort};
-use crate::service::Service;
+use crate::text::escape::Escaped;
 use engine::queue::Loss;
 use engine::time::Micros;
 

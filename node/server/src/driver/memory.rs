@@ -1,11 +1,11 @@
-//! Tells the leader how much memory this node has, and logs when the cluster's memory pools fill up and drain.
+//! Holds this node's memory budget, and logs when the cluster's memory pools fill up and drain.
 
 use super::Driver;
-use crate::escape::Escaped;
+use crate::driver::service::Service;
 use crate::log;
+use crate::net::responses::ResponseMemory;
 use crate::ports::{ClockPort, DiskPort};
-use crate::responses::ResponseMemory;
-use crate::service::Service;
+use crate::text::escape::Escaped;
 use engine::agreement::LEVEL_IDEMPOTENT_CALLS;
 use engine::memory_budget::MemoryBudget;
 use engine::usage::{LimitReached, Pool};
@@ -28,16 +28,12 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     pub(super) fn set_memory(&mut self, bytes: Option<u64>) {
         self.memory.bytes = bytes;
         self.clients.responses = ResponseMemory::new(self.memory.budget()).into();
-        bytes.into_iter().for_each(|bytes| self.replica.note_memory(self.node, bytes));
     }
 
-    /// Reports this node's memory and logs full pools. Called at every change of leader, and once per election timeout.
-    pub(super) fn report_memory_and_log_full_pools(&mut self) {
+    /// Called at every change of leader, and once per election timeout.
+    pub(super) fn log_full_pools(&mut self) {
         if self.replica.agreement().level < LEVEL_IDEMPOTENT_CALLS {
             return;
-        }
-        if let Some((leader, bytes)) = self.replica.raft().leader().zip(self.memory.bytes) {
-            self.peers.send_memory_report(leader, bytes);
         }
         let usage = self.replica.usage();
         // Two pools are not logged: a full session pool refuses no request, and the pool of waiting requests is full

@@ -3,8 +3,8 @@
 //! Many systems write their own name into /etc/hosts with a loopback address, 127.0.1.1 (Debian Reference, 5.1.1).
 //! A node with that name listens on loopback only, and yet looks healthy.
 
-use crate::address_book::host_of;
 use crate::log;
+use crate::net::address_book::host_of;
 use engine::ids::NodeId;
 use engine::raft::Membership;
 use std::net::{IpAddr, SocketAddr};

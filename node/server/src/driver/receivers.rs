@@ -1,8 +1,8 @@
 //! Lists the receivers of a queue: the connections that watch it, and those that `holders` knows to have its leases.
 
 use super::Driver;
+use crate::driver::service::Service;
 use crate::ports::{ClockPort, DiskPort};
-use crate::service::Service;
 use engine::wire::operator::{Holder, Receiver, Receivers};
 use std::collections::BTreeMap;
 

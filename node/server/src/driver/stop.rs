@@ -2,9 +2,9 @@
 //! the log is sealed.
 
 use super::Driver;
+use crate::driver::service::{ReplyOf, Service};
 use crate::log;
 use crate::ports::{ClockPort, DiskPort};
-use crate::service::{ReplyOf, Service};
 use engine::api::{Request, Response, Token};
 use engine::engine::RoleName;
 use engine::replica::{Input, Shutdown};

@@ -1,13 +1,13 @@
-//! Performs the effects of timekeeping, and logs what is wrong with clocks, time servers and log time.
+//! Logs what is wrong with clocks, time servers and log time.
 
 use super::Driver;
+use crate::driver::service::Service;
 use crate::log;
+use crate::net::time_servers::TimeServers;
 use crate::ports::{ClockPort, DiskPort};
-use crate::service::Service;
-use crate::time_findings::{self, TimeWarning};
-use crate::time_servers::{self, TimeServers};
+use crate::text::time_findings::{self, TimeWarning};
 use engine::time::Micros;
-use engine::timekeeping::{ServerFault, TimeEffect, TimelineStatus};
+use engine::timekeeping::{ServerFault, TimelineStatus};
 
 /// The delay before the node logs that message expiry is suspended after a time jump. A suspension that protects no
 /// data ends before that.
@@ -29,21 +29,8 @@ pub(super) struct LoggedTimeProblems {
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     pub(super) fn configure_time_servers(&mut self, servers: &[String]) {
-        self.replica.set_time_servers(servers.iter().map(|name| time_servers::poll_interval(name)));
         self.time_servers = TimeServers::new(servers, &self.dialling.edge.inbox);
         self.logged_time.servers = servers.iter().map(|name| (name.clone(), None)).collect();
-    }
-
-    pub(super) fn perform_time_effects(&mut self) {
-        for effect in self.replica.take_time_effects() {
-            match effect {
-                TimeEffect::Send { to, message } => self.peers.send_time(to, &message),
-                TimeEffect::AskServer { server, packet } => {
-                    self.time_servers.queue_request(server, packet)
-                }
-                _ => {}
-            }
-        }
     }
 
     /// Logs each problem with time once, when it begins.

@@ -5,6 +5,7 @@
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux;
+pub(crate) mod ownership;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 pub use linux::*;
 

@@ -9,7 +9,7 @@ use super::https::Https;
 use super::own::OperatorCertificates;
 use super::secret::{Secret, SecretError};
 use super::{hash_token, tls_error, tls_name_of_node};
-use crate::address_book::host_of;
+use crate::config::host_of;
 use client::tls;
 use engine::access::TokenHash;
 use engine::storage::Identity;

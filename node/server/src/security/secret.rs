@@ -2,7 +2,7 @@
 //!
 //! It grants full access. Next: `authority`, which is derived from it.
 
-use crate::ownership::chown_to_directory_owner;
+use crate::platform::ownership::chown_to_directory_owner;
 use ring::hkdf::{HKDF_SHA256, Salt};
 use std::fmt;
 use std::fs::{self, File};

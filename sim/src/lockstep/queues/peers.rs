@@ -90,8 +90,7 @@ impl World<'_, QueueTest> {
 
     /// Sends a node's timekeeping messages to its peers and time servers.
     pub(super) fn send_time_messages(&mut self, node: u64) {
-        let Some(replica) = &mut self.node(node).replica else { return };
-        for effect in replica.take_time_effects() {
+        for effect in std::mem::take(&mut self.node(node).driver.time_effects) {
             match effect {
                 TimeEffect::Send { to: NodeId(to), message } if to <= self.scenario.machines() => {
                     let arrival = self.links.time_message_latency_us(self.now_us, node, to);

@@ -158,7 +158,7 @@ impl AccessControlActors {
                 self.block = Bytes::new();
                 self.number += 1;
             }
-            let call = ClientRequest::Access(self.next_access_change());
+            let call = ClientRequest::Access(self.next_access_change().into());
             self.change = Some(self.send(now_us, self.targets[0], call, wishes));
         }
         self.wake_user(now_us, history, wishes);

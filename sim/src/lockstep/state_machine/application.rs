@@ -45,12 +45,15 @@ pub trait Application {
         Ok(())
     }
 
+    /// Whether the machine has a worker of its own.
+    const IS_DETACHED: bool = false;
+
     /// The next step of a client without an operation.
     fn next_step(&mut self, client: u64, now_us: u64, stream: &mut Stream) -> ClientStep;
     /// The level that the nodes announce, if any. A machine with versions needs the newest, and a typed one is never run by
     /// an older engine.
     fn level(&self) -> Option<u16> {
-        (Self::Machine::VERSION > 1 || Self::Machine::IS_DETACHED).then_some(LEVEL_MAX)
+        (Self::Machine::VERSION > 1 || Self::IS_DETACHED).then_some(LEVEL_MAX)
     }
 
     /// The bodies that come with the next reply.

@@ -13,6 +13,7 @@ use engine::ids::{LogIndex, Sequence, SessionId};
 use engine::limits::Limits;
 use engine::record::EntryKind;
 use engine::session::{Sessions, Verdict};
+use engine::state_machine::unstable::Capabilities;
 use engine::state_machine::{CommandContext, StateMachine};
 use engine::timekeeping::{TimeChange, Timeline};
 use std::collections::BTreeMap;
@@ -88,7 +89,7 @@ impl<S: StateMachine> Reference<S> {
                     self.agreement = Some(agreement);
                     self.sessions.limit(&agreement.settings);
                     if agreement.level >= LEVEL_DELIVERY_CONTRACT {
-                        self.sessions.weigh_replies_with(S::large_reply_bytes);
+                        self.sessions.weigh_replies_with(self.machine.reply_weigher());
                     }
                     self.machine.agree(entry.index, &agreement);
                 }

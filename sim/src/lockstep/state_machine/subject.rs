@@ -28,6 +28,7 @@ use engine::ids::{LogIndex, NodeId};
 use engine::raft::{Change, ChangeRequest, Membership, Message, Step};
 use engine::record::EntryKind;
 use engine::state_machine::StateMachine;
+use engine::state_machine::unstable::Capabilities;
 use engine::timekeeping::TimeEffect;
 use engine::{block, replica};
 use std::collections::BTreeSet;
@@ -155,7 +156,7 @@ impl<A: Application> SimulationTest for MachineTest<'_, A> {
     }
 
     fn end_turn(world: &mut World<Self>, node: u64) -> CheckResult {
-        if A::Machine::IS_DETACHED && world.node(node).driver.idle_turns > SPIN_TURNS_MAX {
+        if A::IS_DETACHED && world.node(node).driver.idle_turns > SPIN_TURNS_MAX {
             return world
                 .fail(Rule::Progress, format!("node {node} turns without end and does nothing"));
         }
@@ -347,8 +348,7 @@ impl<A: Application> World<'_, MachineTest<'_, A>> {
     }
 
     fn send_time_messages(&mut self, from: u64) {
-        let effects = self.node(from).replica.as_mut().map(|replica| replica.take_time_effects());
-        for effect in effects.into_iter().flatten() {
+        for effect in std::mem::take(&mut self.node(from).driver.time_effects) {
             if let TimeEffect::Send { to: NodeId(node), message } = effect
                 && node <= self.scenario.machines()
                 && let Some(span_us) = self.links.time_message_latency_us(self.now_us, from, node)

@@ -6,7 +6,7 @@ use crate::support::{
     assert_contains, parse_json_lines, stderr_of, stderr_of_failure, stdout_of_success,
 };
 use client::{NewMessage, SendOptions};
-use node::cli::definitions::{Definitions, PlanOptions, plan};
+use node::definitions::{Definitions, PlanOptions, plan};
 use serde_json::json;
 
 const SHOP: &str = "\

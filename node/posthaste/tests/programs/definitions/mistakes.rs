@@ -2,7 +2,7 @@
 
 use super::round_trip::EVERYTHING;
 use crate::support::assert_contains;
-use node::cli::definitions::Definitions;
+use node::definitions::Definitions;
 
 fn errors(text: impl AsRef<[u8]>) -> Vec<String> {
     let problems = Definitions::parse(text.as_ref()).err().unwrap_or_default();

@@ -1,0 +1,101 @@
+//! The engine's unstable traits for a machine that has a worker, and perhaps a store.
+
+use super::Hosted;
+use super::capture::Captured;
+use super::reply::DeferredReply;
+use super::worker::Job;
+use crate::replicable::Replicable;
+use engine::fencing::epoch_start;
+use engine::ids::Term;
+use engine::state_machine::unstable::{Checkpointing, Detached};
+use engine::time::Micros;
+
+impl<M: Replicable> Detached<DeferredReply<M::Reply>> for Hosted<M> {
+    fn version(&self) -> u8 {
+        self.build.version
+    }
+
+    fn unwatch(&mut self, key: u64) {
+        self.push_read(Job::Unwatch(key));
+    }
+
+    fn is_waiting(&self) -> bool {
+        self.blocked_at.is_some_and(|step| step == self.link.exchange().steps)
+    }
+
+    fn wait(&mut self) {
+        self.link.step();
+    }
+
+    fn failure(&self) -> Option<String> {
+        self.link.exchange().failure.clone()
+    }
+
+    fn admit_entry(&mut self, term: Term) -> bool {
+        self.context.epoch_start = epoch_start(term);
+        self.has_backlog_below(self.bounds.backlog_bytes)
+    }
+
+    fn submit(&mut self) {
+        self.link.end_turn();
+        self.flush();
+    }
+
+    fn is_pending(&self, reply: &DeferredReply<M::Reply>) -> bool {
+        reply.is_pending()
+    }
+
+    fn is_drained(&mut self) -> bool {
+        self.has_backlog_below(1)
+    }
+
+    fn progress(&self) -> Option<u64> {
+        self.link.progress()
+    }
+
+    fn stall_timeout(&self) -> Micros {
+        self.bounds.stall_timeout
+    }
+
+    fn abort_query(&mut self) {
+        self.link.abort_query();
+    }
+
+    fn begin_digest(&mut self) {
+        let number = self.link.exchange().capture.reset();
+        self.push_read(Job::Digest(number));
+    }
+
+    fn poll_digest(&mut self) -> Option<(u64, u64)> {
+        self.take_piece().filter(|(_, is_last)| *is_last)?;
+        let Some(Captured::Digest(sum)) = self.link.exchange().capture.end else { return None };
+        Some((sum.hash, sum.bytes))
+    }
+
+    fn snapshot_error(&self) -> Option<String> {
+        match &self.link.exchange().capture.end {
+            Some(Captured::Unrestorable(error)) => Some(error.clone()),
+            _ => None,
+        }
+    }
+
+    fn state_bytes(&self) -> Option<u64> {
+        self.state_bytes
+    }
+}
+
+impl<M> Checkpointing for Hosted<M> {
+    fn checkpoint(&mut self, mark: Vec<u8>) {
+        self.push_write(Job::Checkpoint(mark), 0);
+        self.flush();
+    }
+
+    fn take_checkpoint(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.mark)
+    }
+
+    fn discard_checkpoint(&mut self) {
+        self.push_write(Job::Clear, 0);
+        self.flush();
+    }
+}

@@ -1,0 +1,149 @@
+//! The typed face of a map's store. Nodes bypass it, and never decode a committed value.
+
+use super::keys::{in_range, owned_range};
+use super::permissions;
+use super::protocol::{Entry, MapCommand, MapQuery, MapReply};
+use super::store::Store;
+use super::transaction::Operation;
+use crate::built_in::{BuiltIn, VERSION};
+use crate::codec::opaque::Opaque;
+use crate::codec::{self, OWN_TYPES, transcode};
+use crate::error::DecodeError;
+use crate::machine::{Data, Machine};
+use engine::access::User;
+use engine::hlc::Hlc;
+use engine::state_machine::CommandContext;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
+use std::borrow::Borrow;
+use std::marker::PhantomData;
+use std::ops::RangeBounds;
+
+/// An ordered map with transactions, watches, leases and locks. Its calls are those of [`Handle`](crate::Handle); its own
+/// methods are for local reads.
+#[derive(Debug)]
+pub struct ReplicatedMap<K, V>(Store<K, Opaque>, PhantomData<V>);
+
+impl<K, V> Default for ReplicatedMap<K, V> {
+    fn default() -> Self {
+        Self(Store::default(), PhantomData)
+    }
+}
+
+impl<K: Data + Ord, V: Data> ReplicatedMap<K, V> {
+    /// The entry of `key`.
+    ///
+    /// # Errors
+    /// A newer build has written a value that is no `V`.
+    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Result<Option<Entry<V>>, DecodeError>
+    where
+        K: Borrow<Q>,
+    {
+        transcode(&self.0.entries.get(key))
+    }
+
+    /// The entries in a range of keys, in order. Each can fail as in [`get`](Self::get).
+    pub fn range(
+        &self,
+        keys: impl RangeBounds<K>,
+    ) -> impl Iterator<Item = Result<(&K, Entry<V>), DecodeError>> {
+        in_range(&self.0.entries, owned_range(keys))
+            .map(|(key, entry)| Ok((key, transcode(entry)?)))
+    }
+
+    /// The number of entries.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.0.entries.len()
+    }
+
+    /// Whether there is no entry.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.entries.is_empty()
+    }
+
+    /// The revision of the latest change.
+    #[must_use]
+    pub fn revision(&self) -> u64 {
+        self.0.revision
+    }
+}
+
+impl<K: Data + Ord, V: Data> Serialize for ReplicatedMap<K, V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        transcode::<Store<K, V>>(&self.0).map_err(ser::Error::custom)?.serialize(serializer)
+    }
+}
+
+impl<'de, K: Data + Ord, V: Data> Deserialize<'de> for ReplicatedMap<K, V> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let (typed, mut map) = (Store::<K, V>::deserialize(deserializer)?, Self::default());
+        codec::encode(&typed, Vec::new())
+            .and_then(|bytes| map.0.load(&bytes))
+            .map_err(de::Error::custom)?;
+        Ok(map)
+    }
+}
+
+impl<K: Data + Ord, V: Data> Machine for ReplicatedMap<K, V> {
+    const NAME: &'static str = "posthaste.map";
+    const VERSION: u8 = VERSION;
+    type Command = MapCommand<K, V>;
+    type Query = MapQuery<K>;
+    type Reply = MapReply<K, V>;
+
+    fn apply(&mut self, at: CommandContext, command: Self::Command) -> Self::Reply {
+        transcode(&command)
+            .and_then(|it| transcode(&self.0.apply(at.log_time, it)))
+            .expect(OWN_TYPES)
+    }
+
+    fn query(&self, query: Self::Query) -> Self::Reply {
+        transcode(&self.0.query(query)).expect(OWN_TYPES)
+    }
+
+    fn version_of(command: &Self::Command) -> u8 {
+        command.version()
+    }
+
+    fn grows(command: &Self::Command) -> bool {
+        match command {
+            MapCommand::Insert { .. }
+            | MapCommand::CompareAndSet { .. }
+            | MapCommand::GrantLease { .. }
+            | MapCommand::Lock { .. } => true,
+            MapCommand::Commit(it) => it
+                .operations()
+                .any(|it| matches!(it, Operation::Put(..) | Operation::PutLeased(..))),
+            MapCommand::Remove { .. }
+            | MapCommand::CompareAndRemove { .. }
+            | MapCommand::RenewLease(_)
+            | MapCommand::RevokeLease(_)
+            | MapCommand::SetHistoryLimit { .. } => false,
+        }
+    }
+
+    fn advance(&mut self, now: Hlc) {
+        self.0.advance(now);
+    }
+
+    fn next_deadline(&self) -> Option<Hlc> {
+        self.0.next_deadline()
+    }
+
+    fn permits(user: &User, command: &Self::Command) -> bool {
+        permissions::permits(user, command)
+    }
+
+    fn permits_query(user: &User, query: &Self::Query) -> bool {
+        permissions::permits_query(user, query)
+    }
+
+    fn built_in(&self) -> Option<&dyn BuiltIn> {
+        Some(&self.0)
+    }
+
+    fn built_in_mut(&mut self) -> Option<&mut dyn BuiltIn> {
+        Some(&mut self.0)
+    }
+}

@@ -1,0 +1,23 @@
+//! A replicated ordered map with transactions, watches, leases and locks.
+//!
+//! `protocol` and `transaction` have the messages. On the nodes, `machine` hands them to `store`, which uses `history`
+//! and `watch_index`. In the clients, `calls`, `changes` and `lease` send them.
+
+mod calls;
+mod changes;
+mod history;
+mod keys;
+mod lease;
+mod machine;
+mod permissions;
+mod protocol;
+mod store;
+mod transaction;
+mod watch_index;
+
+pub use changes::ChangeStream;
+pub use keys::prefix;
+pub use lease::{Lease, Lock};
+pub use machine::ReplicatedMap;
+pub use protocol::{Change, Entry, LeaseId, MapCommand, MapQuery, MapReply, Page};
+pub use transaction::{Condition, Operation, Transaction, TransactionOutcome};

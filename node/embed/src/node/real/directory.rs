@@ -1,0 +1,182 @@
+//! Chooses how a node gets its data directory. Next: `server::bootstrap`, which makes it.
+
+use crate::disk::{DiskMachine, StoreError};
+use crate::handle::Handle;
+use crate::host::Hosted;
+use crate::node::error::StartError;
+use crate::node::lifecycle::NODE_PANICKED;
+use crate::node::settings::{FirstStart, Settings};
+use crate::replicable::Replicable;
+use bytes::Bytes;
+use client::{Client, MachineName, NodeId, Options};
+use engine::backup::check_with_state;
+use engine::storage::{Identity, StorageError};
+use server::bootstrap::{Founding, FoundingError, Restore, founder_identity};
+use server::clock::SystemClock;
+use server::disk::FileDisk;
+use server::monitor::Phase;
+use server::security::{Secret, Security};
+use server::{DataDirectory, MachinePorts, Monitor, NodeConfig, NodeError, SetupError};
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::Path;
+
+pub(super) enum Directory {
+    Ready(DataDirectory),
+    /// It needs the consent of all initial members.
+    Founding(Founding),
+}
+
+impl Directory {
+    pub(super) async fn prepare<M: Replicable>(settings: &Settings) -> Result<Self, StartError> {
+        let (data, secret) = (&settings.data, settings.secret.as_ref());
+        let first_start = match (DataDirectory::open(data), &settings.first_start) {
+            (Ok(directory), _) => return reopen::<M>(directory, settings).map(Self::Ready),
+            (Err(error), Some(first_start)) if holds_no_node(&error) => first_start.clone(),
+            (Err(error), _) => return Err(error.into()),
+        };
+        Ok(Self::Ready(match first_start {
+            FirstStart::Found { node, founders } => {
+                keep_secret(data, secret)?;
+                if founders.len() > 1 {
+                    return Ok(Self::Founding(Founding::new(
+                        data,
+                        founder_identity(M::Store::NAME, node, founders)?,
+                    )?));
+                }
+                DataDirectory::init(data, M::Store::NAME, node, founders)?
+            }
+            FirstStart::Join { address, members } => {
+                keep_secret(data, secret)?;
+                let cluster = Handle::<M>::new(match secret {
+                    Some(secret) => {
+                        Client::connect_as(secret.administrator(members)?, Options::default())
+                            .await?
+                    }
+                    None => Client::connect(&members, Options::default()).await?,
+                })?;
+                DataDirectory::join_with(data, &address, settings.is_learner, |it| {
+                    it.ask_once(cluster.client())
+                })
+                .await?
+            }
+            FirstStart::Restore { address, backup } => {
+                let settings = settings.clone();
+                let restored = tokio::task::spawn_blocking(move || {
+                    restore::<M>(&settings, &address, &backup)
+                        .map_err(|error| StartError::Backup { backup, error })
+                });
+                restored.await.expect(NODE_PANICKED)?
+            }
+        }))
+    }
+
+    pub(super) fn identity(&self) -> &Identity {
+        match self {
+            Self::Ready(directory) => directory.identity(),
+            Self::Founding(founding) => founding.identity(),
+        }
+    }
+
+    /// At a first start, this waits for the other initial members.
+    pub(super) async fn into_ports(
+        self,
+        settings: &Settings,
+        security: Option<Security>,
+        monitor: &Monitor,
+    ) -> Result<(NodeConfig, MachinePorts<FileDisk, SystemClock>), NodeError> {
+        let Identity { node, address, .. } = self.identity().clone();
+        let directory = match self {
+            Self::Ready(directory) => Ok(directory),
+            Self::Founding(founding) => {
+                let founded = founding.listen(settings.listen.as_deref(), security).await?;
+                monitor.phase().set(Phase::Bootstrapping);
+                founded.await
+            }
+        };
+        directory.and_then(|it| Ok(it.into_ports(Box::pin(std::future::pending()))?)).map_err(
+            |error| match error {
+                FoundingError::DirectoryLost(refusal) => {
+                    NodeError::Forgetful { node, address, by: refusal.by }
+                }
+                FoundingError::Setup(error) => NodeError::Disk { reason: error.to_string() },
+            },
+        )
+    }
+}
+
+fn reopen<M: Replicable>(
+    directory: DataDirectory,
+    settings: &Settings,
+) -> Result<DataDirectory, StartError> {
+    directory.check_machine(&MachineName::of::<Hosted<M>>())?;
+    if let Some(secret) = &settings.secret {
+        Secret::of(&settings.data)?.ok_or_else(|| StartError::NotSecured(settings.data.clone()))?;
+        secret.keep(&settings.data)?;
+    }
+    let identity = directory.identity();
+    let (mut own, others): (Vec<_>, _) =
+        moved_founders(identity, settings).into_iter().partition(|it| it.0 == identity.node);
+    let own = settings.address.clone().or(own.pop().map(|(_, address)| address));
+    Ok(directory.with_addresses(own, others)?)
+}
+
+/// The initial members that are listed at another address than at the first start. A list that has gained, lost or
+/// reordered members says nothing about addresses.
+fn moved_founders(identity: &Identity, settings: &Settings) -> Vec<(NodeId, String)> {
+    let Some(FirstStart::Found { node, founders }) = &settings.first_start else {
+        return Vec::new();
+    };
+    let moved: Vec<_> =
+        founders.iter().filter(|it| !identity.members.contains(it)).cloned().collect();
+    let is_reordered = moved.iter().any(|new| identity.members.iter().any(|old| old.1 == new.1));
+    if *node == identity.node && founders.len() == identity.members.len() && !is_reordered {
+        moved
+    } else {
+        Vec::new()
+    }
+}
+
+/// The secret comes before the node, so that no interruption leaves one that is open.
+fn keep_secret(data: &Path, secret: Option<&Secret>) -> Result<(), StartError> {
+    let Some(secret) = secret else { return Ok(()) };
+    fs::create_dir_all(data)
+        .map_err(|error| StartError::Directory { data: data.to_owned(), error })?;
+    Ok(secret.keep(data)?)
+}
+
+/// Checks the whole backup before anything is written.
+fn restore<M: Replicable>(
+    settings: &Settings,
+    address: &str,
+    backup: &Path,
+) -> Result<DataDirectory, StoreError> {
+    let secret = settings.secret.as_ref();
+    let reader = || {
+        File::open(backup).map(|file| {
+            move |len: usize| {
+                let mut bytes = Vec::new();
+                (&file).take(len as u64).read_to_end(&mut bytes).map(|_| Bytes::from(bytes))
+            }
+        })
+    };
+    let (contents, state) = check_with_state(reader()?, drop)?;
+    let (own, found) =
+        (MachineName::of::<Hosted<M>>(), state.custom_machine().unwrap_or(&MachineName::Queues));
+    if *found != own {
+        return Err(format!("it is a backup of {found}, and this program replicates {own}").into());
+    }
+    if state.has_users() && secret.is_none() {
+        return Err("it is a backup of a secured cluster; give a secret".into());
+    }
+    let target =
+        Restore { data: &settings.data, address, secret, fencing_epoch: settings.fencing_epoch };
+    target.write((&contents.header, &state), reader()?, drop)
+}
+
+fn holds_no_node(error: &SetupError) -> bool {
+    matches!(
+        error,
+        SetupError::Missing { .. } | SetupError::Storage { error: StorageError::NoIdentity, .. }
+    )
+}

@@ -1,0 +1,91 @@
+//! Starts a node on the current host of a simulation. The worker is a task that takes simulated time.
+
+use super::error::StartError;
+use super::lifecycle::{Endpoint, Launched, Lifecycle, serve};
+use super::settings::{FirstStart, Settings};
+use crate::disk::{DiskMachine, StoreError};
+use crate::host::backend::{Backend, Encoded};
+use crate::host::link::Link;
+use crate::host::{Bounds, Build, Hosted};
+use crate::replicable::Replicable;
+use crate::simulation::file::SimulatedFile;
+use client::Options;
+use server::monitor::Phase;
+use server::security::Security;
+use server::task::AbortOnDrop;
+use sim::app::Host;
+use sim::streams::Stream;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
+
+pub(super) async fn launch<M: Replicable>(
+    settings: Settings,
+) -> Result<(Launched, Endpoint), StartError> {
+    let is_founder = matches!(settings.first_start, None | Some(FirstStart::Found { .. }));
+    let host = Host::current().filter(|_| is_founder).ok_or(StartError::NotSimulated)?;
+    let (config, ports, mut options) = host.ports();
+    let (identity, secret) = (config.identity.clone(), settings.secret.clone());
+    options.security =
+        secret.as_ref().map(|secret| Security::new(secret, &identity, false)).transpose()?;
+    let machine = open::<M>(&host, settings.bounds())
+        .map_err(|error| StartError::Machine(error.to_string()))?;
+    let (link, (lifecycle, monitored), (close, closed)) =
+        (machine.link(), Lifecycle::new(), oneshot::channel());
+    tokio::spawn(work(link.clone(), lifecycle.wake.clone(), host.stream("worker"), close));
+    tokio::spawn(report_leadership(host.clone(), lifecycle.clone()));
+    let stall_timeout = Duration::from_micros(settings.bounds().stall_timeout.0);
+    let node = serve(settings, (lifecycle.clone(), monitored), (config, ports, options), machine);
+    let runner =
+        AbortOnDrop(tokio::spawn(lifecycle.clone().supervise(node, closed, stall_timeout)));
+    let options = Options { timeout: Options::default().timeout, ..host.cluster().options() };
+    let endpoint = Endpoint { addresses: vec![identity.address], options, secret };
+    Ok((Launched { id: identity.node, link, lifecycle, _runner: Box::new(runner) }, endpoint))
+}
+
+fn open<M: Replicable>(host: &Host, bounds: Bounds) -> Result<Hosted<M>, StoreError> {
+    let file = host.store(|| SimulatedFile::new(host.cluster().seed(), host.number()));
+    file.lose_power();
+    let (mut backend, mut build) = (Encoded::<M>(M::Store::open(file.open())?), Build::of::<M>());
+    if backend.built_in().is_some() && !host.is_upgraded() {
+        build.version = 1;
+    }
+    let mut stream = host.stream("bounds");
+    let mut lowered = |bytes| stream.pick(&[1_000, bytes]);
+    let bounds = Bounds {
+        backlog_bytes: lowered(bounds.backlog_bytes),
+        piece_bytes: lowered(bounds.piece_bytes),
+        unsent_bytes: lowered(bounds.unsent_bytes),
+        ..bounds
+    };
+    Hosted::new(Box::new(backend), build, bounds)
+}
+
+async fn work(
+    link: Arc<Link>,
+    wake: Arc<Notify>,
+    mut stream: Stream,
+    _closed: oneshot::Sender<()>,
+) {
+    while link.next_work().await {
+        // Mostly quick, at times slow, and seldom hung for longer than the default stall timeout.
+        match stream.between(0, 5_000) {
+            0 => tokio::time::sleep(Duration::from_secs(6)).await,
+            millis @ 1..=100 => tokio::time::sleep(Duration::from_millis(millis)).await,
+            _ => tokio::task::yield_now().await,
+        }
+        link.step();
+        wake.notify_one();
+    }
+    link.drop_worker();
+}
+
+async fn report_leadership(host: Host, lifecycle: Arc<Lifecycle>) {
+    let mut known = Phase::Opening;
+    while known != Phase::Stopped {
+        known = lifecycle.monitor.phase().wait_for(|it| (it != known).then_some(it)).await;
+        if let Phase::Leading(term) = known {
+            host.note_leadership(term);
+        }
+    }
+}

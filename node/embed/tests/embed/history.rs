@@ -1,0 +1,232 @@
+//! The history of a map's clients. `porcupine-rs` checks that it is linearizable, against a model that shares no code with
+//! the map; the watches are compared with the same history.
+
+use porcupine_rs::{CheckResult, Model, Operation, check_operations_timeout};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// The value and revision of each key. No value is written twice.
+pub(crate) type Entries = BTreeMap<u8, (u64, u64)>;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Write {
+    /// The revisions that keys must have.
+    pub(crate) when: Vec<(u8, Option<u64>)>,
+    /// New values and removals, of different keys. The first is a value.
+    pub(crate) then: Vec<(u8, Option<u64>)>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Call {
+    Get(u8, Option<(u64, u64)>),
+    Scan(Entries, u64),
+    /// With its revision, or `None` if a condition has failed.
+    Write(Write, Option<u64>),
+    /// A write without an answer, and the revisions that no answered write has.
+    Unanswered(Write, Arc<BTreeSet<u64>>),
+    /// Follows all answers. The writes that never took effect are placed after it.
+    End,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
+struct Map {
+    entries: Entries,
+    revision: u64,
+    has_ended: bool,
+}
+
+impl Map {
+    fn write(&mut self, write: &Write) -> Option<u64> {
+        write
+            .when
+            .iter()
+            .all(|(key, revision)| self.entries.get(key).map(|it| it.1) == *revision)
+            .then(|| {
+                self.revision += 1;
+                write
+                    .then
+                    .iter()
+                    .for_each(|(key, value)| set(&mut self.entries, *key, *value, self.revision));
+                self.revision
+            })
+    }
+}
+
+fn set(entries: &mut Entries, key: u8, value: Option<u64>, revision: u64) {
+    entries.remove(&key);
+    entries.extend(value.map(|value| (key, (value, revision))));
+}
+
+impl Model for Map {
+    type State = Self;
+    type Op = Call;
+    type Metadata = ();
+
+    fn init() -> Self {
+        Self::default()
+    }
+
+    fn step(map: &Self, call: &Call) -> (bool, Self) {
+        let mut map = map.clone();
+        let is_legal = match call {
+            Call::Get(key, entry) => map.entries.get(key) == entry.as_ref(),
+            Call::Scan(entries, revision) => (&map.entries, map.revision) == (entries, *revision),
+            Call::Write(write, revision) => map.write(write) == *revision,
+            Call::Unanswered(write, free) => {
+                map.has_ended || map.write(write).is_some_and(|it| free.contains(&it))
+            }
+            Call::End => !std::mem::replace(&mut map.has_ended, true),
+        };
+        (is_legal, map)
+    }
+}
+
+/// One batch of a watch: it claims to have all changes to `keys` after one revision and up to another.
+#[derive(Clone, Debug)]
+pub(crate) struct Watched {
+    pub(crate) keys: Range<u8>,
+    pub(crate) before: Entries,
+    pub(crate) after: u64,
+    pub(crate) up_to: u64,
+    /// Revision, key and value.
+    pub(crate) changes: Vec<(u64, u8, Option<u64>)>,
+}
+
+impl Watched {
+    pub(crate) fn entries_at(&self, revision: u64) -> Entries {
+        let mut entries = self.before.clone();
+        let changes = self.changes.iter().filter(|it| it.0 <= revision);
+        changes.for_each(|(revision, key, value)| set(&mut entries, *key, *value, *revision));
+        entries
+    }
+
+    fn agrees_with(&self, call: &Call) -> bool {
+        let covers = |revision: &u64| self.after < *revision && *revision <= self.up_to;
+        match call {
+            Call::Scan(entries, revision) if covers(revision) => {
+                entries.range(self.keys.clone()).eq(&self.entries_at(*revision))
+            }
+            Call::Write(write, Some(revision)) if covers(revision) => {
+                let before = self.entries_at(revision - 1);
+                let due = write.then.iter().filter(|(key, value)| {
+                    self.keys.contains(key) && (value.is_some() || before.contains_key(key))
+                });
+                due.copied().eq(self
+                    .changes
+                    .iter()
+                    .filter(|it| it.0 == *revision)
+                    .map(|it| (it.1, it.2)))
+            }
+            Call::End => {
+                self.changes.is_sorted_by_key(|it| it.0)
+                    && self.changes.iter().all(|it| covers(&it.0))
+            }
+            _ => true,
+        }
+    }
+}
+
+#[derive(Default)]
+struct Log {
+    clock: i64,
+    /// By the time of the call, with the time of the answer.
+    calls: BTreeMap<i64, (Call, i64)>,
+    watched: Vec<Watched>,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct History(Arc<Mutex<Log>>);
+
+impl History {
+    /// A logical time that never repeats.
+    pub(crate) fn now(&self) -> i64 {
+        let mut log = self.0.lock().unwrap();
+        log.clock += 1;
+        log.clock
+    }
+
+    /// Records a write before it is sent, since its process may be killed.
+    pub(crate) fn begin(&self, called_at: i64, write: &Write) {
+        self.0
+            .lock()
+            .unwrap()
+            .calls
+            .insert(called_at, (Call::Unanswered(write.clone(), Arc::default()), i64::MAX));
+    }
+
+    pub(crate) fn cancel(&self, called_at: i64) {
+        self.0.lock().unwrap().calls.remove(&called_at);
+    }
+
+    pub(crate) fn answer(&self, called_at: i64, call: Call) {
+        let now = self.now();
+        self.0.lock().unwrap().calls.insert(called_at, (call, now));
+    }
+
+    pub(crate) fn watch(&self, batch: Watched) {
+        self.0.lock().unwrap().watched.push(batch);
+    }
+
+    /// Returns the numbers of calls and of watched changes.
+    pub(crate) fn check(&self) -> Result<(usize, usize), String> {
+        self.answer(self.now(), Call::End);
+        let Log { calls, watched, .. } = std::mem::take(&mut *self.0.lock().unwrap());
+        let mut free: BTreeSet<u64> = (1..=calls.len() as u64).collect();
+        for (call, _) in calls.values() {
+            if let Some(batch) = watched.iter().find(|batch| !batch.agrees_with(call)) {
+                return Err(format!("a watch contradicts {call:?}: {batch:?}"));
+            }
+            if let Call::Write(_, Some(revision)) = call {
+                free.remove(revision);
+            }
+        }
+        let free = Arc::new(free);
+        let operations =
+            Vec::from_iter(calls.into_iter().map(|(call_time, (mut op, return_time))| {
+                if let Call::Unanswered(_, revisions) = &mut op {
+                    *revisions = free.clone();
+                }
+                Operation::<Map> { client_id: None, call_time, return_time, op, metadata: None }
+            }));
+        match check_operations_timeout(&operations, Duration::from_secs(120)) {
+            CheckResult::Ok => {
+                Ok((operations.len(), watched.iter().map(|it| it.changes.len()).sum()))
+            }
+            verdict => {
+                Err(format!("porcupine's verdict on {} calls is {verdict:?}", operations.len()))
+            }
+        }
+    }
+}
+
+fn with_two_writes() -> History {
+    let history = History::default();
+    for value in 1..=2 {
+        history.answer(
+            history.now(),
+            Call::Write(Write { when: vec![], then: vec![(0, Some(value))] }, Some(value)),
+        );
+    }
+    history
+}
+
+#[test]
+fn a_stale_read_is_rejected() {
+    for value in 1..=2 {
+        let history = with_two_writes();
+        history.answer(history.now(), Call::Get(0, Some((value, value))));
+        assert_eq!(history.check().is_ok(), value == 2);
+    }
+}
+
+#[test]
+fn a_watch_that_skips_repeats_or_reorders_a_change_is_rejected() {
+    for revisions in [&[1, 2][..], &[2], &[1, 1, 2], &[2, 1]] {
+        let (history, changes) =
+            (with_two_writes(), revisions.iter().map(|it| (*it, 0, Some(*it))).collect());
+        history.watch(Watched { keys: 0..1, before: Entries::new(), after: 0, up_to: 2, changes });
+        assert_eq!(history.check().is_ok(), revisions == [1, 2]);
+    }
+}

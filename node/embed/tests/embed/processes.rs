@@ -1,0 +1,202 @@
+//! Embedded nodes in three real processes that are killed, paused, and told to hand over leadership.
+
+use crate::history::History;
+use crate::hosts::{Hosts, until};
+use crate::workload::{Map, keep_watching, keep_writing, scan};
+use client::{Client, Options};
+use embed::{Handle, Replicable, ReplicatedMap, replicate};
+use rustix::process::{Pid, Signal, kill_process};
+use sim::streams::Stream;
+use std::collections::{BTreeMap, BTreeSet};
+use std::env::{current_exe, var};
+use std::fs::{self, File};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+#[path = "../../examples/singleton.rs"]
+mod singleton;
+
+/// This program runs itself with this test, as one of the three processes.
+#[test]
+#[ignore = "it is a part of the tests below"]
+fn child() {
+    let Ok(program) = var("PROGRAM") else { return };
+    std::thread::spawn(|| std::process::exit(std::io::stdin().lines().count() as i32));
+    match &*program {
+        "singleton" => singleton::main().unwrap(),
+        "texts" => serve::<Map<String>>(),
+        _ => serve::<Map<u64>>(),
+    }
+}
+
+fn serve<M: Replicable>() {
+    tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).init();
+    let (number, members) = (
+        var("NODE").unwrap(),
+        Vec::from_iter(var("MEMBERS").unwrap().split(',').map(String::from)),
+    );
+    let node = replicate::<M>(&number).founder(number.parse().unwrap(), &members);
+    panic!(
+        "{}",
+        tokio::runtime::Runtime::new()
+            .unwrap()
+            .block_on(async { node.start().await.unwrap().serve().await })
+    );
+}
+
+struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        drop((self.0.kill(), self.0.wait()));
+    }
+}
+
+struct Processes {
+    running: BTreeMap<u64, Process>,
+    program: &'static str,
+    hosts: Hosts,
+}
+
+impl Processes {
+    async fn start(program: &'static str) -> (Self, Client) {
+        let mut all = Self { running: BTreeMap::new(), program, hosts: Hosts::new() };
+        (1..=3).for_each(|node| all.restart(node));
+        let minute = Duration::from_secs(60);
+        let options = Options { connect_timeout: minute, timeout: minute, ..Options::default() };
+        let client = Client::connect(&all.hosts.addresses[..3], options).await.unwrap();
+        (all, client)
+    }
+
+    fn restart(&mut self, node: u64) {
+        if let Some(mut old) = self.running.remove(&node) {
+            assert_eq!(old.0.try_wait().unwrap(), None, "node {node} has exited");
+        }
+        let output = File::options()
+            .create(true)
+            .append(true)
+            .open(self.hosts.home.path().join("output"))
+            .unwrap();
+        let mut command = Command::new(current_exe().unwrap());
+        command
+            .args(["processes::child", "--exact", "--ignored", "--nocapture", "--quiet"])
+            .current_dir(&self.hosts.home);
+        command
+            .env("PROGRAM", self.program)
+            .env("NODE", node.to_string())
+            .env("MEMBERS", self.hosts.addresses[..3].join(","));
+        self.running
+            .insert(node, Process(command.stdin(Stdio::piped()).stdout(output).spawn().unwrap()));
+    }
+
+    /// Kills `node`, pauses it for longer than the lock lasts, or transfers leadership.
+    async fn strike(&mut self, fault: u64, node: u64, client: &Client) {
+        let pid = Pid::from_child(&self.running[&node].0);
+        match fault % 3 {
+            0 => self.restart(node),
+            1 => {
+                kill_process(pid, Signal::STOP).unwrap();
+                tokio::time::sleep(Duration::from_millis(1_500)).await;
+                kill_process(pid, Signal::CONT).unwrap();
+            }
+            _ => until("leadership has moved", async || client.transfer(None).await.is_ok()).await,
+        }
+    }
+}
+
+/// `.ci/run embedded` asks for 100.
+fn faults() -> u64 {
+    var("FAULTS").map_or(9, |count| count.parse().unwrap())
+}
+
+#[tokio::test]
+async fn no_two_holders_of_the_singleton_share_a_token() {
+    let (mut processes, client) = Processes::start("singleton").await;
+    let map = Handle::<ReplicatedMap<String, u64>>::new(client.clone()).unwrap();
+    for fault in 0..=faults() {
+        let before = map.get("count".into()).await.unwrap();
+        until("the job runs", async || map.get("count".into()).await.unwrap() != before).await;
+        let holder = map.get("job".into()).await.unwrap().map_or(1, |it| it.value);
+        if fault < faults() {
+            processes.strike(fault, holder, &client).await;
+        }
+    }
+    processes.running.clear();
+    let (mut tokens, mut counts) = (BTreeSet::new(), BTreeMap::new());
+    for line in fs::read_to_string(processes.hosts.home.path().join("output")).unwrap().lines() {
+        match Vec::from_iter(line.split(' '))[..] {
+            ["node", _, "holds", "token", token] => {
+                assert!(tokens.insert(token.to_owned()), "{line}")
+            }
+            ["counted", count, "with", "token", token] => {
+                assert_eq!(
+                    counts.insert(count.parse::<u64>().unwrap(), token.parse::<u64>().unwrap()),
+                    None,
+                    "{line}"
+                );
+            }
+            _ => {}
+        }
+    }
+    println!("{} faults, {} holders, {} steps", faults(), tokens.len(), counts.len());
+    assert!(counts.values().is_sorted() && tokens.len() as u64 > faults() / 3, "{counts:?}");
+}
+
+#[test]
+fn the_manual_shows_the_singleton_that_is_tested() {
+    assert!(
+        include_str!("../../../../docs/guide/locks.md")
+            .contains(include_str!("../../examples/singleton.rs"))
+    );
+}
+
+#[tokio::test]
+async fn the_history_of_a_map_on_real_processes_is_linearizable() {
+    let (mut processes, client) = Processes::start("map").await;
+    let (map, history, mut tasks) =
+        (Handle::<Map<u64>>::new(client.clone()).unwrap(), History::default(), JoinSet::new());
+    for number in 0..6 {
+        let own = Handle::<Map<u64>>::new(
+            Client::connect(&processes.hosts.addresses[..3], Options::default()).await.unwrap(),
+        )
+        .unwrap();
+        tasks.spawn(keep_writing(own.clone(), history.clone(), Stream::new(number, "writes")));
+        tasks.spawn(keep_watching(own, history.clone(), Stream::new(number, "watches")));
+    }
+    for fault in 0..faults() {
+        let before = scan(&map, &history).await.unwrap().1;
+        until("writes go on", async || scan(&map, &history).await.unwrap().1 > before + 10).await;
+        processes.strike(fault, client.members().await.unwrap().leader.0, &client).await;
+    }
+    assert!(tasks.try_join_next().is_none(), "a client has panicked");
+    tasks.shutdown().await;
+    let (calls, changes) = history.check().unwrap();
+    println!("{} faults, {calls} calls, {changes} watched changes", faults());
+    assert!(changes > 0);
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn many_large_ranges_neither_fill_the_memory_nor_disconnect_a_slow_client() {
+    let (processes, client) = Processes::start("texts").await;
+    let map = Handle::<Map<String>>::new(client).unwrap();
+    for key in 0..100 {
+        map.insert(key, "x".repeat(100_000)).await.unwrap();
+    }
+    let mut ranges = JoinSet::new();
+    for map in vec![map; 64] {
+        ranges.spawn(async move { map.range(.., 100).await.unwrap().len() });
+    }
+    assert_eq!(ranges.join_next().await.unwrap().unwrap(), 100);
+    std::thread::sleep(Duration::from_secs(2));
+    assert_eq!(ranges.join_all().await, [100; 63]);
+    let log = fs::read_to_string(processes.hosts.home.path().join("output")).unwrap();
+    assert!(!log.contains("the client at"), "{log}");
+    for process in processes.running.values() {
+        let status = fs::read_to_string(format!("/proc/{}/status", process.0.id())).unwrap();
+        let kib = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1).unwrap();
+        let mib = kib.parse::<u64>().unwrap() / 1024;
+        assert!(mib < 305, "{mib} MiB is over half of all replies");
+    }
+}

@@ -1,0 +1,55 @@
+//! Creates the directory of a new cluster of one node from a backup.
+
+use super::directory::{DataDirectory, clear_directory_ids, generate_cluster_id};
+use crate::Failure;
+use crate::disk::FileDisk;
+use crate::disk::claims::set_machine;
+use crate::ports::DiskPort;
+use crate::security::Secret;
+use bytes::Bytes;
+use engine::backup::{Header, State, restore_after_term, restored_node};
+use engine::fencing::term_before;
+use engine::storage::Identity;
+use std::io;
+use std::path::Path;
+
+/// Where and how to restore a backup.
+#[derive(Debug)]
+pub struct Restore<'a> {
+    pub data: &'a Path,
+    pub address: &'a str,
+    pub secret: Option<&'a Secret>,
+    pub fencing_epoch: Option<u16>,
+}
+
+impl Restore<'_> {
+    /// Restores a backup that has been [checked](engine::backup::check_with_state). `read(n)` returns its next `n`
+    /// bytes, and `on_progress` gets the position.
+    pub fn write(
+        self,
+        (header, state): (&Header, &State),
+        read: impl FnMut(usize) -> io::Result<Bytes>,
+        on_progress: impl FnMut(u64),
+    ) -> Result<DataDirectory, Failure> {
+        let Self { data, address, secret, fencing_epoch } = self;
+        let term = term_before(fencing_epoch, header.meta.last.term)?;
+        let node = restored_node(header);
+        let members = vec![(node, address.to_owned())];
+        let identity =
+            Identity::founder(generate_cluster_id(&members)?, header.group, node, members);
+        let mut disk = FileDisk::create(data)?;
+        // The secret comes before the node, so that no interruption leaves one that is unsecured.
+        secret.map_or(Ok(()), |secret| secret.keep(data))?;
+        clear_directory_ids(data)?;
+        state.custom_machine().map_or(Ok(()), |machine| set_machine(data, &identity, machine))?;
+        restore_after_term(disk.recovery(), &identity, term, read, on_progress).map_err(
+            |error| {
+                format!(
+                    "what is in {} is not complete, and of no use: {error}; delete it",
+                    data.display()
+                )
+            },
+        )?;
+        Ok(DataDirectory::open_with_identity(data, disk, identity)?)
+    }
+}

@@ -1,0 +1,264 @@
+//! Identifies data directories, so that a node that lost its directory cannot return under the same number with its
+//! votes and entries forgotten.
+//!
+//! Every data directory has a random id, its *claim*, which is lost with it. A node presents its claim whenever it
+//! dials a peer. The peer persists the claim before it first admits the caller, and then admits no other claim under
+//! that number: votes and acknowledgements from a directory that has forgotten earlier ones never count. A caller also
+//! sends the claim that it expects of the callee, so a node learns that it has lost its directory even if it dials
+//! nobody.
+//!
+//! A directory may also have been restored from an older copy. The members remember how far each one's log has reached
+//! (`raft::promises`), and a node persists this now and then, since all nodes may stop together. Owns the files
+//! `claim`, `known`, `vouched`, `settings`, `address` and `machine`, beside the engine's.
+//!
+//! Also records the settings under which the log was written before the cluster agreed on any: see
+//! `DirectoryIdRegistry::restore_initial_settings`.
+//!
+//! A node that has moved records its new address. Its identity and its claim keep the original address, so that builds
+//! without support for moves can open the directory.
+//!
+//! Next: `listener` and `dialer`, for the handshake; `files` for the bytes.
+
+mod diverged;
+mod files;
+mod machine;
+
+use crate::config::GivenAddresses;
+use crate::log;
+use engine::agreement::ReplicatedSettings;
+use engine::ids::NodeId;
+use engine::limits::Limits;
+use engine::raft::{Claim, LogPosition};
+use engine::storage::Identity;
+use engine::wire::client::DirectoryIds;
+use engine::wire::encode;
+use files::{
+    ADDRESS_FILE, MACHINE, MEMBER_LOG_POSITIONS, NodeDirectory, OWN_DIRECTORY_ID,
+    PEER_DIRECTORY_IDS, SETTINGS,
+};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::Mutex;
+
+pub use files::ClaimError;
+#[doc(hidden)]
+pub use machine::{OtherMachine, custom_machine_of, set_machine};
+
+/// How many peers' directory ids (claims) are remembered. Beyond this the lowest node numbers, the likeliest to be
+/// gone, are dropped.
+const KNOWN_PEERS_MAX: usize = 1_024;
+
+/// Reads or creates the directory id (claim) with which a new node asks to join. It is durable before it is returned.
+///
+/// # Errors
+/// It cannot be read or written, or belongs to a node at another address.
+pub fn read_or_make_claim(data: &Path, address: &str) -> Result<Claim, ClaimError> {
+    NodeDirectory::without_node_id(data).read_or_make_claim(address)
+}
+
+/// Checks this module's files in a node's directory, and returns all errors. Writes nothing.
+#[must_use]
+pub fn inspect(data: &Path, identity: &Identity) -> Vec<ClaimError> {
+    let home = NodeDirectory::for_directory(data, identity);
+    // If the node has not run since it joined, its claim file is not yet bound to its node id.
+    let claim = home.read_directory_id(&identity.address).or_else(|error| {
+        NodeDirectory::without_node_id(data).read_directory_id(&identity.address).map_err(|_| error)
+    });
+    let others = [
+        home.read_peer_directory_ids().err(),
+        home.read_member_log_positions().err(),
+        home.read_settings().err(),
+        home.read_address().err(),
+        home.read_machine().err(),
+    ];
+    claim.err().into_iter().chain(others.into_iter().flatten()).collect()
+}
+
+/// The last address that this directory's node has recorded for itself.
+#[must_use]
+pub fn address_of(data: &Path, identity: &Identity) -> String {
+    let moved = NodeDirectory::for_directory(data, identity).read_address().ok().flatten();
+    moved.unwrap_or_else(|| identity.address.clone())
+}
+
+/// The content of an optional file, or the default if it could not be read; the error is only logged.
+fn or_default_with_warning<T: Default>(read: Result<T, ClaimError>) -> T {
+    read.inspect_err(|error| log::warn!("{error}")).unwrap_or_default()
+}
+
+/// The random id (claim) of this node's data directory, and the first directory id that each peer presented.
+#[derive(Debug, Default)]
+pub struct DirectoryIdRegistry {
+    /// This node's directory and its id; `None` in a simulation, where no directory is ever recreated.
+    own: Option<(Claim, NodeDirectory)>,
+    known: Mutex<BTreeMap<NodeId, Claim>>,
+    given: GivenAddresses,
+}
+
+#[doc(hidden)]
+pub use DirectoryIdRegistry as Claims;
+
+/// Which side of a handshake has lost its earlier data directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub enum DirectoryMismatch {
+    Caller,
+    Callee,
+}
+
+impl DirectoryIdRegistry {
+    /// Reads the directory ids (claims) stored in a data directory. Creates the directory's own if the directory is new
+    /// or predates claims.
+    ///
+    /// # Errors
+    /// See [`read_or_make_claim`].
+    pub fn open(data: &Path, identity: &Identity) -> Result<Self, ClaimError> {
+        let (home, address) = (NodeDirectory::for_directory(data, identity), &identity.address);
+        if let Ok(Some(claim)) = NodeDirectory::without_node_id(data).read_directory_id(address) {
+            // The node has just joined with this directory id (claim). Rewrite the file to bind it to the new node id.
+            home.write_directory_id(claim, address)?;
+        }
+        let claim = home.read_or_make_claim(address)?;
+        // The file of the peers' directory ids may be lost without harm: other nodes store them too, and each peer is
+        // recorded again when it connects.
+        let known = Mutex::new(or_default_with_warning(home.read_peer_directory_ids()));
+        Ok(Self { own: Some((claim, home)), known, given: GivenAddresses::default() })
+    }
+
+    /// Determines and persists the node's address: the `given` one, or else the last recorded one. `others` are
+    /// additional addresses to try for other members.
+    ///
+    /// # Errors
+    /// It cannot be written.
+    pub fn locate(
+        &mut self,
+        identity: Identity,
+        given: Option<String>,
+        others: impl IntoIterator<Item = (NodeId, String)>,
+    ) -> Result<Identity, ClaimError> {
+        self.given =
+            GivenAddresses { is_own: given.is_some(), others: others.into_iter().collect() };
+        let Some((_, home)) = &self.own else { return Ok(identity) };
+        let last = or_default_with_warning(home.read_address())
+            .unwrap_or_else(|| identity.address.clone());
+        let address = given.unwrap_or_else(|| last.clone());
+        if address != last {
+            home.write_address(&address)?;
+            let node = identity.node;
+            log::info!("node {node} was at {last}, and is at {address} from now on");
+        }
+        Ok(Identity { address, ..identity })
+    }
+
+    /// The addresses that the operator gave at this start.
+    pub(crate) fn configured_addresses(&self) -> &GivenAddresses {
+        &self.given
+    }
+
+    /// Persists a new address that the cluster has assigned to this node.
+    pub(crate) fn persist_address(&self, address: &str) {
+        let Some((_, home)) = &self.own else { return };
+        if let Err(error) = home.write_address(address) {
+            log::warn!("{error}; start this node with --address {address} from now on");
+        }
+    }
+
+    /// How far each member's log has reached, as saved by [`save_log_positions`](Self::save_log_positions).
+    pub(crate) fn saved_log_positions(&self) -> BTreeMap<NodeId, LogPosition> {
+        let Some((_, home)) = &self.own else { return BTreeMap::new() };
+        or_default_with_warning(home.read_member_log_positions())
+    }
+
+    /// Saves how far each member's log has reached, for the next start.
+    pub(crate) fn save_log_positions(&self, by: &BTreeMap<NodeId, LogPosition>) -> io::Result<()> {
+        self.own.iter().try_for_each(|(_, home)| home.write(MEMBER_LOG_POSITIONS, &encode(by)))
+    }
+
+    /// False in a simulation.
+    pub(crate) fn is_on_disk(&self) -> bool {
+        self.own.is_some()
+    }
+
+    /// Resets the replicated settings in `limits` to those of the directory's first start, and returns the values that
+    /// `limits` had. Until the cluster agrees on settings, the log must be replayed with the ones it was written with:
+    /// otherwise the node would reach a different state, and lose messages that its peers have.
+    pub(crate) fn restore_initial_settings(&self, limits: &mut Limits) -> ReplicatedSettings {
+        let wanted = ReplicatedSettings::of(limits);
+        let Some((_, home)) = &self.own else { return wanted };
+        match or_default_with_warning(home.read_settings()) {
+            Some(kept) => kept.apply(limits),
+            None => {
+                if let Err(error) = home.write(SETTINGS, &encode(&wanted)) {
+                    log::warn!("cannot write down the settings of this log: {error}");
+                }
+            }
+        }
+        wanted
+    }
+
+    /// Deletes the directory id (claim) files that a previous node left in a newly initialised directory.
+    ///
+    /// # Errors
+    /// A file cannot be deleted, or the directory cannot be synced.
+    pub fn clear(data: &Path) -> io::Result<()> {
+        for kind in [
+            OWN_DIRECTORY_ID,
+            PEER_DIRECTORY_IDS,
+            MEMBER_LOG_POSITIONS,
+            SETTINGS,
+            ADDRESS_FILE,
+            MACHINE,
+            files::DIVERGED,
+        ] {
+            match fs::remove_file(data.join(kind.name)) {
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+                Ok(()) | Err(_) => {}
+            }
+        }
+        File::open(data)?.sync_all()
+    }
+
+    /// The directory ids for a handshake with `callee`: this node's own, and the one that it expects `callee` to have.
+    pub(crate) fn directory_ids_for(&self, callee: NodeId) -> Option<DirectoryIds> {
+        let (caller, _) = self.own.as_ref()?;
+        let known = self.known.lock().expect("nothing panics while it holds this lock");
+        Some(DirectoryIds { caller: *caller, callee: known.get(&callee).copied() })
+    }
+
+    /// Verifies the directory ids that a connecting peer sent. On first contact this blocks on the disk: the caller's
+    /// messages may count only once its directory id is durable, so that no other directory can ever use its node id.
+    #[doc(hidden)]
+    pub fn meet(
+        &self,
+        caller: NodeId,
+        said: Option<DirectoryIds>,
+    ) -> Result<(), DirectoryMismatch> {
+        let (Some((own, home)), Some(said)) = (&self.own, said) else { return Ok(()) };
+        if said.callee.is_some_and(|expected| expected != *own) {
+            return Err(DirectoryMismatch::Callee);
+        }
+        let mut known = self.known.lock().expect("nothing panics while it holds this lock");
+        if let Some(before) = known.get(&caller) {
+            return if *before == said.caller { Ok(()) } else { Err(DirectoryMismatch::Caller) };
+        }
+        if known.len() >= KNOWN_PEERS_MAX {
+            known.pop_first();
+        }
+        known.insert(caller, said.caller);
+        let written = home.write(PEER_DIRECTORY_IDS, &encode(&*known));
+        if written.is_err() {
+            // A full disk must not partition the cluster. The write is retried at the peer's next connection.
+            known.remove(&caller);
+        }
+        drop(known);
+        if let Err(error) = written {
+            log::warn!("cannot write down by which directory node {caller} is known: {error}");
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

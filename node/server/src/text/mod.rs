@@ -1,0 +1,9 @@
+//! Parses and writes text for people.
+
+#[doc(hidden)]
+pub mod escape;
+pub mod program;
+pub mod quantities;
+pub mod shell;
+#[doc(hidden)]
+pub mod time_findings;

@@ -1,0 +1,229 @@
+//! Reads what a cluster has, for an export or a plan. Each read is linearizable, but they are not one snapshot.
+
+use super::error::Error;
+use super::file::Definitions;
+use super::queue::{QueueDefinition, check_not_reserved};
+use super::settings::SettingsDefinition;
+use super::subscription::SubscriptionDefinition;
+use super::topic::TopicDefinition;
+use super::user::UserDefinition;
+use client::{
+    AskError, Client, Pool, QueueError, QueueFlow, QueueInfo, Refusal, Subscription,
+    SubscriptionsOf, Target, TopicInfo, User,
+};
+use engine::agreement::{Agreement, LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
+use gateway::topic_forms::if_supported;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The most descriptions that are asked for at a time.
+const READS_IN_FLIGHT_MAX: usize = 64;
+const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A whole cluster as definitions.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Export {
+    /// What the caller may see.
+    pub definitions: Definitions,
+    /// Whether there may be users that the caller may not see.
+    pub lacks_users: bool,
+}
+
+/// Reads a whole cluster. `patience` is how long the members of a new one may take to agree on its level.
+///
+/// # Errors
+/// The cluster cannot be read.
+pub async fn export(client: &Client, patience: Duration) -> Result<Export, Error> {
+    let agreement = wait_for_level(client, LEVEL_OPERATIONS, patience).await?;
+    let state = ClusterState::read(client, &agreement, None).await?;
+    let lacks_users = state.caller.is_some() && !state.sees_users();
+    let mut definitions = state.definitions;
+    let subscriptions = state.subscriptions.into_iter();
+    definitions.subscriptions.extend(subscriptions.map(
+        |Subscription { topic, settings, .. }| SubscriptionDefinition {
+            line: None,
+            topic,
+            settings,
+        },
+    ));
+    // A dead-letter queue may have been deleted. Applying the file creates it, so the file has it.
+    for required in definitions.required().into_keys() {
+        match required {
+            Target::Queue(name) => drop(definitions.queues.entry(name).or_default()),
+            other => drop(definitions.topics.entry(other.name().to_owned()).or_default()),
+        }
+    }
+    Ok(Export { definitions, lacks_users })
+}
+
+/// What a cluster has.
+#[derive(Default)]
+pub(super) struct ClusterState {
+    /// The settings, the users, and the queues and topics that were asked for.
+    pub(super) definitions: Definitions,
+    pub(super) queues: BTreeMap<String, QueueInfo>,
+    pub(super) topics: BTreeMap<String, TopicInfo>,
+    /// The revisions of the queues and topics that were asked for, and from cluster level 9 on their balances.
+    pub(super) details: BTreeMap<Target, (u64, Option<QueueFlow>)>,
+    /// The cluster's time, in milliseconds since 1970.
+    pub(super) now_millis: Option<u64>,
+    pub(super) state_bytes_max: Option<u64>,
+    /// Ordered by topic, target and id.
+    pub(super) subscriptions: Vec<Subscription>,
+    /// `None` for a caller without a pass.
+    pub(super) caller: Option<User>,
+}
+
+impl ClusterState {
+    /// Reads the cluster, with the settings of the `wanted` queues and topics, or of all.
+    pub(super) async fn read(
+        client: &Client,
+        agreement: &Agreement,
+        wanted: Option<&BTreeSet<Target>>,
+    ) -> Result<Self, Error> {
+        let mut state = Self { caller: client.whoami().await?, ..Self::default() };
+        let is_wanted = |target: Target| wanted.is_none_or(|wanted| wanted.contains(&target));
+        state.read_queues(client, |name| is_wanted(Target::Queue(name.to_owned()))).await?;
+        let mut state_bytes_max = None;
+        if agreement.level >= LEVEL_IDEMPOTENT_CALLS {
+            state.read_topics(client, |name| is_wanted(Target::Topic(name.to_owned()))).await?;
+            let usage = client.usage().await?;
+            let bound = usage.pool(Pool::State).map(|pool| pool.max);
+            state.state_bytes_max = bound;
+            state.now_millis = client.time().await?.cluster.map(|it| it.claim.middle().as_millis());
+            state_bytes_max = Some(bound.filter(|_| usage.is_bound_set));
+        }
+        state.definitions.settings =
+            SettingsDefinition::of_cluster(&agreement.settings, state_bytes_max);
+        if state.sees_users() {
+            let users = client.users().await?.into_iter();
+            let users = users.map(|it| (it.name, UserDefinition { line: None, rights: it.rights }));
+            state.definitions.users.extend(users);
+        }
+        Ok(state)
+    }
+
+    pub(super) fn sees_users(&self) -> bool {
+        self.caller.as_ref().is_some_and(|user| user.rights.administer)
+    }
+
+    async fn read_queues(
+        &mut self,
+        client: &Client,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<(), Error> {
+        let listed = client.list().await?.into_iter();
+        let listed = listed.filter(|it| check_not_reserved(&it.name).is_ok());
+        self.queues.extend(listed.map(|it| (it.name.clone(), it)));
+        let windows = client.ordered_queues().await?;
+        let describe = |name: &str| {
+            let queue = client.queue(name);
+            async move { Ok((queue.describe().await?, if_supported(queue.flow().await)?)) }
+        };
+        for (name, (described, flow)) in
+            describe_each(&mut self.queues, is_wanted, describe).await?
+        {
+            self.details.insert(Target::Queue(name.clone()), (described.revision, flow));
+            let window_millis = windows.get(&name).map(|window| window.as_millis() as u64);
+            let queue = QueueDefinition {
+                settings: described.settings,
+                window_millis,
+                ..Default::default()
+            };
+            self.definitions.queues.insert(name, queue);
+        }
+        Ok(())
+    }
+
+    async fn read_topics(
+        &mut self,
+        client: &Client,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<(), Error> {
+        self.topics.extend(client.topics().await?.into_iter().map(|it| (it.name.clone(), it)));
+        let describe = |name: &str| {
+            let topic = client.topic(name);
+            async move {
+                Ok((
+                    topic.describe().await?,
+                    if_supported(topic.flow().await)?,
+                    if_supported(topic.routing().await)?,
+                ))
+            }
+        };
+        for (name, (described, flow, routing)) in
+            describe_each(&mut self.topics, is_wanted, describe).await?
+        {
+            self.details.insert(Target::Topic(name.clone()), (described.revision, flow));
+            let isolates = routing.is_some_and(|it| it.isolates_subscribers);
+            let topic = TopicDefinition { line: None, settings: described.settings, isolates };
+            self.definitions.topics.insert(name, topic);
+        }
+        self.subscriptions = client.subscriptions(SubscriptionsOf::Cluster).await?;
+        self.subscriptions
+            .sort_by(|a, b| (&a.topic, &a.settings.target).cmp(&(&b.topic, &b.settings.target)));
+        Ok(())
+    }
+}
+
+/// Describes the wanted queues or topics, several at a time. Those that have gone meanwhile are taken from `listed`.
+async fn describe_each<Info, T: Send + 'static, Call>(
+    listed: &mut BTreeMap<String, Info>,
+    is_wanted: impl Fn(&str) -> bool,
+    describe: impl Fn(&str) -> Call,
+) -> Result<Vec<(String, T)>, QueueError>
+where
+    Call: Future<Output = Result<T, QueueError>> + Send + 'static,
+{
+    let names = Vec::from_iter(listed.keys().filter(|name| is_wanted(name)).cloned());
+    let mut all = Vec::new();
+    for names in names.chunks(READS_IN_FLIGHT_MAX) {
+        let calls = Vec::from_iter(names.iter().map(|name| tokio::spawn(describe(name))));
+        for (name, call) in names.iter().zip(calls) {
+            match call.await.expect("a read neither panics nor is aborted") {
+                Err(error) if is_missing(&error) => drop(listed.remove(name)),
+                described => all.push((name.clone(), described?)),
+            }
+        }
+    }
+    Ok(all)
+}
+
+pub(super) fn refusal_of(error: &QueueError) -> Option<Refusal> {
+    match error {
+        QueueError::Refused { refusal, .. } | QueueError::TopicRefused { refusal, .. } => {
+            Some(*refusal)
+        }
+        _ => None,
+    }
+}
+
+pub(super) fn is_missing(error: &QueueError) -> bool {
+    matches!(refusal_of(error), Some(Refusal::NoQueue | Refusal::NoTopic | Refusal::NoSubscription))
+}
+
+/// Waits for at most `patience` until the cluster has the level `needed`.
+pub(super) async fn wait_for_level(
+    client: &Client,
+    needed: u16,
+    patience: Duration,
+) -> Result<Agreement, Error> {
+    let until = Instant::now() + patience;
+    loop {
+        let status = client.agreement().await?;
+        let level = status.agreement.level;
+        // The leader reports a level as soon as it has logged it, and serves it once that is committed.
+        let is_served = level < LEVEL_IDEMPOTENT_CALLS
+            || !matches!(client.topics_page(None, 1).await, Err(QueueError::TooOld));
+        if level >= needed && is_served {
+            return Ok(status.agreement);
+        }
+        if Instant::now() >= until {
+            let held_back_by = status.holding_back().map(|member| member.node).collect();
+            return Err(Error::Level(AskError::Level { level, needed, held_back_by }.to_string()));
+        }
+        sleep(LEVEL_POLL_INTERVAL).await;
+    }
+}

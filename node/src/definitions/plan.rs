@@ -1,0 +1,445 @@
+//! Compares a file with a cluster, and gives the changes or all that stands in their way. Changes nothing.
+//!
+//! The order is settings, queues, topics, subscriptions, users, deletions. So everything exists before something leads
+//! to it, and a new route is there before an old one ends.
+
+use super::attributes::all_entries;
+use super::change::{Action, Change, Step, holds_messages, messages};
+use super::cluster::{ClusterState, wait_for_level};
+use super::entries::{Difference, Entries};
+use super::error::{Error, Problem, check_none};
+use super::file::Definitions;
+use super::limits::Limits;
+use super::queue::{QueueDefinition, message_count};
+use super::subscription::SubscriptionDefinition;
+use super::user;
+use client::{AccessError, Client, Refusal, Rights, Subscription, SubscriptionSettings, Target};
+use engine::access::USERS_MAX;
+use engine::limits::{
+    FILTERS_PER_TOPIC_MAX, SUBSCRIPTIONS_PER_TARGET_MAX, SUBSCRIPTIONS_PER_TOPIC_MAX,
+};
+use gateway::warnings;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// What a plan may remove.
+#[derive(Clone, Copy, Default, Debug)]
+#[non_exhaustive]
+pub struct PlanOptions {
+    /// Whether what the file does not name is deleted.
+    pub prune: bool,
+    /// Whether messages may be deleted with their queue, their topic or its retention, or by a tighter limit.
+    pub delete_messages: bool,
+}
+
+/// What makes a cluster match a file.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Plan {
+    /// The changes, in the order in which they have to be made.
+    pub changes: Vec<Change>,
+}
+
+/// Compares a file with a cluster. `patience` is how long the members of a new one may take to agree on its level.
+///
+/// # Errors
+/// The cluster cannot be read, or would refuse a change.
+pub async fn plan(
+    client: &Client,
+    file: &Definitions,
+    options: PlanOptions,
+    patience: Duration,
+) -> Result<Plan, Error> {
+    let (changes, problems) = changes_and_problems(client, file, options, patience).await?;
+    check_none(problems).map(|()| Plan { changes }).map_err(Error::Problems)
+}
+
+/// Like [`plan`]. A change cannot be made if a problem has its line.
+pub(super) async fn changes_and_problems(
+    client: &Client,
+    file: &Definitions,
+    options: PlanOptions,
+    patience: Duration,
+) -> Result<(Vec<Change>, Vec<Problem>), Error> {
+    let agreement = wait_for_level(client, file.level(), patience).await?;
+    let cluster = ClusterState::read(client, &agreement, Some(&file.named())).await?;
+    Ok(compare(file, &cluster, options))
+}
+
+fn compare(
+    file: &Definitions,
+    cluster: &ClusterState,
+    options: PlanOptions,
+) -> (Vec<Change>, Vec<Problem>) {
+    let problems = file.redrive_problems(Some(&cluster.definitions));
+    let mut planner = Planner { file, cluster, options, changes: Vec::new(), problems };
+    planner.settings();
+    planner.required();
+    dead_letter_queues_first(file).into_iter().for_each(|name| planner.queue(name));
+    planner.topics();
+    let unnamed_subscriptions = planner.subscriptions();
+    planner.isolation();
+    planner.users();
+    planner.check_subscription_limits();
+    if options.prune {
+        planner.prune(&unnamed_subscriptions);
+    }
+    let Planner { changes, mut problems, .. } = planner;
+    if let Some(caller) = &cluster.caller {
+        let denied =
+            |it: &Change| Some(Problem::new(it.line, it.check_rights(caller).err()?.reason));
+        problems.extend(changes.iter().filter_map(denied));
+    }
+    (changes, problems)
+}
+
+struct Planner<'a> {
+    file: &'a Definitions,
+    cluster: &'a ClusterState,
+    options: PlanOptions,
+    changes: Vec<Change>,
+    problems: Vec<Problem>,
+}
+
+impl<'a> Planner<'a> {
+    fn add(
+        &mut self,
+        action: Action,
+        line: Option<usize>,
+        step: Step,
+        mut differences: Vec<Difference>,
+    ) -> &mut Change {
+        if action == Action::Create {
+            differences.iter_mut().for_each(|it| it.from = None);
+        }
+        let target = match &step {
+            Step::Queue { name, .. } => Some(Target::Queue(name.clone())),
+            Step::Topic { name, .. } => Some(Target::Topic(name.clone())),
+            _ => None,
+        };
+        let revision = target.and_then(|it| Some(self.cluster.details.get(&it)?.0));
+        self.changes.push(Change { action, step, line, differences, note: None, revision });
+        self.changes.last_mut().expect("one was pushed")
+    }
+
+    fn refuse(&mut self, line: Option<usize>, message: impl Into<String>) {
+        self.problems.push(Problem::new(line, message));
+    }
+
+    fn settings(&mut self) {
+        let (new, old) = (self.file.settings, self.cluster.definitions.settings);
+        let state = Step::StateBytesMax(new.state_bytes_max.flatten());
+        let steps = [
+            (Step::Settings(new.agreed), old.agreed_entries().differences(&new.agreed_entries())),
+            (state, old.state_entries().differences(&new.state_entries())),
+        ];
+        for (step, mut differences) in steps {
+            differences.retain(|it| it.to.is_some());
+            if !differences.is_empty() {
+                self.add(Action::Change, new.line, step, differences);
+            }
+        }
+    }
+
+    /// Whether the file defines a queue or topic, or the cluster has it.
+    fn is_known(&self, target: &Target) -> bool {
+        let Self { file, cluster, .. } = self;
+        match (target, target.name()) {
+            (Target::Queue(_), name) => {
+                file.queues.contains_key(name) || cluster.queues.contains_key(name)
+            }
+            (_, name) => file.topics.contains_key(name) || cluster.topics.contains_key(name),
+        }
+    }
+
+    fn required(&mut self) {
+        for (target, line) in self.file.required() {
+            if !self.is_known(&target) {
+                self.add(Action::Create, line, Step::Require(target), Vec::new()).note =
+                    Some("the file refers to it, and does not define it".to_owned());
+            }
+        }
+    }
+
+    fn queue(&mut self, name: &str) {
+        let (new, old) = (&self.file.queues[name], self.cluster.definitions.queues.get(name));
+        let before = old.map(|it| it.settings.clone()).unwrap_or_default();
+        let after = new.settings_over(&before);
+        let count = self.cluster.queues.get(name).map_or(0, message_count);
+        if count > 0 && before.grouped != after.grouped {
+            self.refuse(new.line, format!("queue `{name}`: {}", Refusal::NotEmpty));
+        }
+        if old.is_none() || before != after {
+            let step = Step::Queue { name: name.to_owned(), queue: Box::new(new.clone()) };
+            let differences = all_entries(&before).differences(&all_entries(&after));
+            let loss = self.check_limits(
+                new.line,
+                &Target::Queue(name.to_owned()),
+                count,
+                [&before, &after].map(Limits::of_queue),
+            );
+            self.add(action_for(old), new.line, step, differences).note =
+                note_of(loss, warnings::of_queue(name, &after));
+        }
+        let (before, window_millis) = (old.and_then(|it| it.window_millis), new.window_millis);
+        if before != window_millis {
+            let [before, after] = [before, window_millis].map(QueueDefinition::order_entries);
+            let step = Step::Order { name: name.to_owned(), window_millis };
+            self.add(Action::Change, new.line, step, before.differences(&after));
+        }
+    }
+
+    fn topics(&mut self) {
+        for (name, new) in &self.file.topics {
+            let old = self.cluster.definitions.topics.get(name);
+            let (before, after) = (old.cloned().unwrap_or_default().settings, &new.settings);
+            if old.is_some() && before == *after {
+                continue;
+            }
+            let info = self.cluster.topics.get(name).cloned().unwrap_or_default();
+            let note = if after.retains() {
+                let loss = self.check_limits(
+                    new.line,
+                    &Target::Topic(name.clone()),
+                    info.retained,
+                    [&before, after].map(Limits::of_topic),
+                );
+                note_of(
+                    loss,
+                    self.cluster.state_bytes_max.and_then(|max| warnings::of_topic(after, max)),
+                )
+            } else {
+                if info.replaying > 0 {
+                    self.refuse(new.line, format!("topic `{name}`: {}", Refusal::ReplayRunning));
+                }
+                self.check_loss(new.line, &Target::Topic(name.clone()), info.retained)
+            };
+            let step = Step::Topic { name: name.clone(), settings: after.clone() };
+            let differences = all_entries(&before).differences(&all_entries(after));
+            self.add(action_for(old), new.line, step, differences).note = note;
+        }
+    }
+
+    fn isolation(&mut self) {
+        for (name, new) in &self.file.topics {
+            let old = self.cluster.definitions.topics.get(name).cloned().unwrap_or_default();
+            if old.isolates != new.isolates {
+                let step = Step::Isolate { name: name.clone(), is_on: new.isolates };
+                self.add(
+                    Action::Change,
+                    new.line,
+                    step,
+                    old.isolation_entries().differences(&new.isolation_entries()),
+                );
+            }
+        }
+    }
+
+    /// Refuses to delete messages unless that is allowed, and returns a note on them.
+    fn check_loss(&mut self, line: Option<usize>, target: &Target, count: u64) -> Option<String> {
+        if count > 0 && !self.options.delete_messages {
+            self.refuse(line, holds_messages(target, count));
+        }
+        (count > 0).then(|| format!("this deletes {}", messages(count)))
+    }
+
+    /// Like [`check_loss`](Self::check_loss), for the messages that a tighter limit would drop.
+    fn check_limits(
+        &mut self,
+        line: Option<usize>,
+        target: &Target,
+        count: u64,
+        [before, after]: [Limits; 2],
+    ) -> Option<String> {
+        let (key, held) =
+            (after.newly_exceeded(before, self.cluster, target, count)?, messages(count));
+        if !self.options.delete_messages {
+            self.refuse(line, format!("{target} holds {held}, and the new `{key}` would drop some; keep the old limit, or allow that with `posthaste apply --delete-messages`"));
+        }
+        Some(format!("it holds {held}, and drops what exceeds the new limits"))
+    }
+
+    /// Plans the file's subscriptions, and returns those of the cluster that stand for none of them.
+    fn subscriptions(&mut self) -> Vec<&'a Subscription> {
+        let mut existing = BTreeMap::<_, Vec<_>>::new();
+        for it in &self.cluster.subscriptions {
+            existing.entry((&*it.topic, &it.settings.target)).or_default().push(it);
+        }
+        let (required, mut replaced) = (self.file.required(), Vec::new());
+        for wanted in self.file.subscriptions.chunk_by(|a, b| a.ends() == b.ends()) {
+            let others = existing.entry(wanted[0].ends()).or_default();
+            let is_missing = |new: &&SubscriptionDefinition| {
+                let at = others.iter().position(|old| old.settings == new.settings);
+                at.map(|at| others.remove(at)).is_none()
+            };
+            let missing = Vec::from_iter(wanted.iter().filter(is_missing));
+            // One change is atomic. Several could leave a gap between them, so the new ones are added first.
+            let mut old = Vec::from_iter(others.drain(..missing.len().min(others.len())));
+            let changed = old.pop_if(|_| missing.len() == 1);
+            replaced.extend(old.into_iter().zip(missing.iter().map(|it| it.line)));
+            for new in missing {
+                let target = &new.settings.target;
+                let has_target = self.is_known(target) || required.contains_key(target);
+                self.subscription(new, changed, has_target);
+            }
+        }
+        replaced.into_iter().for_each(|(old, line)| self.unsubscribe(old, line));
+        existing.into_values().flatten().collect()
+    }
+
+    fn subscription(
+        &mut self,
+        new: &SubscriptionDefinition,
+        old: Option<&Subscription>,
+        has_target: bool,
+    ) {
+        let SubscriptionDefinition { line, topic, settings } = new.clone();
+        let reads_messages = !settings.conditions.is_empty() || settings.filter.is_some();
+        if reads_messages && old.is_some_and(|it| it.replayed_to.is_some()) {
+            self.refuse(line, format!("the subscription is replaying: {}", Refusal::NeedsBodies));
+        }
+        let plain = SubscriptionSettings::to(settings.target.clone());
+        let before = all_entries(old.map_or(&plain, |it| &it.settings));
+        let differences = before.differences(&all_entries(&settings));
+        let note = (!has_target).then(|| format!("{} does not exist", settings.target));
+        let note = note_of(note, warnings::of_subscription(&settings));
+        let (id, settings) = (old.map(|it| it.id), Box::new(settings));
+        let step = Step::Subscription { topic, id, settings };
+        self.add(action_for(old), line, step, differences).note = note;
+    }
+
+    fn unsubscribe(
+        &mut self,
+        Subscription { id, topic, settings, .. }: &Subscription,
+        line: Option<usize>,
+    ) {
+        let (topic, target) = (topic.clone(), settings.target.clone());
+        let step = Step::Unsubscribe { topic, id: *id, target };
+        let plain = all_entries(&SubscriptionSettings::to(settings.target.clone()));
+        let differences = all_entries(settings).without(&plain).differences(&Entries::default());
+        self.add(Action::Delete, line, step, differences);
+    }
+
+    /// Counts subscriptions as the changes so far add them.
+    fn check_subscription_limits(&mut self) {
+        let (mut of_topic, mut to_target) = (BTreeMap::<&str, usize>::new(), BTreeMap::new());
+        let mut filtered = BTreeMap::<&str, BTreeSet<_>>::new();
+        let old = self.cluster.subscriptions.iter();
+        let old = old.map(|it| (None, &it.topic, Ok(it.id), &it.settings, true));
+        let new = self.changes.iter().enumerate().filter_map(|(at, it)| match &it.step {
+            Step::Subscription { topic, id, settings } => {
+                Some((it.line, topic, id.ok_or(at), &**settings, id.is_none()))
+            }
+            _ => None,
+        });
+        for (line, topic, identity, settings, is_added) in old.chain(new) {
+            let siblings = of_topic.entry(topic).or_default();
+            let sources: &mut usize = to_target.entry(&settings.target).or_default();
+            (*siblings, *sources) =
+                (*siblings + usize::from(is_added), *sources + usize::from(is_added));
+            let filters = filtered.entry(topic).or_default();
+            match settings.filter {
+                Some(_) => filters.insert(identity),
+                None => filters.remove(&identity),
+            };
+            let refusal = if *siblings > SUBSCRIPTIONS_PER_TOPIC_MAX {
+                Refusal::TooManySubscriptions { max: SUBSCRIPTIONS_PER_TOPIC_MAX as u64 }
+            } else if *sources > SUBSCRIPTIONS_PER_TARGET_MAX {
+                Refusal::TooManySources { max: SUBSCRIPTIONS_PER_TARGET_MAX as u64 }
+            } else if filters.len() > FILTERS_PER_TOPIC_MAX {
+                Refusal::TooManyFilters { max: FILTERS_PER_TOPIC_MAX as u64 }
+            } else {
+                continue;
+            };
+            self.problems.push(Problem::new(line, format!("topic `{topic}`: {refusal}")));
+        }
+    }
+
+    fn users(&mut self) {
+        let existing = &self.cluster.definitions.users;
+        if let (Some(line), false) = (self.file.users_line(), self.cluster.sees_users()) {
+            let why = match &self.cluster.caller {
+                Some(_) => {
+                    "only an administrator changes users; take admin.pass, or leave them out"
+                }
+                None => {
+                    "users need a secured cluster and an administrator's --pass; see `posthasted secure --help`, or \
+                     leave them out"
+                }
+            };
+            return self.refuse(Some(line), why);
+        }
+        let mut count = existing.len();
+        for (name, new) in &self.file.users {
+            let old = existing.get(name);
+            let before = user::entries(old.map_or(&Rights::default(), |it| &it.rights));
+            let differences = Entries::differences(&before, &user::entries(&new.rights));
+            if old.is_some() && differences.is_empty() {
+                continue;
+            }
+            count += usize::from(old.is_none());
+            if count > USERS_MAX {
+                let error = AccessError::TooMany { what: "users".into(), max: USERS_MAX as u64 };
+                self.refuse(new.line, error.to_string());
+            }
+            if !new.rights.administer {
+                self.check_not_caller(new.line, name);
+            }
+            let step = Step::User { name: name.clone(), rights: Box::new(new.rights.clone()) };
+            self.add(action_for(old), new.line, step, differences).note =
+                old.is_none().then(|| format!("`posthaste user renew {name}` makes its pass"));
+        }
+    }
+
+    fn check_not_caller(&mut self, line: Option<usize>, name: &str) {
+        if self.cluster.caller.as_ref().is_some_and(|caller| caller.name == name) {
+            let why = "would end your own right to administer; apply the file with admin.pass";
+            self.refuse(line, format!("you are `{name}`, and this {why}"));
+        }
+    }
+
+    fn prune(&mut self, subscriptions: &[&Subscription]) {
+        if self.file.names_nothing() {
+            let why = "it defines no queue, topic, subscription or user, so --prune would delete all of them";
+            return self.refuse(None, why);
+        }
+        subscriptions.iter().for_each(|it| self.unsubscribe(it, None));
+        let (named, cluster) = (self.file.named(), self.cluster);
+        let topics =
+            cluster.topics.values().map(|it| (Target::Topic(it.name.clone()), it.retained));
+        let queues =
+            cluster.queues.values().map(|it| (Target::Queue(it.name.clone()), message_count(it)));
+        for (target, count) in topics.chain(queues).filter(|(it, _)| !named.contains(it)) {
+            let note = self.check_loss(None, &target, count);
+            let step = Step::Delete { target, with_messages: self.options.delete_messages };
+            self.add(Action::Delete, None, step, Vec::new()).note = note;
+        }
+        for name in cluster.definitions.users.keys() {
+            if !self.file.users.contains_key(name) {
+                self.check_not_caller(None, name);
+                self.add(Action::Delete, None, Step::RemoveUser { name: name.clone() }, Vec::new());
+            }
+        }
+    }
+}
+
+fn note_of(first: Option<String>, warnings: impl IntoIterator<Item = String>) -> Option<String> {
+    first.into_iter().chain(warnings).reduce(|all, next| format!("{all}; {next}"))
+}
+
+fn action_for<T>(old: Option<T>) -> Action {
+    if old.is_some() { Action::Change } else { Action::Create }
+}
+
+/// The file's queues, each after its dead-letter queue, which it would otherwise create without settings.
+fn dead_letter_queues_first(file: &Definitions) -> Vec<&str> {
+    let (mut ordered, mut seen) = (Vec::new(), BTreeSet::new());
+    for first in file.queues.iter() {
+        let chain = std::iter::successors(Some(first), |(_, queue)| {
+            file.queues.get_key_value(queue.settings.retention.dead_letter.as_ref()?)
+        });
+        let chain = chain.map(|(name, _)| name.as_str()).take_while(|name| seen.insert(*name));
+        ordered.extend(Vec::from_iter(chain).into_iter().rev());
+    }
+    ordered
+}
