@@ -27,6 +27,8 @@ fn user_json(User { name, rights, .. }: &User) -> Value {
         "observe": rights.observe,
         "administer": rights.administer,
         "certificates": rights.certificates,
+        "read_key": rights.read_keys,
+        "write_key": rights.write_keys,
     });
     for (on_queues, on_topics, patterns) in [
         ("send", "publish", &rights.send),
