@@ -12,6 +12,7 @@ use client::{NewMessage, ReceiveOptions, Withdrawal};
 use service::{DedupStrategy, Payments, run_billing_service, run_order_test};
 use sim::app::{Cluster, Simulation, each_seed, find_failure};
 use sim::outcome::{Outcome, Verdict};
+use sim::scenario::Scenario;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -50,6 +51,21 @@ async fn send_and_receive(cluster: Cluster) -> Result<(), String> {
 #[test]
 fn nothing_fails_on_a_calm_cluster() {
     each_seed(0..3, |seed| Simulation::calm(seed).run(send_and_receive));
+}
+
+#[test]
+fn a_new_cluster_waits_briefly_for_a_late_member_instead_of_refusing_newer_calls() {
+    for (start_ms, expected) in [(900, Ok(())), (7_000, Err(client::QueueError::TooOld))] {
+        let text = format!(
+            "seed = 2000000000\nnodes = 3\nfaults_ms = 8000\nhealing_ms = 20000\nfaults = [\
+             {{ at_ms = 50, fault = 'kill', node = 3 }}, {{ at_ms = {start_ms}, fault = 'restart', node = 3 }}]"
+        );
+        let outcome = Simulation::of(Scenario::parse(&text).unwrap()).run(async move |cluster| {
+            let created = cluster.connect().await.queue("q").create(Default::default()).await;
+            if created == expected { Ok(()) } else { Err(format!("{created:?}")) }
+        });
+        assert!(outcome.verdict.is_ok(), "{start_ms} ms: {}", outcome.verdict);
+    }
 }
 
 /// Receives with a timeout of about 3 ms, so that most receives are cancelled midway.

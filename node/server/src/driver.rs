@@ -50,7 +50,7 @@ use crate::ports::{ClockPort, DiskPort, MachinePorts, Ports};
 use crate::task::AbortOnDrop;
 use crate::text::program::join_instruction;
 use admission::Admission;
-use agreement::LoggedClusterSettings;
+use agreement::{FirstLevelWait, LoggedClusterSettings};
 use clock::Clock;
 use engine::agreement::ReplicatedSettings;
 use engine::api::{LimitedResource, Rejection, Response, Token};
@@ -309,6 +309,7 @@ struct Driver<D, C, S: Service> {
     /// Set once the node was asked to stop.
     stopping: Option<Stopping>,
     logged_agreement: LoggedClusterSettings,
+    first_level: FirstLevelWait,
     logged_checks: StateChecks,
     logged_health: MachineHealth,
     admission: Admission,
@@ -405,6 +406,10 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             disowned_by: None,
             stopping: None,
             logged_agreement: LoggedClusterSettings::new(ReplicatedSettings::of(&config.limits)),
+            first_level: match last_index {
+                0 => FirstLevelWait::Pending { deadline: None },
+                _ => FirstLevelWait::Over,
+            },
             admission: Admission::default(),
             logged_checks: StateChecks::default(),
             logged_health: MachineHealth::default(),
