@@ -48,6 +48,10 @@ impl SettingsUpdate {
         }
     }
 
+    fn answer(&self, settings: &TopicSettings) -> serde_json::Value {
+        with_settings(self.isolate.map_or(json!({}), |is_on| json!({"isolate": is_on})), settings)
+    }
+
     fn apply(&self, settings: &mut TopicSettings) {
         settings.max_age_millis = self.max_age_ms.unwrap_or(settings.max_age_millis);
         settings.max_bytes = self.max_bytes.unwrap_or(settings.max_bytes);
@@ -72,7 +76,7 @@ pub(super) async fn create(call: Call<'_>) -> Answer {
     let mut settings = TopicSettings::default();
     let update = SettingsUpdate::of(&call)?;
     update.apply(&mut settings);
-    let value = with_settings(json!({}), &settings);
+    let value = update.answer(&settings);
     call.topic().create(settings).await?;
     update.apply_isolation(&call).await?;
     Ok(with_status(StatusCode::CREATED, &value))
@@ -88,7 +92,7 @@ pub(super) async fn change(call: Call<'_>) -> Answer {
     let update = SettingsUpdate::of(&call)?;
     let settings = call.topic().update(|settings| update.apply(settings)).await?;
     update.apply_isolation(&call).await?;
-    ok(&with_settings(json!({}), &settings))
+    ok(&update.answer(&settings))
 }
 
 pub(super) async fn delete(call: Call<'_>) -> Answer {
