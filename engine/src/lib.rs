@@ -31,6 +31,8 @@ pub mod limits;
 pub mod manual;
 #[doc(hidden)]
 pub mod memory_budget;
+#[doc(hidden)]
+pub mod probes;
 pub mod queue;
 pub mod raft;
 pub mod record;

@@ -66,7 +66,7 @@ impl Drop for LoweredBoundsGuard {
     }
 }
 
-/// The names of the limits that the simulation on this thread has hit so far, whether or not they were lowered.
+/// The names of the probes and limits that the simulation on this thread has hit so far, whether or not they were lowered.
 #[must_use]
 pub fn reached_limit_names() -> BTreeSet<&'static str> {
     RUN.with_borrow(|run| {
@@ -87,4 +87,11 @@ pub(super) fn lowered_value(hash: u64) -> Option<u64> {
 #[cold]
 pub(super) fn note_reached(name: Name) {
     RUN.with_borrow_mut(|run| run.as_mut().map(|run| run.reached.insert(name.hash, name.text)));
+}
+
+#[cold]
+pub(crate) fn note_probe(name: &'static str) {
+    if is_simulator() {
+        note_reached(Name::new(name));
+    }
 }

@@ -8,6 +8,7 @@ use super::{Effect, Effects, Engine, Fetch, FetchId, SnapshotRead};
 use crate::api::{Response, Token};
 use crate::ids::{LogIndex, NodeId};
 use crate::limits::{self, bounds};
+use crate::probes;
 use crate::record::Record;
 use crate::record::pages::Excerpt;
 use crate::state_machine::{BodyRef, StateMachine};
@@ -436,6 +437,7 @@ impl<S: StateMachine> Engine<S> {
     #[cold]
     pub(super) fn fetch_for_apply(&mut self, first: LogIndex, effects: &mut Effects<S>) {
         if self.may_fetch_for_apply(first) {
+            probes::APPLIED_FROM_DISK.hit();
             self.fetches.is_applying = true;
             let run = first..self.raft.commit_index().next();
             let bytes_max = bounds::APPLY_BYTES_PER_TURN.get();

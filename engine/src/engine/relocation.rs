@@ -30,6 +30,7 @@ use crate::block;
 use crate::encoding::reader::Reader;
 use crate::ids::{LogIndex, Position};
 use crate::limits::{RECORD_PAYLOAD_BYTES_MAX, bounds};
+use crate::probes;
 use crate::record::{EntryKind, Record, RecordBuilder};
 use crate::state_machine::{BodyRef, CommandContext, StateMachine};
 use crate::time::{Micros, Now};
@@ -287,6 +288,7 @@ impl<S: StateMachine> Engine<S> {
             log_time: record.hlc(),
             offset: 0,
         };
+        probes::BODIES_RELOCATED.hit();
         Ok(relocate_bodies(&mut self.machine, entry, record.payload())
             .ok_or("it moves bodies in an unknown way")?)
     }

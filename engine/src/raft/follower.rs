@@ -8,6 +8,7 @@ use super::role::{Follower, Role};
 use super::snapshot::SnapshotMeta;
 use super::{Output, Raft};
 use crate::ids::{LogIndex, LogPosition, NodeId, Term};
+use crate::probes;
 use crate::record::{EntryKind, Record};
 use crate::time::Micros;
 use alloc::vec::Vec;
@@ -99,6 +100,7 @@ impl Raft {
     }
 
     fn truncate_from(&mut self, index: LogIndex, out: &mut Vec<Output>) {
+        probes::LOG_TRUNCATED.hit();
         self.log.truncate_from(index);
         self.validated_index = self.validated_index.min(index.previous());
         if let Role::Follower(role) = &mut self.role {

@@ -13,6 +13,7 @@ use super::snapshot::{SnapshotMeta, SnapshotWrite};
 use super::{Output, Raft};
 use crate::ids::{LogIndex, NodeId};
 use crate::limits;
+use crate::probes;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -87,6 +88,7 @@ impl Raft {
     /// §7: answers a snapshot that is not needed. If the log holds its last entry, that entry is committed.
     fn catch_up_with(&mut self, from: NodeId, meta: &SnapshotMeta, out: &mut Vec<Output>) {
         if self.promises.damaged_to().is_none() && self.log.matches(meta.last) {
+            probes::SNAPSHOT_NOT_NEEDED.hit();
             self.commit_index = self.commit_index.max(meta.last.index);
             self.validated_index = self.validated_index.max(meta.last.index);
         }

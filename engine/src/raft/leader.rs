@@ -11,6 +11,7 @@ use super::progress::Progress;
 use super::role::{Leader, Reads, Role};
 use super::{Output, Raft};
 use crate::ids::{LogIndex, LogPosition, NodeId};
+use crate::probes;
 use crate::record::Record;
 use crate::time::Micros;
 use alloc::vec::Vec;
@@ -196,6 +197,7 @@ impl Raft {
         let next_round = role.reads.round + 1;
         let Some(progress) = role.progress_mut(from) else { return };
         if progress.match_index > agreement {
+            probes::MATCH_LOST.hit();
             progress.on_lost(agreement, next_round);
             role.reads.round = next_round;
         }
@@ -244,5 +246,6 @@ impl Raft {
         if quorum_index > self.commit_index && self.log.term_at(quorum_index) == Some(self.term) {
             self.commit_index = quorum_index;
         }
+        probes::OLD_TERM_ON_QUORUM.hit_if(quorum_index > self.commit_index);
     }
 }

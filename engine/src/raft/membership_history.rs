@@ -6,6 +6,7 @@ use super::membership::Membership;
 use super::persist::Recovered;
 use super::snapshot::SnapshotMeta;
 use crate::ids::LogIndex;
+use crate::probes;
 use alloc::vec::Vec;
 
 /// Memberships with the indices of their entries, ascending; the founding one has index 0.
@@ -78,6 +79,7 @@ impl MembershipHistory {
     pub(super) fn truncate_from(&mut self, from: LogIndex) {
         let kept = self.history.partition_point(|(index, _)| *index < from).max(1);
         if kept < self.history.len() {
+            probes::MEMBERSHIP_ROLLED_BACK.hit();
             self.history.truncate(kept);
             self.note_change();
         }

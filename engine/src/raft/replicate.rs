@@ -11,6 +11,7 @@ use super::snapshot::SnapshotMeta;
 use super::{Output, Raft};
 use crate::ids::{LogIndex, LogPosition, NodeId};
 use crate::limits::bounds;
+use crate::probes;
 use crate::record::Record;
 use crate::time::Micros;
 use alloc::boxed::Box;
@@ -170,6 +171,7 @@ impl Raft {
         let Some(progress) = role.progress_mut(from) else { return };
         if !matches!(&progress.flow, Flow::Snapshot(sending) if sending.meta.last.index >= at_least)
         {
+            probes::SNAPSHOT_REQUESTED.hit();
             // The follower no longer has what it matched. Delayed responses may still claim it, so only responses from
             // a new round on count.
             progress.match_index = LogIndex::ZERO;

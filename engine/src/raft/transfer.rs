@@ -9,6 +9,7 @@ use super::progress::Progress;
 use super::role::{Role, Transfer};
 use super::{Output, Raft, TransferError};
 use crate::ids::NodeId;
+use crate::probes;
 use crate::time::Micros;
 use alloc::vec::Vec;
 
@@ -132,6 +133,7 @@ impl Raft {
         if let Some(successor) = self.successor(now) {
             self.send_now(successor, Body::TimeoutNow, out);
         }
+        probes::LEADER_REMOVED.hit();
         // Announce the commit, also to followers that are removed along with this leader.
         let mut at = 0;
         while let Some(follower) = self.follower_at(at) {

@@ -13,6 +13,7 @@ mod state;
 
 pub(super) use state::UncertainTail;
 
+use crate::probes;
 use alloc::vec::Vec;
 
 use super::{Body, LogPosition, Message, Output, Raft};
@@ -69,6 +70,7 @@ impl Raft {
                 && end == LogPosition::end_of_term(message.term)
         };
         if must_leave_term && self.term <= end.term {
+            probes::TERM_LEFT_FOR_TORN_WRITE.hit();
             self.become_follower(end.term.next(), None, now, out);
         }
     }

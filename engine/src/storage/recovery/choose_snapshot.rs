@@ -24,6 +24,7 @@ use super::rebuilt_log::RebuiltLog;
 use super::snapshot_file::{Load, read_snapshot};
 use crate::damage::{Damage, Damaged};
 use crate::ids::{LogIndex, Term};
+use crate::probes;
 use crate::raft::{LogPosition, Snapshot, SnapshotMeta};
 use crate::storage::directory::Files;
 use crate::storage::disk::{Disk, FileName};
@@ -114,6 +115,7 @@ impl Candidates {
         let mut chosen = self.newest.take();
         let mut newest = None;
         while chosen.as_ref().is_some_and(|(snapshot, _)| !log_continues(&snapshot.meta, log)) {
+            probes::SNAPSHOT_SKIPPED.hit();
             newest = newest.or(chosen);
             chosen = self.read_next(disk, owner)?;
         }

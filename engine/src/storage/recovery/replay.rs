@@ -12,6 +12,7 @@ use super::tail::{Tail, close_damaged_tail, cut_and_sync_tail};
 use crate::damage::{Damage, Damaged};
 use crate::ids::LogIndex;
 use crate::limits::bounds;
+use crate::probes;
 use crate::storage::directory::{Files, perform_unless_full, read_file, read_replaceable};
 use crate::storage::disk::{Disk, DiskOp, FileName};
 use crate::storage::error::StorageError;
@@ -248,6 +249,7 @@ impl<'a> Replay<'a> {
     fn discard_segment(&mut self, number: u64, snapshot: Option<LogIndex>) {
         self.note_damage(number, 0, Damage::SegmentHeader);
         self.tail.is_damaged = true;
+        probes::SEGMENT_DISCARDED.hit();
         self.removed_tail = RemovedTail::Unknown;
         self.chain.next_sequence += 1;
         if number == self.segments.first() {
@@ -276,6 +278,7 @@ impl<'a> Replay<'a> {
 
     /// Records a missing segment between two others.
     fn miss_segment(&mut self) {
+        probes::SEGMENT_MISSING.hit();
         let number = self.tail.segment + 1;
         self.note_damage(number, 0, Damage::MissingSegment);
         self.begin_segment(number, self.log.entries().end(), 0);
@@ -481,6 +484,7 @@ impl<'a> Replay<'a> {
             return;
         }
         if !is_known || missing > 1 {
+            probes::FLUSHES_MISSING.hit();
             self.log.truncate(self.log.commit().next().max(self.log.entries().first()));
         }
         self.log.end_with_holes(previous);

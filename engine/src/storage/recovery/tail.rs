@@ -2,6 +2,7 @@
 //!
 //! Owns the order of these writes, each of which may be interrupted. Next: `replay`, which finds the tail.
 
+use crate::probes;
 use crate::storage::directory::perform_all;
 use crate::storage::disk::{Disk, DiskOp, FileName};
 use crate::storage::error::StorageError;
@@ -28,6 +29,7 @@ pub(super) fn close_damaged_tail(
     next: &SegmentHeader,
     segment_first: u64,
 ) -> Result<(), StorageError> {
+    probes::CORRUPT_TAIL_CLOSED.hit();
     let (file, len) = (FileName::Segment(next.segment), next.header_bytes() as u64);
     perform_all(disk, &DiskOp::write_synced(file, 0, next.encode()))?;
     // The old file may be longer. Its length is the evidence of damage until the new header is durable.

@@ -1,0 +1,47 @@
+//! Code probes: named rare branches. The simulator's search keeps the scenarios that reach them, and reports those that
+//! none has reached. Without the feature `lowered-bounds` they compile to nothing. Next: `sim::coverage::probes`.
+
+/// A situation that some simulated run should reach.
+#[derive(Clone, Copy, Debug)]
+pub struct Probe(pub &'static str);
+
+impl Probe {
+    #[inline]
+    pub fn hit(self) {
+        self.hit_if(true);
+    }
+
+    #[inline]
+    pub fn hit_if(self, is_reached: bool) {
+        #[cfg(feature = "lowered-bounds")]
+        if is_reached {
+            crate::bound::lowered::note_probe(self.0);
+        }
+        let _ = is_reached;
+    }
+}
+
+macro_rules! probes {
+    ($($name:ident: $text:literal,)*) => {
+        $(pub(crate) const $name: Probe = Probe($text);)*
+        pub const ALL: &[Probe] = &[$($name),*];
+    };
+}
+
+probes! {
+    LOG_TRUNCATED: "a follower truncates a conflicting log",
+    MATCH_LOST: "a follower has lost entries that it matched",
+    OLD_TERM_ON_QUORUM: "an entry of an earlier term is on a quorum, and not committed",
+    SNAPSHOT_NOT_NEEDED: "a follower's log holds the snapshot that it is sent",
+    SNAPSHOT_REQUESTED: "a leader sends a snapshot at a follower's request",
+    MEMBERSHIP_ROLLED_BACK: "a truncation rolls back a membership change",
+    TERM_LEFT_FOR_TORN_WRITE: "a node leaves the term of its corrupt last write",
+    LEADER_REMOVED: "a leader steps down because it is no longer a voter",
+    CORRUPT_TAIL_CLOSED: "recovery starts a segment after a corrupt tail",
+    FLUSHES_MISSING: "recovery resumes after a gap of unknown entries",
+    SEGMENT_MISSING: "recovery misses a segment between two others",
+    SEGMENT_DISCARDED: "recovery discards a last segment in which nothing is intact",
+    SNAPSHOT_SKIPPED: "recovery finds a snapshot that the log does not continue",
+    BODIES_RELOCATED: "compaction relocates message bodies",
+    APPLIED_FROM_DISK: "entries are read from disk to be applied",
+}
