@@ -140,6 +140,8 @@ step_sweeps() {
     sweep madsim 100 30
     sweep gateway 100 30
     sweep lockstep 4000000100 100
+    sweep gateway 6000000000 20
+    "$target/debug/sim" explore --seed 0 --jobs 1 --runs 400 --no-shrink --corpus "$scratch/corpus"
 }
 
 # ---- The slow checks

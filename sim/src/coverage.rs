@@ -7,6 +7,8 @@
 //!  [`corpus`](crate::corpus), which keeps scenarios with high coverage.
 
 mod outcomes;
+pub(crate) mod pairs;
+pub(crate) mod probes;
 mod strains;
 
 pub(crate) use strains::SlowEvent;
@@ -272,9 +274,10 @@ pub struct Coverage {
     /// One bit per state; empty until a state is added.
     words: Vec<u64>,
     outcomes: u64,
-    /// The names of the declared limits that were hit.
+    /// The names of the declared limits and probes that were hit.
     bounds: BTreeSet<&'static str>,
     strains: u64,
+    pub(crate) pairs: pairs::FeaturePairs,
     clocks: Clocks,
 }
 
@@ -341,6 +344,7 @@ impl Coverage {
         self.outcomes |= other.outcomes;
         self.bounds.extend(&other.bounds);
         self.strains |= other.strains;
+        self.pairs.merge(&other.pairs);
         self.words.resize(self.words.len().max(other.words.len()), 0);
         for (word, others) in self.words.iter_mut().zip(&other.words) {
             *word |= others;

@@ -5,6 +5,7 @@
 //! only by runners that see individual requests. Never checks anything. Next: `oracle` for the rules that check a
 //! history.
 
+use crate::request::Request;
 use bytes::Bytes;
 use engine::agreement::Agreement;
 use engine::api::CommandError;
@@ -25,6 +26,23 @@ pub enum Action {
     Query(Query),
     /// A read of one node's local state, which may be arbitrarily stale.
     StaleQuery(Query),
+}
+
+impl Action {
+    pub(crate) fn of(request: Request<'_>, is_stale: bool) -> Self {
+        match (request.is_read(), is_stale) {
+            (false, _) => Self::Command(request.into_command()),
+            (true, false) => Self::Query(request.into_query()),
+            (true, true) => Self::StaleQuery(request.into_query()),
+        }
+    }
+
+    pub(crate) fn request(&self) -> Request<'_> {
+        match self {
+            Self::Command(command) => command.into(),
+            Self::Query(query) | Self::StaleQuery(query) => query.into(),
+        }
+    }
 }
 
 /// How an operation ended, as far as its client knows.

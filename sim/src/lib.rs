@@ -18,8 +18,8 @@
 //! | parts | [`streams`] of random numbers, the [`disk`], its [`damage`] and the [`damage_budget`] |
 //! | scenario | [`scenario`] and its [`line_parser`]; requests of clients ([`workload`]) and the operator ([`admin`]) |
 //! | worlds | [`lockstep`], `madsim`, `processes` |
-//! | rules | [`history`] with its [`envelope`]s, [`oracle`], [`outcome`]; the black-box `contract` |
-//! | many runs | [`sweep`], [`watchdog`], [`coverage`] with its `bounds`, [`clocks`], [`corpus`], and the command line, [`cli`] |
+//! | rules | `request`, [`history`], [`oracle`], [`outcome`]; the black-box `contract` |
+//! | many runs | [`sweep`], [`watchdog`], [`coverage`] with its `bounds`, [`clocks`], [`corpus`], the search `explore`, and the command line, [`cli`] |
 //! | explaining a failure | [`trace`], [`report`], [`shrink`], [`determinism`]; for typed machines, `harness` |
 //! | tools to skip | the model [`check`], planted bugs ([`mutants`]), [`bench`](mod@bench) |
 
@@ -37,7 +37,9 @@ pub mod coverage;
 pub mod damage;
 pub mod damage_budget;
 pub mod determinism;
+mod difference;
 pub mod disk;
+mod explore;
 mod fixed_hash;
 #[doc(hidden)]
 pub mod harness;
@@ -61,6 +63,7 @@ mod real_nodes;
 #[doc(hidden)]
 pub mod releases;
 pub mod report;
+mod request;
 pub mod scenario;
 pub mod shrink;
 pub mod streams;
@@ -70,6 +73,7 @@ pub mod trace;
 pub mod watchdog;
 mod wire;
 pub mod workload;
+mod world;
 
 pub use compat::envelope;
 

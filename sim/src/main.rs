@@ -3,7 +3,7 @@
 //! Owns the list of commands. Next: `sim::cli` for what each does.
 
 use clap::{Parser, Subcommand};
-use sim::cli::{World, bench, corpus, replay, report, run, shrink};
+use sim::cli::{World, bench, corpus, explore, replay, report, run, shrink};
 use sim::corpus::Corpus;
 use sim::{check, mutants};
 use std::path::{Path, PathBuf};
@@ -26,6 +26,8 @@ struct Arguments {
 enum Command {
     /// Run many seeds, one seed, or a scenario file. Fails if any run does.
     Run(run::Arguments),
+    /// Search for bugs on all processors: keep and mutate the scenarios that reach something new, and shrink what fails.
+    Explore(explore::Arguments),
     /// Run one seed or scenario file twice, compare the runs, and print what happened line by line.
     Replay(replay::Arguments),
     /// Run one seed or scenario file and write a page that shows what happened, for any browser.
@@ -67,6 +69,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let result = match arguments.command {
         Command::Run(arguments) => run::run(arguments),
+        Command::Explore(arguments) => explore::run(&arguments),
         Command::Replay(arguments) => replay::run(&arguments),
         Command::Report(arguments) => report::run(&arguments),
         Command::Shrink(arguments) => shrink::run(&arguments),

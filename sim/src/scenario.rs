@@ -8,6 +8,8 @@
 
 mod bounds;
 pub(crate) mod contract;
+mod cost;
+pub(crate) mod dense;
 mod draw;
 mod fault;
 mod gateway;
@@ -33,6 +35,7 @@ pub use fault::Moment;
 pub use fault::{
     Fault, IsolationTrigger, LeaderFault, LogTimeRemedy, TimedFault, follow_time_server,
 };
+pub(crate) use gateway::TOUR_SEEDS;
 pub use mix::Mix;
 #[doc(hidden)]
 pub use network::Shape;
@@ -402,6 +405,15 @@ impl Scenario {
             check_range("faults.node", node, 1..=self.machines(), a_node)?;
         }
         self.check_bounds()?;
+        for (_, level, starts) in self.old_builds() {
+            check_range(
+                "faults.level",
+                level.into(),
+                1..=u64::from(engine::agreement::LEVEL_MAX),
+                "a feature level that this build knows",
+            )?;
+            check_range("faults.starts", starts, 1..=levels::EXPLICIT_STARTS_MAX, "1 to 100")?;
+        }
         for operation in self.tape.iter().flat_map(|tape| &tape.operations) {
             let (client, clients) = (operation.client, 0..workload.clients);
             check_range("the client of an operation", client, clients, "below `workload.clients`")?;

@@ -24,9 +24,10 @@ pub use thin::thin;
 
 use crate::lockstep;
 use crate::outcome::{Outcome, Verdict};
-use crate::scenario::Scenario;
 use crate::scenario::tape::Tape;
+use crate::scenario::{Fault, Scenario};
 use crate::sweep::{outcome_catching_panic, run_guarded};
+use engine::agreement::LEVEL_MAX;
 use std::ops::Range;
 use std::time::Instant;
 
@@ -137,6 +138,26 @@ pub fn with_recorded_disk_faults(scenario: &Scenario, target: &Target) -> Option
 #[doc(hidden)]
 pub use with_recorded_disk_faults as with_disks;
 
+/// Writes into the scenario the old builds that its seed implies, if the failure needs them.
+pub(crate) fn with_needed_builds(
+    scenario: Scenario,
+    mut fails: impl FnMut(&Scenario) -> bool,
+) -> Scenario {
+    let explicit = scenario.with_explicit_builds();
+    let mut newest = explicit.clone();
+    for timed in &mut newest.faults {
+        if let Fault::OldBuild { level, .. } = &mut timed.fault {
+            *level = LEVEL_MAX;
+        }
+    }
+    if explicit != scenario && !fails(&newest) && fails(&explicit) { explicit } else { scenario }
+}
+
+/// The first seed of the range that has this seed's builds and checks.
+const fn seed_family(seed: u64) -> u64 {
+    if seed < 2_000_000_000 { 0 } else { seed - seed % 1_000_000 }
+}
+
 impl<'a> Search<'a> {
     /// A search that starts from a failing scenario and has the deadline `until`.
     #[must_use]
@@ -185,7 +206,7 @@ impl<'a> Search<'a> {
     }
 
     fn try_with_seed(&mut self, candidate: &Scenario, throw: u64) -> bool {
-        let seed = if throw == 0 { candidate.seed } else { throw };
+        let seed = if throw == 0 { candidate.seed } else { seed_family(candidate.seed) + throw };
         let candidate = Scenario { seed, ..candidate.clone() };
         if self.is_past_deadline() {
             return false;

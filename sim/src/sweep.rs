@@ -176,14 +176,14 @@ pub(crate) fn trace_for_user_test() -> Trace {
 /// # Panics
 /// At the first failure, with the command that reproduces it; or if two runs of a seed differ.
 pub fn each_seed(seeds: Range<u64>, run: impl Fn(u64) -> Outcome) {
-    run_seeds(seeds, named_seed(), run);
+    run_seeds(seeds, named_lineage().map(|it| it[0]), run);
 }
 
-/// The seed in [`SEED_VARIABLE`], if that is set.
-pub(crate) fn named_seed() -> Option<u64> {
-    std::env::var(SEED_VARIABLE).ok().map(|seed| {
-        seed.parse::<u64>().unwrap_or_else(|_| panic!("{SEED_VARIABLE} is {seed:?}, and no number"))
-    })
+/// The seed in [`SEED_VARIABLE`], if that is set, and the mutations that a search has added after dots.
+pub(crate) fn named_lineage() -> Option<Vec<u64>> {
+    let text = std::env::var(SEED_VARIABLE).ok()?;
+    let numbers = text.split('.').map(str::parse).collect::<Result<_, _>>();
+    Some(numbers.unwrap_or_else(|_| panic!("{SEED_VARIABLE} is {text:?}, and no number")))
 }
 
 fn run_seeds(seeds: Range<u64>, named: Option<u64>, run: impl Fn(u64) -> Outcome) {

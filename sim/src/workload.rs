@@ -6,6 +6,10 @@
 //! Next: [`ClientOperation`] for the operations, [`Workload`] for the parameters, `lockstep::queues::client` for a
 //! caller.
 
+mod compat;
+#[cfg(test)]
+mod completeness_tests;
+mod swarm;
 mod tasks;
 mod topics;
 
@@ -17,36 +21,19 @@ pub use crate::scenario::tape::ask::{
     ClientOperation, Id, Limit, MessageToSend, Receive, mint, queue_name,
 };
 
-use crate::envelope::{self, Wrapped};
 use crate::fixed_hash::DeterministicHash;
-use crate::scenario::Workload;
+use crate::request::{PlannedRequest, Request};
 use crate::scenario::tape::ReadTarget;
 use crate::scenario::tape::ask::REORDER_BUFFER_NUMBER_BASE;
-use crate::scenario::tape::task::Task;
-use crate::scenario::tape::topic_task::TopicTask;
+use crate::scenario::tape::spec::RequestSpec;
+use crate::scenario::{Workload, dense};
 use crate::streams::Stream;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
-use engine::queue::{Command, LeaseRef, Message, Outcome, Query, Reply, order_by_sent_at};
+use engine::queue::{Command, Inquiry, LeaseRef, Message, Outcome, Query, Reply, order_by_sent_at};
 use std::collections::{HashMap, VecDeque};
 
-/// A client's next request.
-#[derive(Clone, PartialEq, Debug)]
-pub enum Intent {
-    /// A write to the queues.
-    Command(Command),
-    /// A read of the queues.
-    Query(Query),
-    /// A wait until a message is available, followed by a receive.
-    Watch {
-        /// The queue to watch.
-        queue: String,
-        /// The longest wait, in milliseconds.
-        timeout_ms: u64,
-        /// The receive that follows.
-        then: Command,
-    },
-}
+pub use compat::{Intent, next_page};
 
 /// Limit on the deliveries that a client remembers in order to acknowledge, nack or extend them; the oldest are
 /// forgotten.
@@ -68,6 +55,8 @@ pub struct Generator {
     client: u64,
     workload: Workload,
     seed: u64,
+    /// Decides which features the whole run uses.
+    feature_seed: u64,
     /// Operations begun so far. Each has its own random stream.
     operations: u64,
     stream: Stream,
@@ -75,6 +64,7 @@ pub struct Generator {
     minted: u64,
     sent: VecDeque<(u64, Id)>,
     held: VecDeque<(String, LeaseRef)>,
+    receipts: VecDeque<(MessageId, Position)>,
     known: HashMap<String, tasks::LastSeenQueueState, DeterministicHash>,
     topics: topics::TopicKnowledge,
     /// The highest log index in the receipts of this client's operations.
@@ -116,11 +106,10 @@ pub(crate) fn has_single_use_ids(command: &Command) -> bool {
 }
 
 /// The request for the next page, if `reply` is a full page of queues.
-#[must_use]
-pub fn next_page(reply: &Reply) -> Option<Intent> {
+pub(crate) fn next_page_query(reply: &Reply) -> Option<Query> {
     let Reply::Queues(queues) = reply else { return None };
     let last = queues.last().filter(|_| queues.len() == QUEUES_PER_PAGE as usize)?;
-    Some(Intent::Query(Query::List { after: Some(last.name.clone()), max: QUEUES_PER_PAGE }))
+    Some(Query::List { after: Some(last.name.clone()), max: QUEUES_PER_PAGE })
 }
 
 impl Generator {
@@ -131,17 +120,19 @@ impl Generator {
             client,
             workload: workload.clone(),
             seed,
+            feature_seed: dense::feature_seed(seed),
             operations: 0,
             stream: Stream::decision(seed, "operation", [client, 0]),
             blocks: 0,
             minted: 0,
             sent: VecDeque::new(),
             held: VecDeque::new(),
+            receipts: VecDeque::new(),
             known: HashMap::default(),
             topics: topics::TopicKnowledge::default(),
             index_last: LogIndex::ZERO,
             orders: workload.mix.configure_weight() > 0
-                && Stream::new(seed, "ordered queues").one_in(3),
+                && Stream::new(dense::feature_seed(seed), "ordered queues").one_in(3),
             sent_at: Hlc::ZERO,
         }
     }
@@ -247,24 +238,16 @@ impl Generator {
         }
     }
 
-    /// The next operation, as a request to a node.
-    ///
-    /// # Panics
-    /// Never: every drawn operation converts to a request.
-    pub fn draw_intent(&mut self) -> Intent {
-        let ask = self.draw();
-        self.intent(&ask).expect("a settlement is drawn only if a lease is held")
+    /// Converts an operation to a request; `None` for session operations, and for settlements if no lease is held.
+    pub(crate) fn plan(&self, spec: &RequestSpec) -> Option<PlannedRequest> {
+        match spec {
+            RequestSpec::Basic(it) => self.request_for_basic(it),
+            RequestSpec::Queue(it) => self.request_for_task(it),
+            RequestSpec::Topic(it) => self.request_for_topic_task(it).map(Into::into),
+        }
     }
 
-    /// Converts an operation to a request; `None` for session operations, and for settlements if no lease is held.
-    #[must_use]
-    pub fn intent(&self, ask: &ClientOperation) -> Option<Intent> {
-        if let Some(task) = Task::of(ask) {
-            return self.request_for_task(&task);
-        }
-        if let Some(task) = TopicTask::of(ask) {
-            return self.request_for_topic_task(&task);
-        }
+    fn request_for_basic(&self, ask: &ClientOperation) -> Option<PlannedRequest> {
         let command = match *ask {
             ClientOperation::Send(ref letters) => {
                 let messages = letters.iter().map(|letter| self.message(letter)).collect();
@@ -299,23 +282,30 @@ impl Generator {
             }
             ClientOperation::Get { queue, id } => {
                 let query = Query::Get { queue: queue_name(queue), id: id.minted() };
-                return Some(Intent::Query(query));
+                return Some(Request::Query(query).into());
             }
             ClientOperation::Browse { queue, max, is_further } => {
                 let known = self.held.back().map(|(_, held)| held.position);
                 let after: Option<Position> = known.filter(|_| is_further);
-                return Some(Intent::Query(Query::Browse { queue: queue_name(queue), after, max }));
+                return Some(
+                    Request::Query(Query::Browse { queue: queue_name(queue), after, max }).into(),
+                );
             }
             ClientOperation::List => {
-                return Some(Intent::Query(Query::List { after: None, max: QUEUES_PER_PAGE }));
+                return Some(
+                    Request::Query(Query::List { after: None, max: QUEUES_PER_PAGE }).into(),
+                );
             }
             ClientOperation::Watch { timeout_ms, then } => {
                 let queue = queue_name(then.queue);
-                return Some(Intent::Watch { queue, timeout_ms, then: then.command() });
+                return Some(PlannedRequest {
+                    request: then.command().into(),
+                    watch: Some((queue, timeout_ms)),
+                });
             }
             ClientOperation::Leave | ClientOperation::Resume => return None,
         };
-        Some(Intent::Command(command))
+        Some(Request::from(command).into())
     }
 
     /// The queue of the client's oldest lease, and up to `max` of its leases in that queue.
@@ -325,16 +315,21 @@ impl Generator {
         Some((queue.clone(), same.take(max as usize).map(|(_, held)| *held).collect()))
     }
 
-    /// Updates the held leases from a reply.
-    pub fn learn(&mut self, command: &Command, reply: &Reply) {
-        if let Some(wrapped) = envelope::unwrap(command) {
-            return match (wrapped, Outcome::of(reply)) {
-                (Wrapped::Operation(it), _) => self.update_from_outcome(it, reply),
-                (Wrapped::Transaction(it), Some(told)) => self.update_from_transaction(&it, told),
-                (Wrapped::Topic(it), Some(told)) => self.update_from_topic_operation(it, told),
-                (_, None) => {}
-            };
+    /// Updates what the client knows of leases, queues and topics from a reply.
+    pub(crate) fn observe(&mut self, request: Request<'_>, reply: &Reply) {
+        match (request, Outcome::of(reply)) {
+            (Request::Command(it), _) => self.update_from_command(&it, reply),
+            (Request::Operation(it), told) => self.update_from_outcome(it, told),
+            (Request::Transaction(it), Some(told)) => self.update_from_transaction(&it, told),
+            (Request::Topic(it), Some(told)) => self.update_from_topic_operation(it, told),
+            (Request::Inquiry(Inquiry::Topics(it)), Some(told)) => {
+                self.update_from_inquiry(it, told)
+            }
+            (_, told) => self.update_from_description(told),
         }
+    }
+
+    fn update_from_command(&mut self, command: &Command, reply: &Reply) {
         match (command, reply) {
             (Command::Receive { queue, .. }, Reply::Received { token, deliveries, .. }) => {
                 deliveries
@@ -345,14 +340,6 @@ impl Generator {
                 self.forget_settled_leases(held);
             }
             _ => {}
-        }
-    }
-
-    /// Updates what the client knows of queues and topics from the reply to a read.
-    pub fn learn_from_read(&mut self, query: &Query, reply: &Reply) {
-        match envelope::open_inquiry(query).zip(Outcome::of(reply)) {
-            Some((inquiry, outcome)) => self.update_from_inquiry(inquiry, outcome),
-            None => self.update_from_description(reply),
         }
     }
 

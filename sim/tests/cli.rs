@@ -1,6 +1,8 @@
 //! The `sim` program, run as its users run it. `tests/readme` also builds and runs a mutant.
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
+use serde_json::Value;
+use std::fs;
 use std::process::{Command, Output};
 
 fn sim(arguments: &[&str]) -> Output {
@@ -24,4 +26,95 @@ fn a_mutant_that_no_simulator_can_show_is_refused_before_anything_is_built() {
         assert_eq!(output.status.code(), Some(2));
         assert!(String::from_utf8_lossy(&output.stderr).contains(reason), "{output:?}");
     }
+}
+
+fn empty_corpus(name: &str) -> String {
+    let path = format!("{}/corpus-{name}", env!("CARGO_TARGET_TMPDIR"));
+    let _ = fs::remove_dir_all(&path);
+    fs::create_dir_all(format!("{path}/lockstep")).unwrap();
+    path
+}
+
+/// The exit code, and the summary without its time.
+fn explore(corpus: &str, flags: &[&str]) -> (Option<i32>, Value) {
+    let output =
+        sim(&[&["explore", "--world=lockstep", "--jobs=1", "--json", "--corpus", corpus], flags]
+            .concat());
+    let last = str::from_utf8(&output.stdout)
+        .unwrap()
+        .lines()
+        .last()
+        .unwrap_or_else(|| panic!("{output:?}"));
+    let mut summary: Value = serde_json::from_str(last).unwrap();
+    summary["wall_s"].take();
+    (output.status.code(), summary)
+}
+
+#[test]
+fn a_search_repeats_from_its_seed_and_its_corpus_carries_its_coverage_to_another() {
+    let [first, second, merged] = ["first", "second", "merged"].map(empty_corpus);
+    let (code, found) = explore(&first, &["--seed=1", "--runs=20"]);
+    assert_eq!(code, Some(0), "{found}");
+    assert_eq!(
+        explore(&second, &["--seed=1", "--runs=20", "--require-probes"]),
+        (Some(1), found.clone())
+    );
+
+    let (_, again) = explore(&merged, &["--merge", &first, "--runs", &found["kept"].to_string()]);
+    let (_, resumed) = explore(&merged, &["--runs", &again["kept"].to_string()]);
+    assert_eq!([&again["features"], &resumed["features"]], [&found["features"]; 2]);
+}
+
+#[test]
+fn a_search_stops_at_a_failure_and_leaves_it_shrunk() {
+    let corpus = empty_corpus("failing");
+    // No cluster elects a leader within a millisecond.
+    fs::write(
+        format!("{corpus}/lockstep/a.toml"),
+        "seed = 1\nnodes = 3\nfaults_ms = 50\nhealing_ms = 1\n",
+    )
+    .unwrap();
+    let (code, found) = explore(&corpus, &[]);
+    let failure = &found["failures"][0];
+    assert_eq!(
+        (code, &found["runs"], &failure["oracle"]),
+        (Some(1), &1.into(), &"progress".into())
+    );
+    let file = failure["file"].as_str().unwrap();
+    let replayed = String::from_utf8(sim(&["replay", file, "--quiet"]).stdout).unwrap();
+    assert!(replayed.contains(failure["what"].as_str().unwrap()), "{replayed}");
+    assert_eq!(sim(&["run", &file.replace(".toml", ".shrunk.toml")]).status.code(), Some(1));
+}
+
+#[test]
+fn a_search_refuses_bad_input_before_it_begins() {
+    let (corpus, empty) = (empty_corpus("bad"), empty_corpus("empty"));
+    fs::write(format!("{corpus}/lockstep/a.toml"), "seed = ").unwrap();
+    for (flags, reason) in [
+        (["--for", "soon"], "invalid value 'soon'"),
+        (["--world", "processes"], "cannot be replayed"),
+        (["--merge", &empty], "has no scenarios"),
+        (["--runs", "1"], "a.toml: not a scenario"),
+    ] {
+        let output = sim(&[&["explore", "--corpus", &corpus], &flags[..]].concat());
+        assert_eq!(output.status.code(), Some(2));
+        assert!(String::from_utf8_lossy(&output.stderr).contains(reason), "{output:?}");
+    }
+}
+
+#[test]
+fn a_trace_is_text_and_shows_the_quota_that_its_line_names() {
+    let file = format!("{}/a.toml", empty_corpus("text"));
+    let tape =
+        "tape.operations = ['1.0 c0 order q0 within 5 ms', '1.1 c0 on q1 create share 5000']";
+    fs::write(
+        &file,
+        format!("seed = 2000000001\nnodes = 1\nfaults_ms = 2000\nhealing_ms = 20000\n{tape}"),
+    )
+    .unwrap();
+    let trace = String::from_utf8(sim(&["replay", &file]).stdout).unwrap();
+    assert!(
+        trace.contains("sent at") && trace.contains("share 5000 bytes") && !trace.contains('\0'),
+        "{trace}"
+    );
 }

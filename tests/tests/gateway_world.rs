@@ -63,3 +63,15 @@ fn no_lease_or_age_ends_early_after_a_restart() {
         assert!(counts.answered > 0, "seed {seed} had no call answered");
     }
 }
+
+#[test]
+fn a_lease_that_outlasts_its_leader_may_exceed_the_delivery_limit() {
+    run(&Scenario::for_gateway(8));
+}
+
+#[test]
+fn the_tour_is_clean_and_replays_to_the_bit_open_and_secured() {
+    for scenario in [6_000_000_002, 6_000_000_003].map(Scenario::for_gateway) {
+        run(&scenario);
+    }
+}

@@ -2,144 +2,28 @@
 //!
 //! Owns arguments and what is printed. Every failure prints the command that replays it. The model checker, mutation
 //! testing and the real-process runner define their commands in their own modules. Next: [`run`], then
-//! [`sweep`](crate::sweep) for the pool and [`lockstep`] for a run.
+//! [`sweep`](crate::sweep) for the pool and [`lockstep`](crate::lockstep) for a run.
 
 pub mod bench;
 pub mod corpus;
+#[doc(hidden)]
+pub mod explore;
 pub mod replay;
 pub mod report;
 pub mod run;
 pub mod shrink;
 
-use crate::bounds;
-use crate::lockstep;
 use crate::outcome::Outcome;
-use crate::report::TracedRunner;
 use crate::scenario::Scenario;
 use crate::terminal::{print_line, progress_bar, threads};
-use clap::{Args, ValueEnum};
-use engine::bound::BoundDeclaration;
+use crate::world::read_scenario;
+use clap::Args;
 use serde_json::json;
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::str::FromStr;
 
-/// Where scenarios run.
-#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-pub enum World {
-    /// Engines in one event loop: fast, for sweeps.
-    Lockstep,
-    /// The real node and client on a simulated network; needs the feature `sim`.
-    Madsim,
-    /// As madsim, with each node's gateway and with HTTP clients; needs the feature `sim`.
-    Gateway,
-    /// Real processes of the real node, in real time; not in builds with the feature `sim`.
-    Processes,
-}
-
-impl World {
-    /// The size and work limits that a multi-seed run in this environment is expected to hit. They are the limits
-    /// declared in code that no simpler environment runs.
-    const fn bounds_to_cover(self) -> &'static [BoundDeclaration] {
-        match self {
-            Self::Lockstep => bounds::OF_ENGINE,
-            Self::Madsim => bounds::OF_NETWORK,
-            Self::Gateway => bounds::OF_GATEWAY,
-            Self::Processes => &[],
-        }
-    }
-
-    /// The value of `--world` that selects this environment.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Lockstep => "lockstep",
-            Self::Madsim => "madsim",
-            Self::Gateway => "gateway",
-            Self::Processes => "processes",
-        }
-    }
-
-    /// The Cargo flags needed to build this environment.
-    #[must_use]
-    pub const fn build_flags(self) -> &'static str {
-        match self {
-            Self::Lockstep | Self::Processes => "",
-            Self::Madsim | Self::Gateway => " --features sim",
-        }
-    }
-
-    /// The command that replays a seed or a scenario file in this environment.
-    #[must_use]
-    pub fn replay_command(self, subject: &str) -> String {
-        self.command_line("replay", subject)
-    }
-
-    /// The command that shrinks a failing seed or scenario file in this environment.
-    #[must_use]
-    pub fn shrink_command(self, subject: &str) -> String {
-        self.command_line("shrink", subject)
-    }
-
-    fn command_line(self, verb: &str, subject: &str) -> String {
-        let (flags, world) = (self.build_flags(), self.name());
-        // A simulator that `sim mutants` has built names itself: Cargo would run one without the mutant.
-        let program = option_env!("SIM_SCRATCH_BUILD")
-            .and_then(|_| std::env::args().next())
-            .unwrap_or_else(|| format!("cargo run --release{flags} --bin sim --"));
-        format!("{program} {verb} {subject} --world {world}")
-    }
-
-    /// Generates the scenario of a seed for this environment.
-    #[must_use]
-    pub fn draw(self, seed: u64) -> Scenario {
-        match self {
-            Self::Gateway => Scenario::for_gateway(seed),
-            Self::Lockstep | Self::Madsim => Scenario::from_seed(seed),
-            Self::Processes => Scenario::without_performance_model(seed),
-        }
-    }
-
-    /// The function that runs a scenario in this environment.
-    ///
-    /// # Errors
-    /// The environment is not compiled into this build, or uses real processes.
-    pub fn runner(self) -> Result<fn(&Scenario) -> Outcome, String> {
-        self.traced()?;
-        Ok(match self {
-            #[cfg(feature = "sim")]
-            Self::Madsim => crate::madsim::run_scenario,
-            #[cfg(feature = "sim")]
-            Self::Gateway => crate::madsim::gateway::run_scenario,
-            _ => lockstep::run_scenario,
-        })
-    }
-
-    /// Like [`runner`](Self::runner), but the run writes to a given trace.
-    ///
-    /// # Errors
-    /// As [`runner`](Self::runner).
-    pub fn traced(self) -> Result<TracedRunner, String> {
-        match self {
-            Self::Lockstep => Ok(|scenario, trace| lockstep::run_traced(scenario, trace).outcome),
-            #[cfg(feature = "sim")]
-            Self::Madsim => {
-                Ok(|scenario, trace| crate::madsim::run_traced(scenario, trace).outcome)
-            }
-            #[cfg(feature = "sim")]
-            Self::Gateway => Ok(crate::madsim::gateway::run_traced),
-            #[cfg(not(feature = "sim"))]
-            Self::Madsim | Self::Gateway => Err(format!(
-                "this build has no {} world; run it with `cargo run --release --features sim --bin sim -- ...`",
-                self.name()
-            )),
-            Self::Processes => Err("runs on real processes take their own course and cannot be \
-                                    replayed; run it with `sim run --world processes`, or replay \
-                                    it in another world"
-                .to_owned()),
-        }
-    }
-}
+pub use crate::world::World;
 
 /// The source of the scenario that a subcommand runs: a seed or a file.
 #[derive(Clone, Debug)]
@@ -215,15 +99,4 @@ fn verdict_json(outcome: &Outcome) -> String {
         "simulated_s": outcome.counts.simulated_us / 1_000_000,
     })
     .to_string()
-}
-
-fn read_scenario(file: &Path, world: World) -> Result<Scenario, String> {
-    let name = file.display();
-    let text =
-        std::fs::read_to_string(file).map_err(|error| format!("cannot read {name}: {error}"))?;
-    let scenario = Scenario::parse(&text).map_err(|error| format!("{name}: {error}"))?;
-    if scenario.tape.is_some() && matches!(world, World::Madsim | World::Gateway) {
-        return Err(format!("{name} has a tape, which the {} world cannot follow", world.name()));
-    }
-    Ok(scenario)
 }

@@ -1,6 +1,6 @@
 //! `sim shrink`: minimises a failing scenario.
 
-use super::{OneRun, World, print_line};
+use super::{OneRun, ScenarioSource, World, print_line};
 use crate::outcome::Outcome;
 use crate::scenario::Scenario;
 use crate::shrink::apart::{self, ScenarioSubprocess};
@@ -19,13 +19,15 @@ const TIMEOUT_AFTER_HANG: Duration = Duration::from_secs(3);
 /// for a busy machine.
 const TIMEOUT_MARGIN: Duration = Duration::from_millis(200);
 
+const BUDGET_S_DEFAULT: u64 = 60;
+
 /// The arguments of `sim shrink`.
 #[derive(Args, Debug)]
 pub struct Arguments {
     #[command(flatten)]
     one: OneRun,
     /// Stop after this many seconds and keep the shortest scenario found.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    #[arg(long, value_name = "SECONDS", default_value_t = BUDGET_S_DEFAULT)]
     budget_s: u64,
     /// Accept a violation of any safety rule, not only of the original one.
     #[arg(long)]
@@ -36,6 +38,20 @@ pub struct Arguments {
     /// Print a line of JSON at the end.
     #[arg(long)]
     json: bool,
+}
+
+impl Arguments {
+    /// Shrinks `NAME.toml` to `NAME.shrunk.toml`.
+    pub(super) fn beside(file: &Path, world: World) -> Self {
+        let one = OneRun { subject: ScenarioSource::File(file.to_owned()), world };
+        Self {
+            one,
+            budget_s: BUDGET_S_DEFAULT,
+            any_rule: false,
+            out: Some(file.with_extension("shrunk.toml")),
+            json: false,
+        }
+    }
 }
 
 /// Shrinks a failing scenario, writes it to a file and prints its events. The file always holds the shortest scenario
@@ -81,6 +97,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     bar.finish_and_clear();
     let settled = if has_tape { shrink::with_recorded_disk_faults(&short, &target) } else { None };
     let short = settled.unwrap_or(short);
+    let short = shrink::with_needed_builds(short, |it| target.is_hit(&apart.run(it).verdict));
     let events = shrink::events(&short, &outcome);
     let about = about(events, runs);
     write(&file, &scenario_file_text(&short, &outcome, &about))?;

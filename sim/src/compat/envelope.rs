@@ -6,12 +6,13 @@
 //! describe request in a browse of zero messages, and a read of topics in a list of zero queues. Envelopes never reach a
 //! node, because the simulator's runners encode and decode requests here.
 
+use crate::request::Request;
 use engine::hlc::Hlc;
 use engine::ids::{MessageId, Position};
 use engine::queue::{
-    Action, Command, Inquiry, Invalid, Message, Operation, Outcome, Query, Reply, TopicInquiry,
-    TopicOperation, Transaction,
+    Command, Inquiry, Invalid, Message, Operation, Query, TopicInquiry, TopicOperation, Transaction,
 };
+use std::borrow::Cow;
 
 /// The contents of an envelope.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,6 +32,59 @@ impl Wrapped {
             .map(Self::Operation)
             .or_else(|_| Transaction::decode(bytes).map(Self::Transaction))
             .or_else(|_| TopicOperation::decode(bytes).map(Self::Topic))
+    }
+}
+
+impl From<Wrapped> for Request<'_> {
+    fn from(wrapped: Wrapped) -> Self {
+        match wrapped {
+            Wrapped::Operation(it) => Self::Operation(it),
+            Wrapped::Transaction(it) => Self::Transaction(it),
+            Wrapped::Topic(it) => Self::Topic(it),
+        }
+    }
+}
+
+impl<'a> From<&'a Command> for Request<'a> {
+    fn from(command: &'a Command) -> Self {
+        unwrap(command).map_or(Self::Command(Cow::Borrowed(command)), Self::from)
+    }
+}
+
+impl From<Command> for Request<'_> {
+    fn from(command: Command) -> Self {
+        unwrap(&command).map_or(Self::Command(Cow::Owned(command)), Self::from)
+    }
+}
+
+impl From<&Query> for Request<'_> {
+    fn from(query: &Query) -> Self {
+        match query.clone() {
+            Query::Browse { queue, after: None, max: 0 } => {
+                Self::Inquiry(Inquiry::Describe { queue })
+            }
+            Query::Browse { queue, max: 0, .. } => {
+                Self::Inquiry(Inquiry::DescribeInDetail { queue })
+            }
+            other => open_inquiry(query)
+                .map_or(Self::Query(other), |it| Self::Inquiry(Inquiry::Topics(it))),
+        }
+    }
+}
+
+impl Request<'_> {
+    /// The released form of a write.
+    pub(crate) fn into_command(self) -> Command {
+        assert!(!self.is_read(), "{self:?} is a read");
+        match self {
+            Self::Command(command) => command.into_owned(),
+            other => wrap_encoding(|out| *out = other.encode()),
+        }
+    }
+
+    /// The released form of a read.
+    pub(crate) fn into_query(self) -> Query {
+        decode_query(&self.encode()).expect("workloads make only reads that a history can hold")
     }
 }
 
@@ -80,30 +134,14 @@ pub(crate) fn wrapped_operation_bytes(command: &Command) -> Option<&[u8]> {
 /// Whether a command, or the operation that it wraps, sends messages.
 #[must_use]
 pub fn is_send(command: &Command) -> bool {
-    match unwrap(command) {
-        Some(Wrapped::Operation(operation)) => matches!(operation.action, Action::Send(_)),
-        Some(Wrapped::Transaction(transaction)) => !transaction.put.is_empty(),
-        Some(Wrapped::Topic(_)) => false,
-        None => matches!(command, Command::Send { .. }),
-    }
+    Request::from(command).is_send()
 }
 
 /// Applies `change` to each message sent by a command or by the operation that it wraps.
 pub fn change_messages(command: &mut Command, change: impl Fn(&mut Message)) {
-    match (unwrap(command), &mut *command) {
-        (Some(Wrapped::Operation(mut operation)), _) => {
-            if let Action::Send(all) = &mut operation.action {
-                all.iter_mut().for_each(|(message, _)| change(message));
-                *command = wrap(&operation);
-            }
-        }
-        (Some(Wrapped::Transaction(mut transaction)), _) => {
-            transaction.put.iter_mut().for_each(|put| change(&mut put.message));
-            *command = wrap_transaction(&transaction);
-        }
-        (None, Command::Send { messages }) => messages.iter_mut().for_each(change),
-        (Some(Wrapped::Topic(_)) | None, _) => {}
-    }
+    let mut request = Request::from(&*command);
+    request.change_messages(change);
+    *command = request.into_command();
 }
 
 /// Appends the wire encoding of a command, or of the operation that it wraps, to `out`.
@@ -163,10 +201,6 @@ pub fn describe_in_detail(queue: &str) -> Query {
     Query::Browse { queue: queue.to_owned(), after: Some(Position::default()), max: 0 }
 }
 
-pub(crate) fn is_detailed_describe(query: &Query) -> bool {
-    matches!(query, Query::Browse { after: Some(_), max: 0, .. })
-}
-
 /// The queue's name if `query` stands for a describe request; `None` for an ordinary query.
 #[must_use]
 pub fn describe_target_queue(query: &Query) -> Option<&str> {
@@ -180,16 +214,7 @@ pub use describe_target_queue as described;
 /// The wire encoding of a query, or of the describe request that it stands for.
 #[must_use]
 pub fn encode_query(query: &Query) -> Vec<u8> {
-    if let Some(inquiry) = open_inquiry(query) {
-        return Inquiry::Topics(inquiry).encode();
-    }
-    match describe_target_queue(query) {
-        Some(queue) if is_detailed_describe(query) => {
-            Inquiry::DescribeInDetail { queue: queue.to_owned() }.encode()
-        }
-        Some(queue) => Inquiry::Describe { queue: queue.to_owned() }.encode(),
-        None => query.encode(),
-    }
+    Request::from(query).encode()
 }
 
 /// The inverse of [`encode_query`].
@@ -202,19 +227,5 @@ pub fn decode_query(bytes: &[u8]) -> Result<Query, Invalid> {
         Some(Inquiry::DescribeInDetail { queue }) => Ok(describe_in_detail(&queue)),
         Some(Inquiry::Topics(inquiry)) => Ok(wrap_inquiry(inquiry)),
         _ => Query::decode(bytes),
-    }
-}
-
-/// Formats a query in full for a failure message, decoding the read of topics in it if there is one.
-pub(crate) fn format_query(query: &Query) -> String {
-    open_inquiry(query).map_or_else(|| format!("{query:?}"), |inquiry| format!("{inquiry:?}"))
-}
-
-/// Formats a reply in full for a failure message, decoding the operation outcome in it if there is one.
-pub(crate) fn format_reply(reply: &Reply) -> String {
-    match Outcome::from_reply_with_details(reply) {
-        Some((outcome, details)) if details.is_empty() => format!("{outcome:?}"),
-        Some((outcome, details)) => format!("{outcome:?} with {details:?}"),
-        None => format!("{reply:?}"),
     }
 }

@@ -4,7 +4,7 @@
 //! consulted only to learn that earlier corruption is repaired, where a false claim invites more faults.
 
 use engine::engine::Config;
-use engine::ids::{NodeId, Term};
+use engine::ids::{LogIndex, NodeId, Term};
 use engine::queue::Queues;
 use engine::raft::{LogPosition, Membership};
 use engine::replica::Replica;
@@ -53,6 +53,8 @@ pub(crate) struct ObservedMachine<'a> {
     pub(crate) config: Config,
     pub(crate) disk: &'a SimDisk,
     pub(crate) log: ObservedLog,
+    /// The highest index that was ever durable on it.
+    pub(crate) durable_index_max: LogIndex,
     pub(crate) was_corrupted: bool,
     pub(crate) ignores_syncs: bool,
     pub(crate) is_campaigning: bool,
@@ -62,6 +64,9 @@ impl ObservedMachine<'_> {
     fn facts(&self, needs: &StateToPreserve) -> MachineFacts {
         let (is_whole, has_all) = if self.was_corrupted {
             let repaired = RecoveredReplica::durable(self.disk, self.config.clone());
+            // A log that has lost its end looks intact, until a leader tells its node, which then stops.
+            let repaired =
+                repaired.filter(|it| it.replica.raft().last_index() >= self.durable_index_max);
             (repaired.is_some(), repaired.is_some_and(|copy| needs.are_met_by(&copy)))
         } else {
             let may_lose_writes = self.ignores_syncs && self.log.term > Term::ZERO;

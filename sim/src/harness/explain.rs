@@ -64,7 +64,7 @@ impl fmt::Display for Failure {
     }
 }
 
-type Runner<'r> = &'r dyn Fn(&Case, Trace) -> Outcome;
+pub(super) type Runner<'r> = &'r dyn Fn(&Case, Trace) -> Outcome;
 
 /// A finished run, with its calls and faults. They are always kept: a machine that is not deterministic may not fail
 /// again.
@@ -139,35 +139,50 @@ pub fn find_and_explain(
     case_of: &dyn Fn(u64) -> Case,
     run: Runner<'_>,
 ) -> Option<Failure> {
-    let named = sweep::named_seed();
-    let mut seeds = named.map_or(seeds, |seed| seed..seed + 1);
-    let first = seeds.start;
-    seeds.find_map(|seed| {
-        let mut attempt = Attempt::run(case_of(seed), run);
-        if seed == first && attempt.outcome.verdict.is_ok() {
-            let hash = attempt.outcome.trace_hash;
-            attempt = Attempt::run(attempt.case, run);
-            if attempt.outcome.verdict.is_ok() && attempt.outcome.trace_hash != hash {
-                let report = format!(
-                    "seed {seed} ran differently the second time: the machine or a client depends on the system's clock \
-                     or entropy, on threads, or on the order of a hash map"
-                );
-                return Some(Failure { seed, report });
-            }
-        }
-        let target = Target::of(&attempt.outcome.verdict, false)?;
-        let size = attempt.size();
-        let short = Shrinker { best: attempt, target, run, runs: 0 }.shrink();
-        let last_line = match named {
-            Some(_) => write_page(&short.case, run),
-            None => format!("to run it again, and get a page with every message: {SEED_VARIABLE}={seed} cargo test"),
-        };
-        Some(Failure { seed, report: write_report(&short, &size, &last_line) })
-    })
+    match sweep::named_lineage() {
+        Some(lineage) => run_and_explain(&lineage, true, case_of, run).err(),
+        None => seeds
+            .clone()
+            .find_map(|seed| run_and_explain(&[seed], seed == seeds.start, case_of, run).err()),
+    }
 }
 
-fn write_report(short: &Attempt, first_size: &str, last_line: &str) -> String {
-    let seed = short.case.scenario.seed;
+/// Runs the case of a `lineage`: a seed, followed by the seeds of its mutations.
+pub(super) fn run_and_explain(
+    lineage: &[u64],
+    runs_twice: bool,
+    case_of: &dyn Fn(u64) -> Case,
+    run: Runner<'_>,
+) -> Result<Outcome, Failure> {
+    let (seed, name) = (lineage[0], Vec::from_iter(lineage.iter().map(u64::to_string)).join("."));
+    let mut attempt =
+        Attempt::run(lineage[1..].iter().copied().fold(case_of(seed), Case::mutate), run);
+    if runs_twice && attempt.outcome.verdict.is_ok() {
+        let hash = attempt.outcome.trace_hash;
+        attempt = Attempt::run(attempt.case, run);
+        if attempt.outcome.verdict.is_ok() && attempt.outcome.trace_hash != hash {
+            let report = format!(
+                "seed {name} ran differently the second time: the machine or a client depends on the system's clock \
+                 or entropy, on threads, or on the order of a hash map"
+            );
+            return Err(Failure { seed, report });
+        }
+    }
+    let Some(target) = Target::of(&attempt.outcome.verdict, false) else {
+        return Ok(attempt.outcome);
+    };
+    let size = attempt.size();
+    let short = Shrinker { best: attempt, target, run, runs: 0 }.shrink();
+    let last_line = match sweep::named_lineage() {
+        Some(_) => write_page(&name, &short.case, run),
+        None => format!(
+            "to run it again, and get a page with every message: {SEED_VARIABLE}={name} cargo test"
+        ),
+    };
+    Err(Failure { seed, report: write_report(&name, &short, &size, &last_line) })
+}
+
+fn write_report(seed: &str, short: &Attempt, first_size: &str, last_line: &str) -> String {
     let headline = match &short.outcome.verdict {
         Verdict::Safety(it) | Verdict::Liveness(it) => {
             format!("seed {seed} breaks `{}`: {}", it.rule, it.explanation)
@@ -191,8 +206,8 @@ fn write_report(short: &Attempt, first_size: &str, last_line: &str) -> String {
 }
 
 /// Writes the page of a case to the temporary directory, and returns a line that says where.
-fn write_page(case: &Case, run: Runner<'_>) -> String {
-    let (case, seed) = (Case { is_detailed: true, ..case.clone() }, case.scenario.seed);
+fn write_page(seed: &str, case: &Case, run: Runner<'_>) -> String {
+    let case = Case { is_detailed: true, ..case.clone() };
     let (name, replay) =
         (format!("seed {seed}, shrunk"), format!("{SEED_VARIABLE}={seed} cargo test"));
     let caption = Caption { name, replay, healed_us: case.scenario.healed_us() };

@@ -3,8 +3,10 @@
 //! Next: `lockstep::state_machine` for a run, and `explain` for many.
 
 mod explain;
+mod explore;
 
 pub use crate::lockstep::state_machine::application::{Application, ClientStep, ReplyOf};
 pub use crate::lockstep::state_machine::case::{Case, Round};
 pub use crate::lockstep::state_machine::subject::run_case;
 pub use explain::{Failure, find_and_explain};
+pub use explore::explore;

@@ -11,7 +11,7 @@ use crate::scenario::Scenario;
 use crate::scenario::tape::{Damage, Recorder};
 use crate::streams::Stream;
 use crate::wire::{FifoLink, transfer_time_us};
-use engine::ids::NodeId;
+use engine::ids::{LogIndex, NodeId};
 use engine::storage::disk::{Disk, DiskOp, Job, JobDone, JobId, Lane};
 use engine::storage::{Identity, Store};
 
@@ -86,6 +86,9 @@ pub(super) struct Drive {
     pub(super) is_lying: bool,
     /// Whether the disk was ever damaged.
     pub(super) is_struck: bool,
+    /// What was durable before each recovery of the damaged disk, which may have lost some of it.
+    pub(super) formerly_durable: Vec<Durable>,
+    pub(super) durable_index_max: LogIndex,
     /// Whether the node was restarted after convergence to find hidden damage.
     pub(super) is_rechecked: bool,
     pub(super) disk: SimDisk,
@@ -120,6 +123,8 @@ impl Drive {
             power: PowerFailures::new(scenario, id, recorder),
             is_lying: false,
             is_struck: false,
+            durable_index_max: LogIndex::ZERO,
+            formerly_durable: Vec::new(),
             is_rechecked: false,
             disk,
             durable: Durable::default(),
@@ -191,10 +196,13 @@ impl Drive {
             self.has_failed = true;
             self.disk.fail_after(self.stream.below(job.ops.len()) as u64, false);
         }
-        if job.lane == Lane::Write && std::mem::take(&mut self.faults.misdirects_next_job) {
-            return Some(self.perform_misdirected(&job));
-        }
-        let done = job.perform(&mut self.disk);
+        let is_misdirected =
+            job.lane == Lane::Write && std::mem::take(&mut self.faults.misdirects_next_job);
+        let done = if is_misdirected {
+            self.perform_misdirected(&job)
+        } else {
+            job.perform(&mut self.disk)
+        };
         if job.lane == Lane::Write && done.result.is_ok() {
             self.durable.synced();
         }

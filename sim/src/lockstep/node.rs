@@ -314,6 +314,9 @@ impl<S: StateMachine> Node<S> {
                 let raft = replica.raft();
                 let entries = (raft.base().index.0 + 1..=raft.last_index().0).map(LogIndex);
                 let terms = entries.filter_map(|index| Some((index, raft.term_at(index)?)));
+                if self.drive.is_struck {
+                    self.drive.formerly_durable.push(self.drive.durable.clone());
+                }
                 self.drive.durable.recovered(terms);
                 self.replica = Some(replica);
                 self.remains = None;
@@ -360,6 +363,12 @@ impl<S: StateMachine> Node<S> {
         let raft = replica.raft();
         index <= raft.base().index.min(raft.durable_index())
             || self.drive.durable.holds(index, term)
+    }
+
+    /// Whether an entry is durable, or was so before injected damage.
+    pub(super) fn has_stored_entry(&self, index: LogIndex, term: Term) -> bool {
+        self.has_durable_entry(index, term)
+            || self.drive.formerly_durable.iter().any(|it| it.holds(index, term))
     }
 
     /// Whether the process reports no missing or lost entries and no repair in progress.

@@ -70,6 +70,7 @@ pub struct Simulation {
     upgrades_ms: Vec<u64>,
     limit: Duration,
     pub(super) has_gateways: bool,
+    pub(super) is_secured: bool,
 }
 
 impl Simulation {
@@ -121,6 +122,7 @@ impl Simulation {
             upgrades_ms: Vec::new(),
             limit: TIME_LIMIT_DEFAULT,
             has_gateways: false,
+            is_secured: false,
         }
     }
 
@@ -189,9 +191,13 @@ impl Simulation {
     where
         R: Future<Output = Result<(), E>> + Send + 'static,
     {
-        let Self { scenario, programs, service, upgrades_ms, limit, has_gateways } = self;
+        let Self { scenario, programs, service, upgrades_ms, limit, has_gateways, is_secured } =
+            self;
         let shared = SharedWorld::new(scenario.clone(), trace);
         shared.lock().has_gateways = has_gateways;
+        if is_secured {
+            shared.lock().secret = Some([5; 32].into());
+        }
         let cluster = Cluster::new(&shared);
         let nodes = match &service {
             Some(service) => service::start_all(&shared, &cluster, service, &upgrades_ms),

@@ -6,17 +6,18 @@ use super::calls::{Call, CallResult};
 use super::hosts::Subnet;
 use super::matching::is_refusal_of_lookup;
 use super::world::{SharedWorld, kind, options_with_clock};
-use crate::envelope::{self, Wrapped};
 use crate::history::Action;
 use crate::oracle::Rule;
 use crate::real_nodes::clients::{Caller, Clients};
-use crate::real_nodes::library::{self, Request};
-use crate::real_nodes::{operations, topics};
+use crate::real_nodes::library::{self, LibraryCall};
+use crate::real_nodes::topics;
+use crate::request::Request;
 use crate::trace::{Party, TraceEventKind, format};
 use crate::workload::is_intact;
-use client::{CallError, Client, Options, Rejected};
+use client::{CallError, Client, Options, ReadFrom, Rejected};
 use engine::access::ADMINISTRATOR;
-use engine::queue::{Message, Precondition, Put, Reply, Transaction};
+use engine::agreement::LEVEL_MAX;
+use engine::queue::{Action as QueueAction, Message, Precondition, Put, Reply, Transaction};
 use madsim::runtime::{Handle, NodeHandle};
 use madsim_tokio::time::Instant;
 use std::sync::Arc;
@@ -64,44 +65,33 @@ impl Caller for RecordingCaller {
         self.shared.connect(options).await
     }
 
-    async fn call(&self, client: &Client, request: Request) -> Option<Reply> {
-        let Request { mut action, from, wait } = request;
+    async fn call(&self, client: &Client, mut call: LibraryCall) -> Option<Reply> {
         // In a secured cluster a message's `from` must name the authenticated user.
-        if let Action::Command(command) = &mut action
-            && self.shared.lock().secret.is_some()
-        {
-            envelope::change_messages(command, |it| {
-                it.from = format!("{ADMINISTRATOR}/{}", it.from)
-            });
+        if self.shared.lock().secret.is_some() {
+            call.request.change_messages(|it| it.from = format!("{ADMINISTRATOR}/{}", it.from));
         }
-        if let Some(publishes) = pipelined_publishes(&action) {
+        // On an older cluster the library makes two commands of these, and a call can be matched with only one.
+        if let Request::Operation(it) = &call.request
+            && matches!(it.action, QueueAction::RedriveAt { .. } | QueueAction::RemoveAt { .. })
+            && self.shared.lock().agreed < LEVEL_MAX
+        {
+            return None;
+        }
+        if let Some(publishes) = pipelined_publishes(&call.request) {
             return Box::pin(self.enqueue_all(client, publishes)).await;
         }
-        let number = self.record_call_start(&action, !wait.is_zero());
+        let action = Action::of(call.request.clone(), call.from == ReadFrom::Stale);
+        let number = self.record_call_start(&action, !call.wait.is_zero());
         let check = |message: &Message| self.check_intact(message);
-        let result = match action {
-            Action::Command(command) => {
-                library::command(client, command, wait, check).await.map(CallResult::Answered)
-            }
-            Action::Query(query) | Action::StaleQuery(query) => {
-                if let Some(queue) = envelope::describe_target_queue(&query) {
-                    operations::describe(client, queue).await.map(CallResult::Answered)
-                } else if let Some(inquiry) = envelope::open_inquiry(&query) {
-                    Box::pin(topics::inquire(client, inquiry, check))
-                        .await
-                        .map(CallResult::Answered)
-                } else {
-                    let since_us = self.shared.lock().now_us();
-                    library::query(&client.reader(from), query, check).await.map(|read| {
-                        let life = self
-                            .shared
-                            .lock()
-                            .machine(read.node.0)
-                            .incarnation_if_started_by(since_us);
-                        CallResult::Read { read, life }
-                    })
-                }
-            }
+        let result = if let Request::Query(query) = call.request {
+            let since_us = self.shared.lock().now_us();
+            library::query(&client.reader(call.from), query, check).await.map(|read| {
+                let life =
+                    self.shared.lock().machine(read.node.0).incarnation_if_started_by(since_us);
+                CallResult::Read { read, life }
+            })
+        } else {
+            library::perform(client, call, check).await.map(CallResult::Answered)
         };
         self.end_call(number, result)
     }
@@ -121,9 +111,8 @@ impl Caller for RecordingCaller {
 }
 
 /// Half of the transactions that only publish several messages to one topic stand for as many pipelined publishes.
-fn pipelined_publishes(action: &Action) -> Option<Vec<Put>> {
-    let Action::Command(command) = action else { return None };
-    let Wrapped::Transaction(it) = envelope::unwrap(command)? else { return None };
+fn pipelined_publishes(request: &Request<'_>) -> Option<Vec<Put>> {
+    let Request::Transaction(it) = request else { return None };
     let [first, _, ..] = &it.put[..] else { return None };
     let is_plain = |put: &Put| {
         put.publish.is_some()
@@ -131,7 +120,7 @@ fn pipelined_publishes(action: &Action) -> Option<Vec<Put>> {
             && put.precondition == Precondition::None
     };
     let is_pipelined = it.settle.is_empty() && it.once.is_none() && it.put.iter().all(is_plain);
-    (is_pipelined && first.message.id.0[15].is_multiple_of(2)).then_some(it.put)
+    (is_pipelined && first.message.id.0[15].is_multiple_of(2)).then(|| it.put.clone())
 }
 
 impl RecordingCaller {
@@ -143,7 +132,7 @@ impl RecordingCaller {
             let mut own = Transaction::default();
             own.put.push(put.clone());
             let number =
-                self.record_call_start(&Action::Command(envelope::wrap_transaction(&own)), false);
+                self.record_call_start(&Action::of(Request::Transaction(own), false), false);
             pending.push((number, topic.enqueue(vec![(put.message.into(), put.options)]).await));
         }
         let mut last = None;

@@ -84,6 +84,7 @@ impl World {
             config: self.config(machine),
             disk: &machine.disk,
             log: machine.log,
+            durable_index_max: machine.durable_index_max,
             was_corrupted: machine.is_struck,
             ignores_syncs: machine.is_lying || self.scenario.disk.lying_sync,
             is_campaigning: machine.log.term > led,

@@ -15,17 +15,20 @@
 
 use super::calls::{Call, CallResult, EffectiveCommand, without_lengths};
 use super::matching::CallMatching;
-use crate::envelope;
+use crate::difference;
 use crate::history::{Action, CommittedLog, History, Operation, Outcome, StaleRead};
 use crate::oracle::model::Model;
 use crate::oracle::{Rule, Violation};
 use crate::real_nodes::verdict::apply;
+use crate::trace::format;
 use engine::ids::LogIndex;
 use engine::queue::{Query, Reply};
 use std::collections::BTreeMap;
 
 /// The result of replaying the log.
 struct LogReplay {
+    /// For each read, the last reply of the model that differs from the one it got.
+    other_replies: BTreeMap<usize, Reply>,
     effects: Vec<EffectiveCommand>,
     /// The log index and the full reply of each correctly answered read, by call number.
     reads: BTreeMap<usize, (LogIndex, Reply)>,
@@ -49,13 +52,15 @@ pub(super) fn build_history_from_log(
             Action::Query(_) | Action::StaleQuery(_) => explanation.reads.contains_key(&number),
         };
         if !is_explained {
-            return Err(unexplained_call_violation(number, call));
+            let expected =
+                matched.unclaimed_reply_for(number).or(explanation.other_replies.get(&number));
+            return Err(unexplained_call_violation(number, call, expected));
         }
     }
     Ok(write_history(calls, &explanation, &matched))
 }
 
-fn unexplained_call_violation(number: usize, call: &Call) -> Violation {
+fn unexplained_call_violation(number: usize, call: &Call, expected: Option<&Reply>) -> Violation {
     let Call { client, action, invoked_us, returned_us, end, .. } = call;
     let (rule, why) = match action {
         Action::Command(_) => (Rule::NothingLost, "the log has no command with this reply then"),
@@ -63,21 +68,14 @@ fn unexplained_call_violation(number: usize, call: &Call) -> Violation {
             (Rule::Linearizability, "this was not true there, or not new enough")
         }
     };
-    let action = match action {
-        Action::Command(it) => {
-            envelope::unwrap(it).map_or_else(|| format!("{it:?}"), |it| format!("{it:?}"))
-        }
-        Action::Query(it) => envelope::format_query(it),
-        Action::StaleQuery(_) => format!("{action:?}"),
+    let actual = end.reply().expect("the call was answered");
+    let what = match expected {
+        Some(expected) => difference::between_replies(expected, actual),
+        None => format!("got {}, and {why}", format::reply(actual)),
     };
-    let end = if let CallResult::Answered(it) = end {
-        envelope::format_reply(it)
-    } else {
-        format!("{end:?}")
-    };
+    let action = format::action(action);
     let what = format!(
-        "call {number} of client {client}, from {invoked_us} to {returned_us} us, {action}, was \
-         answered {end}, and {why}"
+        "call {number} of client {client}, `{action}` from {invoked_us} to {returned_us} us: {what}"
     );
     Violation::new(rule, *returned_us, what)
 }
@@ -89,9 +87,10 @@ fn replay(
     applied_us: &[u64],
     mut model: Model,
 ) -> Result<LogReplay, Violation> {
-    let mut explanation = LogReplay { effects: Vec::new(), reads: BTreeMap::new() };
+    let mut explanation =
+        LogReplay { effects: Vec::new(), reads: BTreeMap::new(), other_replies: BTreeMap::new() };
     let reads = ReadsByIndex::new(calls, applied_us);
-    reads.check(LogIndex::ZERO, &model, &mut explanation.reads);
+    reads.check(LogIndex::ZERO, &model, &mut explanation);
     for (entry, at_us) in log.entries().iter().zip(applied_us) {
         let malformed = |what| Violation::new(Rule::Integrity, *at_us, what);
         let effects = apply(&mut model, entry).map_err(malformed)?;
@@ -102,7 +101,7 @@ fn replay(
             command: effect.command,
             reply: effect.reply,
         }));
-        reads.check(entry.index, &model, &mut explanation.reads);
+        reads.check(entry.index, &model, &mut explanation);
     }
     Ok(explanation)
 }
@@ -139,16 +138,13 @@ impl<'a> ReadsByIndex<'a> {
     }
 
     /// Compares the reads answered at `index` with the model's answers.
-    fn check(
-        &self,
-        index: LogIndex,
-        model: &Model,
-        correct: &mut BTreeMap<usize, (LogIndex, Reply)>,
-    ) {
+    fn check(&self, index: LogIndex, model: &Model, replay: &mut LogReplay) {
         for (number, query, reply) in self.0.get(&index).into_iter().flatten() {
             let expected = model.queues.query(query);
             if without_lengths(&expected) == **reply {
-                correct.entry(*number).or_insert((index, expected));
+                replay.reads.entry(*number).or_insert((index, expected));
+            } else {
+                replay.other_replies.insert(*number, without_lengths(&expected));
             }
         }
     }

@@ -157,6 +157,7 @@ impl Faults {
             }
             Fault::DiskVanish { node } => self.wipe_disk(node),
             Fault::LowerBound { .. }
+            | Fault::OldBuild { .. }
             | Fault::PeerLinks { .. }
             | Fault::ClientLinks { .. }
             | Fault::DiskReads { .. }

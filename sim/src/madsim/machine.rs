@@ -98,6 +98,8 @@ pub(super) struct Machine {
     pub(super) is_lying: bool,
     /// Whether the machine's disk was ever damaged.
     pub(super) is_struck: bool,
+    /// The highest index that was ever durable. Damage explains only the loss of entries up to it.
+    pub(super) durable_index_max: LogIndex,
     /// The error message of the disk failure that last made the process exit.
     pub(super) last_failure: Option<String>,
     identity: Identity,
@@ -142,6 +144,7 @@ impl Machine {
             misdirects: 0,
             is_lying: false,
             is_struck: false,
+            durable_index_max: LogIndex::ZERO,
             last_failure: None,
             identity,
             stream,
@@ -245,7 +248,8 @@ impl Machine {
     /// entries.
     pub(super) fn may_have_entry(&self, index: LogIndex, term: Term) -> bool {
         let (last, durable) = self.durable;
-        self.is_struck || durable >= index && last.is_none_or(|last| last >= term)
+        self.is_struck && index <= self.durable_index_max
+            || durable >= index && last.is_none_or(|last| last >= term)
     }
 
     /// How long the next disk operation takes, microseconds.

@@ -6,9 +6,9 @@
 //! Next: `explain`.
 
 use super::calls::{Call, EffectiveCommand, without_lengths};
-use crate::envelope::{self, Wrapped};
 use crate::history::Action;
 use crate::real_nodes::library::{self, is_placeholder};
+use crate::request::Request;
 use engine::hlc::Hlc;
 use engine::queue::{
     Action as QueueAction, Command, FilterChoice, Invalid, Outcome, Refusal, Reply, TopicAction,
@@ -71,6 +71,18 @@ impl<'a> CallMatching<'a> {
     /// The effect that a call had, if it is known to have had one.
     pub(super) fn effect_of(&self, call: usize) -> Option<usize> {
         self.by_call.get(&call).copied()
+    }
+
+    /// The reply to a command that equals this call, took effect during it, and is matched with no call.
+    pub(super) fn unclaimed_reply_for(&self, call: usize) -> Option<&Reply> {
+        let call = &self.calls[call];
+        let Action::Command(command) = &call.action else { return None };
+        let found = self.effects.iter().zip(&self.owners).position(|(effect, owner)| {
+            *owner == EffectOrigin::Nobody
+                && call.may_take_effect_at(effect.at_us)
+                && matching_key(&effect.command) == matching_key(command)
+        });
+        Some(&self.exposed[found?])
     }
 
     /// The applied commands whose reply no caller saw (empty polls of long-polling receives, and the library's own
@@ -192,11 +204,11 @@ impl<'a> CallMatching<'a> {
 /// details. So does a command that [`is_refusal_of_lookup`] describes.
 fn is_sent_by_library(EffectiveCommand { command, reply, .. }: &EffectiveCommand) -> bool {
     let is_too_new = *reply == Reply::Invalid(Invalid::Undecodable);
-    let is_own = envelope::open(command).is_some_and(|it| match it.action {
+    let is_own = matches!(command.into(), Request::Operation(it) if match &it.action {
         QueueAction::Receive { .. } => {
             is_too_new && it.options.is_detailed && it.options.once.is_none()
         }
-        action => action == QueueAction::Touch,
+        action => *action == QueueAction::Touch,
     });
     is_own || is_placeholder(command) || is_refusal_of_lookup(command, reply)
 }
@@ -204,12 +216,12 @@ fn is_sent_by_library(EffectiveCommand { command, reply, .. }: &EffectiveCommand
 /// Whether this is a refusal that the library may also get from a read of its own, or that makes it send the command
 /// again. A call that ends with it has had no effect, and may have left any number of such commands in the log.
 pub(super) fn is_refusal_of_lookup(command: &Command, reply: &Reply) -> bool {
-    match (Outcome::of(reply), || envelope::unwrap(command)) {
-        (Some(Outcome::PutRefused { refusal, .. }), _) => {
+    match Outcome::of(reply) {
+        Some(Outcome::PutRefused { refusal, .. }) => {
             matches!(refusal, Refusal::NeedsChoice | Refusal::NoTopic)
         }
-        (Some(Outcome::Refused(Refusal::NoTopic | Refusal::NoSubscription)), unwrap) => {
-            matches!(unwrap(), Some(Wrapped::Topic(it))
+        Some(Outcome::Refused(Refusal::NoTopic | Refusal::NoSubscription)) => {
+            matches!(command.into(), Request::Topic(it)
                 if matches!(it.action, TopicAction::Unsubscribe { .. } | TopicAction::Seek { .. }))
         }
         _ => false,
@@ -219,21 +231,17 @@ pub(super) fn is_refusal_of_lookup(command: &Command, reply: &Reply) -> bool {
 /// The key by which calls and log commands are matched: the command as its caller gave it, before the client library
 /// stamped its messages, chose among filter policies or added a request for delivery details.
 fn matching_key(command: &Command) -> Vec<u8> {
-    let mut command = command.clone();
-    match envelope::unwrap(&command) {
-        Some(Wrapped::Operation(mut operation)) => {
-            operation.options.is_detailed = false;
-            command = envelope::wrap(&operation);
-        }
-        Some(Wrapped::Transaction(mut transaction)) => {
+    let mut request = Request::from(command);
+    match &mut request {
+        Request::Operation(operation) => operation.options.is_detailed = false,
+        Request::Transaction(transaction) => {
             let choices = transaction.put.iter_mut().filter_map(|put| put.publish.as_mut());
             choices.for_each(|choice| *choice = FilterChoice::default());
-            command = envelope::wrap_transaction(&transaction);
         }
-        Some(Wrapped::Topic(_)) | None => {}
+        _ => {}
     }
-    envelope::change_messages(&mut command, |message| message.sent_at = Hlc::ZERO);
-    envelope::encode(&command)
+    request.change_messages(|message| message.sent_at = Hlc::ZERO);
+    request.encode()
 }
 
 /// A reply as the client library exposes it.

@@ -104,6 +104,7 @@ impl NodeObserver {
         let machine = world.machine(self.node.0);
         (machine.durable, machine.log) =
             ((raft.term_at(durable), durable), ObservedLog::of(replica));
+        machine.durable_index_max = machine.durable_index_max.max(durable);
         machine.awaited_voters =
             raft.awaited_voters().filter(|_| raft.leader().is_none()).collect();
         corruption::check_start(now_us, self.node, &machine.disk, replica.damaged_at_start())?;

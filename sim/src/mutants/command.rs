@@ -1,8 +1,7 @@
 //! `sim mutants` (mutation testing): its arguments, the scheduling of builds and searches, and its output.
 //!
-//! One thread builds, because a build locks the target directory; `--jobs` threads search in the built programs. At the
-//! end an unpatched control build runs every seed and suite that the searches used: a failure that also occurs there
-//! proves nothing.
+//! All programs are built first, and then `--jobs` threads search. Each scenario or suite that fails is also run without
+//! the mutant: a failure that occurs there too proves nothing.
 //!
 //! With `--json` a line is printed for each planted bug as soon as its searches end:
 //!
@@ -11,21 +10,25 @@
 //! | `mutant`, `found`, `finder` | its name, whether the median search found it, and how it is looked for |
 //! | `oracle`, `seeds_to_find`, `cpu_s_to_find`, `shrunk_events` | the rule that saw it, and medians; `null` if there is none |
 //! | `searches`, `searches_that_found` | how many there were, and how many of them found it |
-//! | `error` | why it could not be tried; replaces the six keys of the two rows above |
+//! | `what`, `reached` | the change, and whether a changed function ever ran; `null` for a mutant with its own build |
+//! | `error` | why it could not be tried; replaces the keys of the three rows above |
 //!
 //! The last line sums up: `mutants`, `found`, `errors`, `median_seeds_to_find`, `median_shrunk_events`, and
 //! `control_failed`, the seeds and suites that fail although nothing is planted.
 
-use super::Error;
-use super::hunt::{self, SearchLimits, Trial};
+use super::hunt::{self, SearchLimits, Witness};
 use super::patch::{self, DetectionMethod, Mutant};
+use super::schemata::Schemata;
 use super::score::{self, Score};
 use super::scratch::{self, BuildTarget, Scratch};
+use super::{Error, sample};
+use crate::corpus::scenario_files;
 use crate::terminal::{print_line, threads};
 use clap::Args;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, mpsc};
+use std::time::Duration;
 
 /// The arguments of `sim mutants`.
 #[derive(Args, Debug)]
@@ -48,9 +51,21 @@ pub struct Arguments {
     /// Searches for each planted bug, each from seeds of its own.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=99))]
     starts: Option<u64>,
-    /// Seeds of one search, at most.
-    #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=100_000))]
-    seeds_max: u64,
+    /// Runs of one search, at most; with --sweep, 1,000 by default.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    seeds_max: Option<u64>,
+    /// The time limit of one search.
+    #[arg(long = "for", value_name = "TIME", default_value = "2m", value_parser = humantime::parse_duration)]
+    duration: Duration,
+    /// Search with consecutive seeds, as `sim run --seeds` does, and not with `sim explore`.
+    #[arg(long, conflicts_with_all = ["duration", "sample"])]
+    sweep: bool,
+    /// Score this many random mutants of cargo-mutants, with one search each, and not the patches.
+    #[arg(long, value_name = "N", conflicts_with_all = ["short", "build"], value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    sample: Option<u16>,
+    /// The seed of the sample.
+    #[arg(long, value_name = "N", default_value_t = 0, requires = "sample")]
+    seed: u64,
     /// Do not shrink the failures.
     #[arg(long)]
     no_shrink: bool,
@@ -61,11 +76,32 @@ pub struct Arguments {
 
 impl Arguments {
     fn search_budget(&self) -> SearchLimits {
+        let starts = if self.sample.is_some() {
+            1
+        } else if self.short {
+            3
+        } else {
+            5
+        };
         SearchLimits {
-            starts: self.starts.unwrap_or(if self.short { 3 } else { 5 }),
-            seeds_max: self.seeds_max,
-            shrinks: !self.no_shrink && !self.short,
+            starts: self.starts.unwrap_or(starts),
+            seeds_max: self.seeds_max.unwrap_or(if self.sweep { 1_000 } else { u64::MAX }),
+            shrinks: !self.no_shrink && !self.short && self.sample.is_none(),
         }
+    }
+
+    /// The flags of `sim explore`. A mechanical mutant is searched in every world that runs its code.
+    fn explore_flags(&self, finder: &DetectionMethod) -> Vec<String> {
+        let worlds =
+            ["lockstep", "madsim", "gateway"].into_iter().skip_while(|it| *it != finder.name());
+        let worlds = worlds
+            .take(if self.sample.is_some() { usize::MAX } else { 1 })
+            .map(|it| format!("--world={it}"));
+        let limits = [
+            format!("--for={}ms", self.duration.as_millis()),
+            format!("--runs={}", self.search_budget().seeds_max),
+        ];
+        worlds.chain(limits).collect()
     }
 
     fn select_mutants(&self, mutants: Vec<Mutant>) -> Result<Vec<Mutant>, String> {
@@ -82,8 +118,38 @@ impl Arguments {
     }
 }
 
-/// The result for one mutant: its searches, and the number of events left after shrinking.
-type SearchResult = Result<(Vec<Trial>, Option<u64>), Error>;
+/// A mutant that is ready to be searched.
+struct Job {
+    mutant: Mutant,
+    program: Result<PathBuf, Error>,
+    control: PathBuf,
+    is_switched: bool,
+}
+
+impl Job {
+    fn build(
+        schemata: &mut Schemata<'_>,
+        mutant: &Mutant,
+        target: BuildTarget<'_>,
+    ) -> Result<Self, Error> {
+        let (control, program) =
+            (schemata.control(target)?, schemata.program(&mutant.name, target));
+        Ok(Self {
+            mutant: mutant.clone(),
+            program,
+            control,
+            is_switched: schemata.is_switched(&mutant.name),
+        })
+    }
+}
+
+/// The result for one mutant.
+struct Searched {
+    score: Score,
+    is_reached: Option<bool>,
+    /// The scenarios and tests that also fail without it.
+    control_failed: Vec<String>,
+}
 
 /// Looks for all planted bugs that `arguments` name and prints the score. Returns whether all were found and
 /// the control run was clean.
@@ -94,66 +160,103 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let say = |error: Error| error.to_string();
     let workspace = scratch::workspace().map_err(say)?;
     let directory = arguments.dir.clone().unwrap_or_else(|| workspace.join("target/mutants"));
-    let mut mutants = arguments.select_mutants(patch::catalogue(&workspace).map_err(say)?)?;
-    // Group the mutants by kind of build.
-    mutants.sort_by_key(|mutant| build_kind(&mutant.finder));
     let scratch = Scratch::new(&workspace, &directory).map_err(say)?;
-    if let (Some(_), [mutant]) = (&arguments.build, &mutants[..]) {
-        print_line(&build_simulator(&scratch, mutant)?.display().to_string());
+    let mut jobs = match arguments.sample {
+        Some(count) => build_sample(arguments, count.into(), &workspace, &scratch).map_err(say)?,
+        None => build_patches(arguments, &workspace, &scratch)?,
+    };
+    if arguments.build.is_some() {
+        print_line(&jobs.remove(0).program.map_err(say)?.display().to_string());
         return Ok(true);
     }
-    scratch.restore().map_err(say)?;
-    let controls = build_controls(&scratch, &mutants).map_err(say)?;
-    let jobs = threads(arguments.jobs).max(1);
-    let total = mutants.len();
-    let (mut scores, mut needed, mut broken) = (Vec::new(), MaxSeedsByBuild::new(), 0);
-    search_all_mutants(&scratch, mutants, jobs, arguments.search_budget(), |mutant, hunted| {
-        match hunted {
-            Ok((trials, shrunk)) => {
-                record_seeds_needed(&mut needed, &mutant.finder, &trials);
-                let score = Score::of(&mutant, &trials, shrunk);
-                if arguments.json {
-                    print_line(&score.to_json().to_string());
+    let (total, regressions) = (jobs.len(), regressions(&workspace).map_err(say)?);
+    let (mut scores, mut failed, mut broken) = (Vec::new(), BTreeSet::new(), 0);
+    let search = |job: Job| (job.mutant.clone(), search_mutant(job, arguments, &regressions));
+    in_parallel(jobs, threads(arguments.jobs).max(1), &search, |(mutant, searched)| {
+        let (json, text) = match searched {
+            Ok(Searched { score, is_reached, control_failed }) => {
+                let (mut json, mut text) = (score.to_json(), progress_line(&score));
+                (json["what"], json["reached"]) = (mutant.what.as_str().into(), is_reached.into());
+                if !score.is_found() {
+                    text += &format!(
+                        "{}: {}",
+                        if is_reached == Some(false) { ", never reached" } else { "" },
+                        mutant.what
+                    );
                 }
-                eprintln!("[{}/{total}] {}", scores.len() + broken + 1, progress_line(&score));
+                failed.extend(control_failed);
                 scores.push(score);
+                (json, text)
             }
             Err(error) => {
                 broken += 1;
-                if arguments.json {
-                    print_line(&score::not_tried(&mutant, &error).to_string());
-                }
-                eprintln!("[{}/{total}] error: {error}", scores.len() + broken);
+                (score::not_tried(&mutant, &error), format!("error: {error}"))
             }
+        };
+        if arguments.json {
+            print_line(&json.to_string());
         }
+        eprintln!("[{}/{total}] {text}", scores.len() + broken);
     });
-    let failed = run_controls(&controls, &needed, jobs).map_err(say)?;
     scores.sort_by(|a, b| a.mutant.cmp(&b.mutant));
+    let failed = Vec::from_iter(failed);
     print_summary(arguments, &scores, broken, &failed);
-    let are_found = scores.iter().all(Score::is_found);
+    // A mechanical mutant may be equivalent to the original.
+    let are_found = arguments.sample.is_some() || scores.iter().all(Score::is_found);
     Ok(are_found && broken == 0 && failed.is_empty())
 }
 
-/// Builds a simulator with one mutant, for the user to run.
-fn build_simulator(scratch: &Scratch, mutant: &Mutant) -> Result<PathBuf, String> {
-    let Mutant { name, finder, .. } = mutant;
-    if let DetectionMethod::Test(suite) = finder {
+/// Builds the selected patches. The copy has the switches of all, so that another selection needs no new build.
+fn build_patches(
+    arguments: &Arguments,
+    workspace: &Path,
+    scratch: &Scratch,
+) -> Result<Vec<Job>, String> {
+    let catalogue = patch::catalogue(workspace).map_err(|it| it.to_string())?;
+    let mut mutants = arguments.select_mutants(catalogue.clone())?;
+    if let (Some(name), [Mutant { finder: DetectionMethod::Test(suite), .. }]) =
+        (&arguments.build, &mutants[..])
+    {
         return Err(format!(
             "{name} is found by the test suite {suite}, not by the simulator; run `sim mutants --only {name}`"
         ));
     }
-    eprintln!(
-        "building a copy of the workspace with sim/mutants/{name}.patch; the first build takes minutes"
-    );
-    build_mutant(scratch, mutant).map_err(|error| error.to_string())
+    let patched =
+        catalogue.iter().filter_map(|it| Some((it.name.clone(), scratch.patched(it).ok()?)));
+    let mut schemata = Schemata::new(scratch, patched.collect());
+    // A separate build changes the copy, so those come last.
+    mutants.sort_by_key(|it| !schemata.is_switched(&it.name));
+    let build = |mutant: &Mutant| {
+        let job = Job::build(&mut schemata, mutant, build_target_for(&mutant.finder))
+            .map_err(|it| it.to_string())?;
+        Ok(Job { program: scratch.patched(mutant).and(job.program), ..job })
+    };
+    mutants.iter().map(build).collect()
 }
 
-fn build_kind(finder: &DetectionMethod) -> u8 {
-    match finder {
-        DetectionMethod::Lockstep | DetectionMethod::Check(_) => 0,
-        DetectionMethod::Madsim | DetectionMethod::Gateway => 1,
-        DetectionMethod::Test(_) => 2,
+fn build_sample(
+    arguments: &Arguments,
+    count: usize,
+    workspace: &Path,
+    scratch: &Scratch,
+) -> Result<Vec<Job>, Error> {
+    let strata = sample::draw(workspace, scratch, count, arguments.seed)?;
+    let all = strata
+        .iter()
+        .flat_map(|it| &it.candidates)
+        .map(|(it, files)| (it.name.clone(), files.clone()));
+    let (mut schemata, mut jobs) = (Schemata::new(scratch, all.collect()), Vec::new());
+    for stratum in &strata {
+        let named = stratum
+            .candidates
+            .iter()
+            .filter(|it| arguments.only.is_empty() || arguments.only.contains(&it.0.name));
+        let built = named.map(|it| Job::build(&mut schemata, &it.0, BuildTarget::SimWithMadsim));
+        let viable =
+            built.filter(|it| !matches!(it, Ok(Job { program: Err(Error::Build { .. }), .. })));
+        jobs.extend(viable.take(stratum.quota).collect::<Result<Vec<_>, _>>()?);
     }
+    Ok(jobs)
 }
 
 fn build_target_for(finder: &DetectionMethod) -> BuildTarget<'_> {
@@ -164,150 +267,87 @@ fn build_target_for(finder: &DetectionMethod) -> BuildTarget<'_> {
     }
 }
 
-/// For each method of detecting bugs, the path of a program built without any planted bug, as a control.
-type ControlBuilds = Vec<(DetectionMethod, PathBuf)>;
-
-fn build_controls(scratch: &Scratch, mutants: &[Mutant]) -> Result<ControlBuilds, Error> {
-    let mut controls = ControlBuilds::new();
-    for Mutant { finder, .. } in mutants {
-        // The model checker needs no unpatched control build: the test suite `model_check` already shows that it passes
-        // without a planted bug.
-        if matches!(finder, DetectionMethod::Check(_))
-            || controls.iter().any(|(known, _)| known == finder)
-        {
-            continue;
+/// The regression scenarios that have a line `# Mutant: NAME`, each with that name.
+fn regressions(workspace: &Path) -> Result<Vec<(String, Witness)>, Error> {
+    let mut found = Vec::new();
+    for (folder, world) in [("regressions", "lockstep"), ("regressions_madsim", "madsim")] {
+        let folder = workspace.join("tests/tests").join(folder);
+        for file in scenario_files(&folder).map_err(Error::from_io_error("list", &folder))? {
+            let text =
+                std::fs::read_to_string(&file).map_err(Error::from_io_error("read", &file))?;
+            let witness = Witness { subject: file.display().to_string(), world: world.to_owned() };
+            let names = text.lines().filter_map(|it| it.strip_prefix("# Mutant: "));
+            found.extend(names.map(|it| (it.to_owned(), witness.clone())));
         }
-        eprintln!("building what nothing is planted into, for {}", finder.name());
-        let name = format!("control-{}", finder.name().replace(' ', "-"));
-        let program = scratch.build(&name, build_target_for(finder))?;
-        controls.push((finder.clone(), program));
     }
-    Ok(controls)
+    Ok(found)
 }
 
-/// Applies the mutant's patch to the scratch copy, builds it, and returns the program's path.
-fn build_mutant(scratch: &Scratch, mutant: &Mutant) -> Result<PathBuf, Error> {
-    scratch.restore()?;
-    scratch.apply(mutant)?;
-    scratch.build(&mutant.name, build_target_for(&mutant.finder))
-}
-
-/// Builds the mutants in sequence while `jobs` threads search the finished builds for their bugs. Passes each result to
-/// `take` as soon as it is ready.
-fn search_all_mutants(
-    scratch: &Scratch,
-    mutants: Vec<Mutant>,
-    jobs: usize,
-    effort: SearchLimits,
-    mut take: impl FnMut(Mutant, SearchResult),
+/// Passes each result to `take` as soon as it is ready.
+fn in_parallel<T: Send, R: Send>(
+    items: Vec<T>,
+    threads: usize,
+    work: &(dyn Fn(T) -> R + Sync),
+    take: impl FnMut(R),
 ) {
-    // Queue one built program per search thread: more would only fill the disk.
-    let (ready, waiting) = mpsc::sync_channel::<(Mutant, PathBuf)>(jobs);
-    let waiting = Mutex::new(waiting);
-    let (sender, results) = mpsc::channel();
+    let (waiting, (sender, results)) = (Mutex::new(items.into_iter()), mpsc::channel());
+    let next = || waiting.lock().expect("the lock is not poisoned").next();
     std::thread::scope(|scope| {
-        let failures = sender.clone();
-        scope.spawn(move || {
-            for mutant in mutants {
-                let sent = match build_mutant(scratch, &mutant) {
-                    Ok(program) => ready.send((mutant, program)).is_ok(),
-                    Err(error) => failures.send((mutant, Err(error))).is_ok(),
-                };
-                if !sent {
-                    break;
-                }
-            }
-        });
-        for _ in 0..jobs {
-            let (waiting, sender) = (&waiting, sender.clone());
-            scope.spawn(move || {
-                loop {
-                    let next = waiting.lock().expect("the lock is not poisoned").recv();
-                    let Ok((mutant, program)) = next else { break };
-                    let hunted = search_mutant(&mutant, &program, effort);
-                    let _ = std::fs::remove_file(&program);
-                    if sender.send((mutant, hunted)).is_err() {
-                        break;
-                    }
-                }
-            });
+        for sender in vec![sender; threads] {
+            scope.spawn(move || core::iter::from_fn(next).try_for_each(|it| sender.send(work(it))));
         }
-        drop(sender);
-        results.into_iter().for_each(|(mutant, hunted)| take(mutant, hunted));
+        results.into_iter().for_each(take);
     });
 }
 
-fn search_mutant(mutant: &Mutant, program: &Path, effort: SearchLimits) -> SearchResult {
-    let finder = &mutant.finder;
-    let starts = if finder.has_seeds() { effort.starts } else { 1 };
-    let search = |ordinal| {
-        hunt::search(
-            program,
-            finder,
-            mutant.first_seed() + hunt::first_seed(ordinal),
-            effort.seeds_max,
-        )
-    };
-    let trials = (0..starts).map(search).collect::<Result<Vec<Trial>, Error>>()?;
-    let seed = score::median_trial(&trials).failed_seed().filter(|_| effort.shrinks);
-    let shrunk = seed.map(|seed| hunt::shrink(program, finder, seed)).transpose()?;
-    Ok((trials, shrunk.flatten()))
-}
-
-/// The most seeds that a successful search needed, by kind of build and starting seed.
-type MaxSeedsByBuild = BTreeMap<(u8, u64), u64>;
-
-fn record_seeds_needed(needed: &mut MaxSeedsByBuild, finder: &DetectionMethod, trials: &[Trial]) {
-    for trial in trials.iter().filter(|trial| trial.oracle.is_some()) {
-        if let Some(seeds) = trial.seeds {
-            let most = needed.entry((build_kind(finder), trial.start)).or_default();
-            *most = seeds.max(*most);
+fn search_mutant(
+    job: Job,
+    arguments: &Arguments,
+    regressions: &[(String, Witness)],
+) -> Result<Searched, Error> {
+    let Job { mutant, program, control, is_switched } = job;
+    let (program, finder, limits) = (program?, &mutant.finder, arguments.search_budget());
+    for (name, regression) in regressions.iter().filter(|it| it.0 == mutant.name) {
+        if !regression.fails_in(&program)? {
+            let what = format!(
+                "a regression scenario no longer finds {name}; shrink a new failure to replace it"
+            );
+            return Err(Error::Program { what, output: regression.subject.clone() });
         }
     }
-}
-
-/// Repeats the searches without any planted bug: runs each seed range up to the seed that found a bug, and all test
-/// suites, on the unpatched programs. Returns the names of the seeds and suites that fail.
-fn run_controls(
-    controls: &ControlBuilds,
-    needed: &MaxSeedsByBuild,
-    jobs: usize,
-) -> Result<Vec<String>, Error> {
-    let work: Vec<_> = controls
-        .iter()
-        .flat_map(|(finder, program)| {
-            let of_world = needed.iter().filter(|((kind, _), _)| *kind == build_kind(finder));
-            let ranges = of_world.map(move |((_, start), seeds)| (finder, program, *start, *seeds));
-            let suite = (!finder.has_seeds()).then_some((finder, program, 0, 0));
-            ranges.chain(suite)
-        })
-        .collect();
-    let next = Mutex::new(work.iter());
-    let results = Mutex::new(Vec::new());
-    std::thread::scope(|scope| {
-        for _ in 0..jobs {
-            scope.spawn(|| {
-                loop {
-                    let taken = next.lock().expect("the lock is not poisoned").next();
-                    let Some((finder, program, start, seeds)) = taken else { break };
-                    let named = if finder.has_seeds() {
-                        let name = |seed: &u64| format!("{} seed {seed}", finder.name());
-                        let failed = hunt::run_unpatched_baseline(program, finder, *start, *seeds);
-                        failed.map(|failed| failed.iter().map(name).collect::<Vec<String>>())
-                    } else {
-                        let found = hunt::search(program, finder, *start, *seeds);
-                        found.map(|trial| trial.oracle.into_iter().collect())
-                    };
-                    results.lock().expect("the lock is not poisoned").push(named);
-                }
-            });
+    let (mut trials, mut witnesses, mut control_failed) = (Vec::new(), BTreeMap::new(), Vec::new());
+    for start in (0..if finder.has_seeds() { limits.starts } else { 1 }).map(hunt::first_seed) {
+        let (mut trial, witness) = if finder.has_seeds() && !arguments.sweep {
+            hunt::explore(&program, start, &arguments.explore_flags(finder))?
+        } else {
+            let trial =
+                hunt::search(&program, finder, mutant.first_seed() + start, limits.seeds_max)?;
+            let witness = trial
+                .failed_seed()
+                .map(|seed| Witness { subject: seed.to_string(), world: finder.name() });
+            (trial, witness)
+        };
+        let false_alarms = control_failed.len();
+        match (witness, finder, &trial.oracle) {
+            (Some(it), ..) if it.fails_in(&control)? => {
+                control_failed.push(format!("{} {}", it.world, it.subject))
+            }
+            (Some(it), ..) => drop(witnesses.insert(trial.start, it)),
+            (None, DetectionMethod::Test(_), Some(test))
+                if hunt::does_test_fail(&control, test)? =>
+            {
+                control_failed.push(test.clone())
+            }
+            // The suite `model_check` shows that the model checker passes without a mutant.
+            _ => {}
         }
-    });
-    let results = results.into_inner().expect("the lock is not poisoned");
-    let lists = results.into_iter().collect::<Result<Vec<_>, Error>>()?;
-    let mut failed = lists.concat();
-    failed.sort();
-    Ok(failed)
+        trial.oracle.take_if(|_| control_failed.len() > false_alarms);
+        trials.push(trial);
+    }
+    let median = witnesses.get(&score::median_trial(&trials).start).filter(|_| limits.shrinks);
+    let shrunk = median.map(|it| it.shrink(&program)).transpose()?.flatten();
+    let is_reached = is_switched.then(|| program.with_extension("reached").exists());
+    Ok(Searched { score: Score::of(&mutant, &trials, shrunk), is_reached, control_failed })
 }
 
 fn progress_line(score: &Score) -> String {

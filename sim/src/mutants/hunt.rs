@@ -81,7 +81,7 @@ struct FinishedProcess {
 
 impl FinishedProcess {
     fn run(program: &Path, arguments: &[&str], cpu_s_max: u64) -> Result<Self, Error> {
-        const SCRIPT: &str = "ulimit -t \"$0\"; \"$@\"; status=$?; times >&2; exit $status";
+        const SCRIPT: &str = "ulimit -t \"$0\"; ulimit -v 8388608 2>/dev/null; \"$@\"; status=$?; times >&2; exit $status";
         let mut shell = Command::new("sh");
         shell.args(["-c", SCRIPT, &cpu_s_max.to_string()]).arg(program).args(arguments);
         // These failures are deliberate, so proptest must not save them as regression cases.
@@ -165,6 +165,12 @@ pub fn search(
     }
 }
 
+/// Whether a test, or any test of a suite, fails.
+pub(super) fn does_test_fail(program: &Path, test: &str) -> Result<bool, Error> {
+    let filter = test.rsplit('/').next().unwrap_or(test);
+    Ok(FinishedProcess::run(program, &["--quiet", filter], CPU_S_MAX)?.status != Some(0))
+}
+
 fn run_seeds(
     program: &Path,
     finder: &DetectionMethod,
@@ -196,16 +202,75 @@ fn sweep(
     Ok(Trial { start, oracle, seeds: Some(run), cpu_s: child.cpu_s })
 }
 
+/// A run that has failed, as arguments of `sim run`.
+#[derive(Clone, Debug)]
+pub(super) struct Witness {
+    /// A seed, or a scenario file.
+    pub(super) subject: String,
+    pub(super) world: String,
+}
+
+impl Witness {
+    pub(super) fn fails_in(&self, program: &Path) -> Result<bool, Error> {
+        let child = FinishedProcess::run(
+            program,
+            &["run", &self.subject, "--world", &self.world],
+            CPU_S_MAX,
+        )?;
+        match child.status {
+            Some(2) => Err(Error::Program {
+                what: format!("{} cannot be run", self.subject),
+                output: child.errors,
+            }),
+            status => Ok(status != Some(0)),
+        }
+    }
+
+    /// The number of events that are left. The scenario is written next to the program.
+    pub(super) fn shrink(&self, program: &Path) -> Result<Option<u64>, Error> {
+        let name = Path::new(&self.subject).file_stem().unwrap_or_default();
+        let file = format!("{}.shrunk-{}.toml", program.display(), name.display());
+        let arguments = ["shrink", &self.subject, "--world", &self.world, "--json", "--out", &file];
+        let child = FinishedProcess::run(program, &arguments, SHRINK_CPU_S_MAX)?;
+        Ok(child.json().rev().find_map(|line| line["shrunk_events"].as_u64()))
+    }
+}
+
+/// Searches with `sim explore` and these `flags`, on one thread and from an empty corpus.
+pub(super) fn explore(
+    program: &Path,
+    start: u64,
+    flags: &[String],
+) -> Result<(Trial, Option<Witness>), Error> {
+    let corpus = format!("{}.corpus-{start}", program.display());
+    // It need not exist.
+    let _ = std::fs::remove_dir_all(&corpus);
+    let seed = start.to_string();
+    let mut arguments =
+        vec!["explore", "--seed", &seed, "--corpus", &corpus, "--patience-s", HANG_TIMEOUT_S];
+    arguments.extend(
+        ["--jobs=1", "--no-shrink", "--json"].into_iter().chain(flags.iter().map(String::as_str)),
+    );
+    // The search limits its own time.
+    let child = FinishedProcess::run(program, &arguments, u32::MAX.into())?;
+    let Some(summary) = child.json().next_back() else {
+        let oracle =
+            child.classify_early_exit(format!("{} did not end its search", program.display()))?;
+        return Ok((Trial { start, oracle, seeds: None, cpu_s: child.cpu_s }, None));
+    };
+    let [oracle, file, world] = ["oracle", "file", "world"]
+        .map(|key| summary["failures"][0][key].as_str().map(str::to_owned));
+    let witness = file.zip(world).map(|(subject, world)| Witness { subject, world });
+    Ok((Trial { start, oracle, seeds: summary["runs"].as_u64(), cpu_s: child.cpu_s }, witness))
+}
+
 /// Shrinks a failing seed and returns the number of events left; `None` if shrinking fails. The scenario is written
 /// next to the program.
 ///
 /// # Errors
 /// The program cannot be run.
 pub fn shrink(program: &Path, finder: &DetectionMethod, seed: u64) -> Result<Option<u64>, Error> {
-    let (seed, file) = (seed.to_string(), format!("{}.shrunk-{seed}.toml", program.display()));
-    let arguments = ["shrink", &seed, "--world", &finder.name(), "--json", "--out", &file];
-    let child = FinishedProcess::run(program, &arguments, SHRINK_CPU_S_MAX)?;
-    Ok(child.json().rev().find_map(|line| line["shrunk_events"].as_u64()))
+    Witness { subject: seed.to_string(), world: finder.name() }.shrink(program)
 }
 
 /// Runs `seeds` seeds from `start` on the unpatched program, and returns the failing ones.

@@ -1,16 +1,15 @@
-//! Mutation testing: plants bugs into a copy of this workspace, one at a time, and measures
-//! how soon the simulator sees each.
+//! Mutation testing: plants bugs into a copy of this workspace, and measures how soon the simulator sees each.
 //!
-//! Owns the catalogue (`sim/mutants/NAME.patch`), the scratch copy, and what is counted. The production code has no
-//! switches for bugs: a patch is applied to the copy, the copy is built, and the simulator that comes out is run as a
-//! child process. Never touches the workspace itself. A standalone tool: it imports none of the simulator's runners,
-//! scenarios or oracles, and only the command line imports it.
-//! Next: [`patch`] for patch headers, [`scratch`] for the copy, [`hunt`] for the search, [`score`] for the figures,
-//! [`command`] for `sim mutants`.
+//! Owns the catalogue (`sim/mutants/NAME.patch`), the scratch copy, and what is counted. Only the copy has switches for
+//! bugs; the workspace is never changed. The simulator that is built from the copy runs as a child process.
+//! Next: [`patch`] for patch headers, `sample` for mechanical mutants, [`scratch`] for the copy, `schemata` for the
+//! switches, [`hunt`] for the search, [`score`] for the figures, [`command`] for `sim mutants`.
 
 pub mod command;
 pub mod hunt;
 pub mod patch;
+mod sample;
+mod schemata;
 pub mod score;
 pub mod scratch;
 

@@ -25,6 +25,20 @@ pub enum BuildTarget<'a> {
 #[doc(hidden)]
 pub use BuildTarget as Product;
 
+impl<'a> BuildTarget<'a> {
+    /// Equal for targets that are the same program.
+    pub(super) fn name(self) -> &'a str {
+        match self {
+            Self::Sim => "lockstep",
+            Self::SimWithMadsim => "all-worlds",
+            Self::Test(suite) => suite.split_once('/').map_or("suites", |(package, _)| package),
+        }
+    }
+}
+
+/// The contents of some files, by their paths in the workspace.
+pub(super) type Sources = BTreeMap<PathBuf, String>;
+
 /// A scratch copy of the workspace, with its build outputs.
 #[derive(Debug)]
 pub struct Scratch {
@@ -49,12 +63,12 @@ pub fn workspace() -> Result<PathBuf, Error> {
     Ok(PathBuf::from(String::from_utf8_lossy(&output.stdout).trim()))
 }
 
-fn run(command: &mut Command, name: &str) -> Result<Output, Error> {
+pub(super) fn run(command: &mut Command, name: &str) -> Result<Output, Error> {
     command.stdin(Stdio::null()).output().map_err(Error::from_io_error("run", Path::new(name)))
 }
 
 /// The last lines of a program's standard output and standard error.
-fn output_tail(output: &Output) -> String {
+pub(super) fn output_tail(output: &Output) -> String {
     const LINES_MAX: usize = 40;
     let text = [&output.stdout[..], &output.stderr[..]].concat();
     let text = String::from_utf8_lossy(&text).into_owned();
@@ -104,15 +118,37 @@ impl Scratch {
     /// # Errors
     /// Files cannot be read or written.
     pub fn restore(&self) -> Result<(), Error> {
-        for (file, wanted) in &self.files {
-            let to = self.source_tree_path().join(file);
-            let cannot = |path: &Path| Error::from_io_error("write", path);
-            if std::fs::read(&to).is_ok_and(|found| found == *wanted) {
-                continue;
-            }
-            let parent = to.parent().expect("a file of the tree has a parent");
-            std::fs::create_dir_all(parent).map_err(cannot(parent))?;
-            std::fs::write(&to, wanted).map_err(cannot(&to))?;
+        self.restore_with(&Sources::new())
+    }
+
+    /// A file of the workspace; empty if there is no such text file.
+    pub(super) fn source(&self, file: &Path) -> &str {
+        self.files.get(file).and_then(|it| str::from_utf8(it).ok()).unwrap_or_default()
+    }
+
+    /// The files that a mutant's patch changes. Leaves the copy alone, or Cargo would build them again.
+    pub(super) fn patched(&self, mutant: &Mutant) -> Result<Sources, Error> {
+        let (patch, folder) = (
+            PathBuf::from(format!("sim/mutants/{}.patch", mutant.name)),
+            self.directory.join("patched"),
+        );
+        let files =
+            self.source(&patch).lines().filter_map(|it| it.strip_prefix("+++ b/")).map(Path::new);
+        for file in files.clone().chain([&*patch]) {
+            write_if_changed(&folder.join(file), self.source(file).as_bytes())?;
+        }
+        self.apply_in(&folder, mutant)?;
+        let read = |file| {
+            std::fs::read_to_string(folder.join(file)).map_err(Error::from_io_error("read", file))
+        };
+        files.map(|file| Ok((file.to_owned(), read(file)?))).collect()
+    }
+
+    /// Makes the copy equal to the workspace, but for the `changed` files.
+    pub(super) fn restore_with(&self, changed: &Sources) -> Result<(), Error> {
+        for (file, original) in &self.files {
+            let wanted = changed.get(file).map_or(&original[..], String::as_bytes);
+            write_if_changed(&self.source_tree_path().join(file), wanted)?;
         }
         Ok(())
     }
@@ -140,11 +176,15 @@ impl Scratch {
     /// # Errors
     /// [`Error::Apply`] if the patch does not apply.
     pub fn apply(&self, mutant: &Mutant) -> Result<(), Error> {
+        self.apply_in(&self.source_tree_path(), mutant)
+    }
+
+    fn apply_in(&self, folder: &Path, mutant: &Mutant) -> Result<(), Error> {
         let mut git = Command::new("git");
         // Keep git from finding the enclosing repository, or it would resolve the patch's paths against the workspace.
         git.args(["apply", "--whitespace=nowarn"])
             .arg(format!("sim/mutants/{}.patch", mutant.name))
-            .current_dir(self.source_tree_path())
+            .current_dir(folder)
             .env("GIT_CEILING_DIRECTORIES", &self.directory);
         let output = run(&mut git, "git apply")?;
         if output.status.success() {
@@ -186,6 +226,7 @@ impl Scratch {
             .args([
                 "--profile=mutants",
                 "--locked",
+                "--color=never",
                 "--message-format=json-render-diagnostics",
                 "--target-dir",
             ])
@@ -210,6 +251,16 @@ impl Scratch {
         std::fs::copy(&built, &kept).map_err(Error::from_io_error("keep", &built))?;
         Ok(kept)
     }
+}
+
+fn write_if_changed(file: &Path, wanted: &[u8]) -> Result<(), Error> {
+    if std::fs::read(file).is_ok_and(|found| found == wanted) {
+        return Ok(());
+    }
+    let parent = file.parent().expect("a file of the tree has a parent");
+    std::fs::create_dir_all(parent)
+        .and_then(|()| std::fs::write(file, wanted))
+        .map_err(Error::from_io_error("write", file))
 }
 
 /// The path of the last executable in Cargo's JSON messages.

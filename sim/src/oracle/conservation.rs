@@ -10,7 +10,7 @@
 
 use super::queues::{MessageChange, QueueModel, REORDER_PREFIX, RemovedMessage};
 use super::{Rule, Violation};
-use crate::envelope::{self, Wrapped};
+use crate::request::Request;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Position};
 use engine::queue::{
@@ -144,7 +144,7 @@ impl Ledger {
         reply: &Reply,
         facts: &[(Position, MessageChange)],
     ) -> Result<(), Violation> {
-        let Some(Wrapped::Transaction(transaction)) = envelope::unwrap(command) else {
+        let Request::Transaction(transaction) = Request::from(command) else {
             return Ok(());
         };
         let Some(Outcome::Committed(results)) = Outcome::of(reply) else {
@@ -331,12 +331,12 @@ enum Removal<'a> {
 impl<'a> Removal<'a> {
     fn of(command: &'a Command, reply: &Reply) -> Option<Self> {
         let removes = |how| matches!(how, Settlement::Acknowledge | Settlement::Remove);
-        let operation = match (envelope::unwrap(command), Outcome::of(reply)) {
-            (Some(Wrapped::Transaction(it)), Some(Outcome::Committed(_))) => {
+        let operation = match (Request::from(command), Outcome::of(reply)) {
+            (Request::Transaction(it), Some(Outcome::Committed(_))) => {
                 let removed = it.settle.iter().filter(|(.., how)| removes(*how));
                 return Some(Self::Positions(removed.map(|(_, held, _)| held.position).collect()));
             }
-            (Some(Wrapped::Topic(it)), Some(Outcome::Done)) => {
+            (Request::Topic(it), Some(Outcome::Done)) => {
                 return match it.action {
                     TopicAction::Delete => Some(Self::Topic(it.topic)),
                     TopicAction::Update(new) => (!new.retains()).then_some(Self::Topic(it.topic)),
@@ -344,7 +344,7 @@ impl<'a> Removal<'a> {
                     _ => None,
                 };
             }
-            (Some(Wrapped::Operation(operation)), _) => Some(operation),
+            (Request::Operation(operation), _) => Some(operation),
             _ => None,
         };
         if let Some(operation) = operation {
@@ -357,6 +357,9 @@ impl<'a> Removal<'a> {
                     let done = all.iter().zip(each).filter(|(_, it)| *it == Settled::Done);
                     let removed = done.filter(|((_, how), _)| removes(*how));
                     Self::Positions(removed.map(|((held, _), _)| held.position).collect())
+                }
+                (Action::RemoveAt { position, .. }, Outcome::Done) => {
+                    Self::Positions([position].into())
                 }
                 (Action::Purge, Outcome::Removed(_)) => {
                     Self::Queue(operation.queue, operation.options.as_of)

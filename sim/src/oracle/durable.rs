@@ -2,7 +2,7 @@
 //!
 //! Owns the term of the last record written and synced at each index. If a member acknowledges more than it has
 //! flushed, data is lost only if others fail just then; this rule catches the false acknowledgement itself. It ignores
-//! damage: the caller exempts damaged disks.
+//! damage: the caller keeps what a damaged disk held before each recovery.
 
 use engine::ids::{LogIndex, Term};
 use engine::time::Micros;

@@ -33,6 +33,7 @@
 //! | no message is removed without a reason, as `nothing-lost` | `conservation` | committed log, through `replay` |
 //! | the state stays within its bound, no id, key or call is forgotten early | `pools` | answers, through `replay` |
 //! | a body is kept while a message or a copy needs it, and no longer, as `nothing-lost` | `bodies` | replayed model, committed log, final state |
+//! | a request needs its documented permissions, as `linearizability` | `permissions` | history |
 //! | no lost wake-ups | `wake_ups` | watches, queues |
 //! | a node fails to open its disk only after injected damage | `excuses` | refusals, damage |
 //! | no needless election, quick fail-over | `timeliness::elections` | terms, leaders, process restarts |
@@ -60,6 +61,7 @@ pub mod memberships;
 pub mod model;
 pub mod nothing_lost;
 mod one_holder;
+pub(crate) mod permissions;
 pub(crate) mod pools;
 pub mod precedence;
 pub mod progress;

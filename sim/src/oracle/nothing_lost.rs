@@ -3,9 +3,11 @@
 
 use super::model::Model;
 use super::{Rule, Violation};
-use crate::envelope;
+use crate::difference;
+use crate::request::Request;
+use crate::trace::format;
 use engine::ids::{NodeId, Position};
-use engine::queue::{Outcome, Query, Reply, SubscriptionsOf, TopicInquiry};
+use engine::queue::{Inquiry, Outcome, Query, Reply, SubscriptionsOf, TopicInquiry};
 
 /// The most queues or messages that one query may ask for.
 const PAGE_MAX: u32 = 4_096;
@@ -26,7 +28,7 @@ pub fn check(
     let questions = names.map(|queue| Query::Browse { queue, after: None, max: PAGE_MAX });
     core::iter::once(list)
         .chain(questions)
-        .try_for_each(|it| compare(at_us, node, model, &it, &query(&it)))
+        .try_for_each(|it| compare(at_us, node, model, &(&it).into(), &query(&it)))
 }
 
 /// Like [`check`], but also checks the description and all pages of each queue and topic, for simulations whose nodes can still be
@@ -35,16 +37,16 @@ pub(crate) fn check_all_pages(
     at_us: u64,
     node: NodeId,
     model: &Model,
-    query: impl Fn(&Query) -> Reply,
+    query: impl Fn(&Request<'_>) -> Reply,
 ) -> Result<(), Violation> {
-    check(at_us, node, model, &query)?;
-    let ask = |question: &Query| {
-        let found = query(question);
-        compare(at_us, node, model, question, &found).map(|()| found)
+    check(at_us, node, model, |it| query(&it.into()))?;
+    let ask = |question: Request<'_>| {
+        let found = query(&question);
+        compare(at_us, node, model, &question, &found).map(|()| found)
     };
-    let browse = |page: &dyn Fn(Option<Position>) -> Query| {
+    let browse = |page: &dyn Fn(Option<Position>) -> Request<'static>| {
         let mut after = None;
-        while let Reply::Browsed(found) = ask(&page(after))?
+        while let Reply::Browsed(found) = ask(page(after))?
             && let Some(last) = found.last()
         {
             after = Some(last.place);
@@ -52,17 +54,18 @@ pub(crate) fn check_all_pages(
         Ok::<(), Violation>(())
     };
     for queue in model.queues.queue_names() {
-        for describe in [envelope::describe(queue), envelope::describe_in_detail(queue)] {
-            ask(&describe)?;
-        }
-        browse(&|after| Query::Browse { queue: queue.to_owned(), after, max: PAGE_MAX })?;
+        ask(Request::Inquiry(Inquiry::Describe { queue: queue.to_owned() }))?;
+        ask(Request::Inquiry(Inquiry::DescribeInDetail { queue: queue.to_owned() }))?;
+        browse(&|after| {
+            Request::Query(Query::Browse { queue: queue.to_owned(), after, max: PAGE_MAX })
+        })?;
     }
-    let inquire = |inquiry| ask(&envelope::wrap_inquiry(inquiry));
+    let inquire = |inquiry| ask(Request::Inquiry(Inquiry::Topics(inquiry)));
     inquire(TopicInquiry::List { after: None, max: PAGE_MAX })?;
     for topic in model.queues.topic_names() {
         inquire(TopicInquiry::Describe { topic: topic.to_owned() })?;
         let page = |after| TopicInquiry::Browse { topic: topic.to_owned(), after, max: PAGE_MAX };
-        browse(&|after| envelope::wrap_inquiry(page(after)))?;
+        browse(&|after| Request::Inquiry(Inquiry::Topics(page(after))))?;
     }
     let page =
         |after| TopicInquiry::Subscriptions { of: SubscriptionsOf::Cluster, after, max: PAGE_MAX };
@@ -72,34 +75,24 @@ pub(crate) fn check_all_pages(
     {
         after = last.id;
     }
-    Ok(())
+    let audit = model.queues.audit(&|inquiry| Outcome::of(&query(&Request::Inquiry(inquiry))));
+    audit.map_err(|what| Violation::new(Rule::NothingLost, at_us, format!("node {node}, {what}")))
 }
 
 fn compare(
     at_us: u64,
     node: NodeId,
     model: &Model,
-    question: &Query,
+    question: &Request<'_>,
     found: &Reply,
 ) -> Result<(), Violation> {
-    let expected = model.queues.query(question);
+    let expected = model.queues.read(question);
     if expected == *found {
         return Ok(());
     }
-    let (found, expected) = (envelope::format_reply(found), envelope::format_reply(&expected));
-    let question = envelope::format_query(question);
-    let explanation = format!(
-        "node {node} answers {question} with {found}; what was committed gives {expected}; {}",
-        first_difference(&found, &expected)
-    );
+    let difference = difference::between_replies(&expected, found);
+    let explanation = format!("node {node}, `{}`: {difference}", format::request(question));
     Err(Violation::new(Rule::NothingLost, at_us, explanation))
-}
-
-/// The first field in which two long replies differ.
-fn first_difference(found: &str, expected: &str) -> String {
-    let mut fields = found.split(", ").zip(expected.split(", "));
-    let (node, model) = fields.find(|(node, model)| node != model).unwrap_or_default();
-    format!("first difference: the node has `{node}`, the reference model `{model}`")
 }
 
 #[cfg(test)]
@@ -122,10 +115,9 @@ mod tests {
             }
             model
         });
-        let check =
-            |node: &Model| check_all_pages(0, NodeId(1), &model, |it| node.queues.query(it));
+        let check = |node: &Model| check_all_pages(0, NodeId(1), &model, |it| node.queues.read(it));
         assert_eq!(check(&model), Ok(()));
         let violation = check(&other).expect_err("the last message differs").to_string();
-        assert!(violation.contains("the node has `offset: 5007"), "{violation}");
+        assert!(violation.contains("got 5007"), "{violation}");
     }
 }

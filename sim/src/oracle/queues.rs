@@ -8,6 +8,7 @@
 //! `transactions` and `replays` for copies; `pools` for what a full cluster refuses; `model` adds the sessions.
 
 mod age;
+mod audit;
 mod calls;
 mod commands;
 mod expiry;
@@ -25,13 +26,16 @@ mod routing;
 mod topic_reads;
 mod topics;
 mod transactions;
+mod transitions;
 
 pub(crate) use journal::{MessageChange, RemovedMessage};
 pub(crate) use leaps::Expiry;
 pub(crate) use queue::REORDER_PREFIX;
 
-use crate::envelope::{self, Wrapped};
+use crate::coverage::pairs::FeaturePairs;
+use crate::coverage::probes::HOLD_AT_DEADLINE;
 use crate::fixed_hash::DeterministicHash;
+use crate::request::Request;
 use calls::CallScope;
 use engine::agreement::{
     Agreement, LEVEL_DELIVERY_CONTRACT, LEVEL_IDEMPOTENT_CALLS, LEVEL_LEFTOVER_REORDER_BUFFERS,
@@ -42,7 +46,9 @@ use engine::ids::{LeaseToken, LogIndex, Position};
 use engine::limits::bounds::{
     DROPS_PER_ENTRY_MAX, EXPIRIES_PER_ADVANCE_MAX, FORGET_PER_ADVANCE_MIN,
 };
-use engine::queue::{Command, FailureCause, Invalid, Receipt, Reply, Retention};
+use engine::queue::{
+    Command, FailureCause, Invalid, Receipt, RemovalCause, Reply, Retention, TopicAction,
+};
 use engine::state_machine::CommandContext;
 use queue::{DedupKey, HoldState, Queue, QueueNumber, QueuedMessage};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -110,6 +116,7 @@ pub struct QueueModel {
     calls: calls::Calls,
     pools: pools::CapacityPools,
     leaps: leaps::LogTimeJumps,
+    pub(crate) pairs: FeaturePairs,
     /// The changes to messages since the last `take_journal`; `None` until its first call.
     journal: Option<Vec<(Position, MessageChange)>>,
 }
@@ -143,6 +150,7 @@ impl QueueModel {
             calls: calls::Calls::default(),
             pools: pools::CapacityPools::default(),
             leaps: leaps::LogTimeJumps::default(),
+            pairs: FeaturePairs::default(),
             journal: None,
         }
     }
@@ -156,6 +164,7 @@ impl QueueModel {
         for _ in 0..EXPIRIES_PER_ADVANCE_MAX.get() {
             let due = self.deadlines.first().copied().filter(|(until, ..)| *until <= now);
             let Some((until, position, queue)) = due else { break };
+            HOLD_AT_DEADLINE.hit_if(until == now);
             let holder = self.message_mut(queue, position).holder;
             if matches!(holder, HoldState::Receiver { token, .. } if self.leaps.token_before_contract < token && token <= self.leaps.token_before_outage)
             {
@@ -343,31 +352,35 @@ impl QueueModel {
                 u64::from(!is_delayed && self.level_supports_idempotent_calls());
             return;
         }
-        self.dead_letter_or_drop(queue, position, dead_letter, cause);
+        match dead_letter {
+            Some(to) => self.dead_letter(queue, position, &to, cause),
+            None => self.drop_message(queue, position, RemovalCause::MaxDeliveries),
+        }
     }
 
-    fn dead_letter_or_drop(
+    fn drop_message(&mut self, queue: QueueNumber, position: Position, cause: RemovalCause) {
+        self.queues[queue].dropped_total += 1;
+        self.remove(queue, position, cause);
+    }
+
+    fn dead_letter(
         &mut self,
         queue: QueueNumber,
         position: Position,
-        to: Option<String>,
+        dead_letter: &str,
         cause: FailureCause,
     ) {
-        if self.must_dead_letter_wait(queue, to.as_deref()) {
+        if self.must_dead_letter_wait(queue, Some(dead_letter)) {
             return self.wait_for_room(queue, position, cause);
         }
-        let from = &mut self.queues[queue];
-        let Some(dead_letter) = to else {
-            from.dropped_total += 1;
-            return self.remove(queue, position);
-        };
-        from.dead_lettered_total += 1;
+        self.count_removal(queue, position, RemovalCause::DeadLettered);
+        self.queues[queue].dead_lettered_total += 1;
         if self.level_supports_idempotent_calls() {
             self.message_mut(queue, position).source = Some(queue);
         }
         let is_recreated =
-            !self.numbers.contains_key(&dead_letter) && cause != FailureCause::Expired;
-        let to = self.find_or_create(&dead_letter);
+            !self.numbers.contains_key(dead_letter) && cause != FailureCause::Expired;
+        let to = self.find_or_create(dead_letter);
         if is_recreated && self.has_contract() && !self.queues[to].is_room {
             self.queues[to].settings.grouped = self.queues[queue].settings.grouped;
         }
@@ -422,7 +435,7 @@ impl QueueModel {
         self.journal_arrival(queue, position);
     }
 
-    /// Applies a command, or the operation in an [`envelope`], and returns the expected reply.
+    /// Applies a command, or the operation in an [`envelope`](crate::envelope), and returns the expected reply.
     pub fn apply(&mut self, context: CommandContext, command: &Command) -> Reply {
         self.apply_with(context, command, IdRetention::DedupWindow)
     }
@@ -447,20 +460,27 @@ impl QueueModel {
     ) -> Reply {
         (self.index, self.now) = (context.index, context.log_time);
         self.place_next = Position { index: context.index, offset: context.offset };
-        let reply = match envelope::unwrap(command) {
-            Some(Wrapped::Operation(operation)) => self.perform(context, &operation),
-            Some(_) if !self.level_supports_idempotent_calls() => {
+        let reply = match Request::from(command) {
+            Request::Operation(operation) => self.perform(context, &operation),
+            Request::Transaction(_) | Request::Topic(_)
+                if !self.level_supports_idempotent_calls() =>
+            {
                 Reply::Invalid(Invalid::Undecodable)
             }
-            Some(Wrapped::Transaction(it)) => {
+            Request::Topic(it)
+                if matches!(it.action, TopicAction::Isolate(_)) && !self.has_contract() =>
+            {
+                Reply::Invalid(Invalid::Undecodable)
+            }
+            Request::Transaction(it) => {
                 let call = it.once.map(|call| (CallScope::Cluster, call));
                 self.once(call, |model| model.transact(context, &it)).to_reply()
             }
-            Some(Wrapped::Topic(it)) => {
+            Request::Topic(it) => {
                 let call = it.once.map(|call| (CallScope::Topic(it.topic.clone()), call));
                 self.once(call, |model| model.perform_on_topic(&it)).to_reply()
             }
-            None => self.apply_plain_command(context, command, ids),
+            _ => self.apply_plain_command(context, command, ids),
         };
         self.drop_messages_over_limits(false);
         self.cap_requeued_message_counts();
@@ -484,12 +504,13 @@ impl QueueModel {
     fn remove_all(&mut self, queue: QueueNumber) -> u64 {
         let count = self.queues[queue].messages.len() as u64;
         while let Some(first) = self.queues[queue].messages.values().next() {
-            self.remove(queue, first.receipt.position);
+            self.remove(queue, first.receipt.position, RemovalCause::Purged);
         }
         count
     }
 
-    fn remove(&mut self, queue: QueueNumber, position: Position) {
+    fn remove(&mut self, queue: QueueNumber, position: Position, cause: RemovalCause) {
+        self.count_removal(queue, position, cause);
         self.journal_removal(queue, position);
         self.restart_age_of_next_in_group(queue, position);
         let place = self.letters.remove(&position).unwrap_or(position);

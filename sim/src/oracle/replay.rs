@@ -11,10 +11,11 @@ use super::conservation::Ledger;
 use super::model::{BlockReply, CommandReply, EffectiveCommand, Model, ReplyNumber};
 use super::queues::QueueModel;
 use super::{Rule, Violation, pools};
-use crate::envelope::{format_query, format_reply};
+use crate::difference;
 use crate::history::{
     Action, Answer, CommittedEntry, CommittedLog, History, Operation, OperationId, Outcome,
 };
+use crate::trace::format;
 use core::ops::Range;
 use engine::block::{BLOCK_HEADER_BYTES, Block, LENGTH_BYTES};
 use engine::ids::{LogIndex, Sequence, SessionId};
@@ -158,12 +159,11 @@ impl State {
             return Ok(());
         }
         let explanation = format!(
-            "client {} read {} after entry {} and got {}; the log gives {}",
+            "client {}, `{}` after entry {}: {}",
             operation.client,
-            format_query(query),
+            format::query(query),
             self.last,
-            format_reply(reply),
-            format_reply(&expected)
+            difference::between_replies(&expected, reply)
         );
         Err(violation(at_us, explanation).about(history, [operation]))
     }
@@ -380,31 +380,35 @@ impl Replay {
             let violation = Violation::new(rule, answer.at_us, explanation);
             return Err(violation.about(history, self.answered_operations(history, answer)));
         }
-        let result = |result: &Result<Reply, _>| match result {
-            Ok(reply) => format!("Ok({})", format_reply(reply)),
-            Err(_) => format!("{result:?}"),
-        };
-        let mut explanation = format!(
-            "a block of {} commands was answered from entry {index} with results that the log does \
-             not give: [{}]",
-            answer.results.len(),
-            answer.results.iter().map(result).collect::<Vec<_>>().join(", ")
-        );
-        if let Some(given) =
-            given.iter().find(|it| entry.payload[it.block.clone()] == *answer.block)
-        {
-            let model = &self.state.model;
-            let expected = model.results()[given.results.clone()].iter();
-            let expected = expected.map(|it| it.map(|reply| model.reply(reply).clone()));
-            let mut pairs = (1..).zip(expected.zip(&answer.results));
-            if let Some((number, (expected, _))) =
-                pairs.find(|(_, (expected, told))| expected != *told)
-            {
-                explanation += &format!("; result {number} should be {}", result(&expected));
-            }
-        }
+        let same_block = given.iter().find(|it| entry.payload[it.block.clone()] == *answer.block);
+        let explanation = same_block
+            .and_then(|it| self.first_wrong_result(history, it, answer))
+            .unwrap_or_else(|| {
+                format!(
+                    "a client got {} results from entry {index}, which holds no such block",
+                    answer.results.len()
+                )
+            });
         Err(violation(answer.at_us, explanation)
             .about(history, self.answered_operations(history, answer)))
+    }
+
+    fn first_wrong_result(
+        &self,
+        history: &History,
+        given: &ExpectedAnswer,
+        answer: &Answer,
+    ) -> Option<String> {
+        let expected = self.model().results()[given.results.clone()].iter();
+        let expected = expected.map(|it| it.map(|reply| self.model().reply(reply).clone()));
+        let mut all = expected.zip(&answer.results).zip(self.answered_operations(history, answer));
+        let (results, operation) = all.find(|((expected, actual), _)| expected != *actual)?;
+        let difference = match results {
+            (Ok(expected), Ok(actual)) => difference::between_replies(&expected, actual),
+            (expected, actual) => difference::between(&expected, actual),
+        };
+        let (client, request) = (operation.client, format::action(&operation.action));
+        Some(format!("client {client}, `{request}` in entry {}: {difference}", answer.index))
     }
 
     fn pool_violation(
@@ -473,8 +477,8 @@ impl Replay {
                         operation.returned_us,
                         format!(
                             "command {sequence} of session {session} was answered from entry \
-                             {index} and is not in the log: {:?}",
-                            operation.action
+                             {index} and is not in the log: {}",
+                            format::action(&operation.action)
                         ),
                     )
                     .about(history, [operation]));
@@ -485,11 +489,10 @@ impl Replay {
                     return Err(violation(
                         operation.returned_us,
                         format!(
-                            "command {sequence} of session {session} took effect at entry {} and \
-                             was answered from entry {index} with {}; the log gives {}",
+                            "`{}` took effect at entry {} and was answered from entry {index}: {}",
+                            format::action(&operation.action),
                             effect.index,
-                            format_reply(reply),
-                            format_reply(self.state.model.reply(effect.reply))
+                            difference::between_replies(self.model().reply(effect.reply), reply)
                         ),
                     )
                     .about(history, [operation]));

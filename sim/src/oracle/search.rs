@@ -5,8 +5,8 @@
 //! in the number of concurrent operations, so it refuses long histories. Covers sends, takes, browses,
 //! deletes and purges; leases end by log time, which a history does not show.
 
-use crate::envelope;
 use crate::history::{Action, History, Outcome};
+use crate::request::Request;
 use engine::ids::MessageId;
 use engine::queue::{Command, Query, ReceiveMode, Reply};
 use std::collections::{BTreeMap, BTreeSet};
@@ -163,8 +163,7 @@ pub fn events(history: &History) -> Option<Vec<Event>> {
 
 fn question_from_action(action: &Action) -> Option<Question> {
     match action {
-        Action::Command(command) if envelope::wrapped_operation_bytes(command).is_some() => None,
-        Action::Query(query) if envelope::describe_target_queue(query).is_some() => None,
+        _ if !matches!(action.request(), Request::Command(_) | Request::Query(_)) => None,
         Action::Command(Command::Send { messages }) => Some(Question::Send(
             messages.iter().map(|message| (message.to.clone(), message.id)).collect(),
         )),

@@ -7,9 +7,9 @@
 
 use super::returns::InFlightOperations;
 use super::{Rule, Violation};
-use crate::envelope::{self, Wrapped};
 use crate::fixed_hash::DeterministicHash;
 use crate::history::{self, History, OperationId};
+use crate::request::Request;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
 use engine::queue::{
@@ -83,7 +83,11 @@ pub(super) struct ClientObservations {
 impl ClientObservations {
     /// Extracts the clients' observations from a history; `None` if it has only plain commands and no queue operation.
     pub(super) fn from_history(history: &History) -> Option<Self> {
-        history.operations.iter().find_map(|it| envelope::wrapped_operation_bytes(command(it)?))?;
+        history
+            .operations
+            .iter()
+            .filter_map(command)
+            .find(|it| !matches!((*it).into(), Request::Command(_)))?;
         let (mut seen, mut returns, mut floor) =
             (Self::default(), InFlightOperations::default(), Hlc::ZERO);
         seen.shared = history.operations.iter().flat_map(multi_receiver_positions).collect();
@@ -93,14 +97,14 @@ impl ClientObservations {
             let replied_us = reply.map_or(u64::MAX, |_| request.returned_us);
             let span = EffectInterval { id, invoked_us: request.invoked_us, replied_us, floor };
             let (mut plain, delivered) = (request.clone(), seen.deliveries.len());
-            let similar = match command(request).and_then(envelope::unwrap) {
-                Some(Wrapped::Operation(it)) => seen.note_operation(span, it, reply),
-                Some(Wrapped::Transaction(it)) => seen.note_transaction(span, it, reply),
-                Some(Wrapped::Topic(it)) => {
+            let similar = match request.action.request() {
+                Request::Operation(it) => seen.note_operation(span, it, reply),
+                Request::Transaction(it) => seen.note_transaction(span, it, reply),
+                Request::Topic(it) => {
                     seen.note_topic_operation(span, it, reply);
                     None
                 }
-                None => {
+                _ => {
                     seen.note_command(span, request);
                     None
                 }
@@ -213,6 +217,7 @@ impl ClientObservations {
             Action::Nack { leases, delay_millis, .. } => Action::Settle(
                 leases.iter().map(|it| (*it, Settlement::Release { delay_millis })).collect(),
             ),
+            Action::RedriveAt { id, to, .. } => Action::RedriveMessage { id, to },
             other => other,
         };
         match (action, reply.map(Outcome::of)) {
@@ -356,9 +361,9 @@ impl ClientObservations {
 fn multi_receiver_positions(request: &history::Operation) -> Vec<Position> {
     let is_sharing =
         |how| matches!(how, Settlement::Return | Settlement::Remove | Settlement::Hide { .. });
-    let operation = match command(request).and_then(envelope::unwrap) {
-        Some(Wrapped::Operation(operation)) => operation,
-        Some(Wrapped::Transaction(it)) => {
+    let operation = match request.action.request() {
+        Request::Operation(operation) => operation,
+        Request::Transaction(it) => {
             return it
                 .settle
                 .iter()
@@ -366,7 +371,7 @@ fn multi_receiver_positions(request: &history::Operation) -> Vec<Position> {
                 .map(|it| it.1.position)
                 .collect();
         }
-        Some(Wrapped::Topic(_)) | None => return Vec::new(),
+        _ => return Vec::new(),
     };
     match (operation.action, request.reply().and_then(|(_, reply)| Outcome::of(reply))) {
         (Action::Settle(all), _) => {

@@ -32,15 +32,18 @@ const STAMP_ERROR_US_MAX: u64 = 600_000;
 const ERROR_AFTER_TIME_STEP_US_MAX: u64 = 1_200_000;
 /// A leader waits at least this long for the members to agree on the time before it accepts commands anyway.
 const CLUSTER_TIME_WAIT_US: u64 = 1_500_000;
+/// How long a wrong clock's reports can affect other members.
+const RECOVERY_US: u64 = 12_000_000;
 
 /// Records the true time at which each entry was stamped, and the clock faults that would explain a wrong stamp.
 #[derive(Default, Debug)]
 pub(super) struct EarlyExpiryOracle {
     /// The true time of each entry, by term and stamp, in microseconds since 1970.
     truth: BTreeMap<(Term, Hlc), u64>,
-    /// Whether a clock or a stamp was ever wrong. Log time recovers slowly, so stamps may be inaccurate afterwards.
-    is_disturbed: bool,
-    has_bad_crystal: bool,
+    /// When a clock or a stamp was last wrong, until log time has recovered from that.
+    disturbed_us: Option<u64>,
+    /// The true time at which a steady clock first went wrong, in microseconds since 1970.
+    bad_crystal_us: Option<u64>,
     /// For each node that has not initialised its log time yet, since when it has been waiting.
     unsettled_us: BTreeMap<NodeId, u64>,
     /// The largest error that a leader's cluster time has had, microseconds.
@@ -64,10 +67,15 @@ impl EarlyExpiryOracle {
         let [claim_us, wall_us] =
             [report.claim, report.wall].map(|it| it.middle().0.abs_diff(moment.truth.0));
         let is_refuted = report.servers == 1 && claim_us / 2_000 > LEAP_MILLIS_MAX.get();
-        self.has_bad_crystal |= !moment.is_steady_sound;
-        self.is_disturbed |= self.has_bad_crystal
+        if !moment.is_steady_sound {
+            self.bad_crystal_us.get_or_insert(moment.truth.0);
+        }
+        if !moment.is_steady_sound
             || wall_us > CLOCK_ERROR_US_MAX
-            || claim_us > CLOCK_ERROR_US_MAX && !is_refuted;
+            || claim_us > CLOCK_ERROR_US_MAX && !is_refuted
+        {
+            self.disturbed_us = Some(moment.at_us);
+        }
     }
 
     /// Checks an entry that a leader has just stamped. `was_settled` says whether its log time was already initialised
@@ -108,10 +116,14 @@ impl EarlyExpiryOracle {
         let has_waited =
             since_us.is_some_and(|since_us| moment.at_us - since_us >= CLUSTER_TIME_WAIT_US);
         let is_guess = replica.agreement().level < LEVEL_WITH_TIME_EXCHANGE || has_waited;
-        self.is_disturbed |= is_guess && off_us > CLOCK_ERROR_US_MAX;
+        if off_us <= CLOCK_ERROR_US_MAX {
+            self.disturbed_us.take_if(|since_us| moment.at_us - *since_us > RECOVERY_US);
+        } else if is_guess || self.disturbed_us.is_some() {
+            self.disturbed_us = Some(moment.at_us);
+        }
         let error_us = time.map_or(0, |time| time.error().0);
         self.error_us = self.error_us.max(if error_us < 10_000_000 { error_us } else { 0 });
-        if self.is_disturbed || off_us <= STAMP_ERROR_US_MAX + self.error_us {
+        if self.disturbed_us.is_some() || off_us <= STAMP_ERROR_US_MAX + self.error_us {
             return Ok(());
         }
         broken(
@@ -130,7 +142,7 @@ impl EarlyExpiryOracle {
         let has_timeline = |it: &&CommittedEntry| {
             it.agreement().is_some_and(|agreed| agreed.level >= LEVEL_TIMELINE)
         };
-        let start = log.entries().iter().find(has_timeline).filter(|_| !self.has_bad_crystal);
+        let start = log.entries().iter().find(has_timeline);
         let Some(start) = start.map(|entry| entry.stamp) else { return Ok(()) };
         let gains = self.find_log_time_jumps(log, start);
         for Expiry { queue, since, at, millis } in expiries {
@@ -165,7 +177,9 @@ impl EarlyExpiryOracle {
                 // Subtract the true time that passed, plus a margin because log time may run up to one eighth faster.
                 let passed = ended.saturating_sub(began);
                 let millis = (at.millis() - from.millis()).saturating_sub(passed + passed / 7);
-                if millis > LEAP_MILLIS_MAX.get() {
+                if millis > LEAP_MILLIS_MAX.get()
+                    && self.bad_crystal_us.is_none_or(|us| ended < us / 1_000)
+                {
                     gains.push(LogTimeJump { at, millis, released_at: None });
                 }
             }

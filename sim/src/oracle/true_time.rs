@@ -61,6 +61,8 @@ struct LeaderProgress {
     speaks_of_time: bool,
     /// Whether the leader's log time was initialised after its last turn.
     is_settled: bool,
+    /// How far its own latest stamp was ahead of true time, microseconds.
+    ahead_us: u64,
 }
 
 /// Checks the clocks of all nodes against true time.
@@ -180,12 +182,14 @@ impl TrueTime {
         // Log time never goes back, so it is ahead by what true time has repeated since the latest stamp.
         let epoch_us = moment.truth.0 - moment.at_us;
         let repeated_us = self.epoch_us.saturating_sub(epoch_us);
-        let allowed_us = self.ahead_us + repeated_us + LOG_TIME_LEAD_TOLERANCE_US;
+        // A deposed leader may have stamped since, in a log that this one does not continue.
+        let allowed_us =
+            self.ahead_us.max(appended.ahead_us) + repeated_us + LOG_TIME_LEAD_TOLERANCE_US;
         let error_us = replica.cluster_time(moment.now).map_or(0, |time| time.claim.error().0);
         for record in new.filter(|record| record.term() == appended.term) {
             self.spans.check_stamped_entry(moment, replica, record, was_settled)?;
             self.ahead_us = (record.hlc().millis() * 1_000).saturating_sub(moment.truth.0);
-            self.epoch_us = epoch_us;
+            (self.epoch_us, appended.ahead_us) = (epoch_us, self.ahead_us);
             // Skip the check if `ahead_millis` is nonzero: log time is then deliberately ahead of true time.
             if spoke_of_time
                 && !is_excused

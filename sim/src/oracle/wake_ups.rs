@@ -8,11 +8,10 @@
 //! watch within a few periods of `LONG_POLL_HEAD_START`: hung clients do not block others for long.
 
 use super::{Rule, Violation};
-use crate::envelope;
 use engine::api::{Response, Token};
 use engine::ids::{LogIndex, NodeId};
 use engine::limits::LONG_POLL_HEAD_START;
-use engine::queue::{Outcome, Query, Queues};
+use engine::queue::{Inquiry, Outcome, Query, Queues};
 use engine::replica::Replica;
 use engine::state_machine::StateMachine;
 use std::collections::BTreeMap;
@@ -24,7 +23,7 @@ const WAKE_UP_PERIOD_US: u64 = LONG_POLL_HEAD_START.0 * 5 / 4;
 /// if any group is ready.
 fn wake_ups_due(machine: &Queues, queue: &str) -> u64 {
     let available = machine.available(queue);
-    let describe = || machine.query(&envelope::encode_query(&envelope::describe(queue)));
+    let describe = || machine.query(&Inquiry::Describe { queue: queue.to_owned() }.encode());
     match (available > 0).then(describe).as_ref().and_then(Outcome::of) {
         Some(Outcome::Described(it)) if it.settings.paused => 0,
         Some(Outcome::Described(it)) if it.settings.grouped => it.is_ready.into(),

@@ -3,14 +3,12 @@
 //!
 //! Next: `real_nodes::clients` for the workload; `tap`, which records the history and checks message bodies.
 
-use crate::envelope;
-use crate::history::Action;
 use crate::real_nodes::clients::{Caller, WorkloadClient};
-use crate::real_nodes::library::{self, Request};
+use crate::real_nodes::library::{self, LibraryCall};
 use crate::real_nodes::lock;
-use crate::real_nodes::{operations, topics};
 use crate::scenario::Scenario;
 use crate::scenario::tape::Operation;
+use crate::scenario::tape::spec::RequestSpec;
 use crate::scenario::tape::task::{Task, TaskAction};
 use crate::workload::ClientOperation;
 use client::{Client, Options};
@@ -38,20 +36,8 @@ impl Caller for ProxiedCaller {
         Client::connect(&self.addresses, options).await.ok()
     }
 
-    async fn call(&self, client: &Client, request: Request) -> Option<Reply> {
-        let Request { action, from, wait } = request;
-        match action {
-            Action::Command(command) => library::command(client, command, wait, |_| ()).await.ok(),
-            Action::Query(query) | Action::StaleQuery(query) => {
-                if let Some(inquiry) = envelope::open_inquiry(&query) {
-                    return topics::inquire(client, inquiry, |_| ()).await.ok();
-                }
-                if let Some(queue) = envelope::describe_target_queue(&query) {
-                    return operations::describe(client, queue).await.ok();
-                }
-                Some(library::query(&client.reader(from), query, |_| ()).await.ok()?.value)
-            }
-        }
+    async fn call(&self, client: &Client, call: LibraryCall) -> Option<Reply> {
+        library::perform(client, call, |_| ()).await.ok()
     }
 }
 
@@ -92,17 +78,17 @@ async fn replay_operations(
                 | ClientOperation::Nack { .. }
                 | ClientOperation::Extend { .. }
         ) || matches!(
-            Task::of(&ask),
-            Some(Task { verb: TaskAction::Settle(_) | TaskAction::Nack { .. }, .. })
+            RequestSpec::from(&ask),
+            RequestSpec::Queue(Task { verb: TaskAction::Settle(_) | TaskAction::Nack { .. }, .. })
         ) {
             while calls.join_next().await.is_some() {}
         }
-        let Some(intent) = lock(&actor.generator).intent(&ask) else { continue };
+        let Some(planned) = lock(&actor.generator).plan(&(&ask).into()) else { continue };
         while connection.is_none() {
             connection = actor.connect().await;
         }
         let (actor, client) = (Arc::clone(&actor), connection.clone().expect("it is connected"));
-        calls.spawn(async move { actor.call_and_track_leases(&client, intent, place).await });
+        calls.spawn(async move { actor.call_and_track_leases(&client, planned, place).await });
     }
     calls.join_all().await;
     actor.unanswered.fetch_sub(1, Ordering::Relaxed);

@@ -136,6 +136,7 @@ impl Faults {
             Fault::DiskLies { .. } => self.note_skipped("disk_lies"),
             Fault::DiskVanish { .. } => self.note_skipped("disk_vanish"),
             Fault::LowerBound { .. }
+            | Fault::OldBuild { .. }
             | Fault::PeerLinks { .. }
             | Fault::ClientLinks { .. }
             | Fault::DiskReads { .. }

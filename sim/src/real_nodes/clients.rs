@@ -4,20 +4,19 @@
 //! the *probe*, starts after the fault phase, checks that the cluster serves it, and drains all queues. Records
 //! nothing. Next: each runner's `clients` for its [`Caller`].
 
-use super::library::{self, Request};
+use super::library::{self, LibraryCall};
 use super::pause::pause_us;
 use super::verdict::LIST_ALL_QUEUES;
 use super::{lock, runtime};
-use crate::envelope;
-use crate::history::Action;
 use crate::oracle::progress::ClientState;
+use crate::request::{PlannedRequest, Request};
 use crate::scenario::tape::ReadTarget;
 use crate::scenario::{Scenario, Workload};
 use crate::streams::Stream;
-use crate::workload::{ClientOperation, Generator, Intent, body_of, mint};
+use crate::workload::{ClientOperation, Generator, body_of, mint};
 use client::{Client, Options};
 use engine::hlc::Hlc;
-use engine::queue::{self, Command, Message, Operation, Outcome, ReceiveMode, Reply};
+use engine::queue::{self, Command, Inquiry, Message, Operation, Outcome, ReceiveMode, Reply};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -41,8 +40,11 @@ pub(crate) trait Caller: Send + Sync + 'static {
     fn connect(&self, options: Options) -> impl Future<Output = Option<Client>> + Send;
 
     /// Makes a call; `None` if it is rejected or its outcome is unknown.
-    fn call(&self, client: &Client, request: Request)
-    -> impl Future<Output = Option<Reply>> + Send;
+    fn call(
+        &self,
+        client: &Client,
+        call: LibraryCall,
+    ) -> impl Future<Output = Option<Reply>> + Send;
 
     /// Kills and restarts the client's process, if it has one of its own. Returns whether it did.
     fn restart(&self) -> bool {
@@ -87,14 +89,16 @@ impl<C: Caller> WorkloadClient<C> {
             let Some(client) = connection.clone() else { return };
             if self.unanswered.load(Relaxed) < 2 * self.workload.window {
                 let mut generator = lock(&self.generator);
-                let ask = generator.draw_any();
-                let intent = generator.intent(&ask).expect("only held leases are settled");
-                let is_read = matches!(intent, Intent::Query(_));
-                let place =
-                    if is_read { generator.draw_place(machines) } else { ReadTarget::Leader };
+                let spec = generator.draw_spec();
+                let planned = generator.plan(&spec).expect("only held leases are settled");
+                let place = if spec.is_read() {
+                    generator.draw_place(machines)
+                } else {
+                    ReadTarget::Leader
+                };
                 let actor = Arc::clone(&self);
                 runtime::spawn(async move {
-                    drop(actor.call_and_track_leases(&client, intent, place).await)
+                    drop(actor.call_and_track_leases(&client, planned, place).await)
                 });
             }
         }
@@ -118,29 +122,22 @@ impl<C: Caller> WorkloadClient<C> {
     pub(crate) async fn call_and_track_leases(
         &self,
         client: &Client,
-        intent: Intent,
+        planned: impl Into<PlannedRequest>,
         place: ReadTarget,
     ) -> Option<Reply> {
-        let request = Request::new(intent, place);
-        let action = request.action.clone();
+        let call = LibraryCall::new(planned.into(), place);
+        let request = call.request.clone();
         self.unanswered.fetch_add(1, Relaxed);
-        let reply = self.caller.call(client, request).await;
+        let reply = self.caller.call(client, call).await;
         self.unanswered.fetch_sub(1, Relaxed);
-        match (&action, &reply) {
-            (Action::Command(command), Some(reply)) => lock(&self.generator).learn(command, reply),
-            (Action::Query(query) | Action::StaleQuery(query), Some(reply)) => {
-                lock(&self.generator).learn_from_read(query, reply);
-            }
-            (_, None) => {}
-        }
-        reply
+        reply.inspect(|reply| lock(&self.generator).observe(request, reply))
     }
 
     /// Receives and removes messages until all queues are empty.
     async fn drain(&self, client: &Client, has_operations: bool) {
         loop {
             let listed = self
-                .call_and_track_leases(client, Intent::Query(LIST_ALL_QUEUES), ReadTarget::Leader)
+                .call_and_track_leases(client, Request::Query(LIST_ALL_QUEUES), ReadTarget::Leader)
                 .await;
             let Some(Reply::Queues(mut queues)) = listed else { continue };
             if queues.iter().all(|queue| queue.available + queue.leased + queue.delayed == 0) {
@@ -155,7 +152,7 @@ impl<C: Caller> WorkloadClient<C> {
                 let take = Command::Receive { queue: queue.name.clone(), max, mode };
                 // Whatever the result, the next round finds any remaining messages.
                 let taken = self
-                    .call_and_track_leases(client, Intent::Command(take), ReadTarget::Leader)
+                    .call_and_track_leases(client, Request::from(take), ReadTarget::Leader)
                     .await;
                 if has_operations && taken == Some(library::receive_reply(&[])) {
                     self.unblock_queue(client, &queue.name).await;
@@ -170,7 +167,7 @@ impl<C: Caller> WorkloadClient<C> {
         let reply = self
             .call_and_track_leases(
                 client,
-                Intent::Query(envelope::describe(name)),
+                Request::Inquiry(Inquiry::Describe { queue: name.to_owned() }),
                 ReadTarget::Leader,
             )
             .await;
@@ -178,12 +175,8 @@ impl<C: Caller> WorkloadClient<C> {
             Some(Outcome::Described(mut it)) if it.settings.paused => {
                 it.settings.paused = false;
                 let update = Operation::new(name, queue::Action::Update(Box::new(it.settings)));
-                self.call_and_track_leases(
-                    client,
-                    Intent::Command(envelope::wrap(&update)),
-                    ReadTarget::Leader,
-                )
-                .await;
+                self.call_and_track_leases(client, Request::Operation(update), ReadTarget::Leader)
+                    .await;
             }
             _ => pause_us(5 * PROBE_PAUSE_US).await,
         }
@@ -244,7 +237,7 @@ impl<C: Caller> Clients<C> {
         let id = mint(self.probe.number, 1);
         let (from, to, body) = ("probe".to_owned(), PROBE_QUEUE.to_owned(), body_of(id, 16));
         let message = Message { id, from, to, sent_at: Hlc::ZERO, headers: Vec::new(), body };
-        let send = Intent::Command(Command::Send { messages: vec![message] });
+        let send = Request::from(Command::Send { messages: vec![message] });
         while self
             .probe
             .call_and_track_leases(&client, send.clone(), ReadTarget::Leader)

@@ -7,57 +7,47 @@
 )]
 
 use super::{operations, topics};
-use crate::envelope::{self, Wrapped};
-use crate::history::Action;
+use crate::request::{PlannedRequest, Request};
 use crate::scenario::tape::Place;
-use crate::workload::Intent;
 use client::{CallError, Client, Delivery, Handle, Read, ReadFrom, Reader, ReceiveOptions, Stored};
 use engine::hlc::Hlc;
 use engine::ids::LeaseToken;
 use engine::queue::{
-    Browsed, Command, Delivered, LeaseRef, Message, Outcome, Query, Reply, TopicInquiry,
+    Browsed, Command, Delivered, Inquiry, LeaseRef, Message, Outcome, Query, Reply, TopicInquiry,
 };
 use std::time::Duration;
 
-/// An action and the options of its call.
-pub(crate) struct Request {
-    pub(crate) action: Action,
-    /// Which node may answer, if the action is a read.
+/// A request and the options of its call.
+pub(crate) struct LibraryCall {
+    pub(crate) request: Request<'static>,
+    /// Which node may answer, if the request is a read.
     pub(crate) from: ReadFrom,
-    /// How long to wait for a message, if the action is a receive.
+    /// How long to wait for a message, if the request is a receive.
     pub(crate) wait: Duration,
 }
 
-impl Request {
+impl LibraryCall {
     /// Converts a generated workload request into a library call. The node in `place` is ignored, because the library
     /// chooses the node. Queue descriptions and reads of topics are always linearizable, because the library has no
-    /// stale form of them. It reads filter policies only on its own, so a description stands in for that read.
-    pub(crate) fn new(intent: Intent, place: Place) -> Self {
+    /// stale form of them. It reads filter policies and touches
+    /// queues only on its own, so a description stands in for those.
+    pub(crate) fn new(PlannedRequest { request, watch }: PlannedRequest, place: Place) -> Self {
         let from = match place {
             Place::Leader | Place::From(_) => ReadFrom::Leader,
             Place::Here(_) => ReadFrom::Anywhere,
             Place::Stale(_) => ReadFrom::Stale,
         };
-        let (action, wait_ms) = match intent {
-            Intent::Command(command) => (Action::Command(command), 0),
-            Intent::Query(query) if envelope::open_inquiry(&query).is_some() => {
-                let query = match envelope::open_inquiry(&query) {
-                    Some(TopicInquiry::Filters { topic, .. }) => {
-                        envelope::wrap_inquiry(TopicInquiry::Describe { topic })
-                    }
-                    _ => query,
-                };
-                (Action::Query(query), 0)
+        let request = match request {
+            Request::Inquiry(Inquiry::Topics(TopicInquiry::Filters { topic, .. })) => {
+                Request::Inquiry(Inquiry::Topics(TopicInquiry::Describe { topic }))
             }
-            Intent::Query(query)
-                if from == ReadFrom::Stale && envelope::described(&query).is_none() =>
-            {
-                (Action::StaleQuery(query), 0)
+            Request::Operation(it) if it.action == engine::queue::Action::Touch => {
+                Request::Inquiry(Inquiry::Describe { queue: it.queue })
             }
-            Intent::Query(query) => (Action::Query(query), 0),
-            Intent::Watch { timeout_ms, then, .. } => (Action::Command(then), timeout_ms),
+            other => other,
         };
-        Self { action, from, wait: Duration::from_millis(wait_ms) }
+        let from = if matches!(request, Request::Query(_)) { from } else { ReadFrom::Leader };
+        Self { request, from, wait: Duration::from_millis(watch.map_or(0, |(_, millis)| millis)) }
     }
 }
 
@@ -67,23 +57,36 @@ pub(crate) fn is_placeholder(command: &Command) -> bool {
     command.is_noop()
 }
 
-/// Runs a command. `inspect` sees each message that it returns.
-pub(crate) async fn command(
+/// Makes a request. `inspect` sees each message that it returns.
+pub(crate) async fn perform(
+    client: &Client,
+    LibraryCall { request, from, wait }: LibraryCall,
+    inspect: impl Fn(&Message),
+) -> Result<Reply, CallError> {
+    match request {
+        Request::Command(it) => command(client, it.into_owned(), wait, inspect).await,
+        Request::Operation(it) => {
+            let (reply, messages) = Box::pin(operations::perform(client, it, wait)).await?;
+            messages.iter().for_each(inspect);
+            Ok(reply)
+        }
+        Request::Transaction(it) => Box::pin(topics::transact(client, it)).await,
+        Request::Topic(it) => Box::pin(topics::perform(client, it)).await,
+        Request::Query(it) => Ok(query(&client.reader(from), it, inspect).await?.value),
+        Request::Inquiry(Inquiry::Describe { queue }) => operations::describe(client, &queue).await,
+        Request::Inquiry(Inquiry::Topics(it)) => {
+            Box::pin(topics::inquire(client, it, inspect)).await
+        }
+        Request::Inquiry(other) => unreachable!("no workload has {other:?}"),
+    }
+}
+
+async fn command(
     client: &Client,
     command: Command,
     wait: Duration,
     inspect: impl Fn(&Message),
 ) -> Result<Reply, CallError> {
-    match envelope::unwrap(&command) {
-        Some(Wrapped::Operation(operation)) => {
-            let (reply, messages) = Box::pin(operations::perform(client, operation, wait)).await?;
-            messages.iter().for_each(inspect);
-            return Ok(reply);
-        }
-        Some(Wrapped::Transaction(it)) => return Box::pin(topics::transact(client, it)).await,
-        Some(Wrapped::Topic(it)) => return Box::pin(topics::perform(client, it)).await,
-        None => {}
-    }
     let handles = |held: Vec<LeaseRef>| held.into_iter().map(Handle).collect::<Vec<Handle>>();
     let reply = match command {
         Command::Send { mut messages } if messages.len() == 1 => {

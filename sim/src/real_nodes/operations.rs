@@ -41,6 +41,8 @@ async fn run_action(
     action: Action,
     all: &mut Vec<Received>,
 ) -> Result<Outcome, QueueError> {
+    let found =
+        |is_found| if is_found { Outcome::Done } else { Outcome::Refused(Refusal::NoMessage) };
     match action {
         Action::Send(all) => {
             let all = all.into_iter().map(|(message, options)| (message.into(), options));
@@ -59,9 +61,12 @@ async fn run_action(
             queue.nack_with_reason(&handles, delay_millis, &reason).await.map(Outcome::Settled)
         }
         Action::RedriveMessage { id, to } => {
-            let is_moved = queue.redrive_message(id, to.as_deref()).await?;
-            Ok(if is_moved { Outcome::Done } else { Outcome::Refused(Refusal::NoMessage) })
+            queue.redrive_message(id, to.as_deref()).await.map(found)
         }
+        Action::RedriveAt { id, position, to } => {
+            queue.redrive_at(id, position, to.as_deref()).await.map(found)
+        }
+        Action::RemoveAt { id, position } => queue.remove_at(id, position).await.map(found),
         Action::Purge => queue.purge_as_operation().await.map(Outcome::Removed),
         Action::Create(settings) => queue.create(*settings).await.map(|()| Outcome::Done),
         Action::Update(settings) => queue.set(*settings).await.map(|()| Outcome::Done),

@@ -48,6 +48,7 @@ pub(super) async fn perform(
         TopicAction::Create(settings) => topic.create(*settings).await,
         TopicAction::Update(settings) => topic.set(*settings).await,
         TopicAction::Delete => topic.delete().await,
+        TopicAction::Isolate(is_on) => topic.isolate_subscribers(is_on).await,
         TopicAction::Subscribe { settings, from } => {
             let outcome = |Subscribed { id, is_new, .. }| Outcome::Subscribed { id, is_new };
             return reply(topic.subscribe_from(*settings, from).await.map(outcome), &[]);

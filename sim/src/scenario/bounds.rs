@@ -21,10 +21,15 @@ impl Scenario {
         if !Stream::new(self.seed, "bounds").one_in(3) || self.has_only_restart_faults() {
             return;
         }
+        self.lower_some_bounds(self.seed, 4);
+    }
+
+    /// Lowers each limit with a probability of one in `odds`.
+    pub(super) fn lower_some_bounds(&mut self, seed: u64, odds: u32) {
         for bound in bounds::all() {
-            let stream = &mut Stream::new(self.seed, bound.name);
+            let stream = &mut Stream::new(seed, bound.name);
             let lowest = self.lowest_usable_value(bound);
-            if lowest < bound.default && stream.one_in(4) {
+            if lowest < bound.default && stream.one_in(odds) {
                 let highest = (LOWERED_BOUND_FACTOR_MAX * lowest.max(1)).min(bound.default - 1);
                 let value = if stream.one_in(2) { lowest } else { stream.skewed(lowest, highest) };
                 self.lower_bound_to(bound.name, value);

@@ -17,6 +17,9 @@ impl Scenario {
         if super::contract::SEEDS.contains(&seed) {
             return Self::for_contract(seed);
         }
+        if super::dense::SEEDS.contains(&seed) {
+            return Self::dense(seed);
+        }
         Self::for_last_write(seed)
             .unwrap_or_else(|| Self::without_performance_model(seed).with_performance_model())
             .with_topics()
@@ -144,7 +147,7 @@ impl Scenario {
     /// Converts the scenario to one with elections in rapid succession. Subtle consensus bugs show when logs diverge,
     /// and logs diverge when leaders fail with entries in flight. So entries are sent one by one over a network that is
     /// slow compared with the election timeout, and a fault hits each leader soon after its election.
-    fn into_election_storm(mut self) -> Self {
+    pub(super) fn into_election_storm(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "storm");
         self.nodes = stream.pick(&[3, 3, 5]);
         self.faults_ms = stream.between(3_000, 8_000);
@@ -181,7 +184,7 @@ impl Scenario {
 
     /// Converts the scenario to one that provokes stale reads: successive leaders are replaced without noticing it,
     /// while clients read from all nodes.
-    fn into_stale_leader_run(mut self) -> Self {
+    pub(super) fn into_stale_leader_run(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "delusion");
         self.nodes = stream.pick(&[3, 3, 5]);
         (self.spares, self.admin) = (0, Admin::default());
@@ -262,8 +265,8 @@ fn draw_membership_churn(stream: &mut Stream) -> (u64, Admin) {
 }
 
 /// A lease is safe as long as no two clocks differ in speed by more than this, in parts per million.
-const LEASE_DRIFT_PPM: u32 = 50_000;
-fn draw_engine_settings(stream: &mut Stream) -> EngineSettings {
+pub(super) const LEASE_DRIFT_PPM: u32 = 50_000;
+pub(super) fn draw_engine_settings(stream: &mut Stream) -> EngineSettings {
     let mut engine = EngineSettings::default();
     // Small limits are reached often, which exercises the code that handles them. Each is drawn independently.
     if stream.one_in(3) {
@@ -295,7 +298,7 @@ fn draw_engine_settings(stream: &mut Stream) -> EngineSettings {
 /// Latency gets a non-uniform distribution only if `latency_us_max` is at most this.
 const NON_UNIFORM_LATENCY_US_MAX: u64 = 10_000;
 
-fn draw_network(stream: &mut Stream) -> Network {
+pub(super) fn draw_network(stream: &mut Stream) -> Network {
     let latency_us_min = stream.pick(&[1, 50, 100, 500, 5_000]);
     let mut network = Network {
         latency_us_min,
@@ -350,7 +353,7 @@ fn draw_poor_link_faults(stream: &mut Stream, network: &mut Network) {
 }
 
 /// In a third of all scenarios, enables a random subset of the injection points.
-fn draw_injection_points(stream: &mut Stream) -> InjectionPoints {
+pub(super) fn draw_injection_points(stream: &mut Stream) -> InjectionPoints {
     if !stream.one_in(3) {
         return InjectionPoints::default();
     }
@@ -358,7 +361,7 @@ fn draw_injection_points(stream: &mut Stream) -> InjectionPoints {
     InjectionPoints { ppm: stream.pick(&[10_000, 100_000, 300_000]), on }
 }
 
-fn draw_disk(stream: &mut Stream) -> DiskSettings {
+pub(super) fn draw_disk(stream: &mut Stream) -> DiskSettings {
     let latency_us_min = stream.pick(&[1, 50, 100, 1_000]);
     let mut disk = DiskSettings {
         latency_us_min,
@@ -373,7 +376,7 @@ fn draw_disk(stream: &mut Stream) -> DiskSettings {
     disk
 }
 
-fn draw_workload(stream: &mut Stream) -> Workload {
+pub(super) fn draw_workload(stream: &mut Stream) -> Workload {
     let mut mix = Mix::default();
     if stream.one_in(2) {
         let Mix { lease, take, nack, extend, delete, purge, get, browse, list, watch, .. } =

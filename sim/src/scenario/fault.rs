@@ -304,6 +304,16 @@ pub enum Fault {
         /// Whether the sector with that byte becomes zeros. Otherwise one bit flips.
         blanks_sector: bool,
     },
+    /// A [whole-run setting](Self::is_whole_run_setting): a node begins with an older build. In a scenario that has one
+    /// of these, all other nodes run the newest, whatever the seed.
+    OldBuild {
+        /// The id of the affected node.
+        node: u64,
+        /// The feature level of the older build.
+        level: u16,
+        /// How many times the node starts with it.
+        starts: u64,
+    },
 }
 
 /// An operator's response to a wrong or jumped log time; see [`TimeRequest`].
@@ -430,7 +440,8 @@ impl Fault {
     /// time, and is never repaired. Runners read conditions when they start.
     #[must_use]
     pub const fn is_whole_run_setting(&self) -> bool {
-        self.is_performance_setting() || matches!(self, Self::LowerBound { .. })
+        self.is_performance_setting()
+            || matches!(self, Self::LowerBound { .. } | Self::OldBuild { .. })
     }
 
     /// Whether this is a whole-run setting for link speed, disk speed or processing time.
@@ -482,6 +493,7 @@ impl Fault {
             | Self::DiskMisdirect { node }
             | Self::CorruptLastWrite { node, .. }
             | Self::DiskLies { node, .. }
+            | Self::OldBuild { node, .. }
             | Self::DiskVanish { node } => vec![*node],
         }
     }

@@ -17,12 +17,34 @@ const CONVERGENCE_TIMEOUT_MS: u64 = 90_000;
 /// Time between two graceful shutdowns; long enough for a node to stop and restart.
 const STOP_INTERVAL_MS: u64 = 4_000;
 
+/// In the gateway world, these seeds make every kind of request; the odd ones in a secured cluster.
+pub(crate) const TOUR_SEEDS: core::ops::Range<u64> = 6_000_000_000..7_000_000_000;
+
 impl Scenario {
+    pub(crate) fn is_tour(&self) -> bool {
+        TOUR_SEEDS.contains(&self.seed)
+    }
+
+    fn for_tour(seed: u64) -> Self {
+        let stream = &mut Stream::new(seed, "tour");
+        let calm = Self::without_faults(seed, stream, 8_000);
+        let mut it = match stream.below(3) {
+            0 => calm,
+            1 => calm.with_node_isolations(stream),
+            _ => calm.with_rolling_restart(stream),
+        };
+        it.faults.retain(|timed| timed.at_ms < it.faults_ms);
+        it
+    }
+
     /// Generates the gateway runner's scenario for a seed.
     #[must_use]
     pub fn for_gateway(seed: u64) -> Self {
         if super::contract::SEEDS.contains(&seed) {
             return Self::for_contract(seed);
+        }
+        if TOUR_SEEDS.contains(&seed) {
+            return Self::for_tour(seed);
         }
         let stream = &mut Stream::new(seed, "gateway scenario");
         let mut scenario = match stream.weighted(&[8, 6, 4, 2]) {

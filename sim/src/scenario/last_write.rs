@@ -14,9 +14,11 @@ impl Scenario {
     /// Such a scenario, for one seed in twelve.
     pub(super) fn for_last_write(seed: u64) -> Option<Self> {
         let stream = &mut Stream::new(seed, "last write");
-        if !stream.one_in(12) || PERFORMANCE_MODEL_SEEDS.contains(&seed) {
-            return None;
-        }
+        (stream.one_in(12) && !PERFORMANCE_MODEL_SEEDS.contains(&seed))
+            .then(|| Self::draw_last_write(seed, stream))
+    }
+
+    pub(super) fn draw_last_write(seed: u64, stream: &mut Stream) -> Self {
         let mut scenario = Self::without_faults(seed, stream, 0);
         scenario.nodes = stream.pick(&[1, 2, 3, 3, 3, 3, 4, 5]);
         scenario.engine = EngineSettings::default();
@@ -32,7 +34,7 @@ impl Scenario {
             scenario.add_last_write_round(stream);
         }
         scenario.faults.sort_by_key(|it| it.at_ms);
-        Some(scenario)
+        scenario
     }
 
     fn add_last_write_round(&mut self, stream: &mut Stream) {

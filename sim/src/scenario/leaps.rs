@@ -13,11 +13,12 @@ const FAULTS_MS_MIN: u64 = 9_000;
 impl Scenario {
     /// In one scenario in twelve, adds either a large time jump, or faults that make a log entry reach the next leader
     /// long after it was timestamped.
-    pub(super) fn with_time_jump(mut self) -> Self {
+    pub(super) fn with_time_jump(self) -> Self {
         let stream = &mut Stream::new(self.seed, "leap of time");
-        if !stream.one_in(12) {
-            return self;
-        }
+        if stream.one_in(12) { self.into_time_jump(stream) } else { self }
+    }
+
+    pub(super) fn into_time_jump(mut self, stream: &mut Stream) -> Self {
         // Usually remove other clock faults, because the oracles tolerate timing errors under them.
         if !stream.one_in(4) {
             self.faults.retain(|timed| !timed.fault.is_clock_fault());

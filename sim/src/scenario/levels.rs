@@ -13,6 +13,8 @@ use engine::ids::NodeId;
 
 /// A node starts with the old build at most this many times before it is upgraded.
 const OLD_BUILD_STARTS_MAX: u64 = 2;
+/// The most starts of a [`Fault::OldBuild`].
+pub(super) const EXPLICIT_STARTS_MAX: u64 = 100;
 
 /// Which nodes run the old software version and which the new one, and when.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,6 +33,9 @@ impl Scenario {
         if self.performance_model().is_enabled()
             || TOPIC_SEEDS.contains(&self.seed)
             || self.tests_contract()
+            || self.is_dense()
+            || self.is_tour()
+            || self.old_builds().next().is_some()
         {
             return VersionMix::New;
         }
@@ -50,6 +55,9 @@ impl Scenario {
     /// The highest cluster level (protocol version) that a node supports in an incarnation, counted from 1.
     #[must_use]
     pub fn level(&self, node: NodeId, life: u64) -> u16 {
+        if let Some((_, level, _)) = self.old_builds().find(|it| it.0 == node.0 && life <= it.2) {
+            return level;
+        }
         let release = Release::of_seed(self.seed);
         let is_new = match self.version_mix() {
             VersionMix::New => true,
@@ -64,6 +72,29 @@ impl Scenario {
             }
         };
         if is_new { LEVEL_MAX } else { release.map_or(LEVEL_MIN, |release| release.level) }
+    }
+
+    /// The node, level and starts of each [`Fault::OldBuild`].
+    pub(super) fn old_builds(&self) -> impl Iterator<Item = (u64, u16, u64)> {
+        self.faults.iter().filter_map(|it| match it.fault {
+            Fault::OldBuild { node, level, starts } => Some((node, level, starts)),
+            _ => None,
+        })
+    }
+
+    /// Writes out the old builds that the seed gives to the first starts of each node. Rollbacks are lost.
+    pub(crate) fn with_explicit_builds(&self) -> Self {
+        let mut explicit = self.clone();
+        for node in (1..=self.machines()).filter(|_| self.version_mix() != VersionMix::New) {
+            let level = |life| self.level(NodeId(node), life);
+            if let Some(starts) =
+                (1..=EXPLICIT_STARTS_MAX).take_while(|life| level(*life) < LEVEL_MAX).last()
+            {
+                explicit.add(0, Fault::OldBuild { node, level: level(1), starts });
+            }
+        }
+        explicit.faults.sort_by_key(|it| it.at_ms);
+        explicit
     }
 
     /// If the cluster mixes builds, adds a few restarts of each node, as in a rolling upgrade.

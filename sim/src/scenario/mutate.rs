@@ -50,8 +50,17 @@ impl Scenario {
         varied
     }
 
+    /// Adds random faults from `from_ms` on.
+    pub(crate) fn add_faults_from(&mut self, from_ms: u64, stream: &mut Stream) {
+        let drawn = self
+            .plan(Stream::new(stream.next_u64(), "faults"))
+            .draw_with_mean_pause(self.faults_ms / 8 + 1);
+        self.faults.extend(drawn.into_iter().filter(|it| it.at_ms >= from_ms));
+        self.faults.sort_by_key(|it| it.at_ms);
+    }
+
     /// Drops some faults and moves the others a little earlier or later.
-    fn shift_faults(&mut self, stream: &mut Stream) {
+    pub(super) fn shift_faults(&mut self, stream: &mut Stream) {
         let by_ms_max = 2 * self.engine.election_timeout_ms;
         let last_ms = self.faults_ms - 1;
         self.faults.retain(|_| !stream.one_in(8));

@@ -86,7 +86,7 @@ impl FaultPlan {
         self.draw_with_mean_pause(mean_pause_ms)
     }
 
-    fn draw_with_mean_pause(mut self, mean_pause_ms: u64) -> Vec<TimedFault> {
+    pub(super) fn draw_with_mean_pause(mut self, mean_pause_ms: u64) -> Vec<TimedFault> {
         let enabled: Vec<FaultClass> =
             FAULT_CLASSES.into_iter().filter(|_| self.stream.one_in(3)).collect();
         if enabled.is_empty() {

@@ -27,10 +27,10 @@
 //! | `receive 3 [for 200 ms] [within 50 ms]` | a take or a lease, and how long to watch first |
 //! | `settle acknowledge [and release after 0 ms] [and extend by 9 ms]` | one for each lease, the newest first; also `return`, `remove` and `hide for 9 ms` |
 //! | `nack 2 after 0 ms reason 9` | the two newest leases, with a reason of 9 bytes |
-//! | `create [grouped] [paused] [unused 300 ms] [copy-delay 5 ms] [expired-to q1] [abandon 300 ms] [backoff 5 ms to 40 ms] [limit 2 deliveries then q1]` | likewise `update` |
-//! | `redrive-message m0.3 [to q1]` | moves one message |
+//! | `create [grouped] [paused] [unused 300 ms] [copy-delay 5 ms] [expired-to q1] [abandon 300 ms] [backoff 5 ms to 40 ms] [limit 2 deliveries then q1 [and 50 ms]] [share 4000]` | likewise `update`, which may end with `no-share` |
+//! | `redrive-message m0.3 [to q1]` | moves one message; `redrive-at` and `remove-at` also name the position in its receipt |
 //! | `redrive [to q1] [rate 5]`, `cancel` | the rate is in messages a second |
-//! | `purge`, `delete`, `describe` | |
+//! | `purge`, `delete`, `describe`, `touch` | |
 //!
 //! A request that begins with `topic t0` is about that topic, and may have the same precondition and `once`. A
 //! subscription is named by its target, and is the newest that the client knows.
@@ -39,6 +39,7 @@
 //! |---|---|
 //! | `create [limit 20 messages]`, `delete` | likewise `update`; with a limit the topic retains |
 //! | `subscribe q1 [match a.#] [where class is paid [and kind absent]] [any] [filter paid] [fallback q2] [wrapped] [outlives] [since start]` | also `begins pa` and `present`; the target may be `t1`; likewise `change`, without `since` |
+//! | `isolate [off]` | whether a full subscriber misses its copies |
 //! | `unsubscribe q1`, `seek q1 start [purge]` | or to `last 50 ms`, `now`, or the client's newest `receipt` or its `stamp` |
 //! | `describe`, `subscriptions`, `sources`, `filters`, `browse`, `list`, `all-subscriptions` | reads; a publish chooses among the `filters` that its client has read |
 //!
@@ -60,6 +61,7 @@ mod crash;
 mod damage;
 mod message;
 mod operation;
+pub(crate) mod spec;
 pub(crate) mod task;
 pub(crate) mod topic_task;
 

@@ -1,11 +1,9 @@
 //! The shrinker's simplification passes. Each is applied to the shortest failing scenario so far.
 
 use super::lines::{removable_events, with_only_events};
-use super::topic_tasks;
-use super::{Search, events, tasks, thin};
+use super::{Search, events, tasks, thin, topic_tasks};
 use crate::outcome::Verdict;
-use crate::scenario::tape::task::Task;
-use crate::scenario::tape::topic_task::TopicTask;
+use crate::scenario::tape::spec::RequestSpec;
 use crate::scenario::tape::{Operation, ReadTarget, Tape};
 use crate::scenario::{Admin, EngineSettings, Fault, PoorLink, Scenario};
 use crate::workload::{ClientOperation, MessageToSend, Receive};
@@ -23,6 +21,9 @@ impl Search<'_> {
     /// Tries every simplification once. Returns whether any succeeded.
     pub(super) fn run_all_passes(&mut self) -> bool {
         let before = self.best().clone();
+        if self.has_many_operations() && (self.best().machines() == 1 || self.throws.start > 0) {
+            self.try_without_jitter();
+        }
         self.try_lower_limits();
         self.drop_events();
         self.drop_leader_isolation_triggers();
@@ -53,6 +54,49 @@ impl Search<'_> {
                     self.best = before;
                     self.report_progress(true);
                 }
+            }
+        }
+    }
+
+    fn has_many_operations(&self) -> bool {
+        self.best().tape.as_ref().is_some_and(|it| it.operations.len() > PAIR_REMOVAL_EVENTS_MAX)
+    }
+
+    /// Tries to remove all operations that have a word, such as a queue or a verb, the most frequent first. Those are
+    /// interleaved with the ones that matter, so halving the tape does not find them.
+    fn drop_operations_by_word(&mut self) {
+        let mut counts = BTreeMap::<String, usize>::new();
+        for operation in self.best().tape.iter().flat_map(|it| &it.operations) {
+            operation
+                .to_string()
+                .split(' ')
+                .for_each(|word| *counts.entry(word.to_owned()).or_default() += 1);
+        }
+        let mut words = Vec::from_iter(counts.into_iter().filter(|(_, count)| *count > 2));
+        words.sort_by_key(|(_, count)| core::cmp::Reverse(*count));
+        for (word, _) in words {
+            let lacks_word = |it: &Operation| it.to_string().split(' ').all(|other| other != word);
+            self.try_change(|it| it.tape.get_or_insert_default().operations.retain(lacks_word));
+        }
+    }
+
+    /// Latencies are drawn by the number of a message or job, so removing one request shifts the timing of all later
+    /// ones. With constant latencies it does not. Tries a few, and keeps one only if it saves events.
+    fn try_without_jitter(&mut self) {
+        self.drop_operations_by_word();
+        let before = self.best.clone();
+        if (0..JITTER_STEPS).any(|step| self.try_change(|it| remove_jitter(it, step))) {
+            self.shorten_fault_phase();
+            // One removal often makes another possible.
+            let mut count = u64::MAX;
+            while events(&self.best.0, &self.best.1) < count {
+                count = events(&self.best.0, &self.best.1);
+                self.drop_operations_by_word();
+                self.drop_events();
+            }
+            if count >= events(&before.0, &before.1) {
+                self.best = before;
+                self.report_progress(true);
             }
         }
     }
@@ -260,6 +304,21 @@ const LINK_SIMPLIFIERS: [fn(&mut PoorLink); 5] = [
     |link| link.shape = None,
 ];
 
+/// How many constant latencies are tried, from the lowest to the highest of the scenario.
+const JITTER_STEPS: u64 = 16;
+
+fn remove_jitter(Scenario { network, disk, turns, workload, .. }: &mut Scenario, step: u64) {
+    let ranges = [
+        (&mut network.latency_us_min, &mut network.latency_us_max),
+        (&mut disk.latency_us_min, &mut disk.latency_us_max),
+    ];
+    for (min, max) in ranges {
+        *min += (*max - *min) * step / (JITTER_STEPS - 1);
+        *max = *min;
+    }
+    (turns.delay_us_max, turns.points, workload.block_commands_max) = (0, Default::default(), 1);
+}
+
 fn to_toml_table(scenario: &Scenario) -> toml::Table {
     toml::Table::try_from(scenario).expect("a scenario is a table")
 }
@@ -330,16 +389,23 @@ fn simpler_variants(operation: &Operation) -> Vec<Operation> {
     if operation.place != ReadTarget::Leader {
         simpler.push(Operation { place: ReadTarget::Leader, ..operation.clone() });
     }
-    let (task, topic_task) = (Task::of(&operation.ask), TopicTask::of(&operation.ask));
-    let asks = match &operation.ask {
-        _ if task.is_some() => {
-            task.iter().flat_map(tasks::simpler_variants).map(|it| it.to_ask()).collect()
+    let specs: Vec<_> = match RequestSpec::from(&operation.ask) {
+        RequestSpec::Basic(it) => {
+            simpler_basic_variants(&it).into_iter().map(RequestSpec::Basic).collect()
         }
-        _ if topic_task.is_some() => topic_task
-            .iter()
-            .flat_map(topic_tasks::simpler_variants)
-            .map(|it| it.to_ask())
-            .collect(),
+        RequestSpec::Queue(it) => {
+            tasks::simpler_variants(&it).into_iter().map(RequestSpec::Queue).collect()
+        }
+        RequestSpec::Topic(it) => {
+            topic_tasks::simpler_variants(&it).into_iter().map(RequestSpec::Topic).collect()
+        }
+    };
+    simpler.extend(specs.into_iter().map(|it| Operation { ask: it.into(), ..operation.clone() }));
+    simpler
+}
+
+fn simpler_basic_variants(operation: &ClientOperation) -> Vec<ClientOperation> {
+    match operation {
         ClientOperation::Send(letters) => {
             let first = |letter: &MessageToSend| MessageToSend { bytes: 0, queue: 0, ..*letter };
             let calm: Vec<MessageToSend> = letters.iter().map(first).collect();
@@ -364,9 +430,7 @@ fn simpler_variants(operation: &Operation) -> Vec<Operation> {
             vec![ClientOperation::Browse { queue: *queue, is_further: false, max: *max }]
         }
         _ => Vec::new(),
-    };
-    simpler.extend(asks.into_iter().map(|ask| Operation { ask, ..operation.clone() }));
-    simpler
+    }
 }
 
 fn smaller_receive(receive: Receive) -> Option<Receive> {

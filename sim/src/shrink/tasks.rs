@@ -1,6 +1,8 @@
 //! Simpler variants of a recorded queue operation, for the shrinker. Next: `steps`, which tries them.
 
-use crate::scenario::tape::task::{SendSpec, Settings, Task, TaskAction, TaskPrecondition};
+use crate::scenario::tape::task::{
+    SendSpec, Settings, Task, TaskAction, TaskOptions, TaskPrecondition,
+};
 
 pub(super) const SEND_SIMPLIFIERS: [fn(&mut SendSpec); 6] = [
     |it| (it.bytes, it.is_wide) = (0, false),
@@ -17,7 +19,7 @@ const SETTINGS_SIMPLIFIERS: [fn(&mut Settings); 6] = [
     |it| (it.unused_ms, it.abandon_ms) = (None, None),
     |it| (it.copy_delay_ms, it.backoff_ms) = (None, None),
     |it| it.expired_to = None,
-    |it| it.limit = None,
+    |it| it.limit = it.second_limit.take(),
 ];
 
 /// Simpler variants of a task, each with something removed or reduced.
@@ -29,6 +31,12 @@ pub(super) fn simpler_variants(task: &Task) -> Vec<Task> {
         found.extend((other != *task).then_some(other));
     };
     add(&|it| it.guard = TaskPrecondition::None);
+    add(&|it| it.call = TaskOptions::default());
+    add(&|it| {
+        if let TaskAction::Create(own) | TaskAction::Update(own) = &mut it.verb {
+            own.second_limit = None;
+        }
+    });
     let items = match &task.verb {
         TaskAction::Send(all) => all.len(),
         TaskAction::Settle(all) => all.len(),
@@ -45,6 +53,9 @@ pub(super) fn simpler_variants(task: &Task) -> Vec<Task> {
     add(&|it| match &mut it.verb {
         TaskAction::Receive { watch_ms, .. } => *watch_ms = None,
         TaskAction::Redrive { per_second, .. } => *per_second = None,
+        TaskAction::Create(own) | TaskAction::Update(own) => {
+            (own.share_bytes, own.resets_share) = (None, false)
+        }
         _ => {}
     });
     for (parcel, settings) in SEND_SIMPLIFIERS.into_iter().zip(SETTINGS_SIMPLIFIERS) {
@@ -60,6 +71,8 @@ pub(super) fn simpler_variants(task: &Task) -> Vec<Task> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::scenario::tape::ask::ClientOperation;
+    use crate::scenario::tape::spec::RequestSpec;
 
     #[test]
     fn a_task_loses_all_but_the_word_that_matters() {
@@ -72,11 +85,17 @@ mod tests {
             ("on q1 update grouped paused limit 5 ms", "paused", "q1 update paused"),
             ("on q1 receive 5 for 9 ms within 7 ms", "for", "q1 receive 1 for 9 ms"),
         ] {
-            let task = Task::of(&line.parse().expect(line));
+            let RequestSpec::Queue(task) = (&line.parse::<ClientOperation>().expect(line)).into()
+            else {
+                panic!("{line}")
+            };
             let next = |it: &Task| {
                 simpler_variants(it).into_iter().find(|it| it.to_string().contains(word))
             };
-            assert_eq!(core::iter::successors(task, next).last().expect(line).to_string(), least);
+            assert_eq!(
+                core::iter::successors(Some(task), next).last().expect(line).to_string(),
+                least
+            );
         }
     }
 }

@@ -51,7 +51,10 @@ fn simpler_verbs(verb: &TopicVerb) -> Vec<TopicVerb> {
         }
         TopicVerb::Change(it) => simpler(it).map(TopicVerb::Change).into(),
         &TopicVerb::Seek { queue, to, .. } => vec![TopicVerb::Seek { queue, to, purge: false }],
-        TopicVerb::Delete | TopicVerb::Unsubscribe(_) | TopicVerb::Read(_) => Vec::new(),
+        TopicVerb::Delete
+        | TopicVerb::Isolate(_)
+        | TopicVerb::Unsubscribe(_)
+        | TopicVerb::Read(_) => Vec::new(),
     }
 }
 
@@ -75,6 +78,8 @@ fn simpler_transactions(original: &TransactionSpec) -> Vec<TransactionSpec> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::scenario::tape::ask::ClientOperation;
+    use crate::scenario::tape::spec::RequestSpec;
 
     #[test]
     fn a_task_loses_all_but_the_word_that_matters() {
@@ -90,11 +95,17 @@ mod tests {
                 "topic t0 subscribe q1 match a.#",
             ),
         ] {
-            let task = TopicTask::of(&line.parse().expect(line));
+            let RequestSpec::Topic(task) = (&line.parse::<ClientOperation>().expect(line)).into()
+            else {
+                panic!("{line}")
+            };
             let next = |it: &TopicTask| {
                 simpler_variants(it).into_iter().find(|it| it.to_string().contains(word))
             };
-            assert_eq!(core::iter::successors(task, next).last().expect(line).to_string(), least);
+            assert_eq!(
+                core::iter::successors(Some(task), next).last().expect(line).to_string(),
+                least
+            );
         }
     }
 }

@@ -4,14 +4,14 @@
 
 use super::operations;
 use super::step::{NodeEventKind, Topic, TraceEventKind};
-use crate::envelope;
 use crate::history::{Action, Outcome};
+use crate::request::Request;
 use crate::scenario::Fault;
 use engine::api::{Rejection, Response, Shortage};
 use engine::block::{Block, BlockKind};
 use engine::engine::RoleName;
 use engine::ids::{LogIndex, MessageId};
-use engine::queue::{Command, Query, ReceiveMode, Reply, Sent};
+use engine::queue::{Command, Inquiry, Query, ReceiveMode, Reply, Sent};
 use engine::raft::{AppendOutcome, Body, LogPosition, Membership, Message};
 use engine::replica::Event;
 use serde_json::Value;
@@ -215,16 +215,31 @@ pub(super) fn id(id: MessageId) -> String {
 #[must_use]
 pub fn action(action: &Action) -> String {
     match action {
-        Action::Command(command) => self::command(command),
+        Action::Command(command) => request(&command.into()),
         Action::Query(query) => self::query(query),
         Action::StaleQuery(query) => format!("{}, however old", self::query(query)),
     }
 }
 
+/// Describes a request.
+pub(crate) fn request(request: &Request<'_>) -> String {
+    let text = match request {
+        Request::Command(it) => command(it),
+        Request::Operation(it) => operations::format_operation(it),
+        Request::Transaction(it) => operations::format_transaction(it),
+        Request::Topic(it) => operations::format_topic_operation(it),
+        Request::Query(it) => basic_query(it),
+        Request::Inquiry(Inquiry::Describe { queue } | Inquiry::DescribeInDetail { queue }) => {
+            format!("on {queue} describe")
+        }
+        Request::Inquiry(Inquiry::Topics(it)) => format!("read {it:?}"),
+        Request::Inquiry(it) => format!("read {it:?}"),
+    };
+    // The name of a reorder buffer has NUL bytes, for which tools would take the trace as binary.
+    text.replace('\0', "\\0")
+}
+
 fn command(command: &Command) -> String {
-    if let Some(wrapped) = envelope::unwrap(command) {
-        return operations::format_wrapped(&wrapped);
-    }
     match command {
         Command::Send { messages } => match &messages[..] {
             [one] => format!("send {} to {}", id(one.id), one.to),
@@ -252,12 +267,10 @@ fn command(command: &Command) -> String {
 /// Describes a read.
 #[must_use]
 pub fn query(query: &Query) -> String {
-    if let Some(inquiry) = envelope::open_inquiry(query) {
-        return format!("read {inquiry:?}");
-    }
-    if let Some(queue) = envelope::describe_target_queue(query) {
-        return format!("on {queue} describe");
-    }
+    request(&query.into())
+}
+
+fn basic_query(query: &Query) -> String {
     match query {
         Query::Get { queue, id } => format!("get {} of {queue}", self::id(*id)),
         Query::Browse { queue, max, .. } => format!("browse {max} of {queue}"),

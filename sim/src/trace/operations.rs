@@ -1,22 +1,13 @@
 //! Formats operations and their outcomes briefly enough for a trace line. Next: `format` for all else.
 
 use super::format::{id, reply};
-use crate::envelope::Wrapped;
 use crate::scenario::tape::task::options_text;
 use engine::queue::{
     Action, Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Reply, SeekTo,
     TopicAction, TopicOperation, Transaction,
 };
 
-pub(super) fn format_wrapped(wrapped: &Wrapped) -> String {
-    match wrapped {
-        Wrapped::Operation(operation) => format_operation(operation),
-        Wrapped::Transaction(transaction) => format_transaction(transaction),
-        Wrapped::Topic(operation) => format_topic_operation(operation),
-    }
-}
-
-fn format_transaction(Transaction { settle, put, .. }: &Transaction) -> String {
+pub(super) fn format_transaction(Transaction { settle, put, .. }: &Transaction) -> String {
     let settle = settle.iter().map(|(queue, held, how)| {
         format!("settle {} of {queue} by token {}: {how:?}", held.position, held.token)
     });
@@ -29,7 +20,9 @@ fn format_transaction(Transaction { settle, put, .. }: &Transaction) -> String {
     settle.chain(put).collect::<Vec<_>>().join(", and ")
 }
 
-fn format_topic_operation(TopicOperation { topic, action, .. }: &TopicOperation) -> String {
+pub(super) fn format_topic_operation(
+    TopicOperation { topic, action, .. }: &TopicOperation,
+) -> String {
     let retains = |does| if does { ", retaining" } else { "" };
     let what = match action {
         TopicAction::Create(it) => format!("create{}", retains(it.retains())),
@@ -50,7 +43,9 @@ fn format_topic_operation(TopicOperation { topic, action, .. }: &TopicOperation)
     format!("on topic {topic} {what}")
 }
 
-fn format_operation(Operation { action, queue, precondition, options, .. }: &Operation) -> String {
+pub(super) fn format_operation(
+    Operation { action, queue, precondition, options, .. }: &Operation,
+) -> String {
     let mut what = match action {
         Action::Send(all) => match &all[..] {
             [(message, options)] => format!("send {}{}", id(message.id), options_text(options)),

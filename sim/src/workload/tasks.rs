@@ -4,17 +4,19 @@
 //! after the workload's queues. A seed decides which of them are usually grouped, which have few receivers, and whether
 //! there are redrives, which exempt queues from the rules on order. Next: `scenario::tape::task` for their text.
 
-use super::{ClientOperation, Generator, Intent, Limit, MessageToSend, queue_name};
-use crate::envelope;
+use super::{Generator, Id, Limit, MessageToSend, REMEMBERED_IDS_MAX, queue_name};
+use crate::request::{PlannedRequest, Request};
+use crate::scenario::dense;
+use crate::scenario::tape::spec::RequestSpec;
 use crate::scenario::tape::task::{
     SendSpec, Settings, Task, TaskAction, TaskOptions, TaskPrecondition,
 };
 use crate::streams::Stream;
-use engine::ids::LogIndex;
+use engine::ids::{LogIndex, Position};
 use engine::limits::bounds::STATE_BYTES_MAX;
 use engine::queue::{
-    Action, Backoff, CallId, CallOptions, LeaseRef, Message, Operation, Outcome, QueueSettings,
-    ReceiveMode, Reply, SendOptions, Settlement,
+    Action, Backoff, CallId, CallOptions, Inquiry, LeaseRef, Message, Operation, Outcome,
+    QueueSettings, ReceiveMode, SendOptions, Settlement,
 };
 use engine::usage::weight;
 use std::collections::hash_map::Entry;
@@ -30,32 +32,32 @@ pub(super) struct LastSeenQueueState {
 }
 
 impl Generator {
-    /// Like [`draw`](Self::draw), but the workload's `operations_percent` of the results are queue `Operation`s or
-    /// describe requests, which are sent wrapped in an [`envelope`].
-    pub fn draw_any(&mut self) -> ClientOperation {
+    /// Draws a request by the workload's weights.
+    pub(super) fn draw_by_weight(&mut self) -> RequestSpec {
         let percent = u64::from(self.workload.mix.operations_percent());
         if percent == 0 || self.stream.between(1, 100) > percent {
-            return self.draw();
+            return RequestSpec::Basic(self.draw());
         }
         let has_topics = self.workload.mix.has_topics();
         if has_topics && self.stream.one_in(2) {
-            return self.draw_topic_task();
+            return RequestSpec::Topic(self.draw_topic_task());
         }
         let queue = self.draw_task_queue();
         let guard = [TaskPrecondition::None, TaskPrecondition::Exists, TaskPrecondition::Unchanged]
             [self.stream.weighted(&[16, 3, 1])];
         let mut task =
             Task { queue, guard, call: TaskOptions::default(), verb: self.draw_task_action(queue) };
-        if Stream::new(self.seed, "calls").one_in(2) {
+        if Stream::new(self.feature_seed, "calls").one_in(2) {
             self.add_call_options(&mut task);
         }
-        if has_topics {
+        if has_topics || dense::SEEDS.contains(&self.seed) {
             self.add_topic_features(&mut task);
         }
-        if Stream::new(self.seed, "failures").one_in(3) {
+        if Stream::new(self.feature_seed, "failures").one_in(3) {
             self.add_failure_features(&mut task.verb);
         }
-        task.to_ask()
+        self.add_quota(&mut task.verb);
+        RequestSpec::Queue(task)
     }
 
     /// Adds back-offs and reasons, and redrives single messages.
@@ -121,7 +123,7 @@ impl Generator {
     }
 
     pub(super) fn is_usually_grouped(&self, queue: u64) -> bool {
-        Stream::decision(self.seed, "grouped", [queue]).one_in(2)
+        Stream::decision(self.feature_seed, "grouped", [queue]).one_in(2)
     }
 
     fn draw_task_action(&mut self, queue: u64) -> TaskAction {
@@ -132,8 +134,8 @@ impl Generator {
                 return TaskAction::Create(self.draw_queue_settings(queue));
             }
         }
-        let redrives = u32::from(Stream::new(self.seed, "redrives").one_in(2));
-        let receives = Stream::decision(self.seed, "backlog", [queue]).pick(&[12, 40]);
+        let redrives = u32::from(Stream::new(self.feature_seed, "redrives").one_in(2));
+        let receives = Stream::decision(self.feature_seed, "backlog", [queue]).pick(&[12, 40]);
         match self.stream.weighted(&[22, 20, 1, 5, 6, 2, 5 * redrives, 3 * redrives, 7, receives]) {
             1 if !self.leases_of(&queue_name(queue)).is_empty() => TaskAction::Settle(
                 (0..self.draw_message_count().min(8)).map(|_| self.draw_settlement()).collect(),
@@ -210,7 +212,7 @@ impl Generator {
     }
 
     /// Converts a generated operation to a request; `None` if it settles leases and the client holds none.
-    pub(super) fn request_for_task(&self, task: &Task) -> Option<Intent> {
+    pub(super) fn request_for_task(&self, task: &Task) -> Option<PlannedRequest> {
         let queue = queue_name(task.queue);
         let known = self.known.get(&queue).copied().unwrap_or_default();
         let action = match task.verb {
@@ -234,6 +236,15 @@ impl Generator {
             TaskAction::RedriveMessage { id, to } => {
                 Action::RedriveMessage { id: id.minted(), to: to.map(queue_name) }
             }
+            TaskAction::RedriveAt { id, to } => Action::RedriveAt {
+                id: id.minted(),
+                position: self.position_of(id),
+                to: to.map(queue_name),
+            },
+            TaskAction::RemoveAt(id) => {
+                Action::RemoveAt { id: id.minted(), position: self.position_of(id) }
+            }
+            TaskAction::Touch => Action::Touch,
             TaskAction::Purge => Action::Purge,
             TaskAction::Create(settings) => Action::Create(self.queue_settings(settings)),
             TaskAction::Update(settings) => Action::Update(self.queue_settings(settings)),
@@ -242,17 +253,16 @@ impl Generator {
                 Action::StartRedrive { to: to.map(queue_name), per_second }
             }
             TaskAction::Cancel => Action::CancelRedrive { id: known.redrive },
-            TaskAction::Describe => return Some(Intent::Query(envelope::describe(&queue))),
+            TaskAction::Describe => {
+                return Some(Request::Inquiry(Inquiry::Describe { queue }).into());
+            }
         };
         let mut options = CallOptions::default();
         options.once = task.call.once.map(|number| CallId([number; 16]));
         options.as_of =
             task.call.as_of.map(|back| LogIndex(self.index_last.0.saturating_sub(back)));
         options.is_detailed = task.call.is_detailed;
-        let resets_share = matches!(&action, Action::Update(it) if it.share_bytes.is_none())
-            && self.quota_random_stream().is_some()
-            && self.operations.is_multiple_of(2);
-        options.resets = resets_share.into();
+        options.resets = matches!(task.verb, TaskAction::Update(it) if it.resets_share).into();
         if let Action::Update(it) = &action
             && it.non_default_settings_mask() & TOPIC_SETTINGS_MASK != 0
         {
@@ -260,13 +270,17 @@ impl Generator {
             options.resets |= TOPIC_SETTINGS_MASK & !it.non_default_settings_mask();
         }
         let operation = Operation::new(&queue, action).with(options);
-        let then = envelope::wrap(&operation.provided(task.guard.at_revision(known.revision)));
-        Some(match task.verb {
-            TaskAction::Receive { watch_ms: Some(timeout_ms), .. } => {
-                Intent::Watch { queue, timeout_ms, then }
-            }
-            _ => Intent::Command(then),
-        })
+        let request =
+            Request::Operation(operation.provided(task.guard.at_revision(known.revision)));
+        let watch_ms =
+            if let TaskAction::Receive { watch_ms, .. } = task.verb { watch_ms } else { None };
+        Some(PlannedRequest { request, watch: watch_ms.map(|timeout_ms| (queue, timeout_ms)) })
+    }
+
+    /// The position in the receipt for this id, or else that of the newest lease, which may be of a copy.
+    fn position_of(&self, id: Id) -> Position {
+        let sent = self.receipts.iter().rev().find(|it| it.0 == id.minted()).map(|it| it.1);
+        sent.or(self.held.back().map(|it| it.1.position)).unwrap_or_default()
     }
 
     pub(super) fn message_with_options(
@@ -293,30 +307,39 @@ impl Generator {
         it.expired_to = settings.expired_to.map(queue_name);
         it.abandon_after_millis = settings.abandon_ms;
         it.backoff = settings.backoff_ms.map(|(first, max)| Backoff::new(first, max));
-        it.retention = limit.map(Limit::retention).unwrap_or_default();
-        it.tags.insert("by".to_owned(), self.client.to_string());
-        it.share_bytes = self.quota_random_stream().and_then(|mut stream| {
-            stream.one_in(2).then(|| {
-                weight::QUEUE_OVERHEAD_BYTES + stream.skewed(1, 40) * weight::MESSAGE_BYTES
+        it.retention = limit
+            .map(|first| {
+                first.added_to(settings.second_limit.map(Limit::retention).unwrap_or_default())
             })
-        });
+            .unwrap_or_default();
+        it.tags.insert("by".to_owned(), self.client.to_string());
+        it.share_bytes = settings.share_bytes;
         Box::new(it)
     }
 
-    /// The random stream from which a queue's quota of state bytes is drawn; `None` unless `STATE_BYTES_MAX` is
-    /// lowered, or the run is one of those with topics in which a full queue refuses publishes.
-    fn quota_random_stream(&self) -> Option<Stream> {
-        let is_low = STATE_BYTES_MAX.get() < u64::from(u32::MAX)
-            || self.workload.mix.has_topics() && Stream::new(self.seed, "shares").one_in(3);
-        is_low.then(|| Stream::decision(self.seed, "share", [self.client, self.operations]))
+    /// Adds quotas if `STATE_BYTES_MAX` is lowered, and in a third of the dense runs and of those with topics.
+    fn add_quota(&self, verb: &mut TaskAction) {
+        let is_update = matches!(verb, TaskAction::Update(_));
+        let (TaskAction::Create(it) | TaskAction::Update(it)) = verb else { return };
+        if STATE_BYTES_MAX.get() < u64::from(u32::MAX)
+            || (self.workload.mix.has_topics() || dense::SEEDS.contains(&self.seed))
+                && Stream::new(self.feature_seed, "shares").one_in(3)
+        {
+            let mut stream = Stream::decision(self.seed, "share", [self.client, self.operations]);
+            it.share_bytes = stream.one_in(2).then(|| {
+                weight::QUEUE_OVERHEAD_BYTES + stream.skewed(1, 40) * weight::MESSAGE_BYTES
+            });
+            it.resets_share =
+                is_update && it.share_bytes.is_none() && self.operations.is_multiple_of(2);
+        }
     }
 
     pub(super) fn update_from_outcome(
         &mut self,
         Operation { action, queue, .. }: Operation,
-        reply: &Reply,
+        outcome: Option<Outcome>,
     ) {
-        match (action, Outcome::of(reply)) {
+        match (action, outcome) {
             (_, Some(Outcome::Received { token, handouts, .. })) => {
                 handouts
                     .iter()
@@ -336,15 +359,17 @@ impl Generator {
             (_, Some(Outcome::Sent(all))) => {
                 let indexes = all.iter().map(|it| it.sent.receipt.position.index);
                 self.index_last = indexes.fold(self.index_last, LogIndex::max);
+                self.receipts.extend(all.iter().map(|it| (it.id, it.sent.receipt.position)));
+                self.receipts.drain(..self.receipts.len().saturating_sub(REMEMBERED_IDS_MAX));
             }
             (_, Some(Outcome::Redrive(it))) => self.known.entry(queue).or_default().redrive = it.id,
             _ => {}
         }
     }
 
-    /// Remembers a queue's revision and redrive id, if `reply` is a description of the queue.
-    pub(super) fn update_from_description(&mut self, reply: &Reply) {
-        if let Some(Outcome::Described(it)) = Outcome::of(reply) {
+    /// Remembers a queue's revision and redrive id, if `outcome` is a description of the queue.
+    pub(super) fn update_from_description(&mut self, outcome: Option<Outcome>) {
+        if let Some(Outcome::Described(it)) = outcome {
             let redrive = it.redrives.first().map_or(0, |redrive| redrive.id);
             self.known.insert(it.info.name, LastSeenQueueState { revision: it.revision, redrive });
         }

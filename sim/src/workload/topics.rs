@@ -4,8 +4,8 @@
 //! Subscriptions lead to the queues of `tasks`, whose requests receive the copies. Next:
 //! `scenario::tape::topic_task` for their text.
 
-use super::{ClientOperation, Generator, Intent, Limit, queue_name};
-use crate::envelope;
+use super::{Generator, Limit, queue_name};
+use crate::request::Request;
 use crate::scenario::tape::task::{Task, TaskAction, TaskPrecondition};
 use crate::scenario::tape::topic_task::{
     Destination, PutSpec, SeekSpec, SubscriptionSpec, TopicRead, TopicTask, TopicVerb,
@@ -13,8 +13,8 @@ use crate::scenario::tape::topic_task::{
 };
 use crate::streams::Stream;
 use engine::queue::{
-    CallId, Condition, FilterChoice, FilterScope, Outcome, Precondition, Put, Receipt, Refusal,
-    SUBJECT_HEADER, SeekTo, SendOptions, SubscriptionSettings, SubscriptionsOf, Target,
+    CallId, Condition, FilterChoice, FilterScope, Inquiry, Outcome, Precondition, Put, Receipt,
+    Refusal, SUBJECT_HEADER, SeekTo, SendOptions, SubscriptionSettings, SubscriptionsOf, Target,
     TopicAction, TopicInquiry, TopicOperation, TopicSettings, Transaction,
 };
 use std::collections::BTreeMap;
@@ -84,17 +84,16 @@ impl Generator {
         }
     }
 
-    pub(super) fn draw_topic_task(&mut self) -> ClientOperation {
+    pub(super) fn draw_topic_task(&mut self) -> TopicTask {
         if let Some((name, verb)) = self.topics.remedy.take()
             && let Some(Destination::Topic(topic)) = Destination::of(&Target::Topic(name))
         {
-            return TopicTask::On { topic, guard: TaskPrecondition::None, once: None, verb }
-                .to_ask();
+            return TopicTask::On { topic, guard: TaskPrecondition::None, once: None, verb };
         }
         let topic = self.stream.pick(&TOPICS);
         let is_known = self.topics.topics.contains_key(&topic_name(topic));
         if self.stream.chance(if is_known { 600_000 } else { 300_000 }) {
-            return TopicTask::Transaction(self.draw_transaction(topic)).to_ask();
+            return TopicTask::Transaction(self.draw_transaction(topic));
         }
         let verb = match !is_known && self.stream.one_in(2) {
             true => TopicVerb::Create(self.draw_topic_limit()),
@@ -103,7 +102,7 @@ impl Generator {
         let is_change = !matches!(verb, TopicVerb::Read(_));
         let guard = if is_change { self.draw_guard() } else { TaskPrecondition::None };
         let once = self.draw_call_number().filter(|_| is_change);
-        TopicTask::On { topic, guard, once, verb }.to_ask()
+        TopicTask::On { topic, guard, once, verb }
     }
 
     fn draw_guard(&mut self) -> TaskPrecondition {
@@ -168,7 +167,7 @@ impl Generator {
     }
 
     fn draw_subscription(&mut self, target: Destination) -> SubscriptionSpec {
-        let (fallback, seed) = (self.draw_task_queue(), self.seed);
+        let (fallback, seed) = (self.draw_task_queue(), self.feature_seed);
         let (stream, mut it) = (&mut self.stream, SubscriptionSpec::to(target));
         it.pattern = (!stream.one_in(3)).then(|| stream.pick(&PATTERNS).to_owned());
         for _ in 0..stream.weighted(&[10, 1, 1]) {
@@ -225,7 +224,7 @@ impl Generator {
     }
 
     /// Converts a task to a request; `None` for a transaction that has nothing to do.
-    pub(super) fn request_for_topic_task(&self, task: &TopicTask) -> Option<Intent> {
+    pub(super) fn request_for_topic_task(&self, task: &TopicTask) -> Option<Request<'static>> {
         let (topic, guard, once, verb) = match task {
             TopicTask::On { topic, guard, once, verb } => (*topic, *guard, *once, verb),
             TopicTask::Transaction(it) => return self.request_for_transaction(it),
@@ -239,6 +238,7 @@ impl Generator {
             TopicVerb::Create(limit) => TopicAction::Create(self.topic_settings(limit)),
             TopicVerb::Update(limit) => TopicAction::Update(self.topic_settings(limit)),
             TopicVerb::Delete => TopicAction::Delete,
+            TopicVerb::Isolate(is_on) => TopicAction::Isolate(is_on),
             TopicVerb::Subscribe(ref it, from) => TopicAction::Subscribe {
                 settings: subscription_settings(it),
                 from: self.seek(from),
@@ -254,16 +254,16 @@ impl Generator {
                 TopicAction::Seek { id, queue: queue_name(queue), to: self.seek(to), purge }
             }
             TopicVerb::Read(read) => {
-                return Some(Intent::Query(envelope::wrap_inquiry(inquiry(topic, read))));
+                return Some(Request::Inquiry(Inquiry::Topics(inquiry(topic, read))));
             }
         };
         let mut operation = TopicOperation::new(name, action);
         operation.precondition = self.precondition(Destination::Topic(topic), guard);
         operation.once = once.map(|number| CallId([number; 16]));
-        Some(Intent::Command(envelope::wrap_topic_operation(&operation)))
+        Some(Request::Topic(operation))
     }
 
-    fn request_for_transaction(&self, spec: &TransactionSpec) -> Option<Intent> {
+    fn request_for_transaction(&self, spec: &TransactionSpec) -> Option<Request<'static>> {
         let mut it = Transaction::default();
         let held = self.held.iter().rev().zip(&spec.settle);
         it.settle = held.map(|((queue, held), how)| (queue.clone(), *held, *how)).collect();
@@ -271,7 +271,7 @@ impl Generator {
         it.put = spec.put.iter().map(|put| self.put(put)).collect();
         it.once = spec.once.map(|number| CallId([number; 16]));
         let is_empty = it.settle.is_empty() && it.put.is_empty();
-        (!is_empty).then(|| Intent::Command(envelope::wrap_transaction(&it)))
+        (!is_empty).then_some(Request::Transaction(it))
     }
 
     fn put(&self, spec: &PutSpec) -> Put {

@@ -20,8 +20,9 @@ use crate::error::Error;
 use crate::replicable::Replicable;
 use application::{Program, Setup};
 use caller::ClientCode;
+use engine::probes::Probe;
 use reference::Checks;
-use sim::harness::{Case, find_and_explain};
+use sim::harness::{Case, explore, find_and_explain};
 use std::fmt;
 use std::ops::Range;
 use std::rc::Rc;
@@ -29,17 +30,22 @@ use std::rc::Rc;
 /// Begins to describe a test of `M` on simulated clusters. It needs [`clients`](Simulation::clients).
 pub fn simulate<M: Simulated>() -> Simulation<M> {
     let checks = Checks { invariants: Vec::new(), model: None, checks_deadlines: true };
-    Simulation(Setup { clients: Vec::new(), checks, older: None })
+    Simulation { setup: Setup { clients: Vec::new(), checks, older: None }, probes: Vec::new() }
 }
 
 /// A test of a machine. Each seed is a cluster of 1 to 5 nodes whose network, disks, clocks and processes fail, that
 /// gains and loses members, and whose machines are slow at times.
 #[must_use = "call `seeds`"]
-pub struct Simulation<M: Simulated>(Setup<M>);
+pub struct Simulation<M: Simulated> {
+    setup: Setup<M>,
+    probes: Vec<&'static str>,
+}
 
 impl<M: Simulated> fmt::Debug for Simulation<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Simulation").field("clients", &self.0.clients.len()).finish_non_exhaustive()
+        f.debug_struct("Simulation")
+            .field("clients", &self.setup.clients.len())
+            .finish_non_exhaustive()
     }
 }
 
@@ -56,32 +62,43 @@ impl<M: Simulated> Simulation<M> {
             let code = code.clone();
             Box::pin(async move { drop(code(caller).await) })
         });
-        self.0.clients.extend(std::iter::repeat_n(code, count));
+        self.setup.clients.extend(std::iter::repeat_n(code, count));
         self
     }
 
     /// Adds a check of the state after every command and every entry. It panics if the state is wrong.
     pub fn invariant(mut self, check: impl Fn(&M::State) + 'static) -> Self {
-        self.0.checks.invariants.push(Rc::new(check));
+        self.setup.checks.invariants.push(Rc::new(check));
         self
+    }
+
+    /// Names a state that some run should reach. [`explore`](Self::explore) searches on from the runs that do, and fails
+    /// if none does.
+    pub fn sometimes(
+        mut self,
+        name: &'static str,
+        is_reached: impl Fn(&M::State) -> bool + 'static,
+    ) -> Self {
+        self.probes.push(name);
+        self.invariant(move |state| Probe(name).hit_if(is_reached(state)))
     }
 
     /// Compares every reply with that of a plain model, which `make` returns in its first state.
     pub fn model<P: Model<M> + 'static>(mut self, make: impl Fn() -> P + 'static) -> Self {
-        self.0.checks.model = Some(Rc::new(move || Box::new(make())));
+        self.setup.checks.model = Some(Rc::new(move || Box::new(make())));
         self
     }
 
     /// Starts the founders with the build `Old` of the same machine, and upgrades most of them during the run.
     pub fn upgraded_from<Old: Replicable>(mut self) -> Self {
-        self.0.older = Some(Program::of::<Old>());
+        self.setup.older = Some(Program::of::<Old>());
         self
     }
 
     /// Allows `advance` to change the reply to a query although `next_deadline` has not announced it, as in a machine
     /// that tells the time.
     pub fn without_deadline_check(mut self) -> Self {
-        self.0.checks.checks_deadlines = false;
+        self.setup.checks.checks_deadlines = false;
         self
     }
 
@@ -101,13 +118,28 @@ impl<M: Simulated> Simulation<M> {
     /// If there are no clients.
     #[must_use]
     pub fn find_failure(self, seeds: Range<u64>) -> Option<Failure> {
-        let Self(setup) = &self;
+        find_and_explain(seeds, &self.cases(), &|case, trace| self.setup.run(case, trace))
+    }
+
+    /// Like [`seeds`](Self::seeds), but guided by coverage: two thirds of the runs mutate an earlier one that has reached a
+    /// rare branch of the engine or a state of [`sometimes`](Self::sometimes).
+    ///
+    /// # Panics
+    /// With the report of the first run that fails, or with the states that none has reached.
+    pub fn explore(self, seeds: Range<u64>) {
+        if let Err(report) =
+            explore(seeds, &self.probes, &self.cases(), &|case, trace| self.setup.run(case, trace))
+        {
+            panic!("{report}");
+        }
+    }
+
+    fn cases(&self) -> impl Fn(u64) -> Case {
+        let setup = &self.setup;
         assert!(
             !setup.clients.is_empty(),
             "a simulation without clients tests nothing; add some with `clients`"
         );
-        let case_of =
-            |seed| Case::from_seed(seed, setup.clients.len() as u64, setup.older.is_some());
-        find_and_explain(seeds, &case_of, &|case, trace| setup.run(case, trace))
+        |seed| Case::from_seed(seed, setup.clients.len() as u64, setup.older.is_some())
     }
 }

@@ -87,3 +87,54 @@ pub(crate) async fn edit<D: embed::DiskMachine<Command = Command, Query = String
 fn a_store_in_redb_survives_power_failures() {
     simulate().clients(2, edit::<Store>).seeds(seeds(20));
 }
+
+/// A client that adds about one in a whole run, and a count of the runs in which the sum reaches three.
+fn rare_sums() -> (embed::Simulation<Sum<1>>, Rc<Cell<u32>>) {
+    let count = Rc::new(Cell::new(0));
+    let counted = count.clone();
+    let add = async move |caller: Caller<Sum<1>>| {
+        if caller.below(40) == 0 && caller.command(Change::Add(1)).await? == 3 {
+            counted.update(|it| it + 1);
+        }
+        Ok(())
+    };
+    (simulate().clients(1, add).sometimes("three", |it| it.0 == 3), count)
+}
+
+#[test]
+fn a_search_returns_to_a_named_state_more_often_than_seeds_do() {
+    let [(swept, by_seeds), (explored, by_search)] = [rare_sums(), rare_sums()];
+    swept.seeds(0..100);
+    explored.explore(0..100);
+    assert!(by_search.get() > 2 * by_seeds.get(), "{by_search:?} against {by_seeds:?}");
+}
+
+#[test]
+#[should_panic(expected = "\"a hundred\"]")]
+fn a_search_fails_with_the_states_that_it_has_not_reached() {
+    rare_sums().0.sometimes("a hundred", |it| it.0 == 100).explore(0..3);
+}
+
+#[test]
+fn the_failure_of_a_mutated_case_replays_from_its_printed_name() {
+    let search = || {
+        rare_sums()
+            .0
+            .sometimes("four", |it| it.0 == 4)
+            .invariant(|it| assert!(it.0 < 5))
+            .explore(0..2_000)
+    };
+    let report = *std::panic::catch_unwind(search).unwrap_err().downcast::<String>().unwrap();
+    // Otherwise this is the replay below.
+    if let Some((story, last)) = report.split_once("to run it again") {
+        let name = last.split(['=', ' ']).rev().nth(2).unwrap();
+        assert!(name.contains('.'), "{report}");
+        let mut replay = std::process::Command::new(std::env::current_exe().unwrap());
+        let output = replay
+            .args(["mutated_case_replays", "--nocapture"])
+            .env("POSTHASTE_SEED", name)
+            .output()
+            .unwrap();
+        assert!(String::from_utf8_lossy(&output.stderr).contains(story), "{output:?}");
+    }
+}

@@ -11,7 +11,7 @@ use crate::lockstep::node::node_index;
 use crate::lockstep::world::{CheckResult, World, kind};
 use crate::oracle::Rule;
 use crate::scenario::tape::Address;
-use crate::workload::{Intent, body_of, mint};
+use crate::workload::{body_of, mint};
 use engine::api::{Response, Token};
 use engine::hlc::Hlc;
 use engine::ids::NodeId;
@@ -177,8 +177,8 @@ impl World<'_, QueueTest> {
         };
         let queue = PROBE_QUEUE.to_owned();
         let script = vec![
-            Intent::Command(Command::Send { messages: vec![message] }),
-            Intent::Command(Command::Receive { queue, max: 100, mode: ReceiveMode::Take }),
+            Command::Send { messages: vec![message] },
+            Command::Receive { queue, max: 100, mode: ReceiveMode::Take },
         ];
         self.own.clients.push(Client::scripted(self.scenario, client, script));
         self.wake_after(1, client);

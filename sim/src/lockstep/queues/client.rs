@@ -6,19 +6,16 @@
 //! Next: `workload` for its operations, `actors` for its driver.
 
 use super::session::{BlockOutcome, Session};
-use crate::envelope;
 use crate::history::{Action, Answer, History, OpenedSession, OperationId, Outcome, StaleRead};
 use crate::lockstep::clock::EPOCH_US;
 use crate::lockstep::node::ClientRequest;
 use crate::oracle::{Rule, Violation};
+use crate::request::{PlannedRequest, Request};
 use crate::scenario::Scenario;
-use crate::scenario::tape::task::{Task, TaskAction};
-use crate::scenario::tape::topic_task::TopicTask;
+use crate::scenario::tape::spec::RequestSpec;
 use crate::scenario::tape::{Operation, ReadTarget, Recorder};
 use crate::streams::Stream;
-use crate::workload::{
-    ClientOperation, Generator, Intent, has_single_use_ids, is_intact, next_page,
-};
+use crate::workload::{ClientOperation, Generator, has_single_use_ids, is_intact, next_page_query};
 use bytes::Bytes;
 use engine::api::{CommandError, Rejection, Response};
 use engine::block::BlockBuilder;
@@ -43,11 +40,11 @@ enum RequestKind {
     Close,
     Block { session: SessionId, first: Sequence, bytes: Bytes },
     Query { operation: OperationId },
-    Watch { then: Command },
+    Watch { then: Request<'static> },
 }
 
 #[derive(Clone, Debug)]
-struct Request {
+struct SentRequest {
     to: u64,
     sent_us: u64,
     purpose: RequestKind,
@@ -77,16 +74,16 @@ pub(super) struct Client {
     tape: Option<VecDeque<Operation>>,
     recorder: Recorder,
     /// Requests not yet sent, in order, with their destinations.
-    script: VecDeque<(Intent, ReadTarget)>,
+    script: VecDeque<(PlannedRequest, ReadTarget)>,
     request_timeout_us: u64,
     window: usize,
     target: u64,
     /// The open session; `None` while there is none, though a request to open one may be in flight.
     session: Option<Session>,
     /// The requests in flight that have neither timed out nor been superseded by a retry, by their numbers.
-    requests: BTreeMap<u64, Request>,
+    requests: BTreeMap<u64, SentRequest>,
     /// The others. An answer may still arrive, and must still be correct.
-    late_requests: BTreeMap<u64, Request>,
+    late_requests: BTreeMap<u64, SentRequest>,
     next_request: u64,
     next_operation_us: Option<u64>,
     retry_at_us: Option<u64>,
@@ -147,9 +144,10 @@ impl Client {
     }
 
     /// A client that only runs `script`.
-    pub(super) fn scripted(scenario: &Scenario, id: u64, script: Vec<Intent>) -> Self {
+    pub(super) fn scripted(scenario: &Scenario, id: u64, script: Vec<Command>) -> Self {
         let mut client = Self::new(scenario, id, &Recorder::default());
-        client.script = script.into_iter().map(|intent| (intent, ReadTarget::Leader)).collect();
+        client.script =
+            script.into_iter().map(|it| (Request::from(it).into(), ReadTarget::Leader)).collect();
         client.is_generating = false;
         // Only the final liveness probe is scripted. It runs after all faults, and a longer timeout would hide a lost
         // response.
@@ -188,7 +186,7 @@ impl Client {
     }
 
     /// The requests in flight that have neither timed out nor been superseded, oldest first.
-    fn pending_requests(&self) -> impl Iterator<Item = &Request> {
+    fn pending_requests(&self) -> impl Iterator<Item = &SentRequest> {
         self.requests.values()
     }
 
@@ -202,8 +200,8 @@ impl Client {
         self.time_out_overdue_requests(around);
         if self.is_generating && self.next_operation_us.is_some_and(|at_us| at_us <= around.now_us)
         {
-            let operation = self.next_operation(around.now_us);
-            self.begin(operation, around);
+            let (spec, place) = self.next_operation(around.now_us);
+            self.begin(&spec, place, around);
         }
         if self.retry_at_us.is_some_and(|at_us| at_us <= around.now_us) {
             self.retry_at_us = None;
@@ -217,59 +215,61 @@ impl Client {
     }
 
     /// The next operation, from the replay tape or generated randomly.
-    fn next_operation(&mut self, now_us: u64) -> Operation {
-        // Also with a tape: the shares of queues, which it does not hold, follow the count of these draws.
-        let pause_us = self.generator.draw_pause_us();
+    fn next_operation(&mut self, now_us: u64) -> (RequestSpec, ReadTarget) {
         if let Some(tape) = &mut self.tape {
             let operation = tape.pop_front().expect("a scheduled operation is on the tape");
             self.next_operation_us = tape.front().map(|next| next.at_us);
-            return operation;
+            self.recorder.note(|tape| tape.operations.push(operation.clone()));
+            return ((&operation.ask).into(), operation.place);
         }
-        self.next_operation_us = Some(now_us + 1 + pause_us);
-        let ask = self.generator.draw_churn().unwrap_or_else(|| self.generator.draw_any());
-        let is_read = matches!(
-            ask,
-            ClientOperation::Get { .. } | ClientOperation::Browse { .. } | ClientOperation::List
-        ) || Task::of(&ask).is_some_and(|task| task.verb == TaskAction::Describe)
-            || TopicTask::of(&ask).is_some_and(|task| task.is_read());
-        let place =
-            if is_read { self.generator.draw_place(self.machines) } else { ReadTarget::Leader };
-        Operation { at_us: now_us, client: self.id, ask, place }
+        self.next_operation_us = Some(now_us + 1 + self.generator.draw_pause_us());
+        let spec = self
+            .generator
+            .draw_churn()
+            .map_or_else(|| self.generator.draw_spec(), RequestSpec::Basic);
+        let place = if spec.is_read() {
+            self.generator.draw_place(self.machines)
+        } else {
+            ReadTarget::Leader
+        };
+        let line = || Operation { at_us: now_us, client: self.id, ask: spec.clone().into(), place };
+        self.recorder.note(|tape| tape.operations.push(line()));
+        (spec, place)
     }
 
-    fn begin(&mut self, operation: Operation, around: &mut ClientContext<'_>) {
-        if operation.ask == ClientOperation::Leave {
-            self.leave_session(around);
-        } else if operation.ask == ClientOperation::Resume {
-            self.restart(around);
-        } else if self.script.len() < self.window {
-            self.generator.set_time(EPOCH_US + around.now_us);
-            let intent = self.generator.intent(&operation.ask);
-            self.script.extend(intent.map(|intent| (intent, operation.place)));
+    fn begin(&mut self, spec: &RequestSpec, place: ReadTarget, around: &mut ClientContext<'_>) {
+        match spec {
+            RequestSpec::Basic(ClientOperation::Leave) => self.leave_session(around),
+            RequestSpec::Basic(ClientOperation::Resume) => self.restart(around),
+            _ if self.script.len() < self.window => {
+                self.generator.set_time(EPOCH_US + around.now_us);
+                self.script.extend(self.generator.plan(spec).map(|planned| (planned, place)));
+            }
+            _ => {}
         }
-        self.recorder.note(|tape| tape.operations.push(operation));
     }
 
     /// Starts queued requests and sends command batches, up to the limits on commands and batches in flight.
     fn send_pending(&mut self, around: &mut ClientContext<'_>) {
-        while let Some((intent, place)) = self.script.pop_front() {
-            match intent {
-                Intent::Command(command) => {
+        while let Some((PlannedRequest { request, watch }, place)) = self.script.pop_front() {
+            match watch {
+                None if request.is_read() => self.send_query(request, place, around),
+                None => {
                     let with_room =
                         self.session.as_mut().filter(|it| it.unanswered() < self.window);
                     let Some(session) = with_room else {
-                        self.script.push_front((Intent::Command(command), place));
+                        self.script.push_front((request.into(), place));
                         break;
                     };
+                    let command = request.into_command();
                     let is_transient = around.accepts_transient_ids && has_single_use_ids(&command);
                     session.invoke(self.id, around.now_us, command, is_transient, around.history);
                 }
-                Intent::Query(query) => self.send_query(query, place, around),
-                Intent::Watch { queue, timeout_ms, then } => {
+                Some((queue, timeout_ms)) => {
                     let query = Query::Available { queue };
                     let query = Bytes::from(query.encode());
                     let call = ClientRequest::Watch { query, timeout_us: timeout_ms * 1_000 };
-                    self.request(call, RequestKind::Watch { then }, around);
+                    self.request(call, RequestKind::Watch { then: request }, around);
                 }
             }
         }
@@ -295,15 +295,14 @@ impl Client {
         }
     }
 
-    fn send_query(&mut self, query: Query, place: ReadTarget, around: &mut ClientContext<'_>) {
-        let bytes = Bytes::from(envelope::encode_query(&query));
-        let (call, action) = match place {
-            ReadTarget::Stale(_) => (ClientRequest::QueryStale(bytes), Action::StaleQuery(query)),
-            ReadTarget::Here(_) => (ClientRequest::QueryHere(bytes), Action::Query(query)),
-            ReadTarget::Leader | ReadTarget::From(_) => {
-                (ClientRequest::Query(bytes), Action::Query(query))
-            }
+    fn send_query(&mut self, read: Request<'_>, place: ReadTarget, around: &mut ClientContext<'_>) {
+        let bytes = Bytes::from(read.encode());
+        let call = match place {
+            ReadTarget::Stale(_) => ClientRequest::QueryStale(bytes),
+            ReadTarget::Here(_) => ClientRequest::QueryHere(bytes),
+            ReadTarget::Leader | ReadTarget::From(_) => ClientRequest::Query(bytes),
         };
+        let action = Action::of(read, matches!(place, ReadTarget::Stale(_)));
         let operation = around.history.invoke(self.id, around.now_us, None, action);
         let target = self.target;
         self.target = place.node().unwrap_or(target);
@@ -351,13 +350,13 @@ impl Client {
         let (request, to) = (self.next_request, self.target);
         self.next_request += 1;
         let sent_us = around.now_us;
-        self.requests.insert(request, Request { to, sent_us, purpose });
+        self.requests.insert(request, SentRequest { to, sent_us, purpose });
         self.stream = Stream::decision(self.seed, "after a request", [self.id, request]);
         around.wishes.push(ClientOutput::Send { to, request, call });
     }
 
     /// Stops waiting for these requests. Returns the node that the newest of them went to.
-    fn mark_late(&mut self, is_late: impl Fn(&Request) -> bool) -> Option<u64> {
+    fn mark_late(&mut self, is_late: impl Fn(&SentRequest) -> bool) -> Option<u64> {
         let late = self.requests.iter().filter(|(_, request)| is_late(request));
         let late: Vec<(u64, u64)> = late.map(|(number, request)| (*number, request.to)).collect();
         let removed = late.iter().filter_map(|(number, _)| self.requests.remove_entry(number));
@@ -367,7 +366,7 @@ impl Client {
 
     fn time_out_overdue_requests(&mut self, around: &mut ClientContext<'_>) {
         let (timeout_us, now_us) = (self.timeout_us(), around.now_us);
-        let is_overdue = |request: &Request| request.sent_us + timeout_us <= now_us;
+        let is_overdue = |request: &SentRequest| request.sent_us + timeout_us <= now_us;
         // The oldest request is the first to be overdue.
         let is_any_overdue = self.pending_requests().next().is_some_and(is_overdue);
         let gave_up_on = if is_any_overdue { self.mark_late(is_overdue) } else { None };
@@ -457,7 +456,7 @@ impl Client {
             }
             (Response::Ready, RequestKind::Watch { then }) => {
                 if self.is_generating {
-                    self.script.push_back((Intent::Command(then), ReadTarget::Leader));
+                    self.script.push_back((then.into(), ReadTarget::Leader));
                 }
             }
             (Response::TimedOut, RequestKind::Watch { .. }) => {}
@@ -502,11 +501,9 @@ impl Client {
     /// Handles the reply to a read: updates the workload's state from a queue description, or requests the next page of
     /// a list from the same node.
     fn on_read(&mut self, read: OperationId, reply: &Reply, place: ReadTarget, history: &History) {
-        if let Action::Query(query) | Action::StaleQuery(query) = &history.operations[read].action {
-            self.generator.learn_from_read(query, reply);
-        }
+        self.generator.observe(history.operations[read].action.request(), reply);
         if self.is_generating {
-            self.script.extend(next_page(reply).map(|intent| (intent, place)));
+            self.script.extend(next_page_query(reply).map(|it| (Request::Query(it).into(), place)));
         }
     }
 
@@ -547,7 +544,7 @@ impl Client {
                     let (_, reply) = around.history.operations[operation]
                         .reply()
                         .expect("`finish` recorded the reply");
-                    self.generator.learn(around.history.command(operation), reply);
+                    self.generator.observe(around.history.command(operation).into(), reply);
                 }
             }
             BlockOutcome::Gap => self.retry_with(Some(self.target), at_us),
@@ -567,8 +564,9 @@ impl Client {
             return;
         }
         let commands = lost.iter().rev().map(|operation| history.command(*operation));
-        for command in commands.filter(|it| envelope::is_send(it) && !has_single_use_ids(it)) {
-            self.script.push_front((Intent::Command(command.clone()), ReadTarget::Leader));
+        for command in commands.filter(|it| Request::from(*it).is_send() && !has_single_use_ids(it))
+        {
+            self.script.push_front((Request::from(command.clone()).into(), ReadTarget::Leader));
         }
     }
 }

@@ -135,6 +135,7 @@ impl World<'_, QueueTest> {
                 config: self.config(machine),
                 disk: &machine.drive.disk,
                 log,
+                durable_index_max: machine.drive.durable_index_max,
                 was_corrupted: machine.drive.is_struck,
                 ignores_syncs: machine.drive.is_lying || self.scenario.disk.lying_sync,
                 is_campaigning: matches!(

@@ -14,6 +14,7 @@ use crate::oracle::model::Model;
 use crate::oracle::replay::{Replay, State};
 use crate::oracle::{self, Rule, Violation, precedence, stale_reads};
 use crate::scenario::EngineSettings;
+use crate::trace::format;
 use engine::ids::LogIndex;
 use engine::queue::Reply;
 use std::collections::BTreeMap;
@@ -65,6 +66,10 @@ impl ModelOracle {
     /// Whether the entries checked so far have raised the feature level to one that accepts transient message ids.
     pub(super) fn accepts_transient_ids(&self) -> bool {
         self.replay.model().queues.level_supports_idempotent_calls()
+    }
+
+    pub(super) fn model(&self) -> &Model {
+        self.replay.model()
     }
 
     /// Applies new entries, and checks new answers.
@@ -128,8 +133,9 @@ impl ModelOracle {
         let applied = LogIndex(self.applied_us.partition_point(is_before) as u64);
         if at < applied && matches!(operation.action, Action::Query(_)) {
             let explanation = format!(
-                "client {} reads the state after entry {at}, and {applied} was applied before it asked: {:?}",
-                operation.client, operation.action
+                "client {} reads the state after entry {at}, and {applied} was applied before it asked: {}",
+                operation.client,
+                format::action(&operation.action)
             );
             let violation = Violation::new(Rule::Linearizability, now_us, explanation);
             return Err(violation.about(history, [operation]));

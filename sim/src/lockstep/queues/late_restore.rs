@@ -5,6 +5,7 @@
 
 use super::QueueTest;
 use crate::coverage::SlowEvent;
+use crate::difference;
 use crate::disk::SimDisk;
 use crate::lockstep::node::address;
 use crate::lockstep::world::{CheckResult, World};
@@ -35,7 +36,7 @@ type QueueHost = Host<Queues, SimDisk>;
 
 impl World<'_, QueueTest> {
     /// Backs up the leader and restores the backup much later. Done in a quarter of the runs, unless a disk was damaged
-    /// or the cluster refuses anonymous callers.
+    ///.
     pub(super) fn check_late_restore(&mut self) -> CheckResult {
         let stream = &mut Stream::new(self.scenario.seed, "late restore");
         let is_sound =
@@ -47,13 +48,19 @@ impl World<'_, QueueTest> {
         let (cluster, group, limits) = (config.cluster, config.group, config.limits.clone());
         let now = member.clock.now(self.now_us);
         let opened = Host::open(config, Queues::new(&limits), now, member.drive.disk.clone());
-        let Ok(mut old) = opened else { return Ok(()) };
+        let mut old = match opened {
+            Ok(host) => host,
+            Err(error) => {
+                return self
+                    .fail(Rule::Recovery, format!("the leader's disk does not open: {error}"));
+            }
+        };
         old.checks_invariants = false;
         old.run(Input::Turn);
         let Some((header, file)) =
             back_up(&mut old, |node, meta| Header { cluster, group, node, meta })
         else {
-            return Ok(());
+            return self.fail(Rule::Recovery, "the leader's disk yields no backup".to_owned());
         };
         let late = Micros::from_secs(stream.between(2, 4_000) * DAY_SECONDS);
         let now =
@@ -61,9 +68,14 @@ impl World<'_, QueueTest> {
         let mut new = start_restored(&header, &file, &limits, now);
         let (had, has) = [&old, &new].map(|it| (queues(it), topics(it))).into();
         if had != has && old.replica.applied_index() == header.meta.last.index {
-            return self.fail(Rule::NothingLost, format!("a backup of {had:?} restores {has:?}"));
+            return self.fail(
+                Rule::NothingLost,
+                format!("a restored backup differs: {}", difference::between(&had, &has)),
+            );
         }
-        let Some(session) = open_session(&mut new) else { return Ok(()) };
+        let Some(session) = open_session(&mut new) else {
+            return self.fail(Rule::Recovery, "a restored node opens no session".to_owned());
+        };
         if new.replica.machine().message_count() > 0 {
             self.own.coverage.add_slow_event(SlowEvent::LateRestore);
         }
@@ -151,7 +163,7 @@ fn topics(host: &QueueHost) -> [Option<Outcome>; 2] {
         .map(|it| Outcome::of(&host.replica.machine().query(&Inquiry::Topics(it).encode())))
 }
 
-/// Waits for the node to become leader and opens a session; `None` if it refuses anonymous callers.
+/// Waits for the node to become leader and opens a session.
 fn open_session(host: &mut QueueHost) -> Option<Session> {
     (0..3).for_each(|_| host.wait(SECOND));
     let response = host.ask(Token(1), Session::open_request())?;

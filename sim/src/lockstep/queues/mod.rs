@@ -166,6 +166,7 @@ pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run
     };
     let mut coverage = coverage.clone().with_clocks(&true_time.clocks);
     coverage.add_outcomes(history);
+    coverage.pairs.merge(&world.own.judge.model().queues.pairs);
     coverage.merge(world.own.timeliness.coverage());
     let outcome = world.outcome(result, counts, coverage);
     Run { outcome, history: world.own.history, log: world.committed.log().clone() }

@@ -53,6 +53,7 @@ pub(super) struct AccessControlActors {
     seed: u64,
     machines: u64,
     is_active: bool,
+    pause_us_max: u64,
     /// The number of the current user; each round has a new one.
     number: u64,
     standing: PermissionState,
@@ -78,8 +79,11 @@ impl AccessControlActors {
         Self {
             seed: scenario.seed,
             machines: scenario.machines(),
-            is_active: Stream::new(scenario.seed, "users").one_in(3)
+            is_active: Stream::new(scenario.seed, "users")
+                .one_in(if scenario.is_dense() && scenario.nodes == 1 { 12 } else { 3 })
                 && !scenario.has_only_restart_faults(),
+            // The pace of a quiet run, whose events would otherwise be nearly all of these two.
+            pause_us_max: PAUSE_US_MAX * if scenario.faults_ms < 100_000 { 1 } else { 250 },
             number: 1,
             standing: PermissionState::Coming,
             next_request: 1,
@@ -229,7 +233,7 @@ impl AccessControlActors {
         access: Option<&Access>,
         history: &mut History,
     ) -> Result<(), Violation> {
-        let pause_us = self.decision_stream().skewed(1, PAUSE_US_MAX);
+        let pause_us = self.decision_stream().skewed(1, self.pause_us_max);
         if self.change.is_some_and(|asked| asked.request == request) {
             self.change = None;
             self.change_us = now_us + pause_us;

@@ -2,19 +2,19 @@
 
 use super::QueueTest;
 use super::actors::OPERATOR_CLIENT_ID;
-use crate::envelope;
 use crate::history::Outcome;
 use crate::lockstep::node::{Node, node_index};
 use crate::lockstep::world::{CheckResult, World, kind};
 use crate::oracle::committed::{Applied, Indices, check_logs_match};
 use crate::oracle::digests::Digests;
+use crate::oracle::model::Model;
 use crate::oracle::progress::{ClientState, no_progress_violation, obstacles};
 use crate::oracle::timeliness::Turn;
 use crate::oracle::true_time::ClockSample;
-use crate::oracle::{Rule, bodies, levels, nothing_lost, quorums};
-use crate::oracle::{corruption, pools};
+use crate::oracle::{Rule, bodies, corruption, levels, nothing_lost, permissions, pools, quorums};
 use crate::scenario::IsolationTrigger as Turning;
 use crate::trace::{Party, format};
+use engine::access::Who;
 use engine::agreement::LEVEL_WITH_TIME_EXCHANGE;
 use engine::engine::RoleName;
 use engine::ids::{LogIndex, NodeId, Term};
@@ -136,6 +136,8 @@ impl World<'_, QueueTest> {
 
     /// Checks a node after each of its turns.
     pub(super) fn check_node(&mut self, node: u64) -> CheckResult {
+        // A dense run also compares the whole state with the model, which costs more than a digest.
+        let interval = if self.scenario.is_dense() { 64 } else { 1 };
         let now_us = self.now_us;
         let machine = self.node(node);
         let Some(replica) = &machine.replica else { return Ok(()) };
@@ -143,6 +145,7 @@ impl World<'_, QueueTest> {
         levels::check_applied(now_us, (machine.id, machine.level), level)?;
         let raft = replica.raft();
         let (term, commit, applied) = (raft.term(), raft.commit_index(), replica.applied_index());
+        machine.drive.durable_index_max = machine.drive.durable_index_max.max(raft.durable_index());
         let leads = raft.is_leader();
         let has_applied = applied != machine.seen.indices.applied;
         let has_committed = commit > machine.seen.indices.commit;
@@ -158,11 +161,25 @@ impl World<'_, QueueTest> {
             machine.seen.pace.stamped(now_us, NodeId(node), term, at, raft.last_stamp())?;
             machine.seen.pace.note_log_time_initialised(replica.is_log_time_settled());
         }
-        let is_at_index = has_applied && replica.is_between_entries();
+        let is_at_index =
+            has_applied && replica.is_between_entries() && applied.0.is_multiple_of(interval);
         if is_at_index && Digests::is_due(applied, replica.machine().message_count()) {
             replica.machine().check_invariants();
             let digest = replica.machine().digest();
             self.digests.saw(now_us, NodeId(node), applied, digest)?;
+            // A wrong state may be purged before any client reads it.
+            if let Some(replica) = &self.nodes[node_index(node)].replica
+                && leads
+                && self.scenario.is_dense()
+                && applied == self.committed.log().last_index()
+            {
+                compare_with_model(
+                    now_us,
+                    NodeId(node),
+                    replica.machine(),
+                    self.own.judge.model(),
+                )?;
+            }
         }
         if leads {
             self.check_leader_health(node)?;
@@ -212,8 +229,9 @@ impl World<'_, QueueTest> {
         // Twice the current election timeout, which adapts to the round-trip time.
         let patience = raft.election_timeout() + raft.election_timeout();
         let waits = machine.drive.durable.waits(machine.clock.now(now_us).monotonic);
-        // Skip disks that were damaged: they also write repaired records, and a leader does not wait for those writes.
-        if waits < patience || !raft.is_fit() || machine.drive.is_struck {
+        // A leader does not wait for the writes of repaired records.
+        let is_repairing = || machine.drive.is_struck && !machine.reports_no_damage();
+        if waits < patience || !raft.is_fit() || is_repairing() {
             return Ok(());
         }
         let explanation = format!(
@@ -235,11 +253,7 @@ impl World<'_, QueueTest> {
         let [before, now] = &machine.seen.memberships;
         let holds = |voter: NodeId| {
             let mut machines = self.nodes.iter();
-            // A damaged disk may lack entries that it acknowledged; the limit on injected damage ensures that it is
-            // the only such disk.
-            let has_it =
-                |machine: &Node| machine.drive.is_struck || machine.has_durable_entry(commit, term);
-            machines.any(|machine| machine.id == voter && has_it(machine))
+            machines.any(|machine| machine.id == voter && machine.has_stored_entry(commit, term))
         };
         quorums::check_commit(now_us, NodeId(node), commit, [before, now], holds)
     }
@@ -255,11 +269,11 @@ impl World<'_, QueueTest> {
         let Some(replica) = &machine.replica else { return Ok(()) };
         // A response from an earlier term, delayed until a sync, may refer to entries that were replaced since.
         let is_late = replica.raft().term() != term;
-        if is_late || machine.drive.is_struck || self.scenario.disk.lying_sync {
+        if is_late || self.scenario.disk.lying_sync {
             return Ok(());
         }
         let found = replica.term_at(index);
-        if found.is_none_or(|found| machine.has_durable_entry(index, found)) {
+        if found.is_none_or(|found| machine.has_stored_entry(index, found)) {
             return Ok(());
         }
         let explanation =
@@ -363,12 +377,11 @@ impl World<'_, QueueTest> {
             replica.check_invariants();
             let machine = replica.machine();
             machine.check_invariants();
-            nothing_lost::check_all_pages(self.now_us, node, model, |query| {
-                let mut reply = machine.query(&envelope::encode_query(query));
-                Queues::tell(&mut reply);
-                reply
-            })?;
+            compare_with_model(self.now_us, node, machine, model)?;
             bodies::check(self.now_us, (node, machine), self.committed.log(), &model.queues)?;
+        }
+        if let Some(user) = up.first().and_then(|(_, replica)| replica.user(Who::Administrator)) {
+            permissions::check(&self.own.history, user)?;
         }
         let last = self.committed.log().last_index();
         for pair in up.windows(2) {
@@ -379,4 +392,12 @@ impl World<'_, QueueTest> {
         }
         Ok(())
     }
+}
+
+fn compare_with_model(now_us: u64, node: NodeId, machine: &Queues, model: &Model) -> CheckResult {
+    nothing_lost::check_all_pages(now_us, node, model, |request| {
+        let mut reply = machine.query(&request.encode());
+        Queues::tell(&mut reply);
+        reply
+    })
 }

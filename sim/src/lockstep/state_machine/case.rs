@@ -98,6 +98,20 @@ impl Case {
         case
     }
 
+    /// A case that repeats this one up to a random time, and then has some other rounds, or more faults.
+    pub(crate) fn mutate(mut self, seed: u64) -> Self {
+        let stream = &mut Stream::new(seed, "mutation");
+        let from_us = stream.between(0, self.scenario.healed_us());
+        if stream.one_in(3) {
+            self.scenario.add_faults_from(from_us / 1_000, stream);
+        } else {
+            let count = stream.skewed(1, self.rounds.len().max(1) as u64) as usize;
+            let later = self.rounds.iter_mut().filter(|it| it.at_us >= from_us).take(count);
+            later.for_each(|it| it.number = stream.next_u64());
+        }
+        self
+    }
+
     /// Whether a node that starts at `now_us` runs the older build.
     #[must_use]
     pub fn runs_older_build(&self, node: u64, now_us: u64) -> bool {

@@ -8,6 +8,7 @@ use crate::real_nodes::pause::pause_us;
 use crate::scenario::{DiskSettings, Fault, Network};
 use crate::streams::Stream;
 use client::Pass;
+use engine::record::EntryKind;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// How often a client checks whether the run has reached the phase it waits for, in microseconds.
@@ -119,6 +120,8 @@ impl Context {
                 restarted_us: stop.restarted_us.unwrap_or(NEVER_US),
             })
         });
+        let entries = world.committed.log().entries().iter().zip(&world.applied_us);
+        let noops = entries.filter(|(entry, _)| entry.kind == EntryKind::Noop);
         FaultSummary {
             nodes: world.scenario.nodes,
             calm_until_us: first_disallowed_fault_us(&world, |fault| {
@@ -130,6 +133,7 @@ impl Context {
             .min(world.scenario.healed_us()),
             slowness_us: self.slowness_us,
             are_clocks_sound: !world.injected.iter().any(|(_, fault)| fault.is_clock_fault()),
+            outages_us: noops.map(|(_, at_us)| *at_us).collect(),
             has_greedy_caller,
             stops: stops.collect(),
         }

@@ -296,6 +296,8 @@ pub(super) struct FaultSummary {
     /// Extra time allowed for an answer because of slow links, disks or processing.
     pub(super) slowness_us: u64,
     pub(super) are_clocks_sound: bool,
+    /// When a leader took office, or resumed after a stall.
+    pub(super) outages_us: Vec<u64>,
     pub(super) has_greedy_caller: bool,
     pub(super) stops: Vec<GracefulShutdown>,
 }

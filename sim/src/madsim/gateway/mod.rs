@@ -5,7 +5,7 @@
 //! not read never blocks the gateway's writes.
 //!
 //! Next: `course` for the phases of a run, `workload` and `fan_out` for what clients ask, `sdk` for how they ask it, `history` for
-//! what is recorded, `judge` for the rules.
+//! what is recorded, `judge` for the rules. The `tour` has seeds of its own.
 
 mod balancer;
 mod context;
@@ -22,6 +22,7 @@ mod sdk;
 mod signature;
 mod sns;
 mod sqs;
+mod tour;
 mod workload;
 
 use crate::outcome::Outcome;
@@ -44,6 +45,9 @@ pub fn run_scenario(scenario: &Scenario) -> Outcome {
 /// As [`run_scenario`].
 #[must_use]
 pub fn run_traced(scenario: &Scenario, trace: Trace) -> Outcome {
+    if scenario.is_tour() {
+        return tour::run(scenario, trace);
+    }
     if scenario.tests_contract() {
         return super::contract::run(scenario, Some(contract::broker), trace);
     }

@@ -8,7 +8,8 @@ use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
 use engine::limits::RECEIVE_RETRY_WINDOW_MILLIS;
 use engine::queue::{
-    Action, CallId, Delivered, DeliveryInfo, Outcome, OutcomeDetail, ReceiveMode, Refusal, Settled,
+    Action, CallId, Delivered, DeliveryInfo, Outcome, OutcomeDetail, ReceiveMode, Refusal,
+    RemovalCause, Settled,
 };
 use engine::usage::LimitReached;
 use std::collections::BTreeMap;
@@ -111,7 +112,7 @@ impl QueueModel {
                 && first.arrived_in <= as_of
             {
                 let (position, group) = (first.receipt.position, first.group.clone());
-                self.remove(queue, position);
+                self.remove(queue, position, RemovalCause::Purged);
                 let queue = &mut self.queues[queue];
                 let next = queue.messages.values_mut().find(|it| it.group == group);
                 if let Some(next) = next.filter(|_| queue.settings.grouped) {

@@ -7,8 +7,8 @@ use super::{IdRetention, QueueModel, RememberedMessageId};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
 use engine::queue::{
-    Command, Delivered, DeliveryInfo, LeaseRef, Message, Outcome, Receipt, ReceiveMode, Reply,
-    SendOptions, Sent,
+    Command, Delivered, DeliveryInfo, LeaseRef, Message, Outcome, Receipt, ReceiveMode,
+    RemovalCause, Reply, SendOptions, Sent,
 };
 use engine::state_machine::CommandContext;
 
@@ -69,7 +69,7 @@ impl QueueModel {
             }
             Command::Acknowledge { queue, held } => {
                 self.settle(now, queue, held, |model, queue, held| {
-                    model.remove(queue, held.position);
+                    model.remove(queue, held.position, RemovalCause::Acknowledged);
                 })
             }
             Command::Nack { queue, held, delay_millis } => {
@@ -88,7 +88,7 @@ impl QueueModel {
                 let queue = self.numbers.get(queue).copied();
                 let mut delete = |id| match queue.and_then(|queue| self.find(queue, id)) {
                     Some((queue, position)) => {
-                        self.remove(queue, position);
+                        self.remove(queue, position, RemovalCause::Deleted);
                         true
                     }
                     None => false,
@@ -255,7 +255,9 @@ impl QueueModel {
         let returned = &mut self.queues[queue].returned;
         *returned = returned.saturating_sub(handouts.len() as u64);
         let (ReceiveMode::Lease { millis }, false) = (mode, handouts.is_empty()) else {
-            handouts.iter().for_each(|handout| self.remove(queue, handout.delivered.position));
+            handouts.iter().for_each(|handout| {
+                self.remove(queue, handout.delivered.position, RemovalCause::Acknowledged)
+            });
             return (LeaseToken::ZERO, Hlc::ZERO, handouts);
         };
         self.token_last = self.token_last.next();

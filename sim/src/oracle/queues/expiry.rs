@@ -3,9 +3,10 @@
 
 use super::QueueModel;
 use super::queue::{QueueNumber, QueuedMessage};
+use crate::coverage::probes::EXPIRED_AT_DEADLINE;
 use engine::hlc::Hlc;
 use engine::ids::Position;
-use engine::queue::FailureCause;
+use engine::queue::{FailureCause, RemovalCause};
 
 /// Why a message is due.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -102,7 +103,17 @@ impl QueueModel {
                 if self.queues[queue].is_topic {
                     self.note_missed_by_replays(queue, place);
                 }
-                self.dead_letter_or_drop(queue, position, to, FailureCause::Expired);
+                EXPIRED_AT_DEADLINE.hit_if(at == self.now);
+                match (to, cause) {
+                    (Some(to), _) => self.dead_letter(queue, position, &to, FailureCause::Expired),
+                    (None, Cause::Size) => {
+                        self.drop_message(queue, position, RemovalCause::SizeLimit)
+                    }
+                    (None, Cause::Age) => self.drop_message(queue, position, RemovalCause::MaxAge),
+                    (None, Cause::TimeToLive) => {
+                        self.drop_message(queue, position, RemovalCause::TimeToLive)
+                    }
+                }
             }
         }
     }

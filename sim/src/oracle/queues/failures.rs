@@ -1,10 +1,11 @@
 //! The reference model of failed deliveries: back-off, reasons, and the redrive of one message.
 
 use super::QueueModel;
-use super::queue::{HoldState, QueueNumber};
+use super::queue::{HoldState, QueueNumber, QueuedMessage};
+use crate::coverage::pairs::Transition;
 use engine::ids::{MessageId, Position};
 use engine::limits::REASON_BYTES_WHEN_FULL_MAX;
-use engine::queue::{Failure, FailureCause, LeaseRef, Refusal, Settled, Settlement};
+use engine::queue::{Failure, FailureCause, LeaseRef, Refusal, RemovalCause, Settled, Settlement};
 
 impl QueueModel {
     /// Ends a delivery that has failed. Without a delay, the queue's back-off applies.
@@ -15,6 +16,12 @@ impl QueueModel {
         mut delay_millis: u64,
         cause: FailureCause,
     ) {
+        let is_timeout = cause == FailureCause::LeaseExpired;
+        self.note_transition(
+            queue,
+            position,
+            if is_timeout { Transition::LeaseExpired } else { Transition::Nacked },
+        );
         let is_backing_off = self.has_contract() && delay_millis == 0;
         if let (0, Some(backoff)) = (delay_millis, self.queues[queue].settings.backoff) {
             let message = self.message_mut(queue, position);
@@ -37,8 +44,8 @@ impl QueueModel {
         self.queues[queue].change_message(place, |it| cause = it.pending_cause.take());
         let settings = &self.queues[queue].settings;
         match (cause.unwrap_or(FailureCause::LimitLowered), settings.expired_to.clone()) {
-            (FailureCause::Expired, to @ Some(_)) => {
-                self.dead_letter_or_drop(queue, position, to, FailureCause::Expired)
+            (FailureCause::Expired, Some(to)) => {
+                self.dead_letter(queue, position, &to, FailureCause::Expired)
             }
             (cause, _)
                 if cause != FailureCause::Expired
@@ -105,6 +112,31 @@ impl QueueModel {
             .filter(|it| it.holder == HoldState::Nobody)
             .or_else(other)
             .ok_or(Refusal::NoMessage)?;
+        self.redrive_at(from, message.receipt.position, to)
+    }
+
+    /// Whichever of a queue and its reorder buffer has the message with this id and position.
+    pub(super) fn find_at(
+        &self,
+        queue: QueueNumber,
+        id: &MessageId,
+        position: Position,
+    ) -> Result<QueueNumber, Refusal> {
+        let mut both = self.rooms.get(&queue).copied().into_iter().chain([queue]);
+        both.find(|it| self.message(*it, position).is_some_and(|it| it.name.0 == *id))
+            .ok_or(Refusal::NoMessage)
+    }
+
+    pub(super) fn redrive_at(
+        &mut self,
+        from: QueueNumber,
+        position: Position,
+        to: Option<&str>,
+    ) -> Result<(), Refusal> {
+        let message = self
+            .message(from, position)
+            .filter(|it| it.holder == HoldState::Nobody)
+            .ok_or(Refusal::NoMessage)?;
         let origin = message.source.or(message.sent_to).map(|queue| &*self.queues[queue].name);
         let to = to.or(origin).and_then(|to| self.destination(from, to));
         let to = to.ok_or(Refusal::NoDestination)?;
@@ -121,6 +153,7 @@ impl QueueModel {
         position: Position,
         to: QueueNumber,
     ) {
+        self.count_removal(from, position, RemovalCause::Redriven);
         let message = self.message_mut(from, position);
         (message.attempts, message.first_delivered) = (0, None);
         self.move_to_end(from, position, to, None);
@@ -130,7 +163,10 @@ impl QueueModel {
     #[must_use]
     pub fn failure(&self, queue: &str, id: &MessageId) -> Option<Failure> {
         let (queue, position) = self.find(*self.numbers.get(queue)?, id)?;
-        let message = self.message(queue, position)?;
+        self.failure_of(self.message(queue, position)?)
+    }
+
+    pub(super) fn failure_of(&self, message: &QueuedMessage) -> Option<Failure> {
         let source = self.queues[message.source?].name.clone();
         Some(Failure::new(source, message.arrival, message.attempts_before, message.cause.clone()?))
     }

@@ -5,10 +5,11 @@ use super::commands::{encoded_len, length_prefixed_len, varint_len};
 use super::queue::{HoldState, QueueNumber, REORDER_PREFIX};
 use super::room::Credit;
 use super::{IdRetention, QueueModel};
+use crate::coverage::probes::{KEY_AT_DEADLINE, SETTLED_AT_DEADLINE, SETTLED_OVERDUE};
 use engine::ids::{LeaseToken, MessageId, Position};
 use engine::queue::{
     Accepted, Action, CallOptions, Invalid, LeaseRef, Message, Operation, Outcome, OutcomeDetail,
-    Precondition, Receipt, Refusal, Reply, SendOptions, Sent, Settled, Settlement,
+    Precondition, Receipt, Refusal, RemovalCause, Reply, SendOptions, Sent, Settled, Settlement,
 };
 use engine::state_machine::CommandContext;
 use engine::usage::LimitReached;
@@ -60,6 +61,8 @@ impl QueueModel {
         let Operation { action, queue: name, options, .. } = operation;
         if !self.level_supports_operations()
             || !self.level_supports_idempotent_calls() && needs_idempotent_calls_level(operation)
+            || !self.has_contract()
+                && matches!(action, Action::RedriveAt { .. } | Action::RemoveAt { .. })
         {
             return Reply::Invalid(Invalid::Undecodable);
         }
@@ -121,6 +124,15 @@ impl QueueModel {
             }
             Action::RedriveMessage { id, to } => {
                 self.redrive_message(queue?, id, to.as_deref())?;
+                Outcome::Done
+            }
+            Action::RedriveAt { id, position, to } => {
+                self.find_at(queue?, id, *position)?;
+                self.redrive_at(queue?, *position, to.as_deref())?;
+                Outcome::Done
+            }
+            Action::RemoveAt { id, position } => {
+                self.remove(self.find_at(queue?, id, *position)?, *position, RemovalCause::Deleted);
                 Outcome::Done
             }
             Action::Purge => Outcome::Removed(match queue.ok().zip(as_of) {
@@ -247,6 +259,7 @@ impl QueueModel {
     /// The result of a send whose deduplication key the queue or topic knows.
     pub(super) fn find_key(&self, queue: QueueNumber, options: &SendOptions) -> Option<Accepted> {
         let ((key, _), mut keys) = (options.key.as_ref()?, self.queues[queue].keys.iter());
+        KEY_AT_DEADLINE.hit_if(keys.clone().any(|it| it.0 == *key && it.1 == self.now));
         let &(.., id, receipt) =
             keys.find(|(known, until, ..)| known == key && self.now < *until)?;
         Some(Accepted { id, sent: Sent { receipt, duplicate: true } })
@@ -276,7 +289,12 @@ impl QueueModel {
         let message = self.message(queue, held.position).ok_or(Settled::Gone)?;
         let is_grouped = self.queues[queue].settings.grouped;
         let last = match (message.holder, message.lapsed) {
-            (HoldState::Receiver { token, .. }, _) => Some(token),
+            // An overdue lease may still wait for its turn to be ended.
+            (HoldState::Receiver { token, until }, _) => {
+                SETTLED_AT_DEADLINE.hit_if(until == self.now);
+                SETTLED_OVERDUE.hit_if(until < self.now);
+                (!is_grouped || self.now < until).then_some(token)
+            }
             // The message has no known lease in this queue, so it must have left the queue and come back.
             (HoldState::Nobody, None) => return Err(Settled::Gone),
             (HoldState::Nobody | HoldState::Delay { .. }, last) => last.filter(|_| !is_grouped),
@@ -299,7 +317,9 @@ impl QueueModel {
             Err(refused) => return refused,
         };
         match how {
-            Settlement::Acknowledge | Settlement::Remove => self.remove(queue, position),
+            Settlement::Acknowledge | Settlement::Remove => {
+                self.remove(queue, position, RemovalCause::Acknowledged)
+            }
             Settlement::Release { delay_millis } => self.nack(queue, position, delay_millis),
             Settlement::Hide { millis: 0 } => self.nack(queue, position, 0),
             Settlement::Extend { lease_millis } | Settlement::Hide { millis: lease_millis } => {

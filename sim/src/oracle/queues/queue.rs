@@ -171,6 +171,8 @@ pub(super) struct Queue {
     pub(super) sent_total: u64,
     pub(super) dropped_total: u64,
     pub(super) dead_lettered_total: u64,
+    /// The messages that have left, by the name of their cause.
+    pub(super) removed: BTreeMap<&'static str, u64>,
     pub(super) settings: QueueSettings,
     pub(super) revision: u64,
     pub(super) created: Hlc,

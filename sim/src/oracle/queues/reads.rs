@@ -4,23 +4,32 @@ use super::QueueModel;
 use super::queue::{
     MessageCounts, Queue, QueueNumber, QueuedMessage, REORDER_BUFFER_LIST_CURSOR, REORDER_PREFIX,
 };
-use crate::envelope;
+use crate::request::Request;
 use engine::ids::Position;
 use engine::queue::{
-    Browsed, Description, Invalid, Outcome, OutcomeDetail, Query, QueueInfo, Refusal, Reply,
+    Browsed, Description, Inquiry, Invalid, Outcome, OutcomeDetail, Query, QueueInfo, Refusal,
+    Reply,
 };
 use std::collections::BTreeMap;
 
 impl QueueModel {
-    /// The expected reply to a read, or to the describe request in an [`envelope`].
+    /// The expected reply to a read, or to the describe request in an [`envelope`](crate::envelope).
     #[must_use]
     pub fn query(&self, query: &Query) -> Reply {
-        if let Some(queue) = envelope::describe_target_queue(query) {
-            return self.describe(queue, envelope::is_detailed_describe(query));
+        self.read(&query.into())
+    }
+
+    pub(crate) fn read(&self, request: &Request<'_>) -> Reply {
+        match request {
+            Request::Query(query) => self.answer_query(query),
+            Request::Inquiry(Inquiry::Describe { queue }) => self.describe(queue, false),
+            Request::Inquiry(Inquiry::DescribeInDetail { queue }) => self.describe(queue, true),
+            Request::Inquiry(Inquiry::Topics(inquiry)) => self.inquire(inquiry),
+            other => panic!("the reference model does not know the read {other:?}"),
         }
-        if let Some(inquiry) = envelope::open_inquiry(query) {
-            return self.inquire(&inquiry);
-        }
+    }
+
+    fn answer_query(&self, query: &Query) -> Reply {
         match query {
             Query::Get { queue, id } => {
                 let queue = self.numbers.get(queue);

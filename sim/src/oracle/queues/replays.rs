@@ -3,6 +3,7 @@
 use super::QueueModel;
 use super::queue::{QueueNumber, QueuedMessage};
 use super::routing::{takes_subject, work_of_trying};
+use crate::coverage::pairs::Transition;
 use core::ops::Bound::{Excluded, Unbounded};
 use engine::ids::{LogIndex, Position};
 use engine::limits::bounds::{REPLAY_BACKLOG_TARGET, REPLAYED_PER_ENTRY_MAX, REPLAYS_MAX};
@@ -68,9 +69,9 @@ impl QueueModel {
     }
 
     /// Whether a subscription gets its copy of a new message only when its replay comes to it.
-    pub(super) fn defers_copies(&self, id: u64) -> bool {
+    pub(super) fn defers_copies(&self, id: u64, to: QueueNumber) -> bool {
         let it = &self.topics.subscriptions[&id];
-        it.replayed_to.is_some() && self.target_exists(&it.settings.target)
+        it.replayed_to.is_some() && it.settings.target.name() == self.queues[to].name
     }
 
     fn is_sought(&self, it: &Subscription, place: Position, subject: &str) -> bool {
@@ -179,6 +180,7 @@ impl QueueModel {
         copy.receipt.position = copy.origin.expect("a retained message is a copy").position;
         self.topics.replays.entry(id).or_default().owed.remove(&copy.receipt.position);
         let Some(queue) = queue else { return };
+        self.pairs.add(Transition::Replayed, self.queues[queue].traits_of(&copy));
         (copy.arrival, copy.arrived_in, copy.subject) = (self.now, self.index, String::new());
         let place = self.place_next;
         self.place_next.offset += 1;

@@ -3,6 +3,7 @@
 use super::QueueModel;
 use super::queue::{HoldState, QueueNumber};
 use super::routing::Route;
+use crate::coverage::pairs::Transition;
 use engine::ids::Position;
 use engine::queue::{FailureCause, Put};
 use engine::usage::weight;
@@ -34,6 +35,7 @@ impl QueueModel {
         position: Position,
         cause: FailureCause,
     ) {
+        self.note_transition(queue, position, Transition::Blocked);
         let until = self.now.after_millis(1_000 + self.queues[queue].messages.len() as u64);
         self.set_holder(queue, position, HoldState::Delay { until });
         let place = self.sort_key(position);

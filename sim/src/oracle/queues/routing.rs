@@ -4,6 +4,7 @@
 
 use super::QueueModel;
 use super::queue::QueueNumber;
+use crate::coverage::probes::SUBSCRIBER_ISOLATED;
 use engine::queue::{Condition, Message, Subscription, SubscriptionSettings, Target};
 use std::collections::BTreeSet;
 
@@ -82,19 +83,27 @@ impl QueueModel {
                     && takes_headers(settings, &message.headers)
                     && (replayed_to.is_none() || self.has_contract())
                     && (settings.filter.is_none() || topic == message.to && chosen.contains(id));
+                let isolates = [topic, &message.to]
+                    .iter()
+                    .any(|it| self.topics.by_name[*it].isolates_subscribers);
+                let takes = |queue: &QueueNumber| {
+                    let is_skipped = isolates && self.check_share(*queue).is_err();
+                    SUBSCRIBER_ISOLATED.hit_if(is_skipped);
+                    !is_skipped
+                };
                 match &settings.target {
                     _ if !is_match => {}
                     Target::Topic(next) if self.target_exists(&settings.target) => {
                         unvisited.extend(visited.insert(next).then_some(&**next));
                     }
-                    _ => match self.queue_for_copies(settings) {
+                    _ => match self.target_and_fallback(settings).find(takes) {
                         Some(queue) => route.copies.push((*id, queue)),
                         None => route.missed.push(*id),
                     },
                 }
             }
         }
-        route.copies.sort_unstable_by_key(|(id, _)| (self.defers_copies(*id), *id));
+        route.copies.sort_unstable_by_key(|(id, queue)| (self.defers_copies(*id, *queue), *id));
         let mut reached = BTreeSet::new();
         route.copies.retain(|(_, queue)| reached.insert(*queue));
         route.copies.sort_unstable();
@@ -106,10 +115,17 @@ impl QueueModel {
 
     /// The subscription's target if that is a queue that exists, or else its fallback if that exists.
     pub(super) fn queue_for_copies(&self, settings: &SubscriptionSettings) -> Option<QueueNumber> {
+        self.target_and_fallback(settings).next()
+    }
+
+    fn target_and_fallback(
+        &self,
+        settings: &SubscriptionSettings,
+    ) -> impl Iterator<Item = QueueNumber> {
         let target = if let Target::Queue(name) = &settings.target { Some(name) } else { None };
         target
             .into_iter()
             .chain(&settings.fallback)
-            .find_map(|name| self.numbers.get(name).copied())
+            .filter_map(|name| self.numbers.get(name).copied())
     }
 }

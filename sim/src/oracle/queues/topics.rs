@@ -25,6 +25,7 @@ pub(super) struct Topic {
     pub(super) published_total: u64,
     pub(super) copies_total: u64,
     pub(super) missed_total: u64,
+    pub(super) isolates_subscribers: bool,
 }
 
 /// What a subscription's replay copies, since level 9.
@@ -120,6 +121,10 @@ impl QueueModel {
             }
             TopicAction::Update(settings) => self.update_topic(name, settings)?,
             TopicAction::Delete => self.delete_topic(name),
+            TopicAction::Isolate(is_on) => {
+                self.topics.topic_mut(name).isolates_subscribers = *is_on;
+                self.note_subscriptions_changed(name, false);
+            }
             TopicAction::Subscribe { settings, from } => {
                 return self.subscribe(name, settings, *from);
             }
@@ -164,6 +169,7 @@ impl QueueModel {
             published_total,
             copies_total,
             missed_total,
+            isolates_subscribers: false,
         };
         self.topics.by_name.insert(name.to_owned(), topic);
         self.queues[queue].settings = queue_settings(settings);
@@ -233,6 +239,7 @@ impl QueueModel {
         if settings.filter.is_some() {
             self.check_room_for_filter(topic)?;
         }
+        self.check_isolation(topic, settings)?;
         let from = self.check_seek(topic, settings, from, false)?;
         self.check_state_size_limit()?;
         if !self.topics.by_name.contains_key(topic) {
@@ -258,6 +265,9 @@ impl QueueModel {
         refuse_reserved_names(new)?;
         if new.filter.is_some() && old.filter.is_none() {
             self.check_room_for_filter(topic)?;
+        }
+        if new.pattern != old.pattern || new.conditions != old.conditions {
+            self.check_isolation(topic, new)?;
         }
         if found.replayed_to.is_some() && (new.filter.is_some() || !new.conditions.is_empty()) {
             return Err(Refusal::NeedsBodies.into());
@@ -292,6 +302,16 @@ impl QueueModel {
         found
             .filter(|it| it.topic == topic && it.settings.target == *target)
             .ok_or(Refusal::NoSubscription)
+    }
+
+    /// Omits the limit on the work of routing, which takes hundreds of subscriptions.
+    fn check_isolation(&self, topic: &str, settings: &SubscriptionSettings) -> Result<(), Refusal> {
+        match (self.topics.by_name.get(topic), &settings.target) {
+            (Some(it), Target::Topic(_)) if it.isolates_subscribers => {
+                Err(Refusal::SubscriptionTooCostly)
+            }
+            _ => Ok(()),
+        }
     }
 
     fn check_room_for_filter(&self, topic: &str) -> Result<(), Refusal> {

@@ -8,6 +8,7 @@ use super::operations::{Refused, options_len};
 use super::queue::{HoldState, QueueNumber, QueuedMessage, REORDER_PREFIX};
 use super::routing::{Route, subject_of};
 use super::{IdRetention, QueueModel, RememberedMessageId};
+use crate::coverage::pairs::Transition;
 use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::limits::bounds::{COMMAND_WORK_MAX, ENTRY_WORK_MAX};
@@ -49,6 +50,9 @@ impl QueueModel {
     ) -> Result<Outcome, Refused> {
         let routes = self.check_transaction(transaction)?;
         for (queue, held, how) in &transaction.settle {
+            if !transaction.put.is_empty() {
+                self.note_transition(self.numbers[queue], held.position, Transition::Transacted);
+            }
             assert_eq!(self.settle_one(self.numbers[queue], *held, *how), Settled::Done);
         }
         let mut offset = context.offset + head_len(transaction);
@@ -199,7 +203,7 @@ impl QueueModel {
         let due = (options.delay_millis > 0).then(|| self.now.after_millis(options.delay_millis));
         let mut owed_by = Vec::new();
         for &(subscription, queue) in &route.copies {
-            if self.defers_copies(subscription) {
+            if self.defers_copies(subscription, queue) {
                 self.topics.replays.entry(subscription).or_default().owed.insert(receipt.position);
                 self.journal_change(receipt.position, |_| MessageChange::Owed { queue });
                 owed_by.push(

@@ -4,6 +4,7 @@
 //! holds when it is executed. So a shortened script is still valid. Next: [`Generator`](crate::workload::Generator)
 //! draws operations and converts them to requests.
 
+use super::spec::RequestSpec;
 use super::task::Task;
 use super::topic_task::TopicTask;
 use crate::line_parser::Words;
@@ -190,14 +191,17 @@ impl Limit {
     /// The limit as it is sent to nodes.
     #[must_use]
     pub fn retention(self) -> Retention {
-        let none = Retention::default();
+        self.added_to(Retention::default())
+    }
+
+    pub(crate) fn added_to(self, others: Retention) -> Retention {
         match self {
             Self::Deliveries(max, then) => {
-                Retention { max_deliveries: Some(max), dead_letter: then.map(queue_name), ..none }
+                Retention { max_deliveries: Some(max), dead_letter: then.map(queue_name), ..others }
             }
-            Self::Messages(max) => Retention { max_messages: Some(max), ..none },
-            Self::Bytes(max) => Retention { max_bytes: Some(max), ..none },
-            Self::Millis(max) => Retention { max_age_millis: Some(max), ..none },
+            Self::Messages(max) => Retention { max_messages: Some(max), ..others },
+            Self::Bytes(max) => Retention { max_bytes: Some(max), ..others },
+            Self::Millis(max) => Retention { max_age_millis: Some(max), ..others },
         }
     }
 
@@ -260,11 +264,10 @@ impl fmt::Display for Limit {
 
 impl fmt::Display for ClientOperation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(task) = Task::of(self) {
-            return write!(f, "on {task}");
-        }
-        if let Some(task) = TopicTask::of(self) {
-            return write!(f, "{task}");
+        match RequestSpec::from(self) {
+            RequestSpec::Queue(task) => return write!(f, "on {task}"),
+            RequestSpec::Topic(task) => return write!(f, "{task}"),
+            RequestSpec::Basic(_) => {}
         }
         match self {
             Self::Send(letters) => {
@@ -326,7 +329,7 @@ impl ClientOperation {
     /// The words are not an operation.
     pub fn read(words: &mut Words<'_>) -> Result<Self, String> {
         if matches!(words.clone().word("what is asked")?, "topic" | "transact") {
-            return Ok(TopicTask::read(words)?.to_ask());
+            return Ok(RequestSpec::Topic(TopicTask::read(words)?).into());
         }
         Ok(match words.word("what is asked")? {
             "send" => {
@@ -359,7 +362,7 @@ impl ClientOperation {
                 max: words.number("")?,
                 is_further: word == "browse-on",
             },
-            "on" => Task::read(words)?.to_ask(),
+            "on" => RequestSpec::Queue(Task::read(words)?).into(),
             "list" => Self::List,
             "watch" => {
                 let timeout_ms = words.number("")?;

@@ -2,6 +2,7 @@
 //! programs that match on [`ClientOperation`].
 
 use super::ask::{ClientOperation, Id, MessageToSend};
+use super::spec::RequestSpec;
 use super::task::Task;
 use super::topic_task::TopicTask;
 use crate::line_parser::Words;
@@ -27,24 +28,22 @@ fn decode(queue: u64, ask: &ClientOperation) -> Option<String> {
     String::from_utf8(letters.iter().flat_map(|letter| letter.bytes.to_le_bytes()).collect()).ok()
 }
 
-impl Task {
-    pub(crate) fn to_ask(&self) -> ClientOperation {
-        encode(ENCODED_TASK_QUEUE, &self.to_string())
-    }
-
-    /// Decodes the queue operation that is encoded in `ask`, if there is one.
-    pub(crate) fn of(ask: &ClientOperation) -> Option<Self> {
-        Self::read(&mut Words::of(&decode(ENCODED_TASK_QUEUE, ask)?)).ok()
+impl From<RequestSpec> for ClientOperation {
+    fn from(spec: RequestSpec) -> Self {
+        match spec {
+            RequestSpec::Basic(it) => it,
+            RequestSpec::Queue(it) => encode(ENCODED_TASK_QUEUE, &it.to_string()),
+            RequestSpec::Topic(it) => encode(ENCODED_TOPIC_TASK_QUEUE, &it.to_string()),
+        }
     }
 }
 
-impl TopicTask {
-    pub(crate) fn to_ask(&self) -> ClientOperation {
-        encode(ENCODED_TOPIC_TASK_QUEUE, &self.to_string())
-    }
-
-    /// Decodes the task that is encoded in `ask`, if there is one.
-    pub(crate) fn of(ask: &ClientOperation) -> Option<Self> {
-        Self::read(&mut Words::of(&decode(ENCODED_TOPIC_TASK_QUEUE, ask)?)).ok()
+impl From<&ClientOperation> for RequestSpec {
+    fn from(ask: &ClientOperation) -> Self {
+        let on_queue = || Task::read(&mut Words::of(&decode(ENCODED_TASK_QUEUE, ask)?)).ok();
+        let on_topic =
+            || TopicTask::read(&mut Words::of(&decode(ENCODED_TOPIC_TASK_QUEUE, ask)?)).ok();
+        let decoded = on_queue().map(Self::Queue).or_else(|| on_topic().map(Self::Topic));
+        decoded.unwrap_or_else(|| Self::Basic(ask.clone()))
     }
 }

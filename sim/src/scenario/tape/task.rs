@@ -59,6 +59,13 @@ pub(crate) enum TaskAction {
         id: Id,
         to: Option<u64>,
     },
+    /// These two also name the position in the client's receipt for the id.
+    RedriveAt {
+        id: Id,
+        to: Option<u64>,
+    },
+    RemoveAt(Id),
+    Touch,
     Purge,
     Create(Settings),
     Update(Settings),
@@ -93,6 +100,11 @@ pub(crate) struct Settings {
     /// The first and the longest delay.
     pub(crate) backoff_ms: Option<(u64, u64)>,
     pub(crate) limit: Option<Limit>,
+    /// Counts only beside `limit`.
+    pub(crate) second_limit: Option<Limit>,
+    pub(crate) share_bytes: Option<u64>,
+    /// Whether an update without a quota removes the old one.
+    pub(crate) resets_share: bool,
 }
 
 impl Task {
@@ -122,6 +134,12 @@ impl Task {
                 id: Id::read(words)?,
                 to: words.takes("to").then(|| words.number("q")).transpose()?,
             },
+            "redrive-at" => TaskAction::RedriveAt {
+                id: Id::read(words)?,
+                to: words.takes("to").then(|| words.number("q")).transpose()?,
+            },
+            "remove-at" => TaskAction::RemoveAt(Id::read(words)?),
+            "touch" => TaskAction::Touch,
             "purge" => TaskAction::Purge,
             "create" => TaskAction::Create(Settings::read(words)?),
             "update" => TaskAction::Update(Settings::read(words)?),
@@ -266,6 +284,9 @@ impl Settings {
                 .map(|first| parse_millis_after(words, "to").map(|max| (first, max)))
                 .transpose()?,
             limit: words.takes("limit").then(|| Limit::read(words)).transpose()?,
+            second_limit: words.takes("and").then(|| Limit::read(words)).transpose()?,
+            share_bytes: words.takes("share").then(|| words.number("")).transpose()?,
+            resets_share: words.takes("no-share"),
         })
     }
 }
@@ -280,7 +301,10 @@ impl fmt::Display for Settings {
         self.abandon_ms.map_or(Ok(()), |ms| write!(f, " abandon {ms} ms"))?;
         self.backoff_ms
             .map_or(Ok(()), |(first, max)| write!(f, " backoff {first} ms to {max} ms"))?;
-        self.limit.map_or(Ok(()), |limit| write!(f, " limit {limit}"))
+        self.limit.map_or(Ok(()), |limit| write!(f, " limit {limit}"))?;
+        self.limit.and(self.second_limit).map_or(Ok(()), |limit| write!(f, " and {limit}"))?;
+        self.share_bytes.map_or(Ok(()), |bytes| write!(f, " share {bytes}"))?;
+        f.write_str(if self.resets_share { " no-share" } else { "" })
     }
 }
 
@@ -311,6 +335,12 @@ impl fmt::Display for Task {
                 write!(f, "redrive-message {id}")?;
                 to.map_or(Ok(()), |to| write!(f, " to q{to}"))
             }
+            TaskAction::RedriveAt { id, to } => {
+                write!(f, "redrive-at {id}")?;
+                to.map_or(Ok(()), |to| write!(f, " to q{to}"))
+            }
+            TaskAction::RemoveAt(id) => write!(f, "remove-at {id}"),
+            TaskAction::Touch => f.write_str("touch"),
             TaskAction::Purge => f.write_str("purge"),
             TaskAction::Create(settings) => write!(f, "create{settings}"),
             TaskAction::Update(settings) => write!(f, "update{settings}"),

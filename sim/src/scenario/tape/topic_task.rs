@@ -33,6 +33,7 @@ pub(crate) enum TopicVerb {
     Change(SubscriptionSpec),
     Unsubscribe(Destination),
     Seek { queue: u64, to: SeekSpec, purge: bool },
+    Isolate(bool),
     Read(TopicRead),
 }
 
@@ -162,6 +163,7 @@ impl TopicVerb {
             "create" => Self::Create(limit(words)?),
             "update" => Self::Update(limit(words)?),
             "delete" => Self::Delete,
+            "isolate" => Self::Isolate(!words.takes("off")),
             "subscribe" => {
                 let subscription = SubscriptionSpec::read(words)?;
                 let from = words.takes("since").then(|| SeekSpec::read(words)).transpose()?;
@@ -190,6 +192,7 @@ impl fmt::Display for TopicVerb {
             Self::Create(limit) => write!(f, "create{}", option_text("limit", *limit)),
             Self::Update(limit) => write!(f, "update{}", option_text("limit", *limit)),
             Self::Delete => f.write_str("delete"),
+            Self::Isolate(is_on) => f.write_str(if *is_on { "isolate" } else { "isolate off" }),
             Self::Subscribe(subscription, SeekSpec::Now) => write!(f, "subscribe {subscription}"),
             Self::Subscribe(subscription, from) => {
                 write!(f, "subscribe {subscription} since {from}")

@@ -48,13 +48,16 @@ fn check_receive_count(
         let theirs = other.delivery.receive_count;
         theirs == count || theirs > count && other.until_us <= seen.from_us
     };
+    // By the delivery contract, a lease that began before an outage and runs out does not count towards the limit.
+    let outages = model.conditions.outages_us.iter().filter(|at_us| **at_us <= seen.until_us);
+    let excused = outages.filter(|at_us| model.deliveries_max(message, **at_us) > 0).count() as u64;
     let what = if let Some(other) =
         message.deliveries_from(queue).filter(is_other).find(is_not_lower)
     {
         format!("and {} got {}", other.receive.call(), other.delivery)
     } else if queue == TestQueue::DeadLetters {
         (max < limit).then(|| format!("a dead letter after at most {max} of {limit} deliveries"))?
-    } else if queue == TestQueue::Redriven && count > limit {
+    } else if queue == TestQueue::Redriven && count > limit + excused {
         format!("beyond the limit of {limit} deliveries")
     } else {
         (count == 0 || count > max).then(|| format!("after at most {max} deliveries"))?

@@ -49,6 +49,7 @@ impl Run {
             calm_until_us: NEVER_US,
             steady_until_us: 0,
             are_clocks_sound: true,
+            outages_us: Vec::new(),
             has_greedy_caller: false,
             stops: Vec::new(),
         };

@@ -1,0 +1,46 @@
+//! The coverage-guided search for a typed machine. Next: `explain`, which runs and reports each case.
+
+use super::explain::{Runner, run_and_explain};
+use crate::coverage::Coverage;
+use crate::explore::feedback::Feedback;
+use crate::lockstep::state_machine::case::Case;
+use crate::streams::Stream;
+use crate::sweep;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The most mutations of a seed, which all stand in the command that replays it.
+const MUTATIONS_MAX: usize = 16;
+
+/// Makes one run for each seed: its own case, or a mutation by it of a case that has reached something rare.
+///
+/// # Errors
+/// The report of the first run that fails, or the `probes` that none has reached.
+pub fn explore(
+    seeds: Range<u64>,
+    probes: &[&str],
+    case_of: &dyn Fn(u64) -> Case,
+    run: Runner<'_>,
+) -> Result<(), String> {
+    if let Some(lineage) = sweep::named_lineage() {
+        return run_and_explain(&lineage, true, case_of, run).map(drop).map_err(|it| it.report);
+    }
+    let (mut feedback, mut reached) = (Feedback::<Vec<u64>>::new(), Coverage::default());
+    for seed in seeds.clone() {
+        let stream = &mut Stream::new(seed, "search");
+        let parent = (!stream.one_in(3)).then(|| feedback.pick(stream)).flatten();
+        let mut lineage =
+            parent.filter(|it| it.len() <= MUTATIONS_MAX).cloned().unwrap_or_default();
+        lineage.push(seed);
+        let outcome =
+            run_and_explain(&lineage, seed == seeds.start, case_of, run).map_err(|it| it.report)?;
+        reached.merge(&outcome.coverage);
+        feedback.record(&Arc::new(lineage), &outcome);
+    }
+    match &Vec::from_iter(probes.iter().filter(|it| !reached.has_hit(it)))[..] {
+        [] => Ok(()),
+        missed => Err(format!(
+            "no run of the seeds {seeds:?} reached {missed:?}; search more seeds, or let the clients get there"
+        )),
+    }
+}
