@@ -33,8 +33,18 @@ impl Raft {
         self.uncertain_tail.end.is_some()
     }
 
-    /// The voters that must be heard before this member helps to elect a leader without its uncertain tail.
+    /// The voters that may have the only copy of the uncertain tail: those not heard yet, or else those with the best
+    /// log. The latter never campaign if corruption has destroyed the entries that they report.
     pub fn awaited_voters(&self) -> impl Iterator<Item = NodeId> {
+        let reported = &self.uncertain_tail.reported;
+        let has_heard_all = self.has_uncertain_tail() && self.unheard_voters().next().is_none();
+        let best = reported.values().max().filter(|it| has_heard_all && **it > self.log.last());
+        let with_best = reported.iter().filter(move |(_, last)| Some(*last) == best);
+        self.unheard_voters().chain(with_best.map(|(node, _)| *node))
+    }
+
+    /// The voters that must be heard before this member helps to elect a leader without its uncertain tail.
+    fn unheard_voters(&self) -> impl Iterator<Item = NodeId> {
         let is_unheard = |node: &NodeId| {
             *node != self.settings.node && !self.uncertain_tail.reported.contains_key(node)
         };
@@ -45,7 +55,7 @@ impl Raft {
     pub(super) fn covers_uncertain_tail(&self, last: LogPosition) -> bool {
         let UncertainTail { end, reported, .. } = &self.uncertain_tail;
         end.is_none_or(|end| last >= end)
-            || self.awaited_voters().next().is_none()
+            || self.unheard_voters().next().is_none()
                 && reported.values().all(|other| last >= *other)
     }
 

@@ -25,6 +25,8 @@ pub(crate) struct ObservedLog {
     /// The node has acknowledged nothing later.
     last: LogPosition,
     pub(crate) durable: LogPosition,
+    /// The end of the acknowledged entries that corruption has destroyed, if any.
+    healing_to: LogPosition,
     /// Whether it was still fetching records that its snapshot refers to.
     lacks_records: bool,
 }
@@ -37,9 +39,15 @@ impl ObservedLog {
             term: raft.term(),
             last: raft.vouched().max(last_position(replica)),
             durable: LogPosition { term: raft.term_at(index).unwrap_or_default(), index },
+            healing_to: raft.vouched(),
             lacks_records: status.missing + status.lost > 0
                 || status.applied_index < raft.base().index,
         }
+    }
+
+    /// Whether corruption has destroyed entries of this log that none of `logs` can replace.
+    pub(crate) fn is_beyond_repair(&self, logs: &[Self]) -> bool {
+        logs.iter().all(|it| it.durable < self.healing_to)
     }
 
     /// Whether the entry is durable here, or was superseded by a later leader's.

@@ -331,12 +331,15 @@ impl Faults {
 
     /// Does what the manual tells an operator whose cluster waits for a node that is lost for good.
     pub(super) fn discard_torn_writes(&mut self) {
-        for node in 1..=self.nodes.len() as u64 {
+        let nodes = 1..=self.nodes.len() as u64;
+        let logs = Vec::from_iter(nodes.clone().map(|node| self.with_machine(node, |it| it.log)));
+        for node in nodes {
             let awaited = self.with_machine(node, |it| std::mem::take(&mut it.awaited_voters));
-            if awaited
-                .iter()
-                .any(|voter| self.with_machine(voter.0, |it| it.refuses_damaged_disk()))
-            {
+            if awaited.iter().any(|voter| {
+                self.with_machine(voter.0, |it| {
+                    it.refuses_damaged_disk() || it.log.is_beyond_repair(&logs)
+                })
+            }) {
                 self.kill(node);
                 let discarded =
                     self.with_machine(node, |it| Store::discard_torn_write(&mut it.disk));

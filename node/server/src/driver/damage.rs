@@ -29,7 +29,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.awaited_voters_warning_at = now + Micros::from_secs(30);
         log::error!(
             "no leader can be elected safely: this node's last write is torn or corrupt, and node {} may have the only \
-             copy. Start that node. If it is lost for good, stop this one and run `{} discard-torn-write`",
+             copy. Start that node. If it is lost for good, or its own log is corrupt, stop this one and run \
+             `{} discard-torn-write`",
             awaited.join(" or "),
             program()
         );

@@ -161,7 +161,11 @@ impl World<'_, QueueTest> {
     pub(super) fn discard_torn_writes(&mut self) -> CheckResult {
         for node in 1..=self.scenario.machines() {
             let Some(replica) = &self.nodes[node_index(node)].replica else { continue };
-            let is_lost = |voter: NodeId| self.nodes[node_index(voter.0)].refuses_damaged_disk();
+            let is_lost = |voter: NodeId| {
+                let log = |it: &Node| it.latest_replica().map(ObservedLog::of).unwrap_or_default();
+                let (voter, logs) = (&self.nodes[node_index(voter.0)], self.nodes.iter().map(log));
+                voter.refuses_damaged_disk() || log(voter).is_beyond_repair(&Vec::from_iter(logs))
+            };
             if replica.raft().leader().is_none() && replica.raft().awaited_voters().any(is_lost) {
                 self.crash(node, false);
                 let discarded = Store::discard_torn_write(&mut self.node(node).drive.disk);
