@@ -54,8 +54,7 @@ pub struct Settings {
     /// How often a leader sends heartbeats; at most a quarter of the election timeout [default: 30ms].
     #[arg(long, value_name = "SPAN", help_heading = "Timing")]
     pub heartbeat_interval: Option<Span>,
-    /// Leadership goes to the node of the highest priority that is well and has caught up, 0 to 255
-    /// [default: 0].
+    /// Leadership goes to the healthy, up-to-date node with the highest priority, 0 to 255 [default: 0].
     #[arg(long, value_name = "N", help_heading = "Leadership")]
     #[serde(deserialize_with = "deserialize_number")]
     pub priority: Option<u8>,
@@ -89,7 +88,7 @@ pub struct Settings {
     /// Largest segment file [default: 64MiB].
     #[arg(long, value_name = "SIZE", help_heading = "Limits")]
     pub segment_bytes_max: Option<Size>,
-    /// Sessions before the idlest expires; the same on every node [default: 100000].
+    /// Maximum number of sessions; the least recently used one is evicted; the same on every node [default: 100000].
     #[arg(long, value_name = "COUNT", help_heading = "Limits")]
     #[serde(deserialize_with = "deserialize_number")]
     pub sessions_max: Option<usize>,
@@ -119,7 +118,7 @@ pub struct Settings {
     #[arg(long, value_name = "COUNT", help_heading = "Limits")]
     #[serde(deserialize_with = "deserialize_number")]
     pub client_connections_max: Option<usize>,
-    /// Bytes that may wait for one slow reader before it is cut off [default: 64MiB].
+    /// Bytes that may wait for one slow reader before it is disconnected [default: 64MiB].
     #[arg(long, value_name = "SIZE", help_heading = "Limits")]
     pub connection_outbound_bytes_max: Option<Size>,
 }

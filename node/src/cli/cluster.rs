@@ -18,7 +18,7 @@ const CLUSTER_TIME_TIMEOUT: Duration = Duration::from_secs(2);
 /// Its nodes are real processes, which end with Ctrl-C. It prints how to use them.
 #[derive(Debug, clap::Args)]
 pub(super) struct Cluster {
-    /// How many nodes, 1 to 7. One failure is survived from 3 on, two from 5 on.
+    /// How many nodes, 1 to 7. Three tolerate one failure, and five tolerate two.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=7))]
     nodes: u64,
     /// Where to keep the data directories; an existing cluster there is resumed. Without it, the data is temporary and
@@ -29,7 +29,7 @@ pub(super) struct Cluster {
     /// cluster in --data].
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// Require a pass, and print the path of the administrator's.
+    /// Require authentication, and print the path of the administrator's credentials file.
     #[arg(long)]
     secure: bool,
     /// Serve SQS and HTTP from port 9324 on, or from PORT on, and print the settings for AWS clients [default: free

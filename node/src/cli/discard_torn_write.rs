@@ -9,10 +9,11 @@ use super::Failure;
 use crate::DiskPort;
 use crate::disk::FileDisk;
 
-/// Give up a stopped node's torn or corrupt last write, so that a leader can be elected without it.
+/// Discard a stopped node's torn or corrupt last write, so that a leader can be elected without it.
 ///
-/// Use it only if the node's log asks for it, and the node that it waits for is lost for good. A write that a crash has
-/// torn was never acknowledged, and nothing is lost. If the disk has corrupted it instead, its messages may be lost.
+/// Use it only if the node's log asks for it, and the node that it waits for has permanently lost its data. A write
+/// that a crash has torn was never acknowledged, and nothing is lost. If the disk has corrupted it instead, its
+/// messages may be lost.
 #[derive(Debug, clap::Args)]
 pub(super) struct DiscardTornWrite {
     /// The data directory.

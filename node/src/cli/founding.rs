@@ -56,8 +56,8 @@ pub(super) struct BootstrapArgs {
     /// prints it.
     #[arg(long, value_name = "NAME")]
     cluster: Option<ClusterName>,
-    /// A founder and its address; repeat the flag or use commas. The same on every node. At later starts, the current
-    /// address of a member that has moved.
+    /// An initial member and its address; repeat the flag or use commas. The same on every node. At later starts, the
+    /// current address of a member that has moved.
     #[arg(long = "member", value_name = "N=HOST:PORT", value_delimiter = ',')]
     members: Vec<Member>,
     /// Which of the members this is [default: the one whose host is this machine].

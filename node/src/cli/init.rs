@@ -15,14 +15,14 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::str::FromStr;
 
-/// Make the data directory of a node that a new cluster begins with.
+/// Create the data directory of an initial member of a new cluster.
 ///
-/// The directory belongs to that node for ever. Run this once for each founder: first with `--cluster new`, then with
-/// the id that it prints. Give the same members every time; the id is valid only for them. Add later nodes with `join`.
-/// In automated deployments, `start` can create the directory itself.
+/// The directory belongs to that node for ever. Run this once for each initial member: first with `--cluster new`, then
+/// with the id that it prints. Give the same members every time; the id is valid only for them. Add later nodes with
+/// `join`. In automated deployments, `start` can create the directory itself.
 #[derive(Debug, clap::Args)]
 pub(super) struct Init {
-    /// Directory to make; must be empty or not there yet.
+    /// Directory to make; must be empty or not exist.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
     /// The cluster's id, or `new` for a new cluster.
@@ -34,8 +34,8 @@ pub(super) struct Init {
     /// A member and where the others and the clients reach it; once for each, this one too.
     #[arg(long = "member", value_name = "N=HOST:PORT", required = true)]
     members: Vec<Member>,
-    /// Generate the secret of a secured cluster, which encrypts traffic and requires a pass. Prints how to give it to
-    /// the other nodes.
+    /// Generate the secret of a secured cluster, which encrypts traffic and requires authentication. Prints how to give
+    /// it to the other nodes.
     #[arg(long, conflicts_with = "secret_file")]
     secure: bool,
     #[command(flatten)]

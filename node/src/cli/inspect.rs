@@ -17,8 +17,8 @@ use std::process::ExitCode;
 
 /// Show what is in a data directory, and check it; its node must be stopped.
 ///
-/// Shows the directory's owner, its segments and snapshots, the state its node would start with, and all damage with
-/// the reason. Every byte is read and checked; nothing is written.
+/// Shows the directory's owner, its segments and snapshots, the state its node would start with, and any corruption.
+/// Every byte is read and checked; nothing is written.
 #[derive(Debug, clap::Args)]
 pub(super) struct Inspect {
     /// The data directory.
@@ -27,10 +27,10 @@ pub(super) struct Inspect {
     /// The data directory, as a flag like in the other commands.
     #[arg(long = "data", value_name = "DIR", id = "directory", conflicts_with = "data")]
     directory: Option<PathBuf>,
-    /// Exit with a failure if anything is damaged.
+    /// Exit with a failure if anything is corrupt.
     #[arg(long)]
     verify: bool,
-    /// Show every record instead, each on a line, and where records are damaged.
+    /// Show every record instead, each on a line, and which records are corrupt.
     #[arg(long, conflicts_with = "verify")]
     records: bool,
     /// Show only the records of this segment, by the number in its file name.

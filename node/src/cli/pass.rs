@@ -13,7 +13,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// Make a pass that has a certificate instead of a token.
+/// Create a credentials file with a client certificate instead of a token.
 ///
 /// For programs and proxies that identify users by certificate. Run it on a node's machine while the cluster is up. The
 /// certificate is valid while the user exists and the cluster has this secret.
@@ -22,10 +22,10 @@ pub(super) struct IssueCertificateCredentials {
     /// The node's data directory.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// Whose pass it is; `posthaste user add` makes a user.
+    /// The user, as created by `posthaste user add`.
     #[arg(long, value_name = "NAME")]
     user: String,
-    /// File for the pass, which must not be there yet [default: NAME.pass].
+    /// Credentials file to create; must not exist yet [default: NAME.pass].
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }

@@ -20,7 +20,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// When a majority is lost for good: make a new single-node cluster from a survivor's data.
+/// Recover from a permanent loss of quorum: create a single-node cluster from a surviving node's data.
 ///
 /// While a majority can still be brought back, bring it back instead: this
 /// command may lose messages that were acknowledged. Without --confirm-cluster it only reports what
@@ -30,10 +30,10 @@ pub(super) struct Recover {
     /// Data directory of the survivor, whose node must be stopped.
     #[arg(long, value_name = "DIR")]
     from: PathBuf,
-    /// Directory to make for the new cluster's node; must be empty or not there yet.
+    /// Directory to make for the new cluster's node; must be empty or not exist.
     #[arg(long, value_name = "NEWDIR")]
     data: PathBuf,
-    /// Confirm the rescue with the old cluster's id, as the report shows it.
+    /// Confirm the recovery with the old cluster's id, as the report shows it.
     #[arg(long, value_name = "ID", value_parser = parse_cluster)]
     confirm_cluster: Option<ClusterId>,
     /// Where clients and further nodes will reach the new node [default: the survivor's address].

@@ -20,17 +20,17 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// Make a new cluster of one node out of a backup.
+/// Restore a backup as a new single-node cluster.
 ///
 /// Restores everything in a file from `posthaste backup`: queues, leases, and the ids and sessions that deduplicate
 /// sends. The cluster gets a new id, so it never mixes with the old one; clients that name the cluster must use the new
 /// id. The other nodes use `join`, each with an empty directory. The whole file is checked before anything is written.
 #[derive(Debug, clap::Args)]
 pub(super) struct Restore {
-    /// The backup; `-` for standard input. What comes from a pipe needs room on the disk of --data meanwhile.
+    /// The backup; `-` for standard input. Piped input is buffered on the disk of --data.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Directory to make; must be empty or not there yet.
+    /// Directory to make; must be empty or not exist.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
     /// Where clients and further nodes will reach this node.

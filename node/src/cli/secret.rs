@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 /// Print a new secret for a secured cluster.
 ///
-/// Give it to each founder at its first start, in POSTHASTE_SECRET or by --secret-file. Whoever has it may do
+/// Give it to each initial member at its first start, in POSTHASTE_SECRET or by --secret-file. Whoever has it may do
 /// everything.
 #[derive(Debug, clap::Args)]
 pub(super) struct NewSecret {}

@@ -62,14 +62,14 @@ impl SecretArgs {
     }
 }
 
-/// Make an open cluster a secured one.
+/// Enable TLS and authentication on an existing cluster.
 ///
 /// All its nodes must be stopped. Run this once for each: first without a secret, then with the one that it prints.
-/// After the restart, all traffic is encrypted and clients need a pass; the administrator's is admin.pass in the data
-/// directory.
+/// After the restart, all traffic is encrypted and clients need a credentials file; the administrator's is admin.pass
+/// in the data directory.
 ///
 /// To avoid downtime, stop one node at a time, run this with --gradually, and start the node again. Once all nodes have
-/// the secret and all clients a pass, `posthaste security require` refuses callers without one.
+/// the secret and all clients have credentials, `posthaste security require` rejects unauthenticated callers.
 ///
 /// With --replace the secret is rotated while the nodes run: do each step on all nodes before the next.
 #[derive(Debug, clap::Args)]
@@ -77,7 +77,7 @@ pub(super) struct SecureArgs {
     /// The node's data directory.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// Also admit nodes without the secret and clients without a pass, until this is run again without the flag.
+    /// Also admit nodes without the secret and clients without credentials, until this is run again without the flag.
     #[arg(long)]
     gradually: bool,
     /// Rotate the cluster's secret, step by step.

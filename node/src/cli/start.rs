@@ -60,7 +60,7 @@ pub(super) struct RunArgs {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// TOML file with queues, topics, subscriptions, users and the cluster's settings, as for `posthaste apply`. The
-    /// node applies it at every start, and is ready after that; it deletes nothing.
+    /// node applies a new file once, before it becomes ready, and deletes nothing.
     #[arg(long, value_name = "FILE")]
     definitions: Option<PathBuf>,
     #[command(flatten)]

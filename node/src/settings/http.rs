@@ -21,11 +21,11 @@ pub struct HttpSettings {
     #[serde(alias = "http")]
     pub sqs: Option<String>,
     /// The URL under which callers reach that listener through a proxy or a published port, perhaps with a path. Queue
-    /// URLs begin with it [default: what each request names].
+    /// URLs begin with it [default: taken from each request].
     #[arg(long, value_name = "URL", help_heading = "HTTP")]
     pub public_url: Option<String>,
-    /// Addresses or networks of the proxies whose Forwarded and X-Forwarded-* headers count; TLS may end at them
-    /// [default: none].
+    /// Addresses or networks of the proxies whose Forwarded and X-Forwarded-* headers are trusted; they may terminate
+    /// TLS [default: none].
     #[arg(long, value_name = "CIDR", value_delimiter = ',', help_heading = "HTTP")]
     #[serde(deserialize_with = "deserialize_string_list")]
     pub trusted_proxies: Option<Vec<String>>,

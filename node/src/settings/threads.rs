@@ -9,8 +9,8 @@ use serde::Deserialize;
 #[serde(default)]
 #[non_exhaustive]
 pub struct ThreadSettings {
-    /// Threads for the connections of clients, and as many for those of HTTP. With 0 the node's loop serves its sockets
-    /// itself, and HTTP has one thread [default: 0 below 4 cores; else half of the cores less one, up to 8].
+    /// I/O threads for native clients, and as many for HTTP. With 0 the event loop does its own I/O, and HTTP has one
+    /// thread [default: 0 below 4 cores; else half of the cores less one, up to 8].
     #[arg(long, value_name = "N", help_heading = "Limits")]
     #[serde(deserialize_with = "deserialize_number")]
     pub threads: Option<usize>,

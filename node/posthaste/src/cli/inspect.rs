@@ -106,7 +106,7 @@ impl ReadArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct BrowseArgs {
-    /// Queue to look into
+    /// Queue to browse
     queue: String,
     /// Maximum number of messages
     #[arg(long, default_value_t = 100)]
@@ -128,7 +128,7 @@ pub(super) struct DeleteArgs {
     /// Ids of the messages, UUIDs
     #[arg(required = true, value_name = "ID", value_parser = parse_id)]
     ids: Vec<MessageId>,
-    /// Of several messages with the id, the one with this position, as `browse --json` shows it
+    /// Select one of several messages with the same id, by its position in `browse --json`
     #[arg(long, value_parser = parse_position)]
     position: Option<client::Position>,
 }

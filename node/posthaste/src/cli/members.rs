@@ -38,11 +38,11 @@ pub(super) struct MembersArgs {
 
 #[derive(Subcommand, Debug)]
 enum MembersCommand {
-    /// Reserve a place for a new node, which takes it with `posthasted join`
+    /// Register a new member, which you then start with `posthasted join`
     Add(AddArgs),
     /// Remove a node; its number and its data cannot be used again
     Remove(ChangeArgs),
-    /// Put another node in a voter's place, in one step, once it has caught up
+    /// Replace a voter in one step, once the new node has caught up
     Replace(ReplaceArgs),
     /// Make a learner a voter, once it has caught up
     Promote(ChangeArgs),
@@ -76,7 +76,7 @@ struct ChangeArgs {
 
 #[derive(Args, Debug)]
 struct JointConsensusArgs {
-    /// Stop half-way, where the old and the new voters both count, until `members leave` or `cancel`
+    /// Stay in the joint configuration of old and new voters until `members leave` or `cancel`
     #[arg(long)]
     stay_joint: bool,
 }

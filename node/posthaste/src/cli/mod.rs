@@ -74,7 +74,7 @@ Exit codes:
   6  input could not be read or output could not be written; a backup is incomplete or damaged
   7  done in part: standard error names the lines that are not stored, or how far a redrive or `apply` came";
 
-/// Sends to, receives from and looks into a Posthaste cluster.
+/// Command-line client for a Posthaste cluster.
 #[derive(Parser, Debug)]
 #[command(name = "posthaste", version, after_help = AFTER_HELP)]
 struct Cli {
@@ -87,8 +87,8 @@ struct Cli {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Global options")]
 struct GlobalArgs {
-    /// Nodes to ask, as host:port; one that answers is enough, the others are learned from it [default: those of the
-    /// pass, or 127.0.0.1:7400]
+    /// Node addresses, as host:port; one reachable node is enough to discover the others [default: from the credentials
+    /// file, or 127.0.0.1:7400]
     #[arg(
         long,
         env = "POSTHASTE_NODES",
@@ -97,7 +97,7 @@ struct GlobalArgs {
         global = true
     )]
     nodes: Vec<String>,
-    /// Pass file with your credentials for a secured cluster
+    /// Credentials file for a secured cluster
     #[arg(long, env = "POSTHASTE_PASS", value_name = "FILE", global = true)]
     pass: Option<PathBuf>,
     /// Deadline of each call, like 500ms, 10s or 1m; for `members`, of the whole wait [default: 10s;
@@ -116,19 +116,19 @@ struct GlobalArgs {
 enum Command {
     /// Send a message, a file, or one message for each line of standard input
     Send(send::SendArgs),
-    /// Publish a message to a topic: each queue whose subscription takes it gets a copy
+    /// Publish a message to a topic: each queue with a matching subscription gets a copy
     Publish(send::PublishArgs),
     /// Receive messages, oldest first
     Receive(receive::ReceiveArgs),
     /// Run a program for each message: it gets the body on standard input, and exit code 0 acknowledges
     Work(work::WorkArgs),
-    /// Send, receive and list interactively; what arrives for you is shown as it comes
+    /// Send, receive and list interactively; incoming messages are displayed as they arrive
     Shell(shell::ShellArgs),
     /// Acknowledge received messages: they are removed
     Ack(settle::SettleArgs),
-    /// Give received messages back, for others to receive
+    /// Requeue received messages for redelivery
     Nack(settle::NackArgs),
-    /// Hold received messages until a given time from now, even if that is sooner
+    /// Set the leases of received messages to expire a given time from now; this can also shorten them
     Extend(settle::ExtendArgs),
     /// Show a message without receiving it
     Get(inspect::GetArgs),
@@ -141,9 +141,9 @@ enum Command {
     /// Create, show, configure, pause or delete a queue, or move its dead letters back
     #[command(subcommand)]
     Queue(queue::QueueCommand),
-    /// Give a queue a copy of what is published to a topic; creates both if need be
+    /// Subscribe a queue to a topic; creates both if necessary
     Subscribe(subscribe::SubscribeArgs),
-    /// End a queue's subscriptions to a topic; the copies that it has stay
+    /// Unsubscribe a queue from a topic; messages already in the queue are kept
     Unsubscribe(subscribe::SubscriberArgs),
     /// Replay what a topic retains to a queue that subscribes to it
     Seek(subscribe::SeekArgs),
@@ -152,15 +152,15 @@ enum Command {
     /// Create, show, configure, browse or delete a topic
     #[command(subcommand)]
     Topic(topic::TopicCommand),
-    /// Make queues, topics, subscriptions, rights and settings what a file of definitions says
+    /// Create or update queues, topics, subscriptions, permissions and settings from a definitions file
     Apply(definitions::ApplyArgs),
-    /// Print queues, topics, subscriptions, rights and settings as a file of definitions
+    /// Print queues, topics, subscriptions, permissions and settings as a definitions file
     Export(definitions::ExportArgs),
     /// Delete messages by id
     Delete(inspect::DeleteArgs),
     /// Delete all messages of a queue
     Purge(inspect::QueueArg),
-    /// Show who leads, and which nodes this client reaches
+    /// Show the leader, and which nodes this client can reach
     Nodes(inspect::NodesArgs),
     /// Show what is wrong with the cluster, and how to fix it
     Doctor(doctor::DoctorArgs),
@@ -172,20 +172,20 @@ enum Command {
     Members(members::MembersArgs),
     /// Show or change the cluster-wide settings
     Settings(settings::SettingsArgs),
-    /// Show the cluster time, its accuracy, and which clocks are wrong; decide after a leap of time
+    /// Show the cluster time, its accuracy, and which clocks are wrong; recover from a clock jump
     Time(time::TimeArgs),
     /// Transfer leadership to another node
     Transfer(members::TransferArgs),
-    /// Manage the users of a secured cluster and their rights
+    /// Manage the users of a secured cluster and their permissions
     #[command(subcommand)]
     User(users::UserCommand),
     /// List the users of a secured cluster and what they may do
     Users,
     /// Show who you are in a secured cluster, and what you may do
     Whoami,
-    /// Show or change whether nodes admit clients without a pass
+    /// Show or change whether nodes accept unauthenticated clients
     Security(users::SecurityArgs),
-    /// Print parts of a pass, for other programs
+    /// Print parts of a credentials file, for other programs
     #[command(subcommand)]
     Pass(users::PassCommand),
     /// Write everything in the cluster to one file, or check such a file

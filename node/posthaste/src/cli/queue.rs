@@ -33,26 +33,25 @@ pub(super) enum QueueCommand {
     Show(QueueNameArg),
     /// Replace a queue's limits; a limit that is omitted is removed
     ///
-    /// The limits on age, bytes and messages apply to available messages: the excess is dropped, oldest first. A held
-    /// message is neither counted nor dropped until it comes back.
+    /// The limits on age, bytes and messages apply to available messages: the excess is dropped, oldest first. A leased
+    /// or delayed message is neither counted nor dropped until it is available again.
     ///
-    /// A message that was delivered --max-deliveries times under a lease and comes back goes to the end of
-    /// the queue that --dead-letter names; without one it is dropped.
+    /// After --max-deliveries failed deliveries, a message moves to the --dead-letter queue; without one it is dropped.
     Set(SetArgs),
-    /// Change the back-off, where expired messages go, the delay of copies, or when the queue is abandoned; the rest stays
+    /// Change the backoff, expiry destination, delay for topic messages or consumer timeout; other settings are kept
     Change(ChangeArgs),
     /// Add, change or remove tags
     Tag(TagArgs),
-    /// Set the memory that a queue may take, at which it refuses sends and drops nothing
+    /// Set a queue's memory quota, at which it rejects sends instead of dropping messages
     Share(ShareArgs),
-    /// Stop deliveries; sends and acknowledgements go on
+    /// Stop deliveries; sends and acknowledgements continue
     Pause(QueueNameArg),
-    /// Go on with deliveries after a pause
+    /// Resume deliveries after a pause
     Resume(QueueNameArg),
     /// Move the available messages of a dead-letter queue back to the queues in which they last failed
     ///
-    /// The cluster does the work, and goes on if this command is interrupted. It waits while a destination is at its size
-    /// limit or its share. Deliveries and age of a moved message count from zero.
+    /// The redrive runs in the cluster, and continues if this command is interrupted. It waits while a destination is
+    /// at its size limit or memory quota. The delivery count and age of a moved message are reset.
     Redrive(RedriveArgs),
     /// Delete a queue with its messages, settings and subscriptions
     Delete(QueueNameArg),
@@ -76,7 +75,7 @@ pub(super) struct CreateArgs {
     /// Delete the queue once it is empty and has had no send or receive for this long
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     max_unused: Option<Duration>,
-    /// Refuse sends while the queue takes this much of the cluster's memory, like 64M
+    /// Memory quota: reject sends while the queue uses this much memory, like 64M
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     share: Option<u64>,
     #[command(flatten)]
@@ -92,13 +91,13 @@ struct ChangeableArgs {
     /// Delay each redelivery twice as long as the one before, like 1s..5m; 10s is a constant delay
     #[arg(long, value_name = "FIRST..LONGEST", value_parser = parse_backoff)]
     backoff: Option<Backoff>,
-    /// Queue that gets what --max-age or a time to live removes
+    /// Queue for messages that expire by --max-age or their time to live
     #[arg(long, value_name = "QUEUE")]
     expired_to: Option<String>,
     /// Delay copies from topics that have no delay of their own; at most 14d
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     copy_delay: Option<Duration>,
-    /// Delete the queue, with its messages and subscriptions, once no receiver has come for this long
+    /// Delete the queue, with its messages and subscriptions, once it has had no consumer for this long
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     abandon_after: Option<Duration>,
 }
@@ -136,10 +135,10 @@ impl ChangeableArgs {
 pub(super) struct ShareArgs {
     /// Name of the queue
     queue: String,
-    /// Its bytes of state, like 64M; a waiting message counts about 100, whatever its body
+    /// The quota, like 64M; each available message uses about 100 bytes, regardless of its body
     #[arg(value_name = "SIZE", value_parser = parse_size, required_unless_present = "remove")]
     share: Option<u64>,
-    /// Remove the share
+    /// Remove the quota
     #[arg(long, conflicts_with = "share")]
     remove: bool,
 }
@@ -169,7 +168,7 @@ pub(super) struct RedriveArgs {
     /// Move only the message with this id
     #[arg(long, value_parser = parse_id, conflicts_with_all = ["cancel", "per_second"])]
     id: Option<MessageId>,
-    /// Of several messages with the id, the one with this position, as `browse --json` shows it
+    /// Select one of several messages with the same id, by its position in `browse --json`
     #[arg(long, value_parser = parse_position, requires = "id")]
     position: Option<client::Position>,
     /// Stop the running redrive

@@ -28,7 +28,7 @@ pub(super) struct SetArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct LimitArgs {
-    /// Drop messages this long after they came to the queue, like 30s, 5m or 48h
+    /// Drop messages this long after they arrived in the queue, like 30s, 5m or 48h
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     max_age: Option<Duration>,
     /// Drop messages while their total size exceeds this, like 500k, 64M or 2G
@@ -40,7 +40,7 @@ pub(super) struct LimitArgs {
     /// Deliver a message at most this many times
     #[arg(long, value_name = "COUNT")]
     max_deliveries: Option<u32>,
-    /// Queue for messages that come back after their last delivery; created if it does not exist
+    /// Dead-letter queue for messages whose last delivery failed; created if it does not exist
     #[arg(long, value_name = "QUEUE", requires = "max_deliveries")]
     dead_letter: Option<String>,
 }

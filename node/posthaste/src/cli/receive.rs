@@ -43,10 +43,10 @@ pub(super) struct ReceiveArgs {
     /// Keep receiving until --max is reached or until interrupted
     #[arg(long)]
     follow: bool,
-    /// Hold each message for this long; then others may receive it again
+    /// Lease each message for this long; it is redelivered unless it is acknowledged in time
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     lease: Duration,
-    /// Remove the messages at once instead of holding them; any that cannot be printed are lost
+    /// Remove the messages at once instead of leasing them; any that cannot be printed are lost
     #[arg(long, conflicts_with_all = ["lease", "ack"])]
     take: bool,
     /// Acknowledge each message once it is printed, and read if the output is a pipe

@@ -31,7 +31,7 @@ const PENDING_MAX: usize = 1_024;
 
 #[derive(Args, Debug)]
 pub(super) struct SendArgs {
-    /// Queue to send to; it exists once something was sent to it
+    /// Queue to send to; created on the first send
     queue: String,
     #[command(flatten)]
     message: MessageArgs,
@@ -41,7 +41,7 @@ pub(super) struct SendArgs {
 pub(super) struct PublishArgs {
     /// Topic to publish to; it has to exist
     topic: String,
-    /// Words parted by dots, like eu.de, for the --match of subscriptions
+    /// Dot-separated routing key, like eu.de, for the --match of subscriptions
     #[arg(long)]
     subject: Option<String>,
     #[command(flatten)]
@@ -51,7 +51,7 @@ pub(super) struct PublishArgs {
 #[derive(Args, Debug, Default)]
 struct MessageArgs {
     /// Body of the message; `-` sends one message for each line of standard input, except empty lines at its end.
-    /// Without it, all of standard input is one message, less the line end that `echo` adds
+    /// Without it, all of standard input is one message, without the trailing newline that `echo` adds
     body: Option<String>,
     /// File to send as the body, byte for byte; `-` for standard input
     #[arg(long, value_name = "FILE", conflicts_with = "body")]
@@ -65,7 +65,7 @@ struct MessageArgs {
     /// Header as key=value; may be given several times
     #[arg(long = "header", value_name = "KEY=VALUE", value_parser = parse_header)]
     headers: Vec<(String, String)>,
-    /// Wait until the message's stamp is in the past on every correct clock
+    /// Wait until the message's timestamp is in the past on every correct clock
     #[arg(long)]
     settled: bool,
     /// Deliver the message only after this long, like 30s or 10m; at most 14d
@@ -77,16 +77,17 @@ struct MessageArgs {
     /// Deduplication key: further sends with this key have no effect until --key-window has passed
     #[arg(long)]
     key: Option<String>,
-    /// How long the key counts, whether or not its message still waits; at most 14d
+    /// Deduplication window of the key, even after its message is removed; at most 14d
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "5m", requires = "key")]
     key_window: Duration,
     /// Deliver it before messages of a lower priority, 0 to 255; not in a grouped queue
     #[arg(long, value_name = "N", default_value_t = 0)]
     priority: u8,
-    /// Time to live, like 30s: nobody receives the message after that
+    /// Time to live, like 30s: the message is not delivered after that
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     ttl: Option<Duration>,
-    /// Acknowledge this delivery in the same step, or do nothing if its lease is lost; may be given several times
+    /// Acknowledge this delivery in the same transaction, or do nothing if its lease is lost; may be given several
+    /// times
     #[arg(long, value_name = "QUEUE:HANDLE", value_parser = parse_delivery)]
     ack: Vec<(String, Handle)>,
 }

@@ -15,7 +15,7 @@ pub(super) struct SettleArgs {
     /// Handles as receive printed them, like 42.0.7
     #[arg(required = true, value_name = "HANDLE")]
     handles: Vec<Handle>,
-    /// Also after the lease has ended, as long as nobody else got the message; not in a grouped queue
+    /// Accept an expired lease, unless the message has been redelivered; not in a grouped queue
     #[arg(long)]
     late: bool,
 }
@@ -24,7 +24,7 @@ pub(super) struct SettleArgs {
 pub(super) struct NackArgs {
     #[command(flatten)]
     settle: SettleArgs,
-    /// Delay redelivery for this long; with 0s the queue's back-off applies
+    /// Delay redelivery for this long; with 0s the queue's backoff applies
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse_duration)]
     delay: Duration,
     /// Why the messages failed; one that becomes a dead letter keeps the first 512 bytes. Implies --late
@@ -36,7 +36,7 @@ pub(super) struct NackArgs {
 pub(super) struct ExtendArgs {
     #[command(flatten)]
     settle: SettleArgs,
-    /// Hold the messages for this long from now
+    /// New lease duration, from now
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     lease: Duration,
 }

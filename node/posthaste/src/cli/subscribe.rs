@@ -25,29 +25,29 @@ struct EndsArgs {
 pub(super) struct SubscribeArgs {
     #[command(flatten)]
     ends: EndsArgs,
-    /// Only subjects like this, as in 'eu.#': dots part words, * is one word and # any number
+    /// Subject pattern, like 'eu.#': dots separate words, * matches one word, and # zero or more
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
-    /// Only with this header: NAME=VALUE, NAME^=PREFIX, NAME, or '!NAME' for without; up to 16 times
+    /// Header condition: NAME=VALUE, NAME^=PREFIX, NAME (present), or '!NAME' (absent); up to 16 times
     #[arg(long = "where", value_name = "CONDITION", value_parser = parse_condition)]
     conditions: Vec<Condition>,
-    /// One --where suffices; otherwise all must hold
+    /// Match if any --where condition holds, instead of all
     #[arg(long, requires = "conditions")]
     any: bool,
-    /// Only what passes this filter policy of SNS, given as JSON
+    /// SNS filter policy, as JSON
     #[arg(long, value_name = "POLICY")]
     filter: Option<String>,
-    /// The policy describes the body, and not the headers
+    /// Apply the filter policy to the body instead of the headers
     #[arg(long, requires = "filter")]
     filter_body: bool,
     /// Keep the subscription when the queue is deleted, and do not create the queue
     #[arg(long)]
     outlive: bool,
-    /// Queue that gets the copies while the other does not exist; created if need be
+    /// Queue that gets the copies while the subscribed queue does not exist; created if necessary
     #[arg(long, value_name = "QUEUE", requires = "outlive")]
     fallback: Option<String>,
-    /// First replay what the topic retains, from: start, a span ago like 2h, a time like 2026-01-31T09:00:00Z, or a
-    /// position
+    /// First replay what the topic retains, from: start, a duration before now like 2h, a time like
+    /// 2026-01-31T09:00:00Z, or a position
     #[arg(long, value_name = "WHEN", value_parser = parse_seek)]
     from: Option<SeekTo>,
 }
@@ -65,11 +65,11 @@ pub(super) struct SubscriberArgs {
 pub(super) struct SeekArgs {
     #[command(flatten)]
     subscriber: SubscriberArgs,
-    /// Where to go on: start, a span ago like 2h, a time like 2026-01-31T09:00:00Z, a position, or now, which ends a
-    /// replay
+    /// Where to replay from: start, a duration before now like 2h, a time like 2026-01-31T09:00:00Z, a position, or
+    /// now, which ends a replay
     #[arg(long, value_name = "WHEN", value_parser = parse_seek)]
     from: SeekTo,
-    /// Purge the queue in the same step, also of messages that the topic cannot replay
+    /// Atomically purge the queue first, including messages that the topic cannot replay
     #[arg(long)]
     purge: bool,
 }

@@ -30,11 +30,11 @@ pub(super) struct TimeArgs {
 
 #[derive(Subcommand, Clone, Copy, Debug)]
 enum TimeCommand {
-    /// End the hold after a leap of time, and drop the messages and unused queues that are too old
+    /// Resume expiry after a clock jump, and drop the expired messages and idle queues
     Release,
-    /// End the hold after a leap of time, and let all ages begin anew at the leap
+    /// Resume expiry after a clock jump, and measure all ages from the jump
     Keep,
-    /// Set the time of stamps to the cluster's time at once, back or forward
+    /// Correct timestamps to the cluster time immediately, backwards or forwards
     Step,
 }
 

@@ -30,7 +30,7 @@ pub(super) enum TopicCommand {
     Show(TopicNameArg),
     /// Replace a topic's limits; without any, it retains nothing, and what it has retained is removed
     Set(SetArgs),
-    /// Keep subscribers from holding up publishers: one whose share is full misses its copies
+    /// Prevent subscribers from blocking publishers: a queue at its memory quota misses messages
     Isolate(IsolateArgs),
     /// Show the messages that a topic retains
     Browse(BrowseArgs),

@@ -26,7 +26,7 @@ const AUTHORITY_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Subcommand, Debug)]
 pub(super) enum UserCommand {
-    /// Create a user and its pass
+    /// Create a user and its credentials file
     Add {
         /// Name of the user: 1 to 63 characters from a-z, 0-9 and -
         name: String,
@@ -35,18 +35,18 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         out: PassOutputArgs,
     },
-    /// Replace all rights of a user
+    /// Replace all permissions of a user
     Set {
         /// Name of the user
         name: String,
         #[command(flatten)]
         rights: RightsArgs,
     },
-    /// Issue a new pass for a user; the previous pass stays valid until the next renewal
+    /// Issue new credentials for a user; the previous ones stay valid until the next renewal
     Renew {
         /// Name of the user
         name: String,
-        /// Revoke the previous pass now
+        /// Revoke the previous credentials now
         #[arg(long)]
         at_once: bool,
         #[command(flatten)]
@@ -74,7 +74,7 @@ pub(super) struct RightsArgs {
     /// May delete from, purge and configure these queues
     #[arg(long, value_name = "PATTERN")]
     manage: Vec<String>,
-    /// May publish to these topics, wherever they lead
+    /// May publish to these topics, without permissions on their subscribers
     #[arg(long, value_name = "PATTERN")]
     publish: Vec<String>,
     /// May subscribe to these topics, and replay them, with queues that it may manage
@@ -122,7 +122,7 @@ impl From<RightsArgs> for Rights {
 
 #[derive(Args, Debug)]
 pub(super) struct PassOutputArgs {
-    /// File for the pass, which must not exist yet [default: NAME.pass]
+    /// Credentials file to create; must not exist yet [default: NAME.pass]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }
@@ -376,11 +376,11 @@ fn row(node: NodeId, status: &SecurityStatusResult) -> (Value, Vec<String>) {
 pub(super) enum PassCommand {
     /// Print the token, for other programs that authenticate with it
     Token,
-    /// Print the certificates that HTTPS clients must trust; of both secrets while one replaces the other
+    /// Print the CA certificates for HTTPS clients; during a secret rotation, both the old and the new
     Authority,
     /// Print the keys with which AWS clients act as this user, as environment variables
     Aws,
-    /// Update the pass with the cluster's current nodes and authority
+    /// Update the credentials file with the current node addresses and CA certificate
     Update,
 }
 

@@ -43,16 +43,16 @@ pub(super) struct WorkArgs {
     /// Lease of each message, which is extended while its program runs; the program is killed if it is lost
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     lease: Duration,
-    /// Delay after a message's first failure, which doubles with each attempt [default: the queue's back-off, or 1s]
+    /// Delay after a message's first failure, which doubles with each attempt [default: the queue's backoff, or 1s]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     backoff: Option<Duration>,
-    /// Longest delay after a failure [default: the queue's back-off, or 5m]
+    /// Longest delay after a failure [default: the queue's backoff, or 5m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     max_backoff: Option<Duration>,
     /// Terminate a program that runs for longer, and fail its message [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     time_limit: Option<Duration>,
-    /// After a signal to stop, wait this long for running programs; then terminate them and give their messages back
+    /// After a signal to stop, wait this long for running programs; then terminate them and requeue their messages
     #[arg(long, value_name = "DURATION", default_value = "25s", value_parser = parse_duration)]
     grace: Duration,
     /// Exit when no program runs and no message is available

@@ -25,7 +25,7 @@ pub(in crate::cli) struct Native {
     /// Messages in flight for each client; with 1, it makes one call at a time.
     #[arg(long, default_value_t = 1_024, value_parser = clap::value_parser!(u16).range(1..=1_024))]
     window: u16,
-    /// The phases to run: sends with their latency, and whole lives (send, receive and acknowledge).
+    /// The phases to run: sends with their latency, and full message lifecycles (send, receive and acknowledge).
     #[arg(long, value_delimiter = ',', default_value = "send,lives")]
     phases: Vec<Phase>,
 }

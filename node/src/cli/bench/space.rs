@@ -28,7 +28,7 @@ pub(in crate::cli) struct Space {
     /// Duration in seconds.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(2..))]
     seconds: u64,
-    /// Messages that always wait.
+    /// Size of the constant backlog.
     #[arg(long, default_value_t = 100_000)]
     backlog: u64,
     /// One message in this many is delayed until the end.

@@ -21,7 +21,7 @@ pub(super) enum RotationStep {
     Begin,
     /// Use the new secret, and still trust the old one.
     Switch,
-    /// Forget the old secret. Passes made with it no longer work.
+    /// Delete the old secret. Credentials issued with it no longer work.
     End,
 }
 

@@ -30,7 +30,7 @@ pub(super) enum Command {
         /// The rest of the line, as it is typed; quotes around all of it are removed
         text: String,
     },
-    /// Publish a message: each queue whose subscription takes it gets a copy
+    /// Publish a message: each queue with a matching subscription gets a copy
     Publish {
         /// Topic to publish to; it has to exist
         topic: String,
@@ -50,7 +50,7 @@ pub(super) enum Command {
     },
     /// Show the messages of a queue, and leave them there
     Browse {
-        /// Queue to look into [default: your own]
+        /// Queue to browse [default: your own]
         queue: Option<String>,
         /// Maximum number of messages
         #[arg(long, default_value_t = 20)]

@@ -26,7 +26,7 @@ use std::io::{self, IsTerminal};
 
 #[derive(Args, Debug)]
 pub(super) struct ShellArgs {
-    /// Your name: the sender of your messages, and the queue whose messages are shown [default: the user of the pass]
+    /// Your name: the sender of your messages, and the queue whose messages are shown [default: your user name]
     #[arg(long = "as", value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     name: Option<String>,
     /// Show and remove messages only when `receive` asks for them
