@@ -22,6 +22,16 @@ install_crate() {
     fi
 }
 
+# with_tool NAME VERSION COMMAND...: takes the program NAME from conda-forge if it is missing.
+with_tool() {
+    local PATH=$PATH:$target/$1/bin
+    if ! command -v "$1" >/dev/null; then
+        command -v micromamba >/dev/null || { not_checked "${*:3}: install $1" && return; }
+        micromamba create --quiet --yes --no-deps --channel conda-forge --prefix "$target/$1" "$1=$2"
+    fi
+    "${@:3}"
+}
+
 cargo_deny() {
     install_crate cargo-deny 0.20.2
     cargo deny "$@"
@@ -208,14 +218,9 @@ step_tutorial() { POSTHASTE_PROGRAMS=$programs node/embed/tutorial packaged; }
 # The variable replaces the flags of .cargo/config.toml, so `--cfg madsim` is repeated.
 step_rustdoc() { RUSTDOCFLAGS="--cfg madsim -D warnings" cargo doc --locked --no-deps; }
 
-step_workflow() {
-    local PATH=$PATH:$target/actionlint/bin
-    if ! command -v actionlint >/dev/null; then
-        command -v micromamba >/dev/null || { not_checked "the workflow: install actionlint" && return; }
-        micromamba create --quiet --yes --no-deps --channel conda-forge --prefix "$target/actionlint" actionlint=1.7.12
-    fi
-    actionlint -verbose
-}
+step_manual() { with_tool mdbook 0.5.2 docs/build; }
+
+step_workflow() { with_tool actionlint 1.7.12 actionlint -verbose; }
 
 step_readme() { tests/readme; }
 

@@ -63,7 +63,7 @@ fn what_little_is_left_of_old_entries_is_moved_while_everything_breaks() {
 }
 
 /// Scenarios that once failed, as `sim show SEED` prints them: see
-/// docs/internals/testing.md#from-a-seed-that-failed-to-a-regression.
+/// docs/guide/simulation.md#debugging-a-failure.
 #[test]
 fn what_was_found_once_stays_repaired() {
     let count = run_regressions("regressions", World::Lockstep, run_scenario);

@@ -375,7 +375,7 @@ fn a_short_sweep_is_clean() {
 }
 
 /// Scenarios that once failed, as `sim show SEED` prints them: see
-/// docs/internals/testing.md#from-a-seed-that-failed-to-a-regression.
+/// docs/guide/simulation.md#debugging-a-failure.
 #[test]
 fn what_was_found_once_stays_repaired() {
     let count = run_regressions("regressions_madsim", World::Madsim, run_scenario);

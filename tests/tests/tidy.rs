@@ -64,6 +64,18 @@ fn no_page_links_to_a_file_or_a_heading_that_is_not_there() {
     }
 }
 
+/// mdBook silently omits a page that its summary does not list.
+#[test]
+fn both_tables_of_contents_list_every_page() {
+    let (docs, tables) = (root().join("docs"), ["README.md", "SUMMARY.md"]);
+    for page in pages().iter().filter(|page| !tables.iter().any(|it| page.ends_with(it))) {
+        let link = format!("({})", page.strip_prefix(&docs).expect("a page").display());
+        for table in tables {
+            assert!(read(&docs.join(table)).contains(&link), "docs/{table} lacks {link}");
+        }
+    }
+}
+
 #[test]
 fn no_source_names_a_page_or_a_heading_that_is_not_there() {
     let mut sources = vec![root().join(".ci/run")];

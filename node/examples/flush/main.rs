@@ -4,7 +4,7 @@
 //! machine affects all strategies alike; compares medians within the run. The cost of preparing a file, such as filling
 //! it with zeros, is reported separately. Needs no privileges.
 //!
-//! The store pre-fills a segment only when flushes are small; docs/internals/decisions.md (41) says why.
+//! The store pre-fills a segment only when flushes are small; docs/internals/decisions.md#log-and-disk says why.
 //!
 //! ```text
 //! cargo run --release -p node --example flush -- DIRECTORY [ROUNDS]

@@ -15,7 +15,7 @@ groups:
           description: >-
             No node that Prometheus reaches knows a leader. Start the nodes that are down, or mend the network between
             them, until a majority is together; `posthaste doctor` says which are missing. If a majority of the disks
-            is gone, see docs/guide/failures.md#when-a-majority-is-lost-for-good.
+            is gone, see docs/guide/failures.md#permanent-loss-of-quorum.
 
       - alert: PosthasteFrequentElections
         expr: max by (job) (posthaste_term) - max by (job) (posthaste_term offset 15m) > 7
@@ -38,7 +38,7 @@ groups:
           description: >-
             Every send, receive and acknowledgement waits for a commit. If posthaste_fsync_duration_seconds is high on
             most nodes, give them faster disks. Otherwise check the network between the nodes; see
-            docs/guide/regions.md#what-distance-costs.
+            docs/guide/regions.md#latency.
 
       - alert: PosthasteTargetsAbsent
         expr: group by (job) (last_over_time(up{job=~"posthaste.*"}[1d])) unless on (job) up
@@ -70,7 +70,7 @@ groups:
           summary: "{{ $labels.job }} has more than 1,000 queues or topics, and only those have alerts."
           description: >-
             Delete those that are unused, or watch posthaste_undelivered_total, which counts the losses of all; see
-            docs/guide/delivery.md#nothing-is-dropped-in-silence.
+            docs/guide/delivery.md#every-drop-is-reported.
 
       - alert: PosthasteIdleQueueDeleted
         expr: |
@@ -84,7 +84,7 @@ groups:
           summary: "{{ $labels.job }} has deleted a queue with its messages, because no consumer used it."
           description: >-
             `posthaste doctor` names the queue. If it is needed, create it with a longer --abandon-after and subscribe
-            it again; see docs/guide/topics.md#when-a-subscriber-goes-away.
+            it again; see docs/guide/topics.md#slow-or-missing-subscribers.
 
       - alert: PosthasteOutOfDiskSpace
         expr: max by (job) (posthaste_is_refusing_sends) == 1
@@ -118,7 +118,7 @@ groups:
           summary: "The pool {{ $labels.pool }} of {{ $labels.job }} is {{ $value | humanizePercentage }} full."
           description: >-
             When it is full, what needs a place in it is refused, or the idlest session ends. `posthaste doctor` says
-            how to make room in this pool; see docs/guide/memory.md#the-pools.
+            how to make room in this pool; see docs/guide/memory.md#resource-pools.
 
       - alert: PosthasteMessagesLost
         expr: max by (job) (posthaste_lost_entries) > 0
@@ -138,7 +138,7 @@ groups:
           summary: "The nodes of {{ $labels.job }} have different states, and one may have given wrong answers."
           description: >-
             `posthaste doctor` names the node. Test its machine's memory, remove it with `posthaste members remove`, and
-            let it join with an empty directory; see docs/guide/failures.md#when-states-differ.
+            let it join with an empty directory; see docs/guide/failures.md#state-divergence.
 
       - alert: PosthasteTimeLeapt
         expr: max by (job) (posthaste_is_holding_back_drops) == 1
@@ -149,7 +149,7 @@ groups:
           summary: "Time has leapt in {{ $labels.job }}, and no message is dropped for its age until you decide."
           description: >-
             Check with `posthaste time` that the time is right. Then run `posthaste time release` to drop what is too
-            old, or `posthaste time keep` to deliver it; see docs/guide/time.md#when-time-leaps.
+            old, or `posthaste time keep` to deliver it; see docs/guide/time.md#clock-jumps.
 
   - name: posthaste-nodes
     rules:
@@ -216,7 +216,7 @@ groups:
           summary: "{{ $labels.instance }} has found damaged data on its disk."
           description: >-
             The node fetches it again from the others. Check the disk, and replace it if in doubt. The alert ends when
-            the node restarts and finds no damage; see docs/guide/failures.md#when-a-disk-damages-data.
+            the node restarts and finds no damage; see docs/guide/failures.md#disk-corruption.
 
       - alert: PosthasteClockWrong
         expr: abs(posthaste_clock_offset_microseconds) / 1e6 > 10
@@ -227,7 +227,7 @@ groups:
           summary: "The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} off the cluster's time."
           description: >-
             It is outvoted, which works only while most clocks are right. `posthaste time` shows them all. Mend the
-            machine's time service; see docs/guide/time.md#when-something-is-wrong.
+            machine's time service; see docs/guide/time.md#clock-skew-and-other-faults.
 
       - alert: PosthasteCertificateExpiring
         expr: posthaste_certificate_seconds_left < 14 * 86400
@@ -351,7 +351,7 @@ groups:
           summary: "{{ $labels.queue }} has used {{ $value | humanizePercentage }} of its share, at which it refuses sends."
           description: >-
             Receive or purge messages of this queue of {{ $labels.job }}, or raise its share with
-            `posthaste queue share`; see docs/guide/memory.md#a-share-for-a-queue.
+            `posthaste queue share`; see docs/guide/memory.md#memory-quota-of-a-queue.
 
       - alert: PosthasteTopicMissesCopies
         expr: |
@@ -365,7 +365,7 @@ groups:
           summary: "A subscriber of {{ $labels.topic }} misses messages: its queue is gone, or its replay is too slow."
           description: >-
             `posthaste topic show` lists the subscriptions of this topic of {{ $labels.job }}. Create the queue again,
-            or end its subscription; see docs/guide/topics.md#when-a-subscriber-goes-away.
+            or end its subscription; see docs/guide/topics.md#slow-or-missing-subscribers.
 
       - alert: PosthasteTopicUsesFallback
         expr: |
@@ -379,4 +379,4 @@ groups:
           summary: "Copies from {{ $labels.topic }} go to a fallback queue, because a subscriber is gone or full."
           description: >-
             `posthaste topic show` lists the subscriptions of this topic of {{ $labels.job }}. Create or drain the
-            queue, and redrive the fallback queue there; see docs/guide/topics.md#when-a-subscriber-goes-away.
+            queue, and redrive the fallback queue there; see docs/guide/topics.md#slow-or-missing-subscribers.

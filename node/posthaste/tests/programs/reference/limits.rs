@@ -34,7 +34,7 @@ fn section<const N: usize>(heading: &str, rows: [(&str, String, &str); N]) -> St
 #[rustfmt::skip] // Tables: a limit a line.
 pub(super) fn page() -> String {
     "# Limits\n\n\
-     A call beyond one of these limits is refused and has no effect, unless its note says otherwise. [HTTP](../guide/http.md#bounds)\n\
+     A call beyond one of these limits is refused and has no effect, unless its note says otherwise. [HTTP](../guide/http.md#resource-limits)\n\
      and [SQS](../guide/sqs.md#compared-with-amazon) have further ones, and [memory](../guide/memory.md) bounds how many messages wait.\n"
         .to_owned()
     + &section("A message", [
@@ -63,7 +63,7 @@ pub(super) fn page() -> String {
         ("subscriptions that lead to one queue or topic", count(SUBSCRIPTIONS_PER_TARGET_MAX), ""),
         ("filter policies of a topic", count(FILTERS_PER_TOPIC_MAX), ""),
         ("one filter policy", bytes(FILTER_BYTES_MAX), ""),
-        ("subscriptions tried and copies made by one call", count(COMMAND_WORK_MAX), "[Topics](../guide/topics.md#bounds) says how they count."),
+        ("subscriptions tried and copies made by one call", count(COMMAND_WORK_MAX), "[Topics](../guide/topics.md#fan-out-limit) says how they count."),
         ("replays at a time, in the whole cluster", count(REPLAYS_MAX), ""),
         ("settlements of one transaction, and its messages", count(MESSAGES_PER_SEND_MAX), ""),
     ])
