@@ -128,6 +128,18 @@ impl Scenario {
         for (name, value) in QUEUE_BUDGETS.into_iter().filter(|_| stream.one_in(3)) {
             self.lower_bound_to(name, value);
         }
+        if !has_topics && Stream::new(self.seed, "large bodies").one_in(8) {
+            self.use_large_bodies();
+        }
+    }
+
+    /// Makes requests and responses compete for the server's buffers.
+    fn use_large_bodies(&mut self) {
+        self.workload.body_bytes_max = 200_000;
+        self.raise_limits_for_workload();
+        for name in ["UPLOAD_BYTES_MAX", "RESPONSE_BYTES_MAX"] {
+            self.lower_bound_to(name, 16 * 1024);
+        }
     }
 
     fn focus_on_consensus(&mut self, stream: &mut Stream) {
