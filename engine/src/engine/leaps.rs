@@ -258,6 +258,8 @@ impl<S: StateMachine> Engine<S> {
     /// Corrects the error of log time by changing its offset from UTC. If the offset would become negative, sets it to
     /// 0 and steps log time forward by the rest.
     fn step_log_time(&mut self, now: Now) -> Result<TimeChange, AskError> {
+        // The operator may have corrected a clock since the last turn.
+        self.time.refresh(now);
         let error = self.log_time_error(now).ok_or(AskError::TimeUnknown)?;
         let ahead = self.utc_offset().0.cast_signed().saturating_add(error);
         self.set_log_time(now, self.log_time(now) + Micros(ahead.min(0).unsigned_abs()));

@@ -243,9 +243,7 @@ impl Timekeeper {
             self.is_stale = true;
         }
         if self.is_stale || steady.since(self.agreed.0) >= AGREE_EVERY {
-            self.agreed = (steady, self.agree(now, voters));
-            self.dissent = self.agreed.1.and_then(|time| self.find_dissent(now, voters, &time));
-            self.is_stale = false;
+            self.refresh(now);
         }
         self.servers.ask(now.monotonic, steady, &mut self.rng, &mut self.effects);
         for &to in voters.iter().filter(|voter| **voter != self.node) {
@@ -259,6 +257,13 @@ impl Timekeeper {
             member.ask_at = now.monotonic + member.pause;
             self.effects.push(TimeEffect::Send { to, message: TimeMessage::Question { id } });
         }
+    }
+
+    /// Recomputes cluster time.
+    pub(crate) fn refresh(&mut self, now: Now) {
+        self.agreed = (self.steady(now), self.agree(now, &self.voters));
+        self.dissent = self.agreed.1.and_then(|time| self.find_dissent(now, &self.voters, &time));
+        self.is_stale = false;
     }
 
     /// Asks the voters again soon, because commands wait for the time. An open question keeps its time to be answered.
