@@ -202,7 +202,10 @@ impl<S: StateMachine> Replica<S> {
         let seal_at = (!store.is_sealed()).then(|| now.monotonic + IDLE_SEAL_DELAY);
         let mut engine = Engine::new_without_snapshot(config, machine, &recovered, now);
         engine.enable_snapshot_streaming();
-        engine.note_possibly_acknowledged(store.possibly_acknowledged());
+        engine.note_possibly_acknowledged(
+            store.possibly_acknowledged(),
+            store.lacks_discarded_write(),
+        );
         if !engine.resume_from_checkpoint()?
             && let Some(snapshot) = &recovered.snapshot
         {

@@ -60,9 +60,13 @@ impl RepairCount {
 }
 
 impl<S: StateMachine> Engine<S> {
-    pub(crate) fn note_possibly_acknowledged(&mut self, end: LogPosition) {
+    pub(crate) fn note_possibly_acknowledged(
+        &mut self,
+        end: LogPosition,
+        lacks_discarded_write: bool,
+    ) {
         self.raft.note_possibly_acknowledged(end);
-        self.repair.count.was_cut |= self.raft.has_uncertain_tail();
+        self.repair.count.was_cut |= self.raft.has_uncertain_tail() || lacks_discarded_write;
     }
 
     /// Handles a damaged snapshot file by requesting a new snapshot at once.

@@ -247,7 +247,13 @@ impl Store {
     /// that may have been torn or corrupt. Pass it to [`Raft::note_possibly_acknowledged`](crate::raft::Raft::note_possibly_acknowledged).
     #[must_use]
     pub fn possibly_acknowledged(&self) -> LogPosition {
-        self.log.high_water_mark().position
+        let mark = self.log.high_water_mark();
+        if mark.is_discarded { LogPosition::default() } else { mark.position }
+    }
+
+    /// Whether the log still lacks a write that was [discarded](Self::discard_torn_write).
+    pub(crate) fn lacks_discarded_write(&self) -> bool {
+        self.log.high_water_mark().is_discarded
     }
 
     /// Declares that what recovery removed from a stopped node's log was never acknowledged. If it was, and no other
@@ -263,8 +269,12 @@ impl Store {
         let snapshot = recovered.snapshot.map(|it| it.meta.last).unwrap_or_default();
         let known =
             LogPosition { term, index: recovered.last_index }.max(recovered.vouched).max(snapshot);
-        perform_all(disk, &HighWaterMark { position: known, is_sealed: false }.write_ops(&owner))?;
-        Ok(store.possibly_acknowledged() > known)
+        let position = store.possibly_acknowledged();
+        if position > known {
+            let mark = HighWaterMark { position, is_sealed: false, is_discarded: true };
+            perform_all(disk, &mark.write_ops(&owner))?;
+        }
+        Ok(position > known)
     }
 
     /// The last job of a graceful shutdown. No other may be under way.

@@ -5,11 +5,11 @@
 //! ignore it. Next: `raft::uncertain_tail`.
 //!
 //! ```text
-//!  32       40    43  44     48     56      64
-//!  +--------+-----+---+------+------+-------+
-//!  |checksum|"PHW"|ver|sealed| term | index |
-//!  |  u64   |     |u8 | u32  | u64  |  u64  |
-//!  +--------+-----+---+------+------+-------+
+//!  32       40    43  44     45        46   48     56      64
+//!  +--------+-----+---+------+---------+----+------+-------+
+//!  |checksum|"PHW"|ver|sealed|discarded|zero| term | index |
+//!  |  u64   |     |u8 |  u8  |   u8    |u16 | u64  |  u64  |
+//!  +--------+-----+---+------+---------+----+------+-------+
 //! ```
 
 use super::vote::VOTE_BYTES;
@@ -27,6 +27,8 @@ pub(crate) struct HighWaterMark {
     pub(crate) position: LogPosition,
     /// Whether a graceful shutdown saw the log reach the position, so that a shorter log is corrupt.
     pub(crate) is_sealed: bool,
+    /// Whether an operator has given up the missing write. It then restricts no vote, but still explains a short log.
+    pub(crate) is_discarded: bool,
 }
 
 impl HighWaterMark {
@@ -44,6 +46,7 @@ impl HighWaterMark {
             bytes.len() == MARK_BYTES && MARK.check(&bytes, |rest| owner.checksum(rest)).is_ok();
         Ok(is_intact.then(|| Self {
             is_sealed: bytes[12] == 1,
+            is_discarded: bytes[13] == 1,
             position: LogPosition {
                 term: Term(u64_at(&bytes, 16)),
                 index: LogIndex(u64_at(&bytes, 24)),
@@ -56,6 +59,7 @@ impl HighWaterMark {
         bytes[16..24].copy_from_slice(&self.position.term.0.to_le_bytes());
         bytes[24..].copy_from_slice(&self.position.index.0.to_le_bytes());
         bytes[12] = self.is_sealed.into();
+        bytes[13] = self.is_discarded.into();
         MARK.write(&mut bytes, |rest| owner.checksum(rest));
         DiskOp::write_synced(FileName::Vote, VOTE_BYTES as u64, bytes.to_vec())
     }

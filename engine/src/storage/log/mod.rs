@@ -116,7 +116,7 @@ impl Log {
             span: EntrySpan::none_before(first),
             last: LogPosition::default(),
             vouched: LogPosition::default(),
-            possibly_acknowledged: LogPosition::default(),
+            recovered_mark: HighWaterMark::default(),
             index: IndexDraft::begin(first, 1),
         };
         let segments = Segments::one(SEGMENT_FIRST, first, SEGMENT_HEADER_BYTES as u64);

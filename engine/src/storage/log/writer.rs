@@ -36,7 +36,7 @@ pub(crate) struct LogEnd {
     /// [`Recovered::vouched`](crate::raft::Recovered::vouched).
     pub(crate) vouched: LogPosition,
     /// The high-water mark that recovery found or raised.
-    pub(crate) possibly_acknowledged: LogPosition,
+    pub(crate) recovered_mark: HighWaterMark,
     /// The index of the last segment, as far as that is written.
     pub(crate) index: IndexDraft,
 }
@@ -157,8 +157,11 @@ impl Writer {
     }
 
     pub(super) fn high_water_mark(&self) -> HighWaterMark {
-        let position = self.end.last.max(self.end.vouched).max(self.end.possibly_acknowledged);
-        HighWaterMark { position, is_sealed: position == self.end.last }
+        let position = self.end.last.max(self.end.vouched);
+        if self.end.recovered_mark.position > position {
+            return HighWaterMark { is_sealed: false, ..self.end.recovered_mark };
+        }
+        HighWaterMark { position, is_sealed: position == self.end.last, is_discarded: false }
     }
 
     /// Makes the open segment's file end with its last flush.

@@ -139,7 +139,7 @@ pub(super) fn recover(
         span,
         last,
         vouched,
-        possibly_acknowledged: mark.position,
+        recovered_mark: mark,
         index,
     };
     let mut log = Log::resume(*owner, limits, kept.entries, segments, end, is_sealed);
@@ -164,8 +164,10 @@ fn raised_mark(
         RemovedTail::UpTo(_) | RemovedTail::Unknown => LogPosition::end_of_term(term),
     };
     found
-        .filter(|it| it.position >= removed)
-        .unwrap_or(HighWaterMark { position: removed, is_sealed: false })
+        .filter(|it| {
+            it.position >= removed && (!it.is_discarded || removed == LogPosition::default())
+        })
+        .unwrap_or(HighWaterMark { position: removed, ..HighWaterMark::default() })
 }
 
 /// Returns false if the disk is full.
