@@ -18,6 +18,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// How often progress is shown on a terminal, and how often in a log.
 const PROGRESS_INTERVALS: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(30)];
+/// Beyond this many failures, only the first of each rule is saved.
+const FAILURE_FILES_MAX: u64 = 100;
 /// The most probes that a summary lists as not reached; `--json` lists all.
 const LISTED_PROBES_MAX: usize = 20;
 
@@ -205,6 +207,9 @@ impl Progress<'_> {
                 let replay = world.replay_command(&file.display().to_string());
                 self.bar.suspend(|| print_line(&format!("{verdict}\n  replay: {replay}")));
                 self.failures.push(Failure { world, verdict, file });
+            } else if self.failed_runs <= FAILURE_FILES_MAX {
+                // The same rule may have another cause.
+                self.corpus.keep_failure(input)?;
             }
         }
         if self.shown.elapsed() >= PROGRESS_INTERVALS[usize::from(self.bar.is_hidden())] {

@@ -8,6 +8,7 @@
 use crate::scenario::{Fault, Scenario};
 use crate::streams::Stream;
 use engine::time::{Micros, Now};
+use std::cell::Cell;
 
 /// The UTC time at which a simulation starts: 2025-12-31 23:59:48 UTC, microseconds since 1970.
 pub(crate) const EPOCH_US: u64 = 1_767_225_588_000_000;
@@ -55,6 +56,8 @@ pub(crate) struct Clock {
     drift_ppm: i64,
     /// Whether `rate_ppm` comes from a faulty hardware oscillator, and so also affects the steady clock.
     is_crystal_bad: bool,
+    /// Whether the steady clock has been faulty since it was last sampled, as it may be during a pause.
+    has_drifted: Cell<bool>,
     has_leap: bool,
     /// Whether the machine is notified of the leap second.
     knows_of_leap: bool,
@@ -114,8 +117,12 @@ impl Clock {
         )
     }
 
-    /// Whether the steady clock's drift is within tolerance.
-    pub(crate) fn is_steady_drift_in_tolerance(&self) -> bool {
+    /// Whether the steady clock's drift has been within tolerance since the last call.
+    pub(crate) fn sample_steadiness(&self) -> bool {
+        !self.has_drifted.take() && self.is_steady_drift_in_tolerance()
+    }
+
+    fn is_steady_drift_in_tolerance(&self) -> bool {
         self.steady_drift_ppm().abs() <= DRIFT_PPM
     }
 
@@ -189,6 +196,7 @@ impl Clock {
     pub(crate) fn set_rate(&mut self, true_us: u64, ppm: i64) {
         self.reset_reference_point(true_us);
         self.rate_ppm = ppm.max(1 - MILLION);
+        *self.has_drifted.get_mut() |= !self.is_steady_drift_in_tolerance();
     }
 
     /// Steps the wall clock by `by_us`.

@@ -122,7 +122,7 @@ impl NodeObserver {
             self.pace.note_log_time_initialised(replica.is_log_time_settled());
         }
         let clock = &world.machine(self.node.0).clock;
-        let is_steady_sound = clock.is_steady_drift_in_tolerance();
+        let is_steady_sound = clock.sample_steadiness();
         let truth = clock.true_utc(now_us);
         let are_servers_sound = world.time_servers.is_majority_correct();
         let moment = ClockSample { at_us: now_us, truth, now, is_steady_sound, are_servers_sound };

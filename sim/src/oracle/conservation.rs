@@ -37,6 +37,8 @@ struct LedgerEntry {
     arrived: (Hlc, LogIndex),
     /// When the message first became deliverable after it arrived or was last delayed.
     offered: Option<Hlc>,
+    /// `offered` before the last delay. It applies again if a backoff replaces that delay.
+    offered_before_delay: Option<Hlc>,
     /// When the message last became available.
     available_since: Hlc,
     /// When the message's last lease or delay ended, as a value of `Ledger::step`, and whether it was leased or delayed
@@ -107,9 +109,13 @@ impl Ledger {
                     }
                 }
                 (MessageChange::Delayed, Some(it)) => {
-                    LedgerEntry { state: State::Delayed, offered: None, ..it }
+                    let offered_before_delay = it.offered.or(it.offered_before_delay);
+                    LedgerEntry { state: State::Delayed, offered: None, offered_before_delay, ..it }
                 }
-                (MessageChange::BackedOff, Some(it)) => LedgerEntry { state: State::Delayed, ..it },
+                (MessageChange::BackedOff, Some(it)) => {
+                    let offered = it.offered.or(it.offered_before_delay);
+                    LedgerEntry { state: State::Delayed, offered, ..it }
+                }
                 (MessageChange::Freed, Some(it)) if it.state == State::Available => {
                     LedgerEntry { freed: Some((self.step, it.state)), ..it }
                 }
@@ -218,6 +224,7 @@ impl Ledger {
             state: State::Available,
             arrived: (self.now, self.index),
             offered: None,
+            offered_before_delay: None,
             available_since: self.now,
             freed: None,
         }

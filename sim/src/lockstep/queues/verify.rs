@@ -205,7 +205,7 @@ impl World<'_, QueueTest> {
             at_us,
             truth: machine.clock.true_utc(at_us),
             now: machine.clock.now(at_us),
-            is_steady_sound: machine.clock.is_steady_drift_in_tolerance(),
+            is_steady_sound: machine.clock.sample_steadiness(),
             are_servers_sound: self.own.time_servers.is_majority_correct(),
         };
         self.own.true_time.turned(&moment, replica)
