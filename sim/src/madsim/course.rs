@@ -74,7 +74,12 @@ impl RunningCluster {
         let all_obstacles = async |stage: &mut Self| {
             stage.faults.restart_failed_or_outdated();
             stage.faults.discard_torn_writes();
-            let mut found = obstacles(&stage.shared.lock())?;
+            let mut found = {
+                let world = &mut *stage.shared.lock();
+                let remaining_us = deadline_us.saturating_sub(world.now_us());
+                world.physics.let_timers_settle(remaining_us, world.committed.log());
+                obstacles(world)?
+            };
             if stage.admin.is_busy() {
                 found.push("the operator waits for an answer".to_owned());
             }

@@ -75,10 +75,9 @@ async fn proxy_connection(
     let (from_caller, to_caller) = split(caller);
     let (from_callee, to_callee) = split(callee);
     let Scenario { streams, network, .. } = shared.lock().scenario.clone();
-    let link = shared.lock().physics.link(node, from);
     let pipe = |name, poor: Option<&PoorLink>, reader| Pipe {
         reader,
-        link,
+        ends: (node, from),
         wire: FifoLink::default(),
         port: port.clone(),
         settings: streams.clone(),
@@ -106,8 +105,8 @@ struct Pipe {
     network: Network,
     /// The extra latency and loss of this link, if it is worse than the others.
     poor: Option<PoorLink>,
-    /// The rate and round trip of the link, if it has any.
-    link: Option<Link>,
+    /// The called node, and the caller if that is a node too.
+    ends: (u64, Option<u64>),
     wire: FifoLink,
     stream: Stream,
     /// A separate random stream for bit flips, so that they do not change the other random decisions.
@@ -132,7 +131,7 @@ impl Pipe {
         way: mpsc::Sender<(Instant, Bytes)>,
     ) -> io::Result<()> {
         // madsim delivers one write per millisecond, so a fast link needs writes larger than a packet.
-        let is_thin = self.link.is_some_and(|link| link.transfer_time_us(PACKET_BYTES) > 2_000);
+        let is_thin = self.link().is_some_and(|link| link.transfer_time_us(PACKET_BYTES) > 2_000);
         let mut buffer = vec![0; if is_thin { PACKET_BYTES as usize } else { BUFFER_BYTES }];
         loop {
             let count = from.read(&mut buffer).await?;
@@ -154,9 +153,14 @@ impl Pipe {
         }
     }
 
+    /// The rate and round trip of the link, if it has any.
+    fn link(&self) -> Option<Link> {
+        self.port.shared.lock().physics.link(self.ends.0, self.ends.1)
+    }
+
     /// How long the next bytes take on the link, including the wait behind earlier bytes.
     fn transmission_us(&mut self, bytes: usize) -> u64 {
-        let Some(link) = self.link else { return 0 };
+        let Some(link) = self.link() else { return 0 };
         let world = &mut *self.port.shared.lock();
         let now_us = world.now_us();
         self.wire.enqueue_transfer(now_us, link.transfer_time_us(bytes as u64)).end - now_us
@@ -249,7 +253,7 @@ mod tests {
                 settings: scenario.streams,
                 network: scenario.network,
                 poor: None,
-                link: None,
+                ends: (1, None),
                 wire: FifoLink::default(),
                 stream: Stream::new(1, "test"),
                 flips: Stream::new(1, "flips"),

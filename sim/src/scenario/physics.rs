@@ -14,7 +14,11 @@ use super::{
     DiskSettings, EngineSettings, Fault, LatencyDistribution, LeaderFault, Scenario,
     TcpFaultSettings,
 };
+use crate::history::CommittedLog;
+use engine::record::EntryKind;
 
+/// This many entries without a command show that a timer recurs.
+const RECURRING_TICKS_MIN: usize = 50;
 /// The longest latency of the network, disks and event loops that does not count as a fault, in microseconds.
 const HEALTHY_LATENCY_US_MAX: u64 = 1_000;
 
@@ -63,6 +67,18 @@ impl PerformanceModel {
         let Some(other) = other else { return self.clients };
         let is_remote = self.remote.is_none_or(|remote| remote == node || remote == other);
         self.peers.filter(|_| is_remote && node != other)
+    }
+
+    /// Recurring timers of queues can keep an entry in flight for ever on a far link, and nodes are compared only at
+    /// rest. So a run that has long committed nothing else loses the latency between its nodes for its last second.
+    pub(crate) fn let_timers_settle(&mut self, remaining_us: u64, log: &CommittedLog) {
+        let idle = log.entries().iter().rev().take_while(|it| it.kind != EntryKind::Commands);
+        if let Some(link) = &mut self.peers
+            && remaining_us < 1_000_000
+            && idle.count() >= RECURRING_TICKS_MIN
+        {
+            link.round_trip_us = 0;
+        }
     }
 
     /// The simulated processing time for `units` of work, in microseconds.

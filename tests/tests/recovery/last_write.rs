@@ -48,6 +48,24 @@ fn a_power_loss_during_recovery_forgets_nothing() {
 }
 
 #[test]
+fn a_discarded_write_stays_discarded_and_a_later_one_is_remembered() {
+    let mut writer = written_log(SEGMENT_BYTES_LARGE);
+    let intact = writer.latest.last();
+    for _ in 0..2 {
+        writer.append_durably(5, 5, &[200]);
+        writer.disk = blank_from(&writer, writer.disk.size(writer.tail()) - 128);
+        assert_eq!(possibly_acknowledged(&mut writer.disk), writer.latest.last());
+        for is_first in [true, false] {
+            assert_eq!(Store::discard_torn_write(&mut writer.disk).unwrap(), is_first);
+            writer.disk.lose_power();
+            assert!(possibly_acknowledged(&mut writer.disk) <= intact);
+        }
+        (writer.store, writer.next_io) =
+            (open(&mut writer.disk, SEGMENT_BYTES_LARGE).unwrap().0, 1);
+    }
+}
+
+#[test]
 fn after_a_graceful_shutdown_a_truncated_log_is_reported_and_remembered() {
     let SoleVoter { mut host, .. } = SoleVoter::new(&Limits::default());
     let last = host.replica.raft().last_index();

@@ -262,6 +262,8 @@ impl SimulationTest for QueueTest {
     fn has_converged(world: &mut World<Self>) -> CheckResult<bool> {
         world.upgrade_old_builds()?;
         world.discard_torn_writes()?;
+        let remaining_us = world.scenario.end_us().saturating_sub(world.now_us);
+        world.physics.let_timers_settle(remaining_us, world.committed.log());
         world.check_convergence()
     }
 
