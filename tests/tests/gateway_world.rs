@@ -75,3 +75,8 @@ fn the_tour_is_clean_and_replays_to_the_bit_open_and_secured() {
         run(&scenario);
     }
 }
+
+#[test]
+fn an_early_second_leader_may_wait_for_a_silent_time_server() {
+    run(&Scenario::for_gateway(785_397_661));
+}

@@ -88,6 +88,11 @@ impl TimeServers {
         self.servers.len()
     }
 
+    #[cfg(feature = "sim")]
+    pub(crate) fn are_all_healthy(&self) -> bool {
+        self.servers.iter().all(|it| matches!(it, Behaviour::Right { .. }))
+    }
+
     /// The polling interval of each server.
     pub(super) fn intervals(&self) -> impl Iterator<Item = Micros> {
         self.servers.iter().map(|_| POLL_INTERVAL)

@@ -281,6 +281,9 @@ const LIMIT_TIGHTENERS: [fn(&mut EngineSettings); 3] = [
     |it| it.segment_bytes_max = 4_096,
 ];
 
+/// Longer than any run.
+const PAUSE_US_MAX: u64 = 3_600_000_000;
+
 /// Simplifications for scenarios whose events are generated from the seed instead of recorded.
 const SCENARIO_SIMPLIFIERS: [fn(&mut Scenario); 11] = [
     |it| it.workload.mix.set_topics(false),
@@ -290,7 +293,7 @@ const SCENARIO_SIMPLIFIERS: [fn(&mut Scenario); 11] = [
     |it| it.network.duplicate_ppm = 0,
     |it| it.network.straggler_ppm = 0,
     |it| it.disk.stall_ppm = 0,
-    |it| it.workload.pause_us *= 4,
+    |it| it.workload.pause_us = it.workload.pause_us.saturating_mul(4).min(PAUSE_US_MAX),
     |it| it.workload.window = 1,
     |it| it.workload.send_messages_max = 1,
     |it| it.workload.duplicate_id_ppm = 0,

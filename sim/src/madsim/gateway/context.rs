@@ -18,6 +18,8 @@ const POLL_INTERVAL_US: u64 = 50_000;
 const CALL_ROUND_TRIPS_MAX: u64 = 8;
 /// Upper bound on the size of a request and its response together, in bytes.
 const CALL_BYTES_MAX: u64 = 8_000;
+/// How long after its start a node waits for its time servers.
+const TIME_SERVER_WAIT_US: u64 = 1_500_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Phase {
@@ -132,6 +134,11 @@ impl Context {
             })
             .min(world.scenario.healed_us()),
             slowness_us: self.slowness_us,
+            time_known_us: if world.time_servers.are_all_healthy() {
+                0
+            } else {
+                TIME_SERVER_WAIT_US
+            },
             are_clocks_sound: !world.injected.iter().any(|(_, fault)| fault.is_clock_fault()),
             outages_us: noops.map(|(_, at_us)| *at_us).collect(),
             has_greedy_caller,

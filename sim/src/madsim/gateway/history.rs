@@ -295,6 +295,8 @@ pub(super) struct FaultSummary {
     pub(super) steady_until_us: u64,
     /// Extra time allowed for an answer because of slow links, disks or processing.
     pub(super) slowness_us: u64,
+    /// Until this time, a new leader may still be waiting for a faulty time server.
+    pub(super) time_known_us: u64,
     pub(super) are_clocks_sound: bool,
     /// When a leader took office, or resumed after a stall.
     pub(super) outages_us: Vec<u64>,

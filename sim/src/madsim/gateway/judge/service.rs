@@ -75,8 +75,9 @@ pub(in super::super) fn check_served(
         && began_us >= first_ready_us(probes, node, life_us)
         && is_accepting
         && (has_majority || attempt.end == AttemptResult::Broken);
-    let limit_us =
-        conditions.slowness_us + if out > 0 { SHUTDOWN_RESPONSE_US_MAX } else { RESPONSE_US_MAX };
+    let limit_us = conditions.slowness_us
+        + conditions.time_known_us.saturating_sub(began_us)
+        + if out > 0 { SHUTDOWN_RESPONSE_US_MAX } else { RESPONSE_US_MAX };
     if !is_promised || !is_unserved(call, attempt, limit_us) {
         return Ok(());
     }

@@ -48,6 +48,7 @@ impl Run {
             nodes: 3,
             calm_until_us: NEVER_US,
             steady_until_us: 0,
+            time_known_us: 0,
             are_clocks_sound: true,
             outages_us: Vec::new(),
             has_greedy_caller: false,
