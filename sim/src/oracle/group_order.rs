@@ -90,18 +90,29 @@ pub(super) fn earliest_redrive_us<'a>(
     });
     origins.extend(redrives.clone().filter_map(|(_, from, to)| to.and(Some(from))));
     let mut since_us = BTreeMap::new();
+    let mut note = |queue: &'a str, at_us: u64| {
+        since_us.entry(queue).and_modify(|us| *us = at_us.min(*us)).or_insert(at_us);
+    };
     for (span, it) in &seen.changes {
         if let Action::Create(settings) | Action::Update(settings) = &it.action
             && let Some(to) = &settings.expired_to
         {
             origins.push(&it.queue);
-            since_us.entry(&**to).or_insert(span.invoked_us);
+            note(to, span.invoked_us);
+            // An expired message that waits for room there comes back if the setting is removed.
+            for (later, other) in seen.changes.iter().filter(|(_, other)| other.queue == it.queue) {
+                if matches!(&other.action, Action::Update(new) if new.expired_to.is_none())
+                    && !later.precedes(*span)
+                {
+                    note(&it.queue, later.invoked_us);
+                }
+            }
         }
     }
     for (at_us, from, to) in redrives {
         let targets = if to.is_some() { to.as_slice() } else { &origins };
         for to in targets.iter().filter(|to| **to != from) {
-            since_us.entry(*to).and_modify(|us| *us = at_us.min(*us)).or_insert(at_us);
+            note(to, at_us);
         }
     }
     since_us

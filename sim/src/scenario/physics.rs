@@ -70,11 +70,11 @@ impl PerformanceModel {
     }
 
     /// Recurring timers of queues can keep an entry in flight for ever on a far link, and nodes are compared only at
-    /// rest. So a run that has long committed nothing else loses the latency between its nodes for its last second.
+    /// rest. So a run that has long committed nothing else loses the latency between its nodes for its last seconds.
     pub(crate) fn let_timers_settle(&mut self, remaining_us: u64, log: &CommittedLog) {
         let idle = log.entries().iter().rev().take_while(|it| it.kind != EntryKind::Commands);
         if let Some(link) = &mut self.peers
-            && remaining_us < 1_000_000
+            && remaining_us < 5_000_000
             && idle.count() >= RECURRING_TICKS_MIN
         {
             link.round_trip_us = 0;
