@@ -191,6 +191,21 @@ fn a_hold_spares_only_the_messages_from_before_it() {
 }
 
 #[test]
+fn a_hold_also_spares_a_message_whose_age_restarts_during_it() {
+    let mut node = restart(loaded(LEVEL_MAX), START + DAY);
+    let retention = Retention { max_age_millis: Some(MAX_AGE * 1_000), ..Retention::default() };
+    node.command(&Command::Configure { queue: "q".into(), retention });
+    sent(&mut node, "q", 10);
+    let mode = ReceiveMode::Lease { millis: 1_000 };
+    node.command(&Command::Receive { queue: "q".into(), max: 11, mode });
+    wait(&mut node, 2 * MAX_AGE);
+    assert_eq!((messages(&node), is_held(&node)), (10, true));
+    decide(&mut node, TimeRequest::Release);
+    wait(&mut node, 1);
+    assert_eq!(messages(&node), 0);
+}
+
+#[test]
 fn a_leader_that_was_frozen_charges_that_to_no_message() {
     let mut node = loaded(LEVEL_MAX);
     node.command(&Command::Receive {

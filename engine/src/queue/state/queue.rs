@@ -95,6 +95,8 @@ pub(crate) struct Queue {
     /// An index by age of the available messages that were leased or delayed before, and so may be out of age order. In
     /// a grouped queue, it holds the first message of each ready group instead.
     pub(crate) aging: BTreeMap<AgeKey, Slot>,
+    /// Entries moved out of `aging` because their expiry was suspended, so that newer messages behind them can expire.
+    aging_suspended: BTreeMap<AgeKey, Slot>,
     /// A sparse index into the list, so that a browse need not walk from the front. When an indexed message is removed,
     /// its successor replaces it.
     browse_index: BTreeMap<Position, Slot>,
@@ -267,6 +269,7 @@ impl Queue {
         self.eldest.discard(garbage);
         garbage.add(self.returned);
         garbage.add(self.aging);
+        garbage.add(self.aging_suspended);
         garbage.add(self.browse_index);
         self.groups.into_iter().for_each(|groups| groups.discard(garbage));
         self.urgency.discard(garbage);
@@ -354,6 +357,7 @@ impl Queue {
     ) {
         use core::mem::take;
         garbage.add(take(&mut self.aging));
+        garbage.add(take(&mut self.aging_suspended));
         garbage.add(take(&mut self.returned));
         garbage.add(take(&mut self.browse_index));
         take(&mut self.fresh).discard(garbage);
@@ -407,7 +411,8 @@ impl Queue {
     ) -> bool {
         let groups = self.groups.as_mut().expect("the queue is grouped");
         if groups.update_membership(messages, slot, stays) {
-            self.aging.remove(&messages.age_key(slot));
+            let key = messages.age_key(slot);
+            self.aging.remove(&key).or_else(|| self.aging_suspended.remove(&key));
         }
         let first = groups.enqueue_if_ready(messages, messages.extras(slot).group, turn_last);
         self.aging.extend(first.map(|first| (messages.age_key(first), first)));
@@ -482,8 +487,9 @@ impl Queue {
             self.fresh.on_message_leaving(messages, slot);
         }
         if self.groups.is_none() {
-            if !self.aging.is_empty() {
-                self.aging.remove(&messages.age_key(slot));
+            if !self.aging.is_empty() || !self.aging_suspended.is_empty() {
+                let key = messages.age_key(slot);
+                self.aging.remove(&key).or_else(|| self.aging_suspended.remove(&key));
             }
             self.eldest.on_message_leaving(messages, slot);
         }
@@ -492,8 +498,9 @@ impl Queue {
     /// The oldest of the messages to which the age limit applies.
     pub(crate) fn oldest_by_age(&self, messages: &Messages) -> Option<(AgeKey, Slot)> {
         let in_order = self.eldest.current_slot().map(|slot| (messages.age_key(slot), slot));
-        let aging = self.aging.first_key_value().map(|(age_key, slot)| (*age_key, *slot));
-        in_order.into_iter().chain(aging).min()
+        let aging =
+            self.aging.first_key_value().into_iter().chain(self.aging_suspended.first_key_value());
+        in_order.into_iter().chain(aging.map(|(age_key, slot)| (*age_key, *slot))).min()
     }
 
     /// Like [`oldest_by_age`](Self::oldest_by_age), among the messages whose age began after this time and place.
@@ -509,9 +516,19 @@ impl Queue {
         messages.work.add_allowance(1);
         let next = self.messages_after(messages, Some(place)).next().filter(is_in_run);
         let in_order = next.or_else(|| self.eldest.next_run_start_after(messages, place));
-        let later = (Hlc(time.0 + 1), Position::default());
-        let aging = self.aging.range(later..).next().map(|(age_key, slot)| (*age_key, *slot));
+        let aging = self.first_aging_after(time);
         in_order.map(|slot| (messages.age_key(slot), slot)).into_iter().chain(aging).min()
+    }
+
+    /// The first entry of the age index whose age began after `time`.
+    pub(crate) fn first_aging_after(&self, time: Hlc) -> Option<(AgeKey, Slot)> {
+        let later = (Hlc(time.0 + 1), Position::default());
+        self.aging.range(later..).next().map(|(age_key, slot)| (*age_key, *slot))
+    }
+
+    /// Hides an entry of the age index from [`oldest_by_age_after`](Self::oldest_by_age_after).
+    pub(crate) fn suspend_aging(&mut self, key: AgeKey) {
+        self.aging_suspended.extend(self.aging.remove_entry(&key));
     }
 
     /// Makes a leased or delayed message visible to receives again.

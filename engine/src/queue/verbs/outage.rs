@@ -53,23 +53,38 @@ impl State {
     }
 
     /// Whether the queue's next time to live has ended, and is suspended.
-    pub(super) fn has_suspended_ttl_due(&self, queue: QueueId, now: Hlc) -> bool {
+    fn has_suspended_ttl_due(&self, queue: QueueId, now: Hlc) -> bool {
         let first =
             self.suspended_up_to().and_then(|_| self.queues[queue].urgency.first_to_expire(false));
         let urgency = first.and_then(|(_, slot)| self.messages.urgency(slot));
         urgency.is_some_and(|it| it.expires_at <= now && self.is_ttl_suspended(it))
     }
 
+    /// The next key of the queue's age index, if its message is from before the jump and its age has restarted since.
+    fn suspended_age(&self, queue: QueueId) -> Option<(Hlc, Position)> {
+        let (jump, _) = self.suspended_up_to()?;
+        let (key, slot) = self.queues[queue].first_aging_after(jump)?;
+        (self.messages.enqueued_at(slot) <= jump).then_some(key)
+    }
+
+    /// Whether a message whose expiry is suspended is next in one of the queue's indexes.
+    pub(super) fn has_suspended_expiry_next(&self, queue: QueueId, now: Hlc) -> bool {
+        self.has_suspended_ttl_due(queue, now) || self.suspended_age(queue).is_some()
+    }
+
     /// Sets up to `max` such messages aside, so that newer ones can expire. Returns their number.
-    pub(super) fn set_suspended_ttls_aside(
+    pub(super) fn set_suspended_expiries_aside(
         &mut self,
         queue: QueueId,
         now: Hlc,
         max: usize,
     ) -> usize {
         let mut count = 0;
-        while count < max && self.has_suspended_ttl_due(queue, now) {
-            self.queues[queue].urgency.suspend_first();
+        while count < max && self.has_suspended_expiry_next(queue, now) {
+            match self.suspended_age(queue) {
+                Some(key) => self.queues[queue].suspend_aging(key),
+                None => self.queues[queue].urgency.suspend_first(),
+            }
             count += 1;
         }
         self.messages.work.charge_with_limit(count as u64, count as u64);

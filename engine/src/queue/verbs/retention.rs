@@ -58,8 +58,8 @@ impl State {
 
     /// The next message to reach a queue's age limit, with the start of its age.
     fn first_to_age(&self, queue: &Queue) -> Option<((Hlc, Position), Slot)> {
-        let oldest @ ((since, _), _) = queue.oldest_by_age(&self.messages)?;
-        match self.suspended_up_to().filter(|(jump, _)| since <= *jump) {
+        let oldest @ (_, slot) = queue.oldest_by_age(&self.messages)?;
+        match self.suspended_up_to().filter(|(jump, _)| self.messages.enqueued_at(slot) <= *jump) {
             Some(jump) => queue.oldest_by_age_after(&self.messages, jump),
             None => Some(oldest),
         }
@@ -143,7 +143,7 @@ impl State {
         let is_due = |at| at <= now && !self.are_all_drops_suspended(at);
         for (known, queue) in self.drops.iter().take_while(|(known, _)| is_due(known.0)) {
             match self.next_drop_deadline(queue) == Some(known)
-                && !self.has_suspended_ttl_due(queue, now)
+                && !self.has_suspended_expiry_next(queue, now)
             {
                 true => exact += 1,
                 false => stale.push(queue),
@@ -156,7 +156,7 @@ impl State {
         self.messages.work.charge_with_limit(u64::from(exact) + stale.len() as u64, ration);
         let mut left = CORRECTED_PER_STEP_MAX.get();
         for &queue in &stale {
-            left -= self.set_suspended_ttls_aside(queue, now, left);
+            left -= self.set_suspended_expiries_aside(queue, now, left);
             self.set_drop_deadline(queue, self.next_drop_deadline(queue));
         }
         left > 0 && !CORRECTED_PER_STEP_MAX.is_reached_by(stale.len())
@@ -180,7 +180,7 @@ impl State {
             && !self.are_all_drops_suspended(known.0)
         {
             self.messages.work.charge(1);
-            self.set_suspended_ttls_aside(queue, now, usize::MAX);
+            self.set_suspended_expiries_aside(queue, now, usize::MAX);
             let due = self.next_drop_deadline(queue);
             assert!(due.is_none_or(|due| due >= known), "nothing is due unnoticed");
             if due == Some(known) {

@@ -21,8 +21,10 @@ impl QueueModel {
             let message = &queue.messages[&place];
             (message.arrival.max(message.age_from), place)
         };
-        let may_age = |(since, _): &(Hlc, Position)| {
-            is_too_full || !self.has_contract() || !self.is_expiry_suspended(*since, 0)
+        let may_age = |(_, place): &(Hlc, Position)| {
+            is_too_full
+                || !self.has_contract()
+                || !self.is_expiry_suspended(queue.messages[place].arrival, 0)
         };
         let oldest = if !self.level_supports_idempotent_calls()
             || queue.settings.grouped && is_too_full

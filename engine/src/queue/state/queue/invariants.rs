@@ -83,7 +83,11 @@ impl Queue {
         let is_current =
             |(age_key, slot)| may_be_dropped(slot) && messages.age_key(*slot) == age_key;
         assert!(
-            self.aging.iter().map(|(age_key, it)| (*age_key, it)).all(is_current),
+            self.aging
+                .iter()
+                .chain(&self.aging_suspended)
+                .map(|(age_key, it)| (*age_key, it))
+                .all(is_current),
             "the_oldest_is_known"
         );
     }
