@@ -114,6 +114,19 @@ fn dead_letters_wait_for_a_full_share() {
 }
 
 #[test]
+fn a_message_that_waited_for_room_is_not_delivered_after_its_time_to_live() {
+    let mut it = Subject::with_dead_letters(1);
+    it.act("dead", Action::Update(settings(|it| it.share_bytes = Some(2_100))));
+    let mut brief = plain();
+    brief.ttl_millis = Some(LEASE + 500);
+    it.send_each([brief, plain()]);
+    it.receive(2);
+    assert_eq!(it.held_after(LEASE, "q"), 2);
+    it.act("q", Action::Update(settings(|_| {})));
+    assert_eq!((it.held_after(2_000, "q"), it.receive(2).0.len()), (1, 1));
+}
+
+#[test]
 fn a_seek_changes_nothing_for_what_is_published_next() {
     let mut it = Subject::with(|it| it.retention.max_messages = Some(10));
     it.retain(100);

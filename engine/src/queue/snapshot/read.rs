@@ -344,7 +344,7 @@ impl State {
         self.messages.set_failure_cause(slot, extension.cause);
         let fits = match extension.pending.as_deref() {
             Some(Pending::Copies { .. }) => self.queues[last.queue].is_topic(),
-            Some(Pending::DeadLetter(_)) => state == MessageState::Delayed,
+            Some(Pending::DeadLetter(..)) => state == MessageState::Delayed,
             None => true,
         };
         reader.check(fits, INCONSISTENT_MESSAGE_ERROR)?;

@@ -54,7 +54,7 @@ pub(super) fn read_extension(
 ) -> Result<Extension, RestoreError> {
     let extension = Extension::read(features, reader)?;
     let Extension { role, urgency, subject, cause, pending } = &extension;
-    let is_urgency_possible = match urgency.ttl_millis {
+    let is_urgency_possible = |urgency: &Urgency| match urgency.ttl_millis {
         0 => *urgency == Urgency { priority: urgency.priority, ..Urgency::default() },
         millis => {
             millis <= limits::RETENTION_MILLIS_MAX
@@ -71,11 +71,11 @@ pub(super) fn read_extension(
     };
     let is_pending_possible = pending.as_deref().is_none_or(|it| match it {
         Pending::Copies { owed_to, .. } => owed_to.len() <= limits::REPLAYS_MAX,
-        Pending::DeadLetter(cause) => is_fit(cause),
+        Pending::DeadLetter(cause, urgency) => is_fit(cause) && is_urgency_possible(urgency),
     });
     let is_possible = cause.iter().all(is_fit)
         && is_pending_possible
-        && is_urgency_possible
+        && is_urgency_possible(urgency)
         && is_subject_possible
         && is_bare
         && extension != Extension::default();

@@ -48,8 +48,8 @@ pub(crate) struct Urgency {
 pub(crate) enum Pending {
     /// For a retained message: when its delay ends, and the subscriptions that took it while they were replaying.
     Copies { due: Option<Hlc>, owed_to: Box<[u64]> },
-    /// It is delayed until the queue that gets it as a dead letter has room.
-    DeadLetter(FailureCause),
+    /// It is delayed until the queue that gets it as a dead letter has room. Its time to live is kept here meanwhile.
+    DeadLetter(FailureCause, Urgency),
 }
 
 /// What snapshots and digests hold of the columns in this module.

@@ -32,9 +32,12 @@ impl State {
     /// Ends a delay. Since level 9 that drops nothing, however the queue's settings have changed meanwhile.
     pub(super) fn end_delay(&mut self, slot: Slot) {
         let mut cause = FailureCause::LimitLowered;
-        if let Some(Pending::DeadLetter(pending)) = self.messages.pending(slot) {
-            cause = pending.clone();
-            self.change_extension(slot, |all| all.set_pending(slot, None));
+        if let Some(Pending::DeadLetter(pending, urgency)) = self.messages.pending(slot).cloned() {
+            cause = pending;
+            self.change_extension(slot, |all| {
+                all.set_pending(slot, None);
+                all.set_urgency(slot, urgency);
+            });
         }
         let queue = &self.queues[self.messages[slot].queue];
         let leaves = match cause {
@@ -98,7 +101,7 @@ impl State {
         Some(to)
     }
 
-    /// Like a dead letter that has moved, the message loses its time to live and can no longer be settled.
+    /// Like a dead letter that has moved, the waiting message can neither expire nor be settled.
     fn wait_for_room(&mut self, slot: Slot, cause: FailureCause) {
         // A millisecond for each, so that a queue rechecks about a thousand a second at the most.
         let wait_millis = ROOM_RECHECK_MILLIS + self.queues[self.messages[slot].queue].len();
@@ -107,9 +110,9 @@ impl State {
         self.messages.change_extras(slot, |extras| extras.is_backing_off = false);
         self.start_lease_or_delay(LeaseOrDelay { position, until, token: LeaseToken::ZERO, slot });
         self.change_extension(slot, |all| {
-            let priority = all.urgency(slot).unwrap_or_default().priority;
+            let urgency @ Urgency { priority, .. } = all.urgency(slot).unwrap_or_default();
             all.set_urgency(slot, Urgency { priority, ..Urgency::default() });
-            all.set_pending(slot, Some(Arc::new(Pending::DeadLetter(cause))));
+            all.set_pending(slot, Some(Arc::new(Pending::DeadLetter(cause, urgency))));
         });
     }
 }

@@ -41,7 +41,9 @@ impl QueueModel {
 
     pub(super) fn end_delay(&mut self, queue: QueueNumber, position: Position) {
         let (place, mut cause) = (self.sort_key(position), None);
-        self.queues[queue].change_message(place, |it| cause = it.pending_cause.take());
+        self.queues[queue].change_message(place, |it| {
+            (cause, it.ttl) = (it.pending_cause.take(), it.pending_ttl.take().or(it.ttl))
+        });
         let settings = &self.queues[queue].settings;
         match (cause.unwrap_or(FailureCause::LimitLowered), settings.expired_to.clone()) {
             (FailureCause::Expired, Some(to)) => {

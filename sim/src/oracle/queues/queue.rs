@@ -78,6 +78,8 @@ pub(super) struct QueuedMessage {
     pub(super) is_backing_off: bool,
     /// Its failure, while it waits for room in a dead-letter queue.
     pub(super) pending_cause: Option<FailureCause>,
+    /// Its time to live meanwhile.
+    pub(super) pending_ttl: Option<(Hlc, u64)>,
 }
 
 impl QueuedMessage {
@@ -111,6 +113,7 @@ impl QueuedMessage {
             is_excused: false,
             is_backing_off: false,
             pending_cause: None,
+            pending_ttl: None,
         }
     }
 

@@ -40,8 +40,8 @@ impl QueueModel {
         self.set_holder(queue, position, HoldState::Delay { until });
         let place = self.sort_key(position);
         self.queues[queue].change_message(place, |it| {
-            (it.lapsed, it.ttl, it.is_backing_off, it.pending_cause) =
-                (None, None, false, Some(cause))
+            (it.lapsed, it.pending_ttl, it.is_backing_off, it.pending_cause) =
+                (None, it.ttl.take(), false, Some(cause))
         });
     }
 

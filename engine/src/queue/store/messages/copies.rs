@@ -198,7 +198,7 @@ impl Messages {
                 weight::PENDING_COPIES_OVERHEAD_BYTES
                     + owed_to.len() as u64 * weight::PENDING_COPY_BYTES
             }
-            Pending::DeadLetter(cause) => cause_bytes(cause),
+            Pending::DeadLetter(cause, _) => cause_bytes(cause),
         };
         self.copy_of(slot).map_or(0, |_| weight::COPY_EXTRA_BYTES)
             + self.urgency(slot).map_or(0, |_| weight::URGENCY_BYTES)
