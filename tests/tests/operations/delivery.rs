@@ -3,8 +3,9 @@
 use super::{LEASE, Subject, plain, settings};
 use engine::ids::Position;
 use engine::queue::{
-    Action, Backoff, Inquiry, Outcome, Put, ReceiveMode, Refusal, SeekTo, SendOptions, Settlement,
-    SubscriptionSettings, Target, TopicAction, TopicOperation, TopicSettings, Transaction,
+    Action, Backoff, Command, Inquiry, Outcome, Put, ReceiveMode, Refusal, Reply, SeekTo,
+    SendOptions, Settlement, SubscriptionSettings, Target, TopicAction, TopicOperation,
+    TopicSettings, Transaction,
 };
 use engine::state_machine::unstable::Capabilities;
 use std::ops::Range;
@@ -262,4 +263,24 @@ fn no_subscriber_holds_up_a_topic_that_isolates_them() {
     assert_eq!(["q", "other"].map(|queue| it.held_after(1, queue)), [0, 10]);
     let Outcome::Losses(losses) = it.inquire(&Inquiry::Losses) else { panic!("no losses") };
     assert_eq!(losses[0].to_string(), "topic `t` could not copy 10 message(s) to a subscriber");
+}
+
+/// Copies share their id. With this many, some of them collide in the index of ids.
+#[test]
+fn a_call_by_id_reaches_no_copy_in_another_queue() {
+    let mut it = Subject::with(|_| ());
+    it.retain(1);
+    let queues = Vec::from_iter((0..200).map(|number| format!("q{number}")));
+    for queue in &queues {
+        it.act(queue, Action::Create(settings(|_| {})));
+        it.subscribe(queue, SeekTo::Start);
+    }
+    it.publish(0..1, &plain());
+    let ids = vec![message("t", 0).id];
+    for queue in &queues {
+        let remove =
+            engine::host::encode(&Command::Delete { queue: queue.clone(), ids: ids.clone() });
+        let found = [(); 2].map(|()| it.queues.feeder.apply(&remove));
+        assert_eq!(found, [true, false].map(|it| Reply::Deleted(vec![it])), "{queue}");
+    }
 }

@@ -14,7 +14,7 @@ use crate::queue::store::table::Table;
 #[derive(Default, Debug)]
 pub(crate) struct DeadLetterIndex(Table<Slot>);
 
-/// The key that a dead letter would have if it had been sent to `queue`.
+/// The key that a dead letter would have if it had been sent to `queue`. It is indexed under the one for its own queue.
 fn dedup_key_in_queue(
     messages: &Messages,
     queues: &Catalog,
@@ -57,18 +57,16 @@ impl DeadLetterIndex {
         queues.release(sent_to);
     }
 
-    /// The dead letters whose id has this key in `queue`, in any order.
+    /// The dead letters whose id has this key in their own queue, in any order.
     pub(crate) fn find<'a>(
         &'a self,
         messages: &'a Messages,
         queues: &'a Catalog,
-        queue: QueueId,
         key: MessageKey,
     ) -> impl Iterator<Item = Slot> {
-        self.0
-            .find_all(key.hash())
-            .copied()
-            .filter(move |slot| dedup_key_in_queue(messages, queues, *slot, queue) == key)
+        let candidates = self.0.candidates(key.hash()).copied();
+        candidates
+            .filter(move |&it| dedup_key_in_queue(messages, queues, it, messages[it].queue) == key)
     }
 
     pub(crate) fn contains(&self, messages: &Messages, queues: &Catalog, slot: Slot) -> bool {

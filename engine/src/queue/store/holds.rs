@@ -117,7 +117,8 @@ impl LeasesAndDelays {
         if self.table_len == 0 {
             return;
         }
-        let mut holds = positions.filter_map(|it| self.table.find_all(hash(it)).next()).peekable();
+        let mut holds =
+            positions.filter_map(|it| self.table.candidates(hash(it)).next()).peekable();
         while let Some(first) = holds.peek() {
             let mut some = [*first; PREFETCH_MAX];
             some.iter_mut().zip(&mut holds).for_each(|(place, hold)| *place = hold);

@@ -111,7 +111,7 @@ impl State {
             return own.filter(is_wanted);
         }
         let key = self.queues[queue].mask.key_for_id(id);
-        let letters = self.dead_letters.find(&self.messages, &self.queues, queue, key);
+        let letters = self.dead_letters.find(&self.messages, &self.queues, key);
         let letters = letters.filter(|slot| !self.is_detached(*slot));
         let others = self.find_by_global_id(id).filter(is_here).into_iter().chain(letters);
         own.into_iter()

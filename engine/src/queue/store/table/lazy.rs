@@ -37,7 +37,7 @@ impl LazyTable {
     /// The values that may have this hash, including stale ones.
     #[inline]
     pub(crate) fn candidates(&self, hash: u64) -> impl Iterator<Item = &u32> {
-        self.table.find_all(hash)
+        self.table.candidates(hash)
     }
 
     /// Loads the buckets of up to [`PREFETCH_MAX`] hashes into the CPU cache.

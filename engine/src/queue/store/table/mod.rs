@@ -110,8 +110,9 @@ impl<T> Table<T> {
         self.shards[self.shard(hash)].find(hash, is_it)
     }
 
-    /// All values with this hash. Their order depends on insertion history, so no reply may depend on it.
-    pub(crate) fn find_all(&self, hash: u64) -> impl Iterator<Item = &T> {
+    /// All values with this hash, and some with other hashes. Which others, and the order, differ between replicas, so
+    /// no reply may depend on either.
+    pub(crate) fn candidates(&self, hash: u64) -> impl Iterator<Item = &T> {
         self.shards[self.shard(hash)].iter_hash(hash)
     }
 
