@@ -17,7 +17,8 @@
 //! are read from the archive. After the snapshot, the log ends before the first missing record. If the log neither
 //! continues a snapshot nor begins at entry 1, recovery takes the newest intact snapshot alone, or starts empty. The
 //! last flush records how far this node has vouched, and the node waits for the other members to repair its log up to
-//! there.
+//! there. If the only segment was cut before the end of its first flush, the vote file and the high-water mark stand
+//! in for that flush.
 //! Next: `raft::snapshot` for what the log before a snapshot's end is kept for.
 
 use super::rebuilt_log::RebuiltLog;
@@ -121,7 +122,9 @@ impl Candidates {
         }
         let Self { all, damaged, .. } = self;
         let is_usable = chosen.is_some() || is_whole_without(log);
-        if !is_usable && log.last_flush().is_none() {
+        let is_overtaken = first_segment > SEGMENT_FIRST
+            && newest.as_ref().is_some_and(|(_, saved)| saved.index >= log.entries().first());
+        if !is_usable && !is_overtaken && log.last_flush().is_none() {
             return Err(refusal(log, damaged.first(), all.is_empty().then_some(first_segment)));
         }
         let (snapshot, saved) = if is_usable { chosen.unzip() } else { newest.unzip() };

@@ -251,6 +251,30 @@ fn a_segment_without_a_flush_does_not_take_the_place_of_the_one_with_the_hard_st
     assert_eq!(open(&mut writer.disk).unwrap().1.hard_state.term, Term(9));
 }
 
+#[test]
+fn a_node_whose_only_segment_is_cut_in_its_first_flush_starts_from_its_snapshot() {
+    let mut writer = log_with_snapshot();
+    let first = writer.latest.last_index().next();
+    writer.append_durably(9, first.0, &[250, 4]);
+    for index in first.0..=first.0 + 1 {
+        writer.save_durably(writer.latest.snapshot(index, index, 10));
+    }
+    writer.purge(first.next());
+    let [file] = writer.disk.segments().collect::<Vec<_>>()[..] else { panic!("one segment") };
+    let (whole, last) = (writer.disk.bytes_of(file), writer.latest.position(first.next()));
+    for cut in SEGMENT_HEADER_BYTES..SEGMENT_HEADER_BYTES + FLUSH_HEADER_BYTES + 250 {
+        let mut disk = writer.disk.with(file, whole[..cut].to_vec());
+        let (mut store, recovered) = open(&mut disk).unwrap();
+        assert_eq!(recovered.snapshot.as_ref(), writer.snapshots.last(), "cut at {cut}");
+        assert_eq!((recovered.last_index, recovered.hard_state.term), (last.index, last.term));
+        assert!(store.possibly_acknowledged() >= last, "cut at {cut}");
+        let (hard_state, records) = (recovered.hard_state, vec![record(last.index.0 + 1, 9, 4)]);
+        store.persist(Persist { io: IoId(1), hard_state, reset: None, records });
+        write_and_crash(&mut store, &mut disk);
+        assert_eq!(open(&mut disk).unwrap().1.last_index, last.index.next(), "cut at {cut}");
+    }
+}
+
 /// The log's tail and the vote file are both missing; a snapshot from a later term remains.
 #[test]
 fn a_node_does_not_vote_again_in_a_term_that_only_its_snapshot_tells_of() {
