@@ -23,8 +23,9 @@ const HEALED_LATENCY_US_MAX: u64 = 2_000;
 #[derive(Clone, Debug)]
 pub(super) struct Links {
     settings: Network,
-    /// Whether links have a simulated bandwidth. Such links keep messages in order, except for injected delays.
-    has_wires: bool,
+    /// Whether links keep messages in order, as connections do, except for injected delays. The rules of the
+    /// performance model rely on that.
+    is_ordered: bool,
     seed: u64,
     /// The losses, duplicates and delays on the replay tape; unlisted messages arrive normally. `None` if they are
     /// chosen randomly.
@@ -65,10 +66,9 @@ impl Links {
         let fates = scenario.tape.as_ref().map(|tape| {
             tape.messages.iter().map(|MessageFate { name, fate }| (*name, *fate)).collect()
         });
-        let has_wires = scenario.performance_model().has_links();
         Self {
             settings: scenario.network.clone(),
-            has_wires,
+            is_ordered: scenario.performance_model().is_enabled(),
             seed: scenario.seed,
             fates,
             recorder: recorder.clone(),
@@ -197,7 +197,7 @@ impl Links {
         }
         let mut ways = Stream::decision(self.seed, "way", name.numbers());
         let poor = self.degraded_link(from, to);
-        let mut way_us = || match self.has_wires {
+        let mut way_us = || match self.is_ordered {
             true => lag_us + latency_us_min,
             false => lag_us + self.settings.draw_way_us(poor, &mut ways),
         };

@@ -4,7 +4,7 @@
 //! Messages without group and delay keep their order too, within one priority, so this rule takes over from
 //! `queue_order` where a queue has groups, delays or priorities.
 //! It checks only messages whose send was answered, and stops once a redrive may have moved old
-//! messages back.
+//! messages back. It leaves out the expired messages that may have come back late.
 
 use super::seen::{
     ClientObservations, Delivery, EffectInterval, get_or_insert_list, violation_between,
@@ -14,11 +14,12 @@ use engine::queue::Action;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks all queues but those that are ordered `by_sent_at`. The earliest redrive into each queue comes from
-/// [`earliest_redrive_us`].
+/// [`earliest_redrive_us`], and `removals` from [`expired_to_removals`].
 pub(super) fn check(
     seen: &ClientObservations,
     by_sent_at: &BTreeSet<&str>,
     redriven_us: &BTreeMap<&str, u64>,
+    removals: &[(&str, EffectInterval)],
 ) -> Result<(), Violation> {
     let mut groups = Vec::<(_, BTreeMap<_, _>)>::new();
     for (ordinal, delivery) in seen.deliveries.iter().enumerate().filter(|it| it.1.attempt == 1) {
@@ -27,6 +28,9 @@ pub(super) fn check(
             && (sending.options.group.is_some() || sending.options.delay_millis == 0)
             && !by_sent_at.contains(queue)
             && redriven_us.get(queue).is_none_or(|us| delivery.span.replied_us < *us)
+            && !removals.iter().any(|&(from, removal)| {
+                from == queue && !removal.precedes(sending.span) && !delivery.span.precedes(removal)
+            })
         {
             get_or_insert_list(
                 &mut groups,
@@ -99,14 +103,6 @@ pub(super) fn earliest_redrive_us<'a>(
         {
             origins.push(&it.queue);
             note(to, span.invoked_us);
-            // An expired message that waits for room there comes back if the setting is removed.
-            for (later, other) in seen.changes.iter().filter(|(_, other)| other.queue == it.queue) {
-                if matches!(&other.action, Action::Update(new) if new.expired_to.is_none())
-                    && !later.precedes(*span)
-                {
-                    note(&it.queue, later.invoked_us);
-                }
-            }
         }
     }
     for (at_us, from, to) in redrives {
@@ -116,4 +112,20 @@ pub(super) fn earliest_redrive_us<'a>(
         }
     }
     since_us
+}
+
+/// The updates that may have removed a queue's `expired_to`. Expired messages that waited for room there come back.
+pub(super) fn expired_to_removals(seen: &ClientObservations) -> Vec<(&str, EffectInterval)> {
+    let has_had_one = |queue: &str, update: EffectInterval| {
+        seen.changes.iter().any(|(span, it)| {
+            matches!(&it.action, Action::Create(new) | Action::Update(new) if new.expired_to.is_some())
+                && it.queue == queue
+                && !update.precedes(*span)
+        })
+    };
+    let removals = seen.changes.iter().filter(|(span, it)| {
+        matches!(&it.action, Action::Update(new) if new.expired_to.is_none())
+            && has_had_one(&it.queue, *span)
+    });
+    removals.map(|(span, it)| (&*it.queue, *span)).collect()
 }

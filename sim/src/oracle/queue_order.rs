@@ -42,12 +42,13 @@ pub(super) fn check_with_observations(
     let mut exempt_us = BTreeMap::new();
     if let Some(seen) = seen {
         exempt_us = group_order::earliest_redrive_us(seen, origins);
-        group_order::check(seen, &by_sent_at, &exempt_us)?;
+        let removals = group_order::expired_to_removals(seen);
+        group_order::check(seen, &by_sent_at, &exempt_us, &removals)?;
         let sends = seen
             .sendings
             .iter()
             .filter(|it| it.options.delay_millis > 0 || it.options.priority > 0)
-            .map(|it| (it.span, &it.queue));
+            .map(|it| (&*it.queue, it.span));
         let grouped = seen
             .changes
             .iter()
@@ -57,9 +58,8 @@ pub(super) fn check_with_observations(
             may_delete(it)
                 && grouped.clone().any(|(_, source)| routes.contains(&(&source.queue, &it.queue)))
         });
-        for (span, queue) in
-            sends.chain(grouped.clone().chain(recreated).map(|(span, it)| (*span, &it.queue)))
-        {
+        let changes = grouped.clone().chain(recreated).map(|(span, it)| (&*it.queue, *span));
+        for (queue, span) in sends.chain(changes).chain(removals) {
             let since_us = exempt_us.entry(queue).or_insert(u64::MAX);
             *since_us = span.invoked_us.min(*since_us);
         }

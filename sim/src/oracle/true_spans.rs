@@ -1,7 +1,8 @@
 //! No lease, delay, message or queue expires early, as measured in true time.
 //!
 //! - While all clocks are right, or only a single time server is wrong, commands are timestamped close to true time,
-//!   so leases, delays and age limits last their full duration.
+//!   so leases, delays and age limits last their full duration. But no long outage is made up for while that server
+//!   is behind: log time jumps only as far as all sources agree.
 //! - However wrong the clocks are, a large jump of log time does not count towards an age, unless an operator decides
 //!   that it should.
 //! - While the cluster's time is right, an operator who sets log time to it brings timestamps back to true time.
@@ -46,6 +47,8 @@ pub(super) struct EarlyExpiryOracle {
     bad_crystal_us: Option<u64>,
     /// For each node that has not initialised its log time yet, since when it has been waiting.
     unsettled_us: BTreeMap<NodeId, u64>,
+    /// Whether timestamps have not been right since an outage that counts as a large jump.
+    is_after_long_outage: bool,
     /// The largest error that a leader's cluster time has had, microseconds.
     error_us: u64,
 }
@@ -106,19 +109,28 @@ impl EarlyExpiryOracle {
         {
             return broken(off_us(ahead_millis), "although the operator has asked for a step");
         }
+        let off_us = off_us(replica.timeline().ahead_millis());
+        // The margin is for the error bounds of the clocks.
+        self.is_after_long_outage |=
+            record.kind() == EntryKind::Noop && off_us / 900 > LEAP_MILLIS_MAX.get();
         if record.kind() != EntryKind::Commands {
             return Ok(());
         }
-        let off_us = off_us(replica.timeline().ahead_millis());
         // Timestamps may be inaccurate in two cases: below `LEVEL_WITH_TIME_EXCHANGE`, where a leader takes an outdated
         // timestamp as the current time, and after a leader has stopped waiting for the members to agree on the time.
         let since_us = self.unsettled_us.get(&replica.raft().node());
         let has_waited =
             since_us.is_some_and(|since_us| moment.at_us - since_us >= CLUSTER_TIME_WAIT_US);
         let is_guess = replica.agreement().level < LEVEL_WITH_TIME_EXCHANGE || has_waited;
+        let is_held_back = self.is_after_long_outage
+            && replica
+                .timeline_status(moment.now)
+                .lone_server_ahead_micros
+                .is_some_and(|us| us < 0);
         if off_us <= CLOCK_ERROR_US_MAX {
+            self.is_after_long_outage = false;
             self.disturbed_us.take_if(|since_us| moment.at_us - *since_us > RECOVERY_US);
-        } else if is_guess || self.disturbed_us.is_some() {
+        } else if is_guess || is_held_back || self.disturbed_us.is_some() {
             self.disturbed_us = Some(moment.at_us);
         }
         let error_us = time.map_or(0, |time| time.error().0);

@@ -16,7 +16,10 @@ use crate::streams::Stream;
 use crate::workload::{ClientOperation, Generator, body_of, mint};
 use client::{Client, Options};
 use engine::hlc::Hlc;
-use engine::queue::{self, Command, Inquiry, Message, Operation, Outcome, ReceiveMode, Reply};
+use engine::queue::{
+    self, CallOptions, Command, Inquiry, Message, Operation, Outcome, QueueSettings, ReceiveMode,
+    Reply,
+};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -30,6 +33,8 @@ const PROBE_QUEUE: &str = "probe";
 const PROBE_PAUSE_US: u64 = 100_000;
 /// Maximum number of messages per receive when the probe client drains the queues.
 const PROBE_RECEIVE_MAX: u32 = 100;
+/// After this many rounds the probe removes all quotas. A small one admits one waiting dead letter a second.
+const PROBE_ROUNDS_WITH_QUOTAS: u64 = 10;
 
 /// The runner-specific way in which a client connects and makes calls.
 pub(crate) trait Caller: Send + Sync + 'static {
@@ -135,6 +140,7 @@ impl<C: Caller> WorkloadClient<C> {
 
     /// Receives and removes messages until all queues are empty.
     async fn drain(&self, client: &Client, has_operations: bool) {
+        let mut rounds = 0;
         loop {
             let listed = self
                 .call_and_track_leases(client, Request::Query(LIST_ALL_QUEUES), ReadTarget::Leader)
@@ -142,6 +148,12 @@ impl<C: Caller> WorkloadClient<C> {
             let Some(Reply::Queues(mut queues)) = listed else { continue };
             if queues.iter().all(|queue| queue.available + queue.leased + queue.delayed == 0) {
                 return;
+            }
+            rounds += 1;
+            if has_operations && rounds == PROBE_ROUNDS_WITH_QUOTAS {
+                for queue in &queues {
+                    self.remove_quota(client, &queue.name).await;
+                }
             }
             queues.retain(|queue| queue.available > 0);
             if queues.is_empty() {
@@ -164,22 +176,39 @@ impl<C: Caller> WorkloadClient<C> {
     /// Unblocks a queue that has messages but delivers none: resumes it if it is paused, or else waits a while for the
     /// leases that block its groups.
     async fn unblock_queue(&self, client: &Client, name: &str) {
-        let reply = self
-            .call_and_track_leases(
-                client,
-                Request::Inquiry(Inquiry::Describe { queue: name.to_owned() }),
-                ReadTarget::Leader,
-            )
-            .await;
-        match reply.as_ref().and_then(Outcome::of) {
-            Some(Outcome::Described(mut it)) if it.settings.paused => {
-                it.settings.paused = false;
-                let update = Operation::new(name, queue::Action::Update(Box::new(it.settings)));
-                self.call_and_track_leases(client, Request::Operation(update), ReadTarget::Leader)
-                    .await;
+        match self.settings_of(client, name).await {
+            Some(mut settings) if settings.paused => {
+                settings.paused = false;
+                self.update(client, name, settings, CallOptions::default()).await;
             }
             _ => pause_us(5 * PROBE_PAUSE_US).await,
         }
+    }
+
+    async fn remove_quota(&self, client: &Client, name: &str) {
+        let Some(mut settings) = self.settings_of(client, name).await else { return };
+        let (mut quota, mut options) = (QueueSettings::default(), CallOptions::default());
+        (quota.share_bytes, settings.share_bytes) = (Some(1), None);
+        options.resets = quota.non_default_settings_mask();
+        self.update(client, name, settings, options).await;
+    }
+
+    async fn settings_of(&self, client: &Client, name: &str) -> Option<QueueSettings> {
+        let describe = Request::Inquiry(Inquiry::Describe { queue: name.to_owned() });
+        let reply = self.call_and_track_leases(client, describe, ReadTarget::Leader).await?;
+        let Outcome::Described(it) = Outcome::of(&reply)? else { return None };
+        Some(it.settings)
+    }
+
+    async fn update(
+        &self,
+        client: &Client,
+        name: &str,
+        settings: QueueSettings,
+        options: CallOptions,
+    ) {
+        let update = Operation::new(name, queue::Action::Update(Box::new(settings))).with(options);
+        self.call_and_track_leases(client, Request::Operation(update), ReadTarget::Leader).await;
     }
 }
 

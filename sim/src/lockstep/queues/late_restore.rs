@@ -16,7 +16,7 @@ use engine::agreement::LEVEL_MAX;
 use engine::api::{BackupAnswer, BackupRequest, Request, Response, Token};
 use engine::backup::{Encoder, Header, State};
 use engine::host::{self, Host, Session};
-use engine::ids::{ClusterId, NodeId};
+use engine::ids::{ClusterId, LogIndex, NodeId};
 use engine::limits::Limits;
 use engine::queue::{
     Command, Inquiry, Outcome, Query, QueueInfo, Queues, Reply, Retention, SubscriptionsOf,
@@ -34,9 +34,17 @@ const SECOND: Micros = Micros::from_secs(1);
 
 type QueueHost = Host<Queues, SimDisk>;
 
+#[derive(Debug, thiserror::Error)]
+enum BackupFailure {
+    #[error("entry {0} is absent")]
+    Absent(LogIndex),
+    #[error("{0:?} gets {1}")]
+    Unexpected(BackupRequest, String),
+}
+
 impl World<'_, QueueTest> {
-    /// Backs up the leader and restores the backup much later. Done in a quarter of the runs, unless a disk was damaged
-    ///.
+    /// Backs up the leader and restores the backup much later. Done in a quarter of the runs, unless a disk was
+    /// corrupted.
     pub(super) fn check_late_restore(&mut self) -> CheckResult {
         let stream = &mut Stream::new(self.scenario.seed, "late restore");
         let is_sound =
@@ -57,11 +65,25 @@ impl World<'_, QueueTest> {
         };
         old.checks_invariants = false;
         old.run(Input::Turn);
-        let Some((header, file)) =
-            back_up(&mut old, |node, meta| Header { cluster, group, node, meta })
-        else {
-            return self.fail(Rule::Recovery, "the leader's disk yields no backup".to_owned());
-        };
+        // A commit index reaches the disk with the next flush, so this copy may have applied less than the leader. A
+        // client would wait for it to catch up. Until then it may lack bodies that later entries have released.
+        let replica = member.replica.as_ref().expect("the leader runs");
+        let (applied, mut needed) = (old.replica.applied_index(), Vec::new());
+        replica.machine().live_entries(&mut needed);
+        let (header, file) =
+            match back_up(&mut old, |node, meta| Header { cluster, group, node, meta }) {
+                Ok(backup) => backup,
+                Err(_) if applied == LogIndex::ZERO => return Ok(()),
+                Err(BackupFailure::Absent(index))
+                    if applied < replica.applied_index() && !needed.contains(&index) =>
+                {
+                    return Ok(());
+                }
+                Err(why) => {
+                    return self
+                        .fail(Rule::Recovery, format!("the leader's disk yields no backup: {why}"));
+                }
+            };
         let late = Micros::from_secs(stream.between(2, 4_000) * DAY_SECONDS);
         let now =
             Now { wall: Micros::from_millis(header.meta.stamp.millis()) + late, ..Now::default() };
@@ -88,32 +110,45 @@ impl World<'_, QueueTest> {
 
 fn request_backup(
     host: &mut QueueHost,
-    request: BackupRequest,
-) -> Option<(BackupAnswer, Vec<Bytes>)> {
-    match host.ask(Token(1), Request::Backup(request))? {
-        Response::Backup { answer, bodies } => Some((answer, bodies)),
-        _ => None,
+    request: &BackupRequest,
+) -> Result<(BackupAnswer, Vec<Bytes>), BackupFailure> {
+    match host.ask(Token(1), Request::Backup(request.clone())) {
+        Some(Response::Backup { answer: BackupAnswer::Absent { index }, .. }) => {
+            Err(BackupFailure::Absent(index))
+        }
+        Some(Response::Backup { answer, bodies }) => Ok((answer, bodies)),
+        other => Err(BackupFailure::Unexpected(request.clone(), format!("{other:?}"))),
     }
 }
 
-/// Takes a backup from a member, and returns its header and file contents; `None` if the member refuses.
+/// The bytes with which a member answers a request for its state or for one record.
+fn download(host: &mut QueueHost, request: BackupRequest) -> Result<Bytes, BackupFailure> {
+    let (answer, mut bodies) = request_backup(host, &request)?;
+    bodies.pop().ok_or_else(|| BackupFailure::Unexpected(request, format!("{answer:?}")))
+}
+
+/// Takes a backup from a member, and returns its header and file contents.
 fn back_up(
     host: &mut QueueHost,
     header: impl FnOnce(NodeId, SnapshotMeta) -> Header,
-) -> Option<(Header, Vec<u8>)> {
-    let (backup, at_least) = (1, host.replica.applied_index());
-    let meta = (0..10).find_map(|_| {
+) -> Result<(Header, Vec<u8>), BackupFailure> {
+    let (backup, mut attempts) = (1, 0);
+    let begin = BackupRequest::Begin { backup, at_least: host.replica.applied_index() };
+    let meta = loop {
         host.wait(Micros::from_millis(1));
-        match request_backup(host, BackupRequest::Begin { backup, at_least })?.0 {
-            BackupAnswer::Ready { meta, .. } => Some(*meta),
-            _ => None,
+        match request_backup(host, &begin)?.0 {
+            BackupAnswer::Ready { meta, .. } => break *meta,
+            answer if attempts == 10 => {
+                return Err(BackupFailure::Unexpected(begin, format!("{answer:?}")));
+            }
+            _ => attempts += 1,
         }
-    })?;
+    };
     let header = header(host.replica.raft().node(), meta);
     let ((mut encoder, mut file), mut state) = (Encoder::new(&header), Vec::new());
     while (state.len() as u64) < header.meta.bytes {
         let request = BackupRequest::State { backup, offset: state.len() as u64, len: 64 * 1024 };
-        let piece = request_backup(host, request)?.1.pop()?;
+        let piece = download(host, request)?;
         file.extend_from_slice(&encoder.state(&piece));
         file.extend_from_slice(&piece);
         state.extend_from_slice(&piece);
@@ -121,13 +156,12 @@ fn back_up(
     let live =
         State::restore(&header.meta, &state).expect("a backup's state is sound").live_entries();
     for index in live {
-        let (_, records) =
-            request_backup(host, BackupRequest::Records { backup, indices: vec![index] })?;
-        file.extend_from_slice(&encoder.records(&records));
-        file.extend_from_slice(records.first()?);
+        let record = download(host, BackupRequest::Records { backup, indices: vec![index] })?;
+        file.extend_from_slice(&encoder.records(std::slice::from_ref(&record)));
+        file.extend_from_slice(&record);
     }
     file.extend_from_slice(&encoder.finish());
-    Some((header, file))
+    Ok((header, file))
 }
 
 fn start_restored(header: &Header, mut file: &[u8], limits: &Limits, now: Now) -> QueueHost {

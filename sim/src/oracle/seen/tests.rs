@@ -61,6 +61,15 @@ fn a_message_that_overtakes_one_of_its_group_is_noticed() {
 }
 
 #[test]
+fn the_order_of_messages_that_were_sent_after_the_removal_of_expired_to_is_checked() {
+    let overtaken = "send m0.1 => send m0.1 after 25 ms; send m0.2; receive 1; receive 1";
+    assert_breaks_rule(
+        "order within a group",
+        &format!("create expired-to q1; update; {overtaken}"),
+    );
+}
+
+#[test]
 fn a_second_holder_after_a_late_extension_is_noticed() {
     assert_breaks_rule(
         "one holder at a time",
