@@ -129,6 +129,13 @@ impl FirstEdge {
 }
 
 impl GatewayHandle {
+    /// Also attaches `observer`, such as that of a [metrics endpoint](crate::metrics::Endpoint).
+    #[doc(hidden)]
+    pub fn with_observer(mut self, observer: Box<dyn Observer>) -> Self {
+        self.observers.push(observer);
+        self
+    }
+
     /// Wraps a node's ports, so that the gateway can observe the node, and the node stops only after the gateway.
     pub fn attach<D, C>(self, mut ports: server::Ports<D, C>) -> server::Ports<D, C> {
         let Self { mut observers, lifecycle, stopped } = self;

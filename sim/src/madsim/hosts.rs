@@ -7,6 +7,8 @@ use std::net::IpAddr;
 const PORT: u16 = 7_400;
 /// The port of every node's gateway.
 const HTTP_PORT: u16 = 9_324;
+/// The port of a node's metrics endpoint, which it has in the tour.
+const METRICS_PORT: u16 = 9_400;
 
 /// Each kind of host has the addresses `10.0.SUBNET.NUMBER`, numbered from 1.
 #[derive(Clone, Copy)]
@@ -49,6 +51,10 @@ pub(super) fn address(node: u64) -> String {
 /// The network address of a node's HTTP gateway.
 pub(super) fn http_address(node: u64) -> String {
     format!("{}:{HTTP_PORT}", Subnet::Nodes.ip(node))
+}
+
+pub(super) fn metrics_address(node: u64) -> String {
+    format!("{}:{METRICS_PORT}", Subnet::Nodes.ip(node))
 }
 
 /// The address on which a node listens if a fault-injecting proxy occupies its usual address.

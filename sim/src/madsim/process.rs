@@ -6,7 +6,7 @@
 
 use super::disk::MachineDisk;
 use super::flow_control::BandwidthLimit;
-use super::hosts::{Subnet, address_behind_proxy, http_address};
+use super::hosts::{Subnet, address_behind_proxy, http_address, metrics_address};
 use super::machine::ProcessState;
 use super::watcher::NodeObserver;
 use super::world::{MachineHandle, SharedWorld, World, kind};
@@ -24,8 +24,11 @@ use node::claims::DirectoryIdRegistry;
 use node::security::Security;
 use node::{ClockPort, NodeError, Ports, RunOptions, WallClockReading};
 use rand::RngExt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+
+/// Where clients reach a cluster that is behind a proxy.
+const PUBLIC_URL: &str = "https://mq.example.test/mq";
 
 /// Starts all nodes, and returns their hosts in the order of their numbers.
 pub(super) fn start_all(shared: &SharedWorld) -> Vec<Host> {
@@ -99,7 +102,19 @@ async fn run_node(shared: SharedWorld, node: u64) {
 }
 
 /// Starts the gateway of a node's process.
-async fn start_gateway(port: MachineHandle, config: ::gateway::Config) -> ::gateway::GatewayHandle {
+async fn start_gateway(
+    port: MachineHandle,
+    mut config: ::gateway::Config,
+) -> ::gateway::GatewayHandle {
+    let (is_tour, has_proxy) = {
+        let scenario = &port.shared.lock().scenario;
+        (scenario.is_tour(), scenario.is_tour_behind_proxy())
+    };
+    if has_proxy {
+        config.public_url = Some(PUBLIC_URL.parse().expect("it is a URL"));
+        config.trusted_proxies = vec!["10.0.0.0/16".parse().expect("it is a network")];
+    }
+    let metrics = if is_tour { Some(start_metrics(port.node, &config).await) } else { None };
     let listener = TcpListener::bind(http_address(port.node)).await;
     let listener = listener.expect("the address is this machine's own");
     let seed = {
@@ -110,7 +125,16 @@ async fn start_gateway(port: MachineHandle, config: ::gateway::Config) -> ::gate
     let wall_millis = Arc::new(move || port.clone().wall().time.as_millis());
     let (service, attachment) = ::gateway::prepare(config);
     spawn_local(service.run(::gateway::Ports::new(listener, seed, wall_millis)));
-    attachment
+    metrics.into_iter().fold(attachment, ::gateway::GatewayHandle::with_observer)
+}
+
+async fn start_metrics(node: u64, config: &::gateway::Config) -> Box<dyn node::Observer> {
+    let listener = TcpListener::bind(metrics_address(node)).await;
+    let security = Arc::new(config.security.clone().map_or_else(OnceLock::new, OnceLock::from));
+    let (endpoint, observer) =
+        ::gateway::metrics::Endpoint::new(security, config.lifecycle.clone());
+    spawn_local(endpoint.run(listener.expect("the address is this machine's own")));
+    observer
 }
 
 /// Handles a process that exited by itself, which is allowed only on request or after a disk fault.

@@ -25,6 +25,12 @@ impl Scenario {
         TOUR_SEEDS.contains(&self.seed)
     }
 
+    /// Whether the gateways have a public URL, and trust the forwarding headers of their callers.
+    #[cfg(feature = "sim")]
+    pub(crate) fn is_tour_behind_proxy(&self) -> bool {
+        self.is_tour() && self.seed % 4 >= 2
+    }
+
     fn for_tour(seed: u64) -> Self {
         let stream = &mut Stream::new(seed, "tour");
         let calm = Self::without_faults(seed, stream, 8_000);

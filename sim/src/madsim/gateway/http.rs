@@ -68,7 +68,11 @@ pub(super) struct Connection(Wire);
 impl Connection {
     /// Connects to a node's gateway; with TLS if there are credentials, trusting their certificate authority.
     pub(super) async fn open(node: u64, pass: Option<&Pass>) -> io::Result<Self> {
-        let stream = TcpStream::connect(http_address(node)).await?;
+        Self::open_at(http_address(node), pass).await
+    }
+
+    pub(super) async fn open_at(address: String, pass: Option<&Pass>) -> io::Result<Self> {
+        let stream = TcpStream::connect(address).await?;
         Ok(Self(match pass {
             Some(pass) => pass.encrypt(stream).await?,
             None => Wire::Plain(stream),

@@ -3,13 +3,19 @@
 use super::{Stop, rights};
 use crate::difference;
 use crate::madsim::app::Cluster;
-use client::{Client, NackOptions, NewMessage, Order, ReceiveOptions, WorkOptions};
+use client::{
+    CallError, Client, NackOptions, NewMessage, OperateError, Order, QueueError, ReadFrom,
+    ReceiveOptions, Rejected, SettingsChange, WorkError, WorkOptions,
+};
 use core::fmt::Debug;
 use engine::ids::NodeId;
-use engine::queue::{LossCause, Retention, Settled};
+use engine::queue::{
+    LossCause, ReceiveMode, Refusal, Retention, SendOptions, Settled, SubscriptionSettings,
+    SubscriptionsOf, TopicSettings,
+};
 use std::time::Duration;
 
-pub(super) const CHAPTERS: usize = 3;
+pub(super) const CHAPTERS: usize = 7;
 
 pub(super) async fn run(
     chapter: usize,
@@ -21,6 +27,10 @@ pub(super) async fn run(
     match chapter {
         0 => deliveries(client, name).await,
         1 => worker(client, name).await,
+        2 => job_stream(client, name).await,
+        3 => topics(client, name).await,
+        4 => invalid_calls(client, name).await,
+        5 => inspecting(cluster, client, name, NodeId(node)).await,
         _ => operating(cluster, client, name, NodeId(node)).await,
     }
 }
@@ -31,6 +41,16 @@ fn check<T: PartialEq + Debug>(call: &str, expected: T, actual: T) -> Result<(),
     } else {
         Err(Stop::Wrong(format!("`{call}`: {}", difference::between(&expected, &actual))))
     }
+}
+
+/// Like [`check`], for a result that a fault may change for a while.
+fn check_without_faults<T: PartialEq + Debug>(
+    call: &str,
+    expected: T,
+    actual: T,
+) -> Result<(), Stop> {
+    check(call, expected, actual)
+        .map_err(|(Stop::Wrong(why) | Stop::Interrupted(why))| Stop::Interrupted(why))
 }
 
 fn dead_letters_after(deliveries: u32, name: &str) -> Retention {
@@ -100,10 +120,10 @@ async fn worker(client: &Client, name: &str) -> Result<(), Stop> {
         Ok(())
     };
     // A worker does not wait for a message that is backing off, so each delivery may need another.
-    for _ in 0..2 {
-        queue.work_until(options.clone(), std::future::pending::<()>(), job).await?;
-        madsim_tokio::time::sleep(10 * backoff).await;
-    }
+    queue.work_until(options.clone(), std::future::pending::<()>(), job).await?;
+    madsim_tokio::time::sleep(10 * backoff).await;
+    queue.work(options, job).await?;
+    madsim_tokio::time::sleep(10 * backoff).await;
     let info = queue.describe().await?.info;
     match (info.available + info.leased + info.delayed, info.dead_lettered_total) {
         (0, dead @ ..=2) => check("work_until, dead letters", 2, dead),
@@ -112,6 +132,156 @@ async fn worker(client: &Client, name: &str) -> Result<(), Stop> {
             "a worker leaves {left} messages and {dead} dead letters"
         ))),
     }
+}
+
+/// A job that is given back does not count as a delivery, and one that fails or is dropped does.
+async fn job_stream(client: &Client, name: &str) -> Result<(), Stop> {
+    let queue = client.queue(name);
+    queue.push(NewMessage::default()).await?;
+    let (backoff, lease) = (Duration::from_millis(10), Duration::from_secs(3_600));
+    let options = WorkOptions::default().concurrency(1).lease(lease).backoff(backoff, backoff);
+    let mut jobs = queue.jobs(options.grace(backoff).on_event(|it| drop(it.to_string())));
+    for (step, attempt) in [1, 1, 2, 3, 4].into_iter().enumerate() {
+        let next = madsim_tokio::time::timeout(Duration::from_secs(5), jobs.recv()).await?;
+        let job = next.ok_or_else(|| Stop::Wrong("`jobs` ends early".to_owned()))??;
+        check_without_faults("jobs, attempt", attempt, job.delivery.attempt)?;
+        let is_lost = madsim_tokio::time::timeout(backoff, job.lost()).await.is_ok();
+        check_without_faults("lost", false, is_lost)?;
+        let settled = match step {
+            0 => job.give_back().await?,
+            1 => job.nack("broken").await?,
+            2 => job.nack_after(backoff, "busy").await?,
+            3 => continue,
+            _ => job.ack().await?,
+        };
+        check_without_faults("a job's settlement", Settled::Done, settled)?;
+    }
+    jobs.close().await?;
+    check("jobs, messages left", 0, queue.flow().await?.held)
+}
+
+async fn topics(client: &Client, name: &str) -> Result<(), Stop> {
+    let (topic, queue) = (client.topic(name), client.queue(name));
+    topic.create(TopicSettings::default()).await?;
+    topic.update(|it| it.max_messages = Some(9)).await?;
+    let id = topic.subscribe(SubscriptionSettings::to_queue(name).matching("a")).await?.id;
+    let subscription = topic.subscription(id).await?;
+    check("subscriptions", vec![subscription.clone()], topic.subscriptions().await?)?;
+    let all = client.subscriptions(SubscriptionsOf::Cluster).await?;
+    check("subscriptions of the cluster", true, all.contains(&subscription))?;
+
+    let about = |subject| (NewMessage::default().subject(subject), SendOptions::default());
+    let published = topic.publish_many(vec![about("a"), about("b")]).await?;
+    check("publish_many", vec![1, 0], published.iter().map(|it| it.copies).collect())?;
+    check("routing", 1, topic.routing().await?.unroutable_total)?;
+    let received = queue.receive(9, ReceiveMode::Lease { millis: 3_600_000 }).await?;
+    check("receive", vec![Some(name)], received.iter().map(|it| it.delivery.topic()).collect())?;
+
+    let step = || client.transaction().ack(&received[0]).send(name, NewMessage::default());
+    step().publish(name, about("a").0).commit().await?;
+    match step().commit().await {
+        Err(QueueError::Call(error)) => return Err(error.into()),
+        other => check(
+            "a second transaction with the same delivery",
+            true,
+            matches!(other, Err(QueueError::Aborted(Refusal::LeaseLost { .. }))),
+        )?,
+    }
+    let stored = queue.browse(None, 9).await?;
+    check("browse", vec![None, Some(name)], stored.iter().map(|it| it.topic()).collect())?;
+    queue.update(|it| it.paused = true).await?;
+    check("update", true, queue.describe().await?.settings.paused)?;
+    let page =
+        client.reader(ReadFrom::Leader).list_page(Some(name[..name.len() - 1].to_owned())).await?;
+    check("list_page", Some(2), page.value.iter().find(|it| it.name == name).map(|it| it.available))
+}
+
+/// The library refuses these calls itself, so faults change nothing.
+async fn invalid_calls(client: &Client, name: &str) -> Result<(), Stop> {
+    let (queue, long) = (client.queue(name), "x".repeat(2_000));
+    let errors = [
+        ("a long queue name", client.queue(&long).push(NewMessage::default()).await.err()),
+        ("a long sender", queue.push(NewMessage::to(name).from(&long)).await.err()),
+        ("a long header", queue.push(NewMessage::default().header("a", &long)).await.err()),
+        (
+            "a receive of none",
+            queue.pull(ReceiveOptions { max: 0, ..ReceiveOptions::default() }).await.err(),
+        ),
+    ];
+    for (what, error) in errors {
+        let is_invalid =
+            matches!(error, Some(QueueError::Call(CallError::Rejected(Rejected::Invalid(_)))));
+        check(what, true, is_invalid)?;
+    }
+    let (short, usual) = (Duration::from_millis(1), WorkOptions::default);
+    for options in [
+        usual().concurrency(0),
+        usual().lease(short),
+        usual().backoff(2 * short, short),
+        usual().time_limit(Duration::ZERO),
+    ] {
+        let first = queue.jobs(options.clone()).recv().await;
+        check(
+            &format!("{options:?}"),
+            true,
+            matches!(first, Some(Err(WorkError::InvalidOption { .. }))),
+        )?;
+    }
+    check("list", false, client.list().await?.iter().any(|it| it.name == name))
+}
+
+/// The calls of an operator. A node that has just lost its leadership may still answer them.
+async fn inspecting(
+    cluster: &Cluster,
+    client: &Client,
+    name: &str,
+    node: NodeId,
+) -> Result<(), Stop> {
+    let queue = client.queue(name);
+    let stamp = queue.push(NewMessage::default()).await?.receipt.stamp;
+    let held = queue.pull(ReceiveOptions::default()).await?;
+    check("pull", 1, held.len())?;
+    check_without_faults("stamps", vec![Some(stamp)], client.stamps(&held).await?)?;
+    let holders = client.holders(&[held[0].handle.0.token]).await?;
+    check_without_faults("holders", true, holders[0].is_some())?;
+    let is_secured = cluster.shared.lock().secret.is_some();
+    check_without_faults(
+        "verified_senders",
+        is_secured,
+        held[0].is_verified(&client.verified_senders().await?),
+    )?;
+
+    let mut change = SettingsChange::default();
+    change.remembered_ids_max = Some(123_456);
+    client.change_settings(change).await?;
+    let settings = client.agreement().await?.agreement.settings;
+    check_without_faults("change_settings", 123_456, settings.remembered_ids_max)?;
+    client.set_state_bytes_max(Some(1 << 30)).await?;
+    check_without_faults("set_state_bytes_max", true, client.usage().await?.is_bound_set)?;
+    match client.move_member(NodeId(99), "nowhere:1").await {
+        Err(OperateError::Call(error)) => return Err(error.into()),
+        other => {
+            check("move_member of no member", true, matches!(other, Err(OperateError::Refused(_))))?
+        }
+    }
+
+    let members = client.members().await?;
+    check("members", Some("voter"), members.member(node).map(|it| it.role.name()))?;
+    check_without_faults("under_way", None, members.under_way())?;
+    let nodes = client.nodes_changed(&client::Cluster::default()).await?.nodes;
+    check("nodes_changed", members.list.len(), nodes.len())?;
+    check("timeline_status", None, client.timeline_status(Some(node)).await?.timeline.hold())?;
+    check("state_checks", Vec::new(), client.state_checks(node).await?.diverged)?;
+    check("machine_health", false, client.machine_health(node).await?.is_stalled)?;
+    check("http_url", None, client.http_url(node).await?)?;
+    client.timeout_status(node).await?;
+    if is_secured {
+        client.admit_strangers(false).await?;
+        let (trusted, silent) = client.https_authorities().await;
+        return check_without_faults("https_authorities", (1, 0), (trusted.len(), silent.len()));
+    }
+    let other = Client::connect_to_running(&cluster.addresses(), cluster.options()).await?;
+    check("connect_to_running", 1, other.queue(name).describe().await?.info.sent_total)
 }
 
 async fn operating(
@@ -141,7 +311,9 @@ async fn operating(
     }
 
     client.add_user(name, rights(|it| it == "send")).await?;
-    let user = Client::connect_as(client.renew_user(name, true).await?, cluster.options()).await?;
+    let pass = client.renew_user(name, true).await?;
+    check("authority", pass.authority(), &client.authority().await?.0)?;
+    let user = Client::connect_to_running_as(pass, cluster.options()).await?;
     check("whoami", Some(name.to_owned()), user.whoami().await?.map(|it| it.name))?;
     user.queue(name).push(NewMessage::default()).await?;
     client.set_rights(name, rights(|it| it == "manage")).await?;
@@ -153,4 +325,43 @@ async fn operating(
     check("purge", 2, user.queue(name).purge().await?)?;
     client.remove_user(name).await?;
     check("purge by a removed user", false, user.queue(name).purge().await.is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    /// The calls that no scenario makes, with the reason.
+    const EXEMPT: [(&str, &str); 3] = [
+        ("compat/", "deprecated aliases"),
+        ("typed.rs", "the simulated services of `embed` make them"),
+        ("machine.rs", "only tests on real nodes make them"),
+    ];
+    /// Definitions and workers make these calls in simulated runs.
+    const INDIRECT: [&str; 3] = ["applied_definitions", "record_definitions", "run_jobs"];
+
+    fn sources(folder: &Path) -> Vec<(String, String)> {
+        let paths = std::fs::read_dir(folder).expect("a folder").flatten().map(|it| it.path());
+        let read = |path: std::path::PathBuf| match std::fs::read_to_string(&path) {
+            Ok(text) => vec![(path.display().to_string(), text)],
+            Err(_) => sources(&path),
+        };
+        paths.flat_map(read).collect()
+    }
+
+    #[test]
+    fn every_call_of_the_client_library_is_made_in_a_simulated_world() {
+        let callers =
+            ["src/madsim", "src/real_nodes", "src/contract"].map(|it| sources(Path::new(it)));
+        let callers = String::from_iter(callers.into_iter().flatten().map(|it| it.1));
+        let mut library = sources(Path::new("../client/src"));
+        library.retain(|(file, _)| !EXEMPT.iter().any(|it| file.contains(it.0)));
+        let calls = library.iter().flat_map(|it| it.1.split("pub async fn ").skip(1));
+        let calls = Vec::from_iter(calls.filter_map(|it| it.split(['(', '<']).next()));
+        let is_made =
+            |name: &str| ['.', ':'].iter().any(|it| callers.contains(&format!("{it}{name}(")));
+        let missing =
+            Vec::from_iter(calls.iter().filter(|it| !is_made(it) && !INDIRECT.contains(it)));
+        assert!(calls.len() > 80 && missing.is_empty(), "add these to a chapter: {missing:?}");
+    }
 }

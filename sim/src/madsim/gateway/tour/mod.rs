@@ -11,6 +11,7 @@ use super::http::{Connection, Response};
 use super::signature;
 use crate::lockstep::clock::EPOCH_US;
 use crate::madsim::app::{Cluster, Simulation};
+use crate::madsim::hosts::metrics_address;
 use crate::outcome::Outcome;
 use crate::scenario::Scenario;
 use crate::trace::Trace;
@@ -24,6 +25,8 @@ use std::time::Duration;
 
 const PERMISSIONS: [&str; 5] = ["send", "receive", "browse", "manage", "observe"];
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The only server error that no fault causes.
+const INSUFFICIENT_STORAGE: u16 = 507;
 const PAUSE: Duration = Duration::from_millis(500);
 /// The attempts at a line that holds eventually, and at a chapter once the faults have ended.
 const ATTEMPTS_MAX: usize = 20;
@@ -107,9 +110,9 @@ impl Tour {
             };
             if let user @ Some(_) = self.users.get(&format!("without-{permission}")) {
                 let response = self.exchange(&mut connection, node, line, &variables, user).await?;
-                if response.status != 403 {
+                if response.status != if *method == "SCRAPE" { 401 } else { 403 } {
                     return Err(Stop::Wrong(wrong(
-                        &format!("403 without the permission to {permission}"),
+                        &format!("a refusal without the permission to {permission}"),
                         response,
                     )));
                 }
@@ -141,7 +144,14 @@ impl Tour {
         variables: &Variables,
         user: Option<&Credentials>,
     ) -> Result<Response, Stop> {
-        let request = line.request(variables).with_host_of(node);
+        let mut request =
+            line.request(variables, user.map_or("anybody", |it| &it.pass.user)).with_host_of(node);
+        if self.cluster.shared.lock().scenario.is_tour_behind_proxy() {
+            request = match node % 2 {
+                0 => request.header("forwarded", "for=192.0.2.7;proto=https;host=mq.example.test"),
+                _ => request.header("x-forwarded-for", "192.0.2.7, 10.0.9.9"),
+            };
+        }
         let request = match (line.method, user) {
             ("SQS" | "SNS", Some(it)) => {
                 let now_ms = EPOCH_US / 1_000 + self.cluster.elapsed().as_millis() as u64;
@@ -155,10 +165,17 @@ impl Tour {
             }
             _ => request.with_bearer_token(user.map(|it| &it.pass)),
         };
-        let response = timeout(REQUEST_TIMEOUT, connection.exchange(&request)).await??;
+        let exchange = async {
+            if line.method != "SCRAPE" {
+                return connection.exchange(&request).await;
+            }
+            let pass = user.map(|it| &it.pass);
+            Connection::open_at(metrics_address(node), pass).await?.exchange(&request).await
+        };
+        let response = timeout(REQUEST_TIMEOUT, exchange).await??;
         let what = format!("`{} {}` gets {}", line.method, line.target, response.status);
         self.cluster.note("tour", &what);
-        if response.status < 500 {
+        if response.status < 500 || response.status == INSUFFICIENT_STORAGE {
             Ok(response)
         } else {
             Err(Stop::Interrupted(format!("{what} {}", response.body)))
