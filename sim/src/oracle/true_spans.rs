@@ -49,6 +49,8 @@ pub(super) struct EarlyExpiryOracle {
     unsettled_us: BTreeMap<NodeId, u64>,
     /// Whether timestamps have not been right since an outage that counts as a large jump.
     is_after_long_outage: bool,
+    /// When a node's only time server was last far behind.
+    server_behind_us: Option<u64>,
     /// The largest error that a leader's cluster time has had, microseconds.
     error_us: u64,
 }
@@ -70,6 +72,9 @@ impl EarlyExpiryOracle {
         let [claim_us, wall_us] =
             [report.claim, report.wall].map(|it| it.middle().0.abs_diff(moment.truth.0));
         let is_refuted = report.servers == 1 && claim_us / 2_000 > LEAP_MILLIS_MAX.get();
+        if is_refuted && report.claim.middle() < moment.truth {
+            self.server_behind_us = Some(moment.at_us);
+        }
         if !moment.is_steady_sound {
             self.bad_crystal_us.get_or_insert(moment.truth.0);
         }
@@ -123,10 +128,7 @@ impl EarlyExpiryOracle {
             since_us.is_some_and(|since_us| moment.at_us - since_us >= CLUSTER_TIME_WAIT_US);
         let is_guess = replica.agreement().level < LEVEL_WITH_TIME_EXCHANGE || has_waited;
         let is_held_back = self.is_after_long_outage
-            && replica
-                .timeline_status(moment.now)
-                .lone_server_ahead_micros
-                .is_some_and(|us| us < 0);
+            && self.server_behind_us.is_some_and(|us| moment.at_us - us < RECOVERY_US);
         if off_us <= CLOCK_ERROR_US_MAX {
             self.is_after_long_outage = false;
             self.disturbed_us.take_if(|since_us| moment.at_us - *since_us > RECOVERY_US);

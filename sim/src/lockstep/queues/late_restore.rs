@@ -80,8 +80,10 @@ impl World<'_, QueueTest> {
                     return Ok(());
                 }
                 Err(why) => {
-                    return self
-                        .fail(Rule::Recovery, format!("the leader's disk yields no backup: {why}"));
+                    return self.fail(
+                        Rule::Recovery,
+                        format!("the leader's disk yields no backup: {why}"),
+                    );
                 }
             };
         let late = Micros::from_secs(stream.between(2, 4_000) * DAY_SECONDS);

@@ -179,11 +179,12 @@ impl QueueModel {
         self.topics.count_copy(id, queue.is_some());
         copy.receipt.position = copy.origin.expect("a retained message is a copy").position;
         self.topics.replays.entry(id).or_default().owed.remove(&copy.receipt.position);
+        // A copy that is missed uses up a place too.
+        let place = self.place_next;
+        self.place_next.offset += 1;
         let Some(queue) = queue else { return };
         self.pairs.add(Transition::Replayed, self.queues[queue].traits_of(&copy));
         (copy.arrival, copy.arrived_in, copy.subject) = (self.now, self.index, String::new());
-        let place = self.place_next;
-        self.place_next.offset += 1;
         let due = copy.due.take();
         self.add_copy(QueuedMessage { owed_count: 0, ..copy }, id, (queue, place), due);
     }

@@ -164,6 +164,7 @@ async fn topics(client: &Client, name: &str) -> Result<(), Stop> {
     let (topic, queue) = (client.topic(name), client.queue(name));
     topic.create(TopicSettings::default()).await?;
     topic.update(|it| it.max_messages = Some(9)).await?;
+    check("topics", true, client.topics().await?.iter().any(|it| it.name == name))?;
     let id = topic.subscribe(SubscriptionSettings::to_queue(name).matching("a")).await?.id;
     let subscription = topic.subscription(id).await?;
     check("subscriptions", vec![subscription.clone()], topic.subscriptions().await?)?;
@@ -275,6 +276,8 @@ async fn inspecting(
     check("machine_health", false, client.machine_health(node).await?.is_stalled)?;
     check("http_url", None, client.http_url(node).await?)?;
     client.timeout_status(node).await?;
+    check_without_faults("time", true, client.time().await?.cluster.is_some())?;
+    client.receivers(name).await?;
     if is_secured {
         client.admit_strangers(false).await?;
         let (trusted, silent) = client.https_authorities().await;
@@ -311,6 +314,7 @@ async fn operating(
     }
 
     client.add_user(name, rights(|it| it == "send")).await?;
+    check_without_faults("users", true, client.users().await?.iter().any(|it| it.name == name))?;
     let pass = client.renew_user(name, true).await?;
     check("authority", pass.authority(), &client.authority().await?.0)?;
     let user = Client::connect_to_running_as(pass, cluster.options()).await?;
