@@ -16,6 +16,7 @@ use crate::history::CommittedLog;
 use crate::scenario::{PerformanceModel, Scenario};
 use catch_up::CatchUp;
 use elections::{Elections, LeaderView};
+use engine::engine::RoleName;
 use engine::ids::{LogIndex, NodeId};
 use engine::queue::Queues;
 use engine::raft::{Body, Message};
@@ -105,6 +106,9 @@ impl TimelinessOracle {
         }
         if self.lives[member_index(node)].is_some() {
             let raft = replica.raft();
+            if raft.role() == RoleName::Candidate {
+                self.elections.note_candidate(node, raft.term());
+            }
             let view = LeaderView { term: raft.term(), leader: raft.leader() };
             if self.elections.check_view(at_us, node, view)? {
                 self.catch_up.restart_tracking_of_all(at_us);

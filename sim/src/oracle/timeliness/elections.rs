@@ -5,6 +5,10 @@ use super::member_index;
 use crate::oracle::{Rule, Violation};
 use engine::ids::{NodeId, Term};
 
+/// Randomised timeouts make a split vote unlikely, but not impossible (§5.2). Each of this many extends the time limit
+/// by half, which is one more election timeout.
+const SPLIT_VOTES_MAX: u64 = 6;
+
 /// A member's view of the current term and leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct LeaderView {
@@ -17,6 +21,8 @@ struct Member {
     is_up: bool,
     /// The term and the leader that the member last knew. A restart keeps the term and clears the leader.
     view: LeaderView,
+    /// The last term in which it was a candidate.
+    campaigned_in: Term,
 }
 
 #[derive(Debug)]
@@ -30,12 +36,22 @@ pub(super) struct Elections {
     since_us: u64,
     /// How many times the members have agreed on a leader.
     count: u64,
+    /// The terms with several candidates since then.
+    split_votes: u64,
 }
 
 impl Elections {
     pub(super) fn new(members: usize, patience_us: u64) -> Self {
-        let member = Member { is_up: false, view: LeaderView { term: Term::ZERO, leader: None } };
-        Self { members: vec![member; members], patience_us, settled: None, since_us: 0, count: 0 }
+        let view = LeaderView { term: Term::ZERO, leader: None };
+        let member = Member { is_up: false, view, campaigned_in: Term::ZERO };
+        Self {
+            members: vec![member; members],
+            patience_us,
+            settled: None,
+            since_us: 0,
+            count: 0,
+            split_votes: 0,
+        }
     }
 
     pub(super) const fn has_agreed_leader(&self) -> bool {
@@ -66,6 +82,12 @@ impl Elections {
         }
     }
 
+    pub(super) fn note_candidate(&mut self, node: NodeId, term: Term) {
+        let earlier = self.members.iter().filter(|it| it.campaigned_in == term).count();
+        let before = core::mem::replace(&mut self.members[member_index(node)].campaigned_in, term);
+        self.split_votes += u64::from(before != term && earlier == 1);
+    }
+
     pub(super) fn on_node_started(&mut self, at_us: u64, node: NodeId) {
         let member = &mut self.members[member_index(node)];
         member.is_up = true;
@@ -94,6 +116,7 @@ impl Elections {
         let leads = view.leader.is_some_and(|leader| self.members[member_index(leader)].is_up);
         if leads && self.members.iter().all(|member| !member.is_up || member.view == view) {
             (self.settled, self.since_us, self.count) = (Some(view), at_us, self.count + 1);
+            self.split_votes = 0;
             return Ok(true);
         }
         self.check_election_deadline(at_us).map(|()| false)
@@ -124,7 +147,8 @@ impl Elections {
     }
 
     fn check_election_deadline(&self, at_us: u64) -> Result<(), Violation> {
-        if at_us - self.since_us <= self.patience_us {
+        let limit_us = self.patience_us * (2 + self.split_votes.min(SPLIT_VOTES_MAX)) / 2;
+        if at_us - self.since_us <= limit_us {
             return Ok(());
         }
         let up = (1..).zip(&self.members).filter(|(_, member)| member.is_up);
@@ -134,7 +158,7 @@ impl Elections {
         }));
         let explanation = format!(
             "no leader is followed by all {} ms after the last process started or ended: {}",
-            self.patience_us / 1_000,
+            limit_us / 1_000,
             views.join(", ")
         );
         Err(Violation::new(Rule::FailOver, at_us, explanation))
@@ -199,5 +223,21 @@ mod tests {
             broken(elections.check_view(1_021, NODES[1], view(3, None))),
             Some(Rule::FailOver)
         );
+    }
+
+    #[test]
+    fn split_votes_extend_the_time_limit_but_not_without_end() {
+        for (candidates, terms, limit_us) in [(1, 9, 1_000), (2, 1, 1_500), (2, 9, 4_000)] {
+            let mut elections = settled();
+            elections.note_stopped(20, NODES[0]);
+            for term in 2..2 + terms {
+                for node in NODES[1..=candidates].repeat(2) {
+                    elections.note_candidate(node, Term(term));
+                }
+            }
+            let results = [20, 21]
+                .map(|us| broken(elections.check_view(us + limit_us, NODES[1], view(11, None))));
+            assert_eq!(results, [None, Some(Rule::FailOver)]);
+        }
     }
 }
