@@ -268,19 +268,20 @@ fn no_subscriber_holds_up_a_topic_that_isolates_them() {
 /// Copies share their id. With this many, some of them collide in the index of ids.
 #[test]
 fn a_call_by_id_reaches_no_copy_in_another_queue() {
+    const MESSAGES: u64 = 200;
     let mut it = Subject::with(|_| ());
-    it.retain(1);
-    let queues = Vec::from_iter((0..200).map(|number| format!("q{number}")));
+    let queues = Vec::from_iter((0..20).map(|number| format!("q{number}")));
     for queue in &queues {
-        it.act(queue, Action::Create(settings(|_| {})));
-        it.subscribe(queue, SeekTo::Start);
+        it.subscribe(queue, SeekTo::Now);
     }
-    it.publish(0..1, &plain());
-    let ids = vec![message("t", 0).id];
-    for queue in &queues {
-        let remove =
-            engine::host::encode(&Command::Delete { queue: queue.clone(), ids: ids.clone() });
-        let found = [(); 2].map(|()| it.queues.feeder.apply(&remove));
-        assert_eq!(found, [true, false].map(|it| Reply::Deleted(vec![it])), "{queue}");
+    // One more, so that no queue becomes empty.
+    it.publish(0..MESSAGES + 1, &plain());
+    for queue in queues.into_iter().rev() {
+        let ids = (0..MESSAGES).map(|number| message("t", number).id).collect();
+        let remove = engine::host::encode(&Command::Delete { queue, ids });
+        for is_found in [true, false] {
+            let expected = Reply::Deleted(vec![is_found; MESSAGES as usize]);
+            assert_eq!(it.queues.feeder.apply(&remove), expected);
+        }
     }
 }
