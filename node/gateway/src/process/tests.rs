@@ -83,13 +83,16 @@ fn connections_are_spread_over_as_many_threads_as_there_are_descriptors_for() {
 
 #[test]
 fn the_bound_on_connections_is_for_all_threads_and_an_idle_one_gives_way_on_any() {
-    let gateway = Running::start(2, 252);
-    let connect = |number| gateway.connect(if number == 1 { PROBE } else { UNFINISHED });
-    let all = Vec::from_iter((0..gateway.config.connections_max()).map(connect));
-    let (_newcomer, thread) = gateway.connect(REQUEST);
-    assert_eq!((&*thread, &*all[1].1), ("http-0", "http-1"));
-    assert_eq!((&all[1].0).read(&mut [0]).unwrap(), 0, "it is closed");
-    assert_eq!(exchange(&all[0].0, "x"), "404");
+    for idle in 0..2 {
+        let gateway = Running::start(2, 252);
+        let connect = |number| gateway.connect(if number == idle { PROBE } else { UNFINISHED });
+        let all = Vec::from_iter((0..gateway.config.connections_max()).map(connect));
+        // Either thread may get it: the idle connection may close before or after that choice.
+        let _newcomer = gateway.connect(REQUEST);
+        assert_eq!(all[idle].1, format!("http-{idle}"));
+        assert_eq!((&all[idle].0).read(&mut [0]).unwrap(), 0, "it is closed");
+        assert_eq!(exchange(&all[1 - idle].0, "x"), "404");
+    }
 }
 
 #[test]
