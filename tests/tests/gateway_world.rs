@@ -80,3 +80,8 @@ fn the_tour_is_clean_and_replays_to_the_bit_open_and_secured() {
 fn an_early_second_leader_may_wait_for_a_silent_time_server() {
     run(&Scenario::for_gateway(785_397_661));
 }
+
+#[test]
+fn a_long_poll_finds_messages_while_the_leader_is_at_its_watch_limit() {
+    run(&Scenario::for_gateway(95_556_125));
+}

@@ -8,6 +8,7 @@ use crate::access::Who;
 use crate::api::{Ask, AskError, LimitedResource, Rejection, Request, Response, Token};
 use crate::limits::bounds::{REQUESTS_MAX, WAITING_BYTES_MAX, WATCHES_MAX};
 use crate::state_machine::StateMachine;
+use crate::state_machine::unstable::Capabilities;
 use crate::time::Now;
 use crate::usage::{Pool, PoolUse};
 
@@ -35,7 +36,7 @@ impl<S: StateMachine> Engine<S> {
                 Request::Transfer { to } => {
                     self.handle_leadership_transfer(now, token, to, effects)
                 }
-                Request::Watch { query, until } => self.register_watch(token, &query, until),
+                Request::Watch { query, until } => self.register_watch(now, token, &query, until),
                 Request::Backup(request) => {
                     self.handle_backup_request(now, token, request, effects)
                 }
@@ -76,9 +77,11 @@ impl<S: StateMachine> Engine<S> {
             }
             Request::Propose(_) | Request::Change(_) => self.check_may_append()?,
             Request::Query(_) | Request::Transfer { .. } => self.check_is_leader()?,
-            Request::Watch { .. } => {
+            // A machine on another thread cannot tell at once whether a watch has to wait.
+            Request::Watch { .. } if self.machine.detached().is_some() => {
                 return self.check_is_leader().and_then(|()| self.check_watch_limits());
             }
+            Request::Watch { .. } => return self.check_is_leader(),
             Request::QueryHere(_) | Request::QueryStale(_) if self.stall.is_stalled => {
                 self.check_is_leader()?
             }
@@ -109,7 +112,7 @@ impl<S: StateMachine> Engine<S> {
         )
     }
 
-    fn check_watch_limits(&self) -> Result<(), Rejection> {
+    pub(super) fn check_watch_limits(&self) -> Result<(), Rejection> {
         let watches = self.watch_pool_usage();
         if WATCHES_MAX.note_if(watches.is_full()) {
             return Err(too_many_requests(watches));

@@ -13,7 +13,7 @@ use crate::ids::{LogIndex, NodeId};
 use crate::limits::LONG_POLL_HEAD_START;
 use crate::state_machine::unstable::Capabilities;
 use crate::state_machine::{StateMachine, WatchOutcome};
-use crate::time::Micros;
+use crate::time::{Micros, Now};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -331,8 +331,10 @@ impl<S: StateMachine> Engine<S> {
         self.respond_with_bodies(token, response(reply), wanted, effects);
     }
 
+    /// The limits apply only to a watch that has to wait, so a client that retries at the limit is polling.
     pub(super) fn register_watch(
         &mut self,
+        now: Now,
         token: Token,
         query: &[u8],
         until: Micros,
@@ -340,6 +342,12 @@ impl<S: StateMachine> Engine<S> {
         match self.machine.watch(query) {
             WatchOutcome::Ready | WatchOutcome::Invalid => Err(Response::Ready),
             WatchOutcome::Wait(key) => {
+                if let Err(rejection) = self.check_watch_limits() {
+                    return Err(match until <= now.monotonic {
+                        true => Response::TimedOut,
+                        false => Response::Rejected(rejection),
+                    });
+                }
                 // Copy, so that these few bytes do not keep the whole receive buffer alive.
                 let query = Bytes::copy_from_slice(query);
                 self.reads.add_watch(token, Watch { key, until, query });

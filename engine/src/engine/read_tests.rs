@@ -186,3 +186,18 @@ fn waiting_receivers_have_a_bound_of_their_own_and_block_no_send() {
     alone.send();
     assert_eq!(alone.woken, [1]);
 }
+
+#[test]
+fn at_the_watch_limit_only_a_watch_that_has_to_wait_is_rejected() {
+    let mut node = SingleNode::with_message_for(0);
+    node.engine.limits.waiting_requests_max = 1;
+    node.answers.clear();
+    for (token, seconds) in [(1, 30), (2, 30), (3, 0)] {
+        let query = Bytes::from(Query::Available { queue: "empty".into() }.encode());
+        let until = node.now.monotonic + Micros::from_secs(seconds);
+        node.ask(token, Request::Watch { query, until });
+    }
+    node.watch(4);
+    assert_eq!(node.woken, [4]);
+    assert!(matches!(node.answers[..], [Response::Rejected(Rejection::Full { .. }), Response::TimedOut]));
+}
