@@ -123,9 +123,20 @@ impl Client {
         pass: Option<Pass>,
         patience: Duration,
     ) -> Result<Self, ConnectError> {
-        let (connect_timeout, start) = (options.connect_timeout, Instant::now());
-        let client = Self::spawn(addresses, options, pass, None)?;
-        let published = &client.shared.ports.published;
+        let connect_timeout = options.connect_timeout;
+        Self::spawn(addresses, options, pass, None)?
+            .connected(addresses, connect_timeout, patience)
+            .await
+    }
+
+    /// Waits for the first connection of a client that was just spawned.
+    pub(crate) async fn connected(
+        self,
+        addresses: &[String],
+        connect_timeout: Duration,
+        patience: Duration,
+    ) -> Result<Self, ConnectError> {
+        let (start, published) = (Instant::now(), &self.shared.ports.published);
         let is_up = tokio::select! {
             biased;
             is_up = wait_for(published, |news| news.cluster.cluster.is_some()) => is_up,
@@ -144,7 +155,7 @@ impl Client {
             }
             return Err(ConnectError { waited: start.elapsed(), attempts });
         }
-        Ok(client)
+        Ok(self)
     }
 
     /// A client that connects in the background. `machine` is the custom state machine of the nodes, if that is known.
@@ -157,10 +168,8 @@ impl Client {
     ) -> Result<Self, ConnectError> {
         let entropy = Entropy::new(options.seed).map_err(entropy_unavailable_error)?;
         let (entropy, pass, timeout) = (Arc::new(entropy), pass.map(Arc::new), options.timeout);
-        let (driver, ports) = Driver::new(addresses, options, pass.clone(), Arc::clone(&entropy));
-        if let Some(machine) = machine {
-            ports.custom_machine.get_or_init(|| machine);
-        }
+        let (driver, ports) =
+            Driver::new(addresses, options, pass.clone(), Arc::clone(&entropy), machine);
         drop(tokio::spawn(driver));
         let (unfinished, transient, policies) = Default::default();
         let shared = Arc::new(Shared { ports, entropy, unfinished, transient, policies, pass });

@@ -22,7 +22,7 @@ use crate::session::{CommandOutcome, Window};
 use crate::tls::HandshakeFailure;
 use crate::withdrawal::Withdrawal;
 use bytes::Bytes;
-use engine::api::{AskError, Rejection, Response};
+use engine::api::{AskError, Rejection};
 use engine::ids::{LogIndex, NodeId};
 use engine::state_machine::MachineName;
 use engine::time::{Micros, Now};
@@ -133,6 +133,7 @@ impl Driver {
         options: Options,
         pass: Option<Arc<Pass>>,
         entropy: Arc<Entropy>,
+        machine: Option<MachineName>,
     ) -> (Self, DriverChannels) {
         let (commands_in, commands) = mpsc::channel(options.max_commands_in_flight());
         let (asks_in, asks_intake) = mpsc::channel(options.max_commands_in_flight());
@@ -144,10 +145,10 @@ impl Driver {
             withdrawals: withdrawals_in,
             keeps_to_leader: Arc::default(),
             published: published_out,
-            custom_machine: Arc::default(),
+            custom_machine: Arc::new(machine.clone().map(OnceLock::from).unwrap_or_default()),
         };
         let driver = Self {
-            peers: Peers::new(addresses, &options, pass, Arc::clone(&entropy)),
+            peers: Peers::new(addresses, &options, pass, Arc::clone(&entropy)).for_machine(machine),
             options,
             entropy,
             commands,
@@ -295,6 +296,18 @@ impl Driver {
                 }
             }
             ServerFrame::Response { request, answer, .. } => {
+                self.observe_answer(now, node, &answer);
+                if let Some(route) = self.asks.route_if_raw(request) {
+                    if route == Route::Leader
+                        && matches!(answer, Answer::Answer { .. } | Answer::Invalid { .. })
+                    {
+                        self.on_served_by_leader(node);
+                    }
+                    // The caller may ask for the leader as soon as it has the answer.
+                    self.publish_status();
+                    self.asks.on_raw_answer(request, answer, bodies);
+                    return Ok(());
+                }
                 if let Answer::Invalid { command, reply } = &answer
                     && self.custom_machine.get().is_some()
                     && self.target == Some(link)
@@ -303,22 +316,6 @@ impl Driver {
                     return self.on_refusal_by_machine(request, *command as usize, refusal);
                 }
                 let response = join_response(answer, bodies);
-                self.body_trouble = None;
-                match &response {
-                    Response::Applied { .. }
-                    | Response::SessionOpened(_)
-                    | Response::Changed { .. } => self.on_served_by_leader(node),
-                    Response::Rejected(rejection) => self.on_rejection(now, node, rejection),
-                    // The node still leads, and had no memory for the response.
-                    Response::Unknown { leader } if *leader == Some(node) => {
-                        self.paused_until = Some(now + self.entropy.jittered(OVERLOAD_RETRY_DELAY));
-                    }
-                    Response::Unknown { leader } => self.leadership.on_not_leader(node, *leader),
-                    Response::BodyMissing { entry, is_lost } => {
-                        self.on_body_missing(now, node, *entry, *is_lost)
-                    }
-                    _ => {}
-                }
                 if self.asks.is_sent(request) {
                     self.asks.on_response(now, node, request, response);
                 } else if self.target == Some(link) {
@@ -327,6 +324,26 @@ impl Driver {
             }
         }
         Ok(())
+    }
+
+    /// Updates the presumed leader and the retry delay.
+    fn observe_answer(&mut self, now: Instant, node: NodeId, answer: &Answer) {
+        self.body_trouble = None;
+        match answer {
+            Answer::Applied { .. } | Answer::SessionOpened(_) | Answer::Changed { .. } => {
+                self.on_served_by_leader(node)
+            }
+            Answer::Rejected(rejection) => self.on_rejection(now, node, rejection),
+            // The node still leads, and had no memory for the response.
+            Answer::Unknown { leader } if *leader == Some(node) => {
+                self.paused_until = Some(now + self.entropy.jittered(OVERLOAD_RETRY_DELAY));
+            }
+            Answer::Unknown { leader } => self.leadership.on_not_leader(node, *leader),
+            Answer::BodyMissing { entry, is_lost } => {
+                self.on_body_missing(now, node, *entry, *is_lost)
+            }
+            _ => {}
+        }
     }
 
     /// Handles a call that took effect, but whose response lacks a message body that the node cannot read. The call is

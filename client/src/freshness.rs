@@ -2,6 +2,7 @@
 
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, NodeId};
+use engine::wire::client::Call;
 
 /// Which node answers a read, and how fresh the answer is.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
@@ -27,4 +28,14 @@ pub struct Read<T> {
     pub log_time: Option<Hlc>,
     /// The node that answered.
     pub node: NodeId,
+}
+
+impl ReadFrom {
+    pub(crate) fn call(self) -> Call {
+        match self {
+            Self::Leader => Call::Query,
+            Self::Anywhere => Call::QueryHere,
+            Self::Stale => Call::QueryStale,
+        }
+    }
 }

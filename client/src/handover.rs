@@ -11,7 +11,7 @@ use engine::ids::NodeId;
 use engine::queue::{Command, Message, Operation, Reply};
 use engine::raft::ChangeRequest;
 use engine::time::Micros;
-use engine::wire::client::NodeStatus;
+use engine::wire::client::{Answer, Call, NodeStatus};
 use engine::wire::operator::{AdminRequest, AdminResponse};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -125,6 +125,8 @@ pub(crate) enum Payload {
 pub(crate) enum IdempotentRequest {
     /// A read-only query, answered by a node that `from` selects.
     Query { query: Bytes, from: ReadFrom, caller: WaitingCaller<Read<ReplyWithBodies>> },
+    /// A query, or a block that has its sequence numbers, for a custom state machine. The caller decodes the answer.
+    Raw { call: Call, tail: Bytes, unanswered: u32, caller: WaitingCaller<RawAnswer> },
     /// Answered by `node` once it has applied all that was committed before.
     Barrier { node: NodeId, caller: WaitingCaller<()> },
     /// A long poll, answered by the leader: true once a message is available, false at `until`.
@@ -156,12 +158,21 @@ pub(crate) enum IdempotentRequest {
     },
 }
 
+#[derive(Debug)]
+pub(crate) struct RawAnswer {
+    pub(crate) answer: Answer,
+    pub(crate) tail: Vec<Bytes>,
+    /// Whether an earlier attempt may have taken effect.
+    pub(crate) was_repeated: bool,
+}
+
 /// Evaluates `$then` with the `caller` field of any request variant. A macro, because the field's type differs between
 /// variants.
 macro_rules! with_caller {
     ($ask:expr, |$caller:ident| $then:expr) => {
         match $ask {
             IdempotentRequest::Query { caller: $caller, .. } => $then,
+            IdempotentRequest::Raw { caller: $caller, .. } => $then,
             IdempotentRequest::Barrier { caller: $caller, .. } => $then,
             IdempotentRequest::Watch { caller: $caller, .. } => $then,
             IdempotentRequest::Status { caller: $caller, .. } => $then,
@@ -190,8 +201,10 @@ impl IdempotentRequest {
             | Self::Operate { node: Some(node), .. }
             | Self::Barrier { node, .. }
             | Self::Backup { node, .. } => Route::Node(*node),
-            Self::Query { from: ReadFrom::Anywhere | ReadFrom::Stale, .. } => Route::Anybody,
-            Self::Query { from: ReadFrom::Leader, .. }
+            Self::Query { from: ReadFrom::Anywhere | ReadFrom::Stale, .. }
+            | Self::Raw { call: Call::QueryHere | Call::QueryStale, .. } => Route::Anybody,
+            Self::Raw { .. }
+            | Self::Query { from: ReadFrom::Leader, .. }
             | Self::Watch { .. }
             | Self::Status { node: None, .. }
             | Self::Change { .. }
@@ -212,6 +225,9 @@ impl IdempotentRequest {
             Self::Transfer { caller, unanswered: 1.., .. } => {
                 caller.fail_with_unknown_outcome(trouble)
             }
+            Self::Raw { caller, unanswered: 1.., call: Call::Propose, .. } => {
+                caller.fail_with_unknown_outcome(trouble)
+            }
             ask => with_caller!(ask, |caller| caller.reject_as_timed_out(trouble)),
         }
     }
@@ -230,6 +246,9 @@ impl IdempotentRequest {
                 caller.fail_as_revoked(now, why)
             }
             Self::Transfer { caller, unanswered: 1.., .. } => caller.fail_as_revoked(now, why),
+            Self::Raw { caller, unanswered: 1.., call: Call::Propose, .. } => {
+                caller.fail_as_revoked(now, why)
+            }
             ask => ask.reject(denied(why)),
         }
     }
@@ -242,7 +261,9 @@ impl IdempotentRequest {
             | Self::Status { .. }
             | Self::Barrier { .. }
             | Self::Backup { .. } => {}
-            Self::Change { unanswered, .. } | Self::Operate { unanswered, .. } => *unanswered -= 1,
+            Self::Change { unanswered, .. }
+            | Self::Operate { unanswered, .. }
+            | Self::Raw { unanswered, .. } => *unanswered -= 1,
             Self::Transfer { unanswered, asked, .. } => {
                 *unanswered -= 1;
                 if *unanswered == 0 {

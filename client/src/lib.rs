@@ -57,6 +57,7 @@ mod operate;
 mod options;
 mod pass;
 mod peers;
+mod protocol;
 mod queue;
 mod reader;
 #[doc(hidden)]

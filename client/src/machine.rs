@@ -1,16 +1,15 @@
 //! The client of a custom state machine: one call at a time, each command applied at most once.
 //!
 //! Owns the session. A command keeps its sequence number through every retry. If its outcome stays unknown, the session
-//! is closed, so that it cannot take effect after a later command. Next: `conversation` for how a request finds the
-//! leader, `engine::wire::machine` for how replies are encoded.
+//! is closed, so that it cannot take effect after a later command. The driver's sliding window cannot be used: it
+//! needs a no-op command, which such a machine may lack. Next: `engine::wire::machine` for how replies are encoded.
 
-mod conversation;
-
-use crate::error::ConnectError;
+use crate::api::Client;
+use crate::error::{CallError, ConnectError, Rejected, Unknown};
+use crate::handover::RawAnswer;
 use crate::options::Options;
 use crate::pass::Pass;
 use bytes::Bytes;
-use conversation::LeaderRequester;
 use engine::api::{CommandError, Rejection, Shortage};
 use engine::block::{BLOCK_HEADER_BYTES, BlockBuilder, LENGTH_BYTES};
 use engine::ids::{LogIndex, NodeId, Sequence, SessionId};
@@ -150,10 +149,10 @@ enum Session {
 /// Makes one call at a time, each with a timeout, initially [`Options::timeout`]. Whatever happens to nodes and
 /// connections, a command takes effect at most once. For throughput, batch commands in one call or use several clients.
 ///
-/// For cluster operations (`nodes`, `members`, `status` and `transfer`), connect a [`Client`](crate::Client) to the
+/// For cluster operations (`nodes`, `members`, `status` and `transfer`), connect a [`Client`] to the
 /// same cluster.
 pub struct MachineClient<M> {
-    conversation: LeaderRequester,
+    client: Client,
     session: Session,
     timeout: Duration,
     machine: PhantomData<fn() -> M>,
@@ -188,10 +187,10 @@ impl<M: StateMachine> MachineClient<M> {
         options: Options,
         pass: Option<Pass>,
     ) -> Result<Self, ConnectError> {
-        let conversation =
-            LeaderRequester::begin(addresses, &options, pass, MachineName::of::<M>()).await?;
-        let (session, timeout) = (Session::Closed, options.timeout);
-        Ok(Self { conversation, session, timeout, machine: PhantomData })
+        let Options { timeout, connect_timeout, .. } = options;
+        let client = Client::spawn(addresses, options, pass, Some(MachineName::of::<M>()))?;
+        let client = client.connected(addresses, connect_timeout, connect_timeout).await?;
+        Ok(Self { client, session: Session::Closed, timeout, machine: PhantomData })
     }
 
     /// Sets the timeout of later calls.
@@ -255,8 +254,8 @@ impl<M: StateMachine> MachineClient<M> {
     pub async fn query(&mut self, query: &[u8]) -> Outcome<M, MachineAnswerOf<M>> {
         let until = Instant::now() + self.timeout;
         let query = Bytes::copy_from_slice(query);
-        match self.conversation.ask(&Call::Query, &query, until).await.answer {
-            Some((Answer::Answer { reply, .. }, bodies)) => {
+        match self.client.raw_call(Call::Query, query, until).await {
+            Ok(RawAnswer { answer: Answer::Answer { reply, .. }, tail: bodies, .. }) => {
                 decode_answer::<M>(&reply, &mut bodies.into_iter())
             }
             answer => Err(self.to_machine_error(answer, false)),
@@ -266,7 +265,7 @@ impl<M: StateMachine> MachineClient<M> {
     /// The current leader, as far as this client knows.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        self.conversation.leader()
+        self.client.nodes().leader
     }
 
     /// Closes the session, which would otherwise expire after some minutes.
@@ -283,8 +282,8 @@ impl<M: StateMachine> MachineClient<M> {
         };
         // Closing a session is safe to repeat, so an attempt with an unknown outcome does not matter.
         let block = Bytes::from(BlockBuilder::close_session(id));
-        match self.conversation.ask(&Call::Propose, &block, until).await.answer {
-            Some((Answer::SessionClosed, _)) => self.session = Session::Closed,
+        match self.client.raw_call(Call::Propose, block, until).await {
+            Ok(RawAnswer { answer: Answer::SessionClosed, .. }) => self.session = Session::Closed,
             answer => return Err(self.to_machine_error(answer, false)),
         }
         Ok(())
@@ -299,8 +298,8 @@ impl<M: StateMachine> MachineClient<M> {
         self.close_session(until).await?;
         // Opening a session is safe to repeat, so an attempt with an unknown outcome does not matter.
         let block = Bytes::from(BlockBuilder::open_session());
-        match self.conversation.ask(&Call::Propose, &block, until).await.answer {
-            Some((Answer::SessionOpened(id), _)) => Ok((id, Sequence(1))),
+        match self.client.raw_call(Call::Propose, block, until).await {
+            Ok(RawAnswer { answer: Answer::SessionOpened(id), .. }) => Ok((id, Sequence(1))),
             answer => Err(self.to_machine_error(answer, false)),
         }
     }
@@ -322,10 +321,13 @@ impl<M: StateMachine> MachineClient<M> {
             let mut block = BlockBuilder::commands(session, next, first);
             part.iter().for_each(|command| block.push(command.as_ref()));
             let block = Bytes::from(block.finish());
-            let asked = self.conversation.ask(&Call::Propose, &block, until).await;
-            is_doubtful |= asked.is_doubtful;
-            match asked.answer {
-                Some((Answer::Applied { results, .. }, bodies)) => {
+            let asked = self.client.raw_call(Call::Propose, block, until).await;
+            is_doubtful |= matches!(
+                asked,
+                Ok(RawAnswer { was_repeated: true, .. }) | Err(CallError::Unknown(_))
+            );
+            match asked {
+                Ok(RawAnswer { answer: Answer::Applied { results, .. }, tail: bodies, .. }) => {
                     if !is_doubtful && results.contains(&Err(CommandError::SessionExpired)) {
                         return Ok(None);
                     }
@@ -337,13 +339,15 @@ impl<M: StateMachine> MachineClient<M> {
                         answers.push(decode_answer::<M>(&reply, &mut bodies)?);
                     }
                 }
-                Some((Answer::Invalid { command, reply }, bodies)) if !is_doubtful => {
+                Ok(RawAnswer {
+                    answer: Answer::Invalid { command, reply }, tail: bodies, ..
+                }) if !is_doubtful => {
                     let MachineAnswer { reply, .. } =
                         decode_answer::<M>(&reply, &mut bodies.into_iter())?;
                     return Err(MachineError::Refused { command: command as usize, reply });
                 }
                 // The commands are applied; resending them in smaller batches only fetches their replies.
-                Some((Answer::TooLarge { .. }, _)) if part.len() > 1 => {
+                Ok(RawAnswer { answer: Answer::TooLarge { .. }, .. }) if part.len() > 1 => {
                     (at_a_time, is_doubtful) = (part.len() / 2, true);
                 }
                 answer => return Err(self.to_machine_error(answer, is_doubtful)),
@@ -352,27 +356,33 @@ impl<M: StateMachine> MachineClient<M> {
         Ok(Some(answers))
     }
 
-    /// Converts an unsuccessful answer, or a timeout (`None`), to an error.
+    /// Converts an unsuccessful answer, or a timeout, to an error.
     fn to_machine_error(
         &self,
-        answer: Option<(Answer, Vec<Bytes>)>,
+        answer: Result<RawAnswer, CallError>,
         is_doubtful: bool,
     ) -> MachineError<M::Reply> {
-        match answer.map(|(answer, _)| answer) {
-            Some(Answer::TooLarge { bytes, max }) => MachineError::AnswerTooLarge { bytes, max },
-            Some(Answer::BodyMissing { entry, .. }) => MachineError::BodyLost { entry },
-            Some(Answer::Rejected(Rejection::NoSpace(shortage))) if !is_doubtful => {
+        match answer.map(|it| it.answer) {
+            Ok(Answer::TooLarge { bytes, max }) => MachineError::AnswerTooLarge { bytes, max },
+            Ok(Answer::BodyMissing { entry, .. }) => MachineError::BodyLost { entry },
+            Ok(Answer::Rejected(Rejection::NoSpace(shortage))) if !is_doubtful => {
                 MachineError::NoSpace(shortage)
             }
-            Some(Answer::Rejected(rejection)) if !is_doubtful => {
+            Ok(Answer::Rejected(rejection)) if !is_doubtful => {
                 MachineError::Malformed { reason: rejection.to_string() }
             }
-            None if !is_doubtful => {
-                let (timeout, trouble) = (self.timeout, self.conversation.timeout_reason());
-                MachineError::Unreached { timeout, trouble }
+            Err(error) => {
+                let trouble = match error {
+                    CallError::Rejected(Rejected::Deadline { trouble, .. })
+                    | CallError::Unknown(Unknown::Deadline { trouble, .. }) => trouble,
+                    other => other.to_string(),
+                };
+                match is_doubtful {
+                    true => MachineError::Unknown { trouble },
+                    false => MachineError::Unreached { timeout: self.timeout, trouble },
+                }
             }
-            None => MachineError::Unknown { trouble: self.conversation.timeout_reason() },
-            Some(answer) => {
+            Ok(answer) => {
                 let answer: String = format!("{answer:?}").chars().take(80).collect();
                 MachineError::Unknown { trouble: format!("at last a node answered {answer}") }
             }

@@ -166,8 +166,8 @@ impl Peers {
     }
 
     /// Refuses the nodes of other state machines.
-    pub(crate) fn for_machine(mut self, machine: MachineName) -> Self {
-        self.handshake.machine = Some(machine);
+    pub(crate) fn for_machine(mut self, machine: Option<MachineName>) -> Self {
+        self.handshake.machine = machine;
         self
     }
 

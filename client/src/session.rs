@@ -16,6 +16,7 @@
 //! If its block must be resent, a no-op placeholder replaces the command, so that later commands proceed and no
 //! unwanted work is done.
 
+use crate::protocol::MachineProtocol;
 use bytes::Bytes;
 use engine::access::Denied;
 use engine::api::{CommandError, Shortage};
@@ -31,8 +32,7 @@ pub(crate) struct Window<T> {
     session: SessionId,
     /// An encoded no-op command, sent in place of a command that was abandoned or refused.
     placeholder: Vec<u8>,
-    /// Whether each reply is one part of the frame's tail; see `typed`.
-    is_typed: bool,
+    protocol: &'static dyn MachineProtocol,
     next: Sequence,
     blocks: VecDeque<InFlightBlock<T>>,
     /// The number of leading blocks (command batches) that were sent to the current leader or are answered. A block
@@ -65,9 +65,6 @@ struct Slot<T> {
     /// Why a leader refused the command, if one did.
     refusal: Option<Box<CommandOutcome>>,
 }
-
-/// A typed machine's reply to the no-op, in a frame's tail: no bodies, and a length of 0.
-const NO_OP_REPLY: &[u8] = &[0; 8];
 
 /// The outcome of a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -118,22 +115,14 @@ pub(crate) enum OutcomeAtExpiry {
 
 impl<T> Window<T> {
     /// Creates the sliding window of a new session. `placeholder` encodes a command without effect.
-    pub(crate) fn new(session: SessionId, placeholder: Vec<u8>) -> Self {
+    pub(crate) fn new(
+        session: SessionId,
+        protocol: &'static dyn MachineProtocol,
+        placeholder: Vec<u8>,
+    ) -> Self {
         let next = Sequence(1);
         let (blocks, commands_per_block_max) = (VecDeque::new(), COMMANDS_PER_BLOCK_MAX);
-        Self {
-            session,
-            placeholder,
-            is_typed: false,
-            next,
-            blocks,
-            sent: 0,
-            commands_per_block_max,
-        }
-    }
-
-    pub(crate) fn of_typed_machine(session: SessionId) -> Self {
-        Self { is_typed: true, ..Self::new(session, Vec::new()) }
+        Self { session, placeholder, protocol, next, blocks, sent: 0, commands_per_block_max }
     }
 
     pub(crate) fn session(&self) -> SessionId {
@@ -249,17 +238,17 @@ impl<T> Window<T> {
         let mut bodies = bodies.into_iter();
         for (slot, result) in std::mem::take(&mut block.slots).into_iter().zip(results) {
             let Ok(reply) = result else {
-                slot.end(CommandOutcome::Forgotten, self.is_typed, &mut ended);
+                slot.end(CommandOutcome::Forgotten, self.protocol, &mut ended);
                 continue;
             };
-            let wanted = if self.is_typed { 1 } else { reply.body_count() };
+            let wanted = self.protocol.tail_len(&reply);
             let own: Vec<Bytes> = bodies.by_ref().take(wanted).collect();
             let how = if own.len() == wanted {
                 CommandOutcome::Applied(reply, own)
             } else {
                 CommandOutcome::BodiesMissing
             };
-            slot.end(how, self.is_typed, &mut ended);
+            slot.end(how, self.protocol, &mut ended);
         }
         self.mark_block_answered(at)
     }
@@ -398,20 +387,19 @@ impl<T> Window<T> {
     }
 
     /// Handles the leader's refusal of the block sent as `request` for lack of disk space. From that block on, no-op
-    /// placeholders replace the commands that match `refused`, as in [`on_invalid_command`](Self::on_invalid_command),
+    /// placeholders replace the commands that need disk space, as in [`on_invalid_command`](Self::on_invalid_command),
     /// so that later commands, which may free space, can proceed.
     pub(crate) fn on_disk_space_refusal(
         &mut self,
         request: u64,
         shortage: &Shortage,
-        refused: impl Fn(&[u8]) -> bool,
     ) -> ResponseEffect {
         let Some(at) = self.block_index_of_request(request) else { return ResponseEffect::Stale };
         let first = self.blocks[at].first;
         for block in self.blocks.range_mut(at..) {
             let commands = block.commands();
             for (slot, command) in block.slots.iter_mut().zip(commands) {
-                if !slot.placeholder && refused(&command) {
+                if !slot.placeholder && self.protocol.needs_disk_space(&command) {
                     slot.placeholder = true;
                     slot.refusal = Some(Box::new(CommandOutcome::NoSpace(shortage.clone())));
                 }
@@ -523,17 +511,17 @@ impl<T> InFlightBlock<T> {
 }
 
 impl<T> Slot<T> {
-    fn end(self, how: CommandOutcome, is_typed: bool, ended: &mut impl FnMut(T, CommandOutcome)) {
+    fn end(
+        self,
+        how: CommandOutcome,
+        protocol: &dyn MachineProtocol,
+        ended: &mut impl FnMut(T, CommandOutcome),
+    ) {
         let Some(caller) = self.caller else { return };
         // Any reply but that to the no-op belongs to the original command, applied from an earlier transmission.
-        let has_no_effect = match &how {
-            // The no-op of the queues is a delete that finds nothing.
-            CommandOutcome::Applied(Reply::Deleted(found), _) => !found.contains(&true),
-            CommandOutcome::Applied(_, tail) => is_typed && *tail == [NO_OP_REPLY],
-            _ => false,
-        };
+        let has_no_effect = || matches!(&how, CommandOutcome::Applied(reply, tail) if protocol.is_no_op_reply(reply, tail));
         match self.refusal {
-            Some(refusal) if has_no_effect => ended(caller, *refusal),
+            Some(refusal) if has_no_effect() => ended(caller, *refusal),
             Some(_) | None => ended(caller, how),
         }
     }

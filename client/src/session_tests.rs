@@ -29,7 +29,7 @@ impl Log {
         let mut sessions = Sessions::new(&Limits::default());
         let session = sessions.open(Hlc::ZERO);
         let log = Self { sessions, applied: Vec::new(), refused };
-        (log, Window::new(session, PLACEHOLDER.to_vec()))
+        (log, Window::new(session, &crate::protocol::QueueProtocol, PLACEHOLDER.to_vec()))
     }
 
     fn propose(&mut self, bytes: &[u8]) -> Answer {

@@ -1,16 +1,17 @@
-//! Pipelined calls to a typed state machine, for the crate `embed`, which encodes and decodes them.
-//!
-//! Such a machine takes an empty command as a no-op, replies to that with a length of 0, and refers to no bodies. So
-//! the background task can serve it as it serves the queues.
+//! Calls to a custom state machine. `machine` and the crate `embed` encode and decode them.
 
 use crate::api::Client;
-use crate::error::{CallError, Unknown, client_closed_error};
+use crate::error::{CallError, Rejected, Unknown, client_closed_error, unexpected};
 use crate::freshness::ReadFrom;
-use crate::handover::{IdempotentRequest, Payload, ReplySize, ReplyWithBodies};
+use crate::handover::{
+    IdempotentRequest, Payload, RawAnswer, ReplySize, ReplyWithBodies, WaitingCaller,
+};
 use crate::withdrawal::Withdrawal;
 use bytes::Bytes;
+use engine::api::Rejection;
 use engine::ids::NodeId;
 use engine::state_machine::StateMachine;
+use engine::wire::client::{Answer, Call};
 use engine::wire::machine::read_reply;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -27,19 +28,47 @@ impl Client {
         decode::<M>(answer.await.map_err(client_closed_error)??)
     }
 
-    /// Runs a query on a node that `from` selects.
+    /// Runs a query on a node that `from` selects. Returns `None` if the reply exceeds the size of a frame.
     #[doc(hidden)]
     pub async fn typed_query<M: StateMachine>(
         &self,
         query: Bytes,
         from: ReadFrom,
-    ) -> Result<M::Reply, CallError> {
-        let read = self.send_sessionless_request(|caller| IdempotentRequest::Query {
-            query,
-            from,
+    ) -> Result<Option<M::Reply>, CallError> {
+        let request = |caller| IdempotentRequest::Raw {
+            call: from.call(),
+            tail: query,
+            unanswered: 0,
             caller,
-        });
-        decode::<M>(read.await?.value)
+        };
+        let RawAnswer { answer, tail, .. } = self.send_sessionless_request(request).await?;
+        match answer {
+            Answer::Answer { reply, .. } | Answer::Stale { reply, .. } => {
+                decode::<M>((reply, tail)).map(Some)
+            }
+            Answer::TooLarge { .. } => Ok(None),
+            Answer::Rejected(Rejection::Malformed { reason }) => {
+                Err(Rejected::Malformed { reason }.into())
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Retries a request until it is answered, `until` passes or the future is dropped.
+    pub(crate) async fn raw_call(
+        &self,
+        call: Call,
+        tail: Bytes,
+        until: Instant,
+    ) -> Result<RawAnswer, CallError> {
+        self.with_timeout(until.saturating_duration_since(Instant::now()))
+            .request_until_dropped(|caller| IdempotentRequest::Raw {
+                call,
+                tail,
+                unanswered: 0,
+                caller,
+            })
+            .await
     }
 
     /// Waits until `node` has applied all that was committed before this call.
@@ -52,17 +81,23 @@ impl Client {
     /// the future ends the watch on the leader.
     #[doc(hidden)]
     pub async fn typed_watch(&self, query: Bytes, wait: Duration) -> Result<bool, CallError> {
-        let (until, mut patient) =
-            (Instant::now() + wait, self.with_timeout(self.timeout() + wait));
+        let until = Instant::now() + wait;
+        self.with_timeout(self.timeout() + wait)
+            .request_until_dropped(|caller| IdempotentRequest::Watch { query, until, caller })
+            .await
+    }
+
+    async fn request_until_dropped<R>(
+        mut self,
+        request: impl FnOnce(WaitingCaller<R>) -> IdempotentRequest,
+    ) -> Result<R, CallError> {
         let mut guard = CancelOnDrop(None);
-        if !patient.is_cancellable() {
-            patient = patient.with_cancellation(guard.0.insert(Withdrawal::default()));
+        if !self.is_cancellable() {
+            self = self.with_cancellation(guard.0.insert(Withdrawal::default()));
         }
-        let is_ready = patient
-            .send_sessionless_request(|caller| IdempotentRequest::Watch { query, until, caller })
-            .await;
+        let answer = self.send_sessionless_request(request).await;
         guard.0.take();
-        is_ready
+        answer
     }
 }
 

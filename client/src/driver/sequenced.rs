@@ -10,6 +10,7 @@ use crate::error::compat::rejection_for_denial;
 use crate::error::{Rejected, Unknown};
 use crate::handover::{CommandCall, Payload, WaitingCaller};
 use crate::peers::LinkId;
+use crate::protocol::{MachineProtocol, QueueProtocol, TypedProtocol};
 use crate::session::{CommandOutcome, OutcomeAtExpiry, ResponseEffect, Window};
 use bytes::Bytes;
 use engine::api::{Rejection, Response};
@@ -202,10 +203,7 @@ impl Driver {
                 }
             }
             Response::Rejected(Rejection::NoSpace(shortage)) => {
-                let is_custom = self.custom_machine.get().is_some();
-                window.on_disk_space_refusal(request, &shortage, |it| {
-                    is_custom || Command::is_send(it)
-                })
+                window.on_disk_space_refusal(request, &shortage)
             }
             Response::TooLarge { bytes, .. } => {
                 let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
@@ -255,13 +253,12 @@ impl Driver {
         self.session = Session::Closed { opening: None };
         match response {
             Response::SessionOpened(session) if session != SessionId::ZERO => {
-                if self.custom_machine.get().is_some() {
-                    self.session = Session::Open(Window::of_typed_machine(session));
-                    return Ok(());
-                }
-                let mut placeholder = Vec::new();
-                Command::noop(self.entropy.message_id()).encode_into(&mut placeholder);
-                self.session = Session::Open(Window::new(session, placeholder));
+                let protocol: &dyn MachineProtocol = match self.custom_machine.get() {
+                    Some(_) => &TypedProtocol,
+                    None => &QueueProtocol,
+                };
+                self.session =
+                    Session::Open(Window::new(session, protocol, protocol.no_op(&self.entropy)));
                 Ok(())
             }
             Response::Rejected(_) | Response::Unknown { .. } => Ok(()),

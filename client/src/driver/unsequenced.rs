@@ -4,8 +4,8 @@
 //! types.
 
 use crate::error::Rejected;
-use crate::freshness::{Read, ReadFrom};
-use crate::handover::{AdminOutcome, IdempotentRequest, Route, micros};
+use crate::freshness::Read;
+use crate::handover::{AdminOutcome, IdempotentRequest, RawAnswer, Route, micros};
 use crate::members::Changed;
 use crate::peers::LinkId;
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use engine::api::{AskError, Rejection, Response};
 use engine::ids::NodeId;
 use engine::queue::{Invalid, Reply};
 use engine::raft::ChangeError;
-use engine::wire::client::{Call, ClientFrame, NodeStatus};
+use engine::wire::client::{Answer, Call, ClientFrame, NodeStatus};
 use engine::wire::operator::{AdminRequest, AdminResponse};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -172,6 +172,28 @@ impl UnsequencedRequests {
         }
     }
 
+    pub(super) fn route_if_raw(&self, request: u64) -> Option<Route> {
+        let (_, ask) = self.sent.get(&request)?;
+        matches!(ask, IdempotentRequest::Raw { .. }).then(|| ask.route())
+    }
+
+    pub(super) fn on_raw_answer(&mut self, request: u64, answer: Answer, tail: Vec<Bytes>) {
+        let Some((_, ask)) = self.sent.remove(&request) else { return };
+        match (ask, answer) {
+            (ask, Answer::Unknown { .. } | Answer::BodyMissing { is_lost: false, .. }) => {
+                self.waiting.push_front(ask)
+            }
+            (mut ask, Answer::Rejected(why)) if is_transient(&why) => {
+                ask.on_refused();
+                self.waiting.push_front(ask);
+            }
+            (IdempotentRequest::Raw { caller, unanswered, .. }, answer) => {
+                caller.end(Ok(RawAnswer { answer, tail, was_repeated: unanswered > 1 }));
+            }
+            _ => unreachable!("the driver has checked that the request is raw"),
+        }
+    }
+
     pub(super) fn on_response(
         &mut self,
         now: Instant,
@@ -310,13 +332,10 @@ fn complete_if_leadership_transferred(
 
 fn encode(ask: &mut IdempotentRequest, node: NodeId, request: u64, now: Instant) -> OutgoingFrame {
     let (call, tail) = match ask {
-        IdempotentRequest::Query { query, from, .. } => {
-            let call = match from {
-                ReadFrom::Leader => Call::Query,
-                ReadFrom::Anywhere => Call::QueryHere,
-                ReadFrom::Stale => Call::QueryStale,
-            };
-            (call, query.clone())
+        IdempotentRequest::Query { query, from, .. } => (from.call(), query.clone()),
+        IdempotentRequest::Raw { call, tail, unanswered, .. } => {
+            *unanswered += 1;
+            (call.clone(), tail.clone())
         }
         IdempotentRequest::Watch { query, until, .. } => {
             let timeout = micros(until.saturating_duration_since(now));

@@ -199,5 +199,8 @@ fn at_the_watch_limit_only_a_watch_that_has_to_wait_is_rejected() {
     }
     node.watch(4);
     assert_eq!(node.woken, [4]);
-    assert!(matches!(node.answers[..], [Response::Rejected(Rejection::Full { .. }), Response::TimedOut]));
+    assert!(matches!(
+        node.answers[..],
+        [Response::Rejected(Rejection::Full { .. }), Response::TimedOut]
+    ));
 }

@@ -8,7 +8,7 @@ use crate::host::reply::DeferredReply;
 use crate::machine::Data;
 use crate::replicable::Replicable;
 use bytes::Bytes;
-use client::{CallError, Client, Invalid, MachineName, ReadFrom, Rejected, Unknown};
+use client::{Client, MachineName, ReadFrom, Unknown};
 use std::any::type_name;
 use std::fmt;
 use std::marker::PhantomData;
@@ -100,10 +100,7 @@ impl<M: Replicable> Handle<M> {
         &self,
         query: Bytes,
     ) -> Result<DeferredReply<M::Reply>, Error> {
-        self.client.typed_query::<Hosted<M>>(query, self.from).await.map_err(|error| match error {
-            CallError::Rejected(Rejected::Invalid(Invalid::Undecodable)) => Error::ReplyTooLarge,
-            error => error.into(),
-        })
+        self.client.typed_query::<Hosted<M>>(query, self.from).await?.ok_or(Error::ReplyTooLarge)
     }
 }
 
