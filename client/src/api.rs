@@ -6,7 +6,7 @@
 use crate::connection::TIMEOUT_EXTRA_ROUND_TRIPS;
 use crate::driver::{Driver, DriverChannels, DriverStatus};
 use crate::entropy::Entropy;
-use crate::error::compat::no_queues;
+use crate::error::compat::{no_queues, to_call_error};
 use crate::error::{
     CallError, ConnectError, Rejected, client_closed_error, entropy_unavailable_error,
     full_or_unexpected_error, invalid,
@@ -263,7 +263,7 @@ impl Client {
         {
             Reply::SentOne(sent) => Ok(vec![sent]),
             Reply::SentMany(sent) => Ok(sent),
-            other => Err(full_or_unexpected_error(&other)),
+            other => Err(to_call_error(full_or_unexpected_error(&other))),
         }
     }
 

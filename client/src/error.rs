@@ -5,8 +5,9 @@
 
 pub(crate) mod compat;
 
+use crate::queue::QueueError;
+use compat::malformed_error_text;
 pub(crate) use compat::{denied, mark_access_denied_attempts};
-use compat::{malformed_error_text, rejected_as_full};
 use engine::api::{Shortage, TransferError};
 use engine::ids::LogIndex;
 use engine::queue::{Invalid, Outcome, Reply};
@@ -201,10 +202,10 @@ pub(crate) fn invalid(invalid: Invalid) -> CallError {
 }
 
 /// Converts an unsuccessful reply to a command that stores data into an error: either "full" or "unexpected reply".
-pub(crate) fn full_or_unexpected_error(reply: &Reply) -> CallError {
+pub(crate) fn full_or_unexpected_error(reply: &Reply) -> QueueError {
     match Outcome::of(reply) {
-        Some(Outcome::Full(full)) => rejected_as_full(&full).into(),
-        _ => unexpected(reply),
+        Some(Outcome::Full(full)) => QueueError::Full(full),
+        _ => unexpected(reply).into(),
     }
 }
 

@@ -9,22 +9,19 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! use client::{Client, NewMessage, Options, ReceiveOptions};
+//! use client::{Client, NewMessage, Options, ReceiveMode, SendOptions, Settlement};
 //!
 //! let client = Client::connect(&["127.0.0.1:7400".into()], Options::default()).await?;
 //! let orders = client.queue("orders");
-//! let sent = orders.push(NewMessage::default().body("one pair of boots")).await?;
-//! println!("stored at {}", sent.receipt.position);
-//!
-//! for delivery in orders.pull(ReceiveOptions::default()).await? {
-//!     println!("{}", String::from_utf8_lossy(&delivery.message.body));
-//!     orders.ack(&[delivery.handle]).await?;
+//! orders.send(NewMessage::default().body("one pair of boots"), SendOptions::default()).await?;
+//! for order in orders.receive(10, ReceiveMode::Lease { millis: 30_000 }).await? {
+//!     orders.settle(&[(order.delivery.handle, Settlement::Acknowledge)]).await?;
 //! }
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! For throughput use [`Queue::start_push`]: it returns as soon as the message is queued, and thousands may be in
+//! For throughput use [`Queue::enqueue`]: it returns as soon as the message is queued, and thousands may be in
 //! flight at once. [`Queue::work`] runs a handler for each message. [`Queue`] also has delays, groups, deduplication
 //! keys and settings.
 //! Next: `queue` and `api` for the calls, `session` for the window.
@@ -130,7 +127,7 @@ pub use message::{Delivery, Handle, HandleError, NewMessage, Order, ReceiveOptio
 pub use operate::OperateError;
 pub use options::{Cluster, Node, Options};
 pub use pass::{Pass, PassError};
-pub use queue::{NackOptions, Queue, QueueError, Received};
+pub use queue::{NackOptions, Queue, QueueError, Receive, Received, Settle};
 pub use reader::Reader;
 pub use topic::{Subscribed, Topic};
 pub use transaction::Transaction;

@@ -1,7 +1,7 @@
 //! Requests left in flight by a dropped `receive`, as when another branch of a `select!` wins.
 //!
 //! Such a request may still be answered: with messages, which would be stuck until their lease ends, or with a wake-up,
-//! which other waiters would miss. So the client's next `receive` resumes it. Next: `api` for `receive`.
+//! which other waiters would miss. So the client's next `receive` resumes it. Next: `queue::receive`.
 
 use crate::error::{CallError, client_closed_error};
 use crate::handover::ReplyWithBodies;
@@ -37,6 +37,8 @@ pub(crate) struct AbandonedRequests<T>(Mutex<Vec<InFlightRequest<T>>>);
 #[derive(Default, Debug)]
 pub(crate) struct ResumableRequests {
     pub(crate) receives: AbandonedRequests<ReplyWithBodies>,
+    /// Their replies lack the details of a receive.
+    pub(crate) pulls: AbandonedRequests<ReplyWithBodies>,
     pub(crate) watches: AbandonedRequests<bool>,
 }
 

@@ -3,6 +3,7 @@
 #![cfg(feature = "sim")]
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod queue_api;
 #[path = "../../sim/examples/order_service/service.rs"]
 mod service;
 mod worker;

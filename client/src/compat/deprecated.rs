@@ -2,6 +2,7 @@
 
 use crate::api::{Client, Pending};
 use crate::error::CallError;
+use crate::error::compat::to_call_error;
 use crate::freshness::ReadFrom;
 use crate::message::{Delivery, Handle, NewMessage, Order, ReceiveOptions, Stored};
 use crate::operate::OperateError;
@@ -32,7 +33,7 @@ impl Client {
         queue: &str,
         options: ReceiveOptions,
     ) -> Result<Vec<Delivery>, CallError> {
-        self.receive_v1(queue, options).await
+        self.queue(queue).pull(options).await.map_err(to_call_error)
     }
 
     /// The same as [`Queue::ack`](crate::Queue::ack).
@@ -78,13 +79,14 @@ impl Client {
     /// The same as [`Queue::set_retention`](crate::Queue::set_retention).
     #[deprecated(note = "use `client.queue(name).set_retention(..)`")]
     pub async fn configure(&self, queue: &str, retention: Retention) -> Result<(), CallError> {
-        self.configure_v1(queue, retention).await
+        self.configure_v1(queue, retention).await.map_err(to_call_error)
     }
 
     /// The same as [`Queue::set_order`](crate::Queue::set_order).
     #[deprecated(note = "use `client.queue(name).set_order(..)`")]
     pub async fn set_order(&self, queue: &str, order: Order) -> Result<(), OperateError> {
-        self.set_order_v1(queue, order).await
+        let (buffer, retention) = self.reorder_buffer_settings(queue, order).await?;
+        Ok(self.configure_v1(&buffer, retention).await.map_err(to_call_error)?)
     }
 
     /// The same as [`Queue::get`](crate::Queue::get).

@@ -4,3 +4,5 @@
 mod deprecated;
 mod order;
 mod v1;
+
+pub(crate) use v1::decode_send_reply;

@@ -10,14 +10,19 @@ use crate::operate::OperateError;
 use engine::agreement::LEVEL_WITH_TIME_EXCHANGE;
 use engine::api::AskError;
 use engine::queue::{
-    Command, Invalid, ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, order_by_sent_at,
+    Command, Invalid, ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, Retention, order_by_sent_at,
     queue_and_reorder_window, reorder_buffer_list_cursor,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 impl Client {
-    pub(crate) async fn set_order_v1(&self, queue: &str, order: Order) -> Result<(), OperateError> {
+    /// The name and limits of the internal queue that gives `queue` this order.
+    pub(crate) async fn reorder_buffer_settings(
+        &self,
+        queue: &str,
+        order: Order,
+    ) -> Result<(String, Retention), OperateError> {
         let window = match order {
             Order::Log => None,
             Order::SentAt { window } => Some(u64::try_from(window.as_millis()).unwrap_or(u64::MAX)),
@@ -40,7 +45,7 @@ impl Client {
         else {
             unreachable!("`order_by_sent_at` returns a `Configure` command")
         };
-        Ok(self.configure_v1(&buffer, retention).await?)
+        Ok((buffer, retention))
     }
 
     /// The queues that deliver in the order of sending, each with its reordering window.

@@ -2,27 +2,24 @@
 //! `queue::everyday`.
 
 use crate::api::{Answer, Client, Pending, millis};
+use crate::error::compat::to_call_error;
 use crate::error::{CallError, client_closed_error, full_or_unexpected_error, invalid, unexpected};
 use crate::handover::{Payload, ReplySize, ReplyWithBodies};
 use crate::message::{
     Delivery, Handle, NewMessage, ReceiveOptions, check_count, check_queue, decode,
 };
-use crate::unfinished::InFlightRequest;
+use crate::queue::{Queue, QueueError};
 use bytes::Bytes;
 use engine::ids::MessageId;
 use engine::limits;
 use engine::queue::{Command, LeaseRef, ReceiveMode, Reply, Retention, Sent};
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// Maximum bytes of one handle or id in a command.
 const HANDLE_OR_ID_BYTES_MAX: usize = 32;
 
 /// Upper bound on the encoded size of a queue's retention limits.
 const RETENTION_BYTES_MAX: usize = 4 * 10 + 1 + 9;
-
-/// A waiting receive polls the queue again after at most this long.
-const WATCH_DURATION_MAX: Duration = Duration::from_secs(30);
 
 impl Client {
     pub(crate) async fn enqueue_v1(
@@ -32,67 +29,28 @@ impl Client {
         let message = message.into();
         let is_minted = message.id.is_none();
         let answer = self.submit_send(vec![self.prepare_message(message)?], is_minted).await?;
-        Ok(Pending { answer, read: decode_send_reply })
+        Ok(Pending { answer, read: |reply| decode_send_reply(reply).map_err(to_call_error) })
     }
 
     pub(crate) async fn receive_v1(
         &self,
-        queue: &str,
-        options: ReceiveOptions,
-    ) -> Result<Vec<Delivery>, CallError> {
-        check_queue(queue).map_err(invalid)?;
-        check_count(options.max, limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
-        let until = Instant::now() + options.wait;
-        loop {
-            let deliveries = self.receive_now(queue, options.max, options.mode).await?;
-            let now = Instant::now();
-            if !deliveries.is_empty() || now >= until {
-                return Ok(deliveries);
-            }
-            let is_ready =
-                self.queue(queue).watch_with_keepalive(until.min(now + WATCH_DURATION_MAX)).await?;
-            if !is_ready && Instant::now() >= until {
-                return Ok(Vec::new());
-            }
-        }
-    }
-
-    async fn receive_now(
-        &self,
-        queue: &str,
-        max: usize,
-        mode: ReceiveMode,
-    ) -> Result<Vec<Delivery>, CallError> {
-        let (receives, now) = (&self.shared.unfinished.receives, Instant::now());
-        let fits = |asked: &InFlightRequest<ReplyWithBodies>| {
-            let has_room = |(its_mode, its_max)| its_mode == mode && its_max <= max;
-            asked.queue == queue && asked.what.is_some_and(has_room)
+        queue: &Queue,
+        ReceiveOptions { max, mode, wait }: ReceiveOptions,
+    ) -> Result<Vec<Delivery>, QueueError> {
+        let name = queue.name();
+        check_queue(name).map_err(invalid)?;
+        check_count(max, limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
+        let attempt = || {
+            let command = Command::Receive { queue: name.to_owned(), max: max as u32, mode };
+            let submit = async { Ok(self.submit(command, name.len()).await?) };
+            queue.resume_or_submit(
+                &self.shared.unfinished.pulls,
+                (mode, max),
+                submit,
+                decode_receive_reply,
+            )
         };
-        if let Some(asked) = receives.take_oldest_matching(now, fits) {
-            let has_ended = asked.deadline <= now;
-            match receives.await_answer(asked).await.and_then(decode_receive_reply) {
-                Ok(deliveries) if !deliveries.is_empty() => return Ok(deliveries),
-                Err(error) if !has_ended => return Err(error),
-                // The request taken over from a dropped receive found nothing, or has an outdated error: send a new
-                // request.
-                Ok(_) | Err(_) => {}
-            }
-        }
-        let count = u32::try_from(max).expect("checked by the caller");
-        let command = Command::Receive { queue: queue.to_owned(), max: count, mode };
-        let answer = self.submit(command, queue.len()).await?;
-        let until = match mode {
-            ReceiveMode::Lease { millis } => {
-                // Capping the lease duration here is harmless: the leader refuses any lease above the maximum.
-                let half = millis.min(limits::LEASE_MILLIS_MAX) / 2;
-                Some(now + Duration::from_millis(half))
-            }
-            ReceiveMode::Take => None,
-        };
-        let (queue, what, deadline) = (queue.to_owned(), Some((mode, max)), now + self.timeout());
-        decode_receive_reply(
-            receives.await_answer(InFlightRequest { queue, what, until, deadline, answer }).await?,
-        )
+        queue.long_poll(wait, attempt).await
     }
 
     pub(crate) async fn ack_v1(
@@ -168,7 +126,7 @@ impl Client {
         &self,
         queue: &str,
         retention: Retention,
-    ) -> Result<(), CallError> {
+    ) -> Result<(), QueueError> {
         check_queue(queue).map_err(invalid)?;
         let dead_letter = retention.dead_letter.as_deref();
         dead_letter.map_or(Ok(()), check_queue).map_err(invalid)?;
@@ -203,14 +161,14 @@ fn reply_size(command: &Command) -> ReplySize {
     }
 }
 
-fn decode_send_reply(reply: Reply) -> Result<Sent, CallError> {
+pub(crate) fn decode_send_reply(reply: Reply) -> Result<Sent, QueueError> {
     match reply {
         Reply::SentOne(sent) => Ok(sent),
         other => Err(full_or_unexpected_error(&other)),
     }
 }
 
-fn decode_receive_reply(answered: ReplyWithBodies) -> Result<Vec<Delivery>, CallError> {
+fn decode_receive_reply(answered: ReplyWithBodies) -> Result<Vec<Delivery>, QueueError> {
     let (reply, bodies) = answered;
     let Reply::Received { token, until, deliveries } = reply else {
         return Err(full_or_unexpected_error(&reply));

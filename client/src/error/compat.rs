@@ -6,6 +6,7 @@
 //! low rejects a request as undecodable.
 
 use super::{CallError, ConnectError, Rejected};
+use crate::queue::QueueError;
 use engine::access::Denied;
 use engine::queue::Invalid;
 use engine::state_machine::MachineName;
@@ -88,7 +89,17 @@ pub(crate) fn rejection_for_denial(denied: &Denied) -> Rejected {
     Rejected::Malformed { reason: denied.to_text() }
 }
 
-pub(crate) fn rejected_as_full(full: &LimitReached) -> Rejected {
+/// For the released calls that return a [`CallError`].
+pub(crate) fn to_call_error(error: QueueError) -> CallError {
+    match error {
+        QueueError::Call(error) => error,
+        QueueError::Full(full) => rejected_as_full(&full).into(),
+        QueueError::TooOld => super::invalid(Invalid::Undecodable),
+        other => super::unexpected(&other),
+    }
+}
+
+fn rejected_as_full(full: &LimitReached) -> Rejected {
     Rejected::Malformed {
         reason: format!("{full}{FULL_ERROR_MARKER}{}]", hex::encode(wire::encode(full))),
     }

@@ -1,8 +1,9 @@
-//! The basic queue calls, without per-message options. They are the cheapest, and work at every cluster feature level.
+//! The basic queue calls, without per-message options. They work at every cluster feature level.
 
 use super::{Queue, QueueError};
 use crate::api::{Client, Pending};
-use crate::error::CallError;
+use crate::compat::decode_send_reply;
+use crate::error::client_closed_error;
 use crate::freshness::ReadFrom;
 use crate::message::{Delivery, Handle, NewMessage, Order, ReceiveOptions, Stored};
 use crate::operate::OperateError;
@@ -14,7 +15,9 @@ impl Queue {
     /// Sends a message to this queue, whatever its `to` says, and waits until it is stored. [`send`](Self::send) also
     /// accepts a delay, a message group or a deduplication key.
     pub async fn push(&self, message: NewMessage) -> Result<Sent, QueueError> {
-        self.start_push(message).await?.await.map_err(to_queue_error)
+        decode_send_reply(
+            self.start_push(message).await?.answer.await.map_err(client_closed_error)??.0,
+        )
     }
 
     /// Like [`push`](Self::push), but returns once the message is queued after this client's earlier calls, which
@@ -31,7 +34,7 @@ impl Queue {
     /// client or a clone, if that has the same mode, no smaller `max`, and starts within half their lease. Otherwise
     /// leased messages become available again when their lease ends, and messages removed on delivery are lost.
     pub async fn pull(&self, options: ReceiveOptions) -> Result<Vec<Delivery>, QueueError> {
-        Ok(self.require_no_precondition("pull")?.receive_v1(&self.name, options).await?)
+        self.require_no_precondition("pull")?.receive_v1(self, options).await
     }
 
     /// Acknowledges deliveries, which removes the messages. Returns for each whether its lease was still held; if not,
@@ -88,21 +91,18 @@ impl Queue {
     /// queue are created if they do not exist. A limit of 0, an age beyond 100 years, a queue that would be its own
     /// dead-letter queue, and a dead-letter queue without a limit of deliveries are rejected as invalid.
     pub async fn set_retention(&self, retention: Retention) -> Result<(), QueueError> {
-        self.require_no_precondition("set_retention")?
-            .configure_v1(&self.name, retention)
-            .await
-            .map_err(to_queue_error)
+        self.require_no_precondition("set_retention")?.configure_v1(&self.name, retention).await
     }
 
     /// Sets the order of delivery, and creates the queue if it does not exist. Needs cluster feature level 3. A window
     /// outside its range and a name of more than 246 bytes are rejected as invalid.
     pub async fn set_order(&self, order: Order) -> Result<(), QueueError> {
-        self.require_no_precondition("set_order")?.set_order_v1(&self.name, order).await.map_err(
-            |error| match error {
-                OperateError::Call(error) => to_queue_error(error),
-                _ => QueueError::TooOld,
-            },
-        )
+        let client = self.require_no_precondition("set_order")?;
+        match client.reorder_buffer_settings(&self.name, order).await {
+            Ok((buffer, retention)) => client.configure_v1(&buffer, retention).await,
+            Err(OperateError::Call(error)) => Err(error.into()),
+            Err(_) => Err(QueueError::TooOld),
+        }
     }
 
     /// Returns the client for a call that cannot carry a precondition; fails if this handle has one.
@@ -111,8 +111,4 @@ impl Queue {
             self.precondition == Precondition::None && self.options == CallOptions::default();
         if is_plain { Ok(&self.client) } else { Err(QueueError::NoPrecondition { call }) }
     }
-}
-
-fn to_queue_error(error: CallError) -> QueueError {
-    error.full().map_or_else(|| error.into(), |full| QueueError::Full(Box::new(full)))
 }

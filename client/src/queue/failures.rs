@@ -46,14 +46,8 @@ impl Queue {
         options: NackOptions,
     ) -> Result<Vec<Settled>, QueueError> {
         let delay_millis = millis(options.delay);
-        if !options.reason.is_empty() {
-            match self.nack_with_reason(handles, delay_millis, &options.reason).await {
-                Err(QueueError::TooOld) => {}
-                answered => return answered,
-            }
-        }
         let release = |handle: &Handle| (*handle, Settlement::Release { delay_millis });
-        self.settle(&Vec::from_iter(handles.iter().map(release))).await
+        self.settle(&Vec::from_iter(handles.iter().map(release))).reason(&options.reason).await
     }
 
     /// Like [`nack_with`](Self::nack_with), but refused below level 8.

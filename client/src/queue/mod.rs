@@ -1,35 +1,35 @@
-//! One queue: its creation, settings and deletion, and sends, receives and settlements with options.
+//! A handle on one queue: its creation, settings and deletion.
 //!
-//! Every call here is one [`Operation`] or [`Inquiry`], and needs cluster feature level 7. Next: `everyday` for the
-//! calls that work at every level.
+//! Every call here is one [`Operation`] or [`Inquiry`], and needs cluster feature level 7. Next: `send`, `receive` and
+//! `settle` for messages, and `everyday` for the calls that work at every level.
 
 mod everyday;
 mod failures;
+mod receive;
+mod send;
+mod settle;
 
 pub use failures::NackOptions;
+pub use receive::{Receive, Received};
+pub(crate) use send::encoded_send_bytes_max;
+pub use settle::Settle;
 
-use crate::api::{Answer, Client, millis};
+use crate::api::{Answer, Client};
 use crate::error::compat;
-use crate::error::{CallError, Rejected, client_closed_error, invalid, unexpected};
+use crate::error::{CallError, client_closed_error, invalid, unexpected};
 use crate::freshness::ReadFrom;
 use crate::handover::{IdempotentRequest, Payload, ReplySize};
-use crate::message::{Delivery, Handle, NewMessage, check_queue, decode, encoded_bytes_max};
-use bytes::Bytes;
-use engine::hlc::Hlc;
+use crate::message::check_queue;
 use engine::ids::{LogIndex, Position};
 use engine::limits;
 use engine::queue::{
-    Accepted, Action, BadValue, CallId, CallOptions, DeliveryInfo, Description, Inquiry, Lease,
-    LeaseRef, Message, Operation, Origin, Outcome, OutcomeDetail, Precondition, QueueFlow,
-    QueueSettings, ReceiveMode, Redrive, Refusal, Reply, SendOptions, Settled, Settlement, Target,
+    Action, BadValue, CallId, CallOptions, Description, Inquiry, Lease, Operation, Outcome,
+    OutcomeDetail, Precondition, QueueFlow, QueueSettings, Redrive, Refusal, Reply, Target,
 };
 use engine::usage::LimitReached;
-use std::sync::Arc;
-use std::time::Duration;
+use std::pin::Pin;
 use tokio::time::Instant;
 
-/// Upper bound on the encoded size of a message's send options, excluding its group and deduplication key.
-const OPTIONS_FIXED_BYTES: usize = 7 * 9 + 2;
 /// Enough for a receive, or for settling one delivery, excluding the queue's name.
 const OPERATION_USUAL_BYTES: usize = 56;
 /// Each message adds this many items (list elements) to a reply's estimated size: a receipt and an id for a send, or a
@@ -38,8 +38,8 @@ pub(crate) const REPLY_ITEMS_PER_MESSAGE: usize = 2;
 /// The estimated size, in items (list elements), of a reply that may contain a queue's name.
 pub(crate) const REPLY_ITEMS_WITH_QUEUE_NAME: usize = 10;
 
-/// The minimum delay before, and between, the keepalives with which a waiting client marks its queue as in use.
-const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// A call with options, from its first poll on.
+type Started<'a, T> = Pin<Box<dyn Future<Output = Result<T, QueueError>> + Send + Sync + 'a>>;
 
 /// Why a call on a [`Queue`], a [`Topic`](crate::Topic) or a [`Transaction`](crate::Transaction) failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -104,35 +104,6 @@ impl From<CallError> for QueueError {
     }
 }
 
-/// A delivered message, with the times when it was stored and first delivered.
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub struct Received {
-    /// The message and its handle.
-    pub delivery: Delivery,
-    /// When the message was stored, in cluster time.
-    pub stamp: Hlc,
-    /// When [`Queue::receive`] first delivered it.
-    pub first_delivered: Hlc,
-    /// For a dead letter, the queue in which it last failed; [`Queue::failures`] says why. Always `None` in a cluster
-    /// below level 8.
-    pub source: Option<String>,
-    /// Whether an earlier attempt of the same call also received this message; see [`Queue::with_idempotency_key`].
-    #[doc(hidden)]
-    pub is_repeated: bool,
-    /// For a copy from a topic, its publish and subscription. The message's `to` then names the topic.
-    pub origin: Option<Origin>,
-    queue: Arc<str>,
-}
-
-impl Received {
-    /// The queue from which the message was received.
-    #[must_use]
-    pub fn queue(&self) -> &str {
-        &self.queue
-    }
-}
-
 /// A cheap handle on one queue, which need not exist. Every call fails with a [`QueueError`].
 ///
 /// ```no_run
@@ -155,6 +126,7 @@ pub struct Queue {
     name: String,
     precondition: Precondition,
     options: CallOptions,
+    has_transient_ids: bool,
 }
 
 impl Client {
@@ -162,37 +134,13 @@ impl Client {
     #[must_use]
     pub fn queue(&self, name: impl Into<String>) -> Queue {
         let (precondition, options) = (Precondition::None, CallOptions::default());
-        Queue { client: self.clone(), name: name.into(), precondition, options }
-    }
-
-    /// Validates a message and addresses it to a queue or topic, whose name the caller checks.
-    pub(crate) fn prepare_with_options(
-        &self,
-        to: &str,
-        mut new: NewMessage,
-        options: &SendOptions,
-    ) -> Result<Message, QueueError> {
-        let headers = std::mem::take(&mut new.headers);
-        if let Some(group) = &options.group {
-            check_bounds("bytes of a group's name", group.len(), limits::KEY_BYTES_MAX)?;
+        Queue {
+            client: self.clone(),
+            name: name.into(),
+            precondition,
+            options,
+            has_transient_ids: false,
         }
-        if let Some((key, _)) = &options.key {
-            check_bounds("bytes of a deduplication key", key.len(), limits::KEY_BYTES_MAX)?;
-        }
-        // A topic's name may be longer than a queue's.
-        new.to = String::with_capacity(to.len());
-        new.to.extend(to.chars().next());
-        let mut message = Message { headers, ..self.prepare_message(new)? };
-        to.clone_into(&mut message.to);
-        options.group.iter().for_each(|group| message.set_group(group));
-        check_bounds(
-            "headers of a message",
-            message.headers.len().max(1),
-            limits::OPERATION_HEADERS_MAX,
-        )?;
-        let bytes = encoded_bytes_max(&message) - message.body.len();
-        check_bounds("bytes of a message's headers", bytes, limits::OPERATION_HEADERS_BYTES_MAX)?;
-        Ok(message)
     }
 }
 
@@ -292,7 +240,8 @@ impl Queue {
         Ok(*description)
     }
 
-    /// The leases on the messages with these positions, at most 4,096. A lease's token and position form a [`Handle`].
+    /// The leases on the messages with these positions, at most 4,096. A lease's token and position form a
+    /// [`Handle`](crate::Handle).
     pub async fn leases(&self, positions: &[Position]) -> Result<Vec<Option<Lease>>, QueueError> {
         check_bounds("positions", positions.len().max(1), limits::MESSAGES_PER_RECEIVE_MAX)?;
         let (queue, positions) = (self.name.clone(), positions.to_vec());
@@ -346,160 +295,6 @@ impl Queue {
     #[doc(hidden)]
     pub async fn purge_as_operation(&self) -> Result<u64, QueueError> {
         self.remove_all(Action::Purge).await
-    }
-
-    /// Sends one message; see [`send_many`](Self::send_many).
-    pub async fn send(
-        &self,
-        message: NewMessage,
-        options: SendOptions,
-    ) -> Result<Accepted, QueueError> {
-        Ok(self.send_many(vec![(message, options)]).await?[0])
-    }
-
-    /// Atomically sends messages to this queue, ignoring their `to`. Each may have up to 64 headers, 2 MiB in total. A
-    /// message's group is added as a header; see [`Message::group`].
-    pub async fn send_many(
-        &self,
-        messages: Vec<(NewMessage, SendOptions)>,
-    ) -> Result<Vec<Accepted>, QueueError> {
-        self.enqueue(messages).await?.await
-    }
-
-    /// Like [`send_many`](Self::send_many), but returns once the send is queued after this client's earlier calls.
-    /// Await the returned future for the result; dropping it does not cancel the send.
-    pub async fn enqueue(
-        &self,
-        messages: Vec<(NewMessage, SendOptions)>,
-    ) -> Result<impl Future<Output = Result<Vec<Accepted>, QueueError>>, QueueError> {
-        let count = messages.len();
-        let each = messages.into_iter().map(|(message, options)| {
-            Ok((self.client.prepare_with_options(&self.name, message, &options)?, options))
-        });
-        let send = Action::Send(each.collect::<Result<_, QueueError>>()?);
-        let answer = self.submit(send, CallOptions::default()).await?;
-        Ok(async move {
-            match self.decode_outcome(answer.await.map_err(client_closed_error)??.0)? {
-                (Outcome::Sent(accepted), _) if accepted.len() == count => Ok(accepted),
-                (other, _) => Err(unexpected(&other).into()),
-            }
-        })
-    }
-
-    /// Waits at most `wait` for a message that a receive would get, and returns whether one came. Each message wakes
-    /// one waiter, and another receiver may be quicker. Writes to the log only to prevent the queue's deletion for
-    /// inactivity.
-    pub async fn wait(&self, wait: Duration) -> Result<bool, QueueError> {
-        let wait = Duration::from_millis(millis(wait).min(limits::RETENTION_MILLIS_MAX));
-        Ok(self.watch_with_keepalive(Instant::now() + wait).await?)
-    }
-
-    /// Long-polls the queue, and meanwhile prevents its deletion for inactivity: polling alone does not count as use.
-    pub(crate) async fn watch_with_keepalive(&self, until: Instant) -> Result<bool, CallError> {
-        let keep = async {
-            // Delay the first keepalive: on a busy queue a message usually arrives before then, so the queue's settings
-            // need not be read.
-            tokio::time::sleep(KEEPALIVE_INTERVAL_MIN).await;
-            while let Some(pause) = Box::pin(self.send_keepalive_if_auto_delete()).await {
-                tokio::time::sleep(pause).await;
-            }
-            std::future::pending().await
-        };
-        tokio::select! {
-            biased;
-            is_ready = self.client.watch(&self.name, until) => is_ready,
-            never = keep => never,
-        }
-    }
-
-    /// Marks the queue as in use if it is set to be deleted when unused. Returns the delay until this is next due;
-    /// `None` if it is unnecessary or has failed permanently.
-    async fn send_keepalive_if_auto_delete(&self) -> Option<Duration> {
-        let touched = async {
-            let settings = self.describe().await?.settings;
-            let idle_millis_max =
-                settings.unused_millis_max.into_iter().chain(settings.abandon_after_millis).min();
-            if idle_millis_max.is_some() {
-                self.client.queue(&self.name).perform(Action::Touch).await?;
-            }
-            Ok(idle_millis_max)
-        };
-        match touched.await {
-            Ok(millis) => Some(Duration::from_millis(millis? / 3).max(KEEPALIVE_INTERVAL_MIN)),
-            Err(QueueError::Call(
-                CallError::Unknown(_) | CallError::Rejected(Rejected::Deadline { .. }),
-            )) => Some(KEEPALIVE_INTERVAL_MIN),
-            Err(_) => None,
-        }
-    }
-
-    /// Receives up to `max` messages, without waiting. If the future is dropped, leased messages return when their
-    /// lease ends, and messages removed on delivery are lost.
-    pub async fn receive(&self, max: u32, mode: ReceiveMode) -> Result<Vec<Received>, QueueError> {
-        let mut options = CallOptions::default();
-        (options.once, options.is_detailed) = (self.options.once, true);
-        let receive = |options| async move {
-            let answer = self.submit(Action::Receive { max, mode }, options).await?;
-            let (reply, bodies) = answer.await.map_err(client_closed_error)??;
-            Ok::<_, QueueError>((self.decode_outcome(reply)?, bodies))
-        };
-        let ((outcome, details), bodies) = match receive(options).await {
-            Err(QueueError::TooOld) if options.once.is_none() => {
-                receive(CallOptions::default()).await?
-            }
-            answered => answered?,
-        };
-        let Outcome::Received { token, until, handouts } = outcome else {
-            return Err(unexpected(&outcome).into());
-        };
-        let is_repeated = details.contains(&OutcomeDetail::Repeated);
-        let queue = Arc::<str>::from(self.name.as_str());
-        let received = |(DeliveryInfo { delivered, stamp, first_delivered }, body): (_, Bytes)| {
-            let delivery = Delivery {
-                handle: Handle(LeaseRef { position: delivered.position, token }),
-                message: decode(&body)?,
-                attempt: delivered.attempt,
-                leased_until: until,
-            };
-            let (source, origin, queue) = (None, None, Arc::clone(&queue));
-            Ok(Received { delivery, stamp, first_delivered, source, is_repeated, origin, queue })
-        };
-        let all: Result<Vec<_>, QueueError> =
-            handouts.into_iter().zip(bodies).map(received).collect();
-        let mut all = all?;
-        for detail in details {
-            match detail {
-                OutcomeDetail::Source { queue, handouts } => {
-                    for at in handouts {
-                        all.get_mut(at as usize)
-                            .into_iter()
-                            .for_each(|it| it.source = Some(queue.clone()));
-                    }
-                }
-                OutcomeDetail::Origins(origins) => {
-                    for (at, origin) in origins {
-                        all.get_mut(at as usize)
-                            .into_iter()
-                            .for_each(|it| it.origin = Some(origin));
-                    }
-                }
-                _ => {}
-            }
-        }
-        Ok(all)
-    }
-
-    /// Settles deliveries (acks, nacks or extends them), whichever call received them. Unless the queue is grouped, a
-    /// handle stays valid after its lease has ended, as long as nobody else got the message.
-    pub async fn settle(
-        &self,
-        deliveries: &[(Handle, Settlement)],
-    ) -> Result<Vec<Settled>, QueueError> {
-        let held = deliveries.iter().map(|(handle, settlement)| (handle.0, *settlement));
-        match self.perform(Action::Settle(held.collect())).await? {
-            (Outcome::Settled(settled), _) if settled.len() == deliveries.len() => Ok(settled),
-            (other, _) => Err(unexpected(&other).into()),
-        }
     }
 
     /// Starts to move the available messages to the queue `to`, or each back to the queue in which it failed.
@@ -603,12 +398,6 @@ pub(crate) fn outcome_of(
         (None, Reply::Invalid(why)) => Err(invalid(why).into()),
         (None, other) => Err(unexpected(&other).into()),
     }
-}
-
-pub(crate) fn encoded_send_bytes_max(message: &Message, options: &SendOptions) -> usize {
-    let group = options.group.as_ref().map_or(0, String::len);
-    let key = options.key.as_ref().map_or(0, |(key, _)| key.len());
-    encoded_bytes_max(message) + OPTIONS_FIXED_BYTES + group + key
 }
 
 fn check_attributes_and_tags_size(settings: &QueueSettings) -> Result<(), QueueError> {

@@ -2,13 +2,13 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! use posthaste::{Client, NewMessage, Options, ReceiveOptions};
+//! use posthaste::{Client, NewMessage, Options, ReceiveMode, SendOptions, Settlement};
 //!
 //! let client = Client::connect(&["127.0.0.1:7400".into()], Options::default()).await?;
 //! let orders = client.queue("orders");
-//! orders.push(NewMessage::default().body("one pair of boots")).await?;
-//! for delivery in orders.pull(ReceiveOptions::default()).await? {
-//!     orders.ack(&[delivery.handle]).await?;
+//! orders.send(NewMessage::default().body("one pair of boots"), SendOptions::default()).await?;
+//! for order in orders.receive(10, ReceiveMode::Lease { millis: 30_000 }).await? {
+//!     orders.settle(&[(order.delivery.handle, Settlement::Acknowledge)]).await?;
 //! }
 //! # Ok(())
 //! # }

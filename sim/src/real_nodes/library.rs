@@ -13,7 +13,8 @@ use client::{CallError, Client, Delivery, Handle, Read, ReadFrom, Reader, Receiv
 use engine::hlc::Hlc;
 use engine::ids::LeaseToken;
 use engine::queue::{
-    Browsed, Command, Delivered, Inquiry, LeaseRef, Message, Outcome, Query, Reply, TopicInquiry,
+    Action, Browsed, Command, Delivered, Inquiry, LeaseRef, Message, Operation, Outcome,
+    Precondition, Query, Reply, SendOptions, TopicInquiry,
 };
 use std::time::Duration;
 
@@ -41,8 +42,16 @@ impl LibraryCall {
             Request::Inquiry(Inquiry::Topics(TopicInquiry::Filters { topic, .. })) => {
                 Request::Inquiry(Inquiry::Topics(TopicInquiry::Describe { topic }))
             }
-            Request::Operation(it) if it.action == engine::queue::Action::Touch => {
+            Request::Operation(it) if it.action == Action::Touch => {
                 Request::Inquiry(Inquiry::Describe { queue: it.queue })
+            }
+            // The library chooses the encoding.
+            Request::Operation(Operation {
+                action: Action::Send(all),
+                precondition: Precondition::None,
+                ..
+            }) if Action::is_plain_send(&all) => {
+                Request::from(Command::Send { messages: all.into_iter().map(|it| it.0).collect() })
             }
             other => other,
         };
@@ -89,6 +98,19 @@ async fn command(
 ) -> Result<Reply, CallError> {
     let handles = |held: Vec<LeaseRef>| held.into_iter().map(Handle).collect::<Vec<Handle>>();
     let reply = match command {
+        // Half of the sends to one queue go through `Queue`.
+        Command::Send { messages }
+            if messages.iter().all(|it| it.to == messages[0].to)
+                && messages[0].id.0[15].is_multiple_of(2) =>
+        {
+            let queue = client.queue(&messages[0].to);
+            let all = messages.into_iter().map(|it| (it.into(), SendOptions::default()));
+            match queue.send_many(all.collect()).await {
+                Ok(all) if all.len() == 1 => Ok(Reply::SentOne(all[0].sent)),
+                Ok(all) => Ok(Reply::SentMany(all.iter().map(|it| it.sent).collect())),
+                Err(error) => operations::reply(Err(error), &[]),
+            }
+        }
         Command::Send { mut messages } if messages.len() == 1 => {
             client.send(messages.remove(0)).await.map(Reply::SentOne)
         }

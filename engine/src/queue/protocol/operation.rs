@@ -6,6 +6,7 @@
 use super::message::{LeaseRef, Message, ReceiveMode};
 use super::settings::QueueSettings;
 use crate::ids::{LogIndex, MessageId, Position};
+use crate::limits::{HEADER_BYTES_MAX, HEADERS_MAX};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -168,6 +169,22 @@ pub enum Action {
     RemoveAt { id: MessageId, position: Position },
 }
 
+impl Action {
+    /// Whether [`Command::Send`](crate::queue::Command::Send), which is more compact, does the same for these messages.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_plain_send(messages: &[(Message, SendOptions)]) -> bool {
+        let is_plain = |(Message { to, headers, .. }, options): &(Message, SendOptions)| {
+            *options == SendOptions::default()
+                // Only an operation is refused for a reserved name.
+                && !to.starts_with('\0')
+                && headers.len() <= HEADERS_MAX
+                && headers.iter().all(|(name, value)| name.len() + value.len() <= HEADER_BYTES_MAX)
+        };
+        !messages.is_empty() && messages.iter().all(is_plain)
+    }
+}
+
 /// How one message is sent.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
@@ -243,8 +260,7 @@ pub enum Settlement {
     },
     /// Undoes a delivery that never reached the application: the message is available at once, the delivery does not
     /// count, and the previous delivery's handle is valid again. Refused as expired if a retry of the receive delivered
-    /// the message again. Since level 8, like `Remove` and `Hide`.
-    #[doc(hidden)]
+    /// the message again. Since level 8, like all below.
     Return,
     /// Like `Acknowledge`, but accepts the handle of any delivery of the message. A grouped queue accepts only the
     /// current handle.

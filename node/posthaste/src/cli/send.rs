@@ -15,7 +15,6 @@ use client::{
     Rejected, SUBJECT_HEADER, SendOptions, Settlement, Target, Topic,
 };
 use engine::ids::MessageId;
-use engine::limits::{HEADER_BYTES_MAX, HEADERS_MAX};
 use engine::queue::Sent;
 use engine::timekeeping::StampBounds;
 use serde_json::json;
@@ -193,16 +192,12 @@ impl MessageArgs {
         NewMessage { headers: self.headers.clone(), ..message }
     }
 
-    /// The send options; `None` if a plain send will do, which older clusters support too.
-    fn options(&self) -> Option<SendOptions> {
+    fn options(&self) -> SendOptions {
         let mut options = SendOptions::default().delayed(self.delay.map_or(0, millis));
         (options.priority, options.ttl_millis) = (self.priority, self.ttl.map(millis));
         options.group.clone_from(&self.group);
         options.key = self.key.clone().map(|key| (key, millis(self.key_window)));
-        let is_wide =
-            |(name, value): &(String, String)| name.len() + value.len() > HEADER_BYTES_MAX;
-        let needs_room = self.headers.len() > HEADERS_MAX || self.headers.iter().any(is_wide);
-        (needs_room || options != SendOptions::default()).then_some(options)
+        options
     }
 }
 
@@ -218,23 +213,17 @@ impl Sender<'_> {
                     all.settle(queue, *handle, Settlement::Acknowledge)
                 });
             let transaction = match &self.topic {
-                Some(topic) => {
-                    acks.publish_with(topic.name(), message, options.unwrap_or_default())
-                }
-                None => acks.send_with(self.queue.name(), message, options.unwrap_or_default()),
+                Some(topic) => acks.publish_with(topic.name(), message, options),
+                None => acks.send_with(self.queue.name(), message, options),
             };
             return Ok(Box::pin(async move { transaction.commit().await.map(counted) }));
         }
         if let Some(topic) = &self.topic {
-            let pending = topic.enqueue(vec![(message, options.unwrap_or_default())]).await?;
+            let pending = topic.enqueue(vec![(message, options)]).await?;
             return Ok(Box::pin(async move { pending.await.map(counted) }));
         }
-        if let Some(options) = options {
-            let pending = self.queue.enqueue(vec![(message, options)]).await?;
-            return Ok(Box::pin(async { Ok((pending.await?[0], None)) }));
-        }
-        let pending = self.queue.start_push(message).await?;
-        Ok(Box::pin(async move { Ok((Accepted { id, sent: pending.await? }, None)) }))
+        let pending = self.queue.enqueue(vec![(message, options)]).await?;
+        Ok(Box::pin(async { Ok((pending.await?[0], None)) }))
     }
 }
 

@@ -10,12 +10,12 @@ use client::{
 use core::fmt::Debug;
 use engine::ids::NodeId;
 use engine::queue::{
-    LossCause, ReceiveMode, Refusal, Retention, SendOptions, Settled, SubscriptionSettings,
-    SubscriptionsOf, TopicSettings,
+    LossCause, ReceiveMode, Refusal, Retention, SendOptions, Settled, Settlement,
+    SubscriptionSettings, SubscriptionsOf, TopicSettings,
 };
 use std::time::Duration;
 
-pub(super) const CHAPTERS: usize = 7;
+pub(super) const CHAPTERS: usize = 8;
 
 pub(super) async fn run(
     chapter: usize,
@@ -31,6 +31,7 @@ pub(super) async fn run(
         3 => topics(client, name).await,
         4 => invalid_calls(client, name).await,
         5 => inspecting(cluster, client, name, NodeId(node)).await,
+        6 => long_polls(client, name).await,
         _ => operating(cluster, client, name, NodeId(node)).await,
     }
 }
@@ -94,6 +95,49 @@ async fn deliveries(client: &Client, name: &str) -> Result<(), Stop> {
     let window = Duration::from_millis(70);
     queue.set_order(Order::SentAt { window }).await?;
     check("ordered_queues", Some(&window), client.ordered_queues().await?.get(name))
+}
+
+async fn long_polls(client: &Client, name: &str) -> Result<(), Stop> {
+    let queue = client.queue(name).with_transient_ids();
+    let (lease, pause) = (ReceiveMode::Lease { millis: 3_600_000 }, Duration::from_millis(300));
+    queue.set_retention(dead_letters_after(1, name)).await?;
+    let send = async {
+        madsim_tokio::time::sleep(pause).await;
+        queue.send(NewMessage::default(), SendOptions::default()).await
+    };
+    let (sent, received) =
+        madsim_tokio::join!(biased; send, queue.receive(9, lease).wait(10 * pause));
+    let (id, received) = (sent?.id, received?);
+    check_without_faults(
+        "a long poll",
+        vec![id],
+        received.iter().map(|it| it.delivery.message.id).collect(),
+    )?;
+
+    let handle = received[0].delivery.handle;
+    let mixed =
+        [(handle, Settlement::Release { delay_millis: 0 }), (handle, Settlement::Acknowledge)];
+    check(
+        "a reason for an ack",
+        true,
+        matches!(queue.settle(&mixed).reason("broken").await, Err(QueueError::BadValue(_))),
+    )?;
+    check("settle", vec![Settled::Done], queue.settle(&mixed[..1]).reason("broken").await?)?;
+    let dead = client.queue(format!("{name}-dead"));
+    let failure = dead.failures(&[id]).await?.remove(0);
+    check("reason", Some("broken"), failure.as_ref().and_then(|it| it.cause.reason()))?;
+
+    madsim_tokio::select! {
+        biased;
+        early = dead.receive(1, lease).wait(pause) => drop(early?),
+        () = std::future::ready(()) => {}
+    }
+    let resumed = dead.receive(1, lease).wait(pause).await?;
+    check(
+        "a receive after a dropped one",
+        vec![Some(name)],
+        resumed.iter().map(|it| it.source.as_deref()).collect(),
+    )
 }
 
 /// Jobs that outlast their lease are done, and those that fail or exceed their time limit become dead letters.

@@ -1,0 +1,80 @@
+//! Settlements: acknowledgements, nacks and lease extensions.
+
+use super::{Queue, QueueError, Started};
+use crate::error::unexpected;
+use crate::message::Handle;
+use engine::queue::{Action, BadValue, Outcome, Settled, Settlement};
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+/// The future of [`Queue::settle`].
+#[must_use = "a settlement does nothing until it is awaited"]
+pub struct Settle<'a> {
+    queue: &'a Queue,
+    deliveries: &'a [(Handle, Settlement)],
+    reason: &'a str,
+    started: Option<Started<'a, Vec<Settled>>>,
+}
+
+impl<'a> Settle<'a> {
+    /// Says why the deliveries failed. All settlements must be the same [`Settlement::Release`]. A dead letter keeps
+    /// the first 512 bytes, from feature level 8 on.
+    pub fn reason(self, reason: &'a str) -> Self {
+        Self { reason, ..self }
+    }
+}
+
+impl Future for Settle<'_> {
+    type Output = Result<Vec<Settled>, QueueError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let Self { queue, deliveries, reason, .. } = *self;
+        self.started
+            .get_or_insert_with(|| Box::pin(queue.settle_now(deliveries, reason)))
+            .as_mut()
+            .poll(cx)
+    }
+}
+
+impl fmt::Debug for Settle<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Settle").field("deliveries", &self.deliveries).finish_non_exhaustive()
+    }
+}
+
+impl Queue {
+    /// Acknowledges, nacks or extends 1 to 4,096 deliveries, and returns a result for each. Unless the queue is grouped,
+    /// a handle stays valid after its lease has ended, until the message is delivered again.
+    pub fn settle<'a>(&'a self, deliveries: &'a [(Handle, Settlement)]) -> Settle<'a> {
+        Settle { queue: self, deliveries, reason: "", started: None }
+    }
+
+    async fn settle_now(
+        &self,
+        deliveries: &[(Handle, Settlement)],
+        reason: &str,
+    ) -> Result<Vec<Settled>, QueueError> {
+        if !reason.is_empty()
+            && let Some(&(_, first)) = deliveries.first()
+        {
+            // Several commands would not fail or succeed together.
+            let (Settlement::Release { delay_millis }, true) =
+                (first, deliveries.iter().all(|it| it.1 == first))
+            else {
+                let problem = "all settlements must be `Release` with the same delay; settle the others in a separate call";
+                return Err(BadValue::new("invalid settlement with a reason", problem).into());
+            };
+            let handles = Vec::from_iter(deliveries.iter().map(|it| it.0));
+            match self.nack_with_reason(&handles, delay_millis, reason).await {
+                Err(QueueError::TooOld) => {}
+                answered => return answered,
+            }
+        }
+        let held = deliveries.iter().map(|(handle, settlement)| (handle.0, *settlement));
+        match self.perform(Action::Settle(held.collect())).await? {
+            (Outcome::Settled(settled), _) if settled.len() == deliveries.len() => Ok(settled),
+            (other, _) => Err(unexpected(&other).into()),
+        }
+    }
+}
