@@ -3,7 +3,11 @@
 //! There are two cases, because callers react in two ways: after [`Rejected`] nothing happened and nothing will; after
 //! [`Unknown`] the caller must check the outcome or retry idempotently.
 
+mod classify;
 pub(crate) mod compat;
+mod kind;
+
+pub use kind::{CallEffect, ErrorKind};
 
 use crate::queue::QueueError;
 use compat::malformed_error_text;

@@ -119,7 +119,7 @@ pub use engine::wire::WireError;
 pub use engine::wire::access::SecurityStatus;
 pub use engine::wire::client::{Health, NodeStatus};
 pub use engine::wire::operator::Holder;
-pub use error::{CallError, ConnectError, Rejected, Unknown};
+pub use error::{CallEffect, CallError, ConnectError, ErrorKind, Rejected, Unknown};
 pub use freshness::{Read, ReadFrom};
 pub use machine::{MachineAnswer, MachineClient, MachineError};
 pub use members::{Changed, MemberRole, MemberStatus, Members};

@@ -46,6 +46,11 @@ impl ConnectError {
     }
 }
 
+/// Whether the reason of a `Malformed` error is a denial. In a `MachineError` it has a prefix.
+pub(super) fn is_denial(reason: &str) -> bool {
+    Denied::of_text(reason.strip_prefix("malformed request: ").unwrap_or(reason)).is_some()
+}
+
 pub(super) fn malformed_error_text(reason: &str) -> String {
     match (Denied::of_text(reason), parse_full_error(reason)) {
         (Some(denied), _) => denied.reason,

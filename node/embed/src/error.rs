@@ -1,6 +1,6 @@
 //! The errors of calls and of local reads.
 
-use client::{CallError, MachineName};
+use client::{CallError, ErrorKind, MachineName};
 use serde::{Deserialize, Serialize};
 
 /// Why a call has no reply.
@@ -44,6 +44,30 @@ pub enum Error {
 }
 
 impl Error {
+    /// The error's stable category, which says whether the call took effect and whether a retry can help.
+    #[must_use]
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::Call(error) => error.kind(),
+            Self::Refused(Refusal::Version { .. } | Refusal::Undecodable(_))
+            | Self::Map(MapError::NotUpgraded)
+            | Self::Local(LocalError::Undecodable)
+            | Self::OtherMachine { .. } => ErrorKind::Unsupported,
+            Self::Refused(Refusal::StateFull { .. }) => ErrorKind::QuotaExceeded,
+            Self::Refused(Refusal::Panicked(_))
+            | Self::Map(MapError::TtlTooShort { .. })
+            | Self::Unencodable { .. } => ErrorKind::InvalidArgument,
+            Self::Refused(Refusal::QueryTimedOut)
+            | Self::Map(MapError::Limit { .. })
+            | Self::ReplyTooLarge => ErrorKind::TooLarge,
+            Self::Map(MapError::Compacted { .. } | MapError::FutureRevision { .. })
+            | Self::Local(LocalError::Lagged) => ErrorKind::FailedPrecondition,
+            Self::Map(MapError::LeaseEnded { .. }) => ErrorKind::LeaseLost,
+            Self::Local(LocalError::Restoring) => ErrorKind::Unavailable,
+            Self::Local(LocalError::Stopped) => ErrorKind::Closed,
+        }
+    }
+
     /// Whether the call had no effect and never will, so that it can be made again.
     #[must_use]
     pub fn has_no_effect(&self) -> bool {

@@ -1,12 +1,13 @@
 //! The HTTP request and response types that all routes share, and helpers for them.
 
 use bytes::Bytes;
-use client::Withdrawal;
+use client::{ErrorKind, Withdrawal};
 use hyper::StatusCode;
 use hyper::header::{
     ACCEPT_ENCODING, AUTHORIZATION, AsHeaderName, CACHE_CONTROL, CONTENT_TYPE, HeaderMap,
     HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
+use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::ops::Deref;
 
@@ -58,16 +59,31 @@ pub(crate) struct ConnectionInfo {
 #[derive(Debug)]
 pub(crate) struct Rejection {
     pub(crate) status: StatusCode,
+    pub(crate) kind: ErrorKind,
     pub(crate) reason: String,
 }
 
 impl Rejection {
     pub(crate) fn new(status: StatusCode, reason: impl Into<String>) -> Self {
-        Self { status, reason: truncate_middle(reason.into()) }
+        let kind = match status {
+            StatusCode::UNAUTHORIZED => ErrorKind::Unauthenticated,
+            StatusCode::FORBIDDEN => ErrorKind::PermissionDenied,
+            StatusCode::NOT_FOUND => ErrorKind::NotFound,
+            StatusCode::PRECONDITION_FAILED => ErrorKind::FailedPrecondition,
+            StatusCode::PAYLOAD_TOO_LARGE => ErrorKind::TooLarge,
+            StatusCode::REQUEST_TIMEOUT | StatusCode::SERVICE_UNAVAILABLE => ErrorKind::Unavailable,
+            _ => ErrorKind::InvalidArgument,
+        };
+        Self::with_kind(status, kind, reason.into())
+    }
+
+    /// For the error of a call to the cluster, which the status does not identify.
+    pub(crate) fn with_kind(status: StatusCode, kind: ErrorKind, reason: String) -> Self {
+        Self { status, kind, reason: truncate_middle(reason) }
     }
 
     pub(crate) fn into_response(self) -> Response {
-        let body = format!("{}\n", serde_json::json!({ "error": self.reason }));
+        let body = format!("{}\n", error_json(self.kind, &self.reason));
         let mut response = respond(self.status, "application/json", body);
         let advice = match self.status {
             StatusCode::UNAUTHORIZED => Some((WWW_AUTHENTICATE, "Bearer")),
@@ -81,6 +97,12 @@ impl Rejection {
         }
         response
     }
+}
+
+/// An error as HTTP and `--json` report it.
+#[must_use]
+pub fn error_json(kind: ErrorKind, message: &str) -> Value {
+    json!({"error": message, "code": kind.code(), "effect": kind.effect().name(), "retryable": kind.is_retryable()})
 }
 
 /// Shortens a long error message by cutting out its middle, where it quotes the caller's input. This keeps the cause at

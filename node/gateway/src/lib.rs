@@ -63,6 +63,8 @@ pub mod warnings;
 
 pub use config::{Config, url};
 #[doc(hidden)]
+pub use exchange::error_json;
+#[doc(hidden)]
 pub use lifecycle::DefinitionsState;
 pub use lifecycle::Lifecycle;
 pub use ports::Ports;

@@ -339,7 +339,10 @@ async fn delete(client: &Client, target: &Target, with_messages: bool) -> Result
         false => if_found(topic.describe().await)?.map(|it| it.info.retained),
     };
     if let Some(count @ 1..) = count {
-        return Err(Error::Refused(holds_messages(target, count)));
+        return Err(Error::Refused(
+            client::ErrorKind::FailedPrecondition,
+            holds_messages(target, count),
+        ));
     }
     if_found(if is_queue { queue.delete().await.map(drop) } else { topic.delete().await })?;
     Ok(())

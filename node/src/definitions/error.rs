@@ -1,6 +1,6 @@
 //! What can be wrong with a file of definitions, or with applying it.
 
-use client::{AskError, CallError, OperateError, QueueError};
+use client::{AskError, CallError, ErrorKind, OperateError, QueueError};
 use server::escape::Escaped;
 use std::fmt;
 
@@ -52,7 +52,20 @@ pub enum Error {
     /// The cluster's level is too low, until all members are up and upgraded.
     Level(String),
     /// The cluster refused; the text has the remedy.
-    Refused(String),
+    Refused(ErrorKind, String),
+}
+
+impl Error {
+    /// The error's stable category, which says whether the call took effect and whether a retry can help.
+    #[must_use]
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::Problems(_) => ErrorKind::InvalidArgument,
+            Self::Call(error) => error.kind(),
+            Self::Level(_) => ErrorKind::Unsupported,
+            Self::Refused(kind, _) => *kind,
+        }
+    }
 }
 
 impl fmt::Display for Error {
@@ -60,7 +73,7 @@ impl fmt::Display for Error {
         match self {
             Self::Problems(_) => f.write_str("the file does not fit the cluster"),
             Self::Call(error) => error.fmt(f),
-            Self::Level(text) | Self::Refused(text) => f.write_str(text),
+            Self::Level(text) | Self::Refused(_, text) => f.write_str(text),
         }
     }
 }
@@ -78,7 +91,7 @@ impl From<QueueError> for Error {
         match error {
             QueueError::Call(error) => Self::Call(error),
             QueueError::TooOld => Self::Level(error.to_string()),
-            _ => Self::Refused(error.to_string()),
+            _ => Self::Refused(error.kind(), error.to_string()),
         }
     }
 }
@@ -90,7 +103,7 @@ impl From<OperateError> for Error {
             OperateError::TooOld { .. } | OperateError::Refused(AskError::Level { .. }) => {
                 Self::Level(error.to_string())
             }
-            _ => Self::Refused(error.to_string()),
+            _ => Self::Refused(error.kind(), error.to_string()),
         }
     }
 }

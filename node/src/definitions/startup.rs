@@ -79,7 +79,7 @@ pub async fn apply_at_start(
                     tokio::time::sleep(CONFLICT_PAUSE).await;
                     continue 'plan;
                 }
-                Err(Error::Refused(why)) => {
+                Err(Error::Refused(_, why)) => {
                     startup.problems.insert(0, format!("{name}: cannot {}: {why}", change.title()));
                     startup.is_unfinished = true;
                     break;

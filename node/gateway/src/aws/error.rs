@@ -195,7 +195,7 @@ impl Error {
 }
 
 impl From<Rejection> for Error {
-    fn from(Rejection { status, reason }: Rejection) -> Self {
+    fn from(Rejection { status, reason, .. }: Rejection) -> Self {
         let kind = match status {
             StatusCode::BAD_REQUEST => Kind::SerializationException,
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Kind::AccessDeniedException,

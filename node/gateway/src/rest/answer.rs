@@ -86,7 +86,7 @@ impl From<CallError> for Rejection {
                 | Rejected::Transfer(_) => StatusCode::INTERNAL_SERVER_ERROR,
             },
         };
-        Self::new(status, format!("{error}; {}", error.remedy()))
+        Self::with_kind(status, error.kind(), format!("{error}; {}", error.remedy()))
     }
 }
 
@@ -97,7 +97,7 @@ impl From<OperateError> for Rejection {
             OperateError::Refused(AskError::Denied(_)) => StatusCode::FORBIDDEN,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        Self::new(status, error.to_string())
+        Self::with_kind(status, error.kind(), error.to_string())
     }
 }
 
@@ -124,6 +124,6 @@ impl From<QueueError> for Rejection {
             QueueError::TooOld => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::BAD_REQUEST,
         };
-        Self::new(status, error.to_string())
+        Self::with_kind(status, error.kind(), error.to_string())
     }
 }

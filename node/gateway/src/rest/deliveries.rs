@@ -5,10 +5,12 @@ use super::call::Call;
 use super::details;
 use super::json::{self, BoundedList};
 use super::parameters::Parameters;
-use crate::exchange::Rejection;
+use crate::exchange::{Rejection, error_json};
 use crate::poll;
 use crate::receive::{self, Receive};
-use client::{Handle, NackOptions, Precondition, ReceiveMode, Received, Settled, Settlement};
+use client::{
+    ErrorKind, Handle, NackOptions, Precondition, ReceiveMode, Received, Settled, Settlement,
+};
 use engine::limits::{LEASE_MILLIS_DEFAULT, LEASE_MILLIS_MAX, MESSAGES_PER_RECEIVE_MAX};
 use hyper::StatusCode;
 use serde::Deserialize;
@@ -146,5 +148,10 @@ fn results(settled: &[Settled]) -> Answer {
     let error = format!(
         "{late} of {all} leases had ended: the message has left the queue, or may be another receiver's by now"
     );
-    Ok(with_status(StatusCode::CONFLICT, &json!({"error": error, "results": results})))
+    let mut value = error_json(
+        if late == all { ErrorKind::LeaseLost } else { ErrorKind::PartialFailure },
+        &error,
+    );
+    value["results"] = results;
+    Ok(with_status(StatusCode::CONFLICT, &value))
 }

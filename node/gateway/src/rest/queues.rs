@@ -36,7 +36,7 @@ pub(super) async fn create(call: Call<'_>) -> Answer {
                 if exists.status == StatusCode::CONFLICT
                     && header(call.request, IF_NONE_MATCH) == Some("*") =>
             {
-                Rejection::new(StatusCode::PRECONDITION_FAILED, exists.reason)
+                Rejection { status: StatusCode::PRECONDITION_FAILED, ..exists }
             }
             other => other,
         }

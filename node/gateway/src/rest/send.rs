@@ -143,8 +143,8 @@ async fn put_one(
     let id = id.unwrap_or_else(|| call.caller.client.mint_id());
     match put(message.id(id).body(call.body), options).await {
         Ok(receipt) => ok(&receipt),
-        Err(Rejection { status: status @ StatusCode::GATEWAY_TIMEOUT, reason }) => {
-            Err(Rejection::new(status, format!("{reason}; the id is {id}")))
+        Err(Rejection { status: status @ StatusCode::GATEWAY_TIMEOUT, kind, reason }) => {
+            Err(Rejection::with_kind(status, kind, format!("{reason}; the id is {id}")))
         }
         Err(rejection) => Err(rejection),
     }

@@ -1,10 +1,11 @@
 //! `posthaste apply` and `export`. Next: `node::definitions`, which reads the file and plans the changes.
 
-use super::failure::{EXIT_PARTIAL_SUCCESS, Failure};
+use super::failure::Failure;
 use super::output::Printer;
 use super::{CALL_TIMEOUT, CLOSE_TIMEOUT, GlobalArgs, Outcome};
 use clap::Args;
-use client::{CallError, Client, Options};
+use client::{CallError, Client, ErrorKind, Options};
+use node::cli::error_json;
 use node::definitions::{self, Change, Definitions, Error, PlanOptions, Problem};
 use serde_json::json;
 use std::fs::File;
@@ -71,10 +72,11 @@ impl ApplyArgs {
     fn report(&self, problems: &[Problem], printer: Printer) -> Failure {
         let file = self.name();
         for problem in problems {
-            let value = json!({"error": problem.message, "file": file, "line": problem.line});
+            let mut value = error_json(ErrorKind::InvalidArgument, &problem.message);
+            (value["file"], value["line"]) = (json!(file), json!(problem.line));
             printer.print_error(&value, &problem.located_in(&file));
         }
-        Failure::Refused("nothing is applied".to_owned())
+        Failure::Refused(ErrorKind::InvalidArgument, "nothing is applied".to_owned())
     }
 
     async fn perform(
@@ -108,7 +110,10 @@ impl ApplyArgs {
         printer
             .print_result(&json!({"changes": changes.len(), "dry_run": self.dry_run}), &summary)?;
         match self.exit_code && !changes.is_empty() {
-            true => Err(Failure::Refused(format!("the cluster differs from {}", self.name()))),
+            true => Err(Failure::Refused(
+                ErrorKind::FailedPrecondition,
+                format!("the cluster differs from {}", self.name()),
+            )),
             false => Ok(()),
         }
     }
@@ -128,10 +133,13 @@ impl ApplyArgs {
             change.title(),
             count - made - 1,
         );
-        let exit_code = if made > 0 { EXIT_PARTIAL_SUCCESS } else { failure_of(error).exit_code() };
-        match exit_code {
-            EXIT_PARTIAL_SUCCESS => Failure::InPart(what),
-            exit_code => Failure::Lines { what, exit_code },
+        match made {
+            0 => Failure::Items {
+                kind: error.kind(),
+                what,
+                exit_code: failure_of(error).exit_code(),
+            },
+            _ => Failure::InPart(what),
         }
     }
 }
@@ -143,7 +151,7 @@ fn counted(changes: usize) -> String {
 fn failure_of(error: Error) -> Failure {
     match error {
         Error::Call(error) => Failure::Call(error),
-        error => Failure::Refused(error.to_string()),
+        error => Failure::Refused(error.kind(), error.to_string()),
     }
 }
 

@@ -7,7 +7,7 @@ use super::failure::Failure;
 use super::inspect::wait_for_connections;
 use super::output::Printer;
 use clap::{Args, ValueEnum};
-use client::Client;
+use client::{Client, ErrorKind};
 use node::cli::doctor::{
     Examination, Finding, HEALTHY_RESPONSE_TIME_MAX, Urgency, dead_letter_finding,
 };
@@ -53,7 +53,10 @@ pub(super) async fn doctor(client: &Client, args: DoctorArgs, printer: Printer) 
     };
     match found.iter().filter(|finding| finding.urgency <= least_urgent).count() {
         0 => Ok(()),
-        count => Err(Failure::Refused(format!("{count} of these {verdict}"))),
+        count => Err(Failure::Refused(
+            ErrorKind::FailedPrecondition,
+            format!("{count} of these {verdict}"),
+        )),
     }
 }
 

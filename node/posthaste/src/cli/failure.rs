@@ -1,13 +1,16 @@
 //! How a command can fail: the message, the remedy, and the exit code that scripts rely on.
 
-use client::{CallError, ConnectError, OperateError, QueueError, Refusal, Rejected};
+use client::{CallError, ConnectError, ErrorKind, OperateError, QueueError, Refusal, Rejected};
 use engine::ids::MessageId;
+use node::cli::error_json;
 use node::cli::escape::Escaped;
 use serde_json::{Value, json};
 use std::io;
 
 /// Exit code: the outcome is unknown.
-const EXIT_OUTCOME_UNKNOWN: u8 = 3;
+pub(super) const EXIT_OUTCOME_UNKNOWN: u8 = 3;
+/// Exit code: nothing was found, or a lease is lost.
+pub(super) const EXIT_NOT_FOUND: u8 = 5;
 /// Exit code: something could not be read or written.
 pub(super) const EXIT_IO_ERROR: u8 = 6;
 /// Exit code: partial success.
@@ -21,14 +24,15 @@ pub(super) enum Failure {
     Send(CallError, MessageId),
     Connect(ConnectError),
     /// The cluster refused, perhaps temporarily; the text includes the remedy.
-    Refused(String),
+    Refused(ErrorKind, String),
     /// Nothing was found.
     Nothing(String),
     Usage(String),
     /// The input to send could not be read.
     Input(String),
-    /// Not all lines were stored; the failures were already reported.
-    Lines {
+    /// A failure of one or more items, such as lines or leases.
+    Items {
+        kind: ErrorKind,
         what: String,
         exit_code: u8,
     },
@@ -57,7 +61,7 @@ impl From<OperateError> for Failure {
     fn from(error: OperateError) -> Self {
         match error {
             OperateError::Call(error) => Self::Call(error),
-            error => Self::Refused(error.to_string()),
+            error => Self::Refused(error.kind(), error.to_string()),
         }
     }
 }
@@ -70,9 +74,13 @@ impl From<QueueError> for Failure {
             | QueueError::TopicRefused {
                 refusal: Refusal::NoTopic | Refusal::NoSubscription,
                 ..
-            }
-            | QueueError::Aborted(Refusal::LeaseLost { .. }) => Self::Nothing(error.to_string()),
-            error => Self::Refused(error.to_string()),
+            } => Self::Nothing(error.to_string()),
+            QueueError::Aborted(Refusal::LeaseLost { .. }) => Self::Items {
+                kind: error.kind(),
+                what: error.to_string(),
+                exit_code: EXIT_NOT_FOUND,
+            },
+            error => Self::Refused(error.kind(), error.to_string()),
         }
     }
 }
@@ -84,21 +92,34 @@ impl From<io::Error> for Failure {
 }
 
 impl Failure {
+    pub(super) fn kind(&self) -> ErrorKind {
+        match self {
+            Self::Call(error) | Self::Send(error, _) => error.kind(),
+            Self::Connect(error) => error.kind(),
+            Self::Refused(kind, _) | Self::Items { kind, .. } => *kind,
+            Self::Nothing(_) => ErrorKind::NotFound,
+            Self::Usage(_) | Self::Input(_) => ErrorKind::InvalidArgument,
+            Self::InPart(_) => ErrorKind::PartialFailure,
+            Self::AtLine(_, failure) => failure.kind(),
+            Self::Backup(_) | Self::Io(_) => ErrorKind::Io,
+        }
+    }
+
     pub(super) fn exit_code(&self) -> u8 {
         match self {
             Self::Call(error) | Self::Send(error, _) => match error {
                 CallError::Rejected(Rejected::Deadline { .. }) => 4,
-                CallError::Rejected(Rejected::NoSuchNode { .. }) => 5,
+                CallError::Rejected(Rejected::NoSuchNode { .. }) => EXIT_NOT_FOUND,
                 CallError::Rejected(_) => 1,
                 CallError::Unknown(_) => EXIT_OUTCOME_UNKNOWN,
             },
             Self::Connect(error) if error.denied().is_some() => 1,
             Self::Connect(_) => 4,
-            Self::Refused(_) => 1,
-            Self::Nothing(_) => 5,
+            Self::Refused(..) => 1,
+            Self::Nothing(_) => EXIT_NOT_FOUND,
             Self::Usage(_) => 2,
             Self::InPart(_) => EXIT_PARTIAL_SUCCESS,
-            Self::Lines { exit_code, .. } => *exit_code,
+            Self::Items { exit_code, .. } => *exit_code,
             Self::AtLine(_, failure) => failure.exit_code(),
             Self::Input(_) | Self::Backup(_) | Self::Io(_) => EXIT_IO_ERROR,
         }
@@ -112,13 +133,13 @@ impl Failure {
             }
             Self::Send(error, _) => error.to_string(),
             Self::Connect(error) => error.to_string(),
-            Self::Refused(what)
+            Self::Refused(_, what)
             | Self::Nothing(what)
             | Self::Usage(what)
             | Self::InPart(what)
             | Self::Input(what)
             | Self::Backup(what) => what.clone(),
-            Self::Lines { what, .. } => what.clone(),
+            Self::Items { what, .. } => what.clone(),
             Self::AtLine(line, failure) => format!("line {line}: {}", failure.description()),
             Self::Io(error) => format!("input or output failed: {error}"),
         }
@@ -138,15 +159,15 @@ impl Failure {
                  this machine, and --connect-timeout 1m waits for those that are just starting"
                     .to_owned(),
             ),
-            Self::Lines { exit_code: EXIT_PARTIAL_SUCCESS, .. } => {
+            Self::Items { exit_code: EXIT_PARTIAL_SUCCESS, .. } => {
                 Some("send only what is not stored; the rest would be there twice".to_owned())
             }
-            Self::Refused(_)
+            Self::Refused(..)
             | Self::Nothing(_)
             | Self::Usage(_)
             | Self::Input(_)
             | Self::InPart(_)
-            | Self::Lines { .. }
+            | Self::Items { .. }
             | Self::Backup(_)
             | Self::Io(_) => None,
         }
@@ -158,7 +179,8 @@ impl Failure {
             value["line"] = json!(line);
             return value;
         }
-        let mut value = json!({"error": self.description(), "remedy": self.remedy(), "exit_code": self.exit_code()});
+        let mut value = error_json(self.kind(), &self.description());
+        (value["remedy"], value["exit_code"]) = (self.remedy().into(), self.exit_code().into());
         if let Self::Send(_, id) = self {
             value["id"] = json!(id.to_string());
         }
@@ -197,7 +219,11 @@ mod tests {
             Failure::Call(deadline.into()),
             Failure::Nothing(String::new()),
             Failure::Io(io::Error::other("x")),
-            Failure::Lines { what: String::new(), exit_code: EXIT_PARTIAL_SUCCESS },
+            Failure::Items {
+                kind: ErrorKind::PartialFailure,
+                what: String::new(),
+                exit_code: EXIT_PARTIAL_SUCCESS,
+            },
         ];
         assert!(codes.iter().map(Failure::exit_code).eq(1..=7));
     }

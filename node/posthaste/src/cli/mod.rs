@@ -65,14 +65,14 @@ What to look at:
   security  nodes: who is let in; `users` lists who may do what
 
 Exit codes:
-  0  done
-  1  rejected or denied: nothing happened, and nothing will
-  2  wrong usage
-  3  outcome unknown: it may or may not have happened
-  4  no node, or no leader, answered in time; nothing happened
-  5  nothing found: an empty queue, an unknown id, a lease that is no longer held
-  6  input could not be read or output could not be written; a backup is incomplete or damaged
-  7  done in part: standard error names the lines that are not stored, or how far a redrive or `apply` came";
+  0  success
+  1  rejected or denied; the command had no effect
+  2  invalid usage
+  3  outcome unknown; the command may have taken effect
+  4  no node or leader responded in time; the command had no effect
+  5  not found: an empty queue, an unknown id or a lost lease
+  6  I/O error, or an incomplete or corrupt backup
+  7  partial success; standard error has the details";
 
 /// Command-line client for a Posthaste cluster.
 #[derive(Parser, Debug)]

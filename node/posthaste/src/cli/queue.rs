@@ -8,7 +8,7 @@ use super::values::{
 use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
 use client::{
-    Backoff, Client, Description, MessageId, Queue, QueueError, QueueSettings, Redrive,
+    Backoff, Client, Description, ErrorKind, MessageId, Queue, QueueError, QueueSettings, Redrive,
     RedriveState, Refusal, SubscriptionsOf, Target,
 };
 use engine::hlc::Hlc;
@@ -244,7 +244,10 @@ async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome 
         settings.paused = existing.paused;
         if existing != settings {
             let what = format!("queue `{}` exists with other settings", args.queue);
-            return Err(Failure::Refused(format!("{what}; `posthaste queue show` has them")));
+            return Err(Failure::Refused(
+                ErrorKind::AlreadyExists,
+                format!("{what}; `posthaste queue show` has them"),
+            ));
         }
     }
     let text = if is_new { "created" } else { "exists already" };
@@ -421,7 +424,11 @@ async fn redrive(client: &Client, args: RedriveArgs, printer: Printer) -> Outcom
         _ => return print_queue_result(printer, &args.queue, value, &format!("redrive {text}")),
     };
     let what = format!("redrive {text}: {remedy}");
-    Err(if ended.moved == 0 { Failure::Refused(what) } else { Failure::InPart(what) })
+    Err(if ended.moved == 0 {
+        Failure::Refused(ErrorKind::FailedPrecondition, what)
+    } else {
+        Failure::InPart(what)
+    })
 }
 
 /// Shows the progress of a redrive until it has ended.

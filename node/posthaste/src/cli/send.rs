@@ -11,8 +11,8 @@ use super::values::{millis, parse_duration, parse_header, parse_id};
 use super::{Failure, Outcome};
 use clap::Args;
 use client::{
-    Accepted, CallError, Client, Handle, NewMessage, OperateError, Published, Queue, QueueError,
-    Rejected, SUBJECT_HEADER, SendOptions, Settlement, Target, Topic,
+    Accepted, CallError, Client, ErrorKind, Handle, NewMessage, OperateError, Published, Queue,
+    QueueError, Rejected, SUBJECT_HEADER, SendOptions, Settlement, Target, Topic,
 };
 use engine::ids::MessageId;
 use engine::queue::Sent;
@@ -353,8 +353,8 @@ struct LineOutcomes {
     stored: u64,
     /// Numbers of the lines that were rejected or have an unknown outcome.
     missing: Vec<u64>,
-    /// The exit code if no line is stored.
-    exit_code: Option<u8>,
+    /// The error kind and exit code if no line is stored.
+    failure: Option<(ErrorKind, u8)>,
     last_reason: Option<String>,
     input_error: Option<io::Error>,
     /// The error that stopped printing receipts. Sending continues: closed output does not mean that the remaining
@@ -402,8 +402,8 @@ impl LineOutcomes {
         }
         self.last_reason = Some(reason);
         // The exit code for an unknown outcome takes precedence: every other code promises that nothing was stored.
-        if is_unknown || self.exit_code.is_none() {
-            self.exit_code = Some(failure.exit_code());
+        if is_unknown || self.failure.is_none() {
+            self.failure = Some((failure.kind(), failure.exit_code()));
         }
     }
 
@@ -414,9 +414,9 @@ impl LineOutcomes {
 
     /// The overall outcome, after `read` lines were sent or refused.
     fn finish(self, read: u64) -> Outcome {
-        let Self { stored, mut missing, exit_code, input_error, output_error, is_cut, .. } = self;
-        let input_code = input_error.as_ref().map(|_| EXIT_IO_ERROR);
-        let Some(exit_code) = exit_code.or(input_code) else {
+        let Self { stored, mut missing, failure, input_error, output_error, is_cut, .. } = self;
+        let input_code = input_error.as_ref().map(|_| (ErrorKind::Io, EXIT_IO_ERROR));
+        let Some(failure) = failure.or(input_code) else {
             return output_error.map_or(Ok(()), |error| Err(error.into()));
         };
         let mut parts = Vec::new();
@@ -436,8 +436,9 @@ impl LineOutcomes {
             parts.push(format!("nothing after line {read} was sent"));
         }
         parts.extend(input_error.map(|error| format!("cannot read line {}: {error}", read + 1)));
-        let exit_code = if stored == 0 { exit_code } else { EXIT_PARTIAL_SUCCESS };
-        Err(Failure::Lines { what: parts.join("; "), exit_code })
+        let (kind, exit_code) =
+            if stored == 0 { failure } else { (ErrorKind::PartialFailure, EXIT_PARTIAL_SUCCESS) };
+        Err(Failure::Items { kind, what: parts.join("; "), exit_code })
     }
 }
 

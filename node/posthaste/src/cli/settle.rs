@@ -1,10 +1,11 @@
 //! Commands on received messages: `ack`, `nack`, `extend`.
 
+use super::failure::EXIT_NOT_FOUND;
 use super::output::Printer;
 use super::values::{millis, parse_duration};
 use super::{Failure, Outcome};
 use clap::Args;
-use client::{Client, Handle, NackOptions, Settled, Settlement};
+use client::{Client, ErrorKind, Handle, NackOptions, Settled, Settlement};
 use serde_json::json;
 use std::time::Duration;
 
@@ -113,5 +114,6 @@ pub(super) fn check_all_leases_held(handles: &[Handle], held: &[bool]) -> Outcom
         "no longer held: {}; each was acknowledged before, or its lease ended and another may have it",
         lost.join(", ")
     );
-    Err(Failure::Nothing(what))
+    let kind = if held.contains(&true) { ErrorKind::PartialFailure } else { ErrorKind::LeaseLost };
+    Err(Failure::Items { kind, what, exit_code: EXIT_NOT_FOUND })
 }

@@ -6,7 +6,8 @@ use super::values::{escape, millis, parse_duration, parse_size};
 use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
 use client::{
-    Client, Pool, QueueError, Refusal, Stored, Subscription, Target, TopicInfo, TopicSettings,
+    Client, ErrorKind, Pool, QueueError, Refusal, Stored, Subscription, Target, TopicInfo,
+    TopicSettings,
 };
 use node::cli::topic_forms::{
     condition_text, counters_json, description_json, subscription_json, with_settings,
@@ -155,7 +156,10 @@ async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome 
     };
     if !is_new && topic.describe().await?.settings != settings {
         let what = format!("topic `{}` exists with other settings", topic.name());
-        return Err(Failure::Refused(format!("{what}; `posthaste topic set` replaces its limits")));
+        return Err(Failure::Refused(
+            ErrorKind::AlreadyExists,
+            format!("{what}; `posthaste topic set` replaces its limits"),
+        ));
     }
     warn_of_size(client, &settings, printer).await;
     let text = if is_new { "created" } else { "exists already" };

@@ -6,7 +6,7 @@ use super::failure::Failure;
 use super::output::Printer;
 use super::{GlobalArgs, Outcome, private_file};
 use clap::{Args, Subcommand};
-use client::{Client, OperateError, Options, Pass};
+use client::{Client, ErrorKind, OperateError, Options, Pass};
 use engine::access::compat::{as_topic_pattern, topic_pattern};
 use engine::access::{ADMINISTRATOR, Rights, User, VerifiedSenders};
 use engine::ids::{LogIndex, NodeId, Position};
@@ -312,9 +312,10 @@ pub(super) async fn security(client: &Client, args: SecurityArgs, printer: Print
     match args.command {
         Some(SecurityCommand::Require { anyway }) => {
             if !anyway && let Some(obstacle) = lockout_risk(&security_statuses(client).await) {
-                return Err(Failure::Refused(format!(
-                    "{obstacle}; --anyway turns them away nevertheless"
-                )));
+                return Err(Failure::Refused(
+                    ErrorKind::FailedPrecondition,
+                    format!("{obstacle}; --anyway turns them away nevertheless"),
+                ));
             }
             client.admit_strangers(false).await?;
         }
@@ -397,11 +398,14 @@ pub(super) async fn run_pass_command(
     let pass = read_pass(file)?;
     let (name, value) = match command {
         PassCommand::Token if pass.token().is_empty() => {
-            return Err(Failure::Refused(format!(
-                "this pass has a certificate and no token: give its `certificate` and `key` to the HTTPS client, or take \
+            return Err(Failure::Refused(
+                ErrorKind::FailedPrecondition,
+                format!(
+                    "this pass has a certificate and no token: give its `certificate` and `key` to the HTTPS client, or take \
                  the pass that `posthaste user add` or `posthaste user renew {}` has made",
-                pass.user
-            )));
+                    pass.user
+                ),
+            ));
         }
         PassCommand::Token => ("token", pass.token().to_string()),
         PassCommand::Authority => {
@@ -447,11 +451,13 @@ async fn aws_keys(shared: &GlobalArgs, printer: Printer) -> Outcome {
 async fn update(shared: &GlobalArgs, pass: Pass, file: &Path, printer: Printer) -> Outcome {
     if pass.user == ADMINISTRATOR {
         let why = "the pass of `admin` follows from the cluster's secret: take admin.pass of a node's data directory";
-        return Err(Failure::Refused(why.to_owned()));
+        return Err(Failure::Refused(ErrorKind::FailedPrecondition, why.to_owned()));
     }
     let client = shared.connect(Options::default()).await?;
     let (authority, nodes) = client.authority().await?;
-    let renewed = pass.renewed(nodes, authority).map_err(Failure::Refused)?;
+    let renewed = pass
+        .renewed(nodes, authority)
+        .map_err(|why| Failure::Refused(ErrorKind::FailedPrecondition, why))?;
     let beside = file.with_extension("new");
     private_file::recreate(&beside).and_then(|mut written| {
         // Keep the file's owner, so that the application can still read its credentials after root has updated them.

@@ -3,11 +3,12 @@
 mod process;
 mod program;
 
+use super::failure::EXIT_OUTCOME_UNKNOWN;
 use super::output::Printer;
 use super::values::parse_duration;
 use super::{CLOSE_TIMEOUT, Failure, GlobalArgs, Outcome};
 use clap::Args;
-use client::{Options, Queue, QueueError, Refusal, WorkError, WorkEvent, WorkOptions};
+use client::{ErrorKind, Options, Queue, QueueError, Refusal, WorkError, WorkEvent, WorkOptions};
 use node::settings::Span;
 use program::{Limits, Program};
 use serde_json::json;
@@ -20,7 +21,6 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// The defaults of `--backoff` and `--max-backoff` where only the other one is given.
 const BACKOFF_FIRST: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
-const EXIT_OUTCOME_UNKNOWN: u8 = 3;
 
 const AFTER_HELP: &str = "\
 The program's environment has POSTHASTE_QUEUE, POSTHASTE_MESSAGE_ID, POSTHASTE_ATTEMPT and POSTHASTE_HEADERS, and if the \
@@ -97,7 +97,7 @@ pub(super) async fn work(shared: &GlobalArgs, args: WorkArgs, printer: Printer) 
         && let Some(why) = why_work_is_left(&client.queue(&args.queue), &program).await
     {
         match args.exit_code {
-            true => outcome = Err(Failure::Refused(why)),
+            true => outcome = Err(Failure::Refused(ErrorKind::PartialFailure, why)),
             // Each failure has been reported already.
             false => printer.print_warnings((program.failures() == 0).then_some(why)),
         }
@@ -193,6 +193,10 @@ fn to_failure(error: WorkError) -> Failure {
     match error {
         WorkError::Queue(error) => error.into(),
         WorkError::InvalidOption { .. } => Failure::Usage(error.to_string()),
-        _ => Failure::Lines { what: error.to_string(), exit_code: EXIT_OUTCOME_UNKNOWN },
+        _ => Failure::Items {
+            kind: error.kind(),
+            what: error.to_string(),
+            exit_code: EXIT_OUTCOME_UNKNOWN,
+        },
     }
 }

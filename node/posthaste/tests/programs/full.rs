@@ -85,7 +85,7 @@ async fn flood(client: &Client, load: Load, next: &Arc<AtomicU64>, span: Duratio
 }
 
 /// Makes an HTTP request and returns the whole response.
-fn http(address: &str, line: &str, headers: &str, body: &str) -> String {
+pub(crate) fn http(address: &str, line: &str, headers: &str, body: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     let head = format!("Host: {address}\r\nConnection: close\r\nContent-Length: {}", body.len());

@@ -28,6 +28,7 @@ mod fake_cluster;
 mod full;
 mod https;
 mod interactive;
+mod interfaces;
 mod last_write;
 mod leaps;
 mod lost_quorum;

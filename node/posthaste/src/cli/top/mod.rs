@@ -14,7 +14,7 @@ mod words;
 use super::Outcome;
 use super::failure::Failure;
 use super::output::Printer;
-use client::{Client, Pass};
+use client::{Client, ErrorKind, Pass};
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event};
 use source::Source;
@@ -33,7 +33,10 @@ pub(super) async fn top(client: &Client, pass: Option<Pass>, printer: Printer) -
         ));
     }
     let (mut source, mut view) = (Source::new(client, pass), View::default());
-    view.apply_fetch_result(Ok(source.read(&view.wanted).await.map_err(Failure::Refused)?));
+    view.apply_fetch_result(Ok(source
+        .read(&view.wanted)
+        .await
+        .map_err(|why| Failure::Refused(ErrorKind::Unavailable, why))?));
     if printer.is_json() {
         return Ok(printer.record(&view.state, &[], Vec::new())?);
     }

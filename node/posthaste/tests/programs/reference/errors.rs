@@ -32,13 +32,23 @@ fn strip_doc_links(text: &str) -> String {
 
 pub(super) fn page() -> String {
     let mut page = "# Errors\n\n\
-        Every error says whether the call may have had an effect. The statuses of plain HTTP are in [HTTP](../guide/http.md#errors).\n\n\
-        ## Exit codes\n\n\
-        `posthasted` exits with 0 when it is done or was stopped by a signal, with 2 for wrong usage, and with 1 if it could not\n\
-        start or its disk failed; its last line then says what to do. `posthaste` has these:\n"
+        Every error of a call has a stable code, which says whether the call took effect and whether a retry can help. Match on\n\
+        the code, because the wording of a message may change.\n\n\
+        ## Error codes\n\n\
+        In Rust, `error.kind()` returns an `ErrorKind`, with the methods `code`, `effect` and `is_retryable`. An [HTTP error](../guide/http.md#errors)\n\
+        and an error of `posthaste --json` have the fields `code`, `effect` and `retryable`, and the message in `error`. If the effect\n\
+        is `unknown`, retry only an [idempotent call](../guide/retries.md). Later releases may add codes.\n"
         .to_owned();
+    let kinds = client::ErrorKind::ALL.iter().map(|(kind, meaning)| {
+        let retry = if kind.is_retryable() { "yes" } else { "no" };
+        [&format!("`{kind}`"), kind.effect().name(), retry, meaning].map(str::to_owned)
+    });
+    page += &table(["code", "effect", "retryable", "meaning"], kinds);
+    page += "\n## Exit codes\n\n\
+        `posthasted` exits with 0 on success or after a graceful shutdown, with 2 for invalid usage, and with 1 if it could not\n\
+        start or its disk failed. Its last line then suggests a fix. `posthaste` uses these exit codes:\n";
     page += &table(["code", "meaning"], Help::of(CLIENT, &[]).items("Exit codes").cloned());
-    page += "\n## The Rust library\n\n[The guide](../guide/rust.md#errors-and-retries) says when to call again.\n";
+    page += "\n## The Rust library\n\n[The guide](../guide/rust.md#errors-and-retries) explains when to retry.\n";
     for (name, path) in [
         ("CallError", "client/src/error.rs"),
         ("Rejected", "client/src/error.rs"),
