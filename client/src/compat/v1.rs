@@ -12,7 +12,7 @@ use crate::queue::{Queue, QueueError};
 use bytes::Bytes;
 use engine::ids::MessageId;
 use engine::limits;
-use engine::queue::{Command, LeaseRef, ReceiveMode, Reply, Retention, Sent};
+use engine::queue::{Command, LeaseRef, Reply, Retention, Sent};
 use std::time::Duration;
 
 /// Maximum bytes of one handle or id in a command.

@@ -8,7 +8,6 @@ use crate::access::Who;
 use crate::api::{Ask, AskError, LimitedResource, Rejection, Request, Response, Token};
 use crate::limits::bounds::{REQUESTS_MAX, WAITING_BYTES_MAX, WATCHES_MAX};
 use crate::state_machine::StateMachine;
-use crate::state_machine::unstable::Capabilities;
 use crate::time::Now;
 use crate::usage::{Pool, PoolUse};
 

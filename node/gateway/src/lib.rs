@@ -50,6 +50,8 @@ mod rest;
 mod routes;
 mod service;
 #[doc(hidden)]
+pub mod setting_table;
+#[doc(hidden)]
 pub mod sns;
 #[doc(hidden)]
 pub mod sqs;

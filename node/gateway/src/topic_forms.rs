@@ -1,6 +1,7 @@
 //! Topics and subscriptions as JSON, and conditions and starting points as text. Plain HTTP and the command line share
 //! these forms.
 
+use crate::setting_table::SettingTable;
 use client::{
     Client, Condition, FilterScope, QueueError, QueueFlow, QueueSettings, Refusal, SeekTo,
     Subscription, SubscriptionSettings, Target, TopicDescription, TopicInfo, TopicRouting,
@@ -95,9 +96,7 @@ pub fn counters_json(info: &TopicInfo) -> Value {
 /// Adds a topic's settings to an object.
 #[must_use]
 pub fn with_settings(mut value: Value, settings: &TopicSettings) -> Value {
-    value["max_age_ms"] = settings.max_age_millis.into();
-    value["max_bytes"] = settings.max_bytes.into();
-    value["max_messages"] = settings.max_messages.into();
+    settings.add_to_json(&mut value);
     value["tags"] = json!(settings.tags);
     value
 }

@@ -45,7 +45,9 @@ pub use addresses::{check_no_loopback_mix, parse_address};
 pub use allocator::AllocatorHooks;
 pub use cluster_time::{describe_span, describe_time};
 #[doc(hidden)]
-pub use gateway::{console::state as console, doctor, error_json, topic_forms, warnings};
+pub use gateway::{
+    console::state as console, doctor, error_json, setting_table, topic_forms, warnings,
+};
 pub use pages::write_pages;
 #[doc(hidden)]
 pub use server::escape;

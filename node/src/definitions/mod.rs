@@ -13,6 +13,7 @@
 mod attributes;
 mod change;
 mod cluster;
+mod declared;
 mod entries;
 mod error;
 mod field;

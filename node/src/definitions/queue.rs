@@ -1,9 +1,10 @@
 //! `[queues.NAME]`: a queue's settings and its order of delivery.
 
 use super::attributes::{self, Attributes, AwsSettings, Tables};
+use super::declared;
 use super::entries::{Entries, quoted, span};
-use super::field::{Field, Parsed, parse_millis};
-use client::{Backoff, Invalid, QueueInfo, QueueSettings, Refusal};
+use super::field::{Field, Parsed};
+use client::{Invalid, QueueInfo, QueueSettings, Refusal};
 use engine::limits::QUEUE_LABELS_BYTES_MAX;
 use engine::queue::{
     Action, ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, Operation, Queues, Reply,
@@ -12,26 +13,7 @@ use engine::queue::{
 use engine::state_machine::StateMachine;
 use gateway::sqs;
 
-const KEYS: &[&str] = &[
-    "max_age",
-    "max_bytes",
-    "max_messages",
-    "max_deliveries",
-    "dead_letter",
-    "backoff",
-    "order",
-    "window",
-    "grouped",
-    "paused",
-    "max_unused",
-    "share",
-    "expired_to",
-    "copy_delay",
-    "abandon_after",
-    "tags",
-    "sqs",
-    "attributes",
-];
+const OTHER_KEYS: &[&str] = &["order", "window", "tags", "sqs", "attributes"];
 const FIFO: &str = "FifoQueue";
 const REDRIVE_POLICY: &str = "RedrivePolicy";
 /// As in `posthaste queue set`.
@@ -58,7 +40,7 @@ impl QueueDefinition {
             return queue;
         }
         let is_clean = table.is_read_cleanly(|| {
-            fields = table.known_fields(KEYS);
+            fields = table.known_fields(&declared::keys::<QueueSettings>(OTHER_KEYS));
             // The engine checks the settings after each key, so that its error gets that line.
             for field in &fields {
                 let mut tried = queue.settings.clone();
@@ -132,37 +114,10 @@ impl QueueDefinition {
 }
 
 fn read_setting(field: Field<'_>, settings: &mut QueueSettings) -> Parsed<()> {
-    let retention = &mut settings.retention;
-    match field.key {
-        "max_age" => retention.max_age_millis = Some(field.millis()?),
-        "max_bytes" => retention.max_bytes = Some(field.bytes()?),
-        "max_messages" => retention.max_messages = Some(field.count()?),
-        "max_deliveries" => retention.max_deliveries = Some(field.count()?),
-        "dead_letter" => retention.dead_letter = Some(read_name(field)?),
-        "backoff" => settings.backoff = Some(read_backoff(field)?),
-        "grouped" => settings.grouped = field.flag()?,
-        "paused" => settings.paused = field.flag()?,
-        "max_unused" => settings.unused_millis_max = Some(field.millis()?),
-        "share" => settings.share_bytes = Some(field.bytes()?),
-        "expired_to" => settings.expired_to = Some(read_name(field)?),
-        "copy_delay" => settings.copy_delay_millis = field.millis()?,
-        "abandon_after" => settings.abandon_after_millis = Some(field.millis()?),
-        "tags" => settings.tags = field.texts(),
-        _ => {}
+    if field.key == "tags" {
+        settings.tags = field.texts();
     }
-    Ok(())
-}
-
-/// Reads `FIRST..LONGEST`, or one span for a constant delay.
-fn read_backoff(field: Field<'_>) -> Parsed<Backoff> {
-    let text = field.text()?;
-    let (first, longest) = text.split_once("..").unwrap_or((&text, &text));
-    match (parse_millis(first)?, parse_millis(longest)?) {
-        (first, longest) if first <= longest => Ok(Backoff::new(first, longest)),
-        _ => {
-            Err(format!("`{text}` falls; write the first delay and then the longest, like 1s..5m"))
-        }
-    }
+    declared::read(field, settings)
 }
 
 /// Reads `order` and `window`, and returns the window.
@@ -258,22 +213,7 @@ impl AwsSettings for QueueSettings {
     }
 
     fn own_entries(&self) -> Entries {
-        let (mut entries, retention) = (Entries::default(), &self.retention);
-        entries.flag("grouped", self.grouped);
-        entries.flag("paused", self.paused);
-        entries.millis("max_age", retention.max_age_millis);
-        entries.bytes("max_bytes", retention.max_bytes);
-        entries.count("max_messages", retention.max_messages);
-        entries.count("max_deliveries", retention.max_deliveries.map(u64::from));
-        entries.text("dead_letter", retention.dead_letter.as_deref());
-        let backoff =
-            self.backoff.map(|it| format!("{}..{}", span(it.first_millis), span(it.max_millis)));
-        entries.text("backoff", backoff.as_deref());
-        entries.millis("max_unused", self.unused_millis_max);
-        entries.bytes("share", self.share_bytes);
-        entries.text("expired_to", self.expired_to.as_deref());
-        entries.millis("copy_delay", Some(self.copy_delay_millis));
-        entries.millis("abandon_after", self.abandon_after_millis);
+        let mut entries = declared::entries(self);
         entries.table("tags", &self.tags, quoted);
         entries
     }

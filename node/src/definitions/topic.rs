@@ -1,14 +1,14 @@
 //! `[topics.NAME]`: a topic's settings.
 
 use super::attributes::{self, Attributes, AwsSettings, Tables};
+use super::declared;
 use super::entries::{Entries, quoted};
 use super::field::{Field, Parsed};
 use client::{BadValue, TopicSettings};
 use engine::queue::{TopicAction, TopicOperation};
 use gateway::sns;
 
-const KEYS: &[&str] =
-    &["max_age", "max_bytes", "max_messages", "isolate", "tags", "sns", "attributes"];
+const OTHER_KEYS: &[&str] = &["isolate", "tags", "sns", "attributes"];
 const FIFO: &str = "FifoTopic";
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -22,7 +22,7 @@ impl TopicDefinition {
     pub(super) fn read(table: Field<'_>) -> Self {
         let (name, mut settings, mut fields) = (table.key, TopicSettings::default(), Vec::new());
         let is_clean = table.is_read_cleanly(|| {
-            fields = table.known_fields(KEYS);
+            fields = table.known_fields(&declared::keys::<TopicSettings>(OTHER_KEYS));
             for field in &fields {
                 let mut tried = settings.clone();
                 let read = read_setting(*field, &mut tried)
@@ -68,14 +68,10 @@ impl TopicDefinition {
 }
 
 fn read_setting(field: Field<'_>, settings: &mut TopicSettings) -> Parsed<()> {
-    match field.key {
-        "max_age" => settings.max_age_millis = Some(field.millis()?),
-        "max_bytes" => settings.max_bytes = Some(field.bytes()?),
-        "max_messages" => settings.max_messages = Some(field.count()?),
-        "tags" => settings.tags = field.texts(),
-        _ => {}
+    if field.key == "tags" {
+        settings.tags = field.texts();
     }
-    Ok(())
+    declared::read(field, settings)
 }
 
 fn check(name: &str, settings: &TopicSettings) -> Result<(), BadValue> {
@@ -106,10 +102,7 @@ impl AwsSettings for TopicSettings {
     }
 
     fn own_entries(&self) -> Entries {
-        let mut entries = Entries::default();
-        entries.millis("max_age", self.max_age_millis);
-        entries.bytes("max_bytes", self.max_bytes);
-        entries.count("max_messages", self.max_messages);
+        let mut entries = declared::entries(self);
         entries.table("tags", &self.tags, quoted);
         entries
     }

@@ -208,6 +208,21 @@ mod tests {
     use serde_json::Value;
 
     #[test]
+    fn the_openapi_document_has_every_setting() {
+        fn check<S: crate::setting_table::SettingTable>(schema: &str) {
+            let document: Value = serde_json::from_str(OPENAPI).unwrap();
+            for name in S::SETTINGS.iter().flat_map(|it| [it.name, it.json_name]) {
+                assert!(
+                    document["components"]["schemas"][schema]["properties"][name].is_object(),
+                    "{schema} lacks {name}"
+                );
+            }
+        }
+        check::<client::QueueSettings>("Settings");
+        check::<client::TopicSettings>("TopicSettings");
+    }
+
+    #[test]
     fn the_openapi_document_has_exactly_the_routes_and_parameters_of_the_code() {
         let document: Value = serde_json::from_str(OPENAPI).unwrap();
         assert_eq!(document["info"]["version"], env!("CARGO_PKG_VERSION"));

@@ -1,10 +1,12 @@
-//! The settings of a queue, as JSON.
+//! The settings of queues and topics, as JSON.
 
 use super::json::{self, JsonInteger};
 use crate::exchange::Rejection;
+use crate::setting_table::{Setting, SettingField, SettingTable};
 use client::{Backoff, QueueSettings};
 use serde::Deserialize;
-use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor};
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{DeserializeSeed, Deserializer, Error, IntoDeserializer, MapAccess, Visitor};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,26 +16,29 @@ const TAGS_MAX: usize = 1_024;
 
 /// Replaces the settings that `body` names.
 pub(super) fn apply(body: &[u8], settings: &mut QueueSettings) -> Result<(), Rejection> {
-    json::read(body, SettingsUpdateVisitor(settings))
+    let others = apply_table(body, settings, &["tags"])?;
+    others.tags.into_iter().for_each(|tags| settings.tags = tags.0);
+    Ok(())
+}
+
+/// The fields of a request that are not in a table of settings.
+#[derive(Default)]
+pub(super) struct OtherFields {
+    pub(super) tags: Option<Tags>,
+    pub(super) isolate: Option<bool>,
+}
+
+/// Replaces the settings that `body` names. It may also have the fields `others`.
+pub(super) fn apply_table(
+    body: &[u8],
+    settings: &mut impl SettingTable,
+    others: &[&str],
+) -> Result<OtherFields, Rejection> {
+    json::read(body, SettingsUpdateVisitor(settings, others))
 }
 
 pub(super) fn with_settings(mut value: Value, settings: &QueueSettings) -> Value {
-    value["max_age_ms"] = settings.retention.max_age_millis.into();
-    value["max_bytes"] = settings.retention.max_bytes.into();
-    value["max_messages"] = settings.retention.max_messages.into();
-    value["max_deliveries"] = settings.retention.max_deliveries.into();
-    value["dead_letter"] = settings.retention.dead_letter.as_deref().into();
-    value["max_unused_ms"] = settings.unused_millis_max.into();
-    value["share_bytes"] = settings.share_bytes.into();
-    value["copy_delay_ms"] = settings.copy_delay_millis.into();
-    value["expired_to"] = settings.expired_to.as_deref().into();
-    value["abandon_after_ms"] = settings.abandon_after_millis.into();
-    value["backoff"] = settings
-        .backoff
-        .map(|it| json!({"first_ms": it.first_millis, "max_ms": it.max_millis}))
-        .into();
-    value["grouped"] = settings.grouped.into();
-    value["paused"] = settings.paused.into();
+    settings.add_to_json(&mut value);
     value["tags"] = json!(settings.tags);
     value
 }
@@ -45,75 +50,125 @@ struct BackoffInput {
     max_ms: JsonInteger<u64>,
 }
 
-struct SettingsUpdateVisitor<'s>(&'s mut QueueSettings);
+struct SettingsUpdateVisitor<'s, S>(&'s mut S, &'s [&'s str]);
 
-impl<'a> DeserializeSeed<'a> for SettingsUpdateVisitor<'_> {
-    type Value = ();
+impl<'a, S: SettingTable> DeserializeSeed<'a> for SettingsUpdateVisitor<'_, S> {
+    type Value = OtherFields;
 
-    fn deserialize<D: Deserializer<'a>>(self, parser: D) -> Result<(), D::Error> {
+    fn deserialize<D: Deserializer<'a>>(self, parser: D) -> Result<OtherFields, D::Error> {
         parser.deserialize_map(self)
     }
 }
 
-impl<'a> Visitor<'a> for SettingsUpdateVisitor<'_> {
-    type Value = ();
+impl<'a, S: SettingTable> Visitor<'a> for SettingsUpdateVisitor<'_, S> {
+    type Value = OtherFields;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object with settings")
     }
 
-    fn visit_map<A: MapAccess<'a>>(self, mut map: A) -> Result<(), A::Error> {
-        let (Self(settings), map) = (self, &mut map);
-        while let Some(name) = map.next_key::<String>()? {
-            match name.as_str() {
-                "max_age_ms" => {
-                    settings.retention.max_age_millis = next_optional_integer(map, &name)?
+    fn visit_map<A: MapAccess<'a>>(self, mut map: A) -> Result<OtherFields, A::Error> {
+        let (Self(settings, other_names), mut others) = (self, OtherFields::default());
+        let mut spellings = BTreeMap::new();
+        while let Some(key) = map.next_key::<String>()? {
+            let read = match S::SETTINGS.iter().find(|it| key == it.name || key == it.json_name) {
+                Some(it) if *spellings.entry(it.name).or_insert(key.clone()) != key => {
+                    Err(Error::custom(format_args!(
+                        "give `{}` or `{}`, not both",
+                        it.name, it.json_name
+                    )))
                 }
-                "max_bytes" => settings.retention.max_bytes = next_optional_integer(map, &name)?,
-                "max_messages" => {
-                    settings.retention.max_messages = next_optional_integer(map, &name)?
-                }
-                "max_deliveries" => {
-                    settings.retention.max_deliveries = next_optional_integer(map, &name)?
-                }
-                "dead_letter" => settings.retention.dead_letter = value(map, &name)?,
-                "max_unused_ms" => settings.unused_millis_max = next_optional_integer(map, &name)?,
-                "share_bytes" => settings.share_bytes = next_optional_integer(map, &name)?,
-                "copy_delay_ms" => {
-                    settings.copy_delay_millis = next_optional_integer(map, &name)?.unwrap_or(0)
-                }
-                "expired_to" => settings.expired_to = value(map, &name)?,
-                "abandon_after_ms" => {
-                    settings.abandon_after_millis = next_optional_integer(map, &name)?
-                }
-                "backoff" => {
-                    let given: Option<BackoffInput> = value(map, &name)?;
-                    settings.backoff = given.map(|it| Backoff::new(it.first_ms.0, it.max_ms.0));
-                }
-                "grouped" => settings.grouped = value(map, &name)?,
-                "paused" => settings.paused = value(map, &name)?,
-                "tags" => settings.tags = value::<_, Tags>(map, &name)?.0,
-                _ => {
-                    let all = with_settings(json!({}), &QueueSettings::default());
+                Some(it) => map.next_value_seed(ValueVisitor::new(it, &key, settings)),
+                None if !other_names.contains(&key.as_str()) => {
+                    let known = Vec::from_iter(
+                        S::SETTINGS.iter().map(|it| it.name).chain(other_names.iter().copied()),
+                    )
+                    .join(", ");
                     return Err(Error::custom(format_args!(
-                        "unknown setting `{name}`; the defaults are {all}"
+                        "unknown setting `{key}`; the settings are {known}"
                     )));
                 }
+                None if key == "tags" => map.next_value().map(|it| others.tags = it),
+                None => map.next_value().map(|it| others.isolate = it),
+            };
+            read.map_err(|error| Error::custom(format_args!("{key}: {error}")))?;
+        }
+        Ok(others)
+    }
+}
+
+/// Reads the value of one setting.
+struct ValueVisitor<'s> {
+    field: SettingField<'s>,
+    /// Whether the key ends in a unit, as `max_age_ms` does, so that the value is a plain number.
+    has_unit: bool,
+}
+
+impl<'s> ValueVisitor<'s> {
+    fn new<S>(setting: &Setting<S>, key: &str, settings: &'s mut S) -> Self {
+        Self { field: (setting.field)(settings), has_unit: key != setting.name }
+    }
+}
+
+impl<'a> DeserializeSeed<'a> for ValueVisitor<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'a>>(self, parser: D) -> Result<(), D::Error> {
+        match self.field {
+            SettingField::Flag(it) => *it = bool::deserialize(parser)?,
+            SettingField::Queue(it) => *it = Option::deserialize(parser)?,
+            SettingField::Count(it) => *it = optional_integer(parser)?,
+            SettingField::SmallCount(it) => *it = optional_integer(parser)?,
+            SettingField::Duration(it) | SettingField::Size(it) if self.has_unit => {
+                *it = optional_integer(parser)?
             }
+            SettingField::Delay(it) if self.has_unit => {
+                *it = optional_integer(parser)?.unwrap_or(0)
+            }
+            _ => parser.deserialize_any(self)?,
         }
         Ok(())
     }
 }
 
-fn value<'a, A: MapAccess<'a>, T: Deserialize<'a>>(map: &mut A, name: &str) -> Result<T, A::Error> {
-    map.next_value().map_err(|error| Error::custom(format_args!("{name}: {error}")))
+impl<'a> Visitor<'a> for ValueVisitor<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string with a whole number and its unit, or null")
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<(), E> {
+        self.field.reset();
+        Ok(())
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
+        self.field.parse(text).map_err(E::custom)
+    }
+
+    fn visit_u64<E: Error>(self, number: u64) -> Result<(), E> {
+        self.visit_str(&number.to_string())
+    }
+
+    fn visit_f64<E: Error>(self, number: f64) -> Result<(), E> {
+        self.visit_u64(JsonInteger::deserialize(number.into_deserializer())?.0)
+    }
+
+    fn visit_map<A: MapAccess<'a>>(self, map: A) -> Result<(), A::Error> {
+        let SettingField::Backoff(it) = self.field else {
+            return Err(Error::invalid_type(serde::de::Unexpected::Map, &self));
+        };
+        let given = BackoffInput::deserialize(MapAccessDeserializer::new(map))?;
+        *it = Some(Backoff::new(given.first_ms.0, given.max_ms.0));
+        Ok(())
+    }
 }
 
-fn next_optional_integer<'a, A: MapAccess<'a>, T: TryFrom<u64>>(
-    map: &mut A,
-    name: &str,
-) -> Result<Option<T>, A::Error> {
-    Ok(value::<_, Option<JsonInteger<T>>>(map, name)?.map(|whole| whole.0))
+fn optional_integer<'a, D: Deserializer<'a>, T: TryFrom<u64>>(
+    parser: D,
+) -> Result<Option<T>, D::Error> {
+    Ok(Option::<JsonInteger<T>>::deserialize(parser)?.map(|whole| whole.0))
 }
 
 #[derive(Default)]

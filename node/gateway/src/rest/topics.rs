@@ -2,61 +2,32 @@
 
 use super::answer::{Answer, ok, with_status};
 use super::call::Call;
-use super::json::{self, JsonInteger};
-use super::settings::Tags;
+use super::settings::apply_table;
 use crate::account::CALL_TIMEOUT;
 use crate::exchange::Rejection;
 use crate::topic_forms::{
     counters_json, description_json, if_supported, with_routing, with_settings,
 };
-use client::{Precondition, QueueError, Refusal, TopicSettings};
+use client::{ErrorKind, Precondition, QueueError, Refusal, TopicSettings};
 use hyper::StatusCode;
-use serde::{Deserialize, Deserializer};
-use serde_json::json;
-use std::marker::PhantomData;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 pub(super) const PAGE_SIZE_MAX: u32 = 1_000;
 
-/// The settings that a request names. A limit may be null, which removes it.
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct SettingsUpdate {
-    #[serde(deserialize_with = "limit")]
-    max_age_ms: Option<Option<u64>>,
-    #[serde(deserialize_with = "limit")]
-    max_bytes: Option<Option<u64>>,
-    #[serde(deserialize_with = "limit")]
-    max_messages: Option<Option<u64>>,
-    tags: Option<Tags>,
-    isolate: Option<bool>,
+/// Replaces the settings that `body` names, and returns its field `isolate`.
+fn apply(body: &[u8], settings: &mut TopicSettings) -> Result<Option<bool>, Rejection> {
+    let others = apply_table(body, settings, &["tags", "isolate"])?;
+    others.tags.into_iter().for_each(|tags| settings.tags = tags.0);
+    Ok(others.isolate)
 }
 
-fn limit<'a, D: Deserializer<'a>>(parser: D) -> Result<Option<Option<u64>>, D::Error> {
-    Ok(Some(Option::<JsonInteger<u64>>::deserialize(parser)?.map(|it| it.0)))
-}
-
-impl SettingsUpdate {
-    fn of(call: &Call<'_>) -> Result<Self, Rejection> {
-        call.parse(|body| json::read(body, PhantomData))
-    }
-
-    async fn apply_isolation(&self, call: &Call<'_>) -> Result<(), QueueError> {
-        match self.isolate {
-            Some(is_on) => call.topic().isolate_subscribers(is_on).await,
-            None => Ok(()),
-        }
-    }
-
-    fn answer(&self, settings: &TopicSettings) -> serde_json::Value {
-        with_settings(self.isolate.map_or(json!({}), |is_on| json!({"isolate": is_on})), settings)
-    }
-
-    fn apply(&self, settings: &mut TopicSettings) {
-        settings.max_age_millis = self.max_age_ms.unwrap_or(settings.max_age_millis);
-        settings.max_bytes = self.max_bytes.unwrap_or(settings.max_bytes);
-        settings.max_messages = self.max_messages.unwrap_or(settings.max_messages);
-        self.tags.iter().for_each(|tags| settings.tags.clone_from(&tags.0));
+/// Sets the isolation, after the other settings have been stored, and returns it as JSON.
+async fn set_isolation(call: &Call<'_>, isolate: Option<bool>) -> Result<Value, Rejection> {
+    let Some(is_on) = isolate else { return Ok(json!({})) };
+    match call.topic().isolate_subscribers(is_on).await {
+        Ok(()) => Ok(json!({"isolate": is_on})),
+        Err(error) => Err(Rejection { kind: ErrorKind::PartialFailure, ..error.into() }),
     }
 }
 
@@ -74,11 +45,9 @@ pub(super) async fn list(call: Call<'_>) -> Answer {
 
 pub(super) async fn create(call: Call<'_>) -> Answer {
     let mut settings = TopicSettings::default();
-    let update = SettingsUpdate::of(&call)?;
-    update.apply(&mut settings);
-    let value = update.answer(&settings);
-    call.topic().create(settings).await?;
-    update.apply_isolation(&call).await?;
+    let isolate = call.parse(|body| apply(body, &mut settings))?;
+    call.topic().create(settings.clone()).await?;
+    let value = with_settings(set_isolation(&call, isolate).await?, &settings);
     Ok(with_status(StatusCode::CREATED, &value))
 }
 
@@ -89,10 +58,12 @@ pub(super) async fn describe(call: Call<'_>) -> Answer {
 }
 
 pub(super) async fn change(call: Call<'_>) -> Answer {
-    let update = SettingsUpdate::of(&call)?;
-    let settings = call.topic().update(|settings| update.apply(settings)).await?;
-    update.apply_isolation(&call).await?;
-    ok(&update.answer(&settings))
+    let isolate = call.parse(|body| apply(body, &mut TopicSettings::default()))?;
+    let update = |it: &mut _| {
+        apply(call.body, it).expect("they were applied above");
+    };
+    let settings = call.topic().update(update).await?;
+    ok(&with_settings(set_isolation(&call, isolate).await?, &settings))
 }
 
 pub(super) async fn delete(call: Call<'_>) -> Answer {

@@ -21,6 +21,7 @@ mod queue;
 mod queues;
 mod receive;
 mod send;
+mod setting_flags;
 mod settings;
 mod settle;
 mod shell;

@@ -1,18 +1,17 @@
 //! `posthaste queue`: creates, shows, changes and deletes one queue. Next: `queues` for its limits.
 
 use super::output::{Printer, format_timestamp};
-use super::queues::{self, LimitArgs, SetArgs};
-use super::values::{
-    escape, millis, parse_duration, parse_header, parse_id, parse_position, parse_size,
-};
+use super::queues::{self, OrderName, SetArgs};
+use super::setting_flags::{CHANGE, CREATE, SettingFlags};
+use super::values::{escape, parse_duration, parse_header, parse_id, parse_position, parse_size};
 use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
 use client::{
-    Backoff, Client, Description, ErrorKind, MessageId, Queue, QueueError, QueueSettings, Redrive,
+    Client, Description, ErrorKind, MessageId, Order, Queue, QueueError, QueueSettings, Redrive,
     RedriveState, Refusal, SubscriptionsOf, Target,
 };
 use engine::hlc::Hlc;
-use engine::limits::LEASE_MILLIS_MAX;
+use node::cli::setting_table::SettingTable;
 use node::cli::topic_forms::{flow_json, if_supported};
 use node::cli::warnings;
 use node::settings::{Size, Span};
@@ -38,7 +37,7 @@ pub(super) enum QueueCommand {
     ///
     /// After --max-deliveries failed deliveries, a message moves to the --dead-letter queue; without one it is dropped.
     Set(SetArgs),
-    /// Change the backoff, expiry destination, delay for topic messages or consumer timeout; other settings are kept
+    /// Change any settings of a queue, and keep the others
     Change(ChangeArgs),
     /// Add, change or remove tags
     Tag(TagArgs),
@@ -68,67 +67,25 @@ pub(super) struct CreateArgs {
     /// Name of the queue
     queue: String,
     #[command(flatten)]
-    limits: LimitArgs,
-    /// Deliver in order within each `send --group`, and in parallel across groups
-    #[arg(long)]
-    grouped: bool,
-    /// Delete the queue once it is empty and has had no send or receive for this long
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    max_unused: Option<Duration>,
-    /// Memory quota: reject sends while the queue uses this much memory, like 64M
-    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
-    share: Option<u64>,
-    #[command(flatten)]
-    more: ChangeableArgs,
+    settings: SettingFlags<QueueSettings, CREATE>,
     /// Tag as key=value; may be given several times
     #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = parse_tag)]
     tags: Vec<(String, String)>,
 }
 
 #[derive(Args, Debug)]
-#[group(id = "changeable")]
-struct ChangeableArgs {
-    /// Delay each redelivery twice as long as the one before, like 1s..5m; 10s is a constant delay
-    #[arg(long, value_name = "FIRST..LONGEST", value_parser = parse_backoff)]
-    backoff: Option<Backoff>,
-    /// Queue for messages that expire by --max-age or their time to live
-    #[arg(long, value_name = "QUEUE")]
-    expired_to: Option<String>,
-    /// Delay copies from topics that have no delay of their own; at most 14d
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    copy_delay: Option<Duration>,
-    /// Delete the queue, with its messages and subscriptions, once it has had no consumer for this long
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    abandon_after: Option<Duration>,
-}
-
-#[derive(Args, Debug)]
+#[command(override_usage = "posthaste queue change <QUEUE> <OPTIONS>")]
 pub(super) struct ChangeArgs {
     /// Name of the queue
     queue: String,
     #[command(flatten)]
-    set: ChangeableArgs,
-    /// Setting to remove; may be given several times
-    #[arg(long, value_enum, value_name = "SETTING", required_unless_present = "changeable")]
-    unset: Vec<Changeable>,
-}
-
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
-enum Changeable {
-    Backoff,
-    ExpiredTo,
-    CopyDelay,
-    AbandonAfter,
-}
-
-impl ChangeableArgs {
-    fn apply(&self, settings: &mut QueueSettings) {
-        settings.backoff = self.backoff.or(settings.backoff);
-        settings.expired_to = self.expired_to.clone().or(settings.expired_to.take());
-        settings.copy_delay_millis = self.copy_delay.map_or(settings.copy_delay_millis, millis);
-        settings.abandon_after_millis =
-            self.abandon_after.map(millis).or(settings.abandon_after_millis);
-    }
+    settings: SettingFlags<QueueSettings, CHANGE>,
+    /// Deliver messages in log order, or in the order of sending
+    #[arg(long, value_enum, group = "changes")]
+    order: Option<OrderName>,
+    /// With --order sent-at: wait this long for messages that were sent earlier, 1ms to 1m
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "200ms", requires = "order")]
+    window: Duration,
 }
 
 #[derive(Args, Debug)]
@@ -180,17 +137,6 @@ pub(super) fn parse_tag(text: &str) -> Result<(String, String), String> {
     parse_header(text).map_err(|_| format!("`{text}` is not a tag; write it like key=value"))
 }
 
-fn parse_backoff(text: &str) -> Result<Backoff, String> {
-    let (first, max) = text.split_once("..").unwrap_or((text, text));
-    let (first, max) = (millis(parse_duration(first)?), millis(parse_duration(max)?));
-    if first == 0 || first > max || max > LEASE_MILLIS_MAX {
-        return Err(format!(
-            "`{text}` is not a back-off; write it like 1s..5m, rising, and between 1ms and 12h"
-        ));
-    }
-    Ok(Backoff::new(first, max))
-}
-
 pub(super) async fn run(client: &Client, command: QueueCommand, printer: Printer) -> Outcome {
     match command {
         QueueCommand::Create(args) => create(client, args, printer).await,
@@ -225,11 +171,7 @@ fn print_queue_result(printer: Printer, queue: &str, mut value: Value, text: &st
 
 async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome {
     let mut settings = QueueSettings::default();
-    settings.retention = args.limits.into();
-    settings.grouped = args.grouped;
-    settings.unused_millis_max = args.max_unused.map(millis);
-    settings.share_bytes = args.share;
-    args.more.apply(&mut settings);
+    args.settings.apply(&mut settings);
     settings.tags.extend(args.tags);
     printer.print_warnings(warnings::of_queue(&args.queue, &settings));
     let queue = client.queue(&args.queue);
@@ -241,7 +183,7 @@ async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome 
         let existing = queue.describe().await?.settings;
         // Ignore `paused` in the comparison: a script that creates its queues at every start must not fail because one
         // is paused.
-        settings.paused = existing.paused;
+        settings.paused |= existing.paused;
         if existing != settings {
             let what = format!("queue `{}` exists with other settings", args.queue);
             return Err(Failure::Refused(
@@ -255,18 +197,21 @@ async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome 
 }
 
 async fn change(client: &Client, args: ChangeArgs, printer: Printer) -> Outcome {
-    let change = |settings: &mut QueueSettings| {
-        for setting in &args.unset {
-            match setting {
-                Changeable::Backoff => settings.backoff = None,
-                Changeable::ExpiredTo => settings.expired_to = None,
-                Changeable::CopyDelay => settings.copy_delay_millis = 0,
-                Changeable::AbandonAfter => settings.abandon_after_millis = None,
-            }
-        }
-        args.set.apply(settings);
-    };
-    let settings = client.queue(&args.queue).update(change).await?;
+    let queue = client.queue(&args.queue);
+    let settings = queue.update(|settings| args.settings.apply(settings)).await?;
+    if let Some(order) = args.order {
+        let order = if order == OrderName::Log {
+            Order::Log
+        } else {
+            Order::SentAt { window: args.window }
+        };
+        let failed = |error| {
+            Failure::InPart(format!(
+                "cannot set the delivery order: {error}; any other settings were changed"
+            ))
+        };
+        queue.set_order(order).await.map_err(failed)?;
+    }
     printer.print_warnings(warnings::of_queue(&args.queue, &settings));
     show(client, &args.queue, printer).await
 }
@@ -322,13 +267,8 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
         }
         value[name] = fact;
     }
-    value["max_unused_ms"] = json!(settings.unused_millis_max);
-    value["copy_delay_ms"] = json!(settings.copy_delay_millis);
-    value["abandon_after_ms"] = json!(settings.abandon_after_millis);
+    settings.add_to_json(&mut value);
     let span = |millis| Span::from(Duration::from_millis(millis));
-    value["backoff"] = json!(
-        settings.backoff.map(|it| json!({"first_ms": it.first_millis, "max_ms": it.max_millis}))
-    );
     rows.extend(
         settings
             .backoff

@@ -2,11 +2,12 @@
 
 use super::inspect::counts_json;
 use super::output::Printer;
-use super::values::{escape, millis, parse_duration, parse_size};
+use super::setting_flags::{SET, SettingFlags};
+use super::values::{escape, parse_duration};
 use super::{Failure, Outcome};
 use clap::Args;
 use client::{Client, Order};
-use engine::queue::{QueueInfo, Retention};
+use engine::queue::{QueueInfo, QueueSettings, Retention};
 use engine::time::Micros;
 use node::settings::{Size, Span};
 use serde_json::{Value, json};
@@ -17,7 +18,7 @@ pub(super) struct SetArgs {
     /// Queue to configure; created if it does not exist
     queue: String,
     #[command(flatten)]
-    limits: LimitArgs,
+    limits: SettingFlags<QueueSettings, SET>,
     /// Deliver messages in log order, or in the order of sending
     #[arg(long, value_enum, default_value = "log", value_name = "ORDER")]
     order: OrderName,
@@ -26,43 +27,18 @@ pub(super) struct SetArgs {
     window: Duration,
 }
 
-#[derive(Args, Debug)]
-pub(super) struct LimitArgs {
-    /// Drop messages this long after they arrived in the queue, like 30s, 5m or 48h
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    max_age: Option<Duration>,
-    /// Drop messages while their total size exceeds this, like 500k, 64M or 2G
-    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
-    max_bytes: Option<u64>,
-    /// Drop messages while there are more than this
-    #[arg(long, value_name = "COUNT")]
-    max_messages: Option<u64>,
-    /// Deliver a message at most this many times
-    #[arg(long, value_name = "COUNT")]
-    max_deliveries: Option<u32>,
-    /// Dead-letter queue for messages whose last delivery failed; created if it does not exist
-    #[arg(long, value_name = "QUEUE", requires = "max_deliveries")]
-    dead_letter: Option<String>,
-}
-
-impl From<LimitArgs> for Retention {
-    fn from(limits: LimitArgs) -> Self {
-        let LimitArgs { max_age, max_bytes, max_messages, max_deliveries, dead_letter } = limits;
-        let max_age_millis = max_age.map(millis);
-        Self { max_age_millis, max_bytes, max_messages, max_deliveries, dead_letter }
-    }
-}
-
 /// The values of `--order`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
-enum OrderName {
+pub(super) enum OrderName {
     Log,
     SentAt,
 }
 
 pub(super) async fn set(client: &Client, args: SetArgs, printer: Printer) -> Outcome {
     let SetArgs { queue, limits, order, window } = args;
-    let (by_sent_at, retention) = (order == OrderName::SentAt, Retention::from(limits));
+    let mut settings = QueueSettings::default();
+    limits.apply(&mut settings);
+    let (by_sent_at, retention) = (order == OrderName::SentAt, settings.retention);
     client.queue(&queue).set_retention(retention.clone()).await?;
     // Set the order only if needed: older clusters refuse `set_order`.
     if by_sent_at {

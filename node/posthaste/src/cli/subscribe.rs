@@ -46,6 +46,9 @@ pub(super) struct SubscribeArgs {
     /// Queue that gets the copies while the subscribed queue does not exist; created if necessary
     #[arg(long, value_name = "QUEUE", requires = "outlive")]
     fallback: Option<String>,
+    /// Deliver the copies to SQS consumers in the JSON envelope of SNS
+    #[arg(long)]
+    wrapped: bool,
     /// First replay what the topic retains, from: start, a duration before now like 2h, a time like
     /// 2026-01-31T09:00:00Z, or a position
     #[arg(long, value_name = "WHEN", value_parser = parse_seek)]
@@ -112,6 +115,7 @@ pub(super) async fn subscribe(client: &Client, args: SubscribeArgs, printer: Pri
     (settings.pattern, settings.conditions, settings.any_condition) =
         (args.pattern, args.conditions, args.any);
     (settings.outlives_target, settings.fallback) = (args.outlive, args.fallback);
+    settings.wrapped = args.wrapped;
     if let Some(policy) = args.filter {
         settings = settings.filtered(
             policy,

@@ -2,7 +2,8 @@
 
 use super::output::{Printer, format_timestamp, message_json};
 use super::queue::parse_tag;
-use super::values::{escape, millis, parse_duration, parse_size};
+use super::setting_flags::{CHANGE, CREATE, SET, SettingFlags};
+use super::values::escape;
 use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
 use client::{
@@ -31,6 +32,8 @@ pub(super) enum TopicCommand {
     Show(TopicNameArg),
     /// Replace a topic's limits; without any, it retains nothing, and what it has retained is removed
     Set(SetArgs),
+    /// Change some limits of a topic, and keep the others
+    Change(ChangeArgs),
     /// Prevent subscribers from blocking publishers: a queue at its memory quota misses messages
     Isolate(IsolateArgs),
     /// Show the messages that a topic retains
@@ -49,21 +52,25 @@ pub(super) struct TopicNameArg {
 pub(super) struct SetArgs {
     /// Name of the topic
     topic: String,
-    /// Retain messages for this long, like 30m or 48h
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    max_age: Option<Duration>,
-    /// Retain the latest messages up to this size, like 64M or 2G
-    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
-    max_bytes: Option<u64>,
-    /// Retain this many of the latest messages
-    #[arg(long, value_name = "COUNT")]
-    max_messages: Option<u64>,
+    #[command(flatten)]
+    settings: SettingFlags<TopicSettings, SET>,
+}
+
+#[derive(Args, Debug)]
+#[command(override_usage = "posthaste topic change <TOPIC> <OPTIONS>")]
+pub(super) struct ChangeArgs {
+    /// Name of the topic
+    topic: String,
+    #[command(flatten)]
+    settings: SettingFlags<TopicSettings, CHANGE>,
 }
 
 #[derive(Args, Debug)]
 pub(super) struct CreateArgs {
+    /// Name of the topic
+    topic: String,
     #[command(flatten)]
-    limits: SetArgs,
+    settings: SettingFlags<TopicSettings, CREATE>,
     /// Tag as key=value; may be given several times
     #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = parse_tag)]
     tags: Vec<(String, String)>,
@@ -87,23 +94,15 @@ pub(super) struct IsolateArgs {
     off: bool,
 }
 
-impl SetArgs {
-    fn apply(&self, settings: &mut TopicSettings) {
-        settings.max_age_millis = self.max_age.map(millis);
-        (settings.max_bytes, settings.max_messages) = (self.max_bytes, self.max_messages);
-    }
-}
-
 pub(super) async fn run(client: &Client, command: TopicCommand, printer: Printer) -> Outcome {
     match command {
         TopicCommand::Create(args) => create(client, args, printer).await,
         TopicCommand::Show(TopicNameArg { topic }) => show(client, &topic, printer).await,
         TopicCommand::Set(args) => {
-            let settings =
-                client.topic(&args.topic).update(|settings| args.apply(settings)).await?;
-            warn_of_size(client, &settings, printer).await;
-            let text = format!("retains {}", retention_text(&settings));
-            print_topic_result(printer, &args.topic, with_settings(json!({}), &settings), &text)
+            update(client, &args.topic, |it| args.settings.apply(it), printer).await
+        }
+        TopicCommand::Change(args) => {
+            update(client, &args.topic, |it| args.settings.apply(it), printer).await
         }
         TopicCommand::Isolate(IsolateArgs { topic, off }) => {
             client.topic(&topic).isolate_subscribers(!off).await?;
@@ -117,6 +116,18 @@ pub(super) async fn run(client: &Client, command: TopicCommand, printer: Printer
             print_topic_result(printer, &topic, json!({"deleted": true}), "deleted")
         }
     }
+}
+
+async fn update(
+    client: &Client,
+    topic: &str,
+    change: impl FnMut(&mut TopicSettings),
+    printer: Printer,
+) -> Outcome {
+    let settings = client.topic(topic).update(change).await?;
+    warn_of_size(client, &settings, printer).await;
+    let text = format!("retains {}", retention_text(&settings));
+    print_topic_result(printer, topic, with_settings(json!({}), &settings), &text)
 }
 
 fn print_topic_result(printer: Printer, topic: &str, mut value: Value, text: &str) -> Outcome {
@@ -147,8 +158,8 @@ fn counter_cells(info: &TopicInfo) -> Vec<String> {
 }
 
 async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome {
-    let (topic, mut settings) = (client.topic(&args.limits.topic), TopicSettings::default());
-    args.limits.apply(&mut settings);
+    let (topic, mut settings) = (client.topic(&args.topic), TopicSettings::default());
+    args.settings.apply(&mut settings);
     settings.tags.extend(args.tags);
     let is_new = match topic.create(settings.clone()).await {
         Err(QueueError::TopicRefused { refusal: Refusal::Exists, .. }) => false,

@@ -5,6 +5,7 @@ use crate::shell::{ShellOutput, sh};
 use crate::support::{Cluster, free_addresses, parse_json_lines, until};
 use client::{Client, NewMessage, QueueSettings, SendOptions, Settlement};
 use engine::agreement::LEVEL_MAX;
+use node::cli::setting_table::{SettingField, SettingTable};
 use serde_json::{Value, json};
 
 struct Node {
@@ -80,4 +81,63 @@ async fn a_partly_successful_settlement_does_not_claim_to_have_no_effect() {
         node.http("POST /queues/q/ack", &json!({"handles": [first, "1.0.1"]}).to_string());
     let by_cli = node.cli(&format!("ack q {second} 1.0.1")).await.expect_code(5).err;
     assert_eq!([&by_http["effect"], &parse_json_lines(&by_cli)[0]["effect"]], ["partial"; 2]);
+}
+
+/// Gives each setting a distinct value through every interface, reads it back, and removes it.
+async fn check_settings<S: SettingTable>(node: &Node, kind: &str) {
+    let (mut flags, mut file, mut body) = (Vec::new(), format!("[{kind}s.file]\n"), json!({}));
+    let (mut expected, mut unset) = (Vec::new(), String::new());
+    for (n, setting) in (1_u64..).zip(S::SETTINGS) {
+        let (value, shown) = match (setting.field)(&mut S::default()) {
+            SettingField::Flag(_) => (json!(true), json!(true)),
+            SettingField::Duration(_) | SettingField::Delay(_) => {
+                (json!(format!("{n}h")), json!(n * 3_600_000))
+            }
+            SettingField::Size(_) => (json!(format!("{n}MiB")), json!(n << 20)),
+            SettingField::Count(_) | SettingField::SmallCount(_) => (json!(n), json!(n)),
+            SettingField::Queue(_) => (json!(setting.name), json!(setting.name)),
+            SettingField::Backoff(_) => {
+                (json!("1s..2s"), json!({"first_ms": 1_000, "max_ms": 2_000}))
+            }
+        };
+        let flag = setting.name.replace('_', "-");
+        flags.push(if value == true { format!("--{flag}") } else { format!("--{flag} {value}") });
+        unset += &format!(" --unset {flag}");
+        file += &format!("{} = {value}\n", setting.name);
+        body[setting.name] = value;
+        expected.push(shown);
+    }
+    node.http(&format!("PUT /{kind}s/http"), &body.to_string());
+    let mut commands = vec![
+        format!("apply - <<END\n{file}END"),
+        format!("{kind} create flags {}", flags.join(" ")),
+        format!("{kind} create changed"),
+        format!("{kind} create default"),
+    ];
+    commands.extend(flags.iter().map(|flag| format!("{kind} change changed {flag}")));
+    for command in commands {
+        node.cli(&command).await.expect_code(0);
+    }
+    let read = async |name| {
+        let shown = parse_json_lines(&node.cli(&format!("{kind} show {name}")).await.out).remove(0);
+        [shown, node.http(&format!("GET /{kind}s/{name}"), "")]
+            .map(|all| Vec::from_iter(S::SETTINGS.iter().map(|it| all[it.json_name].clone())))
+    };
+    for name in ["http", "file", "flags", "changed"] {
+        assert_eq!(read(name).await, [&expected[..]; 2], "{kind} {name}");
+    }
+    node.cli(&format!("{kind} change changed")).await.expect_code(2);
+    node.cli(&format!("{kind} change changed {unset}")).await.expect_code(0);
+    assert_eq!(read("changed").await, read("default").await);
+}
+
+#[tokio::test]
+async fn every_setting_has_one_name_and_can_be_read_back() {
+    let node = Node::start().await;
+    check_settings::<QueueSettings>(&node, "queue").await;
+    check_settings::<client::TopicSettings>(&node, "topic").await;
+    let ordered = node.cli("queue change default --order sent-at --window 1s").await;
+    assert_eq!(parse_json_lines(&ordered.expect_code(0).out)[0]["order_window_ms"], 1_000);
+    node.cli("subscribe default default --wrapped").await.expect_code(0);
+    assert!(node.client.topic("default").subscriptions().await.unwrap()[0].settings.wrapped);
 }

@@ -38,8 +38,14 @@ const MISTAKES: &[(&str, &str)] = &[
         "2: max_deliveries: `-1` is not a whole number from 0 to 4294967295",
     ),
     ("[queues.a]|copy_delay = '15d'", "2: copy_delay: it must be at most 14d"),
-    ("[queues.a]|backoff = '5m..1s'", "2: backoff: `5m..1s` falls"),
-    ("[queues.a]|backoff = '1s..13h'", "2: backoff: it must be at most 12h"),
+    (
+        "[queues.a]|backoff = '5m..1s'",
+        "2: backoff: invalid backoff `5m..1s`: the initial delay exceeds",
+    ),
+    (
+        "[queues.a]|backoff = '1s..13h'",
+        "2: backoff: invalid backoff `1s..13h`: the delays must be from 1ms to 12h",
+    ),
     ("[queues.a]|dead_letter = 'b'", "2: dead_letter: it needs `max_deliveries`"),
     ("[queues.a]|expired_to = 'a'", "2: expired_to: a queue cannot be its own dead-letter queue"),
     ("[queues.a]|window = '1s'", "2: window: it needs `order = \"sent-at\"`"),

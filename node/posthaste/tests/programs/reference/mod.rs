@@ -3,6 +3,7 @@
 mod errors;
 mod help;
 mod limits;
+mod queue_settings;
 mod routes;
 
 use crate::support::{Cluster, free_addresses};
@@ -40,6 +41,11 @@ fn check(page: &str, text: &str) {
         text == written,
         "{path} is outdated, at {first:?}; run this test with UPDATE_REFERENCE=1"
     );
+}
+
+#[test]
+fn the_page_of_queue_settings_is_current() {
+    check("queue-settings", &queue_settings::page());
 }
 
 #[test]

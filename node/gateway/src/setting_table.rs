@@ -1,0 +1,190 @@
+//! The settings of queues and topics, declared once for flags, HTTP, definitions files and the manual.
+//!
+//! The engine checks their ranges. Tags and attributes are maps, which each interface reads in its own way.
+
+use client::{Backoff, QueueSettings, TopicSettings};
+use engine::limits::LEASE_MILLIS_MAX;
+use serde_json::{Value, json};
+use server::quantities::{Size, Span};
+use std::time::Duration;
+
+/// One setting of `S`.
+pub struct Setting<S> {
+    /// The key in definitions and HTTP requests, and with hyphens the flag.
+    pub name: &'static str,
+    /// The field of JSON output, which has a plain number. Requests accept it too.
+    pub json_name: &'static str,
+    pub help: &'static str,
+    pub field: fn(&mut S) -> SettingField<'_>,
+}
+
+/// A setting's value and kind. Durations are in milliseconds.
+pub enum SettingField<'a> {
+    Flag(&'a mut bool),
+    Duration(&'a mut Option<u64>),
+    /// A duration whose default is zero.
+    Delay(&'a mut u64),
+    Size(&'a mut Option<u64>),
+    Count(&'a mut Option<u64>),
+    SmallCount(&'a mut Option<u32>),
+    Queue(&'a mut Option<String>),
+    Backoff(&'a mut Option<Backoff>),
+}
+
+/// The settings of a queue or a topic.
+pub trait SettingTable: Clone + Default + 'static {
+    const SETTINGS: &[Setting<Self>];
+
+    /// Adds a field for each setting to a JSON object.
+    fn add_to_json(&self, object: &mut Value) {
+        let mut copy = self.clone();
+        for setting in Self::SETTINGS {
+            object[setting.json_name] = (setting.field)(&mut copy).to_json();
+        }
+    }
+}
+
+macro_rules! settings {
+    ($(#[doc = $help:literal] $name:ident $(+ $unit:literal)?: $kind:ident($($field:ident).+),)*) => {
+        &[$(Setting {
+            name: stringify!($name),
+            json_name: concat!(stringify!($name) $(, $unit)?),
+            help: $help.trim_ascii(),
+            field: |settings| SettingField::$kind(&mut settings.$($field).+),
+        },)*]
+    };
+}
+
+impl SettingTable for QueueSettings {
+    const SETTINGS: &[Setting<Self>] = settings! {
+        /// Deliver in order within each message group, and in parallel across groups
+        grouped: Flag(grouped),
+        /// Stop deliveries; sends and acknowledgements continue
+        paused: Flag(paused),
+        /// Drop messages this long after they arrived in the queue, like 30s, 5m or 48h
+        max_age + "_ms": Duration(retention.max_age_millis),
+        /// Drop messages while their total size exceeds this, like 500k, 64M or 2G
+        max_bytes: Size(retention.max_bytes),
+        /// Drop messages while there are more than this
+        max_messages: Count(retention.max_messages),
+        /// Deliver a message at most this many times
+        max_deliveries: SmallCount(retention.max_deliveries),
+        /// Dead-letter queue for messages whose last delivery failed; created if it does not exist
+        dead_letter: Queue(retention.dead_letter),
+        /// Delay each redelivery twice as long as the one before, like 1s..5m; 10s is a constant delay
+        backoff: Backoff(backoff),
+        /// Delete the queue once it is empty and has had no send or receive for this long
+        max_unused + "_ms": Duration(unused_millis_max),
+        /// Memory quota: reject sends while the queue uses this much memory, like 64M
+        share + "_bytes": Size(share_bytes),
+        /// Queue for messages that exceed the maximum age or their time to live
+        expired_to: Queue(expired_to),
+        /// Delay copies from topics that have no delay of their own; at most 14d
+        copy_delay + "_ms": Delay(copy_delay_millis),
+        /// Delete the queue, with its messages and subscriptions, once it has had no consumer for this long
+        abandon_after + "_ms": Duration(abandon_after_millis),
+    };
+}
+
+impl SettingTable for TopicSettings {
+    const SETTINGS: &[Setting<Self>] = settings! {
+        /// Retain messages for this long, like 30m or 48h
+        max_age + "_ms": Duration(max_age_millis),
+        /// Retain the latest messages up to this size, like 64M or 2G
+        max_bytes: Size(max_bytes),
+        /// Retain this many of the latest messages
+        max_messages: Count(max_messages),
+    };
+}
+
+impl SettingField<'_> {
+    /// The placeholder for a value in help texts.
+    #[must_use]
+    pub fn value_name(&self) -> &'static str {
+        match self {
+            Self::Flag(_) => "BOOLEAN",
+            Self::Duration(_) | Self::Delay(_) => "DURATION",
+            Self::Size(_) => "SIZE",
+            Self::Count(_) | Self::SmallCount(_) => "COUNT",
+            Self::Queue(_) => "QUEUE",
+            Self::Backoff(_) => "FIRST..LONGEST",
+        }
+    }
+
+    /// Sets the value from its text form.
+    pub fn parse(self, text: &str) -> Result<(), String> {
+        let invalid_count = |max: u64| format!("`{text}` is not a whole number from 0 to {max}");
+        match self {
+            Self::Flag(it) => {
+                *it = text.parse().map_err(|_| format!("`{text}` is neither true nor false"))?
+            }
+            Self::Duration(it) => *it = Some(parse_millis(text)?),
+            Self::Delay(it) => *it = parse_millis(text)?,
+            Self::Size(it) => *it = Some(text.parse::<Size>()?.0),
+            Self::Count(it) => *it = Some(text.parse().map_err(|_| invalid_count(u64::MAX))?),
+            Self::SmallCount(it) => {
+                *it = Some(text.parse().map_err(|_| invalid_count(u32::MAX.into()))?)
+            }
+            Self::Queue(it) => *it = Some(text.to_owned()),
+            Self::Backoff(it) => *it = Some(parse_backoff(text)?),
+        }
+        Ok(())
+    }
+
+    /// Restores the default.
+    pub fn reset(self) {
+        match self {
+            Self::Flag(it) => *it = false,
+            Self::Duration(it) | Self::Size(it) | Self::Count(it) => *it = None,
+            Self::Delay(it) => *it = 0,
+            Self::SmallCount(it) => *it = None,
+            Self::Queue(it) => *it = None,
+            Self::Backoff(it) => *it = None,
+        }
+    }
+
+    /// The text that [`parse`](Self::parse) reads; `None` if there is no value.
+    #[must_use]
+    pub fn to_text(&self) -> Option<String> {
+        let span = |millis| Span::from(Duration::from_millis(millis)).to_string();
+        match self {
+            Self::Flag(it) => Some(it.to_string()),
+            Self::Duration(it) => it.map(span),
+            Self::Delay(it) => Some(span(**it)),
+            Self::Size(it) => it.map(|bytes| Size(bytes).to_string()),
+            Self::Count(it) => it.map(|count| count.to_string()),
+            Self::SmallCount(it) => it.map(|count| count.to_string()),
+            Self::Queue(it) => Option::clone(it),
+            Self::Backoff(it) => {
+                it.map(|it| format!("{}..{}", span(it.first_millis), span(it.max_millis)))
+            }
+        }
+    }
+
+    fn to_json(&self) -> Value {
+        match self {
+            Self::Flag(it) => json!(it),
+            Self::Duration(it) | Self::Size(it) | Self::Count(it) => json!(it),
+            Self::Delay(it) => json!(it),
+            Self::SmallCount(it) => json!(it),
+            Self::Queue(it) => json!(it),
+            Self::Backoff(it) => {
+                it.map(|it| json!({"first_ms": it.first_millis, "max_ms": it.max_millis})).into()
+            }
+        }
+    }
+}
+
+fn parse_millis(text: &str) -> Result<u64, String> {
+    Ok(text.parse::<Span>()?.0.as_millis())
+}
+
+fn parse_backoff(text: &str) -> Result<Backoff, String> {
+    let (first, max) = text.split_once("..").unwrap_or((text, text));
+    let problem = match (parse_millis(first)?, parse_millis(max)?) {
+        (first, max) if first > max => "the initial delay exceeds the maximum",
+        (first @ 1.., max @ ..=LEASE_MILLIS_MAX) => return Ok(Backoff::new(first, max)),
+        _ => "the delays must be from 1ms to 12h",
+    };
+    Err(format!("invalid backoff `{text}`: {problem}; write it like 1s..5m"))
+}
