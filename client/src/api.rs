@@ -492,7 +492,7 @@ async fn send_to_driver<T>(
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) => Err(Rejected::Closed.into()),
         Err(_) => {
-            let trouble = "a window's worth of earlier calls is unanswered".to_owned();
+            let trouble = "too many calls are in flight on this client".to_owned();
             Err(Rejected::Deadline { timeout, trouble }.into())
         }
     }

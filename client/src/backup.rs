@@ -35,7 +35,7 @@ pub enum BackupError {
     #[error("{0}")]
     Call(#[from] CallError),
     /// The member did not catch up to the index that the leader had applied when the backup began.
-    #[error("node {node} has applied entries up to {applied}, the leader up to {wanted}")]
+    #[error("node {node} is lagging: its applied index is {applied}, and the leader's is {wanted}")]
     Behind {
         /// The member that lags.
         node: NodeId,
@@ -54,14 +54,14 @@ pub enum BackupError {
     },
     /// The member dropped the backup's snapshot, because it restarted or got a snapshot from its leader.
     #[error(
-        "node {node} has let go of what the backup was pulled from: it was restarted, or lagged"
+        "node {node} discarded the backup's snapshot because it restarted or fell behind; retry the backup"
     )]
     Gone {
         /// The member that was serving the backup.
         node: NodeId,
     },
     /// The member lacks a log record that the backup needs.
-    #[error("node {node} does not have the record of entry {index} at this moment")]
+    #[error("log entry {index} is currently missing on node {node}; retry, or use another node")]
     Absent {
         /// The member that was serving the backup.
         node: NodeId,
@@ -70,7 +70,7 @@ pub enum BackupError {
     },
     /// The member is serving another backup.
     #[error(
-        "another backup is being pulled from node {node}; it ends by itself {} s after its client is gone",
+        "another backup is in progress on node {node}; if its client has stopped, it expires in {} s",
         left.0.div_ceil(1_000_000)
     )]
     Busy {
@@ -159,9 +159,7 @@ impl BackupDownload<'_> {
             })
             .await?;
             if checksum.digest() != header.meta.checksum {
-                return Err(
-                    self.invalid_response("a state that does not have its checksum".to_owned())
-                );
+                return Err(self.invalid_response("a snapshot with a checksum mismatch".to_owned()));
             }
             write(&encoder.finish())?;
             return Ok(header);
@@ -272,9 +270,9 @@ impl BackupDownload<'_> {
                 let is_it = record.as_ref().is_ok_and(|record| record.index() == *index);
                 if !is_it || !rest.is_empty() {
                     let found = record.map_or_else(|error| error.to_string(), |_| "another".into());
-                    return Err(
-                        self.invalid_response(format!("a wrong record for entry {index}: {found}"))
-                    );
+                    return Err(self.invalid_response(format!(
+                        "an invalid record for entry {index}: {found}"
+                    )));
                 }
             }
             write(&encoder.records(&bodies))?;
@@ -310,9 +308,7 @@ impl BackupDownload<'_> {
             | BackupAnswer::Ready { .. }
             | BackupAnswer::State
             | BackupAnswer::Records
-            | BackupAnswer::Ended => {
-                self.invalid_response("an answer to something else".to_owned())
-            }
+            | BackupAnswer::Ended => self.invalid_response("an unexpected response".to_owned()),
         }
     }
 }

@@ -97,8 +97,8 @@ impl DialError {
                 | UnknownCA
                 | UnsupportedCertificate),
             )) => Self::denial(format!(
-                "the node does not accept the certificate in this pass ({alert:?}); have a new one issued, by an authority \
-                 that the nodes trust"
+                "the node rejected the client certificate ({alert:?}); use a certificate from a CA that the nodes \
+                 trust"
             )),
             Some(_) | None => format!("handshake failed: {error}").into(),
         }
@@ -183,18 +183,22 @@ async fn perform_handshake(
     let mut inbound = BytesMut::new();
     let frame = loop {
         if inbound.starts_with(b"HTTP/") {
-            let words = "this is HTTP, not a node; is it the metrics port?".to_owned();
+            let words =
+                "this port serves HTTP, not the native protocol; use the node's main address"
+                    .to_owned();
             return Err(DialError::permanent(words).caused_by(HandshakeFailure::Foreign));
         }
         let taken = wire::take_frame(&mut inbound).map_err(|error| {
-            DialError::permanent(format!("whoever answers there is not a node: {error}"))
-                .caused_by(HandshakeFailure::Foreign)
+            DialError::permanent(format!(
+                "the server at this address is not a Posthaste node: {error}"
+            ))
+            .caused_by(HandshakeFailure::Foreign)
         })?;
         if let Some(frame) = taken {
             break frame;
         }
         if stream.read_buf(&mut inbound).await.map_err(broken)? == 0 {
-            return Err("closed during the handshake".to_owned().into());
+            return Err("connection closed during the handshake".to_owned().into());
         }
     };
     match wire::decode("a greeting", &frame.head).map_err(|error| error.to_string())? {
@@ -278,7 +282,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             self.has_heard |= read_proves_liveness(before, &self.inbound);
             match read {
                 Poll::Pending => return Ok(()),
-                Poll::Ready(Ok(0)) => return Err("closed by the node".to_owned()),
+                Poll::Ready(Ok(0)) => return Err("connection closed by the node".to_owned()),
                 Poll::Ready(Ok(count)) => {
                     self.read_bytes = (2 * count).clamp(self.read_bytes, READ_BYTES_MAX)
                 }
@@ -316,7 +320,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             match Pin::new(&mut self.stream).poll_write(cx, &self.outbound) {
                 Poll::Pending => return Ok(()),
                 Poll::Ready(Ok(0)) => {
-                    return Err("cannot write: the stream takes nothing".to_owned());
+                    return Err("cannot write: the connection accepts no data".to_owned());
                 }
                 Poll::Ready(Ok(written)) => self.outbound.advance(written),
                 Poll::Ready(Err(error)) => return Err(failed(error)),

@@ -350,12 +350,10 @@ impl Driver {
     /// retried until its deadline.
     fn on_body_missing(&mut self, now: Instant, node: NodeId, entry: LogIndex, is_lost: bool) {
         self.body_trouble = Some(if is_lost {
-            format!(
-                "entry {entry} of the log, which holds a message of the answer, is on no node any more"
-            )
+            format!("message data lost: no node has log entry {entry}")
         } else {
             format!(
-                "node {node} is still getting entry {entry} of the log, which holds a message of the answer"
+                "node {node} is still fetching log entry {entry}, which contains a requested message"
             )
         });
         self.paused_until = Some(now + self.entropy.jittered(REDIRECT_RETRY_DELAY));

@@ -68,7 +68,7 @@ pub enum Rejected {
     #[error("{0}")]
     NoSpace(Shortage),
     /// The call timed out before it could be sent to a leader or, for a read, before a leader answered.
-    #[error("no answer within {} ms: {trouble}", timeout.as_millis())]
+    #[error("timed out after {} ms: {trouble}", timeout.as_millis())]
     Deadline {
         /// The call's timeout.
         timeout: Duration,
@@ -76,15 +76,13 @@ pub enum Rejected {
         trouble: String,
     },
     /// A message in the answer is lost: no node has the log entry that holds it.
-    #[error(
-        "entry {entry} of the log, which holds a message of the answer, is on no node any more"
-    )]
+    #[error("message data lost: no node has log entry {entry}")]
     BodyLost {
         /// The index of the lost entry.
         entry: LogIndex,
     },
     /// No node with this number is known.
-    #[error("no node {node} is known; the cluster has nodes {known}")]
+    #[error("unknown node {node}; the cluster has nodes {known}")]
     NoSuchNode {
         /// The requested node number.
         node: u64,
@@ -109,17 +107,15 @@ impl Rejected {
         match self {
             Self::Invalid(_) => "correct the request",
             Self::TooLarge { .. } => "split it into several sends",
-            Self::NoSpace(_) => {
-                "receive or delete messages, or give the nodes disk space, then call again"
-            }
+            Self::NoSpace(_) => "receive or delete messages, or add disk space, then retry",
             Self::Malformed { reason } => compat::remedy_for_malformed_error(reason),
             Self::Deadline { .. } => {
-                "check with `posthaste nodes` that a majority of the nodes runs, then call again"
+                "check with `posthaste nodes` that a majority of the nodes is running, then retry"
             }
             Self::BodyLost { .. } => {
-                "delete that message; `posthaste nodes` tells how the nodes are"
+                "delete that message, and check the nodes with `posthaste doctor`"
             }
-            Self::NoSuchNode { .. } => "ask for one of those",
+            Self::NoSuchNode { .. } => "use one of the listed nodes",
             Self::Change(_) | Self::Transfer(_) => "see `posthaste members`",
             Self::Closed => "connect again",
         }
@@ -130,7 +126,7 @@ impl Rejected {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Unknown {
     /// The call was sent to a leader, and no answer arrived in time.
-    #[error("handed to a leader, and no answer within {} ms: {trouble}", timeout.as_millis())]
+    #[error("the request was sent to the leader, but timed out after {} ms: {trouble}", timeout.as_millis())]
     Deadline {
         /// The call's timeout.
         timeout: Duration,
@@ -141,10 +137,10 @@ pub enum Unknown {
     #[error("the session expired while this call was being retried")]
     SessionExpired,
     /// The command was applied, but its reply is no longer cached.
-    #[error("the command was applied earlier and its reply is forgotten")]
+    #[error("the command was applied, but its result is no longer cached")]
     ReplyForgotten,
     /// This build cannot interpret the reply.
-    #[error("the reply does not fit the call: {reason}")]
+    #[error("invalid response: {reason}")]
     Reply {
         /// The decoding error, or a description of the reply.
         reason: String,
@@ -160,9 +156,9 @@ impl Unknown {
     pub fn remedy(&self) -> &'static str {
         match self {
             Self::Deadline { .. } | Self::SessionExpired | Self::Closed => {
-                "send again with the same message id, which is safe, or look with get or browse first"
+                "resend with the same message id, which is safe, or check with get or browse first"
             }
-            Self::ReplyForgotten => "look with get or browse",
+            Self::ReplyForgotten => "check the result with get or browse",
             Self::Reply { .. } => "check that client and nodes are of compatible versions",
         }
     }
@@ -186,7 +182,7 @@ impl fmt::Display for ConnectError {
         for (address, trouble) in &self.attempts {
             write!(f, "; {address}: {trouble}")?;
         }
-        f.write_str("; check the addresses and that the nodes run")
+        f.write_str("; check the addresses, and that the nodes are running")
     }
 }
 

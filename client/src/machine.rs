@@ -39,7 +39,7 @@ pub struct MachineAnswer<R> {
 #[non_exhaustive]
 pub enum MachineError<R: fmt::Debug> {
     /// The state machine refuses a command. None of the call's commands takes effect.
-    #[error("the state machine refuses command {command} of the call: {reply:?}; correct it")]
+    #[error("the state machine rejected command {command} of the batch: {reply:?}")]
     Refused {
         /// The index of the command in the call, from 0.
         command: usize,
@@ -48,8 +48,8 @@ pub enum MachineError<R: fmt::Debug> {
     },
     /// The commands exceed the count or size limit of one call. Nothing was sent.
     #[error(
-        "{count} commands take {bytes} bytes; one call takes {COMMANDS_PER_BLOCK_MAX} commands and {BLOCK_BYTES_MAX} \
-         bytes: make several calls"
+        "batch too large: {count} commands and {bytes} bytes, and the limits are {COMMANDS_PER_BLOCK_MAX} commands \
+         and {BLOCK_BYTES_MAX} bytes; split it"
     )]
     TooLarge {
         /// The number of commands in the call.
@@ -59,14 +59,13 @@ pub enum MachineError<R: fmt::Debug> {
     },
     /// Too many disks are nearly full to accept commands that store data. Nothing took effect.
     #[error(
-        "{} of {} voters are short of disk space, so nothing can be added; take something away or give them space, \
-         and call again",
+        "writes are rejected: {} of {} voters are low on disk space; delete data or add disk space, then retry",
         .0.short.len(), .0.voters
     )]
     NoSpace(Shortage),
     /// A node could not read the call. Nothing took effect.
     #[error(
-        "the leader refuses the call: {reason}; check that client and nodes are of compatible versions"
+        "the leader rejected the call: {reason}; check that client and nodes are of compatible versions"
     )]
     Malformed {
         /// The reason given by the node.
@@ -74,7 +73,7 @@ pub enum MachineError<R: fmt::Debug> {
     },
     /// The call timed out before it reached a leader. Nothing took effect.
     #[error(
-        "no leader got the call within {} ms: {trouble}; check that a majority of the nodes runs, and call again",
+        "no leader reached within {} ms: {trouble}; check that a majority of the nodes is running, then retry",
         timeout.as_millis()
     )]
     Unreached {
@@ -84,15 +83,15 @@ pub enum MachineError<R: fmt::Debug> {
         trouble: String,
     },
     /// The commands may have taken effect, or may still do so until this client's next command is answered.
-    #[error(
-        "it is unknown whether the call took effect: {trouble}; ask the state machine before you repeat it"
-    )]
+    #[error("outcome unknown: {trouble}; query the state machine before you retry")]
     Unknown {
         /// The likely reason why no answer arrived.
         trouble: String,
     },
     /// The answer is too large for the network, though a command took effect.
-    #[error("the answer has {bytes} bytes, and {max} can be sent; ask for less at a time")]
+    #[error(
+        "response too large: {bytes} bytes, and the limit is {max}; request less data at a time"
+    )]
     AnswerTooLarge {
         /// The size of the answer, in bytes.
         bytes: u64,
@@ -101,7 +100,7 @@ pub enum MachineError<R: fmt::Debug> {
     },
     /// The log entry that the reply refers to is lost. A command still took effect.
     #[error(
-        "no node has entry {entry} any more, to which the reply refers; see `posthaste nodes` for its disks"
+        "data lost: no node has log entry {entry}, which the reply refers to; run `posthaste doctor`"
     )]
     BodyLost {
         /// The index of the lost entry.
@@ -384,7 +383,7 @@ impl<M: StateMachine> MachineClient<M> {
             }
             Ok(answer) => {
                 let answer: String = format!("{answer:?}").chars().take(80).collect();
-                MachineError::Unknown { trouble: format!("at last a node answered {answer}") }
+                MachineError::Unknown { trouble: format!("unexpected response: {answer}") }
             }
         }
     }

@@ -180,7 +180,7 @@ impl Members {
         Some(match joining.is_taken {
             true => format!("node {node} joins; {}", self.progress_of(node)?.1),
             false => format!(
-                "node {node} is to join; start it with `posthasted join --address {}`",
+                "node {node} has not joined yet; start it with `posthasted join --address {}`",
                 joining.address
             ),
         })
@@ -207,7 +207,7 @@ impl Members {
             with_thousands_separators(of)
         );
         if !member.is_taken && member.match_index == LogIndex::ZERO {
-            words.push_str(", and nobody has taken its place yet");
+            words.push_str(", and it has not joined yet");
         } else if !member.is_in_touch() {
             let (address, silent_s) = (&member.address, member.silent_for.as_secs());
             words.push_str(&format!(", and it has not answered at {address} for {silent_s} s"));

@@ -38,7 +38,9 @@ pub enum OperateError {
     #[error("{0}")]
     Refused(AskError),
     /// The node runs a release that does not support the request.
-    #[error("node {node} runs release {release}, which cannot do this; upgrade the nodes")]
+    #[error(
+        "node {node} runs release {release}, which does not support this request; upgrade the nodes"
+    )]
     TooOld {
         /// The node that was asked.
         node: NodeId,
@@ -224,7 +226,7 @@ impl Client {
             let left = left.unwrap_or(TIME_POLL_INTERVAL_MAX).min(TIME_POLL_INTERVAL_MAX);
             sleep(Duration::from_micros(left.0)).await;
         }
-        let trouble = "the cluster does not know surely enough what time it is".to_owned();
+        let trouble = "the cluster time is not known precisely enough".to_owned();
         Err(CallError::from(Unknown::Deadline { timeout, trouble }).into())
     }
 

@@ -44,7 +44,7 @@ impl RefUnwindSafe for Pass {}
 #[non_exhaustive]
 pub enum PassError {
     /// The file cannot be read.
-    #[error("cannot read the pass {file}: {error}")]
+    #[error("cannot read the credentials file {file}: {error}")]
     Io {
         /// The path of the file.
         file: String,
@@ -52,7 +52,7 @@ pub enum PassError {
         error: io::Error,
     },
     /// The file is not a valid credentials file.
-    #[error("{file} is no pass: {reason}; take the file as it was made")]
+    #[error("invalid credentials file {file}: {reason}; use an unmodified copy")]
     Form {
         /// The path of the file.
         file: String,
@@ -89,9 +89,9 @@ fn tls_config_for_authority(
     authority: &str,
 ) -> Result<(TlsConfigBuilder, ServerName<'static>), String> {
     let certificate = CertificateDer::from_pem_slice(authority.as_bytes())
-        .map_err(|error| format!("`authority` is no certificate: {error}"))?;
+        .map_err(|error| format!("`authority` is not a valid certificate: {error}"))?;
     let (roots, name) = tls::trust(certificate)
-        .map_err(|error| format!("`authority` is no authority's certificate: {error}"))?;
+        .map_err(|error| format!("`authority` is not a CA certificate: {error}"))?;
     Ok((tls::calling().with_root_certificates(roots), name))
 }
 
@@ -122,13 +122,13 @@ impl Pass {
     ) -> Result<Self, String> {
         let chain: Result<Vec<_>, _> =
             CertificateDer::pem_slice_iter(certificate.as_bytes()).collect();
-        let chain = chain.map_err(|error| format!("`certificate` is none: {error}"))?;
+        let chain = chain.map_err(|error| format!("invalid `certificate`: {error}"))?;
         let parsed = PrivateKeyDer::from_pem_slice(key.as_bytes())
-            .map_err(|error| format!("`key` is none: {error}"))?;
+            .map_err(|error| format!("invalid `key`: {error}"))?;
         let (config, _) = tls_config_for_authority(&self.authority)?;
         let config = config
             .with_client_auth_cert(chain, parsed)
-            .map_err(|error| format!("`certificate` and `key` do not fit: {error}"))?;
+            .map_err(|error| format!("`certificate` and `key` do not match: {error}"))?;
         let (token, certificate) = (Zeroizing::default(), Some((certificate, key)));
         Ok(Self { token, certificate, config: tls::finished(config), ..self })
     }
@@ -164,7 +164,7 @@ impl Pass {
             _ => return Err("it needs either `token`, or `certificate` and `key`".to_owned()),
         }
         hex::decode_to_slice(digits.as_bytes(), &mut *token)
-            .map_err(|_| "`token` has not 64 hexadecimal digits".to_owned())?;
+            .map_err(|_| "`token` must have 64 hexadecimal digits".to_owned())?;
         Self::new(nodes, user, token, authority)
     }
 
@@ -233,14 +233,14 @@ impl Pass {
     ) -> Result<Wire, DialError> {
         self.encrypt(stream).await.map_err(|error| match tls::TlsError::of(&error) {
             tls::TlsError::NoTls => DialError::permanent(format!(
-                "{address} speaks no TLS, and a pass is shown only to nodes that do; check the address, or leave the \
-                 pass out if that cluster is open"
+                "{address} does not use TLS, which credentials require; check the address, or omit the credentials \
+                 if that cluster is unsecured"
             )).caused_by(tls::HandshakeFailure::NoTls),
             tls::TlsError::OtherAuthority => DialError::denial(format!(
-                "{address} belongs to another cluster than this pass, or its secret was replaced; check the address, or \
-                 take a new pass"
+                "the credentials do not match the cluster at {address}, or its secret was rotated; check the \
+                 address, or get a new credentials file"
             )).caused_by(tls::HandshakeFailure::OtherSecret),
-            tls::TlsError::Other => format!("cannot encrypt the connection: {error}").into(),
+            tls::TlsError::Other => format!("TLS handshake failed: {error}").into(),
         })
     }
 }
@@ -289,9 +289,9 @@ mod tests {
     fn what_is_wrong_with_a_pass_is_said_without_its_token() {
         let token = Pass::parse(PASS.as_bytes()).unwrap().token();
         for (from, to, what) in [
-            (&token[..], &token[2..], "`token` has not 64 hexadecimal digits"),
+            (&token[..], &token[2..], "`token` must have 64 hexadecimal digits"),
             ("token = ", "tokne = ", "unknown field `tokne`"),
-            ("BEGIN CERTIFICATE", "BEGIN KEY", "`authority` is no certificate"),
+            ("BEGIN CERTIFICATE", "BEGIN KEY", "`authority` is not a valid certificate"),
             ("\"shop\"", "shop", ""),
         ] {
             let error = Pass::parse(PASS.replace(from, to).as_bytes()).unwrap_err();

@@ -270,9 +270,9 @@ impl Peers {
         match leader {
             None => "no leader is known".to_owned(),
             Some(leader) if self.link_to(leader).is_some() => {
-                format!("node {leader} leads and has not answered")
+                format!("the leader, node {leader}, has not responded")
             }
-            Some(leader) => format!("node {leader} leads and cannot be reached"),
+            Some(leader) => format!("the leader, node {leader}, cannot be reached"),
         }
     }
 
@@ -492,7 +492,7 @@ impl Link {
     fn check_health(&mut self, now: Instant) -> Result<(), String> {
         match self.pinged_at {
             Some(pinged_at) if now >= pinged_at + self.ping_timeout() => {
-                Err(format!("silent for {} ms", (now - self.heard_at).as_millis()))
+                Err(format!("no response for {} ms", (now - self.heard_at).as_millis()))
             }
             None if now >= self.heard_at + self.quiet => {
                 self.pinged_at = Some(now);
@@ -550,7 +550,7 @@ impl Peer {
                 }
             }
             Poll::Ready(Err(error)) => {
-                let words = format!("cannot look up the name: {error}");
+                let words = format!("cannot resolve the host name: {error}");
                 self.fail(DialError::permanent(words), now, entropy);
             }
         }

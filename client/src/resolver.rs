@@ -58,7 +58,7 @@ impl Resolver {
             Err(error) if self.known.is_empty() => return Poll::Ready(Err(error)),
             Err(error) => {
                 // Keep this log target: users' log filters for earlier releases refer to it.
-                tracing::debug!(target: "client::names", name = self.name, %error, "no answer, using the last one")
+                tracing::debug!(target: "client::names", name = self.name, %error, "DNS lookup failed; using the cached address")
             }
         }
         Poll::Ready(Ok(self.known.clone()))
@@ -128,7 +128,10 @@ fn lookup_with_system_resolver(name: String) -> DnsLookupFuture {
             }
         }
         if addresses.is_empty() {
-            return Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
+            return Err(io::Error::new(
+                io::ErrorKind::NotFound,
+                "the host name resolves to no address",
+            ));
         }
         Ok(addresses)
     })

@@ -158,7 +158,7 @@ impl Transaction {
             if !(1..=limits::TOPIC_NAME_BYTES_MAX).contains(&to.len()) {
                 let place = format!("message {}", steps.put.len() + 1);
                 let problem = format!(
-                    "the name of its queue or topic has {} bytes, and may have 1 to 255 for a queue, or 256 for a topic",
+                    "invalid destination name of {} bytes; it must have 1 to 255 for a queue, or up to 256 for a topic",
                     to.len()
                 );
                 return Err(BadValue::new(place, problem).into());

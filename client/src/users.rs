@@ -131,7 +131,7 @@ impl Client {
                 Ok((certificates_in(&told).next().unwrap_or(&told).to_owned(), self.addresses()))
             }
             AdminResponse::Authority(None) => {
-                let why = "this cluster is open, and needs no pass".to_owned();
+                let why = "this cluster is unsecured, and needs no credentials".to_owned();
                 Err(OperateError::Refused(AskError::Denied(why)))
             }
             other => Err(OperateError::unexpected(&other)),
@@ -191,12 +191,13 @@ impl Client {
     fn generate_token(&self) -> Result<(Zeroizing<[u8; 32]>, TokenHash), OperateError> {
         let refused = |why: String| OperateError::Refused(AskError::Denied(why));
         if self.credentials().is_none() {
-            let why = "only an administrator makes passes: connect with one, as that in admin.pass";
+            let why = "only an administrator can create credentials; connect with admin.pass or another administrator's \
+                 credentials file";
             return Err(refused(why.to_owned()));
         }
         let mut token = Zeroizing::new([0; 32]);
         getrandom::fill(&mut *token)
-            .map_err(|error| refused(format!("the system has no entropy for a token: {error}")))?;
+            .map_err(|error| refused(format!("cannot generate a random token: {error}")))?;
         let hash =
             digest(&SHA256, &*token).as_ref().try_into().expect("a SHA-256 digest has 32 bytes");
         Ok((token, TokenHash(hash)))

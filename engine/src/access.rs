@@ -209,7 +209,8 @@ impl User {
     /// The user lacks the right.
     pub fn check_observe(&self) -> Result<(), Denied> {
         let may = self.rights.observe || self.rights.administer;
-        may.then_some(()).ok_or_else(|| self.denied("see how queues and nodes are (`--observe`)"))
+        may.then_some(())
+            .ok_or_else(|| self.denied("view the status of queues and nodes (`--observe`)"))
     }
 
     /// Checks that the user has [`Rights::administer`].
@@ -217,7 +218,10 @@ impl User {
     /// # Errors
     /// The user lacks the right.
     pub fn check_administer(&self) -> Result<(), Denied> {
-        self.rights.administer.then_some(()).ok_or_else(|| self.denied("do what administrators do"))
+        self.rights
+            .administer
+            .then_some(())
+            .ok_or_else(|| self.denied("perform administrative operations"))
     }
 
     /// Checks that the user may send as `from`: its own name, or its name followed by `/` and a suffix, such as
@@ -233,11 +237,11 @@ impl User {
         }
         if from.is_empty() {
             return Err(Denied::new(format!(
-                "a message has no sender: write `{name}` as its `from`"
+                "the message has no sender; set its `from` to `{name}`"
             )));
         }
         Err(Denied::new(format!(
-            "a message says that it is from `{from}`, and `{name}` sends it: leave `from` out, or write `{name}/{from}`"
+            "user `{name}` may not send as `{from}`; omit `from`, or use `{name}/{from}`"
         )))
     }
 
@@ -245,7 +249,9 @@ impl User {
         let name = &self.name;
         let remedy = match self.id {
             UserId::ZERO => String::new(),
-            _ => format!("; an administrator changes that with `posthaste user set {name}`"),
+            _ => format!(
+                "; an administrator can grant the permission with `posthaste user set {name}`"
+            ),
         };
         Denied::new(format!("`{name}` may not {what}{remedy}"))
     }
@@ -349,7 +355,7 @@ mod tests {
         }
         assert_eq!(
             shop.check(Right::Send, "invoices").unwrap_err().to_string(),
-            "`shop` may not send to `invoices`, only orders.*, log; an administrator changes that with `posthaste user \
+            "`shop` may not send to `invoices`, only orders.*, log; an administrator can grant the permission with `posthaste user \
              set shop`"
         );
         assert!(shop.check(Right::Receive, "log").unwrap_err().reason.contains("nor any other"));

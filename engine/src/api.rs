@@ -95,13 +95,13 @@ pub enum AskError {
         held_back_by: Vec<NodeId>,
     },
     /// Another change is still in progress.
-    #[error("another change of the settings is under way; try again in a moment")]
+    #[error("another settings change is in progress; retry shortly")]
     Pending,
     /// A value is outside its range.
     #[error(transparent)]
     OutOfRange(#[from] OutOfRange),
     /// The node's build is too old to know the request.
-    #[error("this node's build does not know this question; upgrade it")]
+    #[error("this node's version does not support the request; upgrade it")]
     Unknown,
     /// The change to users is invalid.
     #[error(transparent)]
@@ -110,13 +110,14 @@ pub enum AskError {
     #[error("{0}")]
     Denied(String),
     /// Log time cannot be corrected, because the voters do not agree on the current time.
-    #[error("the nodes do not agree on the time; `posthaste time` shows who says what")]
+    #[error("the nodes do not agree on the time; `posthaste time` shows each node's clock")]
     TimeUnknown,
 }
 
 fn level_error_text(level: u16, needed: u16, held_back_by: &[NodeId]) -> String {
-    let mut words =
-        alloc::format!("this needs level {needed}, and the cluster speaks level {level}");
+    let mut words = alloc::format!(
+        "this request needs feature level {needed}, but the cluster is at level {level}"
+    );
     match held_back_by {
         [] => words.push_str("; try again in a moment"),
         nodes => {
@@ -308,7 +309,7 @@ impl<R> Response<R> {
 pub enum CommandError {
     /// The session is not known: it was never opened, was closed, or was idle for too long.
     #[error(
-        "session is unknown or expired; open a new one, and read before repeating what was unanswered"
+        "session unknown or expired; open a new one, and check the state before retrying unanswered commands"
     )]
     SessionExpired,
     /// An earlier command of the session is missing. Nothing was applied.
@@ -318,7 +319,7 @@ pub enum CommandError {
         expected: Sequence,
     },
     /// A retry of a command whose reply the client has already acknowledged.
-    #[error("the reply was acknowledged by the client and is forgotten")]
+    #[error("the reply is no longer cached, because the client has acknowledged it")]
     ReplyForgotten,
 }
 
@@ -326,13 +327,13 @@ pub enum CommandError {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode, thiserror::Error)]
 pub enum Rejection {
     /// Only the leader serves requests.
-    #[error("this node does not lead the cluster; ask {}", match .leader { Some(node) => alloc::format!("node {node}"), None => "again after the election".into() })]
+    #[error("this node is not the leader; ask {}", match .leader { Some(node) => alloc::format!("node {node}"), None => "again after the election".into() })]
     NotLeader {
         /// The leader, as far as this node knows.
         leader: Option<NodeId>,
     },
     /// A resource limit is reached. Retry later.
-    #[error("the leader has {used} of {max} {what} in use; retry after a pause")]
+    #[error("the leader is overloaded: {used} of {max} {what} in use; retry later")]
     Full {
         /// The exhausted resource.
         what: LimitedResource,
@@ -351,7 +352,7 @@ pub enum Rejection {
     #[error("{0}")]
     NoSpace(Shortage),
     /// Leadership is being handed over; the next leader will serve this.
-    #[error("leadership is being handed over to node {to}; ask it in a moment")]
+    #[error("leadership is being transferred to node {to}; retry there shortly")]
     Transferring {
         /// The target of the transfer.
         to: NodeId,
@@ -363,7 +364,7 @@ pub enum Rejection {
     #[error("{0}")]
     Transfer(TransferError),
     /// The node is shutting down.
-    #[error("this node is shutting down; ask another")]
+    #[error("this node is shutting down; use another node")]
     ShuttingDown,
 }
 

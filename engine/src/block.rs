@@ -40,20 +40,21 @@ pub enum BlockKind {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BlockError {
     /// The block is truncated.
-    #[error("block cut short at byte {at}")]
+    #[error("command batch truncated at byte {at}")]
     Short {
         /// The offset at which more bytes were expected.
         at: usize,
     },
     /// The block has extra bytes after its last command.
-    #[error("block has {extra} bytes after its last command")]
+    #[error("command batch has {extra} trailing bytes")]
     Trailing {
         /// The number of trailing bytes.
         extra: usize,
     },
     /// The block exceeds the size limit, or has too many commands.
     #[error(
-        "block of {bytes} bytes and {count} commands exceeds {} bytes or {} commands; split it",
+        "command batch too large: {bytes} bytes and {count} commands, and the limits are {} bytes and {} commands; \
+         split it",
         limits::BLOCK_BYTES_MAX,
         limits::COMMANDS_PER_BLOCK_MAX
     )]
@@ -64,9 +65,7 @@ pub enum BlockError {
         count: usize,
     },
     /// A version or kind that this build does not know, or fields that contradict the kind.
-    #[error(
-        "block of version {version} and kind {kind} is unknown to this build or contradicts itself"
-    )]
+    #[error("invalid or unsupported command batch: version {version}, kind {kind}")]
     Unknown {
         /// The version byte in the block's header.
         version: u8,

@@ -32,25 +32,24 @@ pub enum Damage {
     #[error("the segment is missing")]
     MissingSegment,
     /// A snapshot is damaged and is not used.
-    #[error("the snapshot is damaged: {0}")]
+    #[error("the snapshot is corrupt: {0}")]
     Snapshot(SnapshotDamage),
     /// The index of a segment is damaged, or disagrees with the segment.
-    #[error("the index of the segment is broken: the segment itself is read instead")]
+    #[error("the segment index is corrupt; the segment is scanned instead")]
     Index,
     /// The identity file was damaged while the node was running.
-    #[error("it does not say any more whose directory this is, and the node will not start again")]
+    #[error("the identity file is corrupt, so the node cannot restart")]
     Identity,
     /// The vote file is damaged.
-    #[error(
-        "it does not say any more whom this node voted for; the log does, and it is written anew"
-    )]
+    #[error("the vote file is corrupt; it is rebuilt from the log")]
     Vote,
     /// The segment's header is damaged.
-    #[error("the segment's header is broken")]
+    #[error("the segment header is corrupt")]
     SegmentHeader,
     /// The segment's header is intact but does not continue the previous segment.
     #[error(
-        "the segment continues at entry {index} and flush {sequence}, but the log before it ends earlier or later"
+        "log discontinuity: the segment starts at entry {index} and flush {sequence}, which is not where the \
+         previous one ends"
     )]
     Chain {
         /// The first log index, according to the segment's header.
@@ -59,13 +58,13 @@ pub enum Damage {
         sequence: u64,
     },
     /// The header of a flush (one batch of written records) is damaged.
-    #[error("the header of flush {sequence} is broken")]
+    #[error("the header of flush {sequence} is corrupt")]
     FlushHeader {
         /// The sequence number that the flush at this offset should have.
         sequence: u64,
     },
     /// The header of a flush (one batch of written records) is intact, but has the wrong sequence number.
-    #[error("flush {found} stands where flush {expected} was due")]
+    #[error("log corrupt: expected flush {expected}, found {found}")]
     FlushSequence {
         /// The sequence number in the flush's header.
         found: u64,
@@ -73,13 +72,13 @@ pub enum Damage {
         expected: u64,
     },
     /// A flush (one batch of written records) extends beyond the end of the file.
-    #[error("flush {sequence} is cut short")]
+    #[error("flush {sequence} is truncated")]
     FlushShort {
         /// The flush's sequence number.
         sequence: u64,
     },
     /// A record is damaged.
-    #[error("a record of flush {sequence} is broken: {error}")]
+    #[error("a record of flush {sequence} is corrupt: {error}")]
     Record {
         /// The sequence number of the flush that contains the record.
         sequence: u64,
@@ -87,7 +86,7 @@ pub enum Damage {
         error: RecordError,
     },
     /// The records are valid, but do not match the digest in the flush's header.
-    #[error("flush {sequence} holds other records than were written")]
+    #[error("the records of flush {sequence} do not match its header")]
     Digest {
         /// The flush's sequence number.
         sequence: u64,
@@ -99,7 +98,7 @@ pub enum Damage {
         sequence: u64,
     },
     /// A record is intact, but its index or term does not follow from the previous record's.
-    #[error("entry {index} follows entry {last}, or its term is lower")]
+    #[error("log entry {index} is out of order after entry {last}: its index or term is invalid")]
     Order {
         /// The record's index.
         index: LogIndex,
@@ -112,19 +111,19 @@ pub enum Damage {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 pub enum SnapshotDamage {
     /// The header is damaged.
-    #[error("its header is broken")]
+    #[error("corrupt snapshot header")]
     Header,
     /// The file's name does not match the last entry in its header.
-    #[error("it holds the entries up to {found}: somebody renamed it")]
+    #[error("the snapshot ends at entry {found}, which does not match its file name")]
     Name {
         /// The last log index according to the snapshot's header.
         found: LogIndex,
     },
     /// The snapshot's metadata section is damaged.
-    #[error("its description is broken")]
+    #[error("corrupt snapshot metadata")]
     Description,
     /// The snapshot's serialised state has the wrong length.
-    #[error("its state has {found} bytes instead of {expected}")]
+    #[error("snapshot size mismatch: expected {expected} bytes, found {found}")]
     Length {
         /// The length according to the snapshot's metadata, in bytes.
         expected: u64,
@@ -132,6 +131,6 @@ pub enum SnapshotDamage {
         found: u64,
     },
     /// The state's checksum is wrong.
-    #[error("the checksum of its state is wrong")]
+    #[error("snapshot checksum mismatch")]
     State,
 }

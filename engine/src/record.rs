@@ -92,7 +92,7 @@ impl EntryKind {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 pub enum RecordError {
     /// The input is shorter than a header, or than the length in its header.
-    #[error("record cut short: {have} bytes of {need}")]
+    #[error("record truncated: {have} bytes of {need}")]
     Short {
         /// The number of bytes available.
         have: usize,
@@ -106,7 +106,7 @@ pub enum RecordError {
         bytes: usize,
     },
     /// The bytes are damaged, or belong to another cluster or group.
-    #[error("record checksum is {found:#018x}, its bytes give {computed:#018x}")]
+    #[error("record checksum mismatch: stored {found:#018x}, computed {computed:#018x}")]
     Checksum {
         /// The checksum stored in the header.
         found: u64,
@@ -114,7 +114,7 @@ pub enum RecordError {
         computed: u64,
     },
     /// The checksum is valid, but this build does not know the record's version or kind.
-    #[error("record of version {version} and kind {kind} is unknown to this build; upgrade it")]
+    #[error("unsupported record of version {version} and kind {kind}; upgrade this node")]
     Unknown {
         /// The version byte in the record's header.
         version: u8,

@@ -242,7 +242,7 @@ impl<R: Clone> Restorer<R> {
             self.tail_bytes = Some(sessions_end - self.position());
         }
         if is_end && progress == RestoreProgress::NeedsBytes {
-            return Err(RestoreError::Damaged { what: "it ends too early", at: end as usize });
+            return Err(RestoreError::Damaged { what: "unexpected end of data", at: end as usize });
         }
         Ok(progress)
     }

@@ -103,7 +103,7 @@ pub(crate) fn split_sections(mut bytes: &[u8]) -> Result<SnapshotSections<'_>, R
 
 /// Decodes the snapshot's first section, the disk space shortage, and advances `bytes` past it.
 pub(crate) fn read_shortage(bytes: &mut &[u8]) -> Result<Option<Shortage>, RestoreError> {
-    read_value(bytes, "whether space is short")
+    read_value(bytes, "the disk space status")
 }
 
 /// Decodes the section with the cluster-wide state (level, settings, users and time), and advances `bytes` past it.
@@ -114,23 +114,23 @@ pub(crate) fn read_agreed(bytes: &mut &[u8]) -> Result<AgreementSection, Restore
         bytes.split_first().ok_or(empty)?
     {
         *bytes = rest;
-        let agreement: Agreement = read_value(bytes, "what the members agree on")?;
+        let agreement: Agreement = read_value(bytes, "the cluster-wide settings")?;
         if agreement.level > LEVEL_MAX {
             let version = u8::try_from(agreement.level).unwrap_or(u8::MAX);
             return Err(RestoreError::Version { version });
         }
         agreed.agreement = Some(agreement);
         if version >= VERSION_WITH_TIME_BOUNDS {
-            agreed.stamp_bounds = read_value(bytes, "how near to true time stamps are")?;
+            agreed.stamp_bounds = read_value(bytes, "the error bounds of timestamps")?;
         }
         if version >= VERSION_WITH_USERS {
             agreed.access = read_value(bytes, "users")?;
         }
         if version >= VERSION_WITH_VERIFIED_SENDERS {
-            agreed.verified_since = read_value(bytes, "since when senders are known")?;
+            agreed.verified_since = read_value(bytes, "the range of verified senders")?;
         }
         if version >= VERSION_WITH_TIMELINE {
-            agreed.timeline = read_value(bytes, "leaps of log time")?;
+            agreed.timeline = read_value(bytes, "clock jumps")?;
         }
     }
     Ok(agreed)

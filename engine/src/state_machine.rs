@@ -300,7 +300,10 @@ pub trait StateMachine {
         is_end: bool,
         steps_max: usize,
     ) -> Result<RestoreProgress, RestoreError> {
-        Err(RestoreError::Damaged { what: "this machine is restored only at once", at: 0 })
+        Err(RestoreError::Damaged {
+            what: "this state machine does not support incremental restores",
+            at: 0,
+        })
     }
 
     /// A prefetch hint: this command is about to be applied. A machine whose state exceeds the CPU caches can touch the

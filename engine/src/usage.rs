@@ -110,41 +110,44 @@ impl Pool {
     pub fn remedy(self) -> &'static str {
         match self {
             Self::State => {
-                "receive or purge messages, delete queues, or give the nodes more memory; `posthaste settings` has \
-                 the bound, state_bytes_max, and the ids of recent sends count for its dedup_window"
+                "receive or purge messages, delete queues, or give the nodes more memory; the limit is \
+                 state_bytes_max in `posthaste settings`, and message ids count towards it for dedup_window"
             }
             Self::Share => {
-                "receive its messages, raise its share, or purge it, which also frees its deduplication keys"
+                "receive its messages, raise its memory quota (--share), or purge it, which also frees its \
+                 deduplication keys"
             }
             Self::Ids => {
                 "send more slowly, or shorten dedup_window or raise remembered_ids_max with `posthaste settings set`"
             }
             Self::Keys | Self::QueueKeys => {
-                "wait until keys end, give them shorter windows, or purge or delete the queue that has them"
+                "wait until deduplication keys expire, use shorter key windows, or purge or delete their queue"
             }
             Self::Calls => {
-                "wait until calls are forgotten, or shorten dedup_window with `posthaste settings set`"
+                "wait until idempotency keys expire, or shorten dedup_window with `posthaste settings set`"
             }
             Self::Receives => "wait up to five minutes, or receive without an attempt id",
             Self::Sessions => "share clients within each process, and close those that are done",
             Self::Leases => {
                 "acknowledge the messages that consumers hold, or wait until leases and delays end"
             }
-            Self::Watches => "let fewer receivers wait at a time",
-            Self::Requests => "let fewer calls run at a time, or raise waiting_requests_max",
+            Self::Watches => "reduce the number of waiting consumers",
+            Self::Requests => {
+                "reduce the number of concurrent calls, or raise waiting_requests_max"
+            }
         }
     }
 
     fn unit(self) -> &'static str {
         match self {
             Self::State => "bytes of state",
-            Self::Share => "bytes of its share",
+            Self::Share => "bytes of its memory quota",
             Self::Ids => "remembered message ids",
             Self::Keys | Self::QueueKeys => "deduplication keys",
             Self::Calls => "remembered calls",
             Self::Receives => "messages of remembered receives",
             Self::Sessions => "sessions",
-            Self::Watches => "waiting receivers",
+            Self::Watches => "waiting consumers",
             Self::Requests => "waiting requests",
             Self::Leases => "bytes of leases and delays",
         }
@@ -239,15 +242,17 @@ impl LimitReached {
     pub fn remedy(&self) -> &'static str {
         match (&self.queue, self.usage.pool) {
             (Some(QueueUsage { is_topic: true, .. }), Pool::State) => {
-                "retain fewer messages with `posthaste topic set TOPIC --max-messages N`, or give the nodes more memory"
+                "retain fewer messages with `posthaste topic change TOPIC --max-messages N`, or give the nodes more \
+                 memory"
             }
             (Some(QueueUsage { is_topic: true, .. }), Pool::Keys | Pool::QueueKeys) => {
                 "wait until keys expire, or publish with shorter key windows"
             }
             // No queue is to blame, so this may be an embedded cluster.
             (None, Pool::State) => {
-                "remove data (messages and queues, or the state of an embedded state machine), or give the nodes more \
-                 memory; `posthaste settings` has the bound, state_bytes_max, and recent calls count for its dedup_window"
+                "remove data (messages and queues, or the state of an embedded state machine), or give the nodes \
+                 more memory; the limit is state_bytes_max in `posthaste settings`, and recent calls count towards \
+                 it for dedup_window"
             }
             (_, pool) => pool.remedy(),
         }

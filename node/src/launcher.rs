@@ -43,7 +43,7 @@ impl KillOnDrop {
         let log = fs::read_to_string(log).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let last = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n  ");
-        Some(format!("node {node} ended with {status}; its last words:\n  {last}"))
+        Some(format!("node {node} exited with {status}; its last output:\n  {last}"))
     }
 }
 
@@ -62,15 +62,15 @@ pub fn free_ports(count: u64) -> Result<Vec<u16>, String> {
         if held.len() as u64 == count {
             break;
         }
-        let entropy = getrandom::u32()
-            .map_err(|error| format!("the system gives no entropy for a port: {error}"))?;
+        let entropy =
+            getrandom::u32().map_err(|error| format!("cannot choose a random port: {error}"))?;
         let width = u32::from(PORTS.end - PORTS.start);
         let port = PORTS.start + u16::try_from(entropy % width).expect("less than the width");
         held.extend(TcpListener::bind(("127.0.0.1", port)).ok().map(|listener| (port, listener)));
     }
     if (held.len() as u64) < count {
         let (first, last) = (PORTS.start, PORTS.end - 1);
-        return Err(format!("found no {count} free ports on 127.0.0.1 from {first} to {last}"));
+        return Err(format!("cannot find {count} free ports on 127.0.0.1 from {first} to {last}"));
     }
     Ok(held.into_iter().map(|(port, _)| port).collect())
 }

@@ -66,7 +66,7 @@ def test_no_further_attempt_of_a_destructive_call_touches_later_messages(attempt
     sqs.create_queue(QueueName=queue.name)
     queue.send("later")
     attempt(3, action, queue)
-    assert "has changed nothing" in attempt(1, action, queue, status=400)["message"]
+    assert "had no effect" in attempt(1, action, queue, status=400)["message"]
     assert bodies(queue.receive()) == ["later"]
 
 

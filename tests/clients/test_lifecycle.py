@@ -105,7 +105,7 @@ def test_parallel_reads_of_large_messages_are_all_answered_and_cut_no_connection
         pages = [pool.submit(ask, own.ports[1], "GET", "/queues/large/messages?body_max=1") for _ in range(30)]
         assert ask(own.ports[1], "POST", "/queues/small/messages", "x")[0] == 200
         assert [page.result()[0] for page in pages] == [200] * 30
-    assert not any("cut off the client" in own.log(node) for node in own.NODES)
+    assert not any("disconnected the slow client" in own.log(node) for node in own.NODES)
 
 
 def test_hundreds_of_users_stay_logged_in_and_outlast_a_failover(tmp_path):

@@ -465,7 +465,7 @@ def test_a_repeated_change_succeeds_and_undoes_no_later_one(attempt, sns, topic,
     attempt(2, "DeleteTopic", TopicArn=topic.arn)
     attempt(2, "CreateTopic", Name=topic.name)
     attempt(3, "DeleteTopic", TopicArn=topic.arn)
-    assert "has changed nothing" in attempt(1, "DeleteTopic", 400, TopicArn=topic.arn)["Message"]
+    assert "had no effect" in attempt(1, "DeleteTopic", 400, TopicArn=topic.arn)["Message"]
     topic.send()
     topic.delete_topic()
     attempt(3, "CreateTopic", Name=topic.name)

@@ -151,7 +151,7 @@ test("neither a link nor another site's form changes anything", async (t) => {
   const site = createServer((_, response) => response.end(html)).listen(0, "127.0.0.1");
   const [page] = await Promise.all([browser.newPage(), once(site, "listening")]);
   t.after(() => page.close().then(() => site.close()));
-  for (const [control, refusal] of [["a", /only POST/], ["button", /other sites/]]) {
+  for (const [control, refusal] of [["a", /only POST/], ["button", /cross-origin/]]) {
     await page.goto(`http://127.0.0.1:${site.address().port}`);
     await page.click(control);
     await says(page, "body", refusal);
@@ -169,7 +169,7 @@ test("a secured cluster asks for a pass, and shows what its holder may see", asy
   const signIn = (token) => page.fill("#token", token).then(() => press(page, "Sign in"));
   const signOut = () => Promise.all([page.waitForEvent("load"), press(page, "Sign out")]);
   await signIn("0".repeat(64));
-  await says(page, "#refusal", /does not know this token/);
+  await says(page, "#refusal", /invalid token/);
 
   await signIn(secured.token);
   await holds(page, secured, "orders", () => secured.call("POST /queues/orders/receive?lease=1h", "", shop), /by shop at/);
@@ -194,7 +194,7 @@ test("a secured cluster asks for a pass, and shows what its holder may see", asy
   const { selected, queues } = await secured.call("GET /console/state?queue=wages", "", shop);
   assert.deepEqual([selected, queues.total, queues.sum.available + queues.sum.leased], [null, 1, 1]);
   await secured.posthaste("user", "remove", "shop");
-  await says(page, "#refusal", /does not know this token/);
+  await says(page, "#refusal", /invalid token/);
   await lists(page, "pre, .preview", []);
 });
 
@@ -202,10 +202,10 @@ test("the page tells of a hand-over, a killed leader, the next one, a lost quoru
   await cluster.send("last", "still here");
   await eventually(() => cluster.posthaste("transfer"));
   const pages = await Promise.all(cluster.nodes.map(({ url }) => open(t, `${url}/#queue=last`)));
-  for (const it of pages) await says(it, "#sentence", /^All is well: node \d leads/);
+  for (const it of pages) await says(it, "#sentence", /^Healthy: node \d is the leader/);
   const [leader, second, own] = await cluster.byRole();
   const [page, orphan] = [own, leader].map(({ node }) => pages[node - 1]);
-  await says(page, "#cluster", /leads since \d.*handed over to node/s);
+  await says(page, "#cluster", /leads since \d.*transferred to node/s);
   await says(page, ".facts", /Lag\s+\d+\s+Disk.*free.*Clock.*±.*Build\s+\d/s);
 
   process.kill(leader.pid, "SIGKILL");
@@ -216,7 +216,7 @@ test("the page tells of a hand-over, a killed leader, the next one, a lost quoru
   assert.equal(await orphan.getByRole("link", { name: `Open node ${own.node}` }).getAttribute("href"), page.url());
 
   process.kill(second.pid, "SIGKILL");
-  await says(page, "#sentence", /^Nobody leads.*start more nodes/i);
+  await says(page, "#sentence", /^There is no leader.*start more nodes/i);
   await page.reload();
   await lists(page, ".preview, #settings button, #create:visible", ["still here"]);
   await page.getByLabel("Search messages").fill("here");

@@ -99,7 +99,7 @@ test("a dead letter says why, when and where it failed, and is redriven or delet
   await cluster.call("POST /queues/pay/nack?reason=card+%3Cb%3Edeclined", { handles });
   await cluster.receive("pay", "lease=1ms");
   const page = await open(t, "pay.dead");
-  await lists(page, ".cause", ["card <b>declined", "card <b>declined", "Its lease ran out"]);
+  await lists(page, ".cause", ["card <b>declined", "card <b>declined", "Its lease expired"]);
   await says(page, "#settings", /This is the dead-letter queue of pay\./);
   await lists(page, "#settings dt", ["Available", "Leased", "Delayed", "Oldest", "In per second", "Out per second"]);
   await openRow(page, "second");
@@ -162,10 +162,10 @@ test("the depth is drawn against axes of messages and time", async (t) => {
 test("receivers are listed while they wait", async (t) => {
   await cluster.create("idle");
   const page = await open(t, "idle");
-  await says(page, "#receivers", /Nobody waits/);
+  await says(page, "#receivers", /No consumer is waiting/);
   const received = cluster.posthaste("receive", "idle", "--wait", "2m", "--take");
   await says(page, "#receivers", /127.0.0.1:\d+\s+waiting/);
   await cluster.send("idle", "a");
   await received;
-  await says(page, "#receivers", /Nobody waits/);
+  await says(page, "#receivers", /No consumer is waiting/);
 });

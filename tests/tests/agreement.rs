@@ -63,7 +63,7 @@ fn a_learner_that_speaks_less_keeps_the_cluster_where_it_is() {
     assert_eq!(refused, AskError::Level { level, needed, held_back_by });
     assert_eq!(
         refused.to_string(),
-        "this needs level 2, and the cluster speaks level 1; start node 4 with a newer build"
+        "this request needs feature level 2, but the cluster is at level 1; start node 4 with a newer build"
     );
 }
 
@@ -143,7 +143,7 @@ fn a_build_stops_at_an_agreement_on_more_than_it_speaks() {
     let failure = cluster.member(follower).replica.failure().unwrap();
     let next = LEVEL_MAX + 1;
     let expected = format!(
-        "the members agree on level {next}, and this build speaks {LEVEL_MAX}; upgrade this node"
+        "the cluster is at feature level {next}, but this build supports only {LEVEL_MAX}; upgrade this node"
     );
     assert!(failure.ends_with(&expected), "{failure}");
 }

@@ -270,7 +270,7 @@ fn a_whole_backup_passes_and_bytes_after_its_end_do_not() {
     assert_eq!((contents.messages, contents.sessions), (60, 1));
     let longer = [&FILE[..], &[0]].concat();
     let at = FILE.len() as u64;
-    let what = "bytes follow its end";
+    let what = "unexpected data after the trailer";
     assert_eq!(check_bytes(&longer), Err(FormatError::Damaged { at, what }));
     assert_eq!(check_bytes(b"something that is no backup"), Err(FormatError::NotABackup));
 }

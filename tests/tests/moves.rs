@@ -62,7 +62,7 @@ fn a_move_that_makes_no_sense_is_refused_with_the_reason() {
     assert_eq!(refused(&to(2, &address)), ChangeError::AddressTaken { address, node });
     assert_eq!(refused(&to(7, "g:7000")), ChangeError::Unknown { node: NodeId(7) });
     let empty = cluster.agree(&to(2, "")).unwrap_err().to_string();
-    assert!(empty.contains("an address has 1 to 300 bytes"), "{empty}");
+    assert!(empty.contains("it must be 1 to 300"), "{empty}");
     // Repeating an address change is neither a change nor an error.
     for _ in 0..2 {
         assert!(matches!(cluster.agree(&to(2, "b:7000")), Ok(Response::Changed { .. })));

@@ -385,8 +385,8 @@ fn every_contradiction_between_sessions_is_named() {
         (&[&[1, 1, 1, 1, 0], &beyond, &[0]], "a session's sequence"),
         (&[&[1, 1, 1, 1, 0, 1, 1], &[0; 8]], "a session's number of replies"),
         (&[&[1, 1, 1, 1, 0, 251, 0, 32, 251, 1, 16]], "a session's number of replies"),
-        (&[&[1, 2, 2, 1, 0, 1, 0, 1, 0, 1, 0]], "two sessions have one id"),
-        (&[&[1, 0, 0, 0]], "bytes are left at its end"),
+        (&[&[1, 2, 2, 1, 0, 1, 0, 1, 0, 1, 0]], "duplicate session id"),
+        (&[&[1, 0, 0, 0]], "unexpected trailing bytes"),
     ];
     for (parts, wrong) in refused {
         let error = restore(&parts.concat()).unwrap_err();

@@ -304,7 +304,7 @@ fn every_contradiction_in_the_head_is_named() {
         (&[&long], "a queue's name is empty or too long"),
         (
             &[&[4, 5, 0, 2, 1, b'q', 0, 0, 0, 0, 0, 0, 0, 0, 1, b'q', 0]],
-            "queues are not in the order of their names",
+            "queues are not sorted by name",
         ),
         (&[&[4, 5, 0, 1, 1, b'q'], &BEYOND, &[0]], "a queue's total"),
         (&[&[4, 5, 0, 1, 1, b'q', 3, 4]], "what a queue dropped"),
@@ -312,9 +312,9 @@ fn every_contradiction_in_the_head_is_named() {
         (&[&[4, 5, 0, 1, 1, b'q', 3, 0, 0], &BEYOND], "a queue's limits"),
         (
             &[&[4, 5, 0, 1, 1, b'q', 3, 0, 0, 0, 0, 0, 1, 1, b'r', 0]],
-            "a dead-letter queue is not there",
+            "a dead-letter queue is missing",
         ),
-        (&[&[4, 5, 0, 0, 0, 0]], "bytes are left at its end"),
+        (&[&[4, 5, 0, 0, 0, 0]], "unexpected trailing bytes"),
     ];
     for (parts, wrong) in refused {
         let error = Queues::new(&limits()).restore(&parts.concat()).unwrap_err();
@@ -352,7 +352,7 @@ fn every_contradiction_between_messages_is_named() {
         let flags = AVAILABLE | REMEMBERED | ENTRY | LEN | ATTEMPTS;
         message(flags, 1, &[&ENTRY_1_LEN, &[2][..], place].concat())
     };
-    let not_placed = "a message's state fits neither its attempts nor its place";
+    let not_placed = "a message's state is inconsistent with its delivery count or position";
     let refused = [
         (vec![message(AVAILABLE, 1, &[1])], "the first message has no entry"),
         (vec![message(AVAILABLE | ENTRY, 1, &[0, 1, 1, 0])], "entries are not in log order"),
@@ -361,19 +361,25 @@ fn every_contradiction_between_messages_is_named() {
             vec![first.clone(), message(AVAILABLE | REMEMBERED, 2, &[0])],
             "messages of an entry are not in their order",
         ),
-        (vec![first.clone(), message(AVAILABLE, 2, &[1])], "ids are not forgotten in log order"),
-        (vec![first.clone(), message(AVAILABLE | REMEMBERED, 1, &[9])], "two messages have one id"),
+        (
+            vec![first.clone(), message(AVAILABLE, 2, &[1])],
+            "remembered ids do not expire in log order",
+        ),
+        (vec![first.clone(), message(AVAILABLE | REMEMBERED, 1, &[9])], "duplicate message id"),
         (
             vec![first.clone(), message(AVAILABLE | REMEMBERED, 2, &[8])],
             "messages of an entry overlap",
         ),
         (vec![message(AVAILABLE | ENTRY, 1, &ENTRY_1)], "a message is empty"),
-        (vec![moved(&[0, 1])], "a body was moved to where it was"),
+        (vec![moved(&[0, 1])], "a compacted message body has an invalid location"),
         (vec![moved(&BEYOND)], "a moved body's index"),
-        (vec![message(GONE | ENTRY, 1, &ENTRY_1)], "a message is gone and forgotten"),
+        (
+            vec![message(GONE | ENTRY, 1, &ENTRY_1)],
+            "a removed message is stored outside the deduplication window",
+        ),
         (
             vec![message(GONE | REMEMBERED | ENTRY | LEN, 1, &[&ENTRY_1[..], &[1]].concat())],
-            "a message that is gone has more than a receipt",
+            "a removed message has unexpected fields",
         ),
         (
             vec![message(AVAILABLE | ENTRY | QUEUE, 1, &[&ENTRY_1[..], &[1]].concat())],
@@ -383,7 +389,7 @@ fn every_contradiction_between_messages_is_named() {
         (vec![first.clone(), message(AVAILABLE | REMEMBERED | ATTEMPTS, 2, &[9, 4])], not_placed),
         (
             vec![first.clone(), letter([0, 9], &[1, 1])],
-            "a dead letter is placed before it was sent",
+            "a dead letter's position precedes its send",
         ),
         (vec![first.clone(), letter([0, 10], &BEYOND)], "a dead letter's stamp"),
         (
@@ -394,7 +400,7 @@ fn every_contradiction_between_messages_is_named() {
         (vec![received(LEASED, &[])], "a lease has no token"),
         (vec![received(LEASED | HOLD, &[1, 6])], "a lease's token"),
         (vec![received(DELAYED | HOLD, &[1, 5])], "a delay has a token"),
-        (vec![received(AVAILABLE | HOLD, &[1, 0])], "an available message is held"),
+        (vec![received(AVAILABLE | HOLD, &[1, 0])], "an available message has a lease or delay"),
     ];
     let head = |count| [4, 5, 0, 1, 1, b'q', 0, 0, 0, 0, 0, 0, 0, 0, count];
     for (messages, wrong) in refused {

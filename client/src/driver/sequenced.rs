@@ -244,7 +244,7 @@ impl Driver {
             }
             ResponseEffect::Contradiction => {
                 self.expire_session(None);
-                Err(format!("answer to request {request} contradicts the protocol"))
+                Err(format!("protocol violation in the response to request {request}"))
             }
         }
     }
@@ -262,7 +262,7 @@ impl Driver {
                 Ok(())
             }
             Response::Rejected(_) | Response::Unknown { .. } => Ok(()),
-            other => Err(format!("a request to open a session was answered with {other:?}")),
+            other => Err(format!("unexpected response when opening a session: {other:?}")),
         }
     }
 
@@ -321,10 +321,10 @@ fn answer_command(caller: WaitingCaller, ended: CommandOutcome) {
         CommandOutcome::Refused(_) => Err(Rejected::Invalid(Invalid::Undecodable).into()),
         CommandOutcome::NoSpace(shortage) => Err(Rejected::NoSpace(shortage).into()),
         CommandOutcome::Denied(denied) => Err(rejection_for_denial(&denied).into()),
-        CommandOutcome::Withdrawn => return caller.reject_as_timed_out("the call was withdrawn"),
+        CommandOutcome::Withdrawn => return caller.reject_as_timed_out("the call was cancelled"),
         CommandOutcome::Forgotten => Err(Unknown::ReplyForgotten.into()),
         CommandOutcome::BodiesMissing => {
-            let reason = "it lacks message bodies".to_owned();
+            let reason = "message bodies are missing".to_owned();
             Err(Unknown::Reply { reason }.into())
         }
     };

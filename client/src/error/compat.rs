@@ -56,16 +56,16 @@ pub(super) fn malformed_error_text(reason: &str) -> String {
         (Some(denied), _) => denied.reason,
         (None, Some(full)) => full.to_string(),
         (None, None) if reason.starts_with(NO_QUEUES_PREFIX) => reason.to_owned(),
-        (None, None) => format!("the leader could not read the request: {reason}"),
+        (None, None) => format!("the leader could not decode the request: {reason}"),
     }
 }
 
 pub(super) fn remedy_for_malformed_error(reason: &str) -> &'static str {
     match (Denied::of_text(reason), parse_full_error(reason)) {
-        (Some(_), _) => "`posthaste whoami` shows what this user may do",
+        (Some(_), _) => "`posthaste whoami` shows this user's permissions",
         (None, Some(full)) => full.remedy(),
         (None, None) if reason.starts_with(NO_QUEUES_PREFIX) => {
-            "check the addresses, or use the client of that machine"
+            "check the addresses, or use the client for that state machine"
         }
         (None, None) => "check that client and nodes are of compatible versions",
     }

@@ -34,19 +34,21 @@ struct Nesting<'a> {
 pub(super) fn policy(filter: &Filter) -> Result<Clause, BadValue> {
     let (bytes, wrong) = (filter.policy.len(), |problem: String| BadValue::new(PLACE, problem));
     if bytes > FILTER_BYTES_MAX {
-        return Err(wrong(format!("it has {bytes} bytes, and may have {FILTER_BYTES_MAX}")));
+        return Err(wrong(format!(
+            "too large: {bytes} bytes, and the limit is {FILTER_BYTES_MAX}"
+        )));
     }
     let members = match serde_json::from_str(&filter.policy) {
         Ok(Value::Object(members)) => members,
         Ok(_) => return Err(wrong("it must be a JSON object".into())),
-        Err(error) => return Err(wrong(format!("it is not JSON: {error}"))),
+        Err(error) => return Err(wrong(format!("invalid JSON: {error}"))),
     };
     let (clause, combinations) =
         Nesting { prefix: "", depth: 1, scope: filter.scope }.object(&members)?;
     if combinations > COMBINATIONS_MAX {
         return Err(wrong(format!(
-            "it is too complex: the lengths of its lists, each times its depth, multiply to {combinations}, and at \
-             most {COMBINATIONS_MAX} are allowed"
+            "too complex: {combinations} combinations (the product of each list's length and depth), and the limit \
+             is {COMBINATIONS_MAX}"
         )));
     }
     Ok(clause)
@@ -57,12 +59,12 @@ impl Nesting<'_> {
     fn object(self, members: &Map<String, Value>) -> Result<(Clause, usize), BadValue> {
         let (count, place) = (members.len(), place(self.prefix.trim_end_matches('.')));
         if count == 0 {
-            return Err(BadValue::new(place, "an object must have a key"));
+            return Err(BadValue::new(place, "an object must not be empty"));
         }
         if self.depth == 1 && count > KEYS_MAX {
             return Err(BadValue::new(
                 place,
-                format!("it has {count} keys, and may have {KEYS_MAX}"),
+                format!("too many keys: {count}, and the limit is {KEYS_MAX}"),
             ));
         }
         let each = members.iter().map(|(key, value)| self.member(key, value));
@@ -75,7 +77,7 @@ impl Nesting<'_> {
         let wrong = |problem: &str| Err(BadValue::new(place(&path), problem));
         match value {
             _ if path.len() > PATH_BYTES_MAX => {
-                wrong(&format!("a key may have {PATH_BYTES_MAX} bytes, with those around it"))
+                wrong(&format!("key too long: its full path is limited to {PATH_BYTES_MAX} bytes"))
             }
             Value::Array(items)
                 if key == OR && items.len() > 1 && items.iter().all(Value::is_object) =>
@@ -85,7 +87,7 @@ impl Nesting<'_> {
                 Ok((Clause::Any(clauses.into()), counts.into_iter().fold(0, usize::saturating_add)))
             }
             _ if key == OR => wrong("it must be a list of two or more objects"),
-            Value::Array(items) if items.is_empty() => wrong("a list must have a rule"),
+            Value::Array(items) if items.is_empty() => wrong("a list of rules must not be empty"),
             Value::Array(items) => {
                 let each = items.iter().zip(1..).map(|(item, number)| {
                     let place = || format!("{}, rule {number}", place(&path));
@@ -97,7 +99,9 @@ impl Nesting<'_> {
             Value::Object(members) if self.scope == FilterScope::Body => {
                 Nesting { prefix: &(path + "."), depth: self.depth + 1, ..self }.object(members)
             }
-            Value::Object(_) => wrong("attributes do not nest; only a policy on the body can"),
+            Value::Object(_) => {
+                wrong("nested keys are allowed only in a policy on the message body")
+            }
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
                 wrong("it must be a list of rules, such as [\"paid\"]")
             }
@@ -114,7 +118,7 @@ fn rule(value: &Value) -> Result<Rule, String> {
         return Ok(Rule::Equals(scalar));
     }
     let (operator, operand) =
-        only_member(value).ok_or("a rule is a value, or an object with one operator")?;
+        only_member(value).ok_or("a rule must be a value, or an object with one operator")?;
     let (rule, expected) = match operator {
         "exists" => (operand.as_bool().map(Rule::Exists), "true or false"),
         "prefix" => (operand.as_str().map(|it| Rule::Prefix(it.to_owned())), "a string"),
@@ -133,7 +137,7 @@ fn rule(value: &Value) -> Result<Rule, String> {
         "anything-but" => {
             (anything_but(operand), "a value, a list of values, or an object with a `prefix`")
         }
-        _ => return Err(format!("`{operator:.40}` is no operator")),
+        _ => return Err(format!("unknown operator `{operator:.40}`")),
     };
     rule.ok_or_else(|| format!("`{operator}` takes {expected}"))
 }

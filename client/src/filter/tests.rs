@@ -149,25 +149,25 @@ fn an_absent_attribute_needs_another_one() {
 fn a_refusal_names_its_place() {
     let long = format!(r#"{{"{}":[1]}}"#, "k".repeat(PATH_BYTES_MAX + 1));
     for (policy, expected) in [
-        ("{", "the filter policy: it is not JSON"),
+        ("{", "the filter policy: invalid JSON"),
         ("[]", "the filter policy: it must be a JSON object"),
-        ("{}", "the filter policy: an object must have a key"),
-        (r#"{"a":[1],"b":[1],"c":[1],"d":[1],"e":[1],"f":[1]}"#, "it has 6 keys"),
+        ("{}", "the filter policy: an object must not be empty"),
+        (r#"{"a":[1],"b":[1],"c":[1],"d":[1],"e":[1],"f":[1]}"#, "too many keys: 6"),
         (r#"{"a":"x"}"#, "key `a`: it must be a list"),
-        (r#"{"a":{"b":[]}}"#, "key `a.b`: a list must have a rule"),
-        (r#"{"a":{}}"#, "key `a`: an object must have a key"),
+        (r#"{"a":{"b":[]}}"#, "key `a.b`: a list of rules must not be empty"),
+        (r#"{"a":{}}"#, "key `a`: an object must not be empty"),
         (r#"{"$or":[{"a":[1]}]}"#, "key `$or`: it must be a list of two"),
-        (r#"{"a":[1,[2]]}"#, "key `a`, rule 2: a rule is"),
-        (r#"{"a":[{"prefix":"a","suffix":"b"}]}"#, "rule 1: a rule is"),
-        (r#"{"a":[{"regex":"a"}]}"#, "rule 1: `regex` is no operator"),
+        (r#"{"a":[1,[2]]}"#, "key `a`, rule 2: a rule must be"),
+        (r#"{"a":[{"prefix":"a","suffix":"b"}]}"#, "rule 1: a rule must be"),
+        (r#"{"a":[{"regex":"a"}]}"#, "rule 1: unknown operator `regex`"),
         (r#"{"a":[{"exists":"no"}]}"#, "`exists` takes"),
         (r#"{"a":[{"cidr":"10.0.0.0/33"}]}"#, "`cidr` takes"),
         (r#"{"a":[{"anything-but":[]}]}"#, "`anything-but` takes"),
         (r#"{"a":[{"numeric":[">",5,"<",5]}]}"#, "`numeric` takes"),
         (r#"{"a":[{"numeric":["<",5,">",1]}]}"#, "`numeric` takes"),
         (r#"{"a":[{"numeric":["=","5"]}]}"#, "`numeric` takes"),
-        (&long, "a key may have 1024 bytes"),
-        (&" ".repeat(65_537), "it has 65537 bytes"),
+        (&long, "limited to 1024 bytes"),
+        (&" ".repeat(65_537), "too large: 65537 bytes"),
     ] {
         let refusal = parse(policy, FilterScope::Body).unwrap_err().to_string();
         assert!(refusal.contains(expected), "{policy:.80}: {refusal}");

@@ -60,7 +60,7 @@ pub enum QueueError {
     #[error("{0}; {remedy}", remedy = .0.remedy())]
     Full(Box<LimitReached>),
     /// A value is too long or empty. Nothing has changed.
-    #[error("{what}: {found}; it must be 1 to {max}")]
+    #[error("invalid number of {what}: {found}; it must be 1 to {max}")]
     Bounds {
         /// The quantity that is out of bounds, such as "headers of a message".
         what: &'static str,
@@ -71,12 +71,13 @@ pub enum QueueError {
     },
     /// The cluster's feature level is too low for this call. Nothing has changed.
     #[error(
-        "this needs a higher cluster level; upgrade all nodes, and start the members that `posthaste doctor` names"
+        "the cluster's feature level is too low for this call; upgrade all nodes, and start any that `posthaste \
+         doctor` reports as down"
     )]
     TooOld,
     /// The handle has a precondition, and this call cannot check one. Nothing has changed.
     #[error(
-        "`{call}` takes no precondition; use a handle without one, or `send`, `receive`, `settle` or `update`"
+        "`{call}` does not support preconditions; use a handle without one, or `send`, `receive`, `settle` or `update`"
     )]
     NoPrecondition {
         /// The method's name.

@@ -360,7 +360,7 @@ impl Topic {
 
     async fn seek_with(&self, id: u64, to: SeekTo, purge: bool) -> Result<(), QueueError> {
         let Target::Queue(queue) = self.subscription(id).await?.settings.target else {
-            let problem = "it leads to a topic, and only a queue can be replayed to";
+            let problem = "its target is a topic, and replay supports only queues";
             return Err(engine::queue::BadValue::new(format!("subscription {id}"), problem).into());
         };
         self.perform(TopicAction::Seek { id, queue, to, purge }).await.map(drop)

@@ -64,7 +64,7 @@ impl Client {
                     }
                     // One subscriber must not be able to stop all publishers.
                     Err(error) => {
-                        tracing::warn!(topic, subscription = id, %error, "a filter policy passes nothing")
+                        tracing::warn!(topic, subscription = id, %error, "an invalid filter policy matches no messages")
                     }
                 }
             }

@@ -106,11 +106,11 @@ impl WorkOptions {
         if let Some(RetryDelays { first, max }) = self.backoff
             && (first > max || max > LEASE_MAX)
         {
-            let allowed = "a first delay and a maximum that is no shorter, of at most 12h";
+            let allowed = "an initial delay and a maximum that is at least as long, up to 12h";
             return invalid("back-off", format!("{first:?} to {max:?}"), allowed);
         }
         if self.time_limit == Some(Duration::ZERO) {
-            return invalid("time limit", "0s".to_owned(), "longer, or left out");
+            return invalid("time limit", "0s".to_owned(), "greater than zero, or unset");
         }
         Ok(())
     }

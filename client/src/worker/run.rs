@@ -145,7 +145,7 @@ async fn run_job(
     let too_long = async {
         let Some(limit) = time_limit else { return pending().await };
         sleep(limit).await;
-        format!("it ran for longer than its time limit of {limit:?}")
+        format!("the job exceeded its time limit of {limit:?}")
     };
     let end = tokio::select! {
         biased;

@@ -65,31 +65,27 @@ impl AccessChange {
 pub enum AccessError {
     /// The user name is invalid or reserved.
     #[error(
-        "`{name}` is no name for a user: it has 1 to {USER_NAME_BYTES_MAX} of a-z, 0-9 and -, and `{ADMINISTRATOR}` is \
-         whoever has the cluster's secret"
+        "invalid user name `{name}`: use 1 to {USER_NAME_BYTES_MAX} characters of a-z, 0-9 and -; `{ADMINISTRATOR}` \
+         is reserved"
     )]
     Name {
         /// The rejected name.
         name: String,
     },
     /// A queue pattern is invalid.
-    #[error(
-        "`{pattern}` is no pattern: write the name of a queue, or the beginning of some with a * behind it"
-    )]
+    #[error("invalid pattern `{pattern}`: use a name, or a prefix followed by *")]
     Pattern {
         /// The rejected pattern.
         pattern: String,
     },
     /// A certificate name is empty, or reserved for the cluster's own certificates.
-    #[error(
-        "`{name}` is no name in a certificate of yours: write a host name, as shop.example.com"
-    )]
+    #[error("invalid certificate name `{name}`: use a host name, like shop.example.com")]
     Certificate {
         /// The rejected name.
         name: String,
     },
     /// The limit on users or patterns is exceeded.
-    #[error("too many {what}: there may be {max}")]
+    #[error("too many {what}: the limit is {max}")]
     TooMany {
         /// The kind of item that is over its limit: `users` or `patterns`.
         what: String,
@@ -98,8 +94,8 @@ pub enum AccessError {
     },
     /// A user with this name already exists.
     #[error(
-        "there is a user `{name}` already: `posthaste user set {name}` changes what it may do, and `posthaste user renew \
-         {name}` makes another pass"
+        "user `{name}` already exists; change its permissions with `posthaste user set {name}`, or issue new \
+         credentials with `posthaste user renew {name}`"
     )]
     Exists {
         /// The name of the existing user.

@@ -151,7 +151,7 @@ impl StateReader {
             }
             Some(Err(RestoreFailure::Invalid(error))) => Err(error),
             Some(Err(RestoreFailure::Damaged)) | None => {
-                let what = "it does not have the checksum that its description says";
+                let what = "snapshot checksum mismatch";
                 Err(RestoreError::Damaged { what, at: self.restorer.position() as usize })
             }
         }
@@ -209,7 +209,7 @@ pub fn check_with_state<E: core::error::Error + 'static>(
         tell(at);
         match reader.next_section()? {
             Some(Section::State(piece)) => {
-                let what = "a piece of the state comes after records";
+                let what = "snapshot data follows the log records";
                 state.as_mut().ok_or(FormatError::Damaged { at, what })?.push(&piece);
             }
             Some(Section::Records(found)) => {
@@ -245,7 +245,7 @@ fn check_custom<E: core::error::Error + 'static>(
         let Section::State(piece) = section else {
             return Err(FormatError::Damaged {
                 at: reader.at(),
-                what: "a custom state has no records",
+                what: "unexpected log records for a custom state machine",
             }
             .into());
         };
@@ -256,7 +256,7 @@ fn check_custom<E: core::error::Error + 'static>(
     if (bytes, checksum.value()) != (header.meta.bytes, header.meta.checksum) {
         return Err(FormatError::Damaged {
             at: file_bytes,
-            what: "the state is not what the header says",
+            what: "the snapshot does not match the header",
         }
         .into());
     }
@@ -301,7 +301,7 @@ impl ExpectedRecords {
 
     fn check_next_record(&mut self, record: &Record, at: u64) -> Result<(), FormatError> {
         if self.live.get(self.found) != Some(&record.index()) {
-            let what = "a record is missing, or one that the state does not refer to is there";
+            let what = "the log records do not match those that the snapshot refers to";
             return Err(FormatError::Damaged { at, what });
         }
         self.found += 1;
@@ -310,7 +310,7 @@ impl ExpectedRecords {
 
     fn finish(self, at: u64) -> Result<State, FormatError> {
         if self.found < self.live.len() {
-            let what = "records are missing that the state refers to";
+            let what = "log records that the snapshot refers to are missing";
             return Err(FormatError::Damaged { at, what });
         }
         Ok(self.state)

@@ -122,19 +122,19 @@ pub enum FormatError {
     #[error("this is not a backup; give a file that `posthaste backup` wrote")]
     NotABackup,
     /// A newer build wrote it.
-    #[error("the backup has version {version}, unknown to this build; use a newer one")]
+    #[error("unsupported backup version {version}; use a newer release")]
     Version {
         /// The format version that the file declares.
         version: u8,
     },
     /// The file is truncated.
-    #[error("the backup is cut off at byte {at}; use another copy of it")]
+    #[error("the backup is truncated at byte {at}; use another copy of it")]
     Cut {
         /// The file's length.
         at: u64,
     },
     /// A checksum or consistency check failed.
-    #[error("the backup is damaged at byte {at}: {what}; use another copy of it")]
+    #[error("the backup is corrupt at byte {at}: {what}; use another copy of it")]
     Damaged {
         /// The offset of the damaged part, bytes.
         at: u64,
@@ -269,7 +269,7 @@ impl<E: core::error::Error + 'static, F: FnMut(usize) -> Result<Bytes, E>> Reade
         if &head[8..11] != MAGIC {
             return Err(FormatError::NotABackup.into());
         }
-        let damaged = FormatError::Damaged { at: 0, what: "its header is not whole" };
+        let damaged = FormatError::Damaged { at: 0, what: "incomplete header" };
         let len = u32::from_le_bytes(head[12..16].try_into().expect("four bytes")) as usize;
         if len > HEADER_BYTES_MAX {
             return Err(damaged.into());
@@ -329,16 +329,16 @@ impl<E: core::error::Error + 'static, F: FnMut(usize) -> Result<Bytes, E>> Reade
         let head: [u8; SECTION_HEAD_BYTES] = head[..].try_into().expect("as many as asked for");
         let len = u32::from_le_bytes(head[8..12].try_into().expect("four bytes")) as usize;
         if len > SECTION_BYTES_MAX {
-            return Err(damaged("no section is so long").into());
+            return Err(damaged("invalid section length").into());
         }
         let bytes = self.take(len)?;
         let checksum = section_checksum(self.seed, &head, core::slice::from_ref(&bytes));
         if checksum.to_le_bytes() != head[..CHECKSUM_BYTES] {
-            return Err(damaged("a section does not have its checksum").into());
+            return Err(damaged("section checksum mismatch").into());
         }
         self.number += 1;
         if head[16..24] != self.number.to_le_bytes() {
-            return Err(damaged("a section is not in its place").into());
+            return Err(damaged("a section is out of order").into());
         }
         match SectionKind::from_byte(head[12]) {
             Some(SectionKind::State) => {
@@ -348,11 +348,11 @@ impl<E: core::error::Error + 'static, F: FnMut(usize) -> Result<Bytes, E>> Reade
             Some(SectionKind::Records) => {
                 let records = self.split_records(bytes);
                 Ok(Some(Section::Records(
-                    records.map_err(|_| damaged("a record does not have its checksum"))?,
+                    records.map_err(|_| damaged("record checksum mismatch"))?,
                 )))
             }
             Some(SectionKind::Trailer) => self.verify_trailer(&bytes, start).map(|()| None),
-            None => Err(damaged("a section of a kind that this build does not know").into()),
+            None => Err(damaged("unknown section type").into()),
         }
     }
 
@@ -379,11 +379,11 @@ impl<E: core::error::Error + 'static, F: FnMut(usize) -> Result<Bytes, E>> Reade
         let damaged = |at, what| Err(FormatError::Damaged { at, what }.into());
         let counts: Result<TrailerTotals, _> = wire::decode("a backup's trailer", trailer);
         if counts.ok() != Some(self.counts) {
-            return damaged(start, "there is not as much in it as its trailer says");
+            return damaged(start, "the contents do not match the trailer");
         }
         let after = (self.read)(1).map_err(ReadError::Source)?;
         if !after.is_empty() {
-            return damaged(self.at, "bytes follow its end");
+            return damaged(self.at, "unexpected data after the trailer");
         }
         self.is_ended = true;
         Ok(())

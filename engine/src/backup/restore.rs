@@ -80,7 +80,7 @@ pub fn restore_after_term<E: core::error::Error + 'static>(
         (section, at) = next_section()?;
     }
     if (bytes, checksum.value()) != (header.meta.bytes, header.meta.checksum) {
-        let what = "the state before it is not what the header says";
+        let what = "the snapshot does not match the header";
         return Err(ReadError::from(FormatError::Damaged { at, what }).into());
     }
     copy.write_snapshot_step(SnapshotWrite::Finish { checksum: checksum.value() })?;

@@ -25,9 +25,7 @@ pub enum WireError {
         tail: usize,
     },
     /// The frame's checksum is wrong: it was damaged in transit, or the peer uses another protocol.
-    #[error(
-        "frame checksum does not match its bytes; the peer does not speak this protocol or the bytes were damaged"
-    )]
+    #[error("frame checksum mismatch; the data is corrupt, or the peer uses another protocol")]
     Checksum,
     /// The structure does not decode.
     #[error("cannot decode {what}: {reason}")]
@@ -38,7 +36,7 @@ pub enum WireError {
         reason: alloc::string::String,
     },
     /// Bytes are left after the structure.
-    #[error("{extra} bytes are left after {what}")]
+    #[error("{extra} trailing bytes after {what}")]
     Trailing {
         /// The name of the structure being decoded.
         what: &'static str,
@@ -46,7 +44,7 @@ pub enum WireError {
         extra: usize,
     },
     /// The frame's tail (raw bytes) does not match what its head describes.
-    #[error("tail of {bytes} bytes does not fit its head: {reason}")]
+    #[error("the frame payload of {bytes} bytes does not match its header: {reason}")]
     Tail {
         /// The length of the frame's tail (its raw payload), in bytes.
         bytes: usize,

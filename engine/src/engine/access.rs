@@ -135,7 +135,7 @@ impl<S: StateMachine> Engine<S> {
             Who::Administrator => check(&self.accessing.administrator),
             Who::User(id) => match self.accessing.access.user(id) {
                 Some(user) => check(user),
-                None => Err(Denied::new("there is no such user any more".into())),
+                None => Err(Denied::new("the user no longer exists".into())),
             },
         }
     }

@@ -237,7 +237,9 @@ impl<S: StateMachine> Engine<S> {
         let Agreement { level, machine_version, .. } = *agreed;
         let spoken = self.agreeing.own_level.unwrap_or(LEVEL_MAX);
         if level > spoken {
-            let why = format!("the members agree on level {level}, and this build speaks {spoken}");
+            let why = format!(
+                "the cluster is at feature level {level}, but this build supports only {spoken}"
+            );
             return Err(why.into());
         }
         if machine_version > self.machine.version() {

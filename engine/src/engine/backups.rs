@@ -122,8 +122,7 @@ impl<S: StateMachine> Engine<S> {
             BackupRequest::Begin { backup, at_least } => {
                 let answer = self.begin_backup(now, backup, at_least);
                 self.note_bodies_for_backup();
-                let unlisted =
-                    "this state machine leaves bodies in the log, which its backup would lack";
+                let unlisted = "backups are not supported for a custom state machine that keeps data in the log";
                 let obstacle = self
                     .backups
                     .has_unlisted_bodies
@@ -156,7 +155,8 @@ impl<S: StateMachine> Engine<S> {
                 let is_in_order = indices.is_sorted_by(|a, b| a < b);
                 let is_within = indices.last().is_some_and(|index| *index <= last);
                 if !is_in_order || !is_within || indices.len() > limits::BACKUP_RECORDS_MAX {
-                    let reason = "records of a backup are asked for in order, and few at a time";
+                    let reason =
+                        "invalid backup request: too many records, or not in ascending order";
                     let rejection = Rejection::Malformed { reason: reason.into() };
                     return Err(Response::Rejected(rejection));
                 }

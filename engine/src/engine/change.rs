@@ -105,7 +105,7 @@ impl<S: StateMachine> Engine<S> {
     ) -> Result<(), AskError> {
         if address.is_empty() || address.len() > PEER_ADDRESS_BYTES_MAX {
             let (bytes, max) = (address.len(), PEER_ADDRESS_BYTES_MAX);
-            let reason = format!("an address has 1 to {max} bytes, and this one has {bytes}");
+            let reason = format!("invalid address length: {bytes} bytes; it must be 1 to {max}");
             return Err(Rejection::Malformed { reason }.into());
         }
         let planned = self.raft.plan_move(&[(node, address.into())]).map_err(Rejection::Change)?;

@@ -119,8 +119,7 @@ impl<S: StateMachine> Engine<S> {
             && block.owner() != UserId::ZERO
             && self.access().user(block.owner()).is_none()
         {
-            let reason =
-                format!("user {}, whose session this is to be, is not known", block.owner());
+            let reason = format!("cannot open a session for unknown user {}", block.owner());
             return Err(Response::Rejected(Rejection::Malformed { reason }));
         }
         let mut cost = 0;

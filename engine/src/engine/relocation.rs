@@ -290,7 +290,7 @@ impl<S: StateMachine> Engine<S> {
         };
         probes::BODIES_RELOCATED.hit();
         Ok(relocate_bodies(&mut self.machine, entry, record.payload())
-            .ok_or("it moves bodies in an unknown way")?)
+            .ok_or("unknown compaction format")?)
     }
 
     /// When the relocation pass needs its next turn: at once if it can make progress, otherwise `None`.

@@ -129,8 +129,8 @@ fn stale_directory_error(
     LogPosition { term, index }: LogPosition,
 ) -> String {
     format!(
-        "the data of node {node} is an older copy of itself: its log ends at entry {last} and has no entry \
-         {index} of term {term}, which this node has acknowledged; move the directory \
-         away, remove node {node} from the cluster, and let a node with an empty directory join anew"
+        "stale data directory on node {node}: its log ends at entry {last}, but it has acknowledged entry {index} of \
+         term {term}; move the directory away, remove node {node} from the cluster, and rejoin with an empty \
+         directory"
     )
 }

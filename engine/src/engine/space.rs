@@ -153,8 +153,10 @@ impl<S: StateMachine> Engine<S> {
             [tag, rest @ ..] if *tag == Control::Shortage.tag() => {
                 encoding::decode("a shortage", rest)?
             }
-            [other, ..] => return Err(format!("version {other} of an entry about space").into()),
-            [] => return Err("an entry about space without a version".into()),
+            [other, ..] => {
+                return Err(format!("unsupported version {other} of a disk space entry").into());
+            }
+            [] => return Err("a disk space entry has no version".into()),
         };
         Ok(Event::Space { shortage: self.space.shortage.clone() })
     }

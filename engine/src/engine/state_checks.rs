@@ -137,7 +137,7 @@ impl<S: StateMachine> Engine<S> {
         {
             self.checks.diverged_at = Some(index);
             let reason = format!(
-                "after entry {index} the state of node {own} differs from that of a majority"
+                "state divergence: after entry {index}, the state of node {own} differs from the majority's"
             );
             self.fail_without_disk_fault(reason, effects);
         }

@@ -103,7 +103,9 @@ pub enum ChangeRequest {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode, thiserror::Error)]
 pub enum ChangeError {
     /// Another change is under way.
-    #[error("a membership change at entry {at} is under way; wait until it is done, or cancel it")]
+    #[error(
+        "a membership change at entry {at} is in progress; wait until it is done, or cancel it"
+    )]
     Pending {
         /// The index of the pending membership entry.
         at: u64,
@@ -112,10 +114,12 @@ pub enum ChangeError {
     #[error("the leader has not committed an entry of its term yet; retry in a moment")]
     LeaderTooNew,
     /// The membership is joint.
-    #[error("the membership is joint; leave or cancel the change under way first")]
+    #[error(
+        "the cluster is in a joint configuration; complete it with `posthaste members leave`, or cancel it first"
+    )]
     Joint,
     /// The membership is not joint.
-    #[error("no membership change is under way; nothing to leave or cancel")]
+    #[error("no membership change is in progress, so there is nothing to complete or cancel")]
     NotJoint,
     /// Another request ended the change.
     #[error("the change was cancelled by another request; the voters are as they were before")]
@@ -127,7 +131,7 @@ pub enum ChangeError {
         node: NodeId,
     },
     /// The node was removed.
-    #[error("node {node} was removed; ids are never reused, let it join as a new node")]
+    #[error("node {node} was removed, and ids are never reused; join as a new node")]
     Removed {
         /// The removed node.
         node: NodeId,
@@ -144,8 +148,8 @@ pub enum ChangeError {
     },
     /// The learner lags.
     #[error(
-        "node {node} has entries up to {matched} of {last}, or lacks some before; wait until it has \
-         caught up"
+        "node {node} has not caught up: it has replicated up to entry {matched} of {last}, or is repairing earlier \
+         entries; retry later"
     )]
     NotCaughtUp {
         /// The lagging learner.
@@ -159,7 +163,9 @@ pub enum ChangeError {
     #[error("the change leaves no voter; keep at least one")]
     NoVoters,
     /// The change would exceed the limit on voters or members.
-    #[error("{voters} voters and {members} members; there may be {VOTERS_MAX} and {MEMBERS_MAX}")]
+    #[error(
+        "too many members: {voters} voters and {members} members, and the limits are {VOTERS_MAX} and {MEMBERS_MAX}"
+    )]
     TooMany {
         /// The number of voters after the change.
         voters: u64,
@@ -469,7 +475,7 @@ impl Membership {
         if membership.is_sound() {
             return Ok(membership);
         }
-        let reason = "it contradicts itself".into();
+        let reason = "inconsistent membership".into();
         Err(WireError::Decode { what: "a membership", reason })
     }
 

@@ -84,22 +84,22 @@ pub enum Output {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode, thiserror::Error)]
 pub enum TransferError {
     /// The target is not a voter.
-    #[error("node {to} does not vote and cannot lead; name a voter")]
+    #[error("node {to} is not a voter, so it cannot become the leader; choose a voter")]
     NotAVoter {
         /// The requested target.
         to: NodeId,
     },
     /// No other voter can take over.
-    #[error("no other voter is within reach, has caught up and is fit to lead; retry when one is")]
+    #[error("no other voter is reachable, healthy and caught up; retry later")]
     NoCandidate,
     /// The target did not take over in time; this node remains leader.
-    #[error("node {to} did not take over within an election timeout; this node leads on")]
+    #[error("the leadership transfer to node {to} timed out; this node remains the leader")]
     TimedOut {
         /// The target of the transfer.
         to: NodeId,
     },
     /// Another transfer began meanwhile.
-    #[error("a transfer to node {to} took its place")]
+    #[error("the leadership transfer was superseded by a transfer to node {to}")]
     Replaced {
         /// The target of the newer transfer.
         to: NodeId,

@@ -22,13 +22,12 @@ pub struct Shortage {
 impl core::fmt::Display for Shortage {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         let Self { short, voters } = self;
-        write!(f, "{} of {voters} voters are short of disk space (node", short.len())?;
+        write!(f, "{} of {voters} voters are low on disk space (node", short.len())?;
         for (at, node) in short.iter().enumerate() {
             write!(f, "{} {node}", if at == 0 { "" } else { "," })?;
         }
         f.write_str(
-            "), so nothing can be added; take, acknowledge, delete or purge messages, or give those \
-             nodes space, and try again",
+            "), so sends are rejected; consume, delete or purge messages, or add disk space, then retry",
         )
     }
 }

@@ -89,7 +89,7 @@ impl<R: Clone> RestoringSessions<R> {
     /// Reads a session without its replies. Changes nothing if it fails.
     fn read_session(&mut self, reader: &mut SnapshotReader<'_>) -> Result<(), RestoreError> {
         let id = SessionId(reader.number(self.sessions.id_last.0, "a session's id")?);
-        reader.check(self.sessions.find(id).is_none(), "two sessions have one id")?;
+        reader.check(self.sessions.find(id).is_none(), "duplicate session id")?;
         let since = reader.number(u64::MAX - self.active_at.0, "a session's activity")?;
         let expected = Sequence(reader.number(COUNTER_MAX, "a session's sequence")?);
         let replies_max = expected.0.saturating_sub(1).min(limits::SESSION_WINDOW as u64);

@@ -28,13 +28,13 @@ pub enum RestoreProgress {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RestoreError {
     /// A newer build wrote the snapshot.
-    #[error("the state's snapshot has version {version}, unknown to this build; upgrade this node")]
+    #[error("unsupported snapshot version {version}; upgrade this node")]
     Version {
         /// The version in the snapshot's first byte.
         version: u8,
     },
     /// The bytes are not a valid snapshot.
-    #[error("the state's snapshot is damaged at byte {at}: {what}; use another copy of it")]
+    #[error("the snapshot is corrupt at byte {at}: {what}; use another copy of it")]
     Damaged {
         /// The field or check that failed.
         what: &'static str,
@@ -197,6 +197,6 @@ impl<'a> SnapshotReader<'a> {
 
     /// Like [`finish`](Self::finish), but also fails if `is_end` is false, which means that more chunks follow.
     pub(crate) fn finish_if_last_chunk(self, is_end: bool) -> Result<(), RestoreError> {
-        self.check(is_end && self.rest.is_empty(), "bytes are left at its end")
+        self.check(is_end && self.rest.is_empty(), "unexpected trailing bytes")
     }
 }

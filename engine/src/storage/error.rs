@@ -29,11 +29,11 @@ impl fmt::Display for Whose {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum StorageError {
     /// The disk failed.
-    #[error("{0}; mend the disk, then start the node again")]
+    #[error("{0}; fix the disk, then restart the node")]
     Disk(#[from] DiskError),
     /// A directory to be initialised is in use.
     #[error(
-        "the data directory already holds {file}: it belongs to a node; choose an empty directory"
+        "the data directory is already initialised: it contains {file}; choose an empty directory"
     )]
     NotEmpty {
         /// A file that is already in the directory.
@@ -41,15 +41,11 @@ pub enum StorageError {
     },
     /// No identity file.
     #[error(
-        "the data directory has no identity file: it was never initialised, or it is the wrong \
-         directory; initialise it if the node is new, and if it ever ran before, find its directory"
+        "the data directory has no identity file; initialise it if the node is new, and otherwise check the path"
     )]
     NoIdentity,
     /// The identity file does not decode.
-    #[error(
-        "the identity file is damaged; put it back from a backup, or let the node join anew under \
-         another node id"
-    )]
+    #[error("the identity file is corrupt; restore it from a copy, or rejoin under a new node id")]
     IdentityDamaged,
     /// The directory belongs to another cluster, group or node.
     #[error("{file} belongs to {found}, not to {expected}; start the node with its own directory")]
@@ -63,8 +59,8 @@ pub enum StorageError {
     },
     /// Written by a build with another disk format.
     #[error(
-        "{file} has version {version} at byte {offset}, which this build does not know; start the \
-         build that wrote it; to leave that one for this, take a backup with it and restore it here"
+        "{file} has the unsupported version {version} at byte {offset}; run the release that wrote it. To downgrade, \
+         take a backup with that release, and restore it with this one"
     )]
     UnknownVersion {
         /// The file with the unknown version.
@@ -76,8 +72,7 @@ pub enum StorageError {
     },
     /// A segment's file does not exist.
     #[error(
-        "{file} is missing: the log has a hole, and the node could forget what it promised; put \
-         the file back, or let the node join anew under another node id"
+        "{file} is missing, so acknowledged log entries may be lost; restore the file, or rejoin under a new node id"
     )]
     MissingSegment {
         /// The file that should be there.
@@ -85,8 +80,7 @@ pub enum StorageError {
     },
     /// A membership entry that this build cannot read. Skipping it would make the node count the wrong votes.
     #[error(
-        "entry {index} in {file} is a membership that this build cannot read; start the build that \
-         wrote it, or a newer one"
+        "cannot decode the membership entry {index} in {file}; run the release that wrote it, or a newer one"
     )]
     UnknownMembership {
         /// The index of the membership entry.
@@ -96,9 +90,8 @@ pub enum StorageError {
     },
     /// The snapshot that covers the entries before the log is damaged, and no other is usable.
     #[error(
-        "{file} is damaged: {damage}; the log begins after entry {base}, and no other snapshot \
-         stands for what was before; put the file back from a copy, or let the node join anew under \
-         another node id"
+        "{file} is corrupt: {damage}; no other snapshot covers the log up to entry {base}; restore the file from a \
+         copy, or rejoin under a new node id"
     )]
     SnapshotDamaged {
         /// The damaged snapshot.
@@ -110,8 +103,8 @@ pub enum StorageError {
     },
     /// No snapshot covers the entries before the log.
     #[error(
-        "the log begins after entry {base}, and no snapshot stands for what was before; put the \
-         newest .snap file back, or let the node join anew under another node id"
+        "snapshot missing: the log begins after entry {base}; restore the newest .snap file, or rejoin under a new \
+         node id"
     )]
     MissingSnapshot {
         /// The last entry that is missing from the log.
@@ -119,8 +112,8 @@ pub enum StorageError {
     },
     /// Durable bytes are damaged. This is not a torn tail, so nothing is truncated.
     #[error(
-        "{file} is damaged at byte {offset}: {damage}; this was durable once, so nothing was cut; \
-         put the file back from a backup, or let the node join anew under another node id"
+        "{file} is corrupt at byte {offset}: {damage}; the data had been flushed, so the log was not truncated; \
+         restore the file from a copy, or rejoin under a new node id"
     )]
     Damaged {
         /// The damaged file.
@@ -132,8 +125,7 @@ pub enum StorageError {
     },
     /// An entry's record fails verification when it is read back.
     #[error(
-        "entry {index} cannot be read back from byte {offset} of {file}; the disk has damaged it: \
-         stop the node and check the disk"
+        "log corrupt: cannot read entry {index} at byte {offset} of {file}; stop the node and check the disk"
     )]
     Unreadable {
         /// The index of the damaged entry.

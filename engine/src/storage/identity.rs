@@ -35,8 +35,8 @@ pub struct Identity {
 /// A cluster id does not belong to the founders that it is given with.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "cluster {cluster} was not made for the members {founders}; give the same numbers and addresses \
-     as on the node where its id was made, or make a cluster of its own with `--cluster new`"
+    "the members {founders} are not the initial members of cluster {cluster}; use the same ids and addresses as on \
+     the first node, or create a separate cluster with `--cluster new`"
 )]
 pub struct FoundersError {
     /// The cluster id that was given.

@@ -78,7 +78,7 @@ impl StampBound {
         index: LogIndex,
         payload: &[u8],
     ) -> Result<Option<Self>, WireError> {
-        let said = Control::StampBound.read(kind, "a bound of stamps", payload)?;
+        let said = Control::StampBound.read(kind, "a timestamp error bound", payload)?;
         Ok(said.map(|(within_millis, is_known)| Self { from: index, within_millis, is_known }))
     }
 }

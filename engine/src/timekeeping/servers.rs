@@ -29,13 +29,13 @@ const LEAP_BEFORE: Micros = Micros::from_secs(60);
 #[non_exhaustive]
 pub enum ServerFault {
     /// It has answered `DENY` or `RSTR`.
-    #[error("denies access, and is not asked again before a restart")]
+    #[error("denies access, and will not be queried again until the node restarts")]
     Denied,
     /// It says that it does not know the time, or its answer is implausible.
     #[error("is not synchronised")]
     Unsynchronised,
     /// It serves its own clock, which contradicts the wall clock here.
-    #[error("serves its own undisciplined clock, which the node's clock contradicts")]
+    #[error("serves an unsynchronised local clock that disagrees with this node's")]
     Undisciplined,
 }
 

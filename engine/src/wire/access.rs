@@ -49,31 +49,35 @@ pub enum Denial {
     /// The caller presented no credentials: a client without a credentials file, or a node without the cluster's
     /// secret.
     #[error(
-        "this cluster serves only whom it knows, and the caller has shown nothing: clients need a pass (`--pass FILE` or \
-         POSTHASTE_PASS; an administrator makes one with `posthaste user add NAME`), nodes the cluster's secret"
+        "authentication required: no credentials given; clients need a credentials file (`--pass FILE` or \
+         POSTHASTE_PASS; an administrator creates one with `posthaste user add NAME`), and nodes need the cluster \
+         secret"
     )]
     Unknown,
     /// The user does not exist.
     #[error(
-        "there is no user `{user}` in this cluster; an administrator makes one with `posthaste user add {user}`"
+        "authentication failed: there is no user `{user}` in this cluster; an administrator can create it with \
+         `posthaste user add {user}`"
     )]
     NoSuchUser {
         /// The name that the caller gave.
         user: String,
     },
     /// The credentials are valid except for the token.
-    #[error("the token in this pass is not that of `{user}`; take the pass as it was made")]
+    #[error(
+        "authentication failed: invalid token for user `{user}`; use an unmodified credentials file"
+    )]
     WrongToken {
         /// The user named in the credentials.
         user: String,
     },
     /// A node presented another node's certificate.
-    #[error("the caller's certificate is not that of the node that it says it is")]
+    #[error("authentication failed: the peer's certificate does not match its node id")]
     WrongCertificate,
     /// The certificate does not belong to this user.
     #[error(
-        "the certificate in this pass does not make its holder `{user}`; an administrator names those that do with \
-         `posthaste user set {user} --certificate NAME`"
+        "authentication failed: the client certificate is not registered for user `{user}`; an administrator can add \
+         it with `posthaste user set {user} --certificate NAME`"
     )]
     OtherCertificate {
         /// The name that the caller gave.
@@ -81,8 +85,8 @@ pub enum Denial {
     },
     /// The token has been replaced by a newer one, or is unknown.
     #[error(
-        "this pass of `{user}` was replaced by a newer one, or was never valid; use the newest, or have another made with `posthaste user renew \
-         {user}`"
+        "authentication failed: the credentials of `{user}` are revoked or invalid; use the newest credentials file, \
+         or issue one with `posthaste user renew {user}`"
     )]
     OldToken {
         /// The user named in the credentials.

@@ -225,7 +225,10 @@ pub fn read_server_frame(frame: &Frame) -> Result<(ServerFrame, Vec<Bytes>), Wir
         for len in body_lens {
             let len = *len as usize;
             if len > tail.len() {
-                let reason = alloc::format!("a body of {len} bytes where {} are left", tail.len());
+                let reason = alloc::format!(
+                    "a body of {len} bytes exceeds the remaining {} bytes",
+                    tail.len()
+                );
                 return Err(WireError::Tail { bytes: frame.tail.len(), reason });
             }
             bodies.push(tail.split_to(len));

@@ -145,7 +145,7 @@ impl MachineBuild {
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode, thiserror::Error)]
 pub enum Refusal {
     /// The two sides support no common protocol version.
-    #[error("this node speaks protocols {min} to {max}; upgrade whichever is older")]
+    #[error("protocol version mismatch: this node supports {min} to {max}; upgrade the older side")]
     Protocol {
         /// Oldest protocol that the node speaks.
         min: u16,
@@ -153,7 +153,9 @@ pub enum Refusal {
         max: u16,
     },
     /// The caller expected another cluster.
-    #[error("this node belongs to cluster {here}, the caller wants {wanted}; check the address")]
+    #[error(
+        "cluster mismatch: this node belongs to cluster {here}, not {wanted}; check the address"
+    )]
     WrongCluster {
         /// The cluster of the answering node.
         here: ClusterId,
@@ -161,7 +163,7 @@ pub enum Refusal {
         wanted: ClusterId,
     },
     /// The caller expected another node.
-    #[error("this is node {here}, the caller wants node {wanted}; check the address list")]
+    #[error("node id mismatch: this is node {here}, not node {wanted}; check the address list")]
     WrongNode {
         /// The answering node.
         here: NodeId,
@@ -170,7 +172,7 @@ pub enum Refusal {
     },
     /// The calling node is of another Raft group, has this node's own id, or gave an invalid address.
     #[error(
-        "node {caller} cannot be a member of cluster {cluster} beside this node; check its data directory"
+        "node {caller} is not a valid peer of this node in cluster {cluster}; check its data directory"
     )]
     NotAMember {
         /// The calling node.
@@ -187,8 +189,8 @@ pub enum Refusal {
     },
     /// The data directory of the caller or of the callee was replaced since the two nodes last connected.
     #[error(
-        "node {node} had another data directory before, and has forgotten what it promised; it can only come \
-         back as a new node"
+        "node {node} previously used another data directory, so its votes and log are lost; it must rejoin as a new \
+         node"
     )]
     Forgetful {
         /// The node whose data directory was replaced.
@@ -198,9 +200,10 @@ pub enum Refusal {
 
 fn full_error_text(max: u64) -> String {
     match max {
-        0 => "this node waits until all founders of its cluster are started".into(),
+        0 => "the cluster is bootstrapping: this node is waiting for all initial members to start"
+            .into(),
         _ => alloc::format!(
-            "this node serves {max} connections already; close some or ask another node"
+            "this node has reached its limit of {max} connections; close some, or use another node"
         ),
     }
 }

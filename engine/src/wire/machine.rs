@@ -48,7 +48,9 @@ pub fn write_response<M: StateMachine>(
     if bytes > max {
         answer = if let Answer::Invalid { command, .. } = answer {
             // Do not respond with `TooLarge`: it would tell the client that its commands took effect.
-            let reason = format!("command {command} is invalid, and why takes {bytes} bytes");
+            let reason = format!(
+                "command {command} is invalid, and its error of {bytes} bytes is too large to send"
+            );
             Answer::Rejected(Rejection::Malformed { reason })
         } else {
             Answer::TooLarge { bytes, max }
@@ -71,16 +73,17 @@ pub fn read_reply<M: StateMachine>(
     if *placeholder != PLACEHOLDER_REPLY {
         return Err(damaged("the nodes serve queues, and not this state machine"));
     }
-    let packed = bodies.next().ok_or_else(|| damaged("it is missing"))?;
-    let (count, mut rest) =
-        packed.split_first_chunk::<BODY_COUNT_BYTES>().ok_or_else(|| damaged("it is cut short"))?;
+    let packed = bodies.next().ok_or_else(|| damaged("the reply is missing"))?;
+    let (count, mut rest) = packed
+        .split_first_chunk::<BODY_COUNT_BYTES>()
+        .ok_or_else(|| damaged("the reply is truncated"))?;
     let reply = M::read_reply(&mut rest).map_err(|error| damaged(&error.to_string()))?;
     if !rest.is_empty() {
         return Err(WireError::Trailing { what: "a reply", extra: rest.len() });
     }
     let count = u32::from_le_bytes(*count) as usize;
     if count > bodies.len() {
-        return Err(damaged("it lacks bodies"));
+        return Err(damaged("the reply lacks message bodies"));
     }
     Ok((reply, bodies.take(count).collect()))
 }

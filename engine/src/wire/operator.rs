@@ -253,7 +253,7 @@ pub use is_admin_request as is_question;
 /// # Errors
 /// The head does not decode as an [`AdminRequest`].
 pub fn read_admin_request(frame: &Frame) -> Result<(u64, AdminRequest), WireError> {
-    let (_, request, question): (u8, _, _) = decode("an operator's question", &frame.head)?;
+    let (_, request, question): (u8, _, _) = decode("an admin request", &frame.head)?;
     Ok((request, question))
 }
 
@@ -282,7 +282,7 @@ pub use is_admin_response as is_told;
 /// # Errors
 /// The head does not decode as an [`AdminResponse`].
 pub fn read_admin_response(frame: &Frame) -> Result<(u64, AdminResponse), WireError> {
-    let (_, request, told): (u8, _, _) = decode("an answer to an operator", &frame.head)?;
+    let (_, request, told): (u8, _, _) = decode("an admin response", &frame.head)?;
     Ok((request, told))
 }
 

@@ -188,8 +188,8 @@ pub fn read_message(
     match read_peer_message(seed, group, frame)? {
         PeerMessage::Raft(message) => Ok(message),
         PeerMessage::Time(_) | PeerMessage::Memory(_) | PeerMessage::Digest(_) => {
-            let reason = "it is about the time, memory or the state".to_owned();
-            Err(WireError::Decode { what: "a message of Raft", reason })
+            let reason = "it is not a Raft message".to_owned();
+            Err(WireError::Decode { what: "a Raft message", reason })
         }
     }
 }
@@ -206,7 +206,7 @@ pub fn read_peer_message(
     let head: PeerHead = decode("a peer message", &frame.head)?;
     let tail_error = |reason| WireError::Tail { bytes: frame.tail.len(), reason };
     if head.group != group {
-        return Err(tail_error(alloc::format!("group {} is not served here", head.group)));
+        return Err(tail_error(alloc::format!("unknown Raft group {}", head.group)));
     }
     let mut tail = frame.tail.clone();
     let body = match head.body {
@@ -266,7 +266,9 @@ fn take_records(
     tail: &mut Bytes,
 ) -> Result<Vec<Record>, String> {
     if count as usize > max {
-        return Err(alloc::format!("{count} records in one message, of which there may be {max}"));
+        return Err(alloc::format!(
+            "too many records in one message: {count}, and the limit is {max}"
+        ));
     }
     let mut records = Vec::with_capacity(count as usize);
     for _ in 0..count {
@@ -281,7 +283,7 @@ fn check_indices(indices: &[LogIndex]) -> Result<(), String> {
     if indices.len() > max || !indices.is_sorted_by(|a, b| a < b) {
         let count = indices.len();
         return Err(alloc::format!(
-            "{count} indices, of which {max} may be in one message, rising"
+            "invalid list of {count} indices: it must be ascending, with at most {max}"
         ));
     }
     Ok(())

@@ -18,14 +18,15 @@ impl<M: Replicable> Handle<M> {
     pub async fn backup(&self, file: impl AsRef<Path>) -> Result<LogIndex, BackupError> {
         let file = file.as_ref();
         if file.exists() {
-            let what = format!("{} is there already; give another name", file.display());
+            let what = format!("{} already exists; choose another name", file.display());
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, what).into());
         }
         let directory =
             file.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let mut members = self.client().nodes().nodes;
         members.sort_by_key(|member| (!member.connected, member.leader));
-        let mut last_error = io::Error::other("the client knows no member").into();
+        let mut last_error =
+            io::Error::other("the client has not discovered any cluster member").into();
         for member in members {
             let mut partial = NamedTempFile::new_in(directory)?;
             match self.client().backup(member.node, |bytes| partial.write_all(bytes), drop).await {

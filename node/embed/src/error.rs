@@ -29,7 +29,7 @@ pub enum Error {
         reason: String,
     },
     /// The reply to a query does not fit a frame.
-    #[error("the reply is too large to be sent; ask for less at a time")]
+    #[error("the reply is too large; request less data at a time")]
     ReplyTooLarge,
     /// The cluster replicates something else.
     #[error(
@@ -121,11 +121,11 @@ pub enum LocalError {
     #[error("a snapshot is replacing this node's state; read it again in a moment")]
     Restoring,
     /// The feed's reader has fallen too far behind.
-    #[error("the feed was read too slowly, and has ended; follow the state again")]
+    #[error("the change feed was closed because its reader fell behind; call `follow` again")]
     Lagged,
     /// A command of a feed, or its reply, is not of this build's types.
     #[error(
-        "the feed has ended at a command or reply that this build cannot decode; follow the state again"
+        "the change feed was closed because this build cannot decode a command or reply; call `follow` again"
     )]
     Undecodable,
     /// The node has stopped.

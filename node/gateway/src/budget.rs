@@ -133,7 +133,8 @@ impl Budget {
     async fn reserve(&self, bytes: usize) -> Result<MemoryReservation, Rejection> {
         wait_for_capacity(self.requests.pool_for_size(bytes).reserve(bytes)).await.ok_or_else(|| {
             let reason = format!(
-                "this node had no room for a body of {bytes} bytes within {CAPACITY_WAIT_TIMEOUT:?}; try again, or try another node"
+                "this node had no buffer memory for a body of {bytes} bytes within {CAPACITY_WAIT_TIMEOUT:?}; retry, \
+                 or use another node"
             );
             Rejection::new(StatusCode::SERVICE_UNAVAILABLE, reason)
         })
@@ -169,7 +170,9 @@ impl BodyTimers {
                 () = &mut self.stall => {}
             }
             if charge.is_contended() {
-                return body_timeout_rejection("while other requests wait for its room".to_owned());
+                return body_timeout_rejection(
+                    "while other requests wait for buffer memory".to_owned(),
+                );
             }
             self.stall.set(sleep(STALL_TIMEOUT / 4));
         }

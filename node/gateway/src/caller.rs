@@ -210,7 +210,7 @@ fn escaped_bytes_max(bytes: &[u8]) -> usize {
 }
 
 fn out_of_memory_error() -> CallError {
-    let trouble = "this node has no room for more messages in answers".to_owned();
+    let trouble = "this node is out of buffer memory for responses".to_owned();
     Rejected::Deadline { timeout: CAPACITY_WAIT_TIMEOUT, trouble }.into()
 }
 

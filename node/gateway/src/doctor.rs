@@ -220,8 +220,9 @@ impl Examination {
         });
         let disputed = self.nodes.iter().flat_map(|it| &it.checks).find_map(|it| it.disputed_at).map(|index| {
             Now.new_finding(
-                format!("the states of the voters have diverged after entry {index}, and no majority has the same"),
-                "take a backup from each with `--from`; a state machine of your own is not deterministic",
+                format!("the states of the voters have diverged after entry {index}, and no majority agrees"),
+                "take a backup from each node with `--from`; if you run a custom state machine, check that it is \
+                 deterministic",
             )
         });
         let stalled = self.nodes.iter().filter(|it| it.machine.is_stalled).map(|it| {
@@ -247,26 +248,25 @@ fn node_findings(status: &NodeStatus) -> Vec<Finding> {
     if let Some(shortage) = &room.shortage {
         found.push(Now.new_finding(
             format!("node {node} refuses sends: {shortage}"),
-            "give the nodes disk space, or receive or purge what waits",
+            "add disk space, or receive or purge messages",
         ));
     } else if room.is_short {
         let free = room.free_bytes.unwrap_or_default() >> 20;
         let what = format!("node {node} has only {free} MiB of disk space left");
-        found.push(Soon.new_finding(what, "give it disk space, or receive or purge what waits"));
+        found.push(Soon.new_finding(what, "add disk space, or receive or purge messages"));
     }
     if status.lost > 0 {
         found.push(Now.new_finding(
-            format!("{} entries with messages in them are on no node any more", status.lost),
-            "`posthaste browse QUEUE` names what cannot be read; a backup may have it: `posthasted restore --help`",
+            format!("data lost: {} log entries that contain messages are missing on all nodes", status.lost),
+            "`posthaste browse QUEUE` reports the unreadable messages; to recover them from a backup, see \
+             `posthasted restore --help`",
         ));
     }
     let damaged = wear.damaged_at_start + wear.damaged_since;
     if damaged > 0 {
         found.push(Soon.new_finding(
-            format!(
-                "the disk of node {node} has damaged data in {damaged} places since it started"
-            ),
-            format!("put it on another disk: `posthaste members replace {node} HOST:PORT`"),
+            format!("node {node} has found disk corruption in {damaged} places since it started"),
+            format!("move the node to another disk: `posthaste members replace {node} HOST:PORT`"),
         ));
     }
     found
@@ -299,7 +299,7 @@ fn usage_findings(usage: &Usage) -> Vec<Finding> {
                 "node {node} has {} MiB of memory, less than twice state_bytes_max",
                 bytes >> 20
             ),
-            "give it more, or `posthaste settings set state_bytes_max=auto`",
+            "add memory, or run `posthaste settings set state_bytes_max=auto`",
         )
     });
     near.chain(small).collect()
@@ -311,19 +311,18 @@ fn membership_findings(members: &Members, is_embedded: bool) -> Vec<Finding> {
         let node = member.node;
         let lag = members.last_index.0.saturating_sub(member.match_index.0);
         if lag > LAG_ENTRIES_MAX {
-            let what = format!("node {node} lacks {lag} entries that the leader has");
-            found.push(Soon.new_finding(what, "see that its disk and its network keep up"));
+            let what = format!("node {node} is {lag} entries behind the leader");
+            found.push(Soon.new_finding(what, "check its disk and network throughput"));
         } else if !member.is_complete {
-            let what =
-                format!("node {node} is getting entries from the others that its disk had lost");
+            let what = format!("node {node} is repairing its log from the other nodes");
             found.push(
                 Soon.new_finding(what, "wait; `posthaste status` shows how many are missing"),
             );
         } else if !member.is_fit {
-            let what = format!("node {node} does not keep up, and will not lead");
+            let what = format!("node {node} is too slow or unhealthy to become the leader");
             found.push(Soon.new_finding(
                 what,
-                "its log says whether that is its disk, its clock or its state machine",
+                "check its log for problems with its disk, clock or state machine",
             ));
         }
     }
@@ -341,7 +340,7 @@ fn membership_findings(members: &Members, is_embedded: bool) -> Vec<Finding> {
     found.extend(
         members
             .under_way()
-            .map(|what| Later.new_finding(what, "`posthaste members` shows how far it is")),
+            .map(|what| Later.new_finding(what, "`posthaste members` shows the progress")),
     );
     found
 }
@@ -358,8 +357,8 @@ fn clock_findings(time: &TimeStatus) -> Vec<Finding> {
         })
         .collect();
     if time.cluster.is_none() {
-        let what = "the nodes contradict each other about the time".to_owned();
-        found.push(Soon.new_finding(what, "`posthaste time` shows who says what"));
+        let what = "the nodes disagree about the time".to_owned();
+        found.push(Soon.new_finding(what, "`posthaste time` shows each node's clock"));
     }
     found
 }
@@ -386,10 +385,10 @@ fn version_findings(agreement: &AgreementStatus) -> Vec<Finding> {
     let older = agreement.holding_back().filter(|member| member.is_there);
     let older = older.map(|member| {
         let what = format!(
-            "node {} runs an older build, and keeps the cluster from what is new",
+            "node {} runs an older build, which holds back the cluster's feature level",
             member.node
         );
-        Later.new_finding(what, "start it with the build that the others have")
+        Later.new_finding(what, "upgrade it to the same version as the other nodes")
     });
     older.collect()
 }
@@ -397,8 +396,9 @@ fn version_findings(agreement: &AgreementStatus) -> Vec<Finding> {
 /// The finding for the queue `name`, of which `count` messages have gone to its dead-letter queue.
 pub fn dead_letter_finding(name: &str, dead_letter: Option<&str>, count: u64) -> Option<Finding> {
     let dead = dead_letter.filter(|_| count > 0)?;
-    let what =
-        format!("{count} message(s) of `{name}` were delivered too often, and went to `{dead}`");
+    let what = format!(
+        "{count} message(s) of `{name}` exceeded the delivery limit, and were moved to `{dead}`"
+    );
     Some(Later.new_finding(what, format!("see why: `posthaste browse {}`", quoted(dead))))
 }
 
@@ -418,17 +418,20 @@ fn security_findings(
         if let Some(address) = exposed_at(*node).filter(|_| status.fingerprint.is_none()) {
             found.push(Now.new_finding(
                 format!(
-                    "whoever reaches node {node} at {address} can read and delete every message"
+                    "anyone who can connect to node {node} at {address} can read and delete every message"
                 ),
-                "let nobody else reach it, or secure the cluster: `posthasted secure --help`",
+                "restrict network access, or secure the cluster: `posthasted secure --help`",
             ));
         }
         found.extend(
             status.certificate_ends_at.and_then(|end| certificate_expiry_finding(*node, end, now)),
         );
         if status.fingerprint.is_some() && status.admits_strangers {
-            let what = format!("node {node} still lets in whoever has no pass");
-            found.push(Soon.new_finding(what, "once all have one: `posthaste security require`"));
+            let what = format!("node {node} still accepts unauthenticated clients");
+            found.push(Soon.new_finding(
+                what,
+                "once all clients have credentials, run `posthaste security require`",
+            ));
         }
     }
     let secrets: BTreeSet<&str> =
@@ -436,7 +439,10 @@ fn security_findings(
     if secrets.len() > 1 {
         let what =
             format!("the nodes use different secrets: {}", Vec::from_iter(secrets).join(", "));
-        found.push(Soon.new_finding(what, "do the same step on all: `posthasted secure --help`"));
+        found.push(Soon.new_finding(
+            what,
+            "complete the same rotation step on all nodes: `posthasted secure --help`",
+        ));
     }
     found
 }
@@ -445,13 +451,18 @@ fn security_findings(
 fn certificate_expiry_finding(node: NodeId, end: u64, now: u64) -> Option<Finding> {
     let days = end.saturating_sub(now) / DAY_SECONDS;
     let (urgency, when) = match days {
-        _ if end <= now => (Now, "has ended".to_owned()),
-        ..7 => (Soon, format!("ends in {days} days")),
-        7..30 => (Later, format!("ends in {days} days")),
+        _ if end <= now => (Now, "has expired".to_owned()),
+        ..7 => (Soon, format!("expires in {days} days")),
+        7..30 => (Later, format!("expires in {days} days")),
         _ => return None,
     };
-    let what = format!("the certificate that node {node} shows to browsers and scrapers {when}");
-    Some(urgency.new_finding(what, "put a new one into the files of tls_certificate and tls_key"))
+    let what = format!("the HTTPS certificate of node {node} {when}");
+    Some(
+        urgency.new_finding(
+            what,
+            "install a new certificate at the paths in tls_certificate and tls_key",
+        ),
+    )
 }
 
 async fn is_reachable_from_other_machines(address: &str) -> bool {
@@ -487,7 +498,7 @@ mod tests {
         let whole = || security(Some("81c2"), false);
         assert_eq!(of(vec![whole(), whole()], Some("10.0.0.1:7400")), []);
         let found = of(vec![whole(), security(Some("77aa"), true)], Some("10.0.0.1:7400"));
-        assert!(found[0].what.ends_with("lets in whoever has no pass"));
+        assert!(found[0].what.ends_with("allows unauthenticated clients"));
         assert!(found[1].what.ends_with("different secrets: 77aa, 81c2"));
     }
 

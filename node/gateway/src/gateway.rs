@@ -35,8 +35,9 @@ use zeroize::Zeroizing;
 /// How long a request waits for the members of a new cluster to agree on a protocol level.
 const LEVEL_AGREEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 const LEVEL_AGREEMENT_POLL_INTERVAL: Duration = Duration::from_millis(20);
-const BEARER_TOKEN_HINT: &str = "show the token of a current pass as `Authorization: Bearer TOKEN`; `posthaste pass token` prints it";
-const ANY_CREDENTIALS_HINT: &str = "show the token that `posthaste pass token` prints, or sign with the keys of `posthaste pass aws`";
+const BEARER_TOKEN_HINT: &str =
+    "send a valid token as `Authorization: Bearer TOKEN`; `posthaste pass token` prints it";
+const ANY_CREDENTIALS_HINT: &str = "send the token that `posthaste pass token` prints, or sign with the keys of `posthaste pass aws`";
 
 /// The credentials that an account's connections present to the cluster.
 pub(crate) struct Login {
@@ -190,7 +191,8 @@ impl Gateway {
         if self.security.as_ref().is_some_and(is_stranger) {
             return self.connect(request, None).await;
         }
-        let way = "this certificate is that of no user; show that of a current pass, or a token as `Authorization: Bearer TOKEN`";
+        let way = "the client certificate belongs to no user; use a registered certificate, or send a token as \
+             `Authorization: Bearer TOKEN`";
         self.authenticate(request, &find, way).await
     }
 
@@ -271,11 +273,11 @@ impl Gateway {
             tracing::warn!(target: "audit", suppressed, "refused an HTTP request from {from}: no valid credentials");
         }
         if is_encrypted(request) {
-            Rejection::new(StatusCode::UNAUTHORIZED, format!("this cluster is secured: {way}"))
+            Rejection::new(StatusCode::UNAUTHORIZED, format!("authentication required: {way}"))
         } else {
             let reason = format!(
-                "this cluster is secured: use https://, and {way}; if TLS ends at a proxy, have that send \
-                 X-Forwarded-Proto, and name it in --trusted-proxies"
+                "TLS required: use https://, and {way}; if a proxy terminates TLS, have it send X-Forwarded-Proto, \
+                 and list it in --trusted-proxies"
             );
             Rejection::new(StatusCode::FORBIDDEN, reason)
         }

@@ -33,9 +33,10 @@ impl CrossSiteGuard {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         let is_link = is_read && header(request, "sec-fetch-dest") == Some("document");
         let reason = if self.may_be_dns_rebinding(request) {
-            "the Host header names another machine than this one; use its IP address or localhost, or give the node that name with --public-url"
+            "the Host header does not match this node; use its IP address or localhost, or configure that name with \
+             --public-url"
         } else if is_cross_origin(request) && (is_sqs || !is_link) {
-            "pages of other sites may not use this address; call it from a server"
+            "cross-origin requests from browsers are not allowed; send the request from a server"
         } else if is_sqs && is_read && is_from_browser(request) && !is_signed(request) {
             "a link in a browser may not run an SQS action; send it as a POST"
         } else {

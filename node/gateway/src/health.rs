@@ -30,7 +30,9 @@ pub(crate) async fn readiness(node: &NodeView, gateway: &Lifecycle) -> Response 
     let judged = node.inspect(move |_, replica| check_readiness(&replica.status(), leader_commit));
     match timeout(NODE_LOOP_TIMEOUT, judged).await {
         _ if gateway.phase() > Phase::Serving => not_ready("the node is stopping"),
-        Err(_) => not_ready(&format!("the node's loop has not turned for {NODE_LOOP_TIMEOUT:?}")),
+        Err(_) => {
+            not_ready(&format!("the node's event loop has been stalled for {NODE_LOOP_TIMEOUT:?}"))
+        }
         Ok(None) => stopping_response(),
         Ok(Some(Err(why))) => not_ready(&why),
         Ok(Some(Ok(_)))

@@ -21,7 +21,8 @@ pub fn spawn(address: &str, mut config: Config) -> Result<GatewayHandle, Failure
     let listener = bind(&accepting, address).map_err(refused)?;
     tracing::info!(target: "node::http", "serving SQS and HTTP at {}", listener.local_addr().map_err(refused)?);
     let mut seed = [0; 32];
-    getrandom::fill(&mut seed).map_err(|error| format!("the system gives no entropy: {error}"))?;
+    getrandom::fill(&mut seed)
+        .map_err(|error| format!("cannot get random bytes from the system: {error}"))?;
     let ports = Ports::new(listener, seed, client::Options::default().now_millis);
 
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
@@ -57,7 +58,7 @@ pub fn spawn_metrics(
     lifecycle: Lifecycle,
 ) -> Result<Box<dyn Observer>, Failure> {
     let refused = |error| {
-        format!("cannot offer metrics at {address}: {error}; give a free address with --metrics")
+        format!("cannot serve metrics at {address}: {error}; give a free address with --metrics")
     };
     let runtime = runtime()?;
     let listener = bind(&runtime, address).map_err(refused)?;

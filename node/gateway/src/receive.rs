@@ -157,7 +157,9 @@ async fn lease(
         return leased;
     }
     caller.withdrawal.withdraw();
-    let trouble = "no leader answers this node; what the receive gets is given back".to_owned();
+    let trouble =
+        "this node cannot reach the leader; any received messages are returned to the queue"
+            .to_owned();
     Err(CallError::from(Unknown::Deadline { timeout: began.elapsed(), trouble }).into())
 }
 

@@ -121,7 +121,7 @@ impl FirstEdge {
             lifecycle.unless_leader_unreachable(resources.chores.wait_until_done()).await;
         };
         if timeout(DRAIN_TIMEOUT, drained).await.is_err() {
-            tracing::warn!(target: "node::http", "HTTP requests still run after {DRAIN_TIMEOUT:?}; stopping without their answers");
+            tracing::warn!(target: "node::http", "HTTP requests are still running after {DRAIN_TIMEOUT:?}; shutting down without answering them");
         }
         // The other edges end with the spreader, and their tasks with them.
         drop((spreader, running));

@@ -37,7 +37,8 @@ pub fn parse_seek(text: &str) -> Result<SeekTo, String> {
         _ => parse_position(text).map(SeekTo::Position).or_else(ago).or_else(time),
     };
     found.ok_or_else(|| {
-        format!("`{text}` is none of start, now, a span like 2h, a time like 2026-01-31T09:00:00Z, a position like 42.160")
+        format!("invalid starting point `{text}`; use start, now, a duration like 2h, a time like 2026-01-31T09:00:00Z, \
+             or a position like 42.160")
     })
 }
 

@@ -15,7 +15,7 @@ pub fn of_subscription(settings: &SubscriptionSettings) -> Vec<String> {
     if let Some(pattern) =
         settings.pattern.as_ref().filter(|it| it.split('.').any(|word| word == ">"))
     {
-        all.push(format!("`>` in `{pattern}` is no wildcard, and matches only itself; write `#` for any number of words"));
+        all.push(format!("`>` in `{pattern}` is not a wildcard, and matches only itself; write `#` for any number of words"));
     }
     all
 }
@@ -43,7 +43,7 @@ fn of_condition(condition: &Condition) -> Option<String> {
 pub fn of_queue(name: &str, settings: &QueueSettings) -> Vec<String> {
     let empty_bytes = weight::QUEUE_OVERHEAD_BYTES + name.len() as u64;
     let share = settings.share_bytes.filter(|share| *share <= empty_bytes).map(|share| {
-        format!("a share of {share} bytes refuses every send, because the empty queue takes {empty_bytes}; give it more")
+        format!("a memory quota of {share} bytes rejects every send, because the empty queue uses {empty_bytes}; raise it")
     });
     let timeout = settings.unused_millis_max.into_iter().chain(settings.abandon_after_millis).min();
     let timeout = timeout.filter(|millis| *millis < 1_000).map(|millis| {

@@ -125,7 +125,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }} has lost messages: their entries of the log are damaged on every node."
+          summary: "{{ $labels.job }} has lost messages: their log entries are corrupt on every node."
           description: >-
             The nodes' logs name the entries. Check the disks, and have the messages sent again or take them from a
             backup; see docs/guide/backup.md.
@@ -146,7 +146,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Time has leapt in {{ $labels.job }}, and no message is dropped for its age until you decide."
+          summary: "The clock has jumped in {{ $labels.job }}, so message expiry is suspended until you resume it."
           description: >-
             Check with `posthaste time` that the time is right. Then run `posthaste time release` to drop what is too
             old, or `posthaste time keep` to deliver it; see docs/guide/time.md#clock-jumps.
@@ -213,7 +213,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has found damaged data on its disk."
+          summary: "{{ $labels.instance }} has found corrupt data on its disk."
           description: >-
             The node fetches it again from the others. Check the disk, and replace it if in doubt. The alert ends when
             the node restarts and finds no damage; see docs/guide/failures.md#disk-corruption.
@@ -234,7 +234,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The HTTPS certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}."
+          summary: "The HTTPS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
           description: >-
             HTTPS clients will then refuse the node. Write a new certificate and key into the files of tls_certificate
             and tls_key; no restart is needed. See docs/guide/security.md#https.
@@ -348,7 +348,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.queue }} has used {{ $value | humanizePercentage }} of its share, at which it refuses sends."
+          summary: "{{ $labels.queue }} has used {{ $value | humanizePercentage }} of its memory quota, at which it refuses sends."
           description: >-
             Receive or purge messages of this queue of {{ $labels.job }}, or raise its share with
             `posthaste queue share`; see docs/guide/memory.md#memory-quota-of-a-queue.

@@ -315,11 +315,11 @@ impl Directory {
         if has_room == self.is_out_of_files {
             let path = self.path.display();
             if has_room {
-                log::info!("the file system of {path} takes new files again");
+                log::info!("the file system of {path} has free inodes again");
             } else {
                 log::warn!(
-                    "the file system of {path} is out of inodes (`df -i`), which is as if it were full: \
-                     delete files there, or move the data directory"
+                    "the file system of {path} is out of inodes (`df -i`), and is treated as full; delete files \
+                     there, or move the data directory"
                 );
             }
             self.is_out_of_files = !has_room;

@@ -380,8 +380,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         } else if membership.was_given_out(node) && !membership.contains(node) {
             // Before its restart the node may have known that its removal is committed, without persisting that.
             log::warn!(
-                "node {node} seems to be REMOVED from the cluster, by entry {}, the last that its log \
-                 has of the members; it is quiet unless that is taken back",
+                "node {node} seems to be REMOVED from the cluster by entry {}, its latest membership entry; it stays \
+                 idle unless that entry is rolled back",
                 status.membership_index
             );
         }
@@ -569,7 +569,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             }
             Event::Applied { hlc, .. } => self.log_time = hlc,
             Event::Truncated { from } => {
-                log::info!(from = from.0, "cut entries that another leader has not");
+                log::info!(from = from.0, "truncated log entries that conflict with the leader's");
             }
             Event::Membership { index, membership } => {
                 log::info!(index = index.0, "members: {}", describe(&membership));
@@ -590,20 +590,20 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             Event::Repaired { entries } => damage::log_repaired(entries),
             Event::SnapshotTooLarge { index, bytes } => {
                 let max = limits::SNAPSHOT_BYTES_MAX;
-                log::error!(%index, bytes, max, "this node CANNOT catch up: the snapshot it needs is too large; \
-                    let receivers work off what waits, or shorten dedup_window");
+                log::error!(%index, bytes, max, "this node CANNOT catch up: the snapshot it needs is too large; reduce the backlog, or shorten \
+                     dedup_window");
             }
             Event::Lost { index } => {
                 log::error!(
                     index = index.0,
-                    "an entry with messages in it is on no member any more"
+                    "data lost: a log entry that contains messages is missing on all members"
                 );
             }
             Event::Space { shortage: Some(shortage) } => {
                 log::warn!("sends are REFUSED: {shortage}");
             }
             Event::Space { shortage: None } => {
-                log::info!("there is space again: sends are taken");
+                log::info!("disk space is available again: sends are accepted");
             }
             Event::Fatal { reason } => return Err(self.stop_error(reason)),
         }
@@ -751,16 +751,15 @@ fn describe(membership: &Membership) -> String {
         line.push_str(&format!("; learners {}", list(&learners)));
     }
     if membership.is_joint() {
-        line.push_str(&format!("; in change from voters {}", list(membership.outgoing())));
+        line.push_str(&format!("; changing from voters {}", list(membership.outgoing())));
     }
     line
 }
 
 fn log_removal(node: NodeId, index: LogIndex) {
     log::warn!(
-        "node {node} WAS REMOVED from the cluster, by entry {index}: it votes, stores and serves no \
-         more. Stop it; its data directory may be deleted. To bring this machine back, give it an \
-         empty directory and {}",
+        "node {node} WAS REMOVED from the cluster, by entry {index}. Stop it; its data directory may be deleted. To \
+         bring this machine back, give it an empty directory and {}",
         join_instruction("")
     );
 }

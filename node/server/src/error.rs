@@ -13,8 +13,8 @@ pub enum NodeError {
     Open(#[from] OpenError),
     /// The listening address is already in use.
     #[error(
-        "cannot listen on {address}: another process has this port; stop it, or choose another \
-         address with --listen"
+        "cannot listen on {address}: the port is already in use; stop the other process, or choose another address \
+         with --listen"
     )]
     AddressInUse {
         /// Where the node should listen.
@@ -33,11 +33,10 @@ pub enum NodeError {
     },
     /// The node was a member before with a different data directory, so it has lost its earlier votes and entries.
     #[error(
-        "node {node} took part in this cluster before with another data directory, as node {by} remembers. \
-         This one has forgotten whom it voted for and what it acknowledged, so the node must not go on under \
-         its number. Start it with its own directory. If that is lost, run `posthaste members remove {node}`, \
-         delete this one, and {join}; for \
-         a machine at another address there is `posthaste members replace {node} HOST:PORT`",
+        "node {node} previously used another data directory, according to node {by}. This directory lacks its votes \
+         and acknowledged entries, so the node id cannot be reused. Start it with its original directory. If that is \
+         lost, run `posthaste members remove {node}`, delete this one, and {join}; for a machine at another address, \
+         use `posthaste members replace {node} HOST:PORT`",
         join = join_instruction(&format!(" --data DIR --address {address} --cluster-address HOST:PORT"))
     )]
     Forgetful {

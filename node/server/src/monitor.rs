@@ -111,9 +111,9 @@ impl Monitor {
         };
         match timeout(NODE_LOOP_TIMEOUT, probe).await {
             Ok(report) => report.ok_or_else(|| NotReady("the node has stopped".to_owned())),
-            Err(_) => {
-                Err(NotReady(format!("the node's loop has not turned for {NODE_LOOP_TIMEOUT:?}")))
-            }
+            Err(_) => Err(NotReady(format!(
+                "the node's event loop has been stalled for {NODE_LOOP_TIMEOUT:?}"
+            ))),
         }
     }
 }
@@ -189,17 +189,18 @@ pub fn check_readiness(status: &Status, leader_commit: LogIndex) -> Result<&'sta
     Err(if status.is_removed {
         "the node was removed from the cluster; stop it".to_owned()
     } else if status.leader.is_none() {
-        "the node knows no leader; is a majority of the members up and within its reach?".to_owned()
+        "the node knows no leader; check that a majority of the members is running and reachable"
+            .to_owned()
     } else if status.missing > 0 {
-        format!("the node lacks {} entries and gets them from the others", status.missing)
+        format!("the node is fetching {} missing entries from other nodes", status.missing)
     } else if lag > LAG_ENTRIES_MAX {
-        format!("the node catches up: entry {} of {commit}", status.applied_index)
+        format!("the node is catching up: entry {} of {commit}", status.applied_index)
     } else if !status.is_fit {
-        "the node's disk, its clock or its state machine does not keep up; see its log".to_owned()
+        "the node's disk, clock or state machine is too slow or unhealthy; see its log".to_owned()
     } else if status.room.shortage.is_some() {
         // Only sends are refused. The node must stay ready, so that receivers can drain queues and free disk space.
-        return Ok(", but the cluster refuses sends for want of disk space");
+        return Ok(", but the cluster rejects sends because disk space is low");
     } else {
-        return Ok(if status.room.is_short { ", but short of disk space" } else { "" });
+        return Ok(if status.room.is_short { ", but low on disk space" } else { "" });
     })
 }

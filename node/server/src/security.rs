@@ -270,7 +270,7 @@ impl Security {
         let data = self.0.data.get();
         let kept = data.map_or(Ok(()), |data| Secret::set_gradual(data, is_gradual));
         if let Err(error) = kept {
-            log::error!("this node will not remember who is let in: {error}");
+            log::error!("cannot save the authentication mode: {error}");
         }
     }
 
@@ -399,10 +399,11 @@ async fn finish_handshake(
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TlsHandshakeError {
     #[error(
-        "it has another secret; put the same line into `secret` on both, here it is that of {here}"
+        "the peer has a different cluster secret; use the same file `secret` on both nodes. This node's secret has \
+         the fingerprint {here}"
     )]
     OtherSecret { here: String },
-    #[error("it speaks no TLS; it needs the secret of this cluster, which is that of {here}")]
+    #[error("the peer does not use TLS; give it the cluster secret with the fingerprint {here}")]
     NoTls { here: String },
     #[error(transparent)]
     Io(#[from] io::Error),

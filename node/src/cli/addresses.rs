@@ -16,8 +16,8 @@ pub fn parse_address(text: &str) -> Result<String, String> {
     let host = host_of(text);
     if is_wildcard_or_multicast(host) {
         return Err(format!(
-            "nobody can call `{host}`: it means all addresses of whoever uses it. Give the name or the \
-             address at which the others reach this machine; `{text}` is for --listen"
+            "`{host}` is a wildcard address, which other nodes cannot connect to. Give this machine's host name or \
+             IP address; use `{text}` with --listen"
         ));
     }
     Ok(address)
@@ -34,14 +34,14 @@ pub(super) fn parse_dial_address(text: &str) -> Result<String, String> {
     }
     let is_host = |c: char| c.is_alphanumeric() || "-_.:[]%".contains(c);
     if host.is_empty() || !host.chars().all(is_host) && host != "*" {
-        return Err(form("is not an address: no host is called like that"));
+        return Err(form("is not an address: invalid host name"));
     }
     if text.len() > PEER_ADDRESS_BYTES_MAX {
-        return Err(format!("an address has at most {PEER_ADDRESS_BYTES_MAX} bytes"));
+        return Err(format!("address too long: the limit is {PEER_ADDRESS_BYTES_MAX} bytes"));
     }
     match port.parse::<u16>() {
         Ok(0) => Err(format!(
-            "port 0 in `{text}` means any free port, which nobody could find; choose one, like 7400"
+            "port 0 in `{text}` is not allowed, because other nodes need a fixed port; choose one, like 7400"
         )),
         Ok(_) => Ok(text.to_owned()),
         Err(_) => Err(form("is not an address: a port is a number from 1 to 65535")),
@@ -97,8 +97,8 @@ pub fn check_no_loopback_mix<'a>(
         addresses.filter(|address| !is_loopback(address)).find(|address| !is_local_host(address));
     match remote {
         Some(remote) => Err(format!(
-            "{loopback} is this machine only for itself: {remote} would call itself there. Give the name or the \
-             address at which the others reach this machine"
+            "{loopback} is a loopback address, which {remote} cannot reach. Give this machine's host name or IP \
+             address"
         )),
         None => Ok(()),
     }
@@ -137,9 +137,9 @@ mod tests {
             "224.0.0.1:7400",
             "255.255.255.255:1",
         ] {
-            assert!(refusal(text).contains("for --listen"), "{}", refusal(text));
+            assert!(refusal(text).contains("with --listen"), "{}", refusal(text));
         }
-        assert!(refusal("[::ffff:0.0.0.0]:7400").contains("nobody can call"));
+        assert!(refusal("[::ffff:0.0.0.0]:7400").contains("is a wildcard address"));
         assert!(refusal("a:0").contains("port 0"), "{}", refusal("a:0"));
         for text in
             ["", "host", ":7400", "host:", "h:70000", "http://10.0.0.1:7400", "a b:1", "a,b:1"]
@@ -164,7 +164,7 @@ mod tests {
         assert_eq!(check(&["198.51.100.1:1", "198.51.100.2:1"]), Ok(()));
         for loopback in ["localhost:1", "127.0.0.1:1", "[::1]:1", "LOCALHOST:1"] {
             let error = check(&["198.51.100.1:1", loopback]).unwrap_err();
-            assert!(error.contains("198.51.100.1:1 would call itself"), "{error}");
+            assert!(error.contains("198.51.100.1:1 cannot reach"), "{error}");
         }
     }
 }

@@ -10,15 +10,15 @@ pub fn describe_time(status: &TimeStatus) -> String {
     let Some(time) = &status.cluster else {
         let voters = status.members.len();
         return format!(
-            "the cluster's time is not known: of {voters} voters too few say what time it is, or they contradict each \
-             other; stamps go on at the leader's pace"
+            "the cluster's time is not known: too few of the {voters} voters report a time, or they disagree; \
+             timestamps follow the leader's clock rate"
         );
     };
     let now = Hlc::from_millis(time.claim.middle().as_millis()).to_rfc3339();
     let within = describe_span(time.claim.error());
     let assumed = if time.is_known { "" } else { ", if their wall clocks are as good as assumed" };
     let stamps = match status.stamps.within_millis {
-        Some(millis) => format!("; stamps are within {millis} ms"),
+        Some(millis) => format!("; timestamps are within {millis} ms"),
         // The log has no timestamps yet, or they were assigned before the cluster time was known.
         None => String::new(),
     };

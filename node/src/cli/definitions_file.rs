@@ -43,7 +43,7 @@ impl DefinitionsFile {
         let mut definitions = Definitions::parse(&bytes)
             .map_err(|problems| Vec::from_iter(problems.iter().map(|it| it.located_in(&name))))?;
         if let Some(line) = definitions.users_line().filter(|_| is_open) {
-            let what = format!("{name}, line {line}: an open cluster has no users");
+            let what = format!("{name}, line {line}: an unsecured cluster has no users");
             if !is_for_tests {
                 let way = format!("leave them out, or see `{} secure --help`", program());
                 return Err(vec![format!("{what}; {way}")]);

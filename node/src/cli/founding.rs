@@ -83,11 +83,14 @@ impl FromStr for ClusterName {
         }
         if text == "new" {
             return Err(
-                "`new` would be another cluster on every node; give a name, like orders".to_owned()
+                "`new` would create a different cluster on every node; give a name, like orders"
+                    .to_owned(),
             );
         }
         if text.trim().is_empty() || text.len() > NAME_BYTES_MAX {
-            return Err(format!("a cluster's name has 1 to {NAME_BYTES_MAX} bytes, like orders"));
+            return Err(format!(
+                "a cluster name must have 1 to {NAME_BYTES_MAX} bytes, like orders"
+            ));
         }
         Ok(Self::Name(text.to_owned()))
     }
@@ -168,7 +171,7 @@ impl BootstrapArgs {
         {
             match text.parse() {
                 Ok(number @ 1..) => self.node = Some(number),
-                _ => note(&place, format!("`{text}` is not the number of a node, like 1")),
+                _ => note(&place, format!("`{text}` is not a node id, like 1")),
             }
         }
         if self.address.is_none()
@@ -204,8 +207,8 @@ impl BootstrapArgs {
 }
 
 /// The error for a first start with missing flags.
-const MISSING_FLAGS_MESSAGE: &str = "a first start needs both --cluster NAME and a --member N=HOST:PORT for each founder; a node \
-                          that has its data directory needs neither";
+const MISSING_FLAGS_MESSAGE: &str = "a first start needs both --cluster NAME and a --member N=HOST:PORT for each initial member; a node that has its \
+     data directory needs neither";
 
 impl Founders {
     /// The error that would prevent a first start, if `data` holds no node yet.
@@ -342,13 +345,13 @@ impl Founders {
         }
         match here[..] {
             [(node, _)] => Ok(*node),
-            [] => Err("none of the members' addresses is one of this machine; say which member it is with --node N, \
-                       or correct --member. A node that comes later is no member yet: let it `join`"
+            [] => Err("no member address belongs to this machine; select the member with --node N, or correct --member. To \
+                 add a node to an existing cluster, use `join`"
                 .into()),
             _ => {
                 let nodes: Vec<_> = here.iter().map(|(node, _)| node.to_string()).collect();
                 let nodes = nodes.join(", ");
-                Err(format!("members {nodes} are all on this machine; say which this is with --node N").into())
+                Err(format!("members {nodes} are all on this machine; select one with --node N").into())
             }
         }
     }
@@ -379,10 +382,10 @@ fn lost_directory_message(
 
 fn lone_founder_message(data: &Path, node: NodeId, address: &str) -> String {
     format!(
-        "there is no node in {shown}, and a cluster's only founder is not made by `start`: if its directory was lost, \
-         nobody could tell. If a volume should be there, mount it. If the node never ran, make it once by\n\n  \
-         {program} init --data {data} --cluster new --node {node} --member {member}\n\nand start it with --data alone. \
-         For a test suite there is `{program} single`",
+        "there is no node in {shown}, and `start` does not bootstrap a single-node cluster, because a lost directory \
+         would go unnoticed. If a volume should be there, mount it. If the node is new, create it once with\n\n  \
+         {program} init --data {data} --cluster new --node {node} --member {member}\n\nand start it with --data \
+         alone. For a test suite, use `{program} single`",
         shown = data.display(),
         program = program(),
         data = quoted(data),
@@ -453,7 +456,7 @@ mod tests {
         ]);
         let wrong = wrong.unwrap_err();
         assert_eq!(wrong.len(), 4, "{wrong:#?}");
-        assert!(wrong[1].contains("nobody can call `0.0.0.0`"), "{wrong:#?}");
+        assert!(wrong[1].contains("`0.0.0.0` is a wildcard address"), "{wrong:#?}");
         let wrong = read(&[("POSTHASTE_CLUSTER", "orders")]).unwrap_err();
         assert!(wrong[0].contains("needs both --cluster"), "{wrong:?}");
         let id = "01020304-0506-0708-443e-f5be4c17ee8e";
@@ -461,8 +464,14 @@ mod tests {
         for (variables, expected) in [
             (vec![("POSTHASTE_MEMBERS", LIST)], "needs both --cluster"),
             (vec![("POSTHASTE_ADDRESS", "127.0.0.1:7400")], "needs both --cluster"),
-            (vec![("POSTHASTE_CLUSTER", "a"), ("POSTHASTE_MEMBERS", "1=a:1")], "only founder"),
-            (vec![("POSTHASTE_CLUSTER", id), ("POSTHASTE_MEMBERS", LIST)], "was not made for"),
+            (
+                vec![("POSTHASTE_CLUSTER", "a"), ("POSTHASTE_MEMBERS", "1=a:1")],
+                "single-node cluster",
+            ),
+            (
+                vec![("POSTHASTE_CLUSTER", id), ("POSTHASTE_MEMBERS", LIST)],
+                "are not the initial members",
+            ),
         ] {
             let founders = read(&variables).unwrap().unwrap();
             let wrong = founders.check_directory(home.path()).unwrap();

@@ -88,9 +88,8 @@ impl FromStr for Member {
 /// joined.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "cluster {cluster} has begun, and no founder can be missing from a list of one member. To add a node \
-     to it, or to bring back one that lost its directory, run `{} join`; to make another cluster, give \
-     `--cluster new`",
+    "cluster {cluster} already exists, and cannot be initialised again with a single member. To add a node to it, or \
+     to replace one that lost its directory, run `{} join`; to create another cluster, give `--cluster new`",
     program()
 )]
 struct LoneFounderError {
@@ -120,7 +119,7 @@ impl Init {
         let data = self.data.display();
         // With leftover directory id files, peers would mistake this directory for the previous node's.
         DirectoryIdRegistry::clear(&self.data)
-            .map_err(|error| format!("cannot clear the claims in {data}: {error}"))?;
+            .map_err(|error| format!("cannot clear the directory ids in {data}: {error}"))?;
 
         let (node, count) = (identity.node, identity.members.len());
         say!("{BOLD_STYLE}cluster {cluster}{BOLD_STYLE:#}");
@@ -172,7 +171,10 @@ pub(super) fn check_members(
             return Err(format!("member {first} is given twice; number them 1, 2, 3").into());
         }
         if members.iter().filter(|(_, other)| other == address).count() > 1 {
-            return Err(format!("two members have the address {address}; each has its own").into());
+            return Err(format!(
+                "two members have the address {address}; addresses must be unique"
+            )
+            .into());
         }
     }
     if !members.iter().any(|(member, _)| *member == node) {

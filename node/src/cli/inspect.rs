@@ -119,7 +119,7 @@ impl Inspect {
                 bytes => format!(", {bytes} bytes torn at its end"),
             };
             let index = segment.index_bytes.map_or_else(String::new, |_| ", indexed".to_owned());
-            let anew = if segment.is_reset { ", the log begins anew" } else { "" };
+            let anew = if segment.is_reset { ", the log restarts here" } else { "" };
             say!(
                 "  segment       {:016x}: {} bytes, {}{range}{archived}{anew}{index}{torn}",
                 segment.segment,
@@ -128,11 +128,11 @@ impl Inspect {
             );
         }
         for snapshot in &inspection.snapshots {
-            let state = if snapshot.is_whole { "whole" } else { "damaged" };
+            let state = if snapshot.is_whole { "intact" } else { "corrupt" };
             say!("  snapshot      up to {}: {} bytes, {state}", snapshot.index, snapshot.bytes);
         }
         for damaged in &inspection.damaged {
-            say!("  {BOLD_STYLE}damaged{BOLD_STYLE:#}       {damaged}");
+            say!("  {BOLD_STYLE}corrupt{BOLD_STYLE:#}       {damaged}");
         }
         for error in &inspection.unreadable {
             say!("  {BOLD_STYLE}unreadable{BOLD_STYLE:#}    {error}");
@@ -146,14 +146,15 @@ impl Inspect {
                  crashed or lost power, check the disk."
             );
         } else if !inspection.is_damaged() && claims.is_empty() {
-            say!("  Nothing is damaged.");
+            say!("  No corruption found.");
         }
     }
 }
 
 fn parse_segment(text: &str) -> Result<u64, String> {
-    u64::from_str_radix(text, 16)
-        .map_err(|error| format!("give the digits of its file's name, like 1f: {error}"))
+    u64::from_str_radix(text, 16).map_err(|error| {
+        format!("expected the hexadecimal digits of the file name, like 1f: {error}")
+    })
 }
 
 fn is_broken_pipe(error: &Failure) -> bool {
@@ -172,7 +173,7 @@ fn record_line(record: &ListedRecord) -> String {
     let head = record.content.ok().map(|(head, _)| head);
     let state = match record.content {
         Ok((_, standing)) => record_state_name(standing).to_owned(),
-        Err(damage) => format!("damaged: {damage}"),
+        Err(damage) => format!("corrupt: {damage}"),
     };
     format_row(&[
         &format!("{:016x}", record.segment),
@@ -237,7 +238,7 @@ fn print_startup_state(start: &Result<Start, engine::storage::StorageError>) {
     if start.vouched > LogPosition::default() {
         let LogPosition { term, index } = start.vouched;
         say!(
-            "  {BOLD_STYLE}vouched{BOLD_STYLE:#}       up to entry {index} of term {term}: entries are missing; \
+            "  {BOLD_STYLE}acknowledged{BOLD_STYLE:#}  up to entry {index} of term {term}: entries are missing; \
              start the node, and the others send them"
         );
     }

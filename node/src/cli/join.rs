@@ -82,7 +82,7 @@ impl Join {
             let _teller = AbortOnDrop(tokio::spawn(async move {
                 // This only logs progress; joining does not depend on it.
                 if let Err(error) = report_progress(node, &data, &cluster_addresses).await {
-                    tracing::warn!("cannot tell how far node {node} is: {error}");
+                    tracing::warn!("cannot read the progress of node {node}: {error}");
                 }
             }));
             setup.serve(directory, stop).await
@@ -134,7 +134,7 @@ async fn request_join(
         .into());
     }
     let cluster = client.nodes().cluster.expect("a connected client knows its cluster");
-    tracing::info!("asking cluster {cluster} for a place at {address}");
+    tracing::info!("asking to join cluster {cluster} at {address}");
     let identity = loop {
         match request.ask(&client).await {
             Ok(identity) => break identity,
@@ -142,9 +142,11 @@ async fn request_join(
         }
         sleep(POLL_INTERVAL).await;
     };
-    let gone = || format!("the place at {address} was taken away again; run this once more");
+    let gone = || {
+        format!("the member at {address} was removed while it was joining; run this command again")
+    };
     let identity = identity.ok_or_else(gone)?;
-    tracing::info!("the cluster has a place for this node: it is node {}", identity.node);
+    tracing::info!("the cluster has registered this node as node {}", identity.node);
     Ok(identity)
 }
 
@@ -167,7 +169,7 @@ fn check_retryable(error: CallError) -> Result<(), Failure> {
             | Rejected::Deadline { .. },
         )
         | CallError::Unknown(_) => {
-            tracing::info!("no place yet, asking on: {error}");
+            tracing::info!("cannot join yet, retrying: {error}");
             Ok(())
         }
         CallError::Rejected(_) => Err(format!("{error}; {}", error.remedy()).into()),

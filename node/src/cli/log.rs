@@ -75,7 +75,7 @@ fn parse_filter(text: &str) -> Result<Targets, String> {
     }
     let cannot_read = |reason: String| {
         format!(
-            "cannot read {FILTER_VARIABLE}={text}: {reason}; give a level, and others for parts of the program, \
+            "cannot read {FILTER_VARIABLE}={text}: {reason}; give a log level, optionally with levels for modules, \
              like info,node=debug"
         )
     };
@@ -84,7 +84,7 @@ fn parse_filter(text: &str) -> Result<Targets, String> {
     let is_known =
         |word: &&str| word.contains('=') || word.parse::<LevelFilter>().is_ok() || is_part(word);
     if let Some(word) = words.iter().find(|word| !is_known(word)) {
-        return Err(cannot_read(format!("{word} is no level")));
+        return Err(cannot_read(format!("{word} is not a log level")));
     }
     Targets::from_str(&words.join(",")).map_err(|error| cannot_read(error.to_string()))
 }

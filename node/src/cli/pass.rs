@@ -35,7 +35,7 @@ impl IssueCertificateCredentials {
         let (data, name) = (self.data.display(), &self.user);
         let secret = Secret::of(&self.data)?.ok_or_else(|| {
             format!(
-                "the node in {data} is one of an open cluster, which has no users: see `{} secure --help`",
+                "the node in {data} belongs to an unsecured cluster, which has no users: see `{} secure --help`",
                 program()
             )
         })?;
@@ -46,11 +46,12 @@ impl IssueCertificateCredentials {
             Ok::<_, Failure>(client.users().await?)
         })?;
         let user = users.iter().find(|user| user.name == *name).ok_or_else(|| {
-            format!("there is no user `{name}`; `posthaste user add {name}` makes it")
+            format!("there is no user `{name}`; create it with `posthaste user add {name}`")
         })?;
         let text = secret.certify(user, nodes)?.to_text();
         let path = self.out.unwrap_or_else(|| format!("{name}.pass").into());
-        let refused = |error| format!("cannot write the pass to {}: {error}", path.display());
+        let refused =
+            |error| format!("cannot write the credentials to {}: {error}", path.display());
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
         file.and_then(|mut file| {
             file.write_all(text.as_bytes())?;
@@ -58,7 +59,9 @@ impl IssueCertificateCredentials {
         })
         .map_err(refused)?;
         let file = quoted(&path);
-        say!("The pass of `{name}` is in {file}: whoever has that file is this user.");
+        say!(
+            "The credentials of `{name}` are in {file}; anyone with that file can act as this user."
+        );
         Ok(ExitCode::SUCCESS)
     }
 }

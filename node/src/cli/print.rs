@@ -30,10 +30,9 @@ pub(crate) fn print(line: fmt::Arguments<'_>) {
 /// Fails if any write to standard output has failed.
 pub(super) fn check_stdout_writes() -> Result<(), Failure> {
     match FAILURE.get() {
-        Some(reason) => Err(format!(
-            "what this command was to print could not be written: {reason}. The command itself has done its work"
-        )
-        .into()),
+        Some(reason) => {
+            Err(format!("cannot write the output: {reason}. The command itself succeeded").into())
+        }
         None => Ok(()),
     }
 }

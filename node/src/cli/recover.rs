@@ -69,8 +69,8 @@ impl Recover {
             }
             Some(wanted) if wanted == here => self.copy(&mut rescue),
             Some(wanted) => Err(format!(
-                "{from} belongs to cluster {here}, but --confirm-cluster names {wanted}; nothing was \
-                 done; look at the report above, and whether this is the right directory"
+                "{from} belongs to cluster {here}, but --confirm-cluster names {wanted}; nothing was done; check the \
+                 report above and the directory"
             )
             .into()),
         }
@@ -116,7 +116,7 @@ impl Recover {
             "{BOLD_STYLE}Bodies are missing here{BOLD_STYLE:#}: {} of the entries that the snapshot refers to, \
              first entry {first}.\n\
              Unless their messages were consumed since, the new cluster cannot deliver them. If this \
-             command finds damage,\n\
+             command finds corruption,\n\
              prefer another member's directory:\n\n  {} inspect --verify {}\n",
             missing.len(),
             program(),
@@ -173,11 +173,9 @@ impl Recover {
         }
         let last = rescue.findings().last.index;
         let bar = indicatif::ProgressBar::new(last.0);
-        rescue.copy(target.recovery(), &identity, |index| bar.set_position(index.0)).map_err(
-            |error| {
-                format!("the copy to {data} is not complete, and of no use: {error}; delete it")
-            },
-        )?;
+        rescue
+            .copy(target.recovery(), &identity, |index| bar.set_position(index.0))
+            .map_err(|error| format!("the copy to {data} is incomplete: {error}; delete it"))?;
         bar.finish_and_clear();
         say!("{BOLD_STYLE}cluster {}{BOLD_STYLE:#}", identity.cluster);
         say!("Copied all entries up to {last} to {data}, for node {node} at {address}.\n");
@@ -211,9 +209,7 @@ pub(super) fn check_is_empty(path: &Path) -> Result<(), Failure> {
     };
     match fs::read_dir(path).map(is_empty) {
         Ok(true) => Ok(()),
-        Ok(false) => {
-            Err(format!("{shown} is not empty; choose a directory that is, or a new one").into())
-        }
+        Ok(false) => Err(format!("{shown} is not empty; choose an empty or new directory").into()),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         Err(error) => Err(format!("cannot use {shown}: {error}").into()),
     }

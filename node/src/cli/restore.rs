@@ -84,9 +84,8 @@ impl Restore {
         let expiring = state.expiring_queues();
         if expiring > 0 {
             say!(
-                "{expiring} of the queues limit the age of their messages, or how long they may be unused. The time since \
-                 the backup destroys nothing: drops for age and the end of unused queues are held back until you \
-                 decide. {RESUME_EXPIRY_ADVICE}.\n"
+                "{expiring} of the queues have an age limit or an idle timeout. Expiry is suspended until you resume \
+                 it, so the time since the backup removes nothing: {RESUME_EXPIRY_ADVICE}.\n"
             );
         }
         self.print_next_steps(state.custom_machine().is_some());
@@ -100,8 +99,8 @@ impl Restore {
         }
         if is_new {
             say!(
-                "That secret is new, since none was given, and no pass from before fits: `posthaste user renew NAME` makes \
-                 another."
+                "No secret was given, so a new one was generated, and earlier credentials files are invalid; issue \
+                 new ones with `posthaste user renew NAME`."
             );
         }
         Ok(ExitCode::SUCCESS)
@@ -142,7 +141,7 @@ impl Source {
         };
         let mut input = input.map_err(|error| format!("cannot read {name}: {error}"))?;
         if input.is_terminal() {
-            return Err(format!("{name} is a terminal; name a backup, or pipe one in").into());
+            return Err(format!("{name} is a terminal; give a backup file, or pipe one in").into());
         }
         let can_rewind = input.stream_position().is_ok_and(|position| position == 0);
         let copy = (!can_rewind).then(|| temporary_file_near(data)).transpose()?;
@@ -156,7 +155,7 @@ impl Source {
             let bytes = read_up_to(&self.input, len)?;
             if let Some(mut copy) = self.copy.as_ref() {
                 copy.write_all(&bytes).map_err(|error| {
-                    io::Error::other(format!("its temporary copy cannot be written: {error}"))
+                    io::Error::other(format!("cannot write a temporary copy: {error}"))
                 })?;
             }
             Ok::<_, io::Error>(bytes)

@@ -101,7 +101,7 @@ impl SecureArgs {
         Secret::set_gradual(&self.data, self.gradually)?;
         secret.keep(&self.data)?;
         set_up_security(&self.data, &identity)?;
-        say!("Node {} in {data} is one of a secured cluster.\n", identity.node);
+        say!("Node {} in {data} is now secured.\n", identity.node);
         say!("Then the others, each on its machine:\n");
         let gradually = if self.gradually { " --gradually" } else { "" };
         say!("  {SECRET_ENV_VAR}={} {} secure --data DIR{gradually}\n", *secret.line(), program());
@@ -119,6 +119,7 @@ pub(super) fn set_up_security(data: &Path, identity: &Identity) -> Result<Securi
 pub(super) fn print_credentials_file_hint(data: &Path) {
     let pass = quoted(data.join("admin.pass"));
     say!(
-        "{BOLD_STYLE}Whoever has the secret or this pass may do everything:{BOLD_STYLE:#}\n\n  export POSTHASTE_PASS={pass}\n"
+        "{BOLD_STYLE}The secret and this credentials file grant full access:{BOLD_STYLE:#}\n\n  export \
+         POSTHASTE_PASS={pass}\n"
     );
 }

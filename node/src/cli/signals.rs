@@ -16,7 +16,7 @@ pub(super) fn stop_signal() -> Result<impl Future<Output = &'static str> + Send,
             biased;
             _ = interrupt.recv() => "interrupt",
             _ = terminate.recv() => "termination signal",
-            () = hangup => "end of its terminal",
+            () = hangup => "terminal hangup",
         }
     })
 }

@@ -111,7 +111,7 @@ fn has_node(data: &Path) -> bool {
 fn cluster_membership_evidence(settings: &MergedSettings) -> Option<String> {
     let mut variables = founding::VARIABLES.into_iter();
     if let Some((place, _)) = variables.find_map(|name| founding::look_up(name, settings)) {
-        return Some(format!("{place} is set, which is for a member of a cluster"));
+        return Some(format!("{place} is set, which applies only to cluster members"));
     }
     let data = settings
         .settings

@@ -183,7 +183,7 @@ impl RunArgs {
         if !errors.is_empty() {
             return Err(combine_errors(errors));
         }
-        say!("all settings are right");
+        say!("all settings are valid");
         Ok(ExitCode::SUCCESS)
     }
 
@@ -258,16 +258,15 @@ pub(super) fn env_var_names() -> impl Iterator<Item = String> {
 fn misspelt_variable_warnings() -> impl Iterator<Item = String> {
     let is_other = |name: &OsString| !env_var_names().any(|known| *name == *known);
     let names = env::vars_os().map(|(name, _)| name).filter(is_other);
-    MergedSettings::misspelt_variables(names).map(|(name, meant)| {
-        format!("{name} in the environment sets nothing; did you mean {meant}?")
-    })
+    MergedSettings::misspelt_variables(names)
+        .map(|(name, meant)| format!("unknown environment variable {name}; did you mean {meant}?"))
 }
 
 /// Combines several errors into one, each on its own line.
 fn combine_errors(errors: Vec<String>) -> Failure {
     match &errors[..] {
         [error] => error.as_str().into(),
-        _ => format!("{} settings are wrong\n  {}", errors.len(), errors.join("\n  ")).into(),
+        _ => format!("{} settings are invalid\n  {}", errors.len(), errors.join("\n  ")).into(),
     }
 }
 
@@ -316,12 +315,12 @@ impl ValidatedSettings {
         }
         watch(&self.data, identity, &security, self.security.own_files())?;
         tracing::info!(
-            "this cluster is secured, and its secret is that of {}",
+            "this cluster is secured; its secret has the fingerprint {}",
             security.fingerprint()
         );
         if security.is_gradual() {
             tracing::warn!(
-                "whoever has no pass is let in as well, until `posthaste security require` ends that"
+                "unauthenticated clients are accepted until you run `posthaste security require`"
             );
         }
         Ok(Some(security))
@@ -431,9 +430,9 @@ fn warn_if_unsecured_and_exposed(listen: &str, data: &Path) {
     let Ok(mut addresses) = listen.to_socket_addrs() else { return };
     if addresses.any(|address| !address.ip().is_loopback()) {
         tracing::warn!(
-            "this node listens at {listen}, which other machines reach, and its cluster is open: whoever connects can read \
-             and delete every message. Secure the cluster, see `{} secure --help`, or say --insecure if only machines that you trust reach that \
-             address. Its data is in {}",
+            "this node listens at {listen}, which other machines can reach, but its cluster is unsecured: anyone who \
+             connects can read and delete every message. Secure the cluster (see `{} secure --help`), or use \
+             --insecure on a trusted network. Its data is in {}",
             program(),
             data.display()
         );

@@ -38,7 +38,7 @@ pub(super) fn read<S: AwsSettings>(settings: &mut S, fields: &[Field<'_>]) {
     for field in find("attributes").into_iter().flat_map(|table| table.fields()) {
         let Some(text) = field.ok(field.text()) else { continue };
         if settings.attributes_mut().insert(field.key.to_owned(), text).is_some() {
-            field.report(format!("{}: it is in `{}` too; remove one", field.key, S::TABLE));
+            field.report(format!("{}: also set in `{}`; remove one", field.key, S::TABLE));
         }
     }
 }
@@ -58,7 +58,7 @@ fn read_aws_table<S: AwsSettings>(settings: &mut S, table: Field<'_>, siblings: 
             let now = tried.own_entries();
             match siblings.iter().find(|it| given.value(it.key) != now.value(it.key)) {
                 Some(Field { key, line, .. }) => {
-                    Err(format!("it disagrees with `{key}` in line {line}; remove one"))
+                    Err(format!("conflicts with `{key}` in line {line}; remove one"))
                 }
                 None => Ok(()),
             }

@@ -71,7 +71,7 @@ impl Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Problems(_) => f.write_str("the file does not fit the cluster"),
+            Self::Problems(_) => f.write_str("the file conflicts with the state of the cluster"),
             Self::Call(error) => error.fmt(f),
             Self::Level(text) | Self::Refused(_, text) => f.write_str(text),
         }

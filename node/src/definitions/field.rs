@@ -114,7 +114,7 @@ impl<'a> Field<'a> {
             DeValue::Integer(number) => i128::from_str_radix(number.as_str(), number.radix())
                 .map(|number| number.to_string())
                 .map_err(|_| "the number is too large".to_owned()),
-            _ => Err(self.expected("a text in quotes or a whole number")),
+            _ => Err(self.expected("a quoted string or a whole number")),
         }
     }
 
@@ -164,7 +164,7 @@ pub(super) fn parse_millis(text: &str) -> Parsed<u64> {
 
 /// The recursion is bounded by the parser's limit on nesting.
 fn to_json(value: &DeValue<'_>) -> Parsed<Value> {
-    let no_number = |text: &str| format!("JSON has no number `{text}`");
+    let no_number = |text: &str| format!("`{text}` is not a valid JSON number");
     Ok(match value {
         DeValue::String(text) => text.as_ref().into(),
         DeValue::Boolean(flag) => (*flag).into(),

@@ -38,7 +38,7 @@ impl Definitions {
     pub fn parse(bytes: &[u8]) -> Result<Self, Vec<Problem>> {
         let text = decode_text(bytes).map_err(|(line, why)| vec![Problem::new(line, why)])?;
         if text.trim().is_empty() {
-            let why = "it is empty, as after an export that failed; if that is meant, write a comment into it";
+            let why = "the file is empty, perhaps after a failed export; if this is intended, add a comment to it";
             return Err(vec![Problem::new(None, why)]);
         }
         // A policy of several lines must not depend on how a checkout ends its lines.
@@ -151,7 +151,7 @@ impl Definitions {
         let mut seen = BTreeMap::new();
         self.subscriptions.iter().filter_map(move |it| {
             let earlier = seen.insert(it.export().to_string(), it.line)??;
-            Some(Problem::new(it.line, format!("this subscription is in line {earlier} already")))
+            Some(Problem::new(it.line, format!("duplicate of the subscription in line {earlier}")))
         })
     }
 
@@ -180,7 +180,7 @@ fn syntax_error(text: &str, at: usize, message: &str) -> String {
     } else if line.contains(['\u{a0}', '\u{200b}', '\u{feff}']) {
         "; the line has a no-break space or an invisible character"
     } else if line.starts_with("```") {
-        "; remove the fences of Markdown"
+        "; remove the Markdown code fences"
     } else if message.contains("must be quoted") {
         "; names, times and sizes need quotes, as in max_age = \"1h\""
     } else {

@@ -360,7 +360,7 @@ impl<'a> Planner<'a> {
         if let (Some(line), false) = (self.file.users_line(), self.cluster.sees_users()) {
             let why = match &self.cluster.caller {
                 Some(_) => {
-                    "only an administrator changes users; take admin.pass, or leave them out"
+                    "only an administrator can change users; use admin.pass, or remove them from the file"
                 }
                 None => {
                     "users need a secured cluster and an administrator's --pass; see `posthasted secure --help`, or \
@@ -386,21 +386,23 @@ impl<'a> Planner<'a> {
                 self.check_not_caller(new.line, name);
             }
             let step = Step::User { name: name.clone(), rights: Box::new(new.rights.clone()) };
-            self.add(action_for(old), new.line, step, differences).note =
-                old.is_none().then(|| format!("`posthaste user renew {name}` makes its pass"));
+            self.add(action_for(old), new.line, step, differences).note = old
+                .is_none()
+                .then(|| format!("`posthaste user renew {name}` creates its credentials file"));
         }
     }
 
     fn check_not_caller(&mut self, line: Option<usize>, name: &str) {
         if self.cluster.caller.as_ref().is_some_and(|caller| caller.name == name) {
-            let why = "would end your own right to administer; apply the file with admin.pass";
+            let why =
+                "would remove your own administrator permission; apply the file with admin.pass";
             self.refuse(line, format!("you are `{name}`, and this {why}"));
         }
     }
 
     fn prune(&mut self, subscriptions: &[&Subscription]) {
         if self.file.names_nothing() {
-            let why = "it defines no queue, topic, subscription or user, so --prune would delete all of them";
+            let why = "the file defines no queue, topic, subscription or user, so --prune would delete all of them";
             return self.refuse(None, why);
         }
         subscriptions.iter().for_each(|it| self.unsubscribe(it, None));

@@ -64,7 +64,7 @@ impl QueueDefinition {
             queue.redrive_line = line_of(REDRIVE_POLICY);
             if name.ends_with(".fifo") && find("grouped").is_none() && line_of(FIFO).is_none() {
                 table.report(format!(
-                    "{name}: SQS clients take it for a FIFO queue; add `grouped = true`, or `grouped = false`"
+                    "{name}: SQS clients treat this name as a FIFO queue; add `grouped = true`, or `grouped = false`"
                 ));
             }
             let is_unlimited = queue.settings.retention.max_deliveries.is_none();
@@ -125,9 +125,9 @@ fn read_order(name: &str, fields: &[Field<'_>]) -> Option<u64> {
     let find = |key| fields.iter().copied().find(|field| field.key == key);
     let is_by_sent_at = |order: Field<'_>| match order.text()?.as_str() {
         "log" => Ok(false),
-        "sent-at" | "sent_at" if name.len() > ORDERED_NAME_BYTES_MAX => {
-            Err(format!("the name of such a queue has at most {ORDERED_NAME_BYTES_MAX} bytes"))
-        }
+        "sent-at" | "sent_at" if name.len() > ORDERED_NAME_BYTES_MAX => Err(format!(
+            "the name of a queue that is ordered by send time is limited to {ORDERED_NAME_BYTES_MAX} bytes"
+        )),
         "sent-at" | "sent_at" => Ok(true),
         other => Err(format!("`{other}` is neither \"log\" nor \"sent-at\"")),
     };
@@ -174,7 +174,7 @@ fn check(engine: &Queues, name: &str, settings: &QueueSettings) -> Parsed<()> {
         }
         Reply::Invalid(Invalid::Span { max, .. }) => format!("it must be at most {}", span(max)),
         Reply::Invalid(Invalid::Count { count, .. }) => {
-            format!("tags and attributes have {count} bytes, and may have {QUEUE_LABELS_BYTES_MAX}")
+            format!("tags and attributes are too large: {count} bytes, and the limit is {QUEUE_LABELS_BYTES_MAX}")
         }
         Reply::Invalid(Invalid::DeadLettersUnlimited) => "it needs `max_deliveries`".to_owned(),
         Reply::Invalid(invalid) => invalid.to_string(),

@@ -15,7 +15,7 @@ pub fn read_bounded(file: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
         let mebibytes = FILE_BYTES_MAX >> 20;
-        return Err(io::Error::other(format!("it has more than {mebibytes} MiB; split it")));
+        return Err(io::Error::other(format!("the file exceeds {mebibytes} MiB; split it")));
     }
     Ok(bytes)
 }
@@ -27,14 +27,15 @@ pub fn read_bounded(file: impl Read) -> io::Result<Vec<u8>> {
 pub fn decode_text(bytes: &[u8]) -> Result<&str, (usize, String)> {
     // Detect UTF-16: each Latin letter in it has a zero byte, which valid TOML never contains.
     if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) || bytes.contains(&0) {
-        return Err((1, "this is UTF-16, or no text at all; save it as UTF-8".to_owned()));
+        return Err((1, "the file is UTF-16 or binary; save it as UTF-8".to_owned()));
     }
     let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
     std::str::from_utf8(bytes).map_err(|error| {
         let at = error.valid_up_to();
         let byte = bytes[at];
-        let reason =
-            format!("the byte {byte:#04x} is not UTF-8, but Latin-1 perhaps; save it as UTF-8");
+        let reason = format!(
+            "the byte {byte:#04x} is not UTF-8 (the file may be Latin-1); save it as UTF-8"
+        );
         (1 + bytes[..at].iter().filter(|byte| **byte == b'\n').count(), reason)
     })
 }

@@ -137,7 +137,9 @@ fn read_condition(item: Field<'_>) -> Parsed<Condition> {
     }
     let mut fields = item.fields();
     fields.sort_by_key(|field| field.key != "header");
-    let form = || "a table has `header`, and one of `equals`, `prefix` and `present`".to_owned();
+    let form = || {
+        "a condition table needs `header`, and one of `equals`, `prefix` and `present`".to_owned()
+    };
     let [header @ Field { key: "header", .. }, test] = fields[..] else { return Err(form()) };
     Ok(match test.key {
         "equals" => Condition::Equals(header.text()?, test.text()?),

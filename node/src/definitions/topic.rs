@@ -38,7 +38,8 @@ impl TopicDefinition {
             let mut of_sns = fields.iter().filter(|it| it.key == "sns").flat_map(|it| it.fields());
             if name.ends_with(".fifo") && !of_sns.any(|it| it.key == FIFO) {
                 table.report(format!(
-                    "{name}: SNS clients take it for a FIFO topic; add `sns.{FIFO} = true`, or `sns.{FIFO} = false`"
+                    "{name}: SNS clients treat this name as a FIFO topic; add `sns.{FIFO} = true`, or `sns.{FIFO} = \
+                     false`"
                 ));
             }
         }

@@ -49,7 +49,9 @@ impl UserDefinition {
             .map(|key| find(key).and_then(|field| field.ok(field.flag())) == Some(true));
         if count > PATTERNS_MAX {
             let name = table.key;
-            table.report(format!("{name}: it has {count} patterns, and may have {PATTERNS_MAX}"));
+            table.report(format!(
+                "{name}: too many patterns: {count}, and the limit is {PATTERNS_MAX}"
+            ));
         }
         Self { line: Some(table.line), rights }
     }

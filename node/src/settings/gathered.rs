@@ -325,7 +325,7 @@ mod tests {
             "node.toml, line 1: priority: `300` is not a number from 0 to 255",
             "node.toml, line 2: listen: invalid type: integer `7400`, expected a string",
             "node.toml, line 4: unknown key `electoin_timeout`; did you mean `election_timeout`?",
-            "node.toml, line 7: dedup_window: `600` is not a span of time; write a whole number and its unit, like \
+            "node.toml, line 7: dedup_window: `600` is not a duration; write a whole number and its unit, like \
              150ms, 2s, 10m, 36h or 7d",
             "node.toml, line 8: log: unknown variant `xml`, expected `human` or `json`",
             "node.toml, line 9: reserve_bytes: invalid type: floating point `1.5`, expected a size, like 65536 or \
@@ -362,13 +362,13 @@ mod tests {
         let latin: Vec<u8> = text.chars().map(|c| u8::try_from(u32::from(c)).unwrap()).collect();
         let told = MergedSettings::from_file("f", &latin).check();
         let expected =
-            "f, line 2: the byte 0xfc is not UTF-8, but Latin-1 perhaps; save it as UTF-8";
+            "f, line 2: the byte 0xfc is not UTF-8 (the file may be Latin-1); save it as UTF-8";
         assert_eq!(told, [expected]);
 
         let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [utf16.clone(), [&[0xff, 0xfe][..], &utf16].concat()] {
             let told = MergedSettings::from_file("f", &bytes).check();
-            assert_eq!(told, ["f, line 1: this is UTF-16, or no text at all; save it as UTF-8"]);
+            assert_eq!(told, ["f, line 1: the file is UTF-16 or binary; save it as UTF-8"]);
         }
     }
 
@@ -446,7 +446,7 @@ mod tests {
         assert_eq!(wrong(text), expected);
         assert_eq!(
             wrong("time_servers = 5"),
-            ["node.toml, line 1: time_servers: expected a text or a list of texts"]
+            ["node.toml, line 1: time_servers: expected a string or a list of strings"]
         );
     }
 

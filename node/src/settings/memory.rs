@@ -46,7 +46,7 @@ impl MemorySettings {
                 tracing::info!("this node may use {} MiB of memory, by {source}", bytes >> 20);
             }
             None => {
-                tracing::warn!("the system does not say how much memory there is; set memory_bytes")
+                tracing::warn!("cannot determine the available memory; set memory_bytes")
             }
         }
         limit.map(|(bytes, _)| bytes)

@@ -45,5 +45,5 @@ impl StartupSettings {
 }
 
 fn deserialize_node<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
-    deserialize_string_or_number(from, "the number of a node, like 1").map(Some)
+    deserialize_string_or_number(from, "a node id, like 1").map(Some)
 }

@@ -50,7 +50,7 @@ impl TimeSettings {
         };
         let servers = self.time_servers.as_deref().unwrap_or_default();
         if servers.len() > SERVERS_MAX {
-            let rule = format!("there may be {SERVERS_MAX} of them");
+            let rule = format!("at most {SERVERS_MAX} time servers are allowed");
             refuse("time_servers", format!("{} servers", servers.len()), rule);
         }
         for name in servers.iter().filter(|name| !time_servers::is_valid_server_address(name)) {

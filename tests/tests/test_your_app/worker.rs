@@ -194,7 +194,7 @@ fn a_dead_letter_has_the_error_the_panic_or_the_time_limit_as_its_reason() {
             "no such customer",
             "the handler panicked: attempt 1",
             "the handler panicked: before the future",
-            "it ran for longer than its time limit of 1s",
+            "the job exceeded its time limit of 1s",
         ];
         let expected = reasons.map(|it| FailureCause::Nacked { reason: Some(it.into()) });
         assert_eq!(Vec::from_iter(causes), expected);

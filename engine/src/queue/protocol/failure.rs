@@ -75,8 +75,8 @@ impl fmt::Display for FailureCause {
         f.write_str(match self {
             Self::Nacked { reason: Some(reason) } => reason,
             Self::Nacked { reason: None } => "it was nacked without a reason",
-            Self::LeaseExpired => "its lease ran out",
-            Self::Expired => "it was too old",
+            Self::LeaseExpired => "its lease expired",
+            Self::Expired => "it exceeded the maximum age",
             Self::LimitLowered => "the limit of deliveries was lowered while it was delayed",
         })
     }

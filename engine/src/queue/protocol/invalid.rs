@@ -38,13 +38,13 @@ pub enum Invalid {
         max: u64,
     },
     /// Too many headers, or one that is too long.
-    #[error("message {id} has too many headers (at most 32) or one over 1024 bytes")]
+    #[error("message {id} has more than 32 headers, or a header larger than 1024 bytes")]
     Headers {
         /// The id of the offending message.
         id: MessageId,
     },
     /// A count outside its range.
-    #[error("{count} items in one command; it takes 1 to {max}")]
+    #[error("invalid number of items: {count}; it must be 1 to {max}")]
     Count {
         /// The requested count.
         count: u64,
@@ -60,13 +60,13 @@ pub enum Invalid {
         max: u64,
     },
     /// A retention limit of 0, which would keep nothing.
-    #[error("a limit of 0 would keep nothing; leave a limit out to have none, or purge the queue")]
+    #[error("a limit must be greater than 0; omit it for no limit, or purge the queue to empty it")]
     Retention,
     /// A queue that is its own dead-letter queue.
-    #[error("a queue cannot be its own dead-letter queue; name another")]
+    #[error("a queue cannot be its own dead-letter queue; choose another queue")]
     OwnDeadLetters,
     /// A dead-letter queue is configured, but no delivery limit.
-    #[error("no message becomes a dead letter without a limit of deliveries; set one of these too")]
+    #[error("a dead-letter queue requires a delivery limit; set max_deliveries too")]
     DeadLettersUnlimited,
 }
 
@@ -104,7 +104,7 @@ impl BadValue {
             return Ok(());
         }
         let (min, max) = allowed.into_inner();
-        Err(Self::new(place, format!("it has {bytes} bytes, and may have {min} to {max}")))
+        Err(Self::new(place, format!("invalid length of {bytes} bytes; it must be {min} to {max}")))
     }
 
     pub(crate) fn check_queue_name(place: &str, name: &str) -> Result<(), Self> {

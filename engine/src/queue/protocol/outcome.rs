@@ -157,26 +157,28 @@ pub struct Lease {
 #[non_exhaustive]
 pub enum Refusal {
     /// The queue does not exist.
-    #[error("it does not exist; check the name, or create it")]
+    #[error("the queue does not exist; check the name, or create it")]
     NoQueue,
     /// The queue has a different revision from the one in the precondition, or may have been created or deleted after
     /// the request's `as_of` log entry.
-    #[error("its settings have changed since they were read; read them again")]
+    #[error("the settings were modified concurrently; read them again, and retry")]
     Changed,
     /// The queue to create already exists.
-    #[error("it exists already; change its settings, or delete it first")]
+    #[error("the name already exists; change the existing settings, or delete it first")]
     Exists,
     /// A message has a group, and the queue is not grouped.
-    #[error("it does not deliver by groups; create it as a grouped queue, or send without a group")]
+    #[error(
+        "message groups require a grouped queue; create it as grouped, or send without a group"
+    )]
     NotGrouped,
     /// The `grouped` setting cannot change while the queue has messages.
-    #[error("it has messages, so its grouping cannot change; empty it first")]
+    #[error("grouping cannot change while the queue has messages; empty it first")]
     NotEmpty,
     /// A redrive's destination does not exist, or is its source.
-    #[error("the destination is not another existing queue; name one")]
+    #[error("invalid destination; it must be an existing queue other than the source")]
     NoDestination,
     /// A redrive of this queue is running.
-    #[error("its messages are being moved already; wait for that, or cancel it")]
+    #[error("a redrive is already running; wait for it, or cancel it")]
     RedriveRunning,
     /// The redrive to cancel is not running.
     #[error("no such redrive is running")]
@@ -192,18 +194,18 @@ pub enum Refusal {
         result: u64,
     },
     /// A message has a priority, and the queue is grouped. Since level 8, like all below.
-    #[error("it delivers by groups, which keep their order; send without a priority")]
+    #[error("a grouped queue does not support priorities; send without a priority")]
     PriorityInGroups,
     /// The topic does not exist.
-    #[error("it does not exist; check the name, create it, or subscribe to it")]
+    #[error("the topic does not exist; check the name, create it, or subscribe to it")]
     NoTopic,
     /// The topic has no subscription with this id and target.
-    #[error("it has no such subscription; list its subscriptions to see their ids")]
+    #[error("no such subscription; list the topic's subscriptions to see their ids")]
     NoSubscription,
     /// A delivery of a transaction can no longer be settled, or stands twice.
     #[error(
-        "the lease of settlement {} is lost or named twice, so nothing was settled or sent; leave the message to its \
-         next receiver", ordinal + 1
+        "transaction aborted: the lease of settlement {} is lost or listed twice, so nothing was settled or sent; \
+         leave the message to its next consumer", ordinal + 1
     )]
     LeaseLost {
         /// The settlement's index in the transaction.
@@ -211,63 +213,71 @@ pub enum Refusal {
     },
     /// One command would try too many subscriptions and make too many copies.
     #[error(
-        "it would try more subscriptions and make more copies than the {max} of one command; publish fewer messages at \
-         a time, or give the topic fewer subscriptions with wildcards"
+        "fan-out too large: one command is limited to {max} subscription checks and copies; publish smaller batches, \
+         or use fewer wildcard subscriptions"
     )]
     TooMuchWork {
         /// The most work of one command.
         max: u64,
     },
     /// The commands before this one have used up the work of a block or of a log entry.
-    #[error("the publishes before it have made too many copies for one step; call again")]
+    #[error("the leader is busy with the fan-out of earlier publishes; retry")]
     Busy,
     /// The topic's filter policies are not those that the publisher has evaluated.
-    #[error("its filter policies have changed since they were read; publish again")]
+    #[error("the topic's filter policies were modified concurrently; publish again")]
     NeedsChoice,
     /// The topic has its maximum of subscriptions.
-    #[error("it has {max} subscriptions already; remove some, or spread them over several topics")]
+    #[error(
+        "the topic has reached its limit of {max} subscriptions; remove some, or use several topics"
+    )]
     TooManySubscriptions {
         /// The maximum.
         max: u64,
     },
     /// The maximum of subscriptions leads to the target.
-    #[error("{max} subscriptions lead to that target already; remove some")]
+    #[error("the target has reached its limit of {max} subscriptions; remove some")]
     TooManySources {
         /// The maximum.
         max: u64,
     },
     /// The topic has its maximum of filter policies.
-    #[error("it has {max} filter policies already; remove some, or use patterns and conditions")]
+    #[error(
+        "the topic has reached its limit of {max} filter policies; remove some, or use patterns and conditions"
+    )]
     TooManyFilters {
         /// The maximum.
         max: u64,
     },
     /// The cluster runs its maximum of replays.
-    #[error("{max} replays are running in the cluster; wait for one, or end it by a seek to now")]
+    #[error(
+        "the cluster has reached its limit of {max} running replays; wait for one, or stop one by seeking to `now`"
+    )]
     TooManyReplays {
         /// The maximum.
         max: u64,
     },
     /// The topic has no limit of retention, so it keeps nothing to replay.
-    #[error("it retains no messages; give it a limit of age, bytes or messages first")]
+    #[error(
+        "the topic retains no messages; enable retention with max_age, max_bytes or max_messages"
+    )]
     NotRetained,
     /// A replay would have to read old messages.
     #[error(
-        "a replay knows only subjects, so its subscription can have neither conditions nor a filter policy"
+        "replay can filter only by subject; use a subscription without header conditions or a filter policy"
     )]
     NeedsBodies,
     /// The topic has to go on retaining while a subscription replays.
-    #[error("a subscription is replaying its messages; wait for that, or seek it to now")]
+    #[error("a subscription is replaying the topic; wait for it, or stop it by seeking to `now`")]
     ReplayRunning,
     /// A subscription whose target does not exist has to outlive it.
     #[error("the subscription's target does not exist; create it first")]
     NoTarget,
     /// The queue has no available message with this id.
-    #[error("it has no available message with this id; the message is gone, leased or delayed")]
+    #[error("no available message has this id; it may be removed, leased or delayed")]
     NoMessage,
     /// The destination of a move is at its size limit or its quota. Since level 9, like all below.
     #[error(
-        "the destination is at its size limit or its share; receive from it, or raise the limit"
+        "the destination is at its size limit or memory quota; receive from it, or raise the limit"
     )]
     NoRoom,
     /// A transaction's message would be discarded as a duplicate of a message that the transaction acknowledges.
@@ -290,7 +300,8 @@ pub enum Refusal {
     AmbiguousPosition,
     /// The topic isolates its subscribers, and this subscription could make it refuse publishes.
     #[error(
-        "it isolates its subscribers, and this subscription would make routing too costly; subscribe a queue, with an exact subject"
+        "the subscription is too expensive to route for a topic with subscriber isolation; subscribe a queue with an \
+         exact subject"
     )]
     SubscriptionTooCostly,
 }

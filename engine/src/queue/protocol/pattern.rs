@@ -21,7 +21,7 @@ pub(crate) fn check(pattern: &str) -> Result<(), BadValue> {
     for (number, word) in (1..).zip(pattern.split('.')) {
         hashes += usize::from(word == "#");
         let problem = if word.len() > 1 && word.contains(['*', '#']) {
-            "`*` and `#` stand for whole words; part them from other text by dots"
+            "the wildcards `*` and `#` must be whole words; separate them from other text with dots"
         } else if hashes > HASHES_MAX {
             "a pattern may have two `#` at most"
         } else {

@@ -367,7 +367,10 @@ impl TopicSettings {
             ("max_messages", self.max_messages),
         ];
         if let Some((name, _)) = limits.into_iter().find(|(_, limit)| *limit == Some(0)) {
-            return Err(BadValue::new(name, "a limit of 0 would retain nothing; leave it out"));
+            return Err(BadValue::new(
+                name,
+                "a limit must be greater than 0; omit it for no limit",
+            ));
         }
         if self.max_age_millis > Some(limits::RETENTION_MILLIS_MAX) {
             return Err(BadValue::new("max_age", "it must be at most 100 years"));
@@ -439,7 +442,7 @@ impl SubscriptionSettings {
             let (count, max) = (self.conditions.len(), limits::CONDITIONS_MAX);
             return Err(BadValue::new(
                 "the conditions",
-                format!("there are {count}, at most {max}"),
+                format!("too many: {count}, and the limit is {max}"),
             ));
         }
         for (number, condition) in (1..).zip(&self.conditions) {
@@ -509,7 +512,10 @@ impl TopicOperation {
             TopicAction::Create(settings) | TopicAction::Update(settings) => settings.check(),
             TopicAction::Subscribe { settings, from } => {
                 if *from != SeekTo::Now && matches!(settings.target, Target::Topic(_)) {
-                    return Err(BadValue::new("the target", "only a queue can be replayed to"));
+                    return Err(BadValue::new(
+                        "the target",
+                        "replay supports only queues as targets",
+                    ));
                 }
                 settings.check(&self.topic)
             }

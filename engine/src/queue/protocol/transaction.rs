@@ -191,7 +191,7 @@ impl<'a> TransactionView<'a> {
         let max = limits::MESSAGES_PER_SEND_MAX;
         if settlements + messages == 0 || settlements.max(messages) > max {
             let problem = format!(
-                "it has {settlements} settlements and {messages} messages; it takes something to do, and at most \
+                "invalid size: {settlements} settlements and {messages} messages; it must not be empty, and may have \
                  {max} of each"
             );
             return Err(BadValue::new("the transaction", problem));
@@ -245,7 +245,10 @@ impl<'a> PutView<'a> {
                 if chosen.len() > limits::FILTERS_PER_TOPIC_MAX
                     || !chosen.is_sorted_by(|a, b| a < b)
                 {
-                    return Err(BadValue::new("the chosen filters", "too many, or not ascending"));
+                    return Err(BadValue::new(
+                        "the chosen filters",
+                        "too many ids, or not in ascending order",
+                    ));
                 }
             }
         }

@@ -53,7 +53,7 @@ impl PreviousMessage {
             reader.check(step > 0, "entries are not in log order")?;
             *index = LogIndex(index.0 + step);
             *term = Term(term.0 + reader.number(COUNTER_MAX - term.0, "an entry's term")?);
-            *stamp = Hlc(stamp.0 + reader.number(STAMP_MAX - stamp.0, "an entry's stamp")?);
+            *stamp = Hlc(stamp.0 + reader.number(STAMP_MAX - stamp.0, "an entry's timestamp")?);
             *offset = reader.number(u64::from(u32::MAX), "a message's offset")? as u32;
             self.end = 0;
             return Ok(());

@@ -36,7 +36,7 @@ use alloc::vec::Vec;
 use bincode::BorrowDecode;
 
 pub(super) const INCONSISTENT_MESSAGE_ERROR: &str =
-    "a message's state fits neither its attempts nor its place";
+    "a message's state is inconsistent with its delivery count or position";
 
 /// The maximum size of one message's record in a snapshot.
 pub(super) const MESSAGE_BYTES_MAX: usize = 2_048;
@@ -130,7 +130,7 @@ impl State {
             .checked_sub(1)
             .map(|last| &self.queues[QueueId(last as u32)])
             .is_none_or(|last| (last.is_topic(), &*last.name) < (is_topic, name));
-        reader.check(is_next, "queues are not in the order of their names")?;
+        reader.check(is_next, "queues are not sorted by name")?;
         let gone = reader.number(COUNTER_MAX, "a queue's total")?;
         let dropped = reader.number(gone, "what a queue dropped")?;
         let dead_lettered = reader.number(gone - dropped, "a queue's dead letters")?;
@@ -150,7 +150,7 @@ impl State {
             reader.check(is_counted, "a redrive has skipped too many messages")?;
             let greatest =
                 read.delivered_total.max(read.acknowledged_total).max(read.expired_leases_total);
-            reader.check(greatest <= COUNTER_MAX, "a queue has counted too far")?;
+            reader.check(greatest <= COUNTER_MAX, "a queue counter is out of range")?;
             let is_deleted = meta.as_ref().is_some_and(|meta| meta.is_deleted);
             reader.check(
                 !is_deleted || *read == QueueHistory::default(),
@@ -222,7 +222,7 @@ impl State {
     ) -> Result<(), RestoreError> {
         let dead_letter =
             retention.dead_letter.as_deref().map(|name| self.queues.find_including_deleted(name));
-        reader.check(dead_letter != Some(None), "a dead-letter queue is not there")?;
+        reader.check(dead_letter != Some(None), "a dead-letter queue is missing")?;
         self.set_limits(queue, retention, dead_letter.flatten());
         Ok(())
     }
@@ -233,12 +233,12 @@ impl State {
         reader: &SnapshotReader<'_>,
         queue: QueueId,
     ) -> Result<(), RestoreError> {
-        reader.check(self.queues[queue].is_valid_tombstone(), "a deleted queue is still there")?;
+        reader.check(self.queues[queue].is_valid_tombstone(), "a deleted queue still has state")?;
         self.schedule_drop(queue);
         let is_own = self.send_keys.restore_scope(self.queues[queue].meta.key_scope, queue);
-        reader.check(is_own, "a queue has the keys of another")?;
+        reader.check(is_own, "two queues share a deduplication scope")?;
         let is_counted = self.queues[queue].history.returned <= self.queues[queue].available;
-        reader.check(is_counted, "more messages have returned to a queue than it has")?;
+        reader.check(is_counted, "a queue's count of requeued messages exceeds its size")?;
         self.queues.clear_changed_queues();
         self.accounts.recount(&mut self.queues, &self.send_keys, queue);
         Ok(())
@@ -270,13 +270,16 @@ impl State {
         // it. Later levels skip the check, because transient ids are never in the window.
         reader.check(
             self.features.calls || is_remembered >= last.is_remembered,
-            "ids are not forgotten in log order",
+            "remembered ids do not expire in log order",
         )?;
         last.is_remembered = is_remembered;
         if state == MessageState::Gone {
-            reader.check(is_remembered, "a message is gone and forgotten")?;
+            reader.check(
+                is_remembered,
+                "a removed message is stored outside the deduplication window",
+            )?;
             let known = STATE_MASK | FLAG_IN_DEDUP_WINDOW | FLAG_ENTRY_CHANGED;
-            reader.check(flags & !known == 0, "a message that is gone has more than a receipt")?;
+            reader.check(flags & !known == 0, "a removed message has unexpected fields")?;
             last.check_is_before_copies(reader)?;
             let slot = self.restore_slot(key, 0, last);
             self.messages.mark_removed(slot);
@@ -306,12 +309,12 @@ impl State {
         };
         let has_failed = letter.is_some_and(|letter| letter.source().is_some());
         reader
-            .check(has_failed || extension.cause.is_none(), "a message has failed in no queue")?;
+            .check(has_failed || extension.cause.is_none(), "a dead letter has no source queue")?;
         let slot = match extension.role {
             Role::Plain => {
                 reader.check(
                     !self.queues[last.queue].is_topic(),
-                    "a topic holds other than copies",
+                    "a topic contains a message that was not published",
                 )?;
                 last.check_message_range(reader)?;
                 self.restore_slot(key, last.len, last)
@@ -321,7 +324,7 @@ impl State {
                     attempts & !0b10 == HAS_EXTENSION && flags & FLAG_LEASE_OR_DELAY_CHANGED == 0;
                 reader.check(
                     is_bare && state == MessageState::Available,
-                    "a publication was delivered",
+                    "a publication has a delivery count",
                 )?;
                 let slot = self.restore_publication(reader, key, copies_of_entry, last)?;
                 return if attempts & 0b10 != 0 {
@@ -334,7 +337,7 @@ impl State {
                 let is_fresh = state == MessageState::Available && attempts >> shift == 0;
                 reader.check(
                     is_fresh || !self.queues[last.queue].is_topic(),
-                    "a topic has delivered",
+                    "a retained message has a delivery count",
                 )?;
                 let letter = letter.filter(|_| attempts & 0b10 == 0 && !is_remembered);
                 self.restore_copy(reader, key, &extension, letter, last)?
@@ -386,15 +389,17 @@ impl State {
         let read = OptionalMessageFields::read(self.features, reader)?;
         let message = &self.messages[slot];
         let turn_max = self.queues[message.queue].groups.as_ref().map_or(0, |_| self.turn_last);
-        reader.check(read.turn <= turn_max, "a message has a turn that was never given")?;
+        reader.check(read.turn <= turn_max, "a message's group sequence number is out of range")?;
         let is_back = message.state() != MessageState::Leased && !message.is_never_delivered();
         let token_max = if is_back { self.token_last } else { LeaseToken::ZERO };
-        reader
-            .check(read.lapsed <= token_max, "a message is back from a lease that it never had")?;
+        reader.check(
+            read.lapsed <= token_max,
+            "a message refers to a lease that was never granted",
+        )?;
         let token_max = if message.attempts() > 1 { self.token_last } else { LeaseToken::ZERO };
         reader.check(read.previous <= token_max, "a message has more leases than deliveries")?;
         reader
-            .check(read.age_restart.0 <= STAMP_MAX, "a message's age begins at no possible time")?;
+            .check(read.age_restart.0 <= STAMP_MAX, "a message's age has an invalid start time")?;
         let is_counted = (u32::from(read.is_excused)..=message.attempts()).contains(&read.excused);
         reader.check(is_counted, "a message has more excused deliveries than deliveries")?;
         self.messages.set_lapsed_lease(slot, read.lapsed);
@@ -425,7 +430,7 @@ impl State {
             MessageState::Available | MessageState::Gone => {
                 return reader.check(
                     flags & FLAG_LEASE_OR_DELAY_CHANGED == 0,
-                    "an available message is held",
+                    "an available message has a lease or delay",
                 );
             }
         }
@@ -458,7 +463,7 @@ impl State {
     ) -> Result<(), RestoreError> {
         let index = last.receipt.position.index;
         let step = reader.number(COUNTER_MAX - index.0, "a moved body's index")?;
-        reader.check(step > 0, "a body was moved to where it was")?;
+        reader.check(step > 0, "a compacted message body has an invalid location")?;
         let offset = reader.number(u64::from(u32::MAX), "a moved body's offset")? as u32;
         let position = Position { index: LogIndex(index.0 + step), offset };
         let mut entry = last.moved_to.get(&position.index).copied();
@@ -486,8 +491,8 @@ impl State {
             }
             Role::Plain | Role::Publication { .. } => place > position,
         };
-        reader.check(is_placed, "a dead letter is placed before it was sent")?;
-        let stamp = Hlc(stamp.0 + reader.number(STAMP_MAX - stamp.0, "a dead letter's stamp")?);
+        reader.check(is_placed, "a dead letter's position precedes its send")?;
+        let stamp = Hlc(stamp.0 + reader.number(STAMP_MAX - stamp.0, "a dead letter's timestamp")?);
         let deliveries = reader.number(u64::from(u32::MAX), "a dead letter's deliveries")? as u32;
         let mut sent_to = None;
         if !self.queues.id_scope().predates_per_queue_ids(position.index) {
@@ -511,7 +516,7 @@ pub(super) fn read_record<'a, R: ExpiringRecord + BorrowDecode<'a, ()>>(
     table: &mut ExpiringTable<R>,
 ) -> Result<(), RestoreError> {
     let is_new = table.insert(reader.value("a key")?);
-    reader.check(is_new, "a key is there twice")
+    reader.check(is_new, "duplicate deduplication key")
 }
 
 fn read_accounting(

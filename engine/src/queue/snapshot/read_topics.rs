@@ -44,7 +44,7 @@ pub(super) fn read_counters(
     }
     let counters: TopicCounters = reader.value("a topic's counters")?;
     let greatest = counters.published_total.max(counters.copies_total).max(counters.missed_total);
-    reader.check(greatest <= COUNTER_MAX, "a topic has counted too far")?;
+    reader.check(greatest <= COUNTER_MAX, "a topic counter is out of range")?;
     Ok(Some(counters))
 }
 
@@ -79,7 +79,7 @@ pub(super) fn read_extension(
         && is_subject_possible
         && is_bare
         && extension != Extension::default();
-    reader.check(is_possible, "a message's extension contradicts itself")?;
+    reader.check(is_possible, "a message has inconsistent optional fields")?;
     Ok(extension)
 }
 
@@ -98,7 +98,7 @@ impl State {
         let is_counted = copies_of_entry <= ENTRY_COPIES_END
             && (entry.slots.is_empty() || copies_of_entry == entry.copies_of_entry);
         let is_placed = !is_copy(position) && !self.queues.id_scope().predates_per_queue_ids(index);
-        reader.check(is_counted && is_placed, "a publication does not fit its entry")?;
+        reader.check(is_counted && is_placed, "a publication does not match its log entry")?;
         let context = CommandContext { term, index, log_time, offset };
         let slot = self.messages.insert_publication(context, offset, last.len, key);
         self.messages.restore_copies_of_entry(slot, copies_of_entry);
@@ -122,7 +122,7 @@ impl State {
         letter: Option<DeadLetter>,
         last: &mut PreviousMessage,
     ) -> Result<Slot, RestoreError> {
-        let damaged = || reader.damaged("a copy does not fit its publication");
+        let damaged = || reader.damaged("a copy does not match its publication");
         let (Role::Copy { publication_offset, subscription, wrapped }, Some(letter)) =
             (extension.role, letter)
         else {
@@ -168,7 +168,7 @@ impl State {
                 <= COUNTER_MAX;
         reader.check(
             is_new && is_valid && is_possible(&self.queues, topic, &subscriber),
-            "a subscription is impossible",
+            "invalid subscription",
         )?;
         self.subscriptions.insert(&mut self.queues, topic, id, subscriber);
         self.accounts.update(&mut self.queues, &self.send_keys);

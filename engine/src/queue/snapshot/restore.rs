@@ -169,7 +169,7 @@ impl IncrementalRestore {
                 let count = (new.messages.used_slot_count() as u32 - first)
                     .min(PREFETCH_MAX.min(steps_max) as u32);
                 let is_new = new.dedup.insert_restored_ids(&new.messages, first..first + count);
-                reader.check(is_new, "two messages have one id")?;
+                reader.check(is_new, "duplicate message id")?;
                 self.stage = if count > 0 {
                     Stage::Ids(first + count)
                 } else {
@@ -272,7 +272,7 @@ impl State {
         if let Some(groups) = &mut queue.groups {
             let is_ready = groups.add_restored_message(messages, slot);
             if is_ready
-                .ok_or_else(|| reader.damaged("other groups than the ready ones have turns"))?
+                .ok_or_else(|| reader.damaged("the order of ready groups is inconsistent"))?
             {
                 queue.aging.insert(messages.age_key(slot), slot);
             }

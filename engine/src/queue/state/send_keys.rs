@@ -270,7 +270,7 @@ impl DeduplicationKeys {
         let record = DedupKeyRecord { key, id, receipt, until, scope };
         let keys = self.scopes.get(&scope).map(|scope| &scope.keys);
         let is_alone = keys.is_none_or(|keys| !keys.contains_key(&record.receipt.position));
-        reader.check(is_alone && self.records.insert(record), "a key is there twice")?;
+        reader.check(is_alone && self.records.insert(record), "duplicate deduplication key")?;
         let queue = self.add_to_scope_index(&record);
         if record.receipt.position.index <= keys_purged_up_to(queues, queue) {
             self.schedule_scope_cleanup(scope);

@@ -30,9 +30,8 @@ pub enum RescueError {
     Storage(#[from] StorageError),
     /// The node was still receiving the log from a leader.
     #[error(
-        "this node has a snapshot up to entry {snapshot}, but the log that belongs to it only up to \
-         entry {last}: it was still being brought up to date, and messages would be missing; choose \
-         another member's directory"
+        "this node was still catching up: its snapshot ends at entry {snapshot}, but its log at entry {last}, so \
+         messages would be lost; choose another member's directory"
     )]
     Unfinished {
         /// The last entry in the snapshot.
@@ -42,8 +41,7 @@ pub enum RescueError {
     },
     /// The node lacks an entry.
     #[error(
-        "entry {index} is missing here and would be lost, as its members would have repaired it: \
-         choose another member's directory"
+        "log entry {index} is missing on this node, and would be lost; choose another member's directory"
     )]
     Missing {
         /// The index of the missing entry.
@@ -51,8 +49,8 @@ pub enum RescueError {
     },
     /// Damage has shortened the node's log.
     #[error(
-        "the disk of this node has damaged entries after {last}, of which it had {vouched}: messages \
-         would be missing; choose another member's directory"
+        "the log is corrupt after entry {last}, but had reached entry {vouched}, so messages would be lost; choose \
+         another member's directory"
     )]
     Damaged {
         /// The last entry before the damage.

@@ -81,7 +81,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], depth_max: usize) -> Res
     // The decoder does not tell its position, but only at the end does it find no marker for a number.
     match u8::deserialize(&mut decoder) {
         Err(rmp_serde::decode::Error::InvalidMarkerRead(_)) => Ok(value),
-        _ => Err("further bytes follow its end".to_owned()),
+        _ => Err("unexpected trailing bytes".to_owned()),
     }
 }
 
@@ -154,7 +154,7 @@ pub(crate) fn decode_query<Q: DeserializeOwned>(bytes: &[u8]) -> Result<Q, Strin
         | [WATCH_TAG | FINGERPRINT_WATCH_TAG, _, _, _, _, _, _, _, _, value @ ..] => {
             decode(value, REQUEST_DEPTH_MAX)
         }
-        _ => Err("it is no query".to_owned()),
+        _ => Err("the request is not a query".to_owned()),
     }
 }
 

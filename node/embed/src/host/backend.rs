@@ -74,7 +74,8 @@ impl<M: Replicable> Backend for Encoded<M> {
         // The leader has accepted it, so other members apply it. To skip it would split the state.
         let unknown = |why| {
             format!(
-                "this build does not know a command that another has accepted ({why}); upgrade it, and give new commands a version in `version_of`"
+                "this build cannot decode a committed command ({why}); upgrade it, and give new commands a version \
+                 in `version_of`"
             )
         };
         if let Some(built_in) = self.built_in() {

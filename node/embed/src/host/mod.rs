@@ -229,7 +229,7 @@ fn check_right<T>(
         return Ok(());
     }
     Err(Denied::new(format!(
-        "the state machine does not permit `{}` this request; for a map or list see `posthaste user set --help`",
+        "the state machine denies this request to user `{}`; for a map or list see `posthaste user set --help`",
         user.name
     )))
 }
@@ -324,7 +324,7 @@ impl<M: Replicable> StateMachine for Hosted<M> {
 
     fn read_reply(bytes: &mut &[u8]) -> Result<Self::Reply, RestoreError> {
         let reply = codec::take_frame(bytes)
-            .ok_or(RestoreError::Damaged { what: "a reply is cut short", at: 0 })?;
+            .ok_or(RestoreError::Damaged { what: "a reply is truncated", at: 0 })?;
         Ok(DeferredReply::ready(reply.to_vec()))
     }
 
@@ -367,7 +367,7 @@ impl<M: Replicable> StateMachine for Hosted<M> {
     ) -> Result<RestoreProgress, RestoreError> {
         if self.failure().is_some() {
             return Err(RestoreError::Damaged {
-                what: "the state machine has failed to take it",
+                what: "the state machine failed to restore the snapshot",
                 at: 0,
             });
         }

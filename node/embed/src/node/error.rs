@@ -33,7 +33,7 @@ pub enum StartError {
     #[error(transparent)]
     Secret(#[from] SecretError),
     /// A secret was given for a node that was made without one.
-    #[error("{} belongs to an open cluster; start it without a secret, or see `posthasted secure --help`", .0.display())]
+    #[error("{} belongs to an unsecured cluster; start it without a secret, or see `posthasted secure --help`", .0.display())]
     NotSecured(PathBuf),
     /// No member answers.
     #[error(transparent)]
@@ -74,7 +74,7 @@ pub enum StartError {
     },
     /// The machine's store cannot be opened.
     #[error(
-        "cannot open the store in {}: {error}; if it is damaged, delete that directory, and the node builds it again",
+        "cannot open the store in {}: {error}; if it is corrupt, delete that directory, and the node will rebuild it",
         directory.display()
     )]
     Store {

@@ -174,7 +174,7 @@ async fn a_backup_becomes_a_new_cluster_of_the_same_machine_and_as_secured() {
     let (file, damaged) = (hosts.home.path().join("backup"), hosts.home.path().join("damaged"));
     old.backup(&file).await.unwrap();
     old.command(Change::Add(1)).await.unwrap();
-    assert!(old.backup(&file).await.unwrap_err().to_string().contains("is there already"));
+    assert!(old.backup(&file).await.unwrap_err().to_string().contains("already exists"));
 
     let (data, address, bytes) = (hosts.data(2), &hosts.addresses[1], fs::read(&file).unwrap());
     let refusal = |error: StartError, why: &str| {

@@ -228,7 +228,7 @@ impl From<QueueError> for Error {
                 Refusal::Changed | Refusal::Exists => Self::concurrent_modification(),
                 Refusal::NoDestination => Self::resource_not_found("DestinationArn"),
                 Refusal::NoRedrive => Kind::ResourceNotFoundException
-                    .with_message("Task does not exist. Its TaskHandle is of one that has ended."),
+                    .with_message("Task does not exist. The task with this TaskHandle has ended."),
                 Refusal::RedriveRunning => Self::invalid(
                     "There is already a task running. Only one active task is allowed for a source queue arn at a given time.",
                 ),

@@ -129,8 +129,8 @@ pub(crate) fn change_outcome<T>(
         // delayed attempt whose client disconnected behind a proxy. Applying it could destroy messages, and reporting
         // success could be false.
         Some(_) if is_first_attempt(call) => Err(Error::invalid(
-            "An equal call was made under this amz-sdk-invocation-id already, so this one has changed nothing. \
-             Call again, and create the SDK's client after a fork, not before.",
+            "Duplicate request: this amz-sdk-invocation-id was already used for an identical call, so this one had \
+             no effect. Retry, and create the SDK client after a fork, not before.",
         )),
         Some(result) => Ok(ChangeOutcome::Earlier(result)),
     }

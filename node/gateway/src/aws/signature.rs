@@ -30,7 +30,7 @@ const PRESIGNED_SECONDS_MAX: u64 = 7 * 24 * 60 * 60;
 const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 const REGION_BYTES_MAX: usize = 64;
 const ACCESS_KEY_HINT: &str =
-    "sign the request with the keys that `posthaste pass aws` prints for a current pass";
+    "sign the request with the keys that `posthaste pass aws` prints for valid credentials";
 
 static DATE_HEADER: HeaderName = HeaderName::from_static("x-amz-date");
 static PAYLOAD_HEADER: HeaderName = HeaderName::from_static("x-amz-content-sha256");

@@ -127,8 +127,8 @@ fn summary_sentence(findings: &[DatedFinding], view: &ClusterView, is_examined: 
         return sentence;
     }
     let leader = view.leader.expect("the lack of a leader is a finding");
-    let start = if is_examined { "All is well: node" } else { "Node" };
-    format!("{start} {leader} leads, and every node answers")
+    let start = if is_examined { "Healthy: node" } else { "Node" };
+    format!("{start} {leader} is the leader, and all nodes respond")
 }
 
 fn node_summary(it: &NodeView, view: &ClusterView, examination: Option<&Examination>) -> Node {

@@ -38,7 +38,8 @@ impl Query {
     pub(super) fn parse(asked: &Parameters<'_>, rights: Option<Rights>) -> Result<Self, Rejection> {
         let sort = asked.text("sort").unwrap_or(SORTS[0]);
         let sort = SORTS.iter().position(|it| *it == sort).ok_or_else(|| {
-            let reason = format!("sort: `{sort}` is none of {}", SORTS.join(", "));
+            let reason =
+                format!("sort: invalid value `{sort}`; expected one of {}", SORTS.join(", "));
             Rejection::new(StatusCode::BAD_REQUEST, reason)
         })?;
         Ok(Self {

@@ -154,8 +154,8 @@ impl Timeline {
             let is_same = last_term.replace(term) == Some(term);
             let (kind, text) = match moment.is_handover {
                 None if index == 0 => continue,
-                _ if is_same => ("return", format!("Node {node} still leads")),
-                Some(true) => ("handover", format!("Leadership is handed over to node {node}")),
+                _ if is_same => ("return", format!("Node {node} remains the leader")),
+                Some(true) => ("handover", format!("Leadership is transferred to node {node}")),
                 _ => ("election", format!("Node {node} is elected for term {term}")),
             };
             events.push(moment.event(kind, Some(node), text));

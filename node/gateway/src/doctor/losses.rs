@@ -26,9 +26,9 @@ fn loss_finding(loss: &Loss, now_millis: u64) -> Option<Finding> {
     loss.name = loss.name.replace('`', "?");
     let name = quoted(&loss.name);
     let (is_urgent, remedy) = match loss.cause {
-        LossCause::SizeLimit => (false, format!("if that is not meant, add consumers, or raise the limit that `posthaste queue show {name}` has")),
+        LossCause::SizeLimit => (false, format!("if this is unintended, add consumers, or raise the limit; see `posthaste queue show {name}`")),
         LossCause::MaxAge | LossCause::TimeToLive => (false, format!("add consumers, or keep such messages: `posthaste queue change {name} --expired-to QUEUE`")),
-        LossCause::MaxDeliveries => (true, format!("keep such messages: `posthaste queue set {name} --max-deliveries N --dead-letter QUEUE`, with its other limits")),
+        LossCause::MaxDeliveries => (true, format!("keep such messages: `posthaste queue change {name} --dead-letter QUEUE`")),
         LossCause::IdleQueue => (loss.count > 0, "if it is needed, create it with a longer --abandon-after or --max-unused, and subscribe it again".to_owned()),
         LossCause::Unroutable => (false, format!("compare their subjects and headers with the subscriptions in `posthaste topic show {name}`")),
         LossCause::Fallback => (true, format!("create or drain the subscriber in `posthaste topic show {name}`, and redrive the fallback queue there with --to")),

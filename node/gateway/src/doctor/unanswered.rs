@@ -8,7 +8,7 @@ use client::{AskError, CallError, OperateError, QueueError, Rejected};
 use engine::ids::NodeId;
 use std::fmt::Display;
 
-const RIGHTS_REMEDY: &str = "ask as somebody who may (`--observe`)";
+const RIGHTS_REMEDY: &str = "use credentials with the permission to observe (`--observe`)";
 
 impl Examination {
     /// A finding for each query that got no answer, unless another finding explains that.
@@ -21,8 +21,8 @@ impl Examination {
         let queries = [
             ("lost messages", losses.as_ref()),
             ("the time", self.time.as_ref().err()),
-            ("what the nodes speak", self.agreement.as_ref().err()),
-            ("how full the cluster is", self.usage.as_ref().err()),
+            ("the feature levels of the nodes", self.agreement.as_ref().err()),
+            ("the cluster's memory usage", self.usage.as_ref().err()),
         ];
         let of_queries = queries.map(|(what, error)| self.of_failed_query(what, error?));
         of_nodes.chain([self.of_silent_leader()]).chain(of_queries).flatten().collect()
@@ -37,10 +37,10 @@ impl Examination {
         }
         let remedy = match cause {
             Cause::Denied => RIGHTS_REMEDY,
-            Cause::NoAnswer => "ask again; if that does not help, the leader's log says why",
+            Cause::NoAnswer => "retry, and if it fails again, check the leader's log",
             Cause::Unsupported => "upgrade the nodes",
         };
-        Some(Later.new_finding(format!("{what} cannot be seen: {error}"), remedy))
+        Some(Later.new_finding(format!("cannot read {what}: {error}"), remedy))
     }
 
     fn of_silent_leader(&self) -> Option<Finding> {
@@ -52,7 +52,8 @@ impl Examination {
         let mut finding = no_leader_finding().with_cause(error);
         if self.nodes.iter().any(|it| it.handshake_failure.is_some()) {
             finding.remedy =
-                "mend the nodes that are named here: a majority has to reach each other; after a torn write all voters may be needed, and the logs of the nodes name them".to_owned();
+                "fix the nodes listed here, so that a majority can communicate; after a torn write all voters may be \
+                 needed, and the nodes' logs name them".to_owned();
         }
         Some(finding)
     }
@@ -96,16 +97,18 @@ impl NodeReport {
             ),
             HandshakeFailure::OtherSecret => (
                 format!("node {node} runs with another secret at {address}"),
-                "put the secret of the others into its file `secret`, and restart it; if the secret is being \
-                 replaced, `posthaste pass update`",
+                "copy the secret of the other nodes into its file `secret`, and restart it; during a secret \
+                 rotation, run `posthaste pass update`",
             ),
             HandshakeFailure::Denied => (
-                format!("node {node} runs, and does not let this client in at {address}"),
-                "ask with a pass that it knows (`--pass FILE`); a node that lags may not know a new one yet",
+                format!("node {node} at {address} rejects this client's credentials"),
+                "use valid credentials (`--pass FILE`); a lagging node may not know new ones yet",
             ),
             _ => (
-                format!("what answers at {address} is not node {node}, or is of an unfit release"),
-                "see what listens there; `posthaste members --help` says how a node gets another address",
+                format!(
+                    "the server at {address} is not node {node}, or runs an incompatible release"
+                ),
+                "check which process listens there; to change a node's address, see `posthaste members --help`",
             ),
         };
         Some(Soon.new_finding(what, remedy))
@@ -154,12 +157,12 @@ pub(crate) fn no_answer_finding(node: NodeId, address: &str) -> Finding {
 }
 
 pub(crate) fn no_leader_finding() -> Finding {
-    let what = "nobody leads, so nothing is taken or delivered".to_owned();
-    Now.new_finding(what, "start more nodes: a majority has to reach each other")
+    let what = "there is no leader, so no messages are accepted or delivered".to_owned();
+    Now.new_finding(what, "start more nodes, so that a majority can communicate")
 }
 
 /// The finding for a query that failed for an unknown cause. [`Examination::of_failed_query`] tells causes apart.
 pub fn query_failed_finding(what: &str, error: &dyn Display) -> Finding {
-    let what = format!("{what} cannot be seen: {error}");
+    let what = format!("cannot read {what}: {error}");
     Later.new_finding(what, format!("{RIGHTS_REMEDY}, or upgrade the nodes"))
 }

@@ -108,19 +108,21 @@ impl Endpoint {
     async fn answer(&self, request: Request<Incoming>, is_plain: bool) -> Response {
         let path = request.uri().path();
         if !matches!(path, "/metrics" | "/healthz" | "/readyz") {
-            let known = "there is only GET /metrics, /healthz and /readyz";
+            let known = "not found; the routes are GET /metrics, /healthz and /readyz";
             return text_response(StatusCode::NOT_FOUND, known);
         }
         // The HTTP library drops the body of a response to HEAD.
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
-            let mut refusal =
-                text_response(StatusCode::METHOD_NOT_ALLOWED, "there is only GET and HEAD");
+            let mut refusal = text_response(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "method not allowed; use GET or HEAD",
+            );
             refusal.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
             return refusal;
         }
         match path {
             "/metrics" if is_plain && self.security.get().is_some_and(|it| !it.is_gradual()) => {
-                let way = "this cluster is secured: ask for https://, and show the token of a user who may observe";
+                let way = "TLS required: use https://, and send the token of a user with the permission to observe";
                 text_response(StatusCode::FORBIDDEN, way)
             }
             "/metrics" => self.metrics(request.headers()).await,
@@ -141,8 +143,8 @@ impl Endpoint {
         });
         let Some(sample) = sample.await else { return stopping_response() };
         let Some(sample) = sample else {
-            let way = "show who you are, with `Authorization: Bearer TOKEN`: `posthaste pass token` prints it, and the user \
-                       needs `--observe`";
+            let way = "authentication required: send `Authorization: Bearer TOKEN`; `posthaste pass token` prints it, and \
+                 the user needs `--observe`";
             let mut refusal = text_response(StatusCode::UNAUTHORIZED, way);
             refusal.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
             return refusal;

@@ -59,7 +59,7 @@ impl FromStr for PublicUrl {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let rule = "it must be http:// or https://, a host, and perhaps a port and a path, like https://example.com/mq";
+        let rule = "it must be an http:// or https:// URL with an optional port and path, like https://example.com/mq";
         let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._~".contains(it);
         if text.len() > BYTES_MAX || !text.chars().all(|it| is_plain(it) || ":/[]".contains(it)) {
             return Err(rule);
@@ -87,9 +87,7 @@ impl FromStr for PublicUrl {
             return Err(rule);
         }
         if path.split('/').nth(1).is_some_and(|first| RESERVED_PATH_SEGMENTS.contains(&first)) {
-            return Err(
-                "its path must not begin like one of the node's own; take another, like /mq",
-            );
+            return Err("its path conflicts with a route of the node; choose another, like /mq");
         }
         Ok(Self { scheme, host, authority, path: path.to_owned() })
     }

@@ -137,7 +137,11 @@ fn message_not_found(Call { queue, id, .. }: &Call<'_>) -> Rejection {
 
 fn parse_position(text: &str) -> Result<Position, Rejection> {
     let place = topic_forms::parse_position(text);
-    place.ok_or_else(|| bad_request(format!("after: `{text}` is not the `next` of a page")))
+    place.ok_or_else(|| {
+        bad_request(format!(
+            "after: invalid cursor `{text}`; use the field `next` of the previous page"
+        ))
+    })
 }
 
 /// Messages with their states and details, and with as much of their leases as the caller may see.

@@ -41,7 +41,9 @@ pub(super) async fn receive(call: Call<'_>) -> Answer {
         (_, None) => LEASE_MILLIS_DEFAULT,
         (false, Some(millis @ 1..=LEASE_MILLIS_MAX)) => millis,
         (false, Some(millis)) => {
-            return Err(bad_request(format!("lease: {millis}ms is not from 1ms to 12h")));
+            return Err(bad_request(format!(
+                "lease: {millis}ms is out of range; it must be from 1ms to 12h"
+            )));
         }
         (true, Some(_)) => return Err(bad_request("give `take` or `lease`, not both")),
     };
@@ -116,7 +118,9 @@ pub(super) fn parse_delivery_handles(
     let count =
         parameters.all("handle").count() + listed.as_ref().map_or_else(|count| *count, Vec::len);
     match (count, listed) {
-        (0, _) => Err(bad_request("name a delivery with ?handle=HANDLE, as a receive returned it")),
+        (0, _) => Err(bad_request(
+            "missing handle; add ?handle=HANDLE with the handle that a receive returned",
+        )),
         (..=MESSAGES_PER_RECEIVE_MAX, Ok(listed)) => {
             let texts = parameters.all("handle").chain(listed.iter().map(String::as_str));
             texts
@@ -146,7 +150,7 @@ fn results(settled: &[Settled]) -> Answer {
         return ok(&json!({"results": results}));
     }
     let error = format!(
-        "{late} of {all} leases had ended: the message has left the queue, or may be another receiver's by now"
+        "{late} of {all} leases had expired: the messages were removed, or may have been redelivered"
     );
     let mut value = error_json(
         if late == all { ErrorKind::LeaseLost } else { ErrorKind::PartialFailure },

@@ -24,13 +24,12 @@ pub(super) fn check(request: &Request, body: Body) -> Result<(), Rejection> {
     // Only the transfer coding `chunked` is supported (RFC 9112 §6.1).
     let codings = request.headers().get_all(TRANSFER_ENCODING);
     if codings.iter().any(|coding| !coding.as_bytes().eq_ignore_ascii_case(b"chunked")) {
-        let reason =
-            "the only Transfer-Encoding here is chunked; name a compression in Content-Encoding";
+        let reason = "unsupported Transfer-Encoding; use chunked, and specify compression in Content-Encoding";
         return Err(Rejection::new(StatusCode::NOT_IMPLEMENTED, reason));
     }
     // There are no entity tags, so only `*` can match (RFC 9110 §13.1.1).
     if header(request, IF_MATCH).is_some_and(|tags| tags != "*") {
-        let reason = "nothing here has an entity tag, so If-Match cannot hold; leave it out";
+        let reason = "If-Match is not supported, because resources have no entity tags; omit it";
         return Err(Rejection::new(StatusCode::PRECONDITION_FAILED, reason));
     }
     Ok(())

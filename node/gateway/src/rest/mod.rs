@@ -183,7 +183,7 @@ fn no_route_response(method: &str, path: &str, is_page: bool) -> Response {
         );
     }
     if methods.is_empty() {
-        let reason = format!("there is nothing at {path}; GET {OPENAPI_PATH} lists the routes");
+        let reason = format!("no such route: {path}; GET {OPENAPI_PATH} lists the routes");
         return Rejection::new(StatusCode::NOT_FOUND, reason).into_response();
     }
     let methods = Vec::from_iter(methods).join(", ");

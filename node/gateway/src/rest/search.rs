@@ -18,7 +18,7 @@ pub(super) async fn search(call: Call<'_>) -> Answer {
     let text = call.parameters.text("text").unwrap_or_default().to_ascii_lowercase();
     if !(1..=TEXT_BYTES_MAX).contains(&text.len()) {
         return Err(bad_request(format!(
-            "text: {} bytes; give 1 to {TEXT_BYTES_MAX} to search for, as ?text=TEXT",
+            "text: invalid length of {} bytes; search for 1 to {TEXT_BYTES_MAX} bytes with ?text=TEXT",
             text.len()
         )));
     }

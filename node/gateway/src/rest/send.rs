@@ -56,7 +56,7 @@ impl MessageInput {
     pub(super) fn parse(self) -> Result<(NewMessage, SendOptions), Rejection> {
         if self.queue.is_some() || self.topic.is_some() {
             return Err(bad_request(
-                "only the messages of POST /transactions name a `queue` or `topic`",
+                "the fields `queue` and `topic` are allowed only in POST /transactions",
             ));
         }
         let body = match (self.body, self.body_base64) {

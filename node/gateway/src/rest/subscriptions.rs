@@ -122,8 +122,9 @@ pub(super) async fn delete(call: Call<'_>) -> Answer {
 
 pub(super) async fn seek(call: Call<'_>) -> Answer {
     call.check_no_body()?;
-    let to = parse_from(&call)?
-        .ok_or_else(|| bad_request("say where to go on, as in ?from=start or ?from=2h"))?;
+    let to = parse_from(&call)?.ok_or_else(|| {
+        bad_request("missing parameter `from`; add ?from=start or ?from=2h, for example")
+    })?;
     let id = parse_id(call.id)?;
     match call.parameters.flag("purge")? {
         true => call.topic().purge_and_seek(id, to).await?,

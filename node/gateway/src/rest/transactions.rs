@@ -50,7 +50,7 @@ impl SettlementInput {
             }
             _ => {
                 return Err(bad_request(
-                    "the `action` is ack, nack with a `delay`, or extend with a `lease`",
+                    "`action` must be ack, nack with a `delay`, or extend with a `lease`",
                 ));
             }
         };

@@ -149,14 +149,14 @@ fn write(settings: &mut TopicSettings, name: &str, text: &str) -> Result<()> {
         (FIFO, _) => {
             return Err(invalid_value(
                 name,
-                "The type of a topic is true or false, and never changes",
+                "Must be true or false, and cannot be changed after the topic is created",
             ));
         }
         (CONTENT_DEDUPLICATION, _) if !is_fifo && text.eq_ignore_ascii_case("false") => {
             return Ok(());
         }
         (CONTENT_DEDUPLICATION | THROUGHPUT_SCOPE, _) if !is_fifo => {
-            return Err(invalid_value(name, "Only a FIFO topic has it"));
+            return Err(invalid_value(name, "Only valid for FIFO topics"));
         }
         (CONTENT_DEDUPLICATION, _) => one_of(["false", "true"]),
         (THROUGHPUT_SCOPE, _) => one_of(["Topic", "MessageGroup"]),

@@ -240,7 +240,7 @@ async fn list_queues_page<'a>(
             Error::invalid_parameter_value(
                 "NextToken",
                 token,
-                "Must be the token of an earlier answer.",
+                "Must be a token from an earlier response.",
             )
         })?),
     };

@@ -41,7 +41,7 @@ pub(super) async fn backup(client: &Client, args: &BackupArgs, printer: Printer)
         return write_to_stdout(client, args, printer).await;
     }
     if args.file.exists() {
-        let what = format!("{} is there already; give another name", args.file.display());
+        let what = format!("{} already exists; choose another name", args.file.display());
         return Err(Failure::Usage(what));
     }
     let mut temporary = args.file.clone().into_os_string();
@@ -72,7 +72,8 @@ pub(super) async fn backup(client: &Client, args: &BackupArgs, printer: Printer)
 /// written yet. The reader can check it with `--verify -`.
 async fn write_to_stdout(client: &Client, args: &BackupArgs, printer: Printer) -> Outcome {
     if io::stdout().is_terminal() {
-        let what = "a backup is nothing for a terminal; give a file, or send `-` through a pipe";
+        let what =
+            "cannot write a backup to a terminal; give a file name, or redirect standard output";
         return Err(Failure::Usage(what.to_owned()));
     }
     let mut troubles = Vec::new();
@@ -87,11 +88,13 @@ async fn write_to_stdout(client: &Client, args: &BackupArgs, printer: Printer) -
             Err(error) => troubles.push(format!("node {node}: {error}")),
         }
         if written > 0 {
-            let what = format!("standard output got {written} bytes of a backup that is not whole");
+            let what = format!(
+                "the backup is incomplete: {written} bytes were written to standard output"
+            );
             return Err(Failure::Backup(format!("{what}; {}", troubles.join("; "))));
         }
     }
-    Err(Failure::Backup(format!("no member could give the backup; {}", troubles.join("; "))))
+    Err(Failure::Backup(format!("the backup failed on all members; {}", troubles.join("; "))))
 }
 
 /// The members to try, in order: connected ones first, and among them the leader last, since it is the busiest.
@@ -134,8 +137,7 @@ async fn download_from_any_node(
     }
     let file = args.file.display();
     let what = format!(
-        "no member could give the backup, and {file} was not written; {}; see `posthaste members`, and \
-         try again",
+        "the backup failed on all members, and {file} was not written; {}; see `posthaste members`, and try again",
         troubles.join("; ")
     );
     Err(Failure::Backup(what))
@@ -209,7 +211,7 @@ fn print(contents: &Contents, machine: Option<&MachineName>, printer: Printer) -
         "record_bytes": record_bytes, "bytes": file_bytes,
     });
     let origin = format!(
-        "whole: cluster {cluster} up to entry {index} of term {term} and {at}, from node {node}\nmembers: {}",
+        "intact: cluster {cluster} up to entry {index} of term {term} and {at}, from node {node}\nmembers: {}",
         members.join(", ")
     );
     if let Some(machine) = machine {

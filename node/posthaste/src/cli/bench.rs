@@ -211,10 +211,10 @@ fn report_remaining_queues_and_messages(load: &LoadArgs, messages: u64, printer:
         last => format!("queues {prefix}-0 to {prefix}-{last}"),
     };
     let text = if messages == 0 {
-        format!("what was received is gone; what stays in the list: {names}")
+        format!("the received messages were removed; these queues remain: {names}")
     } else {
         format!(
-            "what stays: {messages} messages in {names}; `posthaste bench receive` or `posthaste purge` removes them"
+            "remaining: {messages} messages in {names}; `posthaste bench receive` or `posthaste purge` removes them"
         )
     };
     printer.print_note(&Value::Null, &text);

@@ -76,7 +76,7 @@ impl ApplyArgs {
             (value["file"], value["line"]) = (json!(file), json!(problem.line));
             printer.print_error(&value, &problem.located_in(&file));
         }
-        Failure::Refused(ErrorKind::InvalidArgument, "nothing is applied".to_owned())
+        Failure::Refused(ErrorKind::InvalidArgument, "no changes were applied".to_owned())
     }
 
     async fn perform(
@@ -123,12 +123,12 @@ impl ApplyArgs {
         let (change, count) = (&changes[made], changes.len());
         let line = change.line().map(|line| format!(", line {line}")).unwrap_or_default();
         let fate = match error {
-            Error::Call(CallError::Unknown(_)) => "may or may not be made",
-            _ => "is not made",
+            Error::Call(CallError::Unknown(_)) => "may or may not have been applied",
+            _ => "was not applied",
         };
         let what = format!(
-            "{}{line}: cannot {}: {error}. This change {fate}; made before it: {made} of {count}; not tried: {}. \
-             Applying the file again makes the rest",
+            "{}{line}: cannot {}: {error}. This change {fate}; applied before it: {made} of {count}; not tried: {}. \
+             Apply the file again to finish",
             self.name(),
             change.title(),
             count - made - 1,

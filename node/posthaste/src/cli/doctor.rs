@@ -45,11 +45,11 @@ pub(super) async fn doctor(client: &Client, args: DoctorArgs, printer: Printer) 
             vec![urgency.name().to_owned(), format!("{}\n  {}", Escaped(what), Escaped(remedy))],
         )
     });
-    printer.table_multiline(&["mend", "what is wrong, and what mends it"], rows)?;
+    printer.table_multiline(&["mend", "problem and suggested fix"], rows)?;
     let (least_urgent, verdict) = match args.fail_on {
         Threshold::Now => (Urgency::Now, "cannot wait"),
-        Threshold::Soon => (Urgency::Soon, "must be mended now or soon"),
-        Threshold::Later => (Urgency::Later, "must be mended"),
+        Threshold::Soon => (Urgency::Soon, "need attention now or soon"),
+        Threshold::Later => (Urgency::Later, "need attention"),
     };
     match found.iter().filter(|finding| finding.urgency <= least_urgent).count() {
         0 => Ok(()),

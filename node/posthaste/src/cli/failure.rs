@@ -129,7 +129,7 @@ impl Failure {
         match self {
             Self::Call(error) => error.to_string(),
             Self::Send(error @ CallError::Unknown(_), id) => {
-                format!("{error}; the message is {id}")
+                format!("{error}; the message id is {id}")
             }
             Self::Send(error, _) => error.to_string(),
             Self::Connect(error) => error.to_string(),
@@ -155,12 +155,12 @@ impl Failure {
             // The node's access-denied message already includes the remedy.
             Self::Connect(error) if error.denied().is_some() => None,
             Self::Connect(_) => Some(
-                "name your nodes with --nodes HOST:PORT,... or in POSTHASTE_NODES; `posthasted cluster` starts some on \
-                 this machine, and --connect-timeout 1m waits for those that are just starting"
+                "specify the nodes with --nodes HOST:PORT,... or POSTHASTE_NODES; `posthasted cluster` starts a \
+                 local cluster, and --connect-timeout 1m waits for nodes that are starting"
                     .to_owned(),
             ),
             Self::Items { exit_code: EXIT_PARTIAL_SUCCESS, .. } => {
-                Some("send only what is not stored; the rest would be there twice".to_owned())
+                Some("resend only the lines that were not stored, to avoid duplicates".to_owned())
             }
             Self::Refused(..)
             | Self::Nothing(_)

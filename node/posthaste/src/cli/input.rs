@@ -73,8 +73,8 @@ impl<R: BufRead> Lines<R> {
         if std::mem::take(&mut self.is_first) {
             if let Some(name) = detect_utf16_or_utf32(&line) {
                 let what = format!(
-                    "standard input is {name}, in which lines cannot be told apart; save it as UTF-8, or send it as \
-                     one message with --file"
+                    "standard input is {name}, which cannot be split into lines; save it as UTF-8, or send it as one \
+                     message with --file"
                 );
                 return Err(io::Error::new(io::ErrorKind::InvalidData, what));
             }
@@ -114,7 +114,7 @@ fn detect_utf16_or_utf32(text: &[u8]) -> Option<&'static str> {
     }
     let pairs = || text.chunks_exact(2).take(ENCODING_SNIFF_BYTES / 2);
     let is_wide = |zero: usize| pairs().all(|pair| pair[zero] == 0 && pair[1 - zero] != 0);
-    (text.len() >= 2 && (is_wide(0) || is_wide(1))).then_some("UTF-16 without a mark")
+    (text.len() >= 2 && (is_wide(0) || is_wide(1))).then_some("UTF-16 without a byte order mark")
 }
 
 #[cfg(test)]

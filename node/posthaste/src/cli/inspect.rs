@@ -91,7 +91,7 @@ impl ReadArgs {
         }
         let Read { at, node, .. } = read;
         let mut value = json!({"answered_by": node.0, "at": at.0});
-        let mut text = format!("answered by node {node}, true after entry {at}");
+        let mut text = format!("answered by node {node}, as of entry {at}");
         if let Some(log_time) = read.log_time.map(|stamp| printer.utc(stamp)) {
             value["log_time"] = json!(format_timestamp(log_time));
             text.push_str(&format!(" of {}", format_timestamp(log_time)));
@@ -302,7 +302,7 @@ pub(super) async fn list(client: &Client, args: ListArgs, printer: Printer) -> O
     args.read.print_read_freshness(&read, printer);
     let queues = read.value;
     if queues.is_empty() {
-        let what = "there are no queues; a queue exists once something was sent to it";
+        let what = "there are no queues; a queue is created on the first send";
         return Err(Failure::Nothing(what.to_owned()));
     }
     print_counts(&queues, printer)

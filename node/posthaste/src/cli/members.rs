@@ -124,9 +124,7 @@ impl FromStr for ReplacementNode {
         match text.parse() {
             Ok(node) => Ok(Self::Node(NodeId(node))),
             Err(_) => parse_address(text).map(Self::Address).map_err(|_| {
-                format!(
-                    "`{text}` is neither the number of a node nor an address like 10.0.0.4:7400"
-                )
+                format!("`{text}` is neither a node id nor an address like 10.0.0.4:7400")
             }),
         }
     }
@@ -198,12 +196,14 @@ impl Context<'_> {
         }
         if let Some(words) = members.under_way() {
             let value = json!({"under_way": words});
-            self.printer.print_result(&value, &format!("\nUnder way: {words}."))?;
+            self.printer.print_result(&value, &format!("\nIn progress: {words}."))?;
         }
         if let Some(to) = members.transfer {
             let value = json!({"transfer_to": to.0});
-            self.printer
-                .print_result(&value, &format!("\nUnder way: leadership goes to node {to}."))?;
+            self.printer.print_result(
+                &value,
+                &format!("\nIn progress: leadership transfer to node {to}."),
+            )?;
         }
         Ok(())
     }
@@ -225,7 +225,7 @@ impl Context<'_> {
                 level: LEVEL_MIN,
                 members: Vec::new(),
                 words: format!(
-                    "The cluster speaks level {LEVEL_MIN}: node {node} leads and runs release {release}."
+                    "The cluster is at feature level {LEVEL_MIN}: the leader, node {node}, runs release {release}."
                 ),
             }),
             Err(error) => Err(error.into()),
@@ -237,7 +237,7 @@ impl Context<'_> {
         let (node, index) = self.reserve(&address, !learner).await?;
         let join = self.join_command(&address, learner);
         let value = json!({"node": node.0, "address": address, "index": index, "join": join});
-        let text = format!("Node {node} has a place at {address}. On its machine:\n\n  {join}");
+        let text = format!("Node {node} is registered at {address}. On its machine:\n\n  {join}");
         Ok(self.printer.print_result(&value, &text)?)
     }
 
@@ -247,7 +247,9 @@ impl Context<'_> {
         let change = Change { steps: vec![step], ..Change::default() };
         let changed = self.change(ChangeRequest::Change(change)).await?;
         let member = changed.at_address(address).ok_or_else(|| {
-            Failure::Nothing(format!("{address} was added, and is gone again; see the members"))
+            Failure::Nothing(format!(
+                "{address} was added, but has been removed again; see `posthaste members`"
+            ))
         })?;
         Ok((member.node, changed.index.0))
     }
@@ -286,7 +288,7 @@ impl Context<'_> {
         let value = json!({"node": node.0, "address": address, "join": join});
         self.printer.print_note(
             &value,
-            &format!("node {node} has a place at {address}. On its machine:\n\n  {join}\n"),
+            &format!("node {node} is registered at {address}. On its machine:\n\n  {join}\n"),
         );
         Ok(node)
     }
@@ -299,7 +301,7 @@ impl Context<'_> {
         check_no_loopback_mix(all).map_err(Failure::Usage)?;
         let Changed { index, .. } = self.client.move_member(NodeId(node), address.as_str()).await?;
         let value = json!({"node": node, "address": address, "index": index.0});
-        let text = format!("done by entry {index}: node {node} is called at {address}");
+        let text = format!("committed at entry {index}: the address of node {node} is {address}");
         Ok(self.printer.print_result(&value, &text)?)
     }
 
@@ -322,11 +324,11 @@ impl Context<'_> {
             "failures_survived": tolerated_failures(&voters, &outgoing),
         });
         let mut text =
-            format!("done by entry {index}: the voters are {}", format_node_list(&voters));
+            format!("committed at entry {index}: the voters are {}", format_node_list(&voters));
         if membership.is_joint() {
             text = format!(
-                "half-way by entry {index}: both the voters {} and the voters {} count, until \
-                 `posthaste members leave` or `cancel`",
+                "joint configuration at entry {index}: both the voters {} and the voters {} count, until `posthaste \
+                 members leave` or `cancel`",
                 format_node_list(&outgoing),
                 format_node_list(&voters)
             );
@@ -336,8 +338,8 @@ impl Context<'_> {
         }
         if tolerated_failures(&voters, &outgoing) == 0 {
             text.push_str(
-                "\nNo failure is survived now: if one of these voters is down, nothing can be sent or received. With three \
-                 voters one may fail.",
+                "\nThe cluster now tolerates no failure: if one of these voters is down, nothing can be sent or \
+                 received. With three voters one may fail.",
             );
         }
         Ok(self.printer.print_result(&value, &text)?)
@@ -413,7 +415,7 @@ struct ClusterFeatureLevel {
 impl ClusterFeatureLevel {
     fn of(status: AgreementStatus) -> Self {
         let level = status.agreement.level;
-        let mut words = format!("The cluster speaks level {level}");
+        let mut words = format!("The cluster is at feature level {level}");
         if level < status.level_max {
             words.push_str(&format!(" of {}", status.level_max));
         }
@@ -436,8 +438,8 @@ fn describe_member_blocking_upgrade(
 ) -> String {
     match level {
         _ if !is_there => format!("node {node} does not answer; start it, or remove it"),
-        Some(level) => format!("node {node} speaks level {level}; start it with a newer build"),
-        None => format!("node {node} has not said yet what it speaks"),
+        Some(level) => format!("node {node} supports only level {level}; upgrade it"),
+        None => format!("node {node} has not reported its feature level yet"),
     }
 }
 

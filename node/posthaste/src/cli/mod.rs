@@ -219,7 +219,7 @@ fn parse_arguments() -> Result<Cli, clap::Error> {
     let nodes = &mut cli.shared.nodes;
     // An unset variable in `--nodes "$NODES"` must not lead to the default node.
     if !nodes.is_empty() && nodes.iter().all(String::is_empty) {
-        let what = format!("--nodes names no address; write it like {DEFAULT_NODE_ADDRESS}");
+        let what = format!("--nodes is empty; give an address like {DEFAULT_NODE_ADDRESS}");
         return Err(definition.error(clap::error::ErrorKind::ValueValidation, what));
     }
     nodes.retain(|address| !address.is_empty());

@@ -148,8 +148,9 @@ pub(super) async fn run(client: &Client, command: QueueCommand, printer: Printer
             let settings =
                 client.queue(&queue).update(|settings| settings.share_bytes = share).await?;
             printer.print_warnings(warnings::of_queue(&queue, &settings));
-            let text = share
-                .map_or("has no share".to_owned(), |it| format!("has a share of {}", Size(it)));
+            let text = share.map_or("has no memory quota".to_owned(), |it| {
+                format!("has a memory quota of {}", Size(it))
+            });
             print_queue_result(printer, &queue, json!({"share_bytes": share}), &text)
         }
         QueueCommand::Pause(QueueNameArg { queue }) => pause(client, &queue, true, printer).await,
@@ -188,7 +189,7 @@ async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome 
             let what = format!("queue `{}` exists with other settings", args.queue);
             return Err(Failure::Refused(
                 ErrorKind::AlreadyExists,
-                format!("{what}; `posthaste queue show` has them"),
+                format!("{what}; see `posthaste queue show`, or use `posthaste queue change`"),
             ));
         }
     }
@@ -281,7 +282,7 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
     rows.extend(
         settings
             .abandon_after_millis
-            .map(|it| ("ends", format!("when no receiver has come for {}", span(it)))),
+            .map(|it| ("ends", format!("after {} without a consumer", span(it)))),
     );
     let unused = settings.unused_millis_max.map(span);
     rows.extend(unused.map(|span| ("ends", format!("when empty and unused for {span}"))));
@@ -358,7 +359,7 @@ async fn redrive(client: &Client, args: RedriveArgs, printer: Printer) -> Outcom
     let (value, text) = describe_redrive(&ended, printer);
     let remedy = match ended.state {
         RedriveState::Failed => {
-            "the others have no queue to go to that could hold them; name one with --to"
+            "the remaining messages have no destination queue that can hold them; specify one with --to"
         }
         RedriveState::Cancelled if !args.cancel => "another client stopped it",
         _ => return print_queue_result(printer, &args.queue, value, &format!("redrive {text}")),
@@ -392,7 +393,7 @@ async fn follow_redrive_progress(
         idle_polls = if redrive.moved == moved_before { idle_polls + 1 } else { 0 };
         if idle_polls == REDRIVE_IDLE_POLLS {
             let text = format!(
-                "{} of {} moved; the rest waits for room in its destination. Receive there, raise its limit, or stop with --cancel",
+                "{} of {} moved; the destination is full. Receive from it, raise its limit, or stop with --cancel",
                 redrive.moved, redrive.total
             );
             progress.suspend(|| printer.print_warnings([text]));

@@ -57,8 +57,7 @@ pub(super) async fn set(client: &Client, args: SetArgs, printer: Printer) -> Out
 pub(super) async fn queues(client: &Client, printer: Printer) -> Outcome {
     let queues = client.list().await?;
     if queues.is_empty() {
-        let what =
-            "there are no queues; a queue exists once something was sent to it or it was set";
+        let what = "there are no queues; a queue is created on the first send, or by `posthaste queue create`";
         return Err(Failure::Nothing(what.to_owned()));
     }
     let ordered = client.ordered_queues().await?;

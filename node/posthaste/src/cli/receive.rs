@@ -140,10 +140,11 @@ pub(super) async fn receive(client: &Client, args: ReceiveArgs, printer: Printer
 async fn why_nothing_is_delivered(client: &Client, queue: &str) -> Option<String> {
     let Description { info, settings, is_ready, .. } = client.queue(queue).describe().await.ok()?;
     if settings.paused {
-        return Some(": it is paused; `posthaste queue resume` ends that".to_owned());
+        return Some(": it is paused; run `posthaste queue resume`".to_owned());
     }
     let count = info.available;
-    (count > 0 && !is_ready).then(|| format!(": {count} wait behind held messages of their groups"))
+    (count > 0 && !is_ready)
+        .then(|| format!(": {count} are blocked by leased or delayed messages of their groups"))
 }
 
 /// Passes messages from the queue to the reader of standard output.
@@ -330,8 +331,8 @@ impl<'a> DeliveryPrinter<'a> {
         }
         let (lease, queue) = (Span::from(self.args.lease), quoted(&self.args.queue));
         let text = format!(
-            "held for {lease}, then it comes again; `posthaste ack {queue} {handle}` removes it, and --ack or --take do \
-             so at once"
+            "leased for {lease}, then redelivered; `posthaste ack {queue} {handle}` removes it, and --ack or --take \
+             do so immediately"
         );
         self.printer.print_note(&Value::Null, &text);
     }

@@ -92,7 +92,8 @@ struct MessageArgs {
 }
 
 fn parse_delivery(text: &str) -> Result<(String, Handle), String> {
-    let (queue, handle) = text.rsplit_once(':').ok_or("name the queue too, like orders:42.0.7")?;
+    let (queue, handle) =
+        text.rsplit_once(':').ok_or("expected QUEUE:HANDLE, like orders:42.0.7")?;
     Ok((queue.to_owned(), handle.parse::<Handle>().map_err(|error| error.to_string())?))
 }
 
@@ -160,27 +161,25 @@ impl MessageArgs {
                 Ok(SendInput::One(body.map_err(|error| Failure::Input(unreadable(error)))?))
             }
             (None, Some("-")) if self.id.is_some() => {
-                let usage = "--id names one message, and `-` sends many; leave one of them out";
+                let usage = "--id cannot be used with `-`, which sends several messages";
                 Err(Failure::Usage(usage.to_owned()))
             }
             (None, Some("-")) if self.key.is_some() => {
-                let usage = "--key names one message, and `-` sends many; leave one of them out";
+                let usage = "--key cannot be used with `-`, which sends several messages";
                 Err(Failure::Usage(usage.to_owned()))
             }
             (None, Some("-")) if self.settled => {
-                let usage =
-                    "--settled waits for one message, and `-` sends many; leave one of them out";
+                let usage = "--settled cannot be used with `-`, which sends several messages";
                 Err(Failure::Usage(usage.to_owned()))
             }
             (None, Some("-")) if !self.ack.is_empty() => {
-                let usage =
-                    "--ack goes with one message, and `-` sends many; leave one of them out";
+                let usage = "--ack cannot be used with `-`, which sends several messages";
                 Err(Failure::Usage(usage.to_owned()))
             }
             (None, Some("-")) => Ok(SendInput::Lines),
             (None, Some(body)) => Ok(SendInput::One(body.into())),
             (None, None) if stdin.is_terminal() => {
-                let usage = "there is no message; give a body, --file FILE, or `-` and then a line for each";
+                let usage = "no message given; give a body, --file FILE, or `-` for one message per line of standard input";
                 Err(Failure::Usage(usage.to_owned()))
             }
             (None, None) => Ok(SendInput::One(without_line_end(read_whole(stdin.lock())?))),
@@ -398,7 +397,8 @@ impl LineOutcomes {
         if !is_same {
             self.printer.print_error(&value, &format!("line {line}: {}", failure.to_text()));
         } else if is_unknown || self.printer.is_json() {
-            self.printer.print_error(&value, &format!("line {line}: the same, with --id {id}"));
+            self.printer
+                .print_error(&value, &format!("line {line}: same error; resend with --id {id}"));
         }
         self.last_reason = Some(reason);
         // The exit code for an unknown outcome takes precedence: every other code promises that nothing was stored.
@@ -423,7 +423,7 @@ impl LineOutcomes {
         if !missing.is_empty() {
             missing.sort_unstable();
             parts.push(match stored {
-                0 => format!("none of {read} lines is stored for certain"),
+                0 => format!("none of {read} lines is confirmed as stored"),
                 _ => format!(
                     "{stored} of {read} lines are stored, all but line {}",
                     format_number_ranges(&missing)

@@ -46,7 +46,7 @@ enum Assignment {
 impl FromStr for Assignment {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let form = || "write it like dedup_window=1h".to_owned();
+        let form = || "expected NAME=VALUE, like dedup_window=1h".to_owned();
         let (setting, value) = text.split_once('=').ok_or_else(form)?;
         let count = || value.parse().map_err(|_| format!("`{value}` is not a whole number"));
         match setting.replace('-', "_").as_str() {
@@ -56,8 +56,8 @@ impl FromStr for Assignment {
             "state_bytes_max" if value == "auto" => Ok(Self::StateBytesMax(None)),
             "state_bytes_max" => value.parse().map(Some).map(Self::StateBytesMax),
             _ => Err(format!(
-                "`{setting}` is no setting of the whole cluster; there are dedup_window, sessions_max, \
-                 remembered_ids_max and state_bytes_max, and all others are each node's own"
+                "`{setting}` is not a cluster-wide setting; those are dedup_window, sessions_max, remembered_ids_max \
+                 and state_bytes_max, and all others are set per node"
             )),
         }
     }
@@ -88,10 +88,10 @@ pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Print
         let object = json!({"setting": setting, "value": value});
         (object, vec![setting.to_owned(), value, what.to_owned()])
     });
-    printer.table(&["setting", "value", "what it is"], rows)?;
+    printer.table(&["setting", "value", "description"], rows)?;
     if agreement.level < LEVEL_SETTINGS {
-        let words = "\nThese are the leader's own. All nodes will go by them once each runs a newer build; see \
-                     `posthaste members`.";
+        let words = "\nThese are the leader's local settings. They become cluster-wide once all nodes are upgraded; see \
+             `posthaste members`.";
         printer.print_result(&json!({"level": agreement.level}), words)?;
     }
     Ok(())
@@ -128,12 +128,12 @@ fn rows(
         (
             "sessions_max",
             settings.sessions_max.to_string(),
-            "clients' sessions before the idlest ends",
+            "maximum client sessions; the least recently used is evicted",
         ),
         (
             "remembered_ids_max",
             settings.remembered_ids_max.to_string(),
-            "ids that are remembered of messages that are gone",
+            "maximum ids of removed messages that are kept for deduplication",
         ),
     ]
     .into_iter()
@@ -156,9 +156,9 @@ mod tests {
         );
         assert_eq!(parse("sessions_max=5"), Ok(Assignment::SessionsMax(5)));
         for (text, expected) in [
-            ("dedup_window", "write it like dedup_window=1h"),
+            ("dedup_window", "expected NAME=VALUE, like dedup_window=1h"),
             ("sessions_max=many", "`many` is not a whole number"),
-            ("priority=3", "`priority` is no setting of the whole cluster"),
+            ("priority=3", "`priority` is not a cluster-wide setting"),
         ] {
             let error = parse(text).expect_err(text);
             assert!(error.starts_with(expected), "{error}");

@@ -111,7 +111,8 @@ pub(super) fn check_all_leases_held(handles: &[Handle], held: &[bool]) -> Outcom
         return Ok(());
     }
     let what = format!(
-        "no longer held: {}; each was acknowledged before, or its lease ended and another may have it",
+        "lease no longer held: {}; the message was already acknowledged, or its lease expired and it may have been \
+         redelivered",
         lost.join(", ")
     );
     let kind = if held.contains(&true) { ErrorKind::PartialFailure } else { ErrorKind::LeaseLost };

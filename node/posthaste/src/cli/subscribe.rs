@@ -152,7 +152,7 @@ pub(super) async fn seek(client: &Client, args: SeekArgs, printer: Printer) -> O
     let [Subscription { id, .. }] = found[..] else {
         let ids: Vec<_> = found.iter().map(|it| it.id.to_string()).collect();
         return Err(Failure::Usage(format!(
-            "there are the subscriptions {}; name one with --id",
+            "several subscriptions match: {}; select one with --id",
             ids.join(", ")
         )));
     };
@@ -172,9 +172,9 @@ pub(super) async fn seek(client: &Client, args: SeekArgs, printer: Printer) -> O
     }
     let replays = args.from != SeekTo::Now;
     let text = if replays {
-        "replays; `posthaste topic show` tells how far it is"
+        "is replaying; `posthaste topic show` shows the progress"
     } else {
-        "goes on with new messages"
+        "continues with new messages"
     };
     ends.print(printer, id, json!({"replays": replays}), text)
 }

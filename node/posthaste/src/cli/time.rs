@@ -88,10 +88,12 @@ async fn run_clock_jump_command(
     client.change_time(request).await?;
     let after = client.timeline_status(None).await?;
     let done = match (command, was_held) {
-        (TimeCommand::Step, _) => "stamps are at the cluster's time",
-        (TimeCommand::Release, true) => "the hold has ended, and what is too old is dropped",
-        (TimeCommand::Keep, true) => "the hold has ended, and ages count from the leap",
-        (TimeCommand::Release | TimeCommand::Keep, false) => "nothing was held back",
+        (TimeCommand::Step, _) => "timestamps now match the cluster time",
+        (TimeCommand::Release, true) => "expiry has resumed, and expired messages are dropped",
+        (TimeCommand::Keep, true) => {
+            "expiry has resumed, and message ages count from the clock jump"
+        }
+        (TimeCommand::Release | TimeCommand::Keep, false) => "expiry was not suspended",
     };
     let mut value = json!({"was_held": was_held});
     let text = annotate_clock_jumps(&after, &mut value, done.to_owned());
@@ -154,7 +156,7 @@ fn cells(member: &MemberTime, is_leader: bool) -> Vec<String> {
     let name = if is_leader { format!("{node} *") } else { node.to_string() };
     let Some(report) = report else {
         let mut cells = vec!["-".to_owned(); 6];
-        (cells[0], cells[5]) = (name, "it has not said anything of the time".to_owned());
+        (cells[0], cells[5]) = (name, "it has not reported its time".to_owned());
         return cells;
     };
     let wall = wall_ahead_micros.map_or("-".to_owned(), |ahead| {
@@ -182,7 +184,7 @@ fn remedy(member: &MemberTime, report: &Report) -> String {
         return "its time servers are WRONG".to_owned();
     }
     if !wrong.is_empty() {
-        return format!("of its time servers number {} is WRONG", wrong.join(" and "));
+        return format!("its time server number {} is WRONG", wrong.join(" and "));
     }
     if member.is_wall_wrong {
         return format!("check chronyd or ntpd on node {}", member.node);

@@ -141,7 +141,7 @@ impl PassOutputArgs {
         let refused = |error| {
             let path = path.display();
             Failure::Usage(format!(
-                "cannot make {path} for the pass: {error}; name another with --out"
+                "cannot create the credentials file {path}: {error}; choose another path with --out"
             ))
         };
         Ok(NewPassFile { file: file.map_err(refused)?, path })
@@ -161,8 +161,8 @@ impl NewPassFile {
         }
         let (pass, file) = (written?, self.path.display().to_string());
         let words = format!(
-            "the pass of `{}` is in {file}: whoever has that file is this user\n  next: POSTHASTE_PASS={file} posthaste \
-             whoami",
+            "the credentials of `{}` are in {file}; anyone with that file can act as this user\n  next: \
+             POSTHASTE_PASS={file} posthaste whoami",
             pass.user
         );
         Ok(printer.print_result(&json!({"user": pass.user, "pass": file}), &words)?)
@@ -193,7 +193,7 @@ pub(super) async fn user(client: &Client, command: UserCommand, printer: Printer
             }
             client.remove_user(&name).await?;
             Ok(printer
-                .print_result(&json!({"removed": name}), &format!("`{name}` is a user no more"))?)
+                .print_result(&json!({"removed": name}), &format!("user `{name}` was removed"))?)
         }
     }
 }
@@ -212,7 +212,7 @@ pub(super) async fn whoami(client: &Client, printer: Printer) -> Outcome {
         Some(user) => list([&user].into_iter(), printer),
         None => Ok(printer.print_result(
             &json!({"user": null}),
-            "nobody in particular: this client shows no pass, and may do whatever it likes",
+            "anonymous: this client has no credentials, and its access is unrestricted",
         )?),
     }
 }
@@ -260,10 +260,13 @@ fn describe_rights(rights: &Rights) -> String {
     if rights.administer {
         words.push("do everything".to_owned());
     } else if rights.observe {
-        words.push("see how queues and nodes are".to_owned());
+        words.push("view the status of queues and nodes".to_owned());
     }
     if !rights.certificates.is_empty() {
-        words.push(format!("come in with a certificate for {}", rights.certificates.join(", ")));
+        words.push(format!(
+            "authenticate with a certificate for {}",
+            rights.certificates.join(", ")
+        ));
     }
     if words.is_empty() { "do nothing".to_owned() } else { words.join("; ") }
 }
@@ -314,7 +317,7 @@ pub(super) async fn security(client: &Client, args: SecurityArgs, printer: Print
             if !anyway && let Some(obstacle) = lockout_risk(&security_statuses(client).await) {
                 return Err(Failure::Refused(
                     ErrorKind::FailedPrecondition,
-                    format!("{obstacle}; --anyway turns them away nevertheless"),
+                    format!("{obstacle}; use --anyway to require authentication regardless"),
                 ));
             }
             client.admit_strangers(false).await?;
@@ -324,7 +327,7 @@ pub(super) async fn security(client: &Client, args: SecurityArgs, printer: Print
     }
     let nodes = security_statuses(client).await;
     let rows = nodes.iter().map(|(node, status)| row(*node, status));
-    Ok(printer.table(&["node", "secret", "lets in", "without a pass now"], rows)?)
+    Ok(printer.table(&["node", "secret", "lets in", "unauthenticated now"], rows)?)
 }
 
 type SecurityStatusResult = Result<SecurityStatus, OperateError>;
@@ -340,12 +343,12 @@ async fn security_statuses(client: &Client) -> Vec<(NodeId, SecurityStatusResult
 /// Describes a node or clients that requiring authentication might lock out.
 fn lockout_risk(nodes: &[(NodeId, SecurityStatusResult)]) -> Option<String> {
     nodes.iter().find_map(|(node, status)| match status {
-        Err(error) => Some(format!("node {node} does not say how it is: {error}")),
+        Err(error) => Some(format!("cannot read the security status of node {node}: {error}")),
         Ok(SecurityStatus { fingerprint: None, .. }) => Some(format!(
             "node {node} has no secret; stop it and run `posthasted secure --data DIR --gradually` there"
         )),
         Ok(SecurityStatus { strangers, .. }) if !strangers.is_empty() => Some(format!(
-            "node {node} serves clients that have no pass, at {}",
+            "node {node} has unauthenticated clients, at {}",
             strangers.join(", ")
         )),
         Ok(_) => None,
@@ -362,7 +365,7 @@ fn row(node: NodeId, status: &SecurityStatusResult) -> (Value, Vec<String>) {
         }
     };
     let SecurityStatus { fingerprint, admits_strangers, strangers, .. } = status;
-    let lets_in = if *admits_strangers { "everybody" } else { "whom it knows" };
+    let lets_in = if *admits_strangers { "everybody" } else { "only users" };
     let object = json!({
         "node": node.0,
         "secret": fingerprint,
@@ -392,7 +395,7 @@ pub(super) async fn run_pass_command(
 ) -> Outcome {
     let Some(file) = &shared.pass else {
         return Err(Failure::Usage(
-            "say which pass, with --pass FILE or POSTHASTE_PASS".to_owned(),
+            "no credentials file given; use --pass FILE or POSTHASTE_PASS".to_owned(),
         ));
     };
     let pass = read_pass(file)?;
@@ -401,8 +404,8 @@ pub(super) async fn run_pass_command(
             return Err(Failure::Refused(
                 ErrorKind::FailedPrecondition,
                 format!(
-                    "this pass has a certificate and no token: give its `certificate` and `key` to the HTTPS client, or take \
-                 the pass that `posthaste user add` or `posthaste user renew {}` has made",
+                    "this credentials file has a certificate and no token; give its `certificate` and `key` to the \
+                     HTTPS client, or use a file from `posthaste user add` or `posthaste user renew {}`",
                     pass.user
                 ),
             ));
@@ -426,8 +429,8 @@ async fn trusted_ca_certificates(shared: &GlobalArgs, pass: &Pass, printer: Prin
         Ok(Err(_)) | Err(_) => Default::default(),
     };
     if trusted.is_empty() {
-        let note = "no node has answered, so this is only the authority in the pass: it does not do for clients without \
-                    Ed25519, nor after the secret is replaced";
+        let note = "no node has answered, so this is only the CA from the credentials file; it does not work for \
+             clients without Ed25519, or after a secret rotation";
         printer.print_note(&json!({"note": note}), note);
     }
     if (trusted.is_empty() || !silent.is_empty())
@@ -450,7 +453,8 @@ async fn aws_keys(shared: &GlobalArgs, printer: Printer) -> Outcome {
 
 async fn update(shared: &GlobalArgs, pass: Pass, file: &Path, printer: Printer) -> Outcome {
     if pass.user == ADMINISTRATOR {
-        let why = "the pass of `admin` follows from the cluster's secret: take admin.pass of a node's data directory";
+        let why = "the credentials of `admin` are derived from the cluster secret; copy admin.pass from a node's data \
+             directory";
         return Err(Failure::Refused(ErrorKind::FailedPrecondition, why.to_owned()));
     }
     let client = shared.connect(Options::default()).await?;
@@ -490,7 +494,9 @@ mod tests {
             lockout_risk(&[(NodeId(1), Ok(whole.clone())), (NodeId(2), Ok(second))])
         };
         assert_eq!(told(whole.clone()), None);
-        assert!(told(busy).is_some_and(|it| it.contains("no pass, at 10.0.0.9:4000")));
+        assert!(
+            told(busy).is_some_and(|it| it.contains("unauthenticated clients, at 10.0.0.9:4000"))
+        );
         let open = told(SecurityStatus::default());
         assert!(open.is_some_and(|it| it.starts_with("node 2 has no secret")));
     }
@@ -501,11 +507,11 @@ mod tests {
         assert_eq!(describe_rights(&rights), "do nothing");
         rights.send = vec!["orders.*".to_owned(), "log".to_owned()];
         rights.observe = true;
-        let words = "send to orders.*, log; see how queues and nodes are";
+        let words = "send to orders.*, log; view the status of queues and nodes";
         assert_eq!(describe_rights(&rights), words);
         rights.administer = true;
         rights.certificates = vec!["shop.example.com".to_owned()];
-        let words = "do everything; come in with a certificate for shop.example.com";
+        let words = "do everything; authenticate with a certificate for shop.example.com";
         assert_eq!(describe_rights(&rights), words);
     }
 }

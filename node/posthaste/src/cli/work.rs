@@ -114,7 +114,7 @@ async fn why_work_is_left(queue: &Queue, program: &Program) -> Option<String> {
             Some(error.to_string())
         }
         (Ok(it), _) if it.settings.paused => {
-            Some(format!("queue `{}` is paused; `posthaste queue resume` ends that", queue.name()))
+            Some(format!("queue `{}` is paused; run `posthaste queue resume`", queue.name()))
         }
         (_, 0) => None,
         (_, failures) => Some(format!("{failures} job(s) failed")),
@@ -144,12 +144,12 @@ async fn run(
         biased;
         worked = queue.run_jobs(options, program.stopping(), handler) => worked,
         () = second_signal => {
-            let what = "stopped by a second signal: running programs are killed, and their messages come again";
+            let what = "stopped by a second signal: running programs are killed, and their messages will be redelivered";
             return Err(Failure::InPart(what.to_owned()));
         }
     };
     match program.fault() {
-        Some(error) => Err(Failure::Input(format!("{error}; mend it, and start the worker again"))),
+        Some(error) => Err(Failure::Input(format!("{error}; fix it, and restart the worker"))),
         None => worked.map_err(to_failure),
     }
 }

@@ -130,7 +130,7 @@ async fn a_damaged_backup_is_refused_before_anything_is_written() {
     let (backup, data) = (cluster.file("backup"), cluster.file("data"));
     std::fs::write(&backup, &file).unwrap();
     let refused = run(&["restore", &backup, "--data", &data, "--address", "127.0.0.1:7400"]);
-    assert_contains(&stderr_of_failure(1, &refused), "damaged at byte");
+    assert_contains(&stderr_of_failure(1, &refused), "corrupt at byte");
     assert!(!std::path::Path::new(&data).exists());
 }
 

@@ -63,11 +63,11 @@ fn an_operator_supplied_certificate_is_served_and_renewed_without_a_restart() {
     assert!(is_trusted(&first) && !is_trusted(&second));
     // A new certificate without its matching key is ignored.
     std::fs::write(&certificate, second.issue("localhost", 400).0).unwrap();
-    node.wait_for_line("this node goes on with the certificates that it had");
+    node.wait_for_line("cannot reload the TLS certificates");
     assert!(is_trusted(&first));
     put(second.issue("localhost", 12));
-    node.wait_for_line("this node goes by the certificates that were renewed");
-    node.wait_for_line("the certificate for browsers and scrapers ends in 12 days");
+    node.wait_for_line("reloaded the TLS certificates");
+    node.wait_for_line("the HTTPS certificate expires in 12 days");
     assert!(is_trusted(&second) && !is_trusted(&first));
     // Native clients are unaffected: this certificate is only for HTTPS.
     assert!(
@@ -98,16 +98,16 @@ fn a_check_refuses_the_certificates_and_secrets_that_a_start_refuses() {
         }
     };
     let pair = |certificate, key| ["--tls-certificate", certificate, "--tls-key", key];
-    refused(&pair(&certificate, &key), "one of an open cluster, which shows none");
+    refused(&pair(&certificate, &key), "an unsecured cluster, which does not use TLS");
     refused(&["--secret-file", &other_secret], "a secret was given");
     secure(&cluster);
-    refused(&["--secret-file", &other_secret], "has another secret");
+    refused(&["--secret-file", &other_secret], "the given secret differs");
     refused(&["--tls-certificate", &certificate], "tls_certificate and tls_key go together");
     refused(&pair(&key, &key), "key.pem is not a certificate in PEM");
     refused(&pair(&certificate, &certificate), "certificate.pem is not a private key in PEM");
     refused(&pair(&certificate, "no-such-file"), "cannot read no-such-file");
-    refused(&pair(&certificate, &other_key), "the key is not that of the first certificate");
-    refused(&pair(&certificate, &hollow_key), "the key is none of RSA");
+    refused(&pair(&certificate, &other_key), "the key does not match the first certificate");
+    refused(&pair(&certificate, &hollow_key), "unsupported key type");
     refused(&pair(&hollow, &key), "CERTIFICATE and ");
     refused(&["--tls-clients-authority", &hollow], "CERTIFICATE: ");
     stdout_of_success(&run(&[
@@ -132,7 +132,7 @@ fn a_client_certificate_stops_working_when_its_user_is_removed() {
     assert!(stderr_of(&certify()).contains("there is no user `shop`"));
     add(&token);
     assert!(certify().status.success());
-    assert!(stderr_of(&certify()).contains("cannot write the pass to"), "the file exists");
+    assert!(stderr_of(&certify()).contains("cannot write the credentials to"), "the file exists");
     run_ok_as_user(&pass, &["send", "q", "boots"]);
     assert_contains(
         &run_expecting_refusal(&["--pass", &pass, "pass", "token"]),
@@ -145,7 +145,7 @@ fn a_client_certificate_stops_working_when_its_user_is_removed() {
     run_ok_as_user(&admin, &["user", "remove", "shop"]);
     add(&cluster.file("another.pass"));
     let told = run_expecting_refusal(&["--pass", &pass, "send", "q", "x"]);
-    assert_contains(&told, "the certificate in this pass does not make its holder `shop`");
+    assert_contains(&told, "the client certificate is not registered for user `shop`");
 }
 
 #[test]
@@ -175,5 +175,5 @@ fn clients_authenticate_with_certificates_from_the_operators_ca() {
     let told = stderr_of(&with(&authority, "other.example.com"));
     assert_contains(&told, "`posthaste user set shop --certificate NAME`");
     let told = stderr_of_failure(1, &with(&Authority::new(), name));
-    assert_contains(&told, "does not accept the certificate in this pass");
+    assert_contains(&told, "rejected the client certificate");
 }

@@ -155,7 +155,7 @@ async fn the_advice_for_a_topic_that_fills_the_cluster_works() {
             script,
             &[
                 "retained messages fill the cluster",
-                "topic set TOPIC --max-messages",
+                "topic change TOPIC --max-messages",
                 "`purge` is for queues",
             ],
         )
@@ -169,8 +169,11 @@ async fn settings_that_cannot_work_are_warned_about_and_others_can_be_read_back(
         ("p subscribe q t --where 'price>100'", "only a filter policy compares numbers"),
         ("p subscribe q t --where kind==paid", "write a single `=`"),
         ("p subscribe q t --where 'kind = paid'", "matches its spaces too"),
-        (r#"http /topics/t/subscriptions -d '{"queue": "q", "match": "eu.>"}'"#, "is no wildcard"),
-        ("p queue create small --share 1k", "refuses every send"),
+        (
+            r#"http /topics/t/subscriptions -d '{"queue": "q", "match": "eu.>"}'"#,
+            "is not a wildcard",
+        ),
+        ("p queue create small --share 1k", "rejects every send"),
         ("! p send q hat --delay 30d", "30d is too long: the maximum is 14d"),
         ("p queue show q", "to t, as subscription"),
         (

@@ -71,8 +71,8 @@ async fn damage_found_at_startup_and_its_repair_are_reported_in_the_log_and_the_
 
     cluster.start_node(node, LONG_ELECTION_TIMEOUT_FLAGS);
     let process = cluster.process(node);
-    assert_contains(&process.wait_for_line("cut off the end of the log"), "torn_bytes=104");
-    process.wait_for_line("the disk has damaged 0000000000000001.seg at byte ");
+    assert_contains(&process.wait_for_line("truncated the log"), "torn_bytes=104");
+    process.wait_for_line("disk corruption in 0000000000000001.seg at byte ");
     process.wait_for_line("places=1");
     process.wait_for_line("repair is finished");
     let status = client.status(node).await.unwrap();
@@ -98,7 +98,7 @@ async fn inspect_fails_on_a_damaged_directory_only_when_asked_to_verify() {
     cluster.kill(node);
     let whole = run(&["inspect", "--verify", &data]);
     assert!(whole.status.success(), "{}", stdout_text(&whole));
-    for part in [&cluster.id.to_string(), "0000000000000001: ", "Nothing is damaged."] {
+    for part in [&cluster.id.to_string(), "0000000000000001: ", "No corruption found."] {
         assert!(stdout_text(&whole).contains(part), "{part}: {}", stdout_text(&whole));
     }
 
@@ -106,7 +106,7 @@ async fn inspect_fails_on_a_damaged_directory_only_when_asked_to_verify() {
     let before = fs::read(first_segment(&data)).unwrap();
     let (shown, verified) = (run(&["inspect", &data]), run(&["inspect", "--verify", &data]));
     assert_eq!((shown.status.code(), verified.status.code()), (Some(0), Some(1)));
-    assert!(stdout_text(&shown).contains("damaged       0000000000000001.seg at byte"));
+    assert!(stdout_text(&shown).contains("corrupt       0000000000000001.seg at byte"));
     assert_eq!(stdout_text(&shown), stdout_text(&verified));
     let json = stdout_text(&run(&["inspect", "--json", &data]));
     let json: Value = serde_json::from_str(&json).unwrap();
@@ -144,7 +144,7 @@ async fn inspect_lists_every_record_and_marks_damaged_ones() {
     let shown = records(&["--segment", "1"]);
     let shown: Vec<&str> = shown.lines().collect();
     assert_eq!(shown.len(), whole.len() + 1, "a line each, below the titles");
-    assert!(shown[struck + 1].contains("damaged: a record of flush"), "{}", shown[struck + 1]);
+    assert!(shown[struck + 1].contains("corrupt: a record of flush"), "{}", shown[struck + 1]);
     let missing = run(&["inspect", &data, "--records", "--segment", "ff"]);
     assert!(stderr_of(&missing).contains("00000000000000ff.seg is missing"));
 }
@@ -168,7 +168,7 @@ async fn a_flipped_bit_in_an_identity_file_is_detected_and_affects_no_other_node
         flip_middle_bit(&Path::new(&data).join(name));
         let verified = run(&["inspect", "--verify", &data]);
         assert_eq!(verified.status.code(), Some(1));
-        let told = format!("{data}/{name} is damaged");
+        let told = format!("{data}/{name} is corrupt");
         assert!(stdout_text(&verified).contains(&told), "{}", stdout_text(&verified));
         if name == "known" {
             cluster.start_node(node, LONG_ELECTION_TIMEOUT_FLAGS);
@@ -177,7 +177,7 @@ async fn a_flipped_bit_in_an_identity_file_is_detected_and_affects_no_other_node
     }
     assert_contains(
         &stderr_of_failure(1, &run(&["start", "--data", &data])),
-        "put it back from a copy",
+        "restore it from a copy",
     );
 }
 
@@ -209,7 +209,7 @@ impl StaleDirectoryCopy {
 
 fn assert_stops_on_an_older_copy(cluster: &mut Cluster, node: NodeId) {
     let process = cluster.process(node);
-    let told = process.wait_for_line("is an older copy of itself");
+    let told = process.wait_for_line("stale data directory");
     let remedy = format!("remove node {node} from the cluster");
     assert_contains(&told, &remedy);
     assert_eq!(process.wait().code(), Some(1));

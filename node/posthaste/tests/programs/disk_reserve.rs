@@ -26,7 +26,7 @@ async fn fill_and_purge(cluster: &Cluster) {
     }
     for error in producers.join_all().await {
         assert!(matches!(error, CallError::Rejected(Rejected::NoSpace(_))), "{error}");
-        assert_contains(&error.to_string(), "short of disk space");
+        assert_contains(&error.to_string(), "low on disk space");
     }
     let client = cluster.connect().await;
     let room = client.status(cluster.leader(&client).await).await.unwrap().room;

@@ -57,7 +57,7 @@ async fn a_node_that_runs_without_the_secret_or_with_another_is_not_to_be_starte
     assert_eq!(code, 1);
 
     // Seen from the open node, the others want a pass.
-    let names_pass = |found: &str| found.contains("node 1 runs, and does not let this client in");
+    let names_pass = |found: &str| found.contains("rejects this client's credentials");
     let (_, found) = doctor_until(&["--nodes", &cluster.addresses[2]], names_pass).await;
     assert!(!found.contains("-> start"), "{found}");
 }
@@ -73,14 +73,17 @@ async fn a_missing_right_and_a_missing_leader_are_not_taken_for_each_other() {
     .await;
     run_ok_as_user(&shop, &["send", "q", "boots"]);
     let is_about_rights = |found: &str| {
-        !found.is_empty() && found.lines().all(|line| line.contains("ask as somebody who may"))
+        !found.is_empty()
+            && found
+                .lines()
+                .all(|line| line.contains("use credentials with the permission to observe"))
     };
     assert_eq!(doctor_until(&["--pass", &shop], is_about_rights).await.0, 1);
 
     cluster.kill(NodeId(2));
     cluster.kill(NodeId(3));
-    let has_no_leader = |found: &str| found.contains("now: nobody leads");
+    let has_no_leader = |found: &str| found.contains("now: there is no leader");
     let (code, found) = doctor_until(&["--pass", &admin], has_no_leader).await;
-    assert!(!found.contains("somebody who may") && !found.contains("upgrade"), "{found}");
+    assert!(!found.contains("the permission to observe") && !found.contains("upgrade"), "{found}");
     assert_eq!(code, 1);
 }

@@ -277,7 +277,7 @@ async fn the_backup_of_a_machine_that_leaves_bodies_in_the_log_is_refused() {
     machine.command(b"").await.unwrap();
     backup().await.unwrap();
     machine.command(b"a body").await.unwrap();
-    assert_contains(&backup().await.unwrap_err().to_string(), "leaves bodies in the log");
+    assert_contains(&backup().await.unwrap_err().to_string(), "keeps data in the log");
 }
 
 /// A machine with a name, whose snapshot is its number.

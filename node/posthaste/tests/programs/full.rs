@@ -252,7 +252,7 @@ async fn every_interface_reports_which_limit_is_reached_and_the_remedy() {
     for queue in ["a", "b", "c"] {
         for words in refusals(queue) {
             assert_contains(&words, &format!("queue `{queue}` is full: it has 2049 of 1024 bytes"));
-            assert_contains(&words, "raise its share");
+            assert_contains(&words, "raise its memory quota");
         }
     }
     assert_contains(&String::from_utf8_lossy(&run("doctor").stdout), "queue `b` is full");

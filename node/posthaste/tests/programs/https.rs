@@ -117,7 +117,7 @@ async fn a_client_certificate_authenticates_http_and_top_until_its_user_is_remov
     assert_contains(&send("other"), "`shop` may not send to `other`");
     run_ok_as_user(&admin, &["user", "remove", "shop"]);
     until("the certificate is refused", async || send("q").ends_with(" 401")).await;
-    assert_contains(&send("q"), "this certificate is that of no user");
+    assert_contains(&send("q"), "the client certificate belongs to no user");
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_long_poll_is_denied_when_its_user_is_removed() {
         format!("Authorization: Bearer {}", run_ok_as_user(&shop, &["pass", "token"]).trim());
     let url = format!("https://{}/queues/q/receive?wait=20s", addresses[0]);
     let poll = std::thread::spawn(move || curl(&["--insecure", "-XPOST", "-H", &token, &url]));
-    cluster.process(NodeId(1)).wait_for_line("shop comes in");
+    cluster.process(NodeId(1)).wait_for_line("shop connected");
     run_ok_as_user(&admin, &["user", "remove", "shop"]);
     assert_contains(&poll.join().unwrap(), "there is no user `shop` in this cluster");
 }

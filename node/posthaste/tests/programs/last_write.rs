@@ -66,7 +66,7 @@ async fn loses_nothing(run_number: u64) {
     let Stopped { mut cluster, mut nodes, acknowledged } =
         stop_and_corrupt(is_graceful, how, rng.random()).await;
     let report = run(&["inspect", "--verify", &cluster.data(nodes[1])]);
-    assert!(!String::from_utf8_lossy(&report.stdout).contains("Nothing is damaged"), "{how:?}");
+    assert!(!String::from_utf8_lossy(&report.stdout).contains("No corruption found"), "{how:?}");
     assert!(!is_graceful || !report.status.success(), "a sealed log proves corruption: {how:?}");
     // The first seven runs start the intact copy last, and the others take each order in turn.
     nodes.swap(0, run_number as usize / 7 % 2);

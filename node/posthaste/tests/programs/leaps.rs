@@ -40,7 +40,7 @@ fn wait_for_doctor_finding(cluster: &Cluster, what: &str) {
 fn start_cluster_with_one_message(nodes: usize) -> Cluster {
     let mut cluster = Cluster::start(nodes, &[]);
     if nodes > 1 {
-        cluster.process(FIRST).wait_for_line("all members speak level");
+        cluster.process(FIRST).wait_for_line("the cluster is now at feature level");
     }
     run_json(&cluster, &["queue", "create", "q", "--max-age", "1h"]);
     run_json(&cluster, &["send", "q", "old"]);
@@ -81,7 +81,7 @@ fn a_time_jump_is_reported_drops_no_message_and_can_be_stepped_back() {
     cluster.start_all(&[&liars, "--metrics", &http[0]]);
     let (wrong, off) = send_and_measure_timestamp_error(&cluster);
     assert!(off > 40_000 && available_count(&cluster) == 1, "{off} minutes");
-    assert_contains(&cluster.process(FIRST).wait_for_line("held back"), "has leapt by 30 days");
+    assert_contains(&cluster.process(FIRST).wait_for_line("is suspended"), "has jumped by 30 days");
     wait_for_doctor_finding(&cluster, "posthaste time release");
     assert_contains(&get(&http[0], "/metrics"), "\nposthaste_is_holding_back_drops 1\n");
 
@@ -109,12 +109,12 @@ fn a_restored_cluster_expires_old_messages_only_after_an_operator_confirms() {
     let restore = ["restore", &backup, "--data", &cluster.file("new"), "--address", "127.0.0.1:1"];
     assert_contains(
         &stdout_of_success(&run(&restore)),
-        "`posthaste time release` drops what is too old",
+        "`posthaste time release` drops the expired messages",
     );
 
     let restored = Cluster::restore(&backup, &[]);
     run_json(&restored, &["queue", "set", "q", "--max-age", &format!("{}ms", max_age.as_millis())]);
-    wait_for_doctor_finding(&restored, "held back");
+    wait_for_doctor_finding(&restored, "is suspended");
     assert_eq!(run_json(&restored, &["time"])[0]["is_held"], true);
     assert_eq!(available_count(&restored), 1);
     assert_eq!(run_json(&restored, &["time", "release"])[0]["was_held"], true);
@@ -136,7 +136,7 @@ fn unusable_time_servers_are_reported() {
     wait_for_doctor_finding(&cluster, "number 2 of node 1 is not synchronised");
     wait_for_doctor_finding(&cluster, "number 3 of node 1 serves its own undisciplined clock");
     // The log lines about the three time servers may appear in any order.
-    let lines = [(); 3].map(|()| cluster.process(FIRST).wait_for_line("mend that server")).concat();
+    let lines = [(); 3].map(|()| cluster.process(FIRST).wait_for_line("fix that server")).concat();
     assert_contains(&lines, &format!("{denying} denies access"));
     assert_contains(&lines, &format!("{unset} is not synchronised"));
 }

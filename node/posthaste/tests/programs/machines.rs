@@ -67,7 +67,7 @@ fn a_command_whose_output_cannot_be_written_does_its_work_and_says_so() {
         .output()
         .unwrap();
     assert_contains(&stderr_of_failure(1, &output), "No space left");
-    assert_contains(&stderr_of(&output), "has done its work");
+    assert_contains(&stderr_of(&output), "itself succeeded");
     assert!(command(&["inspect", &data]).output().unwrap().status.success());
 }
 

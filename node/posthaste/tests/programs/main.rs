@@ -235,7 +235,7 @@ fn a_node_on_a_taken_port_refuses_to_start_and_says_what_to_do() {
     let cluster = Cluster::init(1);
     let _taken = TcpListener::bind(&cluster.addresses[0]).unwrap();
     let complaint = stderr_of_failure(1, &run(&["start", "--data", &cluster.data(NodeId(1))]));
-    let expected = format!("cannot listen on {}: another process has", cluster.addresses[0]);
+    let expected = format!("cannot listen on {}: the port is already in use", cluster.addresses[0]);
     assert_contains(&complaint, &expected);
     assert_contains(&complaint, "--listen");
 }
@@ -300,7 +300,7 @@ fn a_client_that_never_reads_is_cut_off() {
     }
     // The kernel's socket buffers absorb some megabytes before responses queue up in the node.
     while stream.write_all(&bytes).is_ok() {}
-    cluster.process(NodeId(1)).wait_for_line("it does not read, and");
+    cluster.process(NodeId(1)).wait_for_line("disconnected the slow client");
 }
 
 #[tokio::test]

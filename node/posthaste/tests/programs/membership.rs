@@ -157,7 +157,7 @@ fn assert_wiped_founder_is_refused(cluster: &mut Cluster, node: NodeId) {
 /// Starts a re-initialised founder, which must exit and explain why.
 fn assert_reinitialised_founder_exits(cluster: &mut Cluster, node: NodeId) {
     cluster.start_node(node, &[]);
-    let told = cluster.process(node).wait_for_line("with another data directory");
+    let told = cluster.process(node).wait_for_line("used another data directory");
     assert_contains(&told, &format!("posthaste members remove {node}"));
     assert_contains(&told, "posthasted join");
     assert_eq!(cluster.process(node).wait().code(), Some(1));
@@ -360,14 +360,14 @@ fn a_cluster_id_cannot_be_reused_with_a_different_member_list() {
     };
     let id = &created_cluster_id(&init(1, "new", &[1, 2, 3])).to_string();
     let said = stderr_of_failure(1, &init(2, id, &[1, 2]));
-    assert_contains(&said, &format!("cluster {id} was not made for the members 1="));
+    assert_contains(&said, &format!("are not the initial members of cluster {id}"));
     assert!(init(2, id, &[3, 2, 1]).status.success());
 
     // If a directory with the wrong member list is created without `init`, its node refuses to start.
     let data = home.path().join("forged");
     create_directory_bypassing_init(&data, id, NodeId(2), addresses[..2].to_vec());
     let output = run(&["start", "--data", data.to_str().unwrap()]);
-    assert_contains(&stderr_of_failure(1, &output), "was not made for the members");
+    assert_contains(&stderr_of_failure(1, &output), "are not the initial members");
 }
 
 /// Creates a founder's directory that `posthasted init` would refuse to create.

@@ -245,7 +245,7 @@ fn a_request_for_another_path_is_pointed_to_the_metrics_path() {
     let _cluster = Cluster::start(1, &["--metrics", &address]);
     let (head, body) = get(&address, "/");
     assert!(head.starts_with("HTTP/1.1 404 Not Found"), "{head}");
-    assert_eq!(body, "there is only GET /metrics, /healthz and /readyz\n");
+    assert_eq!(body, "not found; the routes are GET /metrics, /healthz and /readyz\n");
     let (head, _) = http_request(&address, "POST", "/metrics", "");
     assert!(head.starts_with("HTTP/1.1 405 ") && head.contains("allow: GET, HEAD"), "{head}");
 }

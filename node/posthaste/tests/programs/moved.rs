@@ -106,7 +106,7 @@ async fn an_operator_can_set_a_members_address() {
     stdout_of_success(&move_to(&new));
     cluster.addresses[at] = new.clone();
     // The node learns of the move at its old address, and uses the new one after a restart.
-    cluster.process(node).wait_for_line(&format!("the cluster has this node at {new} now"));
+    cluster.process(node).wait_for_line(&format!("address in the cluster has changed to {new}"));
     cluster.kill(node);
     cluster.start_node(node, &[]);
     cluster.process(node).wait_for_line(&format!("listening on {new}"));
@@ -132,7 +132,7 @@ async fn a_copy_of_a_directory_does_not_take_the_place_of_the_node_that_runs() {
     let line = cluster.process(leader).wait_for_line("runs TWICE");
     assert!(line.contains(&cluster.addresses[usize::try_from(node.0).unwrap() - 1]), "{line}");
     assert_contains(&line, &elsewhere);
-    let line = twin.wait_for_line("no other member has called this node");
+    let line = twin.wait_for_line("no other member has connected to this node");
     assert_contains(&line, "this is a copy of its data directory");
     wait_for_addresses(&client, &cluster.addresses).await;
 }

@@ -68,14 +68,11 @@ fn a_secret_rotation_step_that_the_running_node_does_not_apply_is_reported_as_fa
     secure_node(&cluster, 1, &[]);
     let (data, moved) = (cluster.data(NodeId(1)), cluster.file("moved"));
     let take = |step, data| run(&["secure", "--replace", step, "--data", data]);
-    assert_contains(&stdout_of_success(&take("begin", &data)), "The node does not run now");
+    assert_contains(&stdout_of_success(&take("begin", &data)), "The node is not running");
     cluster.start_all(&[]);
     let told = stdout_of_success(&take("switch", &data));
     assert!(told.starts_with("The node uses the new secret.\n"), "{told}");
     // The node goes on running, and cannot read its secrets any more.
     fs::rename(&data, &moved).unwrap();
-    assert_contains(
-        &stderr_of_failure(1, &take("end", &moved)),
-        "still goes by the secrets that it had",
-    );
+    assert_contains(&stderr_of_failure(1, &take("end", &moved)), "has not reloaded it");
 }

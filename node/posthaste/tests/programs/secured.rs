@@ -111,14 +111,14 @@ fn clients_without_valid_credentials_are_told_what_is_missing() {
     let other = start_secured(1);
 
     let told = run_expecting_refusal(&["--nodes", &address, "list"]);
-    assert_contains(&told, "clients need a pass (`--pass FILE` or POSTHASTE_PASS");
-    assert!(!told.contains("name your nodes"), "{told}");
+    assert_contains(&told, "clients need a credentials file (`--pass FILE` or POSTHASTE_PASS");
+    assert!(!told.contains("specify the nodes"), "{told}");
     cluster.process(NodeId(1)).wait_for_line("refused the connection from 127.0.0.1:");
     let pass = pass_file(&cluster);
     let told = stderr_of_failure(4, &as_user(&pass, &["--nodes", &open.addresses[0], "list"]));
-    assert_contains(&told, "speaks no TLS, and a pass is shown only to nodes that do");
+    assert_contains(&told, "does not use TLS, which credentials require");
     let told = run_expecting_refusal(&["--pass", &pass, "--nodes", &other.addresses[0], "list"]);
-    assert_contains(&told, "belongs to another cluster than this pass");
+    assert_contains(&told, "the credentials do not match the cluster");
 
     let text = std::fs::read_to_string(&pass).unwrap();
     let altered = |from: &str, to: &str| {
@@ -129,7 +129,7 @@ fn clients_without_valid_credentials_are_told_what_is_missing() {
     assert_contains(&altered("\"admin\"", "\"shop\""), "there is no user `shop` in this cluster");
     let token = text.lines().find(|line| line.starts_with("token")).unwrap();
     let told = altered(token, &format!("token = \"{}\"", "0".repeat(64)));
-    assert_contains(&told, "the token in this pass is not that of `admin`");
+    assert_contains(&told, "invalid token for user `admin`");
     assert!(posthaste(&["--pass", &pass, "status"]).status.success());
 }
 
@@ -142,14 +142,14 @@ fn a_member_with_another_secret_or_none_is_kept_out_and_its_neighbours_say_why()
     let first = cluster.process(NodeId(1));
     // In either order.
     let mut expected = vec![
-        "it has another secret; put the same line into `secret` on both",
-        "it speaks no TLS; it needs the secret of this cluster",
+        "has a different cluster secret; use the same file `secret` on both",
+        "the peer does not use TLS; give it the cluster secret",
     ];
     while !expected.is_empty() {
         let line = first.wait_for_line("secret");
         expected.retain(|it| !line.contains(it));
     }
-    cluster.process(NodeId(3)).wait_for_line("nodes the cluster's secret");
+    cluster.process(NodeId(3)).wait_for_line("nodes need the cluster secret");
 }
 
 #[test]
@@ -164,10 +164,10 @@ fn a_command_that_is_given_a_secret_uses_it_or_reports_why_it_cannot() {
 
     let secret = format!("{data}/secret");
     let output = run(&["start", "--data", &open, "--secret-file", &secret]);
-    assert_contains(&stderr_of(&output), "one of an open cluster");
+    assert_contains(&stderr_of(&output), "belongs to an unsecured cluster");
     let mut start = command(&["start", "--data", &data]);
     let output = start.env("POSTHASTE_SECRET", "phs1_12").output().unwrap();
-    assert_contains(&stderr_of(&output), "or not all of it");
+    assert_contains(&stderr_of(&output), "incomplete cluster secret");
     std::fs::set_permissions(&secret, Permissions::from_mode(0o644)).unwrap();
     assert_contains(&stderr_of(&run(&["start", "--data", &data])), &format!("chmod 600 {secret}"));
 }
@@ -198,14 +198,14 @@ fn an_unsecured_node_warns_if_other_machines_can_reach_it() {
     let listen = format!("0.0.0.0:{port}");
     let node =
         Process::start(&["start", "--data", &cluster.data(NodeId(1)), "--listen", &listen], &[]);
-    node.wait_for_line("which other machines reach, and its cluster is open");
+    node.wait_for_line("which other machines can reach, but its cluster is unsecured");
     drop(node);
     // `--insecure` suppresses the warning.
     let data = cluster.data(NodeId(1));
     let node = Process::start(&["start", "--data", &data, "--listen", &listen, "--insecure"], &[]);
     loop {
         let line = node.wait_for_line("");
-        assert!(!line.contains("other machines reach"), "{line}");
+        assert!(!line.contains("other machines can reach"), "{line}");
         if line.contains("role=\"leader\"") {
             break;
         }
@@ -252,7 +252,7 @@ fn a_user_can_do_only_what_its_rights_allow() {
     let told = run_expecting_denial(&shop, &["send", "invoices", "x"]);
     assert_contains(&told, "`shop` may not send to `invoices`, only orders.*;");
     let told = run_expecting_denial(&shop, &["send", "orders.eu", "x", "--from", "alice"]);
-    assert_contains(&told, "is from `alice`, and `shop` sends it: leave `from` out");
+    assert_contains(&told, "`shop` may not send as `alice`; omit `from`");
     for arguments in [
         &["receive", "orders.eu"][..],
         &["browse", "replies"],
@@ -287,12 +287,14 @@ fn a_revoked_pass_or_a_removed_user_is_denied_access() {
         client.send(NewMessage::to("q")).await.unwrap();
         run_ok_as_user(&admin, &["user", "renew", "shop", "--at-once", "--out", &third]);
         let error = client.send(NewMessage::to("q")).await.unwrap_err().to_string();
-        assert_contains(&error, "this pass of `shop` was replaced by a newer one");
+        assert_contains(&error, "the credentials of `shop` are revoked");
     });
     run_ok_as_user(&third, &["send", "q", "x"]);
     run_ok_as_user(&admin, &["user", "remove", "shop"]);
     let node = cluster.process(NodeId(1));
-    for deed in ["makes the user `shop`", "renews the pass of `shop`", "removes the user `shop`"] {
+    for deed in
+        ["creates the user `shop`", "renews the credentials of `shop`", "removes the user `shop`"]
+    {
         node.wait_for_line(&format!("admin {deed} from 127.0.0.1:"));
     }
     let told = run_expecting_refusal(&["--pass", &third, "send", "q", "x"]);
@@ -349,7 +351,7 @@ async fn a_denial_ends_pending_receives_calls_and_connects_immediately() {
         "1h",
         "list",
     ]);
-    assert_contains(&told, "denied: this cluster serves only whom it knows");
+    assert_contains(&told, "denied: authentication required");
 }
 
 #[tokio::test]
@@ -359,9 +361,9 @@ async fn requiring_authentication_applies_to_all_nodes_and_is_refused_while_it_w
     secure_nodes_one_by_one(&mut cluster, &stranger, &["--gradually"]).await;
     let admin = pass_file(&cluster);
     let told = run_expecting_denial(&admin, &["security", "require"]);
-    assert_contains(&told, "serves clients that have no pass, at 127.0.0.1:");
+    assert_contains(&told, "has unauthenticated clients, at 127.0.0.1:");
     let stranger_asks = posthaste(&["--nodes", &cluster.addresses[0], "users"]);
-    assert!(stderr_of(&stranger_asks).contains("only an administrator sees and changes users"));
+    assert!(stderr_of(&stranger_asks).contains("only an administrator can view and change users"));
     run_ok_as_user(&admin, &["security", "require", "--anyway"]);
     assert!(stranger.with_timeout(Duration::from_millis(500)).members().await.is_err());
     // The requirement to authenticate is also stored in the data directory, where nodes read it before recovering the
@@ -444,7 +446,7 @@ fn a_restored_cluster_has_the_users_of_its_backup_and_stays_secured() {
         let address = restored.addresses[0].clone();
         assert_contains(
             &run_expecting_refusal(&["--nodes", &address, "list"]),
-            "clients need a pass",
+            "clients need a credentials file",
         );
         let output = as_user(&shop, &["--nodes", &address, "receive", "q"]);
         assert_eq!(output.status.success(), name == "same", "{}", stderr_of(&output));
@@ -486,7 +488,7 @@ fn a_secured_node_requires_the_observe_right_for_metrics_but_not_for_health_chec
         assert!(refused.ends_with(" 401"), "{refused}");
     }
     let refused = curl(&["--header", &as_user(&watcher), &format!("http://{address}/metrics")]);
-    assert!(refused.contains("ask for https://") && refused.ends_with(" 403"), "{refused}");
+    assert!(refused.contains("use https://") && refused.ends_with(" 403"), "{refused}");
     assert!(curl(&[&format!("http://{address}/healthz")]).ends_with(" 200"));
     assert_eq!(curl(&[&url]), " 000", "nobody knows this authority");
 }

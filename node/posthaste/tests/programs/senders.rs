@@ -59,7 +59,7 @@ fn all_senders_are_verified_in_a_cluster_secured_from_the_start_and_in_its_backu
     let restored = Cluster::restore(&backup, &[]);
     assert_contains(
         &run_expecting_refusal(&["--nodes", &restored.addresses[0], "list"]),
-        "clients need a pass",
+        "clients need a credentials file",
     );
 }
 
@@ -80,7 +80,7 @@ fn purges_and_configuration_changes_are_audited_and_anonymous_clients_are_counte
     // A denied command must not be logged as done.
     run_ok_as_user(&admin, &["user", "add", "shop", "--send", "q", "--out", &shop]);
     assert!(!as_user(&shop, &["purge", "q"]).status.success());
-    node.wait_for_line("shop comes in from 127.0.0.1:");
+    node.wait_for_line("shop connected from 127.0.0.1:");
     assert_contains(&node.wait_for_line("shop"), "denied to the client at 127.0.0.1:");
 
     let authority = tempfile::NamedTempFile::new().unwrap();

@@ -108,7 +108,7 @@ fn wrong_time_servers_are_reported_and_stamps_stay_within_their_error_bound() {
     let output = posthaste(&["time", "--nodes", &addresses]);
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(text.starts_with("cluster time 20") && text.contains("by 3 of 3 voters"), "{text}");
-    assert_contains(&text, "of its time servers number 2 is WRONG");
+    assert_contains(&text, "its time server number 2 is WRONG");
     assert_contains(&text, "its time servers are WRONG");
 }
 

@@ -140,7 +140,7 @@ async fn the_command_line_routes_prioritises_and_acknowledges_with_a_send() {
     let json = |line: &str| parse_json_lines(&stdout_of_success(&run(line)));
     assert_contains(
         &stderr_of_failure(5, &run("publish orders boots")),
-        "topic `orders`: it does not exist",
+        "topic `orders`: the topic does not exist",
     );
     assert_contains(
         &stderr_of_failure(1, &run("subscribe billing orders --match eu.d*")),
@@ -164,7 +164,7 @@ async fn the_command_line_routes_prioritises_and_acknowledges_with_a_send() {
     );
     assert_contains(
         &stderr_of_failure(1, &run("seek billing orders --from start")),
-        "it retains no messages",
+        "the topic retains no messages",
     );
 
     assert_eq!(

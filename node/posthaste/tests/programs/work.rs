@@ -158,7 +158,7 @@ async fn a_program_is_killed_at_its_time_limit() {
     let flags = "--time-limit 50ms --backoff 1h --until-empty";
     let output = output_of(work(&cluster, flags, &["sleep", "600"]));
     stdout_of_success(&output);
-    assert_contains(&stderr_of(&output), "longer than its time limit of 50ms");
+    assert_contains(&stderr_of(&output), "exceeded its time limit of 50ms");
 }
 
 #[tokio::test]

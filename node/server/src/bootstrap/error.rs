@@ -13,8 +13,8 @@ use engine::storage::{FoundersError, StorageError};
 pub enum SetupError {
     /// The directory does not exist.
     #[error(
-        "there is no data directory {path}; if the node is new, make it with `DataDirectory::init`, and if it ever ran \
-         before, find its directory"
+        "there is no data directory {path}; if the node is new, create it with `DataDirectory::init`, and otherwise \
+         check the path"
     )]
     Missing {
         /// The path of the directory.
@@ -39,7 +39,7 @@ pub enum SetupError {
     OtherFounders(#[from] FoundersError),
     /// The node is not in the list of founding members.
     #[error(
-        "node {node} is not among the founders; name it there with its address, or give another number"
+        "node {node} is not among the initial members; add it with its address, or correct the node id"
     )]
     NotAFounder {
         /// The node's number.
@@ -47,7 +47,7 @@ pub enum SetupError {
     },
     /// Two founding members have the same node id or address, or one lacks a valid id or address.
     #[error(
-        "founder {node} at `{address}` has not a number from 1 on and an address, both its own; correct the list"
+        "invalid initial member {node} at `{address}`: each needs a unique id of at least 1, and a unique address"
     )]
     FounderTwice {
         /// The founder's number.
@@ -56,13 +56,15 @@ pub enum SetupError {
         address: String,
     },
     /// There are more founding members than the maximum number of voters.
-    #[error("{count} founders, but a cluster has at most {VOTERS_MAX}; let the others join later")]
+    #[error(
+        "too many initial members: {count}, and the limit is {VOTERS_MAX}; let the others join later"
+    )]
     TooManyFounders {
         /// The number of founders given.
         count: usize,
     },
     /// The request to add the node failed, perhaps only temporarily.
-    #[error("no place at {address}: {error}; {}", error.remedy())]
+    #[error("cannot join at {address}: {error}; {}", error.remedy())]
     NoPlace {
         /// The node's advertised address.
         address: String,
@@ -70,22 +72,24 @@ pub enum SetupError {
         error: CallError,
     },
     /// The node was added to the cluster, but removed again before the join completed.
-    #[error("the place at {address} was taken away again; join once more")]
+    #[error("the member at {address} was removed while it was joining; join again")]
     PlaceLost {
         /// The node's advertised address.
         address: String,
     },
     /// The directory has a node's id, but not its identity.
     #[error(
-        "{file} is that of a node, or damaged, and the node's identity is missing beside it. Put the whole \
-         directory back; if it is lost, empty it and start again, to be told how the node comes back"
+        "incomplete data directory: {file} exists, but the identity file is missing. Restore the whole directory; if \
+         it is lost, empty it and start again for instructions on rejoining"
     )]
     IdentityLost {
         /// The file with the directory's id.
         file: String,
     },
     /// A new directory has the id of a peer's earlier one.
-    #[error("{path} remembers another node {node}; begin with an empty directory")]
+    #[error(
+        "{path} has a record of another data directory for node {node}; start with an empty directory"
+    )]
     StalePeer {
         /// The path of the directory.
         path: String,
@@ -93,7 +97,7 @@ pub enum SetupError {
         node: NodeId,
     },
     /// The system has no entropy.
-    #[error("the system gives no entropy: {reason}; try again")]
+    #[error("cannot get random bytes from the system: {reason}; try again")]
     Entropy {
         /// The error of the operating system.
         reason: String,

@@ -29,7 +29,7 @@ pub struct Founding {
 /// Why an initial member has not got its directory.
 #[derive(Debug, thiserror::Error)]
 pub enum FoundingError {
-    #[error("node {} remembers another data directory of this node", .0.by)]
+    #[error("node {} has a record of another data directory for this node", .0.by)]
     DirectoryLost(DirectoryMismatchRefusal),
     #[error(transparent)]
     Setup(#[from] SetupError),
@@ -88,7 +88,7 @@ impl Founding {
                 return Err(SetupError::StalePeer { path, node });
             }
         }
-        tracing::info!(target: "node::cli::founding", "the founders agree: made node {own} of cluster {cluster} in {path}");
+        tracing::info!(target: "node::cli::founding", "bootstrap complete: created node {own} of cluster {cluster} in {path}");
         Ok(directory)
     }
 }

@@ -45,7 +45,7 @@ impl Restore<'_> {
         restore_after_term(disk.recovery(), &identity, term, read, on_progress).map_err(
             |error| {
                 format!(
-                    "what is in {} is not complete, and of no use: {error}; delete it",
+                    "the restore to {} is incomplete: {error}; delete that directory",
                     data.display()
                 )
             },

@@ -101,7 +101,7 @@ impl RollCall {
         });
         let others = RefCell::new(others.collect());
         let (cluster, node) = (identity.cluster, identity.node);
-        tracing::info!(target: LOG_TARGET, "first start of node {node} of cluster {cluster}: waiting for all founders");
+        tracing::info!(target: LOG_TARGET, "first start of node {node} of cluster {cluster}: waiting for all initial members");
         let is_recognised = Cell::new(false);
         let identity = identity.clone();
         Ok(Self {
@@ -183,7 +183,7 @@ impl RollCall {
                 Some(reason) => {
                     tracing::info!(target: LOG_TARGET, "waiting for node {node} at {address}: {reason}")
                 }
-                None => tracing::info!(target: LOG_TARGET, "node {node} at {address} is there"),
+                None => tracing::info!(target: LOG_TARGET, "node {node} at {address} is reachable"),
             }
             other.missing = missing;
         }
@@ -199,7 +199,8 @@ impl RollCall {
                     tracing::warn!(target: LOG_TARGET, "still waiting for node {node} at {address}: {reason}")
                 }
                 None if claim.is_none() => tracing::warn!(target: LOG_TARGET,
-                    "node {node} at {address} answers, but has not called this node at {own}; can it?"
+                    "node {node} at {address} is reachable, but has not connected to this node at {own}; check that \
+                     it can reach that address"
                 ),
                 None => {}
             }
@@ -331,7 +332,7 @@ async fn dial_founder(
         }
         Greeting::Refused(refusal) => HandshakeOutcome::Nothing(refusal.to_string()),
         Greeting::Welcome(Welcome { cluster, node, .. }) => HandshakeOutcome::Nothing(format!(
-            "node {node} of cluster {cluster} answers there; check the members' addresses"
+            "that address belongs to node {node} of cluster {cluster}; check the members' addresses"
         )),
     }
 }

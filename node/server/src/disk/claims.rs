@@ -191,7 +191,7 @@ impl DirectoryIdRegistry {
             Some(kept) => kept.apply(limits),
             None => {
                 if let Err(error) = home.write(SETTINGS, &encode(&wanted)) {
-                    log::warn!("cannot write down the settings of this log: {error}");
+                    log::warn!("cannot save the log settings: {error}");
                 }
             }
         }
@@ -254,7 +254,7 @@ impl DirectoryIdRegistry {
         }
         drop(known);
         if let Err(error) = written {
-            log::warn!("cannot write down by which directory node {caller} is known: {error}");
+            log::warn!("cannot save the directory id of node {caller}: {error}");
         }
         Ok(())
     }

@@ -140,8 +140,8 @@ impl RetryingDisk {
             if !is_logged {
                 let error = self.directory.disk_op_error(op, errno);
                 log::warn!(
-                    "{error}; the disk waits until a file descriptor is free. Let this process have more \
-                     (`ulimit -n`, LimitNOFILE), or find out which one takes them"
+                    "{error}; disk I/O is paused until a file descriptor is free. Raise the limit (`ulimit -n`, \
+                     LimitNOFILE), or find the process that uses them up"
                 );
                 is_logged = true;
             }
@@ -162,11 +162,11 @@ impl FullDiskLog {
     fn on_write_result(&mut self, error: Option<&DiskError>) {
         match error {
             Some(error) if error.may_be_repeated() && !self.is_logged => {
-                log::warn!("{error}; this node writes nothing until there is room, and tries on");
+                log::warn!("{error}; writes are paused, and are retried until there is disk space");
                 self.is_logged = true;
             }
             None if self.is_logged => {
-                log::info!("the disk takes writes again");
+                log::info!("disk writes have resumed");
                 self.is_logged = false;
             }
             Some(_) | None => {}

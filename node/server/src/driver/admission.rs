@@ -214,8 +214,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         match self.dialling.security.as_ref().zip(self.clients.presented_token(connection)) {
             Some((security, token)) => AdminResponse::SecretKey(SecretKey(*security.secret_key(&hash_token(&token)))),
             None => AdminResponse::Refused(AskError::Denied(
-                "keys belong to a user's token, and this client has shown none: use a pass that `posthaste user add` \
-                 or `posthaste user renew` has made"
+                "access keys require a user token, and this client has none; use a credentials file from `posthaste \
+                 user add` or `posthaste user renew`"
                     .to_owned(),
             )),
         }
@@ -233,8 +233,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         if is_about_users && who == Who::Anybody {
             // Changes by an unauthenticated client would remain after authentication becomes required.
             return Err(AskError::Denied(
-                "only an administrator sees and changes users: show a pass, as the one in admin.pass of a node's data \
-                 directory; if there is none, the cluster is open, and `posthasted secure --help` tells how to secure it"
+                "only an administrator can view and change users; use admin.pass from a node's data directory. If \
+                 there is none, the cluster is unsecured; see `posthasted secure --help`"
                     .to_owned(),
             ));
         }

@@ -56,7 +56,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.dialling.levels.set_agreed(agreement.level);
         if before.is_some_and(|before| before.level != agreement.level) {
             let level = agreement.level;
-            log::info!(level, "all members speak level {level}, and the cluster does from now on");
+            log::info!(level, "the cluster is now at feature level {level}");
         }
         if agreement.level >= LEVEL_SETTINGS {
             for difference in
@@ -196,8 +196,8 @@ fn describe_overridden_settings(
     all.into_iter().filter(|(_, own, agreed, default)| own != agreed && own != default).map(
         |(setting, own, agreed, _)| {
             format!(
-                "{setting} is {own} on this node, and {agreed} counts, on which the cluster has agreed; \
-                 `posthaste settings set {setting}={own}` changes it for all"
+                "{setting} is {own} on this node, but the cluster-wide value {agreed} applies; `posthaste settings \
+                 set {setting}={own}` changes it for all nodes"
             )
         },
     )
@@ -218,8 +218,8 @@ mod tests {
             describe_overridden_settings(&settings(3_600_000), &settings(90_000)).collect();
         assert_eq!(
             lines,
-            ["dedup_window is 1h on this node, and 90s counts, on which the cluster has agreed; \
-              `posthaste settings set dedup_window=1h` changes it for all"]
+            ["dedup_window is 1h on this node, but the cluster-wide value 90s applies; \
+              `posthaste settings set dedup_window=1h` changes it for all nodes"]
         );
         let default = ReplicatedSettings::of(&Limits::default());
         assert_eq!(describe_overridden_settings(&default, &settings(90_000)).count(), 0);

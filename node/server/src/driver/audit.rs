@@ -38,20 +38,22 @@ impl fmt::Display for AuditEvent<'_> {
         match self {
             Self::Request(Request::Change(change)) => write!(f, "changes the members: {change:?}"),
             Self::Request(Request::Transfer { to: Some(NodeId(node)) }) => {
-                write!(f, "lets node {node} lead")
+                write!(f, "transfers leadership to node {node}")
             }
-            Self::Request(Request::Transfer { to: None }) => f.write_str("lets another node lead"),
+            Self::Request(Request::Transfer { to: None }) => f.write_str("transfers leadership"),
             Self::Request(_) => f.write_str("takes a backup"),
             Self::Ask(Ask::Access(change)) => match change {
-                AccessChange::Add { name, .. } => write!(f, "makes the user `{name}`"),
-                AccessChange::SetRights { name, .. } => write!(f, "changes the rights of `{name}`"),
-                AccessChange::Renew { name, .. } => write!(f, "renews the pass of `{name}`"),
+                AccessChange::Add { name, .. } => write!(f, "creates the user `{name}`"),
+                AccessChange::SetRights { name, .. } => {
+                    write!(f, "changes the permissions of `{name}`")
+                }
+                AccessChange::Renew { name, .. } => write!(f, "renews the credentials of `{name}`"),
                 AccessChange::Remove { name } => write!(f, "removes the user `{name}`"),
-                AccessChange::AdmitStrangers(true) => f.write_str("lets in whoever has no pass"),
-                _ => f.write_str("lets in nobody any more who has no pass"),
+                AccessChange::AdmitStrangers(true) => f.write_str("allows unauthenticated clients"),
+                _ => f.write_str("requires authentication"),
             },
             Self::Ask(Ask::Move { node, address }) => write!(f, "moves node {node} to {address}"),
-            Self::Ask(Ask::Time(request)) => write!(f, "decides on log time: {request:?}"),
+            Self::Ask(Ask::Time(request)) => write!(f, "adjusts the log time: {request:?}"),
             Self::Ask(_) => f.write_str("changes settings of the cluster"),
         }
     }

@@ -47,25 +47,23 @@ pub(super) fn log_damage_found_in_recovery(
     if has_uncertain_tail {
         log::warn!(
             torn_bytes,
-            "cut off the end of the log: its last write is torn or corrupt, and may have been acknowledged; it is \
-             fetched from any node that has it. Unless the node crashed or lost power, check the disk"
+            "truncated the log: its last write is torn or corrupt, and may have been acknowledged; it is fetched \
+             from any node that has it. Unless the node crashed or lost power, check the disk"
         );
     } else if torn_bytes > 0 {
         log::info!(
             torn_bytes,
-            "cut off the end of the log: a write that was under way when the node died; none of it was \
-             acknowledged"
+            "truncated the log: a write was in flight when the node crashed; none of it was acknowledged"
         );
     }
     for place in damaged.iter().take(DAMAGE_LINES_MAX) {
-        log::error!(file = %place.file, "the disk has damaged {place}");
+        log::error!(file = %place.file, "disk corruption in {place}");
     }
     if !damaged.is_empty() {
         let places = damaged.len();
         log::error!(
             places,
-            "damage was found in the data directory; what is missing is got from the other nodes: check \
-             the disk"
+            "corruption was found in the data directory; missing data is fetched from the other nodes; check the disk"
         );
     }
 }
@@ -73,21 +71,21 @@ pub(super) fn log_damage_found_in_recovery(
 /// Logs a damaged record or snapshot.
 pub(super) fn log_damaged(index: LogIndex, is_snapshot: bool) {
     let what = if is_snapshot { "snapshot" } else { "entry" };
-    log::error!(%index, "the disk has damaged {what} {index}, or cannot read it; it is made good: check the disk");
+    log::error!(%index, "{what} {index} is corrupt or unreadable, and is being repaired; check the disk");
 }
 
 /// Logs damage to a file that has not caused the loss of any log entry.
 pub(super) fn log_file_damaged(damaged: &Damaged) {
     let file = damaged.file;
     let remedy = if damaged.damage == Damage::Identity {
-        "let another node take its place before you stop it, and check the disk"
+        "replace this node before you stop it, and check the disk"
     } else {
         "nothing is lost: check the disk"
     };
-    log::error!(%file, "the disk has damaged {damaged}; {remedy}");
+    log::error!(%file, "disk corruption in {damaged}; {remedy}");
 }
 
 /// Logs the end of a repair.
 pub(super) fn log_repaired(entries: u64) {
-    log::info!(entries, "repair is finished: nothing is missing that another node has");
+    log::info!(entries, "repair is finished: all entries that other nodes have were recovered");
 }

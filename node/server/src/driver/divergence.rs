@@ -33,7 +33,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         if let Some(index) = checks.disputed_at.filter(|_| self.logged_checks.disputed_at.is_none())
         {
             log::error!(
-                "the states of the voters have DIVERGED after entry {index}, and no majority has the same"
+                "the states of the voters have DIVERGED after entry {index}, and no majority agrees"
             );
         }
         self.logged_checks = checks;

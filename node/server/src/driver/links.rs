@@ -69,7 +69,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         match needed.map(Span) {
             Some(needed) => log::warn!(
                 "election_timeout is set to {timeout}, which is too short for the round trip of {millis} ms to node \
-                 {node}: leaders will lose office, and fail-over may take long. Leave it unset, so that it follows \
+                 {node}: leadership will be unstable, and failover may be slow. Leave it unset, so that it follows \
                  the round trip, or set it to {needed}"
             ),
             None => log::info!(

@@ -48,7 +48,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 log::warn!("calls are REFUSED: {}; {}", Escaped(&full), full.remedy());
             } else if was_full && !pool.is_nearly_full() {
                 self.memory.full.retain(|other| *other != pool.pool);
-                log::info!("there is room again: {pool}");
+                log::info!("capacity is available again: {pool}");
             }
         }
     }

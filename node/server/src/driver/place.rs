@@ -16,7 +16,7 @@ pub(super) fn log_listen_address(node: NodeId, local: SocketAddr, membership: &M
     let members = members.map(|member| (member.node, member.address.as_str()));
     if let Some((other, address)) = find_member_unable_to_connect(node, local, members) {
         log::warn!(
-            "this node listens on {local}, where no other machine can call it, but node {other} is at {address}. \
+            "this node listens on {local}, which other machines cannot reach, but node {other} is at {address}. \
              Start it with --listen 0.0.0.0:{}, or correct this machine's name in /etc/hosts",
             local.port()
         );

@@ -41,7 +41,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             self.stopping = Some(Stopping { until: now });
             return;
         }
-        log::info!("handing leadership over before stopping");
+        log::info!("transferring leadership before shutdown");
         self.stopping = Some(Stopping {
             until: now + HANDOVER_TIMEOUT + self.replica.raft().distance_allowance(),
         });
@@ -58,7 +58,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             return false;
         }
         if let Response::Rejected(rejection) = response {
-            log::info!("leadership is not handed over: {rejection}");
+            log::info!("the leadership transfer failed: {rejection}");
             self.stopping = Some(Stopping { until: self.now.monotonic });
         }
         true

@@ -45,7 +45,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 (false, Some(fault)) => {
                     log::warn!("{}", time_findings::time_server_warning(name, *fault))
                 }
-                (false, None) => log::info!("the time server {name} tells the time again"),
+                (false, None) => log::info!("the time server {name} has recovered"),
             }
         }
         self.log_expiry_suspension(&status);
@@ -58,7 +58,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let (now, logged) = (self.now.monotonic, &mut self.logged_time.hold);
         if status.timeline.hold().is_none() {
             if logged.take().is_some_and(|(_, is_announced)| is_announced) {
-                log::info!("the hold has ended: messages and unused queues expire again");
+                log::info!("expiry has resumed for messages and unused queues");
             }
         } else if now >= logged.get_or_insert((now + EXPIRY_SUSPENDED_LOG_DELAY, false)).0 {
             *logged = Some((now + EXPIRY_SUSPENDED_LOG_INTERVAL, true));
@@ -83,7 +83,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         if is_wrong {
             log::warn!(
                 "the clock of this machine is {off} ms {way} the cluster's time, which is known within {within} ms; \
-                 messages are stamped rightly all the same. Check chronyd, ntpd or systemd-timesyncd here"
+                 message timestamps are not affected. Check chronyd, ntpd or systemd-timesyncd here"
             );
         } else {
             log::info!("the clock of this machine is right again");

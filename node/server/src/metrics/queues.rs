@@ -134,25 +134,25 @@ fn utc_millis(now: Now, replica: &Replica<Queues>) -> u64 {
 #[rustfmt::skip] // A table: a metric a line.
 fn queue_metrics(queue: &Summary<'_>, details: &QueueDetails) -> [Metric; QUEUE_METRICS] {
     [
-        ("posthaste_queue_available_messages", "messages that a receive would get now", Some(queue.available)),
-        ("posthaste_queue_available_bytes", "bytes of the messages that a receive would get now", Some(queue.bytes)),
+        ("posthaste_queue_available_messages", "messages that are available for delivery", Some(queue.available)),
+        ("posthaste_queue_available_bytes", "size of the available messages", Some(queue.bytes)),
         ("posthaste_queue_leased_messages", "messages under a lease", Some(queue.leased)),
-        ("posthaste_queue_delayed_messages", "messages that a send or a nack put off", Some(queue.delayed)),
-        ("posthaste_queue_sent_total", "messages that ever came to the queue, dead letters too", Some(queue.sent_total)),
+        ("posthaste_queue_delayed_messages", "messages that are delayed by a send or a nack", Some(queue.delayed)),
+        ("posthaste_queue_sent_total", "messages that have entered the queue, including dead letters", Some(queue.sent_total)),
         ("posthaste_queue_entered_total", "messages that the queue ever accepted; equals the held and the removed together", details.entered_and_held.map(|it| it.0)),
         ("posthaste_queue_held_messages", "messages that are available, leased or delayed", details.entered_and_held.map(|it| it.1)),
         ("posthaste_queue_dropped_total", "messages that were dropped because the queue exceeded its limits", Some(queue.dropped_total)),
-        ("posthaste_queue_dead_lettered_total", "messages that went on to a dead-letter queue", Some(queue.dead_lettered_total)),
-        ("posthaste_queue_delivered_total", "deliveries to receivers, repeated ones too", Some(queue.delivered_total)),
+        ("posthaste_queue_dead_lettered_total", "messages that were moved to a dead-letter queue", Some(queue.dead_lettered_total)),
+        ("posthaste_queue_delivered_total", "deliveries to consumers, including redeliveries", Some(queue.delivered_total)),
         ("posthaste_queue_acknowledged_total", "messages that were acknowledged, or taken without a lease", Some(queue.acknowledged_total)),
-        ("posthaste_queue_expired_leases_total", "leases that ran out before they were settled", Some(queue.expired_leases_total)),
-        ("posthaste_queue_oldest_message_age_seconds", "since the oldest available message came to the queue; 0 if there is none", Some(details.oldest_age_millis / 1_000)),
-        ("posthaste_queue_waiting_receivers", "on the leader: receivers that wait for a message; one user's long polls over HTTP count as one for each node", Some(details.waiting_receivers)),
+        ("posthaste_queue_expired_leases_total", "leases that expired before they were settled", Some(queue.expired_leases_total)),
+        ("posthaste_queue_oldest_message_age_seconds", "age of the oldest available message; 0 if there is none", Some(details.oldest_age_millis / 1_000)),
+        ("posthaste_queue_waiting_receivers", "on the leader: waiting consumers; one user's long polls over HTTP count as one for each node", Some(details.waiting_receivers)),
         ("posthaste_queue_blocked_groups", "groups that deliver nothing because their first message is leased or delayed", Some(queue.blocked_groups)),
         ("posthaste_queue_is_paused", "1 if deliveries are paused", Some(queue.paused.into())),
         ("posthaste_queue_takes_dead_letters", "1 if it is the dead-letter queue of a queue that has metrics", Some(details.takes_dead_letters.into())),
-        ("posthaste_queue_state_bytes", "what the queue's messages, keys and settings count in the bytes of state", Some(details.state_bytes)),
-        ("posthaste_queue_share_bytes", "with this many bytes of state the queue refuses sends", details.share_bytes),
+        ("posthaste_queue_state_bytes", "memory used by the queue's messages, keys and settings", Some(details.state_bytes)),
+        ("posthaste_queue_share_bytes", "the queue's memory quota, at which it rejects sends", details.share_bytes),
     ]
 }
 
@@ -162,12 +162,12 @@ fn topic_metrics((topic, fullest, routing): &(TopicInfo, Option<u64>, TopicRouti
         ("posthaste_topic_subscriptions", "subscriptions of the topic", Some(topic.subscriptions)),
         ("posthaste_topic_replaying_subscriptions", "subscriptions that are replaying", Some(topic.replaying)),
         ("posthaste_topic_published_total", "messages that were ever published to the topic", Some(topic.published_total)),
-        ("posthaste_topic_copies_total", "copies that its subscriptions ever made", Some(topic.copies_total)),
-        ("posthaste_topic_missed_total", "copies that had no queue to go to, or were dropped before a replay came to them", Some(topic.missed_total)),
+        ("posthaste_topic_copies_total", "copies made by the topic's subscriptions", Some(topic.copies_total)),
+        ("posthaste_topic_missed_total", "copies that had no destination queue, or were dropped before they could be replayed", Some(topic.missed_total)),
         ("posthaste_topic_unroutable_total", "published messages that no subscription matched", Some(routing.unroutable_total)),
         ("posthaste_topic_fallback_total", "copies that went to a fallback queue", Some(routing.fallback_total)),
         ("posthaste_topic_retained_messages", "messages that the topic retains for replay", Some(topic.retained)),
-        ("posthaste_topic_retained_bytes", "bytes of the messages that it retains", Some(topic.retained_bytes)),
-        ("posthaste_topic_fullest_queue_messages", "messages in the subscribed queue that holds most", *fullest),
+        ("posthaste_topic_retained_bytes", "size of the retained messages", Some(topic.retained_bytes)),
+        ("posthaste_topic_fullest_queue_messages", "the largest backlog among the subscribed queues", *fullest),
     ]
 }

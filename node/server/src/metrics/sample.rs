@@ -23,7 +23,7 @@ use std::fmt;
 
 /// The name and help text of the metric of refused connections.
 #[rustfmt::skip] // As the tables below.
-const REFUSED_CONNECTIONS: (&str, &str) = ("posthaste_refused_connections_total", "connections of callers that may not come in");
+const REFUSED_CONNECTIONS: (&str, &str) = ("posthaste_refused_connections_total", "connections that were denied access");
 #[rustfmt::skip] // As the tables below.
 const BUILD_INFO: (&str, &str) = ("posthaste_build_info", "always 1; its label is the version of the node's program");
 
@@ -107,57 +107,57 @@ impl Sample {
         let (room, queues) = (&status.room, self.queues.as_ref());
         let memory = self.usage.memory.iter().find(|(node, _)| *node == status.node).map(|(_, bytes)| *bytes);
         vec![
-            ("posthaste_uptime_seconds", "since the process started", Some(self.uptime.as_millis() / 1_000)),
-            ("posthaste_is_leader", "1 if the node leads", Some((status.role == RoleName::Leader).into())),
-            ("posthaste_has_leader", "1 if the node knows who leads", Some(status.leader.is_some().into())),
-            ("posthaste_is_fit", "1 if the node keeps up and lacks nothing, so that it may lead", Some(status.is_fit.into())),
+            ("posthaste_uptime_seconds", "time since the process started", Some(self.uptime.as_millis() / 1_000)),
+            ("posthaste_is_leader", "1 if the node is the leader", Some((status.role == RoleName::Leader).into())),
+            ("posthaste_has_leader", "1 if the node knows the leader", Some(status.leader.is_some().into())),
+            ("posthaste_is_fit", "1 if the node is healthy and its log is complete, so that it may become the leader", Some(status.is_fit.into())),
             ("posthaste_is_removed", "1 if the node was removed from the cluster", Some(status.is_removed.into())),
-            ("posthaste_level", "the level on which the cluster's members have agreed; see upgrades in the manual", Some(self.level.into())),
+            ("posthaste_level", "the cluster's feature level", Some(self.level.into())),
             ("posthaste_term", "the node's Raft term, which rises with every election", Some(status.term.0)),
-            ("posthaste_elections_total", "elections of the cluster that the node has heard of: its term", Some(status.term.0)),
+            ("posthaste_elections_total", "elections that the node has observed, which equals its term", Some(status.term.0)),
             ("posthaste_election_timeout_microseconds", "the shortest election timeout in force", Some(self.timeout.election_timeout.0)),
             ("posthaste_round_trip_microseconds", "the round trip to the farthest voter", self.timeout.farthest().map(|(_, round_trip)| round_trip.0)),
-            ("posthaste_flushes_total", "writes that the disk was to make durable, each of many messages if many came", Some(self.flushes)),
+            ("posthaste_flushes_total", "disk flushes; with group commit, one flush covers many messages", Some(self.flushes)),
             ("posthaste_last_index", "last entry in the log", Some(status.last_index.0)),
             ("posthaste_durable_index", "last entry that is durable on the node", Some(status.durable_index.0)),
             ("posthaste_commit_index", "last entry that the node knows to be committed", Some(status.commit_index.0)),
-            ("posthaste_applied_index", "last entry that the node's queues have taken in", Some(status.applied_index.0)),
+            ("posthaste_applied_index", "last entry that the node has applied", Some(status.applied_index.0)),
             ("posthaste_snapshot_index", "last entry in the newest snapshot", Some(status.snapshot_index.0)),
-            ("posthaste_confirmed_index", "last entry after which the node's state was that of a majority; 0 before the first comparison", Some(self.checks.confirmed_at.0)),
+            ("posthaste_confirmed_index", "last entry at which the node's state matched the majority's; 0 before the first comparison", Some(self.checks.confirmed_at.0)),
             ("posthaste_diverged_members", "members whose state differs from that of a majority", Some(self.checks.diverged.len() as u64)),
-            ("posthaste_is_state_disputed", "1 if the states of the voters differ, and no majority has the same", Some(self.checks.disputed_at.is_some().into())),
+            ("posthaste_is_state_disputed", "1 if the states of the voters differ, and no majority agrees", Some(self.checks.disputed_at.is_some().into())),
             ("posthaste_messages", "messages that wait or are leased, over all queues, and those that topics retain", queues.map(|it| it.message_count)),
-            ("posthaste_queues", "queues that there are", queues.map(|it| it.queue_count)),
-            ("posthaste_topics", "topics that there are", queues.map(|it| it.topic_count)),
+            ("posthaste_queues", "number of queues", queues.map(|it| it.queue_count)),
+            ("posthaste_topics", "number of topics", queues.map(|it| it.topic_count)),
             ("posthaste_has_unapplied_definitions", "1 if a node could not apply all of its definitions file", queues.map(|it| it.has_unapplied_definitions.into())),
             ("posthaste_sessions", "open sessions of clients", Some(status.sessions as u64)),
-            ("posthaste_waiting_requests", "requests that wait for their answer", Some(status.waiting_requests as u64)),
+            ("posthaste_waiting_requests", "pending requests", Some(status.waiting_requests as u64)),
             ("posthaste_segments", "segment files", Some(self.segments)),
             ("posthaste_log_bytes", "bytes in the segment files", Some(self.log_bytes)),
-            ("posthaste_damaged_total", "places that were found damaged, by the start and since", Some(wear.damaged_at_start + wear.damaged_since)),
-            ("posthaste_repaired_entries_total", "entries that the node lacked, because of damage or behind a snapshot, and has again", Some(wear.repaired)),
+            ("posthaste_damaged_total", "corrupt locations found during and since startup", Some(wear.damaged_at_start + wear.damaged_since)),
+            ("posthaste_repaired_entries_total", "log entries that the node has recovered from other nodes, after corruption or a snapshot", Some(wear.repaired)),
             ("posthaste_torn_bytes_total", "bytes of an incomplete last write that recovery removed", Some(wear.torn_bytes)),
-            ("posthaste_missing_entries", "entries that the node lacks and gets from the others", Some(status.missing)),
-            ("posthaste_lost_entries", "entries with messages that no node has any more", Some(status.lost)),
-            ("posthaste_free_bytes", "bytes that the node may still write", room.free_bytes),
-            ("posthaste_reserve_bytes", "with fewer free bytes than this the node is short of space", Some(room.reserve_bytes)),
-            ("posthaste_is_short_of_space", "1 if the node is short of disk space", Some(room.is_short.into())),
+            ("posthaste_missing_entries", "log entries that the node still has to fetch from other nodes", Some(status.missing)),
+            ("posthaste_lost_entries", "log entries that contain messages and are missing on all nodes", Some(status.lost)),
+            ("posthaste_free_bytes", "free disk space", room.free_bytes),
+            ("posthaste_reserve_bytes", "the threshold below which the node is low on disk space", Some(room.reserve_bytes)),
+            ("posthaste_is_short_of_space", "1 if the node is low on disk space", Some(room.is_short.into())),
             ("posthaste_memory_bytes", "memory that the node may use", memory),
-            ("posthaste_resident_bytes", "memory that the node's process has now", self.resident_bytes),
-            ("posthaste_is_full", "1 if the cluster refuses sends because its state is at its bound", self.usage.pool(Pool::State).map(|it| it.is_full().into())),
-            ("posthaste_is_open", "1 if whoever reaches the node may read and delete everything", Some(self.turned_away.is_none().into())),
-            ("posthaste_certificate_seconds_left", "until the certificate of tls_certificate ends", self.certificate_seconds),
-            ("posthaste_denied_calls_total", "what users asked for and may not have", self.turned_away.as_ref().map(|it| it.denied)),
-            ("posthaste_unidentified_clients", "clients that are connected and have shown no pass; they are sent away when one is required", self.turned_away.as_ref().map(|it| it.strangers)),
-            ("posthaste_is_refusing_sends", "1 if the cluster refuses sends for want of disk space", Some(room.shortage.is_some().into())),
+            ("posthaste_resident_bytes", "resident memory of the node's process", self.resident_bytes),
+            ("posthaste_is_full", "1 if the cluster rejects sends because its state has reached the size limit", self.usage.pool(Pool::State).map(|it| it.is_full().into())),
+            ("posthaste_is_open", "1 if the node gives unauthenticated clients full access", Some(self.turned_away.is_none().into())),
+            ("posthaste_certificate_seconds_left", "time until the certificate in tls_certificate expires", self.certificate_seconds),
+            ("posthaste_denied_calls_total", "requests that were denied for lack of a permission", self.turned_away.as_ref().map(|it| it.denied)),
+            ("posthaste_unidentified_clients", "connected clients without credentials; they are disconnected when authentication becomes required", self.turned_away.as_ref().map(|it| it.strangers)),
+            ("posthaste_is_refusing_sends", "1 if the cluster rejects sends because disk space is low", Some(room.shortage.is_some().into())),
         ]
     }
 
     #[rustfmt::skip] // As above.
     fn histograms(&self) -> [(&'static str, &'static str, &Histogram); 2] {
         [
-            ("posthaste_commit_duration_seconds", "on the leader: from appending a batch of commands until a majority has it on disk", &self.commits),
-            ("posthaste_fsync_duration_seconds", "from handing a batch of writes to the disk until the node learns that they are durable", &self.fsyncs),
+            ("posthaste_commit_duration_seconds", "on the leader: time from appending a batch of commands until a majority has it on disk", &self.commits),
+            ("posthaste_fsync_duration_seconds", "time from submitting a batch of disk writes until it is durable", &self.fsyncs),
         ]
     }
 }
@@ -172,16 +172,16 @@ fn clock_metrics(now: Now, replica: &Replica<impl StateMachine>) -> [ClockMetric
     let held_millis = log.timeline.hold().map_or(0, |leap| leap.millis());
     let faulty = log.server_faults.iter().flatten().count();
     [
-        ("posthaste_is_holding_back_drops", "1 while drops for age and the end of unused queues are held back after a leap of time", Some(log.timeline.hold().is_some().into())),
-        ("posthaste_held_leap_seconds", "how far log time has leapt, while drops are held back for that", Some((held_millis / 1_000).cast_signed())),
-        ("posthaste_log_time_ahead_microseconds", "on the leader: how far stamps are ahead of the cluster's time, behind if negative; 0 within a second", log.log_ahead_micros),
+        ("posthaste_is_holding_back_drops", "1 while the expiry of messages and unused queues is suspended after a clock jump", Some(log.timeline.hold().is_some().into())),
+        ("posthaste_held_leap_seconds", "size of the clock jump for which expiry is suspended", Some((held_millis / 1_000).cast_signed())),
+        ("posthaste_log_time_ahead_microseconds", "on the leader: how far timestamps are ahead of the cluster's time, behind if negative; 0 within a second", log.log_ahead_micros),
         ("posthaste_is_time_disputed", "1 if the clocks of all nodes contradict the only time server", Some(log.lone_server_ahead_micros.is_some().into())),
         ("posthaste_time_servers_faulty", "time servers that deny access, are not synchronised or serve a wrong clock of their own", i64::try_from(faulty).ok()),
         ("posthaste_clock_offset_microseconds", "how far the node's wall clock is ahead of the cluster's time; behind if negative", cluster.map(offset)),
-        ("posthaste_clock_error_microseconds", "how far the cluster's time may be off", cluster.map(|time| micros(time.claim.error()))),
-        ("posthaste_clock_drift_ppm", "by how much true time passes faster than the node's own clock measures", report.drift_ppb.map(|ppb| i64::from(ppb / 1_000))),
+        ("posthaste_clock_error_microseconds", "error bound of the cluster's time", cluster.map(|time| micros(time.claim.error()))),
+        ("posthaste_clock_drift_ppm", "drift of the node's clock; positive if it runs slow", report.drift_ppb.map(|ppb| i64::from(ppb / 1_000))),
         ("posthaste_time_servers_answering", "time servers that answer the node", Some(report.servers_answering.into())),
-        ("posthaste_stamp_error_microseconds", "how far the stamps of the latest messages may be off", stamps.map(|millis| i64::from(millis) * 1_000)),
+        ("posthaste_stamp_error_microseconds", "error bound of the latest message timestamps", stamps.map(|millis| i64::from(millis) * 1_000)),
     ]
 }
 
@@ -212,7 +212,7 @@ impl Collector for Sample {
         type PoolMetricGetter = fn(&PoolUse) -> u64;
         let of_pools: [(_, _, PoolMetricGetter); 2] = [
             ("posthaste_pool_used", "how much of a bounded pool is in use", |it| it.used),
-            ("posthaste_pool_max", "the pool's bound, in the same unit", |it| it.max),
+            ("posthaste_pool_max", "the pool's limit, in the same unit", |it| it.max),
         ];
         for (name, meaning, value) in of_pools {
             let (mut metric, kind) = describe(&mut encoder, name, meaning)?;

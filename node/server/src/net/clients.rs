@@ -241,7 +241,7 @@ impl Clients {
     pub(crate) fn audit_login(&mut self, now: Micros, connection: ConnectionId, user: &str) {
         let Some(client) = self.connections.get(&connection) else { return };
         if let Some(suppressed) = self.login_limit.try_admit_line(now) {
-            tracing::info!(target: "audit", suppressed, "{user} comes in from {}", client.address);
+            tracing::info!(target: "audit", suppressed, "{user} connected from {}", client.address);
         }
     }
 
@@ -269,7 +269,7 @@ impl Clients {
     pub(crate) fn disconnect_unless(&self, may_stay: impl Fn(ClientIdentity) -> bool) {
         let gone = self.connections.values().filter(|client| !may_stay(client.standing));
         gone.for_each(|client| {
-            tracing::info!(target: "audit", "sent the client at {} away: it is not known any more", client.address);
+            tracing::info!(target: "audit", "disconnected the client at {}: its access was revoked", client.address);
             client.outbound.abort();
         });
     }
@@ -309,7 +309,7 @@ impl Clients {
         self.silent_at = oldest + CLIENT_IDLE_TIMEOUT;
         if ended > 0 {
             let seconds = CLIENT_IDLE_TIMEOUT.as_millis() / 1_000;
-            log::info!("ended the connections of {ended} clients, silent for {seconds} s");
+            log::info!("closed the connections of {ended} clients after {seconds} s of inactivity");
         }
     }
 
@@ -472,7 +472,7 @@ impl Client {
             // The client's pending calls are dropped when the connection's task reports the end.
             let (address, waiting) = (self.address, overflow.waiting);
             log::warn!(
-                "cut off the client at {address}: it does not read, and {waiting} bytes wait for it"
+                "disconnected the slow client at {address}: {waiting} bytes of responses are unread"
             );
             self.outbound.abort();
         }

@@ -161,11 +161,13 @@ pub(crate) enum ConnectionError {
     Io(#[from] io::Error),
     #[error("{0}")]
     Wire(#[from] WireError),
-    #[error("the first frame has more than {max} bytes; the caller does not speak this protocol")]
+    #[error("the first frame exceeds {max} bytes; the client uses another protocol")]
     LongHello { max: usize },
     #[error("no handshake within {millis} ms")]
     Silent { millis: u128 },
-    #[error("a request of {bytes} bytes arrives too slowly, and others need its memory")]
+    #[error(
+        "a request of {bytes} bytes is arriving too slowly, and its buffer is needed for other requests"
+    )]
     StalledUpload { bytes: usize },
 }
 

@@ -69,7 +69,7 @@ impl DialerContext {
     pub(crate) fn adopt_address(&mut self, address: &str) {
         if self.identity.address != address {
             self.claims.persist_address(address);
-            log::info!("the cluster has this node at {address} now, and it goes by that");
+            log::info!("this node's address in the cluster has changed to {address}");
             self.identity.address = address.to_owned();
         }
     }
@@ -95,7 +95,7 @@ pub(crate) enum DialError {
     Timeout(Duration),
     #[error("{0}")]
     Nowhere(String),
-    #[error("it closed the connection instead of greeting")]
+    #[error("the peer closed the connection during the handshake")]
     NoGreeting,
     #[error("it refused: {0}")]
     Refused(Refusal),
@@ -106,10 +106,12 @@ pub(crate) enum DialError {
     #[error("node {node} of cluster {cluster} answered; check the member addresses")]
     Stranger { node: NodeId, cluster: engine::ids::ClusterId },
     #[error(
-        "its build speaks level {level}, and the cluster speaks level {agreed}; upgrade that node"
+        "the peer supports only feature level {level}, and the cluster is at level {agreed}; upgrade that node"
     )]
     TooOld { level: u16, agreed: u16 },
-    #[error("it replicates {theirs}, and this node {own}; start the same program on all members")]
+    #[error(
+        "the peer replicates {theirs}, and this node {own}; start the same program on all members"
+    )]
     OtherMachine { theirs: MachineName, own: MachineName },
 }
 
@@ -161,7 +163,7 @@ impl Dialer {
                     let failure = Some(error.to_string());
                     if failure != last_failure {
                         let address = self.callee.places.join(" or ");
-                        log::warn!("cannot reach node {to} at {address}: {error}; trying on");
+                        log::warn!("cannot reach node {to} at {address}: {error}; retrying");
                         last_failure = failure;
                     }
                 }

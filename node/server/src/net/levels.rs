@@ -72,7 +72,7 @@ mod tests {
         assert_eq!(refusal, Refusal::Protocol { min: 2, max: 2 });
         assert_eq!(
             refusal.to_string(),
-            "this node speaks protocols 2 to 2; upgrade whichever is older"
+            "protocol version mismatch: this node supports 2 to 2; upgrade the older side"
         );
         assert_eq!(levels.negotiate_with_client(&hello(1, 1)), Ok(1));
         assert_eq!(

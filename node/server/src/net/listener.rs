@@ -75,7 +75,7 @@ pub(crate) async fn bind_on(edge: &Edge, address: String) -> Result<TcpListener,
 #[cfg(not(feature = "sim"))]
 async fn listen(address: &str) -> io::Result<TcpListener> {
     use tokio::net::TcpSocket;
-    let mut listening = Err(io::Error::other("its name has no address"));
+    let mut listening = Err(io::Error::other("the host name resolves to no address"));
     for address in tokio::net::lookup_host(address).await? {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         // A restarted node need not wait for its old connections to leave TIME_WAIT.

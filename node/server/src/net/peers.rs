@@ -245,7 +245,7 @@ impl Peers {
         }
         let silent_since = *peer.unanswered_since.get_or_insert(now);
         if peer.until.is_none() && now.since(silent_since) > silence_max {
-            log::warn!("node {to} does not answer for {silence_max}; connecting anew");
+            log::warn!("no response from node {to} for {silence_max}; reconnecting");
             peer.is_connected = false;
             peer.outbound.abort();
             return;
@@ -257,7 +257,7 @@ impl Peers {
             Err(overflow) => {
                 if !peer.is_overflowing {
                     let waiting = overflow.waiting;
-                    log::warn!("node {to} does not keep up; {waiting} bytes wait for it");
+                    log::warn!("node {to} is too slow; {waiting} bytes are queued for it");
                 }
                 peer.is_overflowing = true;
             }
@@ -327,9 +327,8 @@ impl Peers {
         let (at, is_advertised) = (&reached.at, reached.own.as_ref() == Some(&reached.at));
         if let Some(rival) = peer.rival.take().filter(|rival| rival != at && is_advertised) {
             log::warn!(
-                "node {to} runs TWICE: it answers at {at}, as before, and another process calls in its name and says \
-                 that it is at {rival}, where it is not called. Stop the one that runs on a copy of the data \
-                 directory, and delete the copy"
+                "node {to} runs TWICE: at {at}, and as another process at {rival}, which is not contacted. Stop the \
+                 one that runs on a copy of the data directory, and delete the copy"
             );
         }
         self.address_book.on_dial_succeeded(now, to, &reached);
@@ -375,10 +374,11 @@ impl Peers {
         let (node, own) = (self.this_node, self.own_address());
         let registered = self.address_book.registered_address(node).unwrap_or_default();
         log::warn!(
-            "no other member has called this node for ten seconds. It is at {own}, and the members have node {node} \
-             at {registered}. Can they reach {own}? If they have moved, too, start this node with their new addresses, \
-             --member N=HOST:PORT. If they run an older release, `posthaste members move {node} {own}` tells them. If \
-             node {node} runs at {registered}, this is a copy of its data directory: stop it"
+            "no other member has connected to this node for ten seconds. Its address is {own}, but node {node} is \
+             registered at {registered}. Check that they can reach {own}. If they have moved too, start this node \
+             with their new addresses, --member N=HOST:PORT. If they run an older release, run `posthaste members \
+             move {node} {own}`. If node {node} is running at {registered}, this is a copy of its data directory: \
+             stop it"
         );
     }
 

@@ -121,7 +121,7 @@ async fn serve(
                 let failure = Some(error.to_string());
                 if failure != last_failure {
                     log::warn!(
-                        "the time server {} does not answer: {error}; trying on",
+                        "the time server {} does not answer: {error}; retrying",
                         resolver.name()
                     );
                     last_failure = failure;
@@ -156,7 +156,7 @@ async fn ask(resolver: &mut Resolver, attempt: usize, packet: &Packet) -> io::Re
     let bytes = received.map_err(|_| {
         io::Error::new(
             io::ErrorKind::TimedOut,
-            format!("silence for {} s", REPLY_TIMEOUT.as_secs()),
+            format!("no response for {} s", REPLY_TIMEOUT.as_secs()),
         )
     })??;
     answer.truncate(bytes);

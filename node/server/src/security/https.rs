@@ -120,8 +120,8 @@ impl Https {
         }
         self.logged.call_once(|| {
             log::info!(
-                "browsers get a certificate with the SHA-256 fingerprint {}; let them trust what `posthaste pass \
-                 authority` prints, or give one that they trust with tls_certificate and tls_key",
+                "the HTTPS certificate has the SHA-256 fingerprint {}; make clients trust the CA that `posthaste \
+                 pass authority` prints, or set tls_certificate and tls_key",
                 issued.by_root_digest
             );
         });

@@ -149,10 +149,10 @@ impl OperatorCertificates {
 fn describe_error(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InconsistentKeys(_) => {
-            "the key is not that of the first certificate; the node's own comes before its intermediates".to_owned()
+            "the key does not match the first certificate; put the node's certificate before its intermediates".to_owned()
         }
         rustls::Error::General(_) => {
-            "the key is none of RSA with 2,048 to 4,096 bits, P-256, P-384 and Ed25519".to_owned()
+            "unsupported key type; use RSA with 2,048 to 4,096 bits, P-256, P-384 or Ed25519".to_owned()
         }
         other => other.to_string(),
     }

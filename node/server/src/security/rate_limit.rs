@@ -35,7 +35,7 @@ impl RateLimit {
             let mut next = self.next.lock().expect(LOCK_NOT_POISONED);
             let turn = next.map_or(now, |next| next.max(now));
             if turn > now + WAIT_MAX {
-                let why = "too many callers begin to encrypt at once";
+                let why = "too many concurrent TLS handshakes";
                 return Err(io::Error::new(ErrorKind::WouldBlock, why));
             }
             *next = Some(turn + self.span);

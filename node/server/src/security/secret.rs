@@ -40,8 +40,8 @@ impl fmt::Debug for Secret {
 pub enum SecretError {
     /// The text is not a valid secret.
     #[error(
-        "this is no secret, or not all of it: it is a line of 77 characters that begins with {PREFIX}, as `init --secure` \
-         prints it"
+        "invalid or incomplete cluster secret: expected a line of 77 characters that begins with {PREFIX}, as `init \
+         --secure` prints it"
     )]
     Form,
     /// A file holds a malformed secret.
@@ -62,22 +62,20 @@ pub enum SecretError {
     },
     /// Users other than the file's owner can access it.
     #[error(
-        "{file} can be read by other users of this machine, and whoever has it may do everything: chmod 600 {file}"
+        "{file} can be read by other users of this machine, and grants full access; run chmod 600 {file}"
     )]
     Exposed {
         /// The path of the file.
         file: String,
     },
     /// The directory already has a different secret.
-    #[error(
-        "{file} has another secret than the one that was given; leave that out to start with the one in the file"
-    )]
+    #[error("the given secret differs from the one in {file}; omit it to use the stored secret")]
     Other {
         /// The path of the file.
         file: String,
     },
     /// Keys or certificates cannot be generated.
-    #[error("cannot make a key: {reason}")]
+    #[error("cannot generate a key: {reason}")]
     Unusable {
         /// The library's error message.
         reason: String,

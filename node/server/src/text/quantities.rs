@@ -96,7 +96,7 @@ impl FromStr for Span {
             .filter(|_| !text.is_empty());
         micros.map(|micros| Self(Micros(micros))).ok_or_else(|| {
             format!(
-                "`{text}` is not a span of time; write a whole number and its unit, like {SPAN_EXAMPLES}"
+                "`{text}` is not a duration; write a whole number and its unit, like {SPAN_EXAMPLES}"
             )
         })
     }
@@ -120,7 +120,7 @@ impl FromStr for Drift {
     fn from_str(text: &str) -> Result<Self, String> {
         let ppm = parse_quantity(text, &[("ppm", 1)], |name, unit| name == unit);
         let ppm = ppm.and_then(|ppm| u32::try_from(ppm).ok());
-        ppm.map(Self).ok_or_else(|| format!("`{text}` is not a drift of clocks; write 500ppm"))
+        ppm.map(Self).ok_or_else(|| format!("`{text}` is not a clock drift; write it like 500ppm"))
     }
 }
 
@@ -197,7 +197,7 @@ pub fn deserialize_string_list<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Vec<String>>, D::Error> {
     #[derive(Deserialize)]
-    #[serde(untagged, expecting = "expected a text or a list of texts")]
+    #[serde(untagged, expecting = "expected a string or a list of strings")]
     enum OneOrMany {
         One(String),
         Many(Vec<String>),
@@ -254,7 +254,7 @@ fn read<'de, D: Deserializer<'de>, T: FromStr<Err = String>>(
 
 impl<'de> Deserialize<'de> for Span {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        read(deserializer, "a span of time, like \"150ms\" or \"36h\"")
+        read(deserializer, "a duration, like \"150ms\" or \"36h\"")
     }
 }
 
@@ -266,7 +266,7 @@ impl<'de> Deserialize<'de> for Size {
 
 impl<'de> Deserialize<'de> for Drift {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        read(deserializer, "a drift of clocks, like \"500ppm\"")
+        read(deserializer, "a clock drift, like \"500ppm\"")
     }
 }
 

@@ -7,8 +7,8 @@ use std::fmt;
 const LOG_TIME_ERROR_MICROS_MAX: u64 = 60_000_000;
 
 /// Advice on how to resume message expiry, which is suspended after a jump in time.
-pub const RESUME_EXPIRY_ADVICE: &str = "`posthaste time release` drops what is too old, if the time is right; \
-                               `posthaste time keep` lets all ages begin anew";
+pub const RESUME_EXPIRY_ADVICE: &str = "if the time is correct, `posthaste time release` drops the expired messages; `posthaste time keep` resets all \
+     message ages instead";
 
 /// A warning about clocks or time servers, with advice for the operator.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,7 +31,7 @@ pub fn expiry_suspended_warning(status: &TimelineStatus) -> Option<TimeWarning> 
     let (timeline, leap) = (&status.timeline, status.timeline.hold()?);
     let [from, to] = [leap.from, leap.to].map(|stamp| timeline.utc(stamp).to_rfc3339());
     let what = format!(
-        "log time has leapt by {}, from {from} to {to}, so drops for age and the end of unused queues are held back",
+        "the clock has jumped by {}, from {from} to {to}, so the expiry of messages and unused queues is suspended",
         format_rounded_duration(leap.millis())
     );
     Some(TimeWarning { what, remedy: RESUME_EXPIRY_ADVICE })
@@ -41,12 +41,12 @@ pub fn expiry_suspended_warning(status: &TimelineStatus) -> Option<TimeWarning> 
 #[must_use]
 pub fn time_server_mismatch_warning(status: &TimelineStatus) -> Option<TimeWarning> {
     let what = format!(
-        "the only time server is {} the clocks of all nodes, and log time does not leap on its word",
+        "the only time server is {} the clocks of all nodes, so timestamps do not jump to its time",
         describe_offset(status.lone_server_ahead_micros?)
     );
     Some(TimeWarning {
         what,
-        remedy: "set right whichever is wrong, and name several servers in time_servers",
+        remedy: "correct the wrong clock, and list several servers in time_servers",
     })
 }
 
@@ -56,7 +56,7 @@ pub fn log_time_skew_warning(status: &TimelineStatus) -> Option<TimeWarning> {
     let ahead =
         status.log_ahead_micros.filter(|it| it.unsigned_abs() > LOG_TIME_ERROR_MICROS_MAX)?;
     let what = format!(
-        "stamps are {} the cluster's time, and leases and delays are an eighth off until they meet",
+        "timestamps are {} the cluster's time, so leases and delays are off by 12.5 % until the two converge",
         describe_offset(ahead)
     );
     Some(TimeWarning {
@@ -69,7 +69,7 @@ pub fn log_time_skew_warning(status: &TimelineStatus) -> Option<TimeWarning> {
 #[must_use]
 pub fn time_server_warning(name: &str, fault: ServerFault) -> TimeWarning {
     let what = format!("the time server {name} {fault}");
-    TimeWarning { what, remedy: "mend that server, or name another one in time_servers" }
+    TimeWarning { what, remedy: "fix that server, or list another one in time_servers" }
 }
 
 fn describe_offset(ahead_micros: i64) -> String {

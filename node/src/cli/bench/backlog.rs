@@ -61,7 +61,7 @@ impl Backlog {
         let mut nodes = Nodes::prepare(self.shared.data.clone(), 1, None)?;
         let idle_bytes = self.start_and_measure_memory(&mut nodes).await?;
         let (send_s, tenth_bytes) = self.fill(&mut nodes).await?;
-        let process = sole_member(&mut nodes).process_id().ok_or("the node has ended")?;
+        let process = sole_member(&mut nodes).process_id().ok_or("the node has exited")?;
         let resident_bytes = stable_resident_bytes(process).await?;
         let resident_bytes_max = memory_bytes(process, "VmHWM:")?;
         let disk_bytes = disk_bytes(&sole_member(&mut nodes).data)?;
@@ -74,12 +74,12 @@ impl Backlog {
         let serving_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
         if waiting < self.messages {
             return Err(format!(
-                "{waiting} messages wait after the restart, {} were sent",
+                "{waiting} messages remain after the restart, but {} were sent",
                 self.messages
             )
             .into());
         }
-        let process = sole_member(&mut nodes).process_id().ok_or("the node has ended")?;
+        let process = sole_member(&mut nodes).process_id().ok_or("the node has exited")?;
         let restarted_resident_bytes = stable_resident_bytes(process).await?;
         let of_each = |bytes: u64, count: u64| (bytes as f64 / count as f64 * 10.0).round() / 10.0;
         let report = Report {
@@ -111,7 +111,7 @@ impl Backlog {
     /// Starts the node, and returns its resident memory once it leads.
     async fn start_and_measure_memory(&self, nodes: &mut Nodes) -> Result<u64, Failure> {
         nodes.start_all()?;
-        let process = sole_member(nodes).process_id().ok_or("the node has ended")?;
+        let process = sole_member(nodes).process_id().ok_or("the node has exited")?;
         if let Some(size) = self.memory_max {
             limit_address_space(process, size.0)
                 .map_err(|error| format!("cannot limit the node's memory: {error}"))?;
@@ -133,7 +133,7 @@ impl Backlog {
 
     /// Sends all messages. Returns the seconds taken, and the resident memory after the first tenth.
     async fn fill(&self, nodes: &mut Nodes) -> Result<(f64, u64), Failure> {
-        let process = sole_member(nodes).process_id().ok_or("the node has ended")?;
+        let process = sole_member(nodes).process_id().ok_or("the node has exited")?;
         let style = "{bar:40} {human_pos}/{human_len} messages, {per_sec}, {eta} left";
         let style = ProgressStyle::with_template(style)?;
         let bar = ProgressBar::new(self.messages).with_style(style);

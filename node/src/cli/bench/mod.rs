@@ -105,7 +105,7 @@ fn memory_bytes(process: u32, key: &str) -> Result<u64, Failure> {
         read_kernel_file(file.as_ref()).map_err(|error| format!("cannot read {file}: {error}"))?;
     let line = text.lines().find(|line| line.starts_with(key));
     let kilobytes = line.and_then(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok());
-    Ok(kilobytes.ok_or_else(|| format!("{file} does not tell {key}"))? * 1024)
+    Ok(kilobytes.ok_or_else(|| format!("{file} has no field {key}"))? * 1024)
 }
 
 /// The total size of a data directory's files, skipping any that are deleted meanwhile.

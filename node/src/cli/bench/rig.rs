@@ -118,7 +118,7 @@ impl Rig {
         if found == expected {
             return Ok(());
         }
-        Err(format!("waiting and held are {found:?} messages instead of {expected:?}").into())
+        Err(format!("expected {expected:?} available and leased messages, found {found:?}").into())
     }
 
     pub(super) fn report(&self, phase: &str, figures: &Figures) {

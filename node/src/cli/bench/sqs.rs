@@ -219,10 +219,14 @@ fn start_of_complete_body(answer: &[u8]) -> Result<Option<usize>, Failure> {
     for line in start.split_inclusive('\n') {
         at += line.len();
         if line == "\r\n" {
-            let length: usize = str::parse(length.ok_or("an answer does not tell its length")?)?;
+            let length: usize = str::parse(length.ok_or("a response has no Content-Length")?)?;
             return Ok((answer.len() >= at + length).then_some(at));
         }
         length = length.or(line.strip_prefix("content-length: ").map(str::trim_end));
     }
-    if answer.len() < HEAD_BYTES_MAX { Ok(None) } else { Err("an answer is not HTTP".into()) }
+    if answer.len() < HEAD_BYTES_MAX {
+        Ok(None)
+    } else {
+        Err("a response is not valid HTTP".into())
+    }
 }

@@ -23,7 +23,7 @@ fn check_certificates(files: &OwnFiles) -> Result<(), Failure> {
     // A node starts even with an expired certificate, so that expiry cannot take down a majority.
     if files.read_and_validate()?.expires_at().is_some_and(|end| end <= now) {
         say!(
-            "warning: the certificate in tls_certificate has ended, and HTTPS clients will refuse it"
+            "warning: the certificate in tls_certificate has expired, and HTTPS clients will refuse it"
         );
     }
     Ok(())
@@ -51,8 +51,8 @@ fn check_secret(data: Option<&Path>, given: &SecretArgs, files: &OwnFiles) -> Re
 
 pub(in crate::cli) fn open_with_a_secret(data: &Path) -> Failure {
     format!(
-        "a secret was given, and the node in {data} is one of an open cluster: leave the secret out, or stop all nodes \
-         and run `{program} secure --data {quoted}` for each",
+        "a secret was given, but the node in {data} belongs to an unsecured cluster; omit the secret, or stop all \
+         nodes and run `{program} secure --data {quoted}` for each",
         data = data.display(),
         program = program(),
         quoted = quoted(data),
@@ -62,8 +62,8 @@ pub(in crate::cli) fn open_with_a_secret(data: &Path) -> Failure {
 
 pub(in crate::cli) fn open_with_certificates(data: &Path) -> Failure {
     format!(
-        "certificates were given, and the node in {data} is one of an open cluster, which shows none: leave them out, or \
-         secure the cluster: `{program} secure --help`",
+        "certificates were given, but the node in {data} belongs to an unsecured cluster, which does not use TLS; \
+         omit them, or see `{program} secure --help`",
         data = data.display(),
         program = program(),
     )

@@ -54,7 +54,7 @@ pub(super) fn confirm(
 async fn has_reloaded(data: &Path, kept: &[Secret], dropped: &[Secret]) -> Result<bool, Failure> {
     // The node writes this credentials file for its active secret, with its own address first.
     let written = Pass::read(&data.join("admin.pass"))?;
-    let address = written.nodes.first().ok_or("admin.pass names no node")?;
+    let address = written.nodes.first().ok_or("admin.pass contains no node address")?;
     let mut is_so = kept[0].administrator(Vec::new())?.authority() == written.authority();
     for (secrets, is_wanted) in [(kept, true), (dropped, false)] {
         for secret in secrets {
@@ -77,8 +77,8 @@ async fn node_accepts_secret(address: &str, secret: &Secret) -> Result<bool, Fai
 
 fn not_reloaded_error(data: &Path) -> Failure {
     format!(
-        "{file} was changed, but after {seconds} s the running node still goes by the secrets that it had; its log says \
-         why. Let its user read that file, and restart it if it does not notice; only then go on",
+        "{file} was changed, but the running node has not reloaded it after {seconds} s; see its log. Before you \
+         continue, make the file readable for the node's user, and restart the node if necessary",
         file = data.join("secret").display(),
         seconds = RELOAD_TIMEOUT.as_secs(),
     )

@@ -12,7 +12,7 @@ use std::process::ExitCode;
 
 /// Comments that mark the inactive secret in the file.
 const NEW_SECRET_COMMENT: &str = "is used after `--replace switch`";
-const OLD_SECRET_COMMENT: &str = "counts until `--replace end`";
+const OLD_SECRET_COMMENT: &str = "is accepted until `--replace end`";
 
 /// A step of the rotation.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -35,14 +35,16 @@ impl RotationStep {
         let is_switched = secrets.len() > 1 && Secret::has_note(OLD_SECRET_COMMENT, data);
         let missing = match self {
             _ if secrets.is_empty() => Some("it has no secret yet, so run this without --replace"),
-            Self::Switch | Self::End if secrets.len() == 1 => Some("`--replace begin` comes first"),
-            Self::End if !is_switched => Some("`--replace switch` comes first"),
+            Self::Switch | Self::End if secrets.len() == 1 => Some("run `--replace begin` first"),
+            Self::End if !is_switched => Some("run `--replace switch` first"),
             Self::Begin | Self::Switch | Self::End => None,
         };
         if let Some(missing) = missing {
-            return Err(
-                format!("the node in {} is not there yet: {missing}", data.display()).into()
-            );
+            return Err(format!(
+                "the node in {} is not ready for this step: {missing}",
+                data.display()
+            )
+            .into());
         }
         let mut dropped = Vec::new();
         // Repeating `begin` or `switch` changes nothing.
@@ -77,7 +79,7 @@ impl RotationStep {
         let say_done = |done: &str| match confirmation {
             Confirmation::Taken => say!("{done}"),
             Confirmation::NotRunning => {
-                say!("{done} The node does not run now; this holds from its next start on.")
+                say!("{done} The node is not running; this takes effect at its next start.")
             }
             Confirmation::Unknown(why) => say!(
                 "{BOLD_STYLE}The file is changed, but the running node has not confirmed that{BOLD_STYLE:#} ({why}). Before you go \
@@ -88,7 +90,7 @@ impl RotationStep {
             Self::Begin => {
                 let line = secrets[secrets.len() - 1].line();
                 say_done("The node knows the new secret.");
-                say!("Tell it to the others, each on its machine:\n");
+                say!("Add it on each of the other nodes:\n");
                 say!("  POSTHASTE_SECRET={} {program} secure --replace begin --data DIR\n", *line);
                 say!(
                     "Once all know it, give HTTPS clients what `posthaste pass authority` prints then.\n"
@@ -99,12 +101,12 @@ impl RotationStep {
                 say_done("The node uses the new secret.");
                 say!("Do the same on the others.\n");
                 say!(
-                    "Once all do, renew each pass that was made before: `posthaste --pass FILE pass update`.\n"
+                    "Then update each existing credentials file: `posthaste --pass FILE pass update`.\n"
                 );
                 "end"
             }
             Self::End => {
-                say_done("The old secret opens nothing here any more.");
+                say_done("This node no longer accepts the old secret.");
                 return;
             }
         };

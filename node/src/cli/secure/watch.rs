@@ -67,21 +67,25 @@ impl Watcher {
             match self.reload_secrets() {
                 Ok(()) => tracing::info!(
                     target: "audit",
-                    "the secrets of this node have changed; the one that it uses is that of {}",
+                    "the secrets of this node have changed; the active one has the fingerprint {}",
                     self.security.fingerprint()
                 ),
                 Err(error) => {
-                    tracing::error!("this node goes on with the secrets that it had: {error}")
+                    tracing::error!(
+                        "cannot reload the secrets, so the previous ones stay in use: {error}"
+                    )
                 }
             }
         }
         if before.1 != self.seen.1 {
             match self.reload_certificates() {
                 Ok(()) => {
-                    tracing::info!(target: "audit", "this node goes by the certificates that were renewed")
+                    tracing::info!(target: "audit", "reloaded the TLS certificates")
                 }
                 Err(error) => {
-                    tracing::error!("this node goes on with the certificates that it had: {error}")
+                    tracing::error!(
+                        "cannot reload the TLS certificates, so the previous ones stay in use: {error}"
+                    )
                 }
             }
         }
@@ -113,9 +117,10 @@ impl Watcher {
             return;
         }
         self.told_on = now / DAY_SECONDS;
-        let remedy = "put a new one into the files of tls_certificate and tls_key";
-        let when = if end <= now { "has ended".to_owned() } else { format!("ends in {days} days") };
-        let told = format!("the certificate for browsers and scrapers {when}: {remedy}");
+        let remedy = "install a new certificate at the paths in tls_certificate and tls_key";
+        let when =
+            if end <= now { "has expired".to_owned() } else { format!("expires in {days} days") };
+        let told = format!("the HTTPS certificate {when}: {remedy}");
         if days < EXPIRY_ERROR_DAYS { tracing::error!("{told}") } else { tracing::warn!("{told}") }
     }
 }

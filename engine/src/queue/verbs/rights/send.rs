@@ -19,7 +19,7 @@ pub(super) fn check_send<'a>(
             let (Ok(from), Ok(to)) = (from, to) else { return Ok(()) };
             // Every user may delete from this queue, so it must not hold messages.
             if noop::is_reserved_queue_name(to) {
-                return Err(user.denied(&format!("send to `{to}`, nor may anybody else")));
+                return Err(user.denied(&format!("send to `{to}`, which is a reserved name")));
             }
             user.check(Right::Send, public_name(to))?;
             user.check_sender(from)?;

@@ -48,7 +48,7 @@ fn check_operation(user: &User, operation: &TopicOperation) -> Result<(), Denied
             [&settings.target].into_iter().chain(&fallback).try_for_each(|to| match to {
                 // Every user may delete from this queue, so it must not hold messages.
                 Target::Queue(name) if noop::is_reserved_queue_name(name) => {
-                    Err(user.denied(&format!("subscribe `{name}`, nor may anybody else")))
+                    Err(user.denied(&format!("subscribe `{name}`, which is a reserved name")))
                 }
                 Target::Queue(_) | Target::Topic(_) => check_manage(user, to),
             })

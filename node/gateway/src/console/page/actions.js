@@ -69,7 +69,7 @@ export const purge = (queue) => confirm({
 
 export const pause = (queue, paused) => confirm({
   question: `${paused ? "Pause" : "Resume"} ${named(queue)} with ${messages(total(queue))}?`,
-  consequence: paused ? "Receivers get nothing until it is resumed. Sends and limits go on." : "Receivers get messages again.",
+  consequence: paused ? "Deliveries stop until the queue is resumed. Sends are still accepted, and size limits still apply." : "Deliveries start again.",
   verb: paused ? "Pause" : "Resume",
   async perform() {
     await call("PATCH", pathOf(queue.queue), { body: { paused } });
@@ -119,7 +119,7 @@ export const deleteMessage = (queue, { id, position, state }) => confirm({
 
 export const redriveMessage = (queue, { id, position, failure }) => confirm({
   question: `Move 1 message out of ${named(queue)}?`,
-  consequence: `${id} goes to the end of the destination, to be tried anew.`,
+  consequence: `${id} goes to the end of the destination, and is delivered again.`,
   fields: field("to", "Destination", failure?.queue, { required: "" }),
   verb: "Move",
   async perform({ to }) {
@@ -130,7 +130,7 @@ export const redriveMessage = (queue, { id, position, failure }) => confirm({
 
 export const deleteQueue = (queue) => confirm({
   question: `Delete ${named(queue)} with ${messages(total(queue))}?`,
-  consequence: "Its settings and its subscriptions to topics go too, and a later send creates it anew without them. This cannot be undone.",
+  consequence: "Its settings and its subscriptions to topics are deleted too, and a later send recreates it without them. This cannot be undone.",
   verb: "Delete",
   destroys: true,
   perform: async () => `deleted ${named(queue)} with ${messages((await call("DELETE", pathOf(queue.queue))).removed)}`,

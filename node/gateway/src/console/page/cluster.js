@@ -27,7 +27,7 @@ function say(urgency, headline, rest, findings = []) {
 export function showHealth({ findings, sentence, leader }) {
   const [first, ...others] = findings;
   if (!first || first.urgency === "later") return say("well", `${sentence}.`, null, findings);
-  say(first.urgency, sentence, [remedy(first), leader !== null && ` Node ${leader} leads.`], others);
+  say(first.urgency, sentence, [remedy(first), leader !== null && ` Node ${leader} is the leader.`], others);
 }
 
 /** Says that the page's own node has failed. `state` is its last answer, if there was one. */
@@ -35,7 +35,7 @@ export function showFailure(error, state) {
   if (error.status || !state) return say("now", `${format.capital(error.message)}.`);
   const others = state.nodes.filter((it) => it.node !== state.node && /^https?:\/\//.test(it.console));
   say("now", `Node ${state.node}, which serves this page, does not answer.`, [
-    ` This is what it knew at ${format.time(state.now_millis)}. `,
+    ` This is its last known state, from ${format.time(state.now_millis)}. `,
     prose("`posthaste doctor` asks the others."),
     others.map((it) => [" ", h("a", { href: `${it.console}/${location.hash}` }, `Open node ${it.node}`), "."]),
   ]);

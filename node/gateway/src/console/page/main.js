@@ -27,7 +27,7 @@ const refresh = poll(load, (state, error) => {
   $("board").hidden = needsPass || !last;
   $("board").classList.toggle("stale", !state);
   if (needsPass) {
-    render($("refusal"), token.read() && "The cluster does not know this token. It may have been renewed or removed.");
+    render($("refusal"), token.read() && "Authentication failed: invalid token. It may have been renewed or removed.");
     return PAUSE_SIGNED_OUT;
   }
   if (state) show(state);
@@ -50,7 +50,7 @@ function show(state) {
 function signIn(text) {
   const [, digits] = text.match(/(?:^\s*|token\s*=\s*["'])([0-9a-f]{64})\b/i) ?? [];
   $("sign-in").reset();
-  if (!digits) return render($("refusal"), "There is no token in this. A token has 64 hexadecimal digits.");
+  if (!digits) return render($("refusal"), "No token was found. A token has 64 hexadecimal digits.");
   token.keep(digits);
   refresh();
 }

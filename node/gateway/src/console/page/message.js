@@ -11,8 +11,8 @@ const PREVIEW_CHARACTERS = 200;
 /** @type {Record<string, string>} */
 const CAUSES = {
   nacked: "It was nacked without a reason",
-  lease_expired: "Its lease ran out",
-  expired: "It was too old",
+  lease_expired: "Its lease expired",
+  expired: "It exceeded the maximum age",
   limit_lowered: "The limit of deliveries was lowered while it was delayed",
 };
 

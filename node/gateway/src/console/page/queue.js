@@ -82,12 +82,12 @@ function draw() {
   render($("settings"),
     figures(it, deadLettersOrOldest(it)),
     error && failure(error),
-    state.leader === null && h("p", { class: "warn" }, "Nobody leads: this may be out of date, and cannot be changed."),
+    state.leader === null && h("p", { class: "warn" }, "There is no leader: this may be out of date, and cannot be changed."),
     description && settings(description));
   render($("activity"),
     state.depth.length > 0 && depthChart(state.depth),
     receivers && h("div", { id: "receivers" },
-      h("h3", {}, "Receivers"),
+      h("h3", {}, "Consumers"),
       receivers instanceof Error ? failure(receivers) : receiverList(receivers)));
   showMessages({ name: open.name, total: actions.total(it), isStale: state.leader === null, may, action });
 }
@@ -120,7 +120,7 @@ function settings(it) {
       h("span", { key: "dead" }, it.dead_letter && ["Dead letters go to ", queueLink(it.dead_letter), "."])),
     last && h("p", { class: last.state === "failed" && "bad" },
       `Redrive ${last.state}: ${format.number(last.moved)} of ${format.count(last.total, "message")} moved.`,
-      last.state === "failed" && " The next has no queue to go back to; name a destination."),
+      last.state === "failed" && " The next message has no source queue; choose a destination."),
     h("div", { key: "actions", class: "row" },
       may("send") && action("Send", actions.send),
       may("manage") && [

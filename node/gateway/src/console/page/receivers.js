@@ -26,6 +26,6 @@ export function receiverList({ receivers, total, leased_by_unknown }) {
       total > receivers.length && h("p", { class: "quiet" }, `Only the first ${receivers.length} are listed.`)),
     leased_by_unknown > 0 &&
       h("p", { class: "quiet" }, `The leader does not know who has ${format.count(leased_by_unknown, "leased message")}.`),
-    total === 0 && leased_by_unknown === 0 && h("p", { class: "quiet" }, "Nobody waits for a message or has leased one."),
+    total === 0 && leased_by_unknown === 0 && h("p", { class: "quiet" }, "No consumer is waiting or holds a lease."),
   ];
 }

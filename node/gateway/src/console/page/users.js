@@ -55,6 +55,6 @@ function user(it) {
   return h("li", { key: it.user, class: "user" },
     h("div", { class: "row" },
       h("h3", {}, it.user),
-      it.administer ? tag("warn", "administers") : it.observe ? tag("", "observes") : lists.length === 0 && tag("", "no rights")),
+      it.administer ? tag("warn", "administers") : it.observe ? tag("", "observes") : lists.length === 0 && tag("", "no permissions")),
     lists.length > 0 && h("dl", { class: "fields" }, lists.map(([name, label]) => fact(label, patterns(it[name])))));
 }

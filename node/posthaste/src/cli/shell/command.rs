@@ -114,7 +114,7 @@ pub(super) fn parse(line: &str) -> Result<Option<Command>, String> {
 fn message_words(name: &str, rest: &str) -> Result<Vec<String>, String> {
     let (target, text) = split_first_word(rest);
     if text.is_empty() {
-        return Err(format!("say where to and what, as in `{name} news hello`"));
+        return Err(format!("expected a destination and a text, as in `{name} news hello`"));
     }
     if name == "publish" && [target, text].iter().any(|it| it.starts_with("--subject")) {
         return Err("the shell publishes without a subject: use `posthaste publish --subject`, or put the text in quotes".to_owned());

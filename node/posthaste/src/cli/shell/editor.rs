@@ -122,7 +122,7 @@ impl LineReader {
             Err(ReadlineError::Interrupted) => Ok(Some(String::new())),
             Err(ReadlineError::Eof) => Ok(None),
             Err(ReadlineError::Io(error)) if error.kind() == io::ErrorKind::InvalidData => {
-                Printer::default().print_error(&Value::Null, "what was typed is not UTF-8");
+                Printer::default().print_error(&Value::Null, "the input is not UTF-8");
                 Ok(Some(String::new()))
             }
             Err(error) => Err(io::Error::other(error)),
@@ -136,7 +136,7 @@ impl LineReader {
             Ok(()) => {}
             Err(ReadlineError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
-                let note = format!("the history is not kept in {}: {error}", file.display());
+                let note = format!("cannot save the history in {}: {error}", file.display());
                 Printer::default().print_note(&Value::Null, &note);
                 self.history = None;
             }

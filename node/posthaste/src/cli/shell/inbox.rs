@@ -65,7 +65,10 @@ impl State {
         );
         if !is_transient {
             *self = Self::Stopped;
-            return Some(format!("what arrives in `{queue}` is not shown: {}", failure.to_text()));
+            return Some(format!(
+                "cannot show incoming messages of `{queue}`: {}",
+                failure.to_text()
+            ));
         }
         let is_news = std::mem::replace(self, Self::Retrying) != Self::Retrying;
         is_news.then(|| "the cluster does not answer; messages are shown when it does".to_owned())

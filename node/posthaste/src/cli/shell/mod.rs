@@ -40,7 +40,8 @@ pub(super) struct ShellArgs {
 pub(super) async fn shell(shared: &GlobalArgs, args: ShellArgs, printer: Printer) -> Outcome {
     let user = shared.read_pass()?.map(|pass| pass.user.clone());
     let Some(name) = args.name.clone().or(user) else {
-        let usage = "the shell needs your name, as in `posthaste shell --as ann`, or a pass";
+        let usage =
+            "the shell needs your name, as in `posthaste shell --as ann`, or a credentials file";
         return Err(Failure::Usage(usage.to_owned()));
     };
     let client = shared.connect(Options::default()).await?;

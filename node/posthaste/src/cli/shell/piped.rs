@@ -47,11 +47,11 @@ fn go_on_without_reader(error: io::Error, inbox: &mut Inbox) -> Outcome {
 }
 
 fn decode(line: io::Result<Vec<u8>>) -> Result<String, Failure> {
-    let line = line.map_err(|error| Failure::Input(format!("cannot read it: {error}")))?;
+    let line = line.map_err(|error| Failure::Input(format!("cannot read the input: {error}")))?;
     let refusal = |what: &str| Failure::Usage(format!("{what}; use `posthaste send --file`"));
     // The reader cuts longer lines short.
     if line.len() > BODY_BYTES_MAX as usize {
-        return Err(refusal(&format!("a line has at most {BODY_BYTES_MAX} bytes")));
+        return Err(refusal(&format!("line too long: the limit is {BODY_BYTES_MAX} bytes")));
     }
     String::from_utf8(line).map_err(|_| refusal("the line is not UTF-8"))
 }

@@ -36,7 +36,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, view: &mut View) {
 fn health_summary_lines(View { state, trouble, .. }: &View) -> Vec<Line<'static>> {
     if let Some(trouble) = trouble {
         let old = format!(
-            "This is what node {} knew at {}.",
+            "Last known state from node {} at {}.",
             state.node,
             format_time_of_day(state.now_millis)
         );

@@ -124,7 +124,7 @@ impl Link {
         let url: Uri = url.parse()?;
         let port =
             url.port_u16().unwrap_or(if url.scheme_str() == Some("http") { 80 } else { 443 });
-        let address = format!("{}:{port}", url.host().ok_or("it has no host")?);
+        let address = format!("{}:{port}", url.host().ok_or("the URL has no host")?);
         let base = url.path().trim_end_matches('/').to_owned();
         let stream = TcpStream::connect(&address).await?;
         let wire = match pass {
@@ -150,7 +150,7 @@ impl Link {
         {
             bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
             if bytes.len() > ANSWER_BYTES_MAX {
-                return Err(format!("the answer has more than {ANSWER_BYTES_MAX} bytes").into());
+                return Err(format!("the response exceeds {ANSWER_BYTES_MAX} bytes").into());
             }
         }
         let answer: Value = serde_json::from_slice(&bytes)?;

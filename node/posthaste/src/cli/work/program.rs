@@ -108,7 +108,7 @@ impl Program {
             drop(input);
             group.suspended().await;
             let name = self.name.display();
-            self.printer.print_warnings([format!("`{name}` is suspended, probably for reading from the terminal; a job cannot ask questions")]);
+            self.printer.print_warnings([format!("`{name}` is suspended, probably for reading from the terminal; jobs cannot be interactive")]);
             pending().await
         };
         let end = tokio::select! {
@@ -139,7 +139,7 @@ impl Program {
                 Some(Errno::NOENT | Errno::NOEXEC) if self.path.exists() => return Err(self.give_up(text + "; its first line must name an interpreter that exists, like #!/bin/sh")),
                 _ => return Err(self.give_up(text)),
             }
-            self.shortage_warning.call_once(|| self.printer.print_warnings([format!("{text}; jobs wait until it can. Lower --concurrency, or raise the system's limits")]));
+            self.shortage_warning.call_once(|| self.printer.print_warnings([format!("{text}; jobs wait until it can start. Lower --concurrency, or raise the system's limits")]));
             sleep(START_RETRY_PAUSE).await;
         }
         Err(JobEnd::Interrupted(STOPPED.to_owned()))
@@ -154,7 +154,7 @@ impl Program {
         };
         let Some(limit) = self.limits.time else { return stopped.await };
         timeout(limit, stopped).await.unwrap_or_else(|_| {
-            JobEnd::Failed(format!("it ran for longer than its time limit of {limit:?}"))
+            JobEnd::Failed(format!("the job exceeded its time limit of {limit:?}"))
         })
     }
 
@@ -241,7 +241,7 @@ fn find_executable(name: &OsStr) -> Result<PathBuf, String> {
     if name.as_encoded_bytes().contains(&b'/') {
         return match (is_executable(path), path.is_file()) {
             (true, _) => Ok(path.to_owned()),
-            (false, true) => Err(format!("`{shown}` is not executable; `chmod +x` makes it so")),
+            (false, true) => Err(format!("`{shown}` is not executable; run `chmod +x` on it")),
             (false, false) => Err(format!("there is no program `{shown}`; check the path")),
         };
     }

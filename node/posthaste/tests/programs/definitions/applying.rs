@@ -161,11 +161,11 @@ async fn what_the_cluster_would_refuse_is_told_with_its_line_before_the_first_ch
     );
     let told = stderr_of_failure(1, &site.apply(&text, &[]));
     for part in [
-        "shop.toml, line 2: queue `busy`: it has messages, so its grouping cannot change",
+        "shop.toml, line 2: queue `busy`: grouping cannot change while the queue has messages",
         "shop.toml, line 4: users need a secured cluster",
         "shop.toml, line 6: RedrivePolicy: Dead-letter queue must be same type",
-        "shop.toml, line 807: topic `t`: it has 200 filter policies already",
-        "nothing is applied",
+        "shop.toml, line 807: topic `t`: the topic has reached its limit of 200 filter policies",
+        "no changes were applied",
     ] {
         assert_contains(&told, part);
     }
@@ -179,7 +179,7 @@ async fn what_the_cluster_would_refuse_is_told_with_its_line_before_the_first_ch
     );
     assert_contains(
         &stderr_of_failure(1, &site.run(&["apply", "-"])),
-        "standard input: it is empty",
+        "standard input: the file is empty",
     );
 }
 
@@ -198,7 +198,7 @@ async fn a_failure_midway_says_what_was_made_and_the_next_apply_makes_the_rest()
     let (told, count) = (stderr_of_failure(7, &output), made.len());
     let failed = ["a", "b", "c", "d", "e"][existing.len()];
     assert_contains(&told, &format!("line {}: cannot create queue `{failed}`", 1 + 2 * count));
-    assert_contains(&told, &format!("made before it: {count} of 6; not tried: {}", 5 - count));
+    assert_contains(&told, &format!("applied before it: {count} of 6; not tried: {}", 5 - count));
 
     site.applied(&file("auto"), &[]);
     assert_eq!(site.client.list().await.unwrap().len(), 5);
@@ -209,7 +209,10 @@ async fn a_new_user_gets_its_pass_by_a_renewal_and_applies_within_its_rights() {
     let site = Site::secured().await;
     let users =
         "[users.shop]\nmanage = 'shop-*'\nobserve = true\n[users.boss]\nadminister = true\n";
-    assert_contains(&site.applied(users, &[]), "`posthaste user renew shop` makes its pass");
+    assert_contains(
+        &site.applied(users, &[]),
+        "`posthaste user renew shop` creates its credentials file",
+    );
     let [shop, boss] = ["shop", "boss"].map(|name| {
         let pass = site.cluster.file(name);
         stdout_of_success(&site.run(&["user", "renew", name, "--out", &pass]));
@@ -222,7 +225,7 @@ async fn a_new_user_gets_its_pass_by_a_renewal_and_applies_within_its_rights() {
     };
     let told = stderr_of_failure(1, &apply(&shop, "[queues.shop-a]\n[queues.zoo]\n[users.x]", &[]));
     assert_contains(&told, "line 2: `shop` may not manage `zoo`");
-    assert_contains(&told, "line 3: only an administrator changes users");
+    assert_contains(&told, "line 3: only an administrator can change users");
     assert!(site.client.list().await.unwrap().is_empty());
     stdout_of_success(&apply(&shop, "[queues.shop-a]", &["--prune"]));
 

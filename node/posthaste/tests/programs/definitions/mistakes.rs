@@ -22,16 +22,16 @@ const MISTAKES: &[(&str, &str)] = &[
     ("[queues.orders.eu]", "1: unknown key `eu`; if it is part of a name, put that in quotes"),
     ("[queues.'']", "1: \"\": queue name of 0 bytes"),
     ("[queues.\"\\u0000sent at\\u0000a\"]", "1: \\u{0}sent at\\u{0}a: the name is reserved"),
-    ("[queues.'a.fifo']", "1: a.fifo: SQS clients take it for a FIFO queue"),
+    ("[queues.'a.fifo']", "1: a.fifo: SQS clients treat this name as a FIFO queue"),
     (
         "[queues.a]|max_delivery = 1",
         "2: unknown key `max_delivery`; did you mean `max_deliveries`?",
     ),
     ("[queues.a]|VisibilityTimeout = 1", "2: unknown key `VisibilityTimeout`; it belongs in `sqs`"),
-    ("[queues.a]|max_age = 60", "2: max_age: `60` is not a span of time"),
+    ("[queues.a]|max_age = 60", "2: max_age: `60` is not a duration"),
     ("[queues.a]|max_age = '1500us'", "2: max_age: `1500us` is not a whole number of milliseconds"),
     ("[queues.a]|max_age = “1h”", "2: string values must be quoted"),
-    ("[queues.a]|max_messages = 0", "2: max_messages: a limit of 0 would keep nothing"),
+    ("[queues.a]|max_messages = 0", "2: max_messages: a limit must be greater than 0"),
     ("[queues.a]|max_messages = 1.000", "2: max_messages: expected a whole number"),
     (
         "[queues.a]|max_deliveries = -1",
@@ -50,7 +50,7 @@ const MISTAKES: &[(&str, &str)] = &[
     ("[queues.a]|expired_to = 'a'", "2: expired_to: a queue cannot be its own dead-letter queue"),
     ("[queues.a]|window = '1s'", "2: window: it needs `order = \"sent-at\"`"),
     ("[queues.a]|order = 'sent-at'|window = '2m'", "3: window: it must be from 1ms to 1m"),
-    ("[queues.a]|tags.version = 1.10", "2: version: expected a text in quotes"),
+    ("[queues.a]|tags.version = 1.10", "2: version: expected a quoted string"),
     (
         "[queues.a.sqs]|visibility_timeout = 1",
         "2: unknown key `visibility_timeout`; did you mean `VisibilityTimeout`?",
@@ -69,21 +69,21 @@ const MISTAKES: &[(&str, &str)] = &[
     ),
     (
         "[queues.a]|max_age = '1h'|sqs.MessageRetentionPeriod = 60",
-        "3: MessageRetentionPeriod: it disagrees with `max_age` in line 2",
+        "3: MessageRetentionPeriod: conflicts with `max_age` in line 2",
     ),
     (
         "[queues.a]|sqs.DelaySeconds = 1|attributes.DelaySeconds = '2'",
-        "3: DelaySeconds: it is in `sqs` too",
+        "3: DelaySeconds: also set in `sqs`",
     ),
     (
         "[queues.a]|grouped = true|[queues.b.sqs]|RedrivePolicy = { deadLetterTargetArn = 'a', maxReceiveCount = 1 }",
         "4: RedrivePolicy: Dead-letter queue must be same type",
     ),
-    ("[topics.a]|max_bytes = 0", "2: max_bytes: a limit of 0 would retain nothing"),
-    ("[topics.'a.fifo']", "1: a.fifo: SNS clients take it for a FIFO topic"),
+    ("[topics.a]|max_bytes = 0", "2: max_bytes: a limit must be greater than 0"),
+    ("[topics.'a.fifo']", "1: a.fifo: SNS clients treat this name as a FIFO topic"),
     (
         "[topics.a]|sns.ContentBasedDeduplication = true",
-        "2: ContentBasedDeduplication: Only a FIFO topic has it",
+        "2: ContentBasedDeduplication: Only valid for FIFO topics",
     ),
     (
         "[[subscriptions]]|topic = 'a'",
@@ -106,11 +106,14 @@ const MISTAKES: &[(&str, &str)] = &[
     ("[[subscriptions]]|topic = 'a'|queue = 'b'|sns.FilterPolicy = '['", "4: FilterPolicy: "),
     (
         "[[subscriptions]]|topic = 'a'|queue = 'b'|[[subscriptions]]|queue = 'b'|topic = 'a'",
-        "4: this subscription is in line 1 already",
+        "4: duplicate of the subscription in line 1",
     ),
-    ("[users.admin]", "1: `admin` is no name for a user"),
-    ("[users.a]|send = ['a*b']", "2: send: `a*b` is no pattern"),
-    ("[users.a]|certificates = ['a.posthaste']", "2: certificates: `a.posthaste` is no name"),
+    ("[users.admin]", "1: invalid user name `admin`"),
+    ("[users.a]|send = ['a*b']", "2: send: invalid pattern `a*b`"),
+    (
+        "[users.a]|certificates = ['a.posthaste']",
+        "2: certificates: invalid certificate name `a.posthaste`",
+    ),
     ("[settings]|dedup_window = '8d'", "2: dedup_window: it must be from 1s to 7d"),
     ("[settings]|state_bytes_max = '1k'", "2: state_bytes_max: it must be from 64KiB to 128GiB"),
 ];
@@ -147,7 +150,7 @@ fn a_file_means_the_same_however_an_editor_saves_it() {
         assert_eq!(normalised(&saved), normalised(&text));
     }
     let utf16 = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
-    assert_contains(&errors("```toml\n[queues.a]\n```")[0], "remove the fences");
+    assert_contains(&errors("```toml\n[queues.a]\n```")[0], "remove the Markdown code fences");
     assert_contains(&errors("[queues.a]\nmax_age = 1h")[0], "times and sizes need quotes");
     assert_contains(&errors(utf16)[0], "save it as UTF-8");
     assert_contains(&errors("[queues.a]\nmax_age = “1h”")[0], "typographic quotes");

@@ -27,7 +27,7 @@ fn a_single_node_answers_its_first_request_with_the_queues_of_its_file() {
     let mut single = command(&["single", "--listen", &addresses[0], "--http", &addresses[1]]);
     single.env("POSTHASTE_DEFINITIONS", &file).env("TMPDIR", home.path());
     let node = Process::spawn(single);
-    node.wait_for_line("line 101: an open cluster has no users, so they are skipped");
+    node.wait_for_line("line 101: an unsecured cluster has no users, so they are skipped");
     node.wait_for_line("serving SQS and HTTP");
     let listed = sqs(&addresses[1], "ListQueues", json!({}));
     assert_eq!(listed["QueueUrls"].as_array().map(Vec::len), Some(100));
@@ -54,7 +54,7 @@ fn a_wrong_file_is_refused_before_anything_starts() {
         assert_contains(&refusal(command), "shop.toml, line 2: max_age: `long` is not a span");
     }
     std::fs::write(&file, "[users.shop]").unwrap();
-    assert_contains(&refusal(&start), "shop.toml, line 1: an open cluster has no users");
+    assert_contains(&refusal(&start), "shop.toml, line 1: an unsecured cluster has no users");
 }
 
 #[tokio::test]

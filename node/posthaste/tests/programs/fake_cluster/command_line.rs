@@ -21,7 +21,10 @@ async fn members_are_shown_with_their_roles_for_people_and_for_programs() {
     let shown = run(&cluster, "posthaste members").await;
     let lines: Vec<&str> = shown.out.lines().collect();
     assert_eq!(lines.len(), 7, "{lines:?}");
-    assert!(lines[6].starts_with("The cluster speaks level 1: node 1 leads"), "{lines:?}");
+    assert!(
+        lines[6].starts_with("The cluster is at feature level 1: the leader, node 1,"),
+        "{lines:?}"
+    );
     assert!(lines[1].contains("voter") && lines[1].contains("yes"), "{lines:?}");
     assert!(lines[4].contains("n4:1") && lines[4].contains("learner"), "{lines:?}");
 
@@ -54,7 +57,10 @@ async fn a_backup_that_fails_on_every_member_leaves_no_file_and_reports_why() {
     let unserved = run(&cluster, &line).await.expect_code(6);
     let said = unserved.err;
     for node in 1..=3 {
-        assert_contains(&said, &format!("node {node}: node {node} has let go"));
+        assert_contains(
+            &said,
+            &format!("node {node}: node {node} discarded the backup's snapshot"),
+        );
     }
     assert!(!home.exists() && !home.with_extension("tmp").exists());
 
@@ -74,7 +80,7 @@ async fn adding_a_node_reserves_its_id_and_prints_the_join_command() {
     for _ in 0..2 {
         let added = run(&cluster, "posthaste members add n4:1").await;
         let said = added.out;
-        assert_contains(&said, "Node 4 has a place at n4:1");
+        assert_contains(&said, "Node 4 is registered at n4:1");
         assert_contains(&said, "posthasted join --data DIR --address n4:1 --cluster-address");
     }
     let taken = cluster.addresses[0].clone();
@@ -102,7 +108,7 @@ async fn a_pending_membership_change_times_out_with_the_reason() {
     cluster.shared_state().refusals = std::iter::repeat_n(lag, 1_000).collect();
     let given_up =
         run(&cluster, "posthaste members promote 4 --timeout 700ms").await.expect_code(4);
-    assert_contains(&given_up.err, "no answer within 700 ms: node 4 has");
+    assert_contains(&given_up.err, "timed out after 700 ms: node 4 has");
 }
 
 #[tokio::test]
@@ -126,8 +132,8 @@ async fn leadership_is_transferred_and_reads_report_their_staleness() {
     let moved = run(&cluster, "posthaste transfer 2").await;
     assert_eq!(moved.out, "node 2 leads\n");
     for (line, expected) in [
-        ("posthaste list --stale", "true after entry 1 of 1970-01-01T00:00:00.077Z"),
-        ("posthaste browse q --here", "true after entry 1\n"),
+        ("posthaste list --stale", "as of entry 1 of 1970-01-01T00:00:00.077Z"),
+        ("posthaste browse q --here", "as of entry 1\n"),
     ] {
         let read = run(&cluster, line).await;
         assert_eq!(read.code, Some(5), "there is nothing");

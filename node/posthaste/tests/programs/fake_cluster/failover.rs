@@ -244,7 +244,7 @@ async fn a_later_timeout_does_not_report_an_earlier_missing_body_as_its_cause() 
     let (cluster, client) = FakeCluster::with_client(9).await;
     let client = client.with_timeout(Duration::from_millis(100));
     cluster.shared_state().mood = LeaderBehavior::LacksBodies;
-    assert_contains(&client.list().await.unwrap_err().to_string(), "is still getting entry 9");
+    assert_contains(&client.list().await.unwrap_err().to_string(), "is still fetching log entry 9");
     cluster.shared_state().mood = LeaderBehavior::Serves;
     cluster.elect(None);
     assert_contains(&client.list().await.unwrap_err().to_string(), "no leader is known");

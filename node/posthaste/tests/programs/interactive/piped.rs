@@ -38,7 +38,7 @@ async fn a_line_that_is_too_long_is_refused_and_not_cut() {
     let cluster = FakeCluster::start().await;
     let text = format!("head -c {} /dev/zero | tr '\\0' x", engine::limits::BODY_BYTES_MAX);
     let line = format!("(printf 'send q '; {text}) | posthaste shell --as ann");
-    assert_contains(&run(&cluster, &line).await.expect_code(2).err, "line 1: a line has at most");
+    assert_contains(&run(&cluster, &line).await.expect_code(2).err, "line 1: line too long");
     assert!(cluster.shared_state().bodies("q").is_empty());
 }
 
@@ -93,7 +93,7 @@ async fn a_pass_gives_the_name_and_a_user_who_may_not_receive_can_still_send() {
          timeout 60 posthaste shell --pass {pass} 2>&1 | (read -r line; echo \"$line\"; : > {done}; cat)"
     );
     let shown = sh(&cluster.addresses, &line).await.expect_code(0).out;
-    assert_contains(&shown, "what arrives in `shop` is not shown");
+    assert_contains(&shown, "cannot show incoming messages of `shop`");
     let stored = parse_json_lines(&run_ok_as_user(&admin, &["browse", "q", "--json"]));
     assert_eq!(stored[0]["from"], "shop");
 }

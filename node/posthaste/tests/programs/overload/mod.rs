@@ -50,7 +50,7 @@ impl Capped {
         let client = cluster.connect().await.with_timeout(3 * TEST_TIMEOUT);
         let leader = cluster.addresses[cluster.leader(&client).await.0 as usize - 1].clone();
         (1..=3).for_each(|node| {
-            drop(cluster.process(NodeId(node)).wait_for_line("all members speak level"))
+            drop(cluster.process(NodeId(node)).wait_for_line("the cluster is now at feature level"))
         });
         let capped = Self { cluster, client, http, probes, leader };
         until("all nodes are ready", async || capped.readiness().await == [200; 3]).await;

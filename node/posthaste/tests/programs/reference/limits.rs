@@ -34,26 +34,26 @@ fn section<const N: usize>(heading: &str, rows: [(&str, String, &str); N]) -> St
 #[rustfmt::skip] // Tables: a limit a line.
 pub(super) fn page() -> String {
     "# Limits\n\n\
-     A call beyond one of these limits is refused and has no effect, unless its note says otherwise. [HTTP](../guide/http.md#resource-limits)\n\
+     A call that exceeds one of these limits is rejected and has no effect, unless its note says otherwise. [HTTP](../guide/http.md#resource-limits)\n\
      and [SQS](../guide/sqs.md#compared-with-amazon) have further ones, and [memory](../guide/memory.md) bounds how many messages wait.\n"
         .to_owned()
     + &section("A message", [
-        ("body, by default", bytes(BODY_BYTES_DEFAULT), "The leader's setting `body_bytes_max` decides, so give all nodes the same."),
+        ("body, by default", bytes(BODY_BYTES_DEFAULT), "The leader's setting `body_bytes_max` applies, so use the same value on all nodes."),
         ("body, at the most", bytes(BODY_BYTES_MAX), "Plain HTTP takes [less](../guide/http.md#routes)."),
-        ("name of a queue or a sender", bytes(NAME_BYTES_MAX), "Any UTF-8 will do. A queue's name is not empty."),
+        ("name of a queue or a sender", bytes(NAME_BYTES_MAX), "Any UTF-8 is allowed. A queue name must not be empty."),
         ("headers, by `Queue::push` or `Client::send`", count(HEADERS_MAX), ""),
         ("one such header", bytes(HEADER_BYTES_MAX), "This is its name and value together."),
         ("headers, by `Queue::send`, HTTP or SQS", count(OPERATION_HEADERS_MAX), "A subject and a group count as one each."),
         ("all such headers", bytes(OPERATION_HEADERS_BYTES_MAX), "This includes the id, the names of sender and queue, and the encoding."),
         ("group, or deduplication key", bytes(KEY_BYTES_MAX), ""),
-        ("reason of a nack", bytes(REASON_BYTES_MAX), "The rest is cut off."),
+        ("reason of a nack", bytes(REASON_BYTES_MAX), "A longer reason is truncated."),
     ])
     + &section("A batch", [
         ("messages of one send", count(MESSAGES_PER_SEND_MAX), "All are stored, or none."),
-        ("bytes of one send", bytes(BLOCK_BYTES_MAX), "That is a whole block, with its header: the largest body and its overhead."),
+        ("bytes of one send", bytes(BLOCK_BYTES_MAX), "This includes the encoding overhead."),
         ("messages of one receive, browse or settlement", count(MESSAGES_PER_RECEIVE_MAX), ""),
-        ("bytes of one receive or browse", bytes(DELIVERY_BYTES_TARGET), "Further messages wait for the next call. A larger message comes alone."),
-        ("unanswered commands of one client", count(SESSION_WINDOW), "Further ones wait in the client."),
+        ("bytes of one receive or browse", bytes(DELIVERY_BYTES_TARGET), "Further messages wait for the next call. A larger message is returned on its own."),
+        ("commands in flight on one client", count(SESSION_WINDOW), "Further ones wait in the client."),
     ])
     + &section("Topics and transactions", [
         ("name of a topic", bytes(TOPIC_NAME_BYTES_MAX), ""),
@@ -73,7 +73,7 @@ pub(super) fn page() -> String {
         ("lease, delay of a nack, or back-off", format_duration(LEASE_MILLIS_MAX), "A lease can be extended any number of times."),
         ("lease, by default", format_duration(LEASE_MILLIS_DEFAULT), ""),
         ("age limit of a queue, or time to live", format_duration(RETENTION_MILLIS_MAX), "Without one, a message waits for ever."),
-        ("window in which an id is known, by default", format_duration(DEDUP_WINDOW_MILLIS_DEFAULT), "The setting `dedup_window` changes it. A later repetition is stored anew."),
+        ("deduplication window of a message id, by default", format_duration(DEDUP_WINDOW_MILLIS_DEFAULT), "The setting `dedup_window` changes it. A later retry is stored as a new message."),
     ])
     + &section("A cluster", [
         ("voters", count(VOTERS_MAX), ""),
@@ -81,12 +81,12 @@ pub(super) fn page() -> String {
         ("tags and attributes of a queue", bytes(QUEUE_LABELS_BYTES_MAX), ""),
         ("deduplication keys", count(KEYS_MAX), "One queue may have seven eighths of them."),
         ("remembered ids of messages that are gone, by default", count(REMEMBERED_IDS_DEFAULT), "The setting `remembered_ids_max` changes it."),
-        ("sessions, by default", count(SESSIONS_MAX), "The idlest ends, and its client is told."),
+        ("sessions, by default", count(SESSIONS_MAX), "The least recently used session is evicted."),
         ("connections of clients to one node, by default", count(CLIENT_CONNECTIONS_MAX), "The setting `client_connections_max` changes it."),
     ])
     + &section("The wire protocol", [
         ("commands of one block", count(COMMANDS_PER_BLOCK_MAX), ""),
-        ("head of a frame", bytes(FRAME_HEAD_BYTES_MAX), "A longer one ends the connection."),
-        ("whole frame", bytes(FRAME_BYTES_MAX), "A longer one ends the connection."),
+        ("head of a frame", bytes(FRAME_HEAD_BYTES_MAX), "Exceeding it closes the connection."),
+        ("whole frame", bytes(FRAME_BYTES_MAX), "Exceeding it closes the connection."),
     ])
 }

@@ -55,9 +55,9 @@ fn the_keys_of_a_member_are_checked_with_their_lines_and_yield_to_the_environmen
     };
     let told = check(&[]);
     for part in [
-        "line 2: cluster: `new` would be another cluster",
+        "line 2: cluster: `new` would create a different cluster",
         "line 3: member: write it as N=HOST:PORT",
-        "line 4: node: `0` is not the number of a node",
+        "line 4: node: `0` is not a node id",
         "line 5: address: ",
         "cannot read /nowhere/secret",
         "line 7: unknown key `members`; did you mean `member`?",
@@ -70,5 +70,5 @@ fn the_keys_of_a_member_are_checked_with_their_lines_and_yield_to_the_environmen
 
     let file = write(home.path(), "member.toml", "cluster = 'shop'");
     let told = stderr_of_failure(1, &run(&["single", "--config", &file]));
-    assert_contains(&told, "line 1: cluster is set, which is for a member of a cluster");
+    assert_contains(&told, "line 1: cluster is set, which applies only to cluster members");
 }

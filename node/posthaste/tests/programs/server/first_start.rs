@@ -117,8 +117,8 @@ fn secured_founders_reject_unsecured_peers_and_still_detect_a_wiped_directory() 
     machines.flags = vec!["--secret-file".to_owned(), secret];
     let secured = machines.start(1);
     let open = Process::start(&machines.arguments(2), &[]);
-    secured.wait_for_line("it speaks no TLS; it needs the secret of this cluster");
-    open.wait_for_line("nodes the cluster's secret");
+    secured.wait_for_line("the peer does not use TLS; give it the cluster secret");
+    open.wait_for_line("nodes need the cluster secret");
     drop((secured, open));
 
     let mut nodes = machines.start_all();
@@ -162,7 +162,7 @@ fn an_interrupted_first_start_resumes_but_a_node_that_lost_its_identity_is_not_r
     };
     put_back(&late);
     let mut lost = machines.start(1);
-    lost.wait_for_line("the node's identity is missing");
+    lost.wait_for_line("the identity file is missing");
     assert_eq!(lost.wait().code(), Some(1));
 
     // Node 3 is down, but node 2 remembers this directory id.
@@ -181,9 +181,9 @@ fn a_misconfigured_first_start_is_refused_with_a_remedy() {
     let list = "1=127.0.0.1:7400,2=127.0.0.1:7401";
     assert_contains(&refusal(&["--cluster", "orders"]), "both --cluster NAME and a --member");
     let told = refusal(&["--cluster", "orders", "--member", list]);
-    assert_contains(&told, "say which this is with --node N");
+    assert_contains(&told, "select one with --node N");
     let told = refusal(&["--cluster", "orders", "--member", "1=127.0.0.1:7400"]);
-    assert_contains(&told, "only founder is not made by `start`");
+    assert_contains(&told, "`start` does not bootstrap a single-node cluster");
     assert_eq!(refusal(&["--cluster", "orders", "--member", "1=127.0.0.1:7400", "--check"]), told);
     assert!(told.contains("init --data '") && told.contains("n 9' --cluster new"), "{told}");
     assert!(!Path::new(&machines.data(9)).exists(), "nothing was made");

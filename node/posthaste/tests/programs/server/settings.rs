@@ -22,7 +22,7 @@ fn a_configuration_check_reports_all_errors_without_starting_the_node() {
     let variables = [("POSTHASTE_DEDUP_WINDOW", "30d"), ("POSTHASTE_HEARTBAET_INTERVAL", "1s")];
     let told = stderr_of_failure(1, &check(text, &variables));
     for part in [
-        "4 settings are wrong",
+        "4 settings are invalid",
         "node.toml, line 2: priority: `300` is not a number from 0 to 255",
         "node.toml, line 4: unknown key `listne`; did you mean `listen`?",
         "POSTHASTE_DEDUP_WINDOW: dedup_window is 30d, but it must be from 1s to 7d",
@@ -66,11 +66,11 @@ fn an_undialable_member_address_is_refused_by_every_command_that_takes_one() {
     let cluster = format!("--cluster-address={}", free_addresses(1)[0]);
     let join = run(&["join", "--data", &data, "--address", "0.0.0.0:7400", &cluster]);
     for output in [init(&["1=0.0.0.0:7400"]), init(&["1=[::]:7400"]), join] {
-        assert_contains(&stderr_of_failure(2, &output), "is for --listen");
+        assert_contains(&stderr_of_failure(2, &output), "with --listen");
     }
     assert!(stderr_of(&init(&["1=a:0"])).contains("port 0"));
     // An address reserved for documentation (RFC 5737); `init` connects to no member.
     let output = init(&["1=localhost:7400", "2=198.51.100.2:7400"]);
-    assert_contains(&stderr_of(&output), "would call itself there");
+    assert_contains(&stderr_of(&output), "is a loopback address");
     assert!(!home.path().join("node").exists(), "nothing was made");
 }

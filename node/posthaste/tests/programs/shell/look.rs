@@ -74,7 +74,7 @@ async fn the_metrics_port_is_recognised_as_not_being_a_node_port() {
         }
     });
     let refused = sh(&[address], "posthaste list").await.expect_code(4);
-    assert_contains(&refused.err, "this is HTTP, not a node");
+    assert_contains(&refused.err, "this port serves HTTP");
 }
 
 #[tokio::test]
@@ -127,7 +127,7 @@ async fn a_bench_reports_the_queues_and_messages_that_it_leaves_behind() {
 async fn a_membership_change_that_leaves_no_fault_tolerance_prints_a_warning() {
     let cluster = FakeCluster::start().await;
     let removed = run(&cluster, "posthaste members remove 3").await;
-    assert!(removed.out.contains("No failure is survived now"), "{}{}", removed.out, removed.err);
+    assert!(removed.out.contains("now tolerates no failure"), "{}{}", removed.out, removed.err);
 }
 
 #[tokio::test]
@@ -183,5 +183,5 @@ async fn a_backup_written_to_a_pipe_passes_verification() {
     let cluster = Cluster::start(1, &[]);
     let line = "posthaste send q kept >&2 && posthaste backup - | posthaste backup --verify -";
     let checked = sh(&cluster.addresses, line).await.expect_code(0);
-    assert!(checked.out.contains("whole: cluster") && checked.out.contains("1 messages"));
+    assert!(checked.out.contains("intact: cluster") && checked.out.contains("1 messages"));
 }

@@ -38,7 +38,7 @@ async fn a_queue_is_created_tagged_paused_and_deleted_and_a_restart_changes_noth
     assert_contains(&run(&cluster, 5, "receive q").await.err, "it is paused");
     run(&cluster, 0, "queue resume q").await;
     assert_eq!(json(&cluster, "receive q --lease 1h").await["body"], "1");
-    assert_contains(&run(&cluster, 5, "receive q").await.err, "2 wait behind");
+    assert_contains(&run(&cluster, 5, "receive q").await.err, "2 are blocked");
     assert_eq!(json(&cluster, "queue delete q").await["removed"], 3);
     assert_contains(&run(&cluster, 5, "queue delete q").await.err, "does not exist");
     run(&cluster, 5, "queues").await;
@@ -51,10 +51,7 @@ async fn a_send_takes_a_delay_a_key_and_long_headers_and_is_acknowledged_late() 
     let again = json(&cluster, "send q other --key k").await;
     assert_eq!((&again["id"], &again["duplicate"]), (&first["id"], &json!(true)));
     run(&cluster, 1, "send q x --delay 15d").await;
-    assert_contains(
-        &run(&cluster, 1, "send q x --group g").await.err,
-        "does not deliver by groups",
-    );
+    assert_contains(&run(&cluster, 1, "send q x --group g").await.err, "require a grouped queue");
     let long = "x".repeat(5_000);
     run(&cluster, 0, &format!("send q soon --delay 50ms --header a={long}")).await;
     let received = json(&cluster, "receive q --wait 1m --lease 1ms").await;

@@ -44,7 +44,7 @@ async fn a_slow_consumer_leaves_the_remaining_messages_to_other_consumers() {
 async fn the_redelivery_note_is_printed_in_text_output_and_not_in_json() {
     let cluster = cluster_with_messages(9).await;
     let held = run(&cluster, "posthaste receive q --max 2").await;
-    assert_eq!(held.err.matches("held for 30s, then it comes again").count(), 1, "{}", held.err);
+    assert_eq!(held.err.matches("leased for 30s, then redelivered").count(), 1, "{}", held.err);
     assert!(held.err.contains("posthaste ack q ") && held.err.contains("--take"), "{}", held.err);
     for flags in ["--ack", "--take", "--json"] {
         let received = run(&cluster, &format!("posthaste receive q {flags}")).await;

@@ -10,9 +10,9 @@ use engine::wire::encode;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Diverged {
     #[error(
-        "the state of node {node} has DIVERGED: after entry {index} it differed from that of a majority. Run `posthaste \
-         members remove {node}`, and let this machine join with an empty directory. The cause is faulty memory, or a \
-         state machine that is not deterministic; to start the node all the same, delete {file}"
+        "the state of node {node} has DIVERGED: after entry {index} it differed from that of a majority. Run \
+         `posthaste members remove {node}`, and rejoin with an empty directory. The cause is faulty memory, or a \
+         state machine that is not deterministic; to start the node anyway, delete {file}"
     )]
     At { node: NodeId, index: LogIndex, file: String },
     #[error(transparent)]
@@ -31,9 +31,7 @@ impl DirectoryIdRegistry {
     pub(crate) fn record_diverged(&self, node: NodeId, index: LogIndex) -> Diverged {
         let home = self.own.as_ref().map(|(_, home)| home);
         if let Some(Err(error)) = home.map(|home| home.write(DIVERGED, &encode(&index))) {
-            log::error!(
-                "cannot write down that the state has diverged, so do not start this node again: {error}"
-            );
+            log::error!("cannot save the divergence marker, so do not restart this node: {error}");
         }
         Diverged::At {
             node,

@@ -72,14 +72,11 @@ pub(super) struct MetadataFile {
 pub(super) const OWN_DIRECTORY_ID: MetadataFile = MetadataFile {
     name: "claim",
     magic: *b"PHC",
-    remedy: "put it back from a copy, or join with an empty directory",
+    remedy: "restore it from a copy, or join with an empty directory",
 };
 /// The file with the directory ids (claims) of other nodes.
-pub(super) const PEER_DIRECTORY_IDS: MetadataFile = MetadataFile {
-    name: "known",
-    magic: *b"PHK",
-    remedy: "it is learnt anew from the other nodes",
-};
+pub(super) const PEER_DIRECTORY_IDS: MetadataFile =
+    MetadataFile { name: "known", magic: *b"PHK", remedy: "it is rebuilt from the other nodes" };
 /// The file that records how far each member's log has reached.
 pub(super) const MEMBER_LOG_POSITIONS: MetadataFile =
     MetadataFile { name: "vouched", magic: *b"PHP", remedy: PEER_DIRECTORY_IDS.remedy };
@@ -87,25 +84,25 @@ pub(super) const MEMBER_LOG_POSITIONS: MetadataFile =
 pub(super) const SETTINGS: MetadataFile = MetadataFile {
     name: "settings",
     magic: *b"PHS",
-    remedy: "the node's own settings are taken instead",
+    remedy: "the node's local settings are used instead",
 };
 /// The file with the new address of a node that has moved.
 pub(super) const ADDRESS_FILE: MetadataFile = MetadataFile {
     name: "address",
     magic: *b"PHA",
-    remedy: "the node says that it is where it was made, until it is started with --address HOST:PORT",
+    remedy: "the node advertises its original address until it is started with --address HOST:PORT",
 };
 /// The file that names the state machine.
 pub(super) const MACHINE: MetadataFile = MetadataFile {
     name: "machine",
     magic: *b"PHM",
-    remedy: "the next program that opens the directory names its own state machine",
+    remedy: "the next program that opens the directory records its own state machine",
 };
 /// The file that keeps a node from starting whose state has diverged.
 pub(super) const DIVERGED: MetadataFile = MetadataFile {
     name: "diverged",
     magic: *b"PHD",
-    remedy: "the node is not started while it is there",
+    remedy: "the node does not start while this file exists",
 };
 /// The format version of all the metadata files.
 pub(super) const VERSION: u8 = 1;
@@ -124,7 +121,7 @@ pub enum ClaimError {
         error: io::Error,
     },
     /// The file is damaged, or belongs to another node.
-    #[error("{file} is damaged: {reason}; {remedy}")]
+    #[error("{file} is corrupt: {reason}; {remedy}")]
     Damaged {
         /// The path of the file.
         file: String,
@@ -135,8 +132,7 @@ pub enum ClaimError {
     },
     /// Written by a newer build.
     #[error(
-        "{file} has version {version}, which this build does not know; start the build that wrote it, or \
-         a newer one"
+        "{file} has the unsupported version {version}; run the release that wrote it, or a newer one"
     )]
     UnknownVersion {
         /// The path of the file.
@@ -146,8 +142,7 @@ pub enum ClaimError {
     },
     /// The directory belongs to a node with a different address.
     #[error(
-        "this directory has asked for a place at {own} before; join with --address {own}, or with an empty \
-         directory"
+        "this directory has already begun to join at {own}; join with --address {own}, or with an empty directory"
     )]
     OtherAddress {
         /// The address recorded in the directory.
@@ -192,7 +187,7 @@ impl NodeDirectory {
             let reason = if bytes.starts_with(b"{") {
                 "it has no checksum, since a build from before the first release wrote it"
             } else {
-                "its bytes are not those that this node wrote"
+                "checksum mismatch"
             };
             return Err(self.damaged_file_error(kind, reason.to_owned()));
         }

@@ -10,8 +10,8 @@ use std::path::Path;
 /// A data directory belongs to another state machine.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the data directory belongs to {found}, and this program replicates {own}; start it with its own program. Only if \
-     the wrong one has left that name in a directory that had none, delete {file}"
+    "the data directory belongs to {found}, and this program replicates {own}; start it with its own program. If \
+     that name was recorded by mistake, delete {file}"
 )]
 pub struct OtherMachine {
     found: MachineName,
@@ -57,7 +57,7 @@ impl DirectoryIdRegistry {
         if home.read_machine().ok().flatten().as_ref() != Some(own)
             && let Err(error) = home.write_machine(own)
         {
-            log::warn!("cannot write down the name of the state machine: {error}");
+            log::warn!("cannot save the name of the state machine: {error}");
         }
     }
 }

@@ -129,7 +129,7 @@ fn files_of_prerelease_and_newer_builds_are_reported_as_such() {
     bytes[..8].copy_from_slice(&checksum.to_le_bytes());
     fs::write(&path, bytes).unwrap();
     let error = open(home.path()).unwrap_err().to_string();
-    assert!(error.contains("has version 2"), "{error}");
+    assert!(error.contains("unsupported version 2"), "{error}");
 }
 
 #[test]

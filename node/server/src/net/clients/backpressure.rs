@@ -36,7 +36,7 @@ impl Clients {
                 let (address, waiting) = (client.address, client.outbound.waiting_bytes());
                 log::warn!(
                     suppressed,
-                    "disconnected the client at {address}: it does not read {waiting} bytes, and others need that memory"
+                    "disconnected the slow client at {address} to free memory: {waiting} bytes of responses are unread"
                 );
             }
             client.outbound.abort();

@@ -28,8 +28,8 @@ impl Executor {
         });
         started.unwrap_or_else(|error| {
             log::warn!(
-                "cannot start the thread {name}, so the node's loop does its work: {error}; allow this process more \
-                 threads and open files, or lower `threads`"
+                "cannot start the thread {name}, so its work runs on the event loop: {error}; allow this process \
+                 more threads and open files, or lower `threads`"
             );
             Default::default()
         })
