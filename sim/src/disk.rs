@@ -210,6 +210,8 @@ pub struct SimDisk {
     /// Unreadable byte ranges, with their inodes.
     unreadable: Vec<(u64, Range<u64>)>,
     injuries: BTreeSet<(FileName, FileDamageKind)>,
+    /// The files whose writes were ever interrupted by a power loss or an error.
+    interrupted: BTreeSet<FileName>,
     /// The last error injected by [`Self::fail_after`].
     made_to_fail: Option<DiskError>,
 }
@@ -243,6 +245,7 @@ impl SimDisk {
             capacity_bytes: None,
             unreadable: Vec::new(),
             injuries: BTreeSet::new(),
+            interrupted: BTreeSet::new(),
             made_to_fail: None,
         }
     }
@@ -251,6 +254,11 @@ impl SimDisk {
     #[must_use]
     pub fn injuries(&self) -> &BTreeSet<(FileName, FileDamageKind)> {
         &self.injuries
+    }
+
+    /// Whether a write to the file is unsynced, or was ever interrupted.
+    pub(crate) fn may_be_torn(&self, file: FileName) -> bool {
+        self.interrupted.contains(&file) || self.pending.iter().any(|it| it.file == file)
     }
 
     /// Whether this is the last error injected by [`Self::fail_after`].
@@ -498,6 +506,7 @@ impl SimDisk {
     pub fn crash_with(&mut self, mut decide: impl FnMut(&Pending, usize) -> UnsyncedOutcome) {
         self.failure = None;
         let entries = std::mem::take(&mut self.pending);
+        self.interrupted.extend(entries.iter().map(|it| it.file));
         let fates: Vec<UnsyncedOutcome> = entries
             .iter()
             .map(|entry| {
@@ -822,6 +831,9 @@ impl SimDisk {
         }
         let is_full = failure.is_full;
         self.failure = None;
+        if let DiskOp::Write { file, .. } | DiskOp::Sync { file } = op {
+            self.interrupted.insert(*file);
+        }
         if let DiskOp::Sync { file } = op {
             let inode = self.inode("sync", *file)?;
             for entry in &mut self.pending {
@@ -891,6 +903,7 @@ impl Disk for SimDisk {
                 let len = parts.iter().map(|part| part.len() as u64).sum();
                 let fitting = self.bytes_that_fit(*file, *offset, len);
                 if fitting < len {
+                    self.interrupted.insert(*file);
                     self.write(*file, *offset, &prefix_of_parts(parts, fitting));
                     return Err(disk_error(op, true));
                 }

@@ -62,10 +62,11 @@ pub(crate) fn check_start(
     found: &[Damaged],
 ) -> Result<(), Violation> {
     // These are overwritten in place, so a power loss can tear them. Both are redundant.
-    let mut files = found
-        .iter()
-        .map(|it| it.file)
-        .filter(|file| !matches!(file, FileName::Vote | FileName::Index(_)));
+    let mut files = found.iter().map(|it| it.file).filter(|file| match file {
+        FileName::Vote => !disk.may_be_torn(*file),
+        FileName::Index(_) => false,
+        _ => true,
+    });
     files.try_for_each(|file| check_is_injected(at_us, node, disk, file))
 }
 

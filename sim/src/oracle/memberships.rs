@@ -79,6 +79,14 @@ impl Memberships {
                 next.outgoing()
             ));
         }
+        if before.is_joint()
+            && next.outgoing() == before.incoming()
+            && next.leave() == Leave::Explicit
+        {
+            return violation(format!(
+                "entry {index} cancels a change, but still waits for the operator to end it"
+            ));
+        }
         let gone = before.members().iter().map(|member| member.node);
         let gone: Vec<NodeId> = gone.filter(|node| !next.contains(*node)).collect();
         self.gone.extend(gone);

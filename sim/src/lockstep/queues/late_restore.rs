@@ -16,7 +16,7 @@ use engine::agreement::LEVEL_MAX;
 use engine::api::{BackupAnswer, BackupRequest, Request, Response, Token};
 use engine::backup::{Encoder, Header, State};
 use engine::host::{self, Host, Session};
-use engine::ids::{ClusterId, LogIndex, NodeId};
+use engine::ids::{ClusterId, GroupId, LogIndex, NodeId};
 use engine::limits::Limits;
 use engine::queue::{
     Command, Inquiry, Outcome, Query, QueueInfo, Queues, Reply, Retention, SubscriptionsOf,
@@ -35,7 +35,7 @@ const SECOND: Micros = Micros::from_secs(1);
 type QueueHost = Host<Queues, SimDisk>;
 
 #[derive(Debug, thiserror::Error)]
-enum BackupFailure {
+pub(super) enum BackupFailure {
     #[error("entry {0} is absent")]
     Absent(LogIndex),
     #[error("{0:?} gets {1}")]
@@ -55,6 +55,11 @@ impl World<'_, QueueTest> {
         let config = self.scenario.engine_config(member.id, address, 0);
         let (cluster, group, limits) = (config.cluster, config.group, config.limits.clone());
         let now = member.clock.now(self.now_us);
+        if let Err(what) =
+            super::offline_tools::check(&member.drive.disk, self.committed.log(), &limits, now)
+        {
+            return self.fail(Rule::Recovery, format!("on the leader's intact disk, {what}"));
+        }
         let opened = Host::open(config, Queues::new(&limits), now, member.drive.disk.clone());
         let mut old = match opened {
             Ok(host) => host,
@@ -130,7 +135,7 @@ fn download(host: &mut QueueHost, request: BackupRequest) -> Result<Bytes, Backu
 }
 
 /// Takes a backup from a member, and returns its header and file contents.
-fn back_up(
+pub(super) fn back_up(
     host: &mut QueueHost,
     header: impl FnOnce(NodeId, SnapshotMeta) -> Header,
 ) -> Result<(Header, Vec<u8>), BackupFailure> {
@@ -167,20 +172,26 @@ fn back_up(
 }
 
 fn start_restored(header: &Header, mut file: &[u8], limits: &Limits, now: Now) -> QueueHost {
-    let node = restored_node(header);
-    let members = vec![(node, "restored:1".to_owned())];
-    let cluster = ClusterId::mint([7; 8], header.group, &members);
-    let (identity, mut disk) =
-        (Identity::founder(cluster, header.group, node, members), SimDisk::new());
+    let (identity, mut disk) = (sole_member(header.group, restored_node(header)), SimDisk::new());
     let read = |len: usize| {
         let bytes = file.split_off(..len.min(file.len())).unwrap_or_default();
         Ok::<_, Infallible>(Bytes::copy_from_slice(bytes))
     };
     restore(&mut disk, &identity, read, |_| ()).expect("a whole backup is restored");
-    let mut host = Host::open(host::config(&identity, limits), Queues::new(limits), now, disk)
+    start(&identity, disk, limits, now)
+}
+
+/// The identity of a new cluster's only member.
+pub(super) fn sole_member(group: GroupId, node: NodeId) -> Identity {
+    let members = vec![(node, "restored:1".to_owned())];
+    Identity::founder(ClusterId::mint([7; 8], group, &members), group, node, members)
+}
+
+pub(super) fn start(identity: &Identity, disk: SimDisk, limits: &Limits, now: Now) -> QueueHost {
+    let mut host = Host::open(host::config(identity, limits), Queues::new(limits), now, disk)
         .expect("a restored directory opens");
     host.checks_invariants = false;
-    host.replica.note_level(node, LEVEL_MAX);
+    host.replica.note_level(identity.node, LEVEL_MAX);
     host.replica.note_steady(now, now.monotonic);
     host
 }
@@ -200,7 +211,7 @@ fn topics(host: &QueueHost) -> [Option<Outcome>; 2] {
 }
 
 /// Waits for the node to become leader and opens a session.
-fn open_session(host: &mut QueueHost) -> Option<Session> {
+pub(super) fn open_session(host: &mut QueueHost) -> Option<Session> {
     (0..3).for_each(|_| host.wait(SECOND));
     let response = host.ask(Token(1), Session::open_request())?;
     matches!(response, Response::SessionOpened(_)).then(|| Session::from_response(&response))

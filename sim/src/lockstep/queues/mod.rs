@@ -10,6 +10,7 @@ mod damage;
 mod faults;
 pub(super) mod judge;
 mod late_restore;
+mod offline_tools;
 mod peers;
 mod session;
 mod tracing;

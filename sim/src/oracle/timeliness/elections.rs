@@ -36,7 +36,7 @@ pub(super) struct Elections {
     since_us: u64,
     /// How many times the members have agreed on a leader.
     count: u64,
-    /// The terms with several candidates since then.
+    /// The terms with several candidates since the time limit started.
     split_votes: u64,
 }
 
@@ -70,7 +70,7 @@ impl Elections {
             view.leader != Some(node) && self.is_majority(|member| member.view == view)
         };
         if !self.settled.is_some_and(is_unharmed) {
-            (self.settled, self.since_us) = (None, at_us);
+            self.restart_time_limit(at_us);
         }
     }
 
@@ -78,8 +78,12 @@ impl Elections {
     /// disconnect.
     pub(super) fn note_leader_draining(&mut self, at_us: u64) {
         if self.settled.is_none() {
-            self.since_us = at_us;
+            self.restart_time_limit(at_us);
         }
+    }
+
+    fn restart_time_limit(&mut self, at_us: u64) {
+        (self.settled, self.since_us, self.split_votes) = (None, at_us, 0);
     }
 
     pub(super) fn note_candidate(&mut self, node: NodeId, term: Term) {
@@ -93,7 +97,7 @@ impl Elections {
         member.is_up = true;
         // A member that crashed as a candidate restarts with a higher term, which forces the leader to step down.
         if self.settled.is_none_or(|view| member.view.term > view.term) {
-            (self.settled, self.since_us) = (None, at_us);
+            self.restart_time_limit(at_us);
         }
     }
 
@@ -110,13 +114,12 @@ impl Elections {
             return self.check_leader_stays(at_us, node, settled).map(|()| false);
         }
         if !self.is_majority(|_| true) {
-            self.since_us = at_us;
+            self.restart_time_limit(at_us);
             return Ok(false);
         }
         let leads = view.leader.is_some_and(|leader| self.members[member_index(leader)].is_up);
         if leads && self.members.iter().all(|member| !member.is_up || member.view == view) {
             (self.settled, self.since_us, self.count) = (Some(view), at_us, self.count + 1);
-            self.split_votes = 0;
             return Ok(true);
         }
         self.check_election_deadline(at_us).map(|()| false)
@@ -221,6 +224,18 @@ mod tests {
         assert_eq!(elections.check_view(1_020, NODES[1], view(2, None)), Ok(false));
         assert_eq!(
             broken(elections.check_view(1_021, NODES[1], view(3, None))),
+            Some(Rule::FailOver)
+        );
+    }
+
+    #[test]
+    fn a_new_time_limit_is_not_extended_by_earlier_split_votes() {
+        let mut elections = settled();
+        elections.note_stopped(20, NODES[0]);
+        NODES[1..].iter().for_each(|node| elections.note_candidate(*node, Term(2)));
+        elections.on_node_started(30, NODES[0]);
+        assert_eq!(
+            broken(elections.check_view(1_031, NODES[1], view(2, None))),
             Some(Rule::FailOver)
         );
     }
