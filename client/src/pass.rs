@@ -147,7 +147,7 @@ impl Pass {
     fn parse(bytes: &[u8]) -> Result<Self, String> {
         // Some editors add an invisible byte order mark.
         let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-        let text = std::str::from_utf8(bytes).map_err(|_| "it is not UTF-8".to_owned())?;
+        let text = std::str::from_utf8(bytes).map_err(|_| "the file is not UTF-8".to_owned())?;
         // Keep only the parse error's message: the full error quotes the offending line, which may contain the token.
         let written: PassFile =
             toml::from_str(text).map_err(|error| error.message().trim_end().to_owned())?;
@@ -161,7 +161,7 @@ impl Pass {
                 return pass.with_certificate(certificate, key);
             }
             (None, None) => {}
-            _ => return Err("it needs either `token`, or `certificate` and `key`".to_owned()),
+            _ => return Err("the file needs either `token`, or `certificate` and `key`".to_owned()),
         }
         hex::decode_to_slice(digits.as_bytes(), &mut *token)
             .map_err(|_| "`token` must have 64 hexadecimal digits".to_owned())?;

@@ -209,7 +209,7 @@ test("the page tells of a hand-over, a killed leader, the next one, a lost quoru
   await says(page, ".facts", /Lag\s+\d+\s+Disk.*free.*Clock.*±.*Build\s+\d/s);
 
   process.kill(leader.pid, "SIGKILL");
-  const sentence = `^Node ${leader.node} does not answer .* since \\d.*posthasted start.* Node [^${leader.node}] leads.$`;
+  const sentence = `^Node ${leader.node} does not answer .* since \\d.*posthasted start.* Node [^${leader.node}] is the leader.$`;
   await says(page, "#sentence", new RegExp(sentence));
   await says(page, ".events", new RegExp(`Node [^${leader.node}] is elected`));
   await says(orphan, "#sentence", /which serves this page, does not answer/);

@@ -40,7 +40,7 @@ pub(super) fn policy(filter: &Filter) -> Result<Clause, BadValue> {
     }
     let members = match serde_json::from_str(&filter.policy) {
         Ok(Value::Object(members)) => members,
-        Ok(_) => return Err(wrong("it must be a JSON object".into())),
+        Ok(_) => return Err(wrong("expected a JSON object".into())),
         Err(error) => return Err(wrong(format!("invalid JSON: {error}"))),
     };
     let (clause, combinations) =
@@ -86,7 +86,7 @@ impl Nesting<'_> {
                 let (clauses, counts): (Vec<_>, Vec<_>) = each.collect::<Result<_, _>>()?;
                 Ok((Clause::Any(clauses.into()), counts.into_iter().fold(0, usize::saturating_add)))
             }
-            _ if key == OR => wrong("it must be a list of two or more objects"),
+            _ if key == OR => wrong("expected a list of two or more objects"),
             Value::Array(items) if items.is_empty() => wrong("a list of rules must not be empty"),
             Value::Array(items) => {
                 let each = items.iter().zip(1..).map(|(item, number)| {
@@ -103,7 +103,7 @@ impl Nesting<'_> {
                 wrong("nested keys are allowed only in a policy on the message body")
             }
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
-                wrong("it must be a list of rules, such as [\"paid\"]")
+                wrong("expected a list of rules, such as [\"paid\"]")
             }
         }
     }

@@ -150,13 +150,13 @@ fn a_refusal_names_its_place() {
     let long = format!(r#"{{"{}":[1]}}"#, "k".repeat(PATH_BYTES_MAX + 1));
     for (policy, expected) in [
         ("{", "the filter policy: invalid JSON"),
-        ("[]", "the filter policy: it must be a JSON object"),
+        ("[]", "the filter policy: expected a JSON object"),
         ("{}", "the filter policy: an object must not be empty"),
         (r#"{"a":[1],"b":[1],"c":[1],"d":[1],"e":[1],"f":[1]}"#, "too many keys: 6"),
-        (r#"{"a":"x"}"#, "key `a`: it must be a list"),
+        (r#"{"a":"x"}"#, "key `a`: expected a list"),
         (r#"{"a":{"b":[]}}"#, "key `a.b`: a list of rules must not be empty"),
         (r#"{"a":{}}"#, "key `a`: an object must not be empty"),
-        (r#"{"$or":[{"a":[1]}]}"#, "key `$or`: it must be a list of two"),
+        (r#"{"$or":[{"a":[1]}]}"#, "key `$or`: expected a list of two"),
         (r#"{"a":[1,[2]]}"#, "key `a`, rule 2: a rule must be"),
         (r#"{"a":[{"prefix":"a","suffix":"b"}]}"#, "rule 1: a rule must be"),
         (r#"{"a":[{"regex":"a"}]}"#, "rule 1: unknown operator `regex`"),

@@ -154,9 +154,9 @@ impl<S: StateMachine> Engine<S> {
                 encoding::decode("a shortage", rest)?
             }
             [other, ..] => {
-                return Err(format!("unsupported version {other} of a disk space entry").into());
+                return Err(format!("unsupported log entry format: version {other}").into());
             }
-            [] => return Err("a disk space entry has no version".into()),
+            [] => return Err("invalid log entry: its format version is missing".into()),
         };
         Ok(Event::Space { shortage: self.space.shortage.clone() })
     }

@@ -40,7 +40,8 @@ impl<S: StateMachine> Replica<S> {
     /// The bytes are truncated or corrupt.
     pub fn decode_packet(&self, mut bytes: BytesMut) -> Result<Packet, WireError> {
         const WHAT: &str = "a packet";
-        let truncated = || WireError::Decode { what: WHAT, reason: "it is truncated".into() };
+        let truncated =
+            || WireError::Decode { what: WHAT, reason: "the packet is truncated".into() };
         let mut frame = || take_frame(&mut bytes)?.ok_or_else(truncated);
         let build = Some(decode(WHAT, &frame()?.head)?);
         let message = read_peer_message(self.engine.checksum_seed(), self.engine.group, &frame()?)?;

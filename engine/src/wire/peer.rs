@@ -188,7 +188,7 @@ pub fn read_message(
     match read_peer_message(seed, group, frame)? {
         PeerMessage::Raft(message) => Ok(message),
         PeerMessage::Time(_) | PeerMessage::Memory(_) | PeerMessage::Digest(_) => {
-            let reason = "it is not a Raft message".to_owned();
+            let reason = "not a Raft message".to_owned();
             Err(WireError::Decode { what: "a Raft message", reason })
         }
     }

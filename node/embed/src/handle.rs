@@ -110,7 +110,7 @@ pub(crate) fn own_reply<R: Data>(reply: &DeferredReply<R>) -> Result<R, Error> {
         Ok(TypedReply::Refused(refusal)) => return Err(refusal.into()),
         Ok(TypedReply::TooLarge) => return Err(Error::ReplyTooLarge),
         Ok(TypedReply::Unencodable(reason)) => reason,
-        Err(reason) => format!("it does not decode as `{}`: {reason}", type_name::<R>()),
+        Err(reason) => format!("cannot decode the reply as `{}`: {reason}", type_name::<R>()),
     };
     Err(Error::Call(Unknown::Reply { reason }.into()))
 }

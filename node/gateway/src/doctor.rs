@@ -498,7 +498,7 @@ mod tests {
         let whole = || security(Some("81c2"), false);
         assert_eq!(of(vec![whole(), whole()], Some("10.0.0.1:7400")), []);
         let found = of(vec![whole(), security(Some("77aa"), true)], Some("10.0.0.1:7400"));
-        assert!(found[0].what.ends_with("allows unauthenticated clients"));
+        assert!(found[0].what.ends_with("accepts unauthenticated clients"));
         assert!(found[1].what.ends_with("different secrets: 77aa, 81c2"));
     }
 

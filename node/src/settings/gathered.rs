@@ -418,7 +418,7 @@ mod tests {
         assert_eq!(wrong(right), [""; 0]);
         let text = "public_url = 'a:1'\ntrusted_proxies = ['nginx']\nhttp_idle_timeout = '0s'\nhttp_stop_delay = '1h'";
         let beginnings = [
-            "line 1: public_url is `a:1`, but it must be http://",
+            "line 1: public_url is `a:1`, but it must be an http://",
             "line 2: trusted_proxies is `nginx`, but each must be an IP address",
             "line 3: http_idle_timeout is 0",
             "line 4: http_stop_delay is 1h, but it must be from 0",

@@ -373,7 +373,7 @@ impl TopicSettings {
             ));
         }
         if self.max_age_millis > Some(limits::RETENTION_MILLIS_MAX) {
-            return Err(BadValue::new("max_age", "it must be at most 100 years"));
+            return Err(BadValue::new("max_age", "the maximum is 100 years"));
         }
         check_labels("the attributes and tags", self.attributes.iter().chain(&self.tags))
     }

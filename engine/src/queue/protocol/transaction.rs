@@ -247,7 +247,7 @@ impl<'a> PutView<'a> {
                 {
                     return Err(BadValue::new(
                         "the chosen filters",
-                        "too many ids, or not in ascending order",
+                        "the list of subscription ids is too long or unsorted",
                     ));
                 }
             }

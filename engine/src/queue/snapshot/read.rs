@@ -481,7 +481,7 @@ impl State {
         role: Role,
     ) -> Result<DeadLetter, RestoreError> {
         let Receipt { position, stamp, .. } = last.receipt;
-        let what = "a dead letter's place";
+        let what = "a dead letter's queue position";
         let index = position.index.0 + reader.number(COUNTER_MAX - position.index.0, what)?;
         let offset = reader.number(u64::from(u32::MAX), what)? as u32;
         let place = Position { index: LogIndex(index), offset };

@@ -51,8 +51,11 @@ fn check_range<T: PartialOrd + Debug>(
     range: RangeInclusive<T>,
 ) -> Result<(), StartError> {
     value.filter(|it| !range.contains(it)).map_or(Ok(()), |value| {
-        let reason =
-            format!("it is {value:?}, and must be from {:?} to {:?}", range.start(), range.end());
+        let reason = format!(
+            "{value:?} is out of range; it must be from {:?} to {:?}",
+            range.start(),
+            range.end()
+        );
         Err(StartError::Setting { name, reason })
     })
 }

@@ -145,7 +145,7 @@ impl<M: Replicable> Runner<M> {
                         now_us.saturating_add(span.as_micros().try_into().unwrap_or(u64::MAX));
                 }
                 (Ok(Poll::Pending), None) => {
-                    return Err("awaits something that is no call of its `Caller`".to_owned());
+                    return Err("awaits a future that does not come from its `Caller`".to_owned());
                 }
             }
         }

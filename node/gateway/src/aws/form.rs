@@ -37,7 +37,7 @@ pub(crate) fn parse<'a>(service: Service, forms: &[&'a [u8]]) -> Result<Value<'a
             nodes = nodes.max(before + 1);
             if nodes > NAMES_AND_VALUES_MAX {
                 return Err(Error::malformed(format_args!(
-                    "more than {NAMES_AND_VALUES_MAX} names"
+                    "more than {NAMES_AND_VALUES_MAX} parameter names"
                 )));
             }
             tree.value = Some(value);

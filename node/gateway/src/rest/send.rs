@@ -144,7 +144,7 @@ async fn put_one(
     match put(message.id(id).body(call.body), options).await {
         Ok(receipt) => ok(&receipt),
         Err(Rejection { status: status @ StatusCode::GATEWAY_TIMEOUT, kind, reason }) => {
-            Err(Rejection::with_kind(status, kind, format!("{reason}; the id is {id}")))
+            Err(Rejection::with_kind(status, kind, format!("{reason}; the message id is {id}")))
         }
         Err(rejection) => Err(rejection),
     }

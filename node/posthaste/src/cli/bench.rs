@@ -211,7 +211,7 @@ fn report_remaining_queues_and_messages(load: &LoadArgs, messages: u64, printer:
         last => format!("queues {prefix}-0 to {prefix}-{last}"),
     };
     let text = if messages == 0 {
-        format!("the received messages were removed; these queues remain: {names}")
+        format!("the received messages were removed; remaining: {names}")
     } else {
         format!(
             "remaining: {messages} messages in {names}; `posthaste bench receive` or `posthaste purge` removes them"

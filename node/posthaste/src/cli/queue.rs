@@ -361,7 +361,7 @@ async fn redrive(client: &Client, args: RedriveArgs, printer: Printer) -> Outcom
         RedriveState::Failed => {
             "the remaining messages have no destination queue that can hold them; specify one with --to"
         }
-        RedriveState::Cancelled if !args.cancel => "another client stopped it",
+        RedriveState::Cancelled if !args.cancel => "another client cancelled the redrive",
         _ => return print_queue_result(printer, &args.queue, value, &format!("redrive {text}")),
     };
     let what = format!("redrive {text}: {remedy}");
@@ -388,7 +388,7 @@ async fn follow_redrive_progress(
         tokio::time::sleep(REDRIVE_POLL_INTERVAL).await;
         let all = queue.describe().await.map_err(|error| lost(error.to_string()))?.redrives;
         let own = all.into_iter().find(|other| other.id == redrive.id);
-        redrive = own.ok_or_else(|| lost("the queue no longer lists it".to_owned()))?;
+        redrive = own.ok_or_else(|| lost("the redrive is no longer listed".to_owned()))?;
         progress.set_position(redrive.moved);
         idle_polls = if redrive.moved == moved_before { idle_polls + 1 } else { 0 };
         if idle_polls == REDRIVE_IDLE_POLLS {

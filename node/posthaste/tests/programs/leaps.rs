@@ -134,7 +134,7 @@ fn unusable_time_servers_are_reported() {
     assert_eq!(send_and_measure_timestamp_error(&cluster).1, 0);
     wait_for_doctor_finding(&cluster, "number 1 of node 1 denies access");
     wait_for_doctor_finding(&cluster, "number 2 of node 1 is not synchronised");
-    wait_for_doctor_finding(&cluster, "number 3 of node 1 serves its own undisciplined clock");
+    wait_for_doctor_finding(&cluster, "number 3 of node 1 serves an unsynchronised local clock");
     // The log lines about the three time servers may appear in any order.
     let lines = [(); 3].map(|()| cluster.process(FIRST).wait_for_line("fix that server")).concat();
     assert_contains(&lines, &format!("{denying} denies access"));

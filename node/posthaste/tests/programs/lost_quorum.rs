@@ -99,7 +99,7 @@ async fn quorum_recovery_ignores_damaged_consumed_bodies_and_reports_unconsumed_
     assert_contains(&stdout_of_success(&received), UNCONSUMED_BODY);
 
     damage(&segment, UNCONSUMED_BODY);
-    assert_contains(&stderr_of(&rescue(8)), "cannot be read back");
+    assert_contains(&stderr_of(&rescue(8)), "cannot read entry");
     // Without its index the segment is scanned, and the damaged entry never enters the archive.
     std::fs::remove_file(segment.with_extension("idx")).unwrap();
     assert_contains(&stdout_of_success(&rescue(9)), "Bodies are missing here: 1 of the entries");

@@ -157,7 +157,7 @@ fn assert_wiped_founder_is_refused(cluster: &mut Cluster, node: NodeId) {
 /// Starts a re-initialised founder, which must exit and explain why.
 fn assert_reinitialised_founder_exits(cluster: &mut Cluster, node: NodeId) {
     cluster.start_node(node, &[]);
-    let told = cluster.process(node).wait_for_line("used another data directory");
+    let told = cluster.process(node).wait_for_line("another data directory, according to");
     assert_contains(&told, &format!("posthaste members remove {node}"));
     assert_contains(&told, "posthasted join");
     assert_eq!(cluster.process(node).wait().code(), Some(1));

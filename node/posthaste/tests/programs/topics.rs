@@ -208,7 +208,7 @@ async fn publishing_needs_the_topic_alone_and_subscribing_also_the_queue() {
             "publish orders.dead boots",
             "may not publish to the topic `orders.dead`, only orders",
         ),
-        (&shop, "publish orders boots --from billing", "and `shop` sends it"),
+        (&shop, "publish orders boots --from billing", "`shop` may not send as"),
         (&shop, "publish orders boots --ack bills:1.2.3", "may not receive from `bills`"),
         (&shop, "subscribe mine orders", "may not subscribe to the topic `orders`"),
         (&shop, "topic browse orders", "may not browse the topic"),

@@ -326,7 +326,7 @@ async fn dial_founder(
         }
         Greeting::Refused(Refusal::WrongCluster { here, wanted }) => {
             HandshakeOutcome::Nothing(format!(
-                "it belongs to cluster {here}, and not to {wanted}. Give the same --cluster and --member on all nodes; \
+                "that node belongs to cluster {here}, and not to {wanted}. Give the same --cluster and --member on all nodes; \
              to add this node to a cluster that runs, use `join`"
             ))
         }

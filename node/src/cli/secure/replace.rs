@@ -34,7 +34,9 @@ impl RotationStep {
         let mut secrets = Secret::all_of(data)?;
         let is_switched = secrets.len() > 1 && Secret::has_note(OLD_SECRET_COMMENT, data);
         let missing = match self {
-            _ if secrets.is_empty() => Some("it has no secret yet, so run this without --replace"),
+            _ if secrets.is_empty() => {
+                Some("the node has no secret yet, so run this without --replace")
+            }
             Self::Switch | Self::End if secrets.len() == 1 => Some("run `--replace begin` first"),
             Self::End if !is_switched => Some("run `--replace switch` first"),
             Self::Begin | Self::Switch | Self::End => None,

@@ -164,10 +164,12 @@ fn restore<M: Replicable>(
     let (own, found) =
         (MachineName::of::<Hosted<M>>(), state.custom_machine().unwrap_or(&MachineName::Queues));
     if *found != own {
-        return Err(format!("it is a backup of {found}, and this program replicates {own}").into());
+        return Err(
+            format!("the backup contains {found}, but this program replicates {own}").into()
+        );
     }
     if state.has_users() && secret.is_none() {
-        return Err("it is a backup of a secured cluster; give a secret".into());
+        return Err("the backup is from a secured cluster; give a secret".into());
     }
     let target =
         Restore { data: &settings.data, address, secret, fencing_epoch: settings.fencing_epoch };

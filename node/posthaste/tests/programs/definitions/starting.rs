@@ -51,7 +51,7 @@ fn a_wrong_file_is_refused_before_anything_starts() {
     std::fs::write(&file, "[queues.a]\nmax_age = 'long'").unwrap();
     let single = ["single", "--listen", &addresses[0], "--http", &addresses[1]];
     for command in [&start[..], &single, &["start", "--check"]] {
-        assert_contains(&refusal(command), "shop.toml, line 2: max_age: `long` is not a span");
+        assert_contains(&refusal(command), "shop.toml, line 2: max_age: `long` is not a duration");
     }
     std::fs::write(&file, "[users.shop]").unwrap();
     assert_contains(&refusal(&start), "shop.toml, line 1: an unsecured cluster has no users");
@@ -137,5 +137,5 @@ async fn a_single_node_whose_file_is_refused_exits() {
     node.kill();
     std::fs::write(&file, "[queues.orders]\ngrouped = true").unwrap();
     let told = stderr_of_failure(1, &output_of(command(&single)));
-    assert_contains(told.lines().last().unwrap(), "line 1: queue `orders`: it has messages");
+    assert_contains(told.lines().last().unwrap(), "line 1: queue `orders`: grouping cannot change");
 }

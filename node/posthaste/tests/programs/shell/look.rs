@@ -120,7 +120,7 @@ async fn a_bench_reports_the_queues_and_messages_that_it_leaves_behind() {
     let sent = run(&cluster, "posthaste bench send --messages 10 --queues 2").await;
     assert_contains(&sent.err, "10 messages in queues bench-0 to bench-1");
     let received = run(&cluster, "posthaste bench receive --messages 10 --queues 2").await;
-    assert_contains(&received.err, "stays in the list: queues bench-0 to bench-1");
+    assert_contains(&received.err, "remaining: queues bench-0 to bench-1");
 }
 
 #[tokio::test]

@@ -185,7 +185,7 @@ impl NodeDirectory {
             && bytes[..8] == self.owner.checksum(&bytes[8..]).to_le_bytes();
         if !is_whole {
             let reason = if bytes.starts_with(b"{") {
-                "it has no checksum, since a build from before the first release wrote it"
+                "the file has no checksum, since a build from before the first release wrote it"
             } else {
                 "checksum mismatch"
             };
