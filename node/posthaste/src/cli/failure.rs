@@ -1,6 +1,8 @@
 //! How a command can fail: the message, the remedy, and the exit code that scripts rely on.
 
-use client::{CallError, ConnectError, ErrorKind, OperateError, QueueError, Refusal, Rejected};
+use client::{
+    CallEffect, CallError, ConnectError, ErrorKind, OperateError, QueueError, Refusal, Rejected,
+};
 use engine::ids::MessageId;
 use node::cli::error_json;
 use node::cli::escape::Escaped;
@@ -38,6 +40,8 @@ pub(super) enum Failure {
     },
     /// A line of a script failed; lines count from 1.
     AtLine(u64, Box<Self>),
+    /// A step failed after an earlier one had taken effect. The exit code is that of the step.
+    LaterStep(Box<Self>),
     /// The operation has started, but may not have completed.
     InPart(String),
     /// A backup failed, or did not pass verification.
@@ -92,6 +96,19 @@ impl From<io::Error> for Failure {
 }
 
 impl Failure {
+    /// Keeps the error of a step from claiming that the whole command had no effect, if an earlier step `has_effect`.
+    pub(super) fn of_step(error: impl Into<Self>, has_effect: bool) -> Self {
+        let failure = error.into();
+        match has_effect && failure.kind().effect() == CallEffect::None {
+            true => Self::LaterStep(Box::new(failure)),
+            false => failure,
+        }
+    }
+
+    pub(super) fn of_later_step(error: impl Into<Self>) -> Self {
+        Self::of_step(error, true)
+    }
+
     pub(super) fn kind(&self) -> ErrorKind {
         match self {
             Self::Call(error) | Self::Send(error, _) => error.kind(),
@@ -99,7 +116,7 @@ impl Failure {
             Self::Refused(kind, _) | Self::Items { kind, .. } => *kind,
             Self::Nothing(_) => ErrorKind::NotFound,
             Self::Usage(_) | Self::Input(_) => ErrorKind::InvalidArgument,
-            Self::InPart(_) => ErrorKind::PartialFailure,
+            Self::InPart(_) | Self::LaterStep(_) => ErrorKind::PartialFailure,
             Self::AtLine(_, failure) => failure.kind(),
             Self::Backup(_) | Self::Io(_) => ErrorKind::Io,
         }
@@ -120,7 +137,7 @@ impl Failure {
             Self::Usage(_) => 2,
             Self::InPart(_) => EXIT_PARTIAL_SUCCESS,
             Self::Items { exit_code, .. } => *exit_code,
-            Self::AtLine(_, failure) => failure.exit_code(),
+            Self::AtLine(_, failure) | Self::LaterStep(failure) => failure.exit_code(),
             Self::Input(_) | Self::Backup(_) | Self::Io(_) => EXIT_IO_ERROR,
         }
     }
@@ -141,6 +158,10 @@ impl Failure {
             | Self::Backup(what) => what.clone(),
             Self::Items { what, .. } => what.clone(),
             Self::AtLine(line, failure) => format!("line {line}: {}", failure.description()),
+            Self::LaterStep(failure) => format!(
+                "{} (earlier steps of this command have taken effect)",
+                failure.description()
+            ),
             Self::Io(error) => format!("input or output failed: {error}"),
         }
     }
@@ -151,7 +172,7 @@ impl Failure {
                 Some(format!("send it again with --id {id}, which is safe: it is stored once"))
             }
             Self::Call(error) | Self::Send(error, _) => Some(error.remedy().to_owned()),
-            Self::AtLine(_, failure) => failure.remedy(),
+            Self::AtLine(_, failure) | Self::LaterStep(failure) => failure.remedy(),
             // The node's access-denied message already includes the remedy.
             Self::Connect(error) if error.denied().is_some() => None,
             Self::Connect(_) => Some(
@@ -181,7 +202,8 @@ impl Failure {
         }
         let mut value = error_json(self.kind(), &self.description());
         (value["remedy"], value["exit_code"]) = (self.remedy().into(), self.exit_code().into());
-        if let Self::Send(_, id) = self {
+        let step = if let Self::LaterStep(step) = self { step } else { self };
+        if let Self::Send(_, id) = step {
             value["id"] = json!(id.to_string());
         }
         value

@@ -265,8 +265,8 @@ impl Context<'_> {
 
     async fn replace(&self, args: ReplaceArgs) -> Outcome {
         let old = NodeId(args.old);
-        let new = match args.new {
-            ReplacementNode::Node(node) => node,
+        let (new, is_added) = match args.new {
+            ReplacementNode::Node(node) => (node, false),
             ReplacementNode::Address(address) => self.find_or_reserve_member(&address).await?,
         };
         if old == new {
@@ -274,14 +274,16 @@ impl Context<'_> {
         }
         let steps = vec![Step::Promote(new), Step::Remove(old)];
         let change = Change { steps, leave: args.end.joint_exit_mode() };
-        self.change_and_print(ChangeRequest::Change(change)).await
+        self.change_and_print(ChangeRequest::Change(change))
+            .await
+            .map_err(|it| Failure::of_step(it, is_added))
     }
 
-    /// The id of the member at this address; if there is none, reserves one for a node that will join there.
-    async fn find_or_reserve_member(&self, address: &str) -> Result<NodeId, Failure> {
+    /// The id of the member at this address, and whether it had to be added for a node that will join there.
+    async fn find_or_reserve_member(&self, address: &str) -> Result<(NodeId, bool), Failure> {
         let members = self.client.members().await?;
         if let Some(member) = members.list.iter().find(|member| member.address == address) {
-            return Ok(member.node);
+            return Ok((member.node, false));
         }
         let (node, _) = self.reserve(address, false).await?;
         let join = self.join_command(address, true);
@@ -290,7 +292,7 @@ impl Context<'_> {
             &value,
             &format!("node {node} is registered at {address}. On its machine:\n\n  {join}\n"),
         );
-        Ok(node)
+        Ok((node, true))
     }
 
     async fn change_member_address(&self, args: MoveArgs) -> Outcome {

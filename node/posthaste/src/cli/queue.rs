@@ -206,15 +206,10 @@ async fn change(client: &Client, args: ChangeArgs, printer: Printer) -> Outcome 
         } else {
             Order::SentAt { window: args.window }
         };
-        let failed = |error| {
-            Failure::InPart(format!(
-                "cannot set the delivery order: {error}; any other settings were changed"
-            ))
-        };
-        queue.set_order(order).await.map_err(failed)?;
+        queue.set_order(order).await.map_err(Failure::of_later_step)?;
     }
     printer.print_warnings(warnings::of_queue(&args.queue, &settings));
-    show(client, &args.queue, printer).await
+    show(client, &args.queue, printer).await.map_err(Failure::of_later_step)
 }
 
 async fn tag(client: &Client, args: TagArgs, printer: Printer) -> Outcome {

@@ -42,9 +42,13 @@ pub(super) async fn set(client: &Client, args: SetArgs, printer: Printer) -> Out
     client.queue(&queue).set_retention(retention.clone()).await?;
     // Set the order only if needed: older clusters refuse `set_order`.
     if by_sent_at {
-        client.queue(&queue).set_order(Order::SentAt { window }).await?;
-    } else if client.ordered_queues().await?.contains_key(&queue) {
-        client.queue(&queue).set_order(Order::Log).await?;
+        client
+            .queue(&queue)
+            .set_order(Order::SentAt { window })
+            .await
+            .map_err(Failure::of_later_step)?;
+    } else if client.ordered_queues().await.map_err(Failure::of_later_step)?.contains_key(&queue) {
+        client.queue(&queue).set_order(Order::Log).await.map_err(Failure::of_later_step)?;
     }
     let mut value = json!({"queue": queue});
     add_limits(&retention, &mut value);

@@ -119,8 +119,12 @@ pub(super) async fn receive(client: &Client, args: ReceiveArgs, printer: Printer
         };
         let batch = if args.follow { relay.batch_size() } else { limits::MESSAGES_PER_RECEIVE_MAX };
         let options = ReceiveOptions { max: batch.min(total - received), mode, wait };
-        let deliveries = client.queue(&args.queue).pull(options).await?;
-        relay.print_and_settle(&deliveries).await?;
+        let deliveries = client
+            .queue(&args.queue)
+            .pull(options)
+            .await
+            .map_err(|it| Failure::of_step(it, received > 0))?;
+        relay.print_and_settle(&deliveries).await.map_err(Failure::of_later_step)?;
         received += deliveries.len();
         if deliveries.is_empty() && !args.follow {
             break;

@@ -253,10 +253,12 @@ pub(super) async fn send(
     let (Accepted { id, sent }, copies) = answer.await.map_err(|error| failure(error, id))?;
     if args.settled {
         let passed = client.wait_until_past(&sent.receipt).await;
-        passed.map_err(|error| match error {
-            OperateError::Call(error) => Failure::Send(error, id),
-            other => other.into(),
-        })?;
+        passed
+            .map_err(|error| match error {
+                OperateError::Call(error) => Failure::Send(error, id),
+                other => other.into(),
+            })
+            .map_err(Failure::of_later_step)?;
     }
     let bounds = stamp_bounds(client).await;
     Ok(print(printer, id, None, (&sent, copies), bounds.as_ref())?)

@@ -140,8 +140,12 @@ pub(super) async fn unsubscribe(
     args: SubscriberArgs,
     printer: Printer,
 ) -> Outcome {
-    for Subscription { id, .. } in args.find(client).await? {
-        client.topic(&args.ends.topic).unsubscribe(id).await?;
+    for (done, Subscription { id, .. }) in args.find(client).await?.into_iter().enumerate() {
+        client
+            .topic(&args.ends.topic)
+            .unsubscribe(id)
+            .await
+            .map_err(|it| Failure::of_step(it, done > 0))?;
         args.ends.print(printer, id, json!({"removed": true}), "removed")?;
     }
     Ok(())

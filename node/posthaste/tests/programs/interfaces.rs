@@ -71,7 +71,7 @@ async fn an_error_has_the_same_code_in_every_interface() {
 }
 
 #[tokio::test]
-async fn a_partly_successful_settlement_does_not_claim_to_have_no_effect() {
+async fn a_partly_successful_call_does_not_claim_to_have_no_effect() {
     let node = Node::start().await;
     let [first, second] = [(); 2].map(|()| {
         node.http("POST /queues/q/messages", "x");
@@ -81,6 +81,11 @@ async fn a_partly_successful_settlement_does_not_claim_to_have_no_effect() {
         node.http("POST /queues/q/ack", &json!({"handles": [first, "1.0.1"]}).to_string());
     let by_cli = node.cli(&format!("ack q {second} 1.0.1")).await.expect_code(5).err;
     assert_eq!([&by_http["effect"], &parse_json_lines(&by_cli)[0]["effect"]], ["partial"; 2]);
+    for verb in ["set", "change"] {
+        let command = format!("queue {verb} q --max-messages 5 --order sent-at --window 2h");
+        let error = node.cli(&command).await.expect_code(1).err;
+        assert_eq!(parse_json_lines(&error)[0]["effect"], "partial");
+    }
 }
 
 /// Gives each setting a distinct value through every interface, reads it back, and removes it.
