@@ -3,13 +3,13 @@
 //! There are two cases, because callers react in two ways: after [`Rejected`] nothing happened and nothing will; after
 //! [`Unknown`] the caller must check the outcome or retry idempotently.
 
-mod classify;
 pub(crate) mod compat;
 mod kind;
+mod queue;
 
 pub use kind::{CallEffect, ErrorKind};
+pub use queue::QueueError;
 
-use crate::queue::QueueError;
 use compat::malformed_error_text;
 pub(crate) use compat::{denied, mark_access_denied_attempts};
 use engine::api::{Shortage, TransferError};
@@ -57,7 +57,7 @@ pub enum Rejected {
         /// The size limit of a block, in bytes.
         max: usize,
     },
-    /// A node could not parse the request, the user lacks the right, or the cluster is full; [`CallError::denied`] and
+    /// A node could not parse the request, the user lacks a permission, or the cluster is full; [`CallError::denied`] and
     /// [`CallError::full`] tell which.
     #[error("{}", malformed_error_text(reason))]
     Malformed {

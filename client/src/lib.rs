@@ -42,6 +42,7 @@ mod connection;
 mod driver;
 mod entropy;
 mod error;
+mod error_kinds;
 #[doc(hidden)]
 pub mod filter;
 mod freshness;

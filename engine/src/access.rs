@@ -380,7 +380,8 @@ mod tests {
             assert!(shop.check_sender(other).is_err(), "{other}");
         }
         assert!(
-            shop.check_sender("").is_err_and(|denied| denied.reason.contains("write `shop` as"))
+            shop.check_sender("")
+                .is_err_and(|denied| denied.reason.contains("its `from` to `shop`"))
         );
     }
 }

@@ -128,7 +128,7 @@ fn what_a_running_node_cannot_read_it_gets_from_the_others() {
         let lines = lines(&scenario);
         let said =
             |what| lines.iter().rposition(|line| line.contains(" n2 ") && line.contains(what));
-        let lost = said("is corrupt").expect("it reads its log all the time");
+        let lost = said("is damaged").expect("it reads its log all the time");
         assert!(said("entries again") > Some(lost), "seed {seed}: it is whole again");
     }
 }

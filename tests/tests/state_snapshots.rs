@@ -391,7 +391,7 @@ fn every_contradiction_between_messages_is_named() {
             vec![first.clone(), letter([0, 9], &[1, 1])],
             "a dead letter's position precedes its send",
         ),
-        (vec![first.clone(), letter([0, 10], &BEYOND)], "a dead letter's stamp"),
+        (vec![first.clone(), letter([0, 10], &BEYOND)], "a dead letter's timestamp"),
         (
             vec![first, letter([0, 18], &[1, 1]), message(AVAILABLE | REMEMBERED, 3, &[9])],
             not_placed,

@@ -4,5 +4,3 @@
 mod deprecated;
 mod order;
 mod v1;
-
-pub(crate) use v1::decode_send_reply;

@@ -149,6 +149,13 @@ impl Client {
     }
 }
 
+impl Pending<Sent> {
+    /// Like awaiting it, but a full cluster has its own error variant.
+    pub(crate) async fn typed_result(self) -> Result<Sent, QueueError> {
+        decode_send_reply(self.answer.await.map_err(client_closed_error)??.0)
+    }
+}
+
 fn reply_size(command: &Command) -> ReplySize {
     match command {
         Command::Send { messages } => ReplySize::Items(messages.len()),
@@ -161,7 +168,7 @@ fn reply_size(command: &Command) -> ReplySize {
     }
 }
 
-pub(crate) fn decode_send_reply(reply: Reply) -> Result<Sent, QueueError> {
+fn decode_send_reply(reply: Reply) -> Result<Sent, QueueError> {
     match reply {
         Reply::SentOne(sent) => Ok(sent),
         other => Err(full_or_unexpected_error(&other)),

@@ -5,8 +5,7 @@
 //! in hexadecimal. So is a call on queues to a cluster of another state machine. A cluster whose feature level is too
 //! low rejects a request as undecodable.
 
-use super::{CallError, ConnectError, Rejected};
-use crate::queue::QueueError;
+use super::{CallError, ConnectError, QueueError, Rejected};
 use engine::access::Denied;
 use engine::queue::Invalid;
 use engine::state_machine::MachineName;
@@ -47,7 +46,7 @@ impl ConnectError {
 }
 
 /// Whether the reason of a `Malformed` error is a denial. In a `MachineError` it has a prefix.
-pub(super) fn is_denial(reason: &str) -> bool {
+pub(crate) fn is_denial(reason: &str) -> bool {
     Denied::of_text(reason.strip_prefix("malformed request: ").unwrap_or(reason)).is_some()
 }
 

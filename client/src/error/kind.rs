@@ -1,4 +1,4 @@
-//! The error codes that the library, the HTTP API and `--json` share. Next: `classify`.
+//! The error codes that the library, the HTTP API and `--json` share. Next: `error_kinds`.
 
 use std::fmt;
 

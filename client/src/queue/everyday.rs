@@ -2,8 +2,6 @@
 
 use super::{Queue, QueueError};
 use crate::api::{Client, Pending};
-use crate::compat::decode_send_reply;
-use crate::error::client_closed_error;
 use crate::freshness::ReadFrom;
 use crate::message::{Delivery, Handle, NewMessage, Order, ReceiveOptions, Stored};
 use crate::operate::OperateError;
@@ -15,9 +13,7 @@ impl Queue {
     /// Sends a message to this queue, whatever its `to` says, and waits until it is stored. [`send`](Self::send) also
     /// accepts a delay, a message group or a deduplication key.
     pub async fn push(&self, message: NewMessage) -> Result<Sent, QueueError> {
-        decode_send_reply(
-            self.start_push(message).await?.answer.await.map_err(client_closed_error)??.0,
-        )
+        self.start_push(message).await?.typed_result().await
     }
 
     /// Like [`push`](Self::push), but returns once the message is queued after this client's earlier calls, which

@@ -9,24 +9,23 @@ mod receive;
 mod send;
 mod settle;
 
+pub use crate::error::QueueError;
 pub use failures::NackOptions;
 pub use receive::{Receive, Received};
 pub(crate) use send::encoded_send_bytes_max;
 pub use settle::Settle;
 
 use crate::api::{Answer, Client};
-use crate::error::compat;
-use crate::error::{CallError, client_closed_error, invalid, unexpected};
+use crate::error::{client_closed_error, invalid, unexpected};
 use crate::freshness::ReadFrom;
 use crate::handover::{IdempotentRequest, Payload, ReplySize};
 use crate::message::check_queue;
 use engine::ids::{LogIndex, Position};
 use engine::limits;
 use engine::queue::{
-    Action, BadValue, CallId, CallOptions, Description, Inquiry, Lease, Operation, Outcome,
-    OutcomeDetail, Precondition, QueueFlow, QueueSettings, Redrive, Refusal, Reply, Target,
+    Action, CallId, CallOptions, Description, Inquiry, Lease, Operation, Outcome, OutcomeDetail,
+    Precondition, QueueFlow, QueueSettings, Redrive, Refusal, Reply, Target,
 };
-use engine::usage::LimitReached;
 use std::pin::Pin;
 use tokio::time::Instant;
 
@@ -40,70 +39,6 @@ pub(crate) const REPLY_ITEMS_WITH_QUEUE_NAME: usize = 10;
 
 /// A call with options, from its first poll on.
 type Started<'a, T> = Pin<Box<dyn Future<Output = Result<T, QueueError>> + Send + Sync + 'a>>;
-
-/// Why a call on a [`Queue`], a [`Topic`](crate::Topic) or a [`Transaction`](crate::Transaction) failed.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum QueueError {
-    /// The call was rejected, or its outcome is unknown.
-    #[error(transparent)]
-    Call(CallError),
-    /// The state of the queue does not allow the call. Nothing has changed.
-    #[error("queue `{queue}`: {refusal}")]
-    Refused {
-        /// The queue's name.
-        queue: String,
-        /// The reason.
-        refusal: Refusal,
-    },
-    /// The cluster or the queue has no room for what the call would add. Nothing has changed, and it may succeed later.
-    #[error("{0}; {remedy}", remedy = .0.remedy())]
-    Full(Box<LimitReached>),
-    /// A value is too long or empty. Nothing has changed.
-    #[error("invalid number of {what}: {found}; it must be 1 to {max}")]
-    Bounds {
-        /// The quantity that is out of bounds, such as "headers of a message".
-        what: &'static str,
-        /// The actual size or count.
-        found: usize,
-        /// The greatest count allowed.
-        max: usize,
-    },
-    /// The cluster's feature level is too low for this call. Nothing has changed.
-    #[error(
-        "the cluster's feature level is too low for this call; upgrade all nodes, and start any that `posthaste \
-         doctor` reports as down"
-    )]
-    TooOld,
-    /// The handle has a precondition, and this call cannot check one. Nothing has changed.
-    #[error(
-        "`{call}` does not support preconditions; use a handle without one, or `send`, `receive`, `settle` or `update`"
-    )]
-    NoPrecondition {
-        /// The method's name.
-        call: &'static str,
-    },
-    /// The state of the topic does not allow the call. Nothing has changed.
-    #[error("topic `{topic}`: {refusal}")]
-    TopicRefused {
-        /// The topic's name.
-        topic: String,
-        /// The reason.
-        refusal: Refusal,
-    },
-    /// A transaction or publish was refused as a whole, as for a lost lease or too much work. Nothing has changed.
-    #[error("{0}")]
-    Aborted(Refusal),
-    /// A pattern, a policy, a name or a size is wrong. Nothing has changed.
-    #[error(transparent)]
-    BadValue(#[from] BadValue),
-}
-
-impl From<CallError> for QueueError {
-    fn from(error: CallError) -> Self {
-        if compat::is_unsupported_by_cluster(&error) { Self::TooOld } else { Self::Call(error) }
-    }
-}
 
 /// A cheap handle on one queue, which need not exist. Every call fails with a [`QueueError`].
 ///

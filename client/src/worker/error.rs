@@ -7,7 +7,7 @@ use std::time::Duration;
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WorkError {
-    /// A call failed, as for a missing right. A worker ends only where trying again cannot help.
+    /// A call failed, for example for a missing permission. A worker ends only if a retry cannot help.
     #[error(transparent)]
     Queue(#[from] QueueError),
     /// An option is out of range. Nothing was received.

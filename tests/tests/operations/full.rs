@@ -130,7 +130,10 @@ fn a_share_refuses_sends_to_its_queue_alone_and_drops_nothing() {
     let mut it = Subject::with(|it| it.share_bytes = Some(EMPTY + 2 * weight::MESSAGE_BYTES));
     it.send_each([plain(), plain()]);
     let refusal = full(it.offer("q", 7, plain()));
-    assert_eq!(refusal.to_string(), "queue `q` is full: it has 2241 of 2241 bytes of its share");
+    assert_eq!(
+        refusal.to_string(),
+        "queue `q` is full: it has 2241 of 2241 bytes of its memory quota"
+    );
     assert_eq!((it.queues.info("q").available, it.queues.info("q").dropped_total), (2, 0));
     assert!(it.stores("other", 7, plain()));
 

@@ -5,6 +5,9 @@ use sim::app::{Simulation, each_seed};
 use sim::scenario::Scenario;
 use std::time::Duration;
 
+/// The first of the seeds in which no node runs an older release.
+const NEWEST_BUILD: u64 = 2_000_000_000;
+
 #[test]
 fn a_send_needs_a_newer_feature_level_only_for_its_options_or_large_headers() {
     let text = "seed = 2000000000\nnodes = 1\nfaults_ms = 1000\nhealing_ms = 20000\n\
@@ -28,7 +31,7 @@ fn a_send_needs_a_newer_feature_level_only_for_its_options_or_large_headers() {
 #[test]
 fn a_generated_id_is_forgotten_only_on_request() {
     each_seed(0..1, |seed| {
-        Simulation::calm(seed).run(|cluster| async move {
+        Simulation::calm(NEWEST_BUILD + seed).run(|cluster| async move {
             let client = cluster.connect().await;
             let transient = client.queue("q").with_transient_ids();
             // The client asks for the feature level after this many ids.
@@ -48,7 +51,7 @@ fn a_generated_id_is_forgotten_only_on_request() {
 #[test]
 fn a_long_poll_that_is_dropped_at_any_time_loses_no_message() {
     each_seed(0..3, |seed| {
-        Simulation::calm(seed).run(|cluster| async move {
+        Simulation::calm(NEWEST_BUILD + seed).run(|cluster| async move {
             let queue = cluster.connect().await.queue("q");
             let delayed =
                 (0..20).map(|it| (NewMessage::default(), SendOptions::default().delayed(20 * it)));

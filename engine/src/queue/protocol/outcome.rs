@@ -202,7 +202,7 @@ pub enum Refusal {
     /// The topic has no subscription with this id and target.
     #[error("no such subscription; list the topic's subscriptions to see their ids")]
     NoSubscription,
-    /// A delivery of a transaction can no longer be settled, or stands twice.
+    /// A delivery of a transaction can no longer be settled, or is listed twice.
     #[error(
         "transaction aborted: the lease of settlement {} is lost or listed twice, so nothing was settled or sent; \
          leave the message to its next consumer", ordinal + 1

@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn a_bad_pattern_is_refused_with_the_number_of_its_word() {
         let refusal = |pattern| check(pattern).expect_err("it is bad").to_string();
-        assert!(refusal("eu.de*").starts_with("word 2 of the pattern `eu.de*`: `*` and `#` stand"));
+        assert!(refusal("eu.de*").starts_with("word 2 of the pattern `eu.de*`: the wildcards"));
         assert!(refusal("#.a.#.#").starts_with("word 4 of the pattern `#.a.#.#`: a pattern may"));
     }
 }

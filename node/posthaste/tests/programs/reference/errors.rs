@@ -54,7 +54,7 @@ pub(super) fn page() -> String {
         ("Rejected", "client/src/error.rs"),
         ("Unknown", "client/src/error.rs"),
         ("Invalid", "engine/src/queue/protocol/invalid.rs"),
-        ("QueueError", "client/src/queue/mod.rs"),
+        ("QueueError", "client/src/error/queue.rs"),
         ("WorkError", "client/src/worker/error.rs"),
         ("Refusal", "engine/src/queue/protocol/outcome.rs"),
     ] {

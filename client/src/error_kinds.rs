@@ -1,7 +1,7 @@
 //! Gives each error its [`ErrorKind`].
 
-use super::{CallError, ConnectError, ErrorKind, Rejected, Unknown};
 use crate::backup::BackupError;
+use crate::error::{CallError, ConnectError, ErrorKind, Rejected, Unknown};
 use crate::machine::MachineError;
 use crate::operate::OperateError;
 use crate::queue::QueueError;
@@ -141,7 +141,7 @@ impl<R: std::fmt::Debug> MachineError<R> {
 }
 
 fn of_malformed(reason: &str) -> ErrorKind {
-    if super::compat::is_denial(reason) {
+    if crate::error::compat::is_denial(reason) {
         ErrorKind::PermissionDenied
     } else {
         ErrorKind::Unsupported

@@ -1,0 +1,70 @@
+//! The error of calls on queues, topics and transactions.
+
+use super::{CallError, compat};
+use engine::queue::{BadValue, Refusal};
+use engine::usage::LimitReached;
+
+/// Why a call on a [`Queue`](crate::Queue), a [`Topic`](crate::Topic) or a
+/// [`Transaction`](crate::Transaction) failed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum QueueError {
+    /// The call was rejected, or its outcome is unknown.
+    #[error(transparent)]
+    Call(CallError),
+    /// The state of the queue does not allow the call. Nothing has changed.
+    #[error("queue `{queue}`: {refusal}")]
+    Refused {
+        /// The queue's name.
+        queue: String,
+        /// The reason.
+        refusal: Refusal,
+    },
+    /// The cluster or the queue has no room for what the call would add. Nothing has changed, and it may succeed later.
+    #[error("{0}; {remedy}", remedy = .0.remedy())]
+    Full(Box<LimitReached>),
+    /// A value is too long or empty. Nothing has changed.
+    #[error("invalid number of {what}: {found}; it must be 1 to {max}")]
+    Bounds {
+        /// The quantity that is out of bounds, such as "headers of a message".
+        what: &'static str,
+        /// The actual size or count.
+        found: usize,
+        /// The greatest count allowed.
+        max: usize,
+    },
+    /// The cluster's feature level is too low for this call. Nothing has changed.
+    #[error(
+        "the cluster's feature level is too low for this call; upgrade all nodes, and start any that `posthaste \
+         doctor` reports as down"
+    )]
+    TooOld,
+    /// The handle has a precondition, and this call cannot check one. Nothing has changed.
+    #[error(
+        "`{call}` does not support preconditions; use a handle without one, or `send`, `receive`, `settle` or `update`"
+    )]
+    NoPrecondition {
+        /// The method's name.
+        call: &'static str,
+    },
+    /// The state of the topic does not allow the call. Nothing has changed.
+    #[error("topic `{topic}`: {refusal}")]
+    TopicRefused {
+        /// The topic's name.
+        topic: String,
+        /// The reason.
+        refusal: Refusal,
+    },
+    /// A transaction or publish was refused as a whole, as for a lost lease or too much work. Nothing has changed.
+    #[error("{0}")]
+    Aborted(Refusal),
+    /// A pattern, a policy, a name or a size is wrong. Nothing has changed.
+    #[error(transparent)]
+    BadValue(#[from] BadValue),
+}
+
+impl From<CallError> for QueueError {
+    fn from(error: CallError) -> Self {
+        if compat::is_unsupported_by_cluster(&error) { Self::TooOld } else { Self::Call(error) }
+    }
+}
