@@ -186,7 +186,7 @@ async fn a_backup_becomes_a_new_cluster_of_the_same_machine_and_as_secured() {
     );
     let other =
         replicate::<ReplicatedMap<u8, u8>>(&data).secret(secret.clone()).restoring(address, &file);
-    refusal(other.start().await.unwrap_err(), "a backup of the state machine `sum`");
+    refusal(other.start().await.unwrap_err(), "contains the state machine `sum`");
     let restore =
         |file| replicate::<Sum<1>>(&data).secret(secret.clone()).restoring(address, file).start();
     for at in 0..bytes.len() {
