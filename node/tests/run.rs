@@ -2,19 +2,25 @@
 #![cfg(not(feature = "sim"))]
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
+use bytes::BytesMut;
 use engine::ids::{ClusterId, GroupId, NodeId};
 use engine::queue::Reply;
 use engine::replica::{Effect, Event};
 use engine::storage::disk::{DiskError, DiskOp, Job, JobDone};
 use engine::storage::{Identity, Store};
 use engine::time::Now;
+use engine::wire::client::{Caller, Greeting, Hello};
+use engine::wire::{self, TailCheck};
 use node::claims::DirectoryIdRegistry;
 use node::clock::SystemClock;
 use node::disk::{Directory, FileDisk};
 use node::{DiskPort, NodeConfig, NodeError, Observer, Ports, Shutdown};
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
@@ -119,4 +125,44 @@ fn an_observer_sees_the_election_and_a_shutdown_releases_the_directory() {
     let leads = |event: &Event| matches!(event, Event::Role { leader: Some(NodeId(1)), .. });
     assert!(events.lock().unwrap().iter().any(leads));
     FileDisk::open(home.path()).unwrap();
+}
+
+/// Without it, the leader never registers the new address of a node that moves right after it has joined.
+#[test]
+fn a_node_without_a_membership_tells_peers_its_address() {
+    let home = tempfile::tempdir().unwrap();
+    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let (cluster, group, node) = (ClusterId([1; 16]), GroupId(0), NodeId(2));
+    let identity = Identity { cluster, group, node, address: address.clone(), members: Vec::new() };
+    Store::format(FileDisk::create(home.path()).unwrap().recovery(), &identity).unwrap();
+    let disk = FileDisk::open(home.path()).unwrap();
+    let (stop, stopped) = oneshot::channel();
+    let running = std::thread::spawn(move || {
+        run(NodeConfig::new(identity), disk, Box::pin(async { stopped.await.unwrap() }), None)
+    });
+    let mut stream = loop {
+        assert!(!running.is_finished());
+        match TcpStream::connect(&address) {
+            Ok(stream) => break stream,
+            Err(_) => std::thread::sleep(Duration::from_millis(10)),
+        }
+    };
+
+    let peer = Caller::Peer { cluster, group, from: NodeId(1), to: node, address: String::new() };
+    let mut buffer = BytesMut::new();
+    wire::write_frame(&mut buffer, &Hello::new(peer), &[], TailCheck::Frame);
+    stream.write_all(&buffer.split()).unwrap();
+    while let missing @ 1.. = wire::missing_bytes(&buffer) {
+        let mut part = vec![0; missing];
+        stream.read_exact(&mut part).unwrap();
+        buffer.extend(part);
+    }
+    let frame = wire::take_frame(&mut buffer).unwrap().unwrap();
+    let Greeting::Welcome(welcome) = wire::decode("a greeting", &frame.head).unwrap() else {
+        panic!("the node has refused its peer")
+    };
+    let listed = Vec::from_iter(welcome.view.nodes.into_iter().map(|it| (it.node, it.address)));
+    assert_eq!(listed, [(node, address)]);
+    stop.send(()).unwrap();
+    running.join().unwrap().unwrap();
 }

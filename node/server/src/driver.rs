@@ -695,7 +695,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             }
             AdmittedCaller::Peer { from, address, protocol } => {
                 let tail = self.dialling.machine.to_tail(protocol);
-                greet(&outbound, &Greeting::Welcome(self.welcome_message(protocol)), tail);
+                let mut welcome = self.welcome_message(protocol);
+                self.peers.add_own_address(&mut welcome.view);
+                greet(&outbound, &Greeting::Welcome(welcome), tail);
                 self.peers.on_peer_connected(self.now.monotonic, from, address);
                 self.on_link(from, LinkEvent::Level(protocol));
             }

@@ -382,6 +382,15 @@ impl Peers {
         );
     }
 
+    /// Lists this node in a view for a peer, which confirms addresses by it. A node that has just joined may not have
+    /// the membership with itself yet.
+    pub(crate) fn add_own_address(&self, view: &mut ClusterView) {
+        if !view.nodes.iter().any(|it| it.node == self.this_node) {
+            let address = self.own_address().to_owned();
+            view.nodes.push(NodeView { node: self.this_node, address, health: Health::Itself });
+        }
+    }
+
     /// The cluster as this node sees it. Leader and followers exchange messages constantly, so silence between them
     /// means unreachable. Between two followers an open connection is enough.
     pub(crate) fn view(&self, now: Micros, status: &Status) -> ClusterView {
