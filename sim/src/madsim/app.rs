@@ -232,7 +232,7 @@ impl Simulation {
         let stage = RunningCluster { shared: shared.clone(), scenario, faults, admin };
         let result = stage.run_to_convergence(deadline_us, on_repair, obstacles).await;
         let outcome = shared.lock().outcome(result);
-        shared.end_trace();
+        shared.release();
         outcome
     }
 }

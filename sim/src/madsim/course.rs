@@ -50,7 +50,7 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Run {
     let stage = RunningCluster { shared: shared.clone(), scenario, faults, admin };
     let result = stage.run_to_convergence(deadline_us, on_repair, obstacles).await;
     let run = judge(&shared.lock(), result);
-    shared.end_trace();
+    shared.release();
     run
 }
 

@@ -132,10 +132,11 @@ impl SharedWorld {
         lock(&self.0)
     }
 
-    /// Drops the trace, so that its reader can finish. This must be explicit, because sockets that madsim never frees
-    /// may keep the shared state alive.
-    pub(super) fn end_trace(&self) {
-        self.lock().trace = Trace::hash_only();
+    /// Resets the state after a run, so that its memory is freed and the trace's reader can finish. This must be
+    /// explicit, because sockets and tasks that madsim never frees keep the shared state alive.
+    pub(super) fn release(&self) {
+        let empty = Self::new(self.lock().scenario.clone(), Trace::hash_only());
+        std::mem::swap(&mut *self.lock(), &mut *empty.lock());
     }
 
     /// The addresses of all nodes.

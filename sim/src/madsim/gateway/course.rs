@@ -45,7 +45,7 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Outcome {
     let answered = state.history.calls.iter().filter(|call| call.reply.is_some());
     (outcome.counts.operations, outcome.counts.answered) =
         (state.calls as u64, answered.count() as u64);
-    shared.end_trace();
+    shared.release();
     outcome
 }
 
