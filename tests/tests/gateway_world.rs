@@ -85,3 +85,8 @@ fn an_early_second_leader_may_wait_for_a_silent_time_server() {
 fn a_long_poll_finds_messages_while_the_leader_is_at_its_watch_limit() {
     run(&Scenario::for_gateway(95_556_125));
 }
+
+#[test]
+fn a_delay_keeps_its_length_if_answers_about_the_time_are_lost_after_an_outage() {
+    run(&Scenario::for_gateway(4_033_957_362));
+}

@@ -17,12 +17,9 @@ use crate::state_machine::StateMachine;
 use crate::state_machine::unstable::Capabilities;
 use crate::time::{Micros, Now};
 use crate::timekeeping::{
-    TOLERANCE, TimeChange, TimeRequest, Timeline, TimelineStatus, ahead, is_exact,
+    ClusterTimeWait, TOLERANCE, TimeChange, TimeRequest, Timeline, TimelineStatus, ahead, is_exact,
 };
 
-/// How long a leader refuses commands while it waits for cluster time, counted from when there is a leader and the log
-/// is applied. The voters may never agree on a time.
-const CLUSTER_TIME_WAIT_TIMEOUT: Micros = Micros::from_secs(2);
 /// The interval at which a leader rechecks whether message expiry must stay paused after a jump of log time.
 const EXPIRY_PAUSE_RECHECK_INTERVAL: Micros = Micros::from_secs(1);
 /// How many empty (tick) entries an idle leader appends per `LEAP_MILLIS_MAX`, so that the gap between two timestamps
@@ -48,8 +45,7 @@ pub(super) struct LogTimeJumpState {
     /// Whether the log was restored from a backup or rescued after quorum loss, and no time change or commands were
     /// applied since.
     is_restored: bool,
-    /// Until when a leader refuses commands while it waits for cluster time.
-    waits_until: Option<Micros>,
+    wait: ClusterTimeWait,
     /// On a leader, while expiry is paused after a jump of log time: the next part of the state to scan for items that
     /// would otherwise expire, and when to scan it.
     search: (usize, Micros),
@@ -124,8 +120,7 @@ impl<S: StateMachine> Engine<S> {
     #[inline]
     pub(super) fn is_waiting_for_cluster_time(&self, now: Now) -> bool {
         self.is_log_time_unsynchronised()
-            && (self.leaps.waits_until.is_none_or(|until| now.monotonic < until)
-                || self.log_time_jump_target(now).is_some())
+            && (!self.leaps.wait.is_over() || self.log_time_jump_target(now).is_some())
     }
 
     /// The value that this member's log time should jump to; `None` without a trusted time source.
@@ -142,7 +137,7 @@ impl<S: StateMachine> Engine<S> {
         self.clock.step_log_time(self.time.steady(now), log);
         self.leaps.is_settled = true;
         self.leaps.is_provisional = !self.cluster_supports_timekeeping() && !self.leaps.has_served;
-        self.leaps.waits_until = None;
+        self.leaps.wait = ClusterTimeWait::default();
     }
 
     /// Synchronises log time before this member becomes leader, if the jump is small, so that a failover need not wait
@@ -153,9 +148,11 @@ impl<S: StateMachine> Engine<S> {
             self.leaps.is_settled |= self.time.is_kept() && self.raft.is_leader();
             return;
         }
-        if self.raft.leader().is_some() && self.has_applied_earlier_terms() {
-            self.leaps.waits_until.get_or_insert(now.monotonic + CLUSTER_TIME_WAIT_TIMEOUT);
-        }
+        // Below the level with timekeeping nobody is asked, and a leader sets its log time without waiting.
+        let has_leader = self.cluster_supports_timekeeping()
+            && self.raft.leader().is_some()
+            && self.has_applied_earlier_terms();
+        self.leaps.wait.on_turn(now.monotonic, has_leader, self.time.has_majority_answered(now));
         let has_begun = self.raft.is_leader() && !self.raft.wants_first_entry();
         // An unapplied entry may change the offset, or show that the log was restored from a backup.
         let is_informed = !self.has_unapplied()
@@ -184,7 +181,7 @@ impl<S: StateMachine> Engine<S> {
 
     #[cold]
     fn set_log_time_as_leader(&mut self, now: Now) {
-        if self.is_waiting_for_cluster_time(now) {
+        if self.leaps.wait.is_recent(now.monotonic) {
             self.time.hurry(now);
         }
         if !self.may_append_control_entry() {

@@ -12,6 +12,7 @@ mod source;
 mod status;
 mod timeline;
 mod trust;
+mod wait;
 
 pub use crate::time_claim::{Claim, Rate, agree};
 pub use bounds::{StampBound, StampBounds};
@@ -21,6 +22,7 @@ pub(crate) use status::ahead;
 pub use status::{MemberTime, TimeStatus, TimelineStatus};
 pub use timeline::{Leap, TimeChange, TimeRequest, Timeline};
 pub(crate) use trust::{TOLERANCE, is_exact};
+pub(crate) use wait::ClusterTimeWait;
 
 use crate::ids::NodeId;
 use crate::time::{Micros, Now};
@@ -272,6 +274,14 @@ impl Timekeeper {
             let pause = if member.asked.is_some() { ASK_AGAIN_MAX } else { ASK_AGAIN_AFTER };
             member.ask_at = member.ask_at.min(now.monotonic + pause);
         }
+    }
+
+    /// Whether a majority of the voters, this member included, has recently reported its time.
+    pub(crate) fn has_majority_answered(&self, now: Now) -> bool {
+        let (steady, rate) = (self.steady(now), self.rate());
+        let claims =
+            self.members.values().filter_map(|it| it.source.claim(steady, MEMBER_AGE_MAX, &rate));
+        claims.count() + usize::from(self.voters.contains(&self.node)) > self.voters.len() / 2
     }
 
     pub(crate) fn server_faults(&self) -> Vec<Option<ServerFault>> {
