@@ -130,8 +130,10 @@ fn without_time_servers_cluster_time_comes_from_wall_clocks_and_this_is_reported
 
 #[tokio::test]
 async fn a_message_timestamp_is_in_the_past_after_the_commit_wait() {
+    // A root dispersion of 125 ms, so that the time is uncertain for longer than a commit takes on a slow disk.
+    let server = altered_time_server(0, |answer| answer[10] = 0x20);
     let mut cluster = Cluster::init(1);
-    cluster.start_all(&[&format!("--time-servers={}", time_server(0))]);
+    cluster.start_all(&[&format!("--time-servers={server}")]);
     let client = cluster.connect().await;
     until(&client, all_members_know_the_time).await;
     let posthaste = |arguments: &[&str]| -> Value {
@@ -147,7 +149,6 @@ async fn a_message_timestamp_is_in_the_past_after_the_commit_wait() {
     }
 
     // Show that `wait_until_past` is needed: some receipts arrive while their timestamp may still be in the future.
-    // On a busy machine few do, because a commit takes longer than the time is uncertain.
     let mut early = 0;
     for round in 0..2_000 {
         if round >= 20 && early > 0 {
