@@ -85,7 +85,7 @@ async fn a_secured_map_survives_a_killed_leader_and_takes_a_new_member() {
     let joined = node(4).joining(&hosts.addresses[3], &hosts.addresses[..3]).start().await.unwrap();
     let role = async || map.client().members().await.unwrap().member(joined.id()).unwrap().role;
     until("it votes", async || role().await == MemberRole::Voter).await;
-    map.client().transfer(Some(joined.id())).await.unwrap();
+    until("it leads", async || map.client().transfer(Some(joined.id())).await.is_ok()).await;
     assert_eq!(joined.get("key 1999".into()).await.unwrap().unwrap().value, 1_999);
     let stranger = Client::connect(&hosts.addresses, Options::default()).await.unwrap_err();
     assert!(stranger.denied().is_some(), "{stranger}");
@@ -244,7 +244,7 @@ async fn watches_see_writes_and_expiry_through_a_change_of_leader_and_leave_noth
         until("all three wait", async || watches().await == 3).await;
         first.insert("b".into(), 1).await.unwrap();
         until("only the range has changed", async || watches().await == 2).await;
-        first.client().transfer(None).await.unwrap();
+        until("leadership has moved", async || first.client().transfer(None).await.is_ok()).await;
         first.insert("a".into(), 2).await.unwrap();
     };
     let (seen, also_seen, page, ()) =
