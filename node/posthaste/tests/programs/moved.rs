@@ -120,11 +120,11 @@ async fn an_operator_can_set_a_members_address() {
 async fn a_copy_of_a_directory_does_not_take_the_place_of_the_node_that_runs() {
     let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
     let node = NodeId(leader.0 % 3 + 1);
+    cluster.process(leader).wait_for_line(&format!(" connected peer={node} "));
     cluster.kill(node);
     let (data, copy) = (cluster.data(node), cluster.data(NodeId(9)));
     assert!(Command::new("cp").args(["-r", &data, &copy]).status().unwrap().success());
     cluster.start_node(node, &[]);
-    // Wait for the disconnect first, to skip the "connected" line from before the restart.
     cluster.process(leader).wait_for_line(&format!("disconnected peer={node} "));
     cluster.process(leader).wait_for_line(&format!(" connected peer={node} "));
     let elsewhere = free_addresses(1).remove(0);
