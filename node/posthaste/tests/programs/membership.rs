@@ -130,6 +130,8 @@ async fn a_wiped_node_cannot_rejoin_under_its_old_id_and_is_told_how_to_rejoin()
     let (mut cluster, client) = Cluster::with_client(1, &[]).await;
     let node = cluster.join();
     let third = cluster.join();
+    // The joint configuration needs both old voters.
+    cluster.process(NodeId(1)).wait_for_line("members: voters 1, 2, 3 index");
     cluster.kill(node);
     std::fs::remove_dir_all(cluster.data(node)).unwrap();
     assert_contains(
@@ -198,6 +200,8 @@ async fn a_founder_that_was_wiped_and_initialised_again_is_refused_and_can_come_
 async fn a_wiped_sole_founder_is_refused_by_init_and_stopped_by_the_other_members() {
     let mut cluster = Cluster::start(1, &[]);
     let (second, third) = (cluster.join(), cluster.join());
+    // The joint configuration needs both old voters.
+    cluster.process(second).wait_for_line("members: voters 1, 2, 3 index");
     cluster.kill(NodeId(1));
     let (data, id) = (cluster.data(NodeId(1)), cluster.id.to_string());
     std::fs::remove_dir_all(&data).unwrap();
