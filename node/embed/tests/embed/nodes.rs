@@ -85,7 +85,7 @@ async fn a_secured_map_survives_a_killed_leader_and_takes_a_new_member() {
     let joined = node(4).joining(&hosts.addresses[3], &hosts.addresses[..3]).start().await.unwrap();
     let role = async || map.client().members().await.unwrap().member(joined.id()).unwrap().role;
     until("it votes", async || role().await == MemberRole::Voter).await;
-    until("it leads", async || map.client().transfer(Some(joined.id())).await.is_ok()).await;
+    map.client().transfer(Some(joined.id())).await.unwrap();
     assert_eq!(joined.get("key 1999".into()).await.unwrap().unwrap().value, 1_999);
     let stranger = Client::connect(&hosts.addresses, Options::default()).await.unwrap_err();
     assert!(stranger.denied().is_some(), "{stranger}");
