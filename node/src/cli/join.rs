@@ -11,7 +11,7 @@ use super::{Failure, data, runtime};
 use crate::claims::address_of;
 use crate::disk::FileDisk;
 use crate::settings::MergedSettings;
-use client::{CallError, Client, MemberRole, Options, Rejected};
+use client::{CallError, Client, MemberRole, Members, Options, Rejected};
 use engine::ids::NodeId;
 use engine::raft::ChangeError;
 use engine::storage::Identity;
@@ -191,9 +191,12 @@ async fn report_progress(node: NodeId, data: &Path, nodes: &[String]) -> Result<
             && let Some((share, words)) = members.progress_of(node)
         {
             let line = match member.role {
-                MemberRole::Voter | MemberRole::Outgoing => {
+                MemberRole::Voter | MemberRole::Outgoing if is_final(&members) => {
                     tracing::info!("promoted: node {node} votes from now on");
                     return Ok(());
+                }
+                MemberRole::Voter | MemberRole::Outgoing => {
+                    format!("joining: {}", members.under_way().unwrap_or(words))
                 }
                 MemberRole::Learner if share >= 1.0 => {
                     tracing::info!("caught up: node {node} is a learner, and does not vote");
@@ -208,4 +211,9 @@ async fn report_progress(node: NodeId, data: &Path, nodes: &[String]) -> Result<
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Until then the cluster may need a majority of the old voters, so an operator must not count on the new one.
+fn is_final(members: &Members) -> bool {
+    !members.membership.is_joint() && members.membership_index <= members.commit_index
 }

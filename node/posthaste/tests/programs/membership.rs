@@ -1,15 +1,15 @@
 //! Nodes that join, leave, are replaced and come back, as operators do it.
 
 use crate::support::{
-    Cluster, TEST_TIMEOUT, assert_contains, command, created_cluster_id, free_addresses,
-    member_flags, run, stderr_of_failure, wait_for_view,
+    Cluster, Process, TEST_TIMEOUT, assert_contains, command, created_cluster_id, free_addresses,
+    member_flags, run, stderr_of_failure, until, wait_for_view,
 };
 use crate::{Sends, receive_all};
 use bytes::BytesMut;
 use client::{CallError, Changed, Client, MemberRole, NewMessage, ReadFrom, Rejected};
 use engine::api::AskError;
 use engine::ids::{ClusterId, GroupId, LogIndex, NodeId};
-use engine::raft::{Change, ChangeError, ChangeRequest, Step};
+use engine::raft::{Change, ChangeError, ChangeRequest, Leave, Step};
 use engine::storage::{Identity, Store};
 use engine::wire::client::{Caller, Hello};
 use engine::wire::operator::{AdminRequest, AdminResponse, is_told, read_told, write_question};
@@ -130,8 +130,6 @@ async fn a_wiped_node_cannot_rejoin_under_its_old_id_and_is_told_how_to_rejoin()
     let (mut cluster, client) = Cluster::with_client(1, &[]).await;
     let node = cluster.join();
     let third = cluster.join();
-    // The joint configuration needs both old voters.
-    cluster.process(NodeId(1)).wait_for_line("members: voters 1, 2, 3 index");
     cluster.kill(node);
     std::fs::remove_dir_all(cluster.data(node)).unwrap();
     assert_contains(
@@ -200,8 +198,6 @@ async fn a_founder_that_was_wiped_and_initialised_again_is_refused_and_can_come_
 async fn a_wiped_sole_founder_is_refused_by_init_and_stopped_by_the_other_members() {
     let mut cluster = Cluster::start(1, &[]);
     let (second, third) = (cluster.join(), cluster.join());
-    // The joint configuration needs both old voters.
-    cluster.process(second).wait_for_line("members: voters 1, 2, 3 index");
     cluster.kill(NodeId(1));
     let (data, id) = (cluster.data(NodeId(1)), cluster.id.to_string());
     std::fs::remove_dir_all(&data).unwrap();
@@ -282,6 +278,24 @@ async fn an_unreachable_joining_node_is_not_promoted_and_the_member_list_shows_w
     );
     assert!(is_behind, "{refused}");
     Sends::begin(&client, 100, 100).await;
+}
+
+#[tokio::test]
+async fn join_reports_no_promotion_while_the_configuration_is_joint() {
+    let (mut cluster, client) = Cluster::with_client(1, &[]).await;
+    let node = cluster.join();
+    let change = Change { steps: vec![Step::Demote(NodeId(1))], leave: Leave::Explicit };
+    client.change_membership(ChangeRequest::Change(change)).await.unwrap();
+    cluster.kill(node);
+    let joining = Process::start(&cluster.join_arguments(node), &[]);
+    joining.wait_for_line("joining: the voters change from 1, 2 to 2");
+    // The restart may have caused an election, and a new leader refuses changes at first.
+    until("the change has ended", async || {
+        let _refused = client.change_membership(ChangeRequest::Leave).await;
+        !client.members().await.unwrap().membership.is_joint()
+    })
+    .await;
+    joining.wait_for_line("promoted: node 2 ");
 }
 
 #[tokio::test]
