@@ -1,16 +1,22 @@
 //! `posthaste work`: the library's worker, with a program as its handler. Next: `program`, which runs it.
 
+mod pipes;
 mod process;
 mod program;
+mod results;
 
 use super::failure::EXIT_OUTCOME_UNKNOWN;
 use super::output::Printer;
 use super::values::parse_duration;
 use super::{CLOSE_TIMEOUT, Failure, GlobalArgs, Outcome};
 use clap::Args;
-use client::{ErrorKind, Options, Queue, QueueError, Refusal, WorkError, WorkEvent, WorkOptions};
+use client::{
+    ErrorKind, Options, Queue, QueueError, Refusal, Target, WorkError, WorkEvent, WorkOptions,
+};
+use engine::limits::{NAME_BYTES_MAX, TOPIC_NAME_BYTES_MAX};
 use node::settings::Span;
 use program::{Limits, Program};
+use results::{Results, parse_name};
 use serde_json::json;
 use std::ffi::OsString;
 use std::io;
@@ -55,6 +61,13 @@ pub(super) struct WorkArgs {
     /// After a signal to stop, wait this long for running programs; then terminate them and requeue their messages
     #[arg(long, value_name = "DURATION", default_value = "25s", value_parser = parse_duration)]
     grace: Duration,
+    /// Send the program's standard output to this queue, in one transaction with the acknowledgement
+    #[arg(long, value_name = "QUEUE", value_parser = parse_name::<NAME_BYTES_MAX>)]
+    result_queue: Option<String>,
+    /// Like --result-queue, but publish the output to this topic
+    #[arg(long, value_name = "TOPIC", value_parser = parse_name::<TOPIC_NAME_BYTES_MAX>)]
+    #[arg(conflicts_with = "result_queue")]
+    result_topic: Option<String>,
     /// Exit when no program runs and no message is available
     #[arg(long)]
     until_empty: bool,
@@ -91,7 +104,12 @@ pub(super) async fn work(shared: &GlobalArgs, args: WorkArgs, printer: Printer) 
         Program::find(&args.command, &args.queue, limits, printer).map_err(Failure::Usage)?,
     );
     let client = shared.connect(Options::default()).await?;
-    let mut outcome = run(client.queue(&args.queue), options, &program, args.grace, printer).await;
+    let target = args.result_queue.map(Target::Queue).or(args.result_topic.map(Target::Topic));
+    let results = target.map(|target| {
+        Arc::new(Results { client: client.clone(), source: args.queue.clone(), target, printer })
+    });
+    let mut outcome =
+        run(client.queue(&args.queue), options, &program, results, args.grace, printer).await;
     if outcome.is_ok()
         && args.until_empty
         && let Some(why) = why_work_is_left(&client.queue(&args.queue), &program).await
@@ -125,6 +143,7 @@ async fn run(
     queue: Queue,
     options: WorkOptions,
     program: &Arc<Program>,
+    results: Option<Arc<Results>>,
     grace: Duration,
     printer: Printer,
 ) -> Outcome {
@@ -139,7 +158,7 @@ async fn run(
         printer.print_note(&json!({"event": "stopping"}), &text);
         signals.next().await;
     };
-    let handler = |delivery| Arc::clone(program).run(delivery);
+    let handler = |delivery| Arc::clone(program).run(delivery, results.clone());
     let worked = tokio::select! {
         biased;
         worked = queue.run_jobs(options, program.stopping(), handler) => worked,

@@ -2,6 +2,8 @@
 //!
 //! `WORK_JOBS=10000` sets the number of jobs that are done through killed nodes.
 
+mod output;
+
 use crate::secured::{as_user, pass_file, run_ok_as_user, start_secured};
 use crate::support::{
     Cluster, Process, assert_contains, output_of, parse_json_lines, posthaste, stderr_of,
@@ -208,6 +210,7 @@ fn a_missing_program_or_a_wrong_option_is_refused_before_connecting() {
         ("-- ./no-such-program", "there is no program `./no-such-program`"),
         ("-- ./Cargo.toml", "is not executable"),
         ("-- Cargo.toml", "write ./Cargo.toml"),
+        ("--result-queue= -- true", "the name has 0 bytes; it must have 1 to 255"),
         ("--lease 1ms -- true", "lease is 1ms; it must be 100ms to 12h"),
         ("--backoff 1m --max-backoff 1s -- true", "back-off is 60s to 1s"),
     ] {

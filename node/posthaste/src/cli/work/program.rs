@@ -1,6 +1,8 @@
 //! The program of `posthaste work`: how it is found, what it is given, and whose fault its failure is.
 
+use super::pipes::{JobPipe, with_stderr};
 use super::process::ProcessGroup;
+use super::results::Results;
 use crate::cli::outlet::is_any_output_closed;
 use crate::cli::output::Printer;
 use client::{Delivery, JobEnd};
@@ -96,11 +98,42 @@ impl Program {
     }
 
     /// Runs the program for one message. Its process group is killed when the future ends or is dropped.
-    pub(super) async fn run(self: Arc<Self>, delivery: Delivery) -> JobEnd {
-        let mut child = match self.start(&delivery).await {
+    pub(super) async fn run(
+        self: Arc<Self>,
+        delivery: Delivery,
+        results: Option<Arc<Results>>,
+    ) -> JobEnd {
+        let stdout = if results.is_some() { Stdio::piped } else { Stdio::inherit };
+        let mut child = match self.start(&delivery, stdout).await {
             Ok(child) => child,
             Err(end) => return end,
         };
+        let has_ended = watch::Sender::new(false);
+        let stdout = child.stdout.take().map(|pipe| JobPipe::new(pipe, has_ended.subscribe()));
+        let stderr = JobPipe::new(child.stderr.take().expect("piped"), has_ended.subscribe());
+        let running = async {
+            let end = self.supervise(child, &delivery).await;
+            has_ended.send_replace(true);
+            end
+        };
+        let collecting = async { Some(stdout?.collect().await) };
+        let (end, output, stderr) = tokio::join!(running, collecting, stderr.forward());
+        let end = match (end, output.zip(results)) {
+            (JobEnd::Succeeded | JobEnd::Failed(_), Some((Err(problem), _))) => {
+                JobEnd::Failed(problem)
+            }
+            (JobEnd::Succeeded, Some((Ok(output), results))) if !output.is_empty() => {
+                results.commit(&delivery, output).await.unwrap_or_else(|fault| self.give_up(fault))
+            }
+            (JobEnd::Failed(reason), _) => JobEnd::Failed(with_stderr(reason, &stderr)),
+            (end, _) => end,
+        };
+        self.failures.fetch_add(matches!(end, JobEnd::Failed(_)).into(), Ordering::Relaxed);
+        end
+    }
+
+    /// Feeds the program, and waits until its process group has exited or was killed.
+    async fn supervise(&self, mut child: Child, delivery: &Delivery) -> JobEnd {
         let (group, mut input) = (ProcessGroup::of(&child), child.stdin.take().expect("piped"));
         let feed = async {
             // A program need not read its input.
@@ -121,13 +154,13 @@ impl Program {
             never = feed => never,
         };
         group.finish(&mut child).await;
-        self.failures.fetch_add(matches!(end, JobEnd::Failed(_)).into(), Ordering::Relaxed);
         end
     }
 
-    async fn start(&self, delivery: &Delivery) -> Result<Child, JobEnd> {
+    async fn start(&self, delivery: &Delivery, stdout: fn() -> Stdio) -> Result<Child, JobEnd> {
         while !*self.is_stopping.borrow() {
-            let error = match self.command(delivery).spawn() {
+            let error = match self.command(delivery).stdout(stdout()).stderr(Stdio::piped()).spawn()
+            {
                 Ok(child) => return Ok(child),
                 Err(error) => error,
             };

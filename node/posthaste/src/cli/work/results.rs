@@ -1,0 +1,64 @@
+//! Sends a program's output in the transaction that acknowledges its input.
+
+use crate::cli::output::Printer;
+use client::{Client, Delivery, ErrorKind, JobEnd, NewMessage, QueueError, Settlement, Target};
+use std::time::Duration;
+
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+pub(super) fn parse_name<const BYTES_MAX: usize>(name: &str) -> Result<String, String> {
+    match (1..=BYTES_MAX).contains(&name.len()) {
+        true => Ok(name.to_owned()),
+        false => Err(format!("the name has {} bytes; it must have 1 to {BYTES_MAX}", name.len())),
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Results {
+    pub(super) client: Client,
+    pub(super) source: String,
+    pub(super) target: Target,
+    pub(super) printer: Printer,
+}
+
+impl Results {
+    /// Retries until the job is cancelled, which is safe because only one transaction can acknowledge the input. An
+    /// error means that no other job could commit either.
+    pub(super) async fn commit(&self, input: &Delivery, output: Vec<u8>) -> Result<JobEnd, String> {
+        let mut result = NewMessage::default().body(output);
+        let is_of_trace = |name: &str| {
+            ["traceparent", "tracestate"].iter().any(|it| it.eq_ignore_ascii_case(name))
+        };
+        result
+            .headers
+            .extend(input.message.headers.iter().filter(|it| is_of_trace(&it.0)).cloned());
+        let mut has_warned = false;
+        loop {
+            let Err(error) = self.try_commit(input, result.clone()).await else {
+                return Ok(JobEnd::Succeeded);
+            };
+            let text = format!("cannot send the result to `{}`: {error}", self.target.name());
+            match error.kind() {
+                ErrorKind::ReplyLost => return Ok(JobEnd::Succeeded),
+                ErrorKind::LeaseLost => return Ok(JobEnd::LeaseLost),
+                ErrorKind::TooLarge => return Ok(JobEnd::Failed(text)),
+                // A body above the cluster's limit. The names were checked at the start.
+                _ if matches!(error, QueueError::BadValue(_)) => return Ok(JobEnd::Failed(text)),
+                kind if !kind.is_retryable() => return Err(text),
+                _ => self.printer.print_warnings((!has_warned).then(|| text + "; retrying")),
+            }
+            has_warned = true;
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn try_commit(&self, input: &Delivery, result: NewMessage) -> Result<(), QueueError> {
+        let transaction =
+            self.client.transaction().settle(&self.source, input.handle, Settlement::Acknowledge);
+        let transaction = match &self.target {
+            Target::Topic(topic) => transaction.publish(topic, result),
+            queue => transaction.send(queue.name(), result),
+        };
+        transaction.commit().await.map(drop)
+    }
+}

@@ -1,0 +1,138 @@
+//! What becomes of a program's standard output and standard error.
+
+use super::{node_with_jobs, waiting_and_leased, work};
+use crate::support::{
+    Cluster, Process, assert_contains, output_of, stderr_of, stderr_of_failure, stdout_of_success,
+    until,
+};
+use client::{Client, NewMessage, Queue, QueueSettings, Retention, SubscriptionSettings};
+
+async fn deliver_only_once(queue: &Queue) {
+    let dead_letter = Some("dead".to_owned());
+    let retention = Retention { max_deliveries: Some(1), dead_letter, ..Retention::default() };
+    queue.set_retention(retention).await.unwrap();
+}
+
+async fn reasons(client: &Client) -> Vec<String> {
+    let dead = client.queue("dead");
+    let ids = Vec::from_iter(dead.browse(None, 9).await.unwrap().iter().map(|it| it.message.id));
+    let failures = dead.failures(&ids).await.unwrap().into_iter();
+    failures.map(|it| it.unwrap().cause.reason().unwrap().to_owned()).collect()
+}
+
+async fn results(client: &Client) -> Vec<Vec<u8>> {
+    let stored = client.queue("results").browse(None, 4_096).await.unwrap();
+    stored.into_iter().map(|it| it.message.body).collect()
+}
+
+#[tokio::test]
+async fn standard_error_is_passed_on_and_a_dead_letter_keeps_its_end() {
+    let coloured = r"printf 'at line 7\n  \033[31mno stock\033[0m\377\n' >&2; exit 3";
+    let long = "yes €€€ | head -n 50000 >&2; echo the end >&2; exit 1";
+    let (cluster, client, queue) = node_with_jobs(&[coloured, long]).await;
+    deliver_only_once(&queue).await;
+    let mut command = work(&cluster, "--until-empty", &["sh"]);
+    let log = cluster.file("log");
+    assert!(command.stderr(std::fs::File::create(&log).unwrap()).status().unwrap().success());
+    assert_eq!(
+        String::from_utf8_lossy(&std::fs::read(log).unwrap()).matches("€€€\n").count(),
+        50_000
+    );
+    let [coloured, long] = reasons(&client).await.try_into().unwrap();
+    assert_eq!(coloured, "`sh` exited with code 3: at line 7 no stock\u{fffd}");
+    assert!(
+        long.starts_with("`sh` exited with code 1: ...") && long.ends_with("€€€ the end"),
+        "{long}"
+    );
+}
+
+#[tokio::test]
+async fn only_the_complete_output_of_a_successful_program_is_sent() {
+    let scripts = [
+        "echo partial; exit 1",
+        "true",
+        "yes",
+        "head -c 2000000 /dev/zero",
+        "head -c 300000 /dev/zero; echo",
+    ];
+    let (cluster, client, queue) = node_with_jobs(&scripts).await;
+    deliver_only_once(&queue).await;
+    let output = output_of(work(&cluster, "--until-empty --result-queue results", &["sh"]));
+    assert_eq!(stdout_of_success(&output), "");
+    assert!(
+        results(&client).await == [[vec![0; 300_000], vec![b'\n']].concat()],
+        "{}",
+        stderr_of(&output)
+    );
+    let [_, endless, large] = reasons(&client).await.try_into().unwrap();
+    assert_contains(&endless, "output exceeds 16777216 bytes");
+    assert_contains(&large, "cannot send the result to `results`");
+}
+
+#[tokio::test]
+async fn a_daemon_that_inherits_the_pipes_does_not_hold_up_its_job() {
+    // The daemon ends at the latest with the test's folder.
+    let script = "touch held; setsid sh -c 'touch up; while [ -e held ]; do sleep 0.05; done; echo late >&2' & \
+        until [ -e up ]; do sleep 0.01; done; printf done";
+    let (cluster, client, queue) = node_with_jobs(&[script]).await;
+    let worker = Process::spawn(work(&cluster, "--result-queue results", &["sh"]));
+    until("the job is done", async || waiting_and_leased(&queue).await == (0, 0)).await;
+    assert_eq!(results(&client).await, [b"done"]);
+    std::fs::remove_file(cluster.file("held")).unwrap();
+    worker.wait_for_line("late");
+}
+
+#[tokio::test]
+async fn a_missing_or_full_destination_costs_no_delivery() {
+    let (cluster, client, queue) = node_with_jobs(&[]).await;
+    queue
+        .push(NewMessage::default().body("job").header("tracestate", "a=b").header("c", "d"))
+        .await
+        .unwrap();
+    deliver_only_once(&queue).await;
+    let command = || work(&cluster, "--until-empty --result-topic done", &["cat"]);
+    assert_contains(
+        &stderr_of_failure(6, &output_of(command())),
+        "cannot send the result to `done`",
+    );
+
+    let (full, mut settings) = (client.queue("results"), QueueSettings::default());
+    full.push(NewMessage::default()).await.unwrap();
+    client.topic("done").subscribe(SubscriptionSettings::to_queue("results")).await.unwrap();
+    settings.share_bytes = Some(1);
+    full.set(settings).await.unwrap();
+    let mut worker = Process::spawn(command());
+    worker.wait_for_line("retrying");
+    full.update(|it| it.share_bytes = None).await.unwrap();
+    assert!(worker.wait().success());
+    let [_, result] = full.browse(None, 9).await.unwrap().try_into().unwrap();
+    assert_eq!(result.message.body, b"job");
+    assert_eq!(result.message.headers, [("tracestate".into(), "a=b".into())]);
+}
+
+#[tokio::test]
+async fn each_job_has_one_result_through_killed_workers_and_nodes() {
+    let (mut cluster, client, _) = Cluster::with_leader(&[]).await;
+    until("the level has risen", async || client.topics().await.is_ok()).await;
+    let (queue, bodies) = (client.queue("jobs"), Vec::from_iter((0..=255).map(|it| vec![it])));
+    client
+        .send_many(bodies.iter().map(|it| NewMessage::to("jobs").body(it.clone())).collect())
+        .await
+        .unwrap();
+    let flags = "--concurrency 8 --lease 3s --result-queue results";
+    let start =
+        |cluster: &Cluster| Process::spawn(work(cluster, flags, &["sh", "-c", "cat; sleep 0.05"]));
+    for left in [200, 100] {
+        let mut worker = start(&cluster);
+        until("more is done", async || waiting_and_leased(&queue).await.0 <= left).await;
+        let leader = cluster.leader(&client).await;
+        cluster.kill(leader);
+        worker.kill();
+        cluster.start_node(leader, &[]);
+    }
+    let _worker = start(&cluster);
+    until("all is done", async || waiting_and_leased(&queue).await == (0, 0)).await;
+    let mut results = results(&client).await;
+    results.sort();
+    assert_eq!(results, bodies);
+}
