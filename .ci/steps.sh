@@ -92,8 +92,8 @@ step_format() { cargo fmt --all --check; }
 
 step_clippy() {
     cargo clippy --locked --workspace --all-targets -- -D warnings
-    # The other runtime, and the other platform layer.
-    cargo clippy --locked --workspace --all-targets --features sim,server/portable -- -D warnings
+    # The other runtime, and the other platform layer. The Python client has neither.
+    cargo clippy --locked --workspace --exclude python --all-targets --features sim,server/portable -- -D warnings
 }
 
 step_scripts() {
@@ -242,6 +242,8 @@ step_packages() {
     install_crate cargo-deb 3.8.0
     bash node/package/check
 }
+
+step_python() { CARGO_TARGET_DIR=$target client/python/tests/run; }
 
 step_fuzz() { FUZZ_SEED=1 bash fuzz/smoke 10; }
 

@@ -1,0 +1,212 @@
+"""The asyncio API. It mirrors `_blocking`."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any, Self, Unpack
+
+from . import _native
+from ._batches import TransactionBuilder, batch_of
+from ._errors import InvalidArgumentError
+from ._native import Message, NewMessage, Receipt
+from ._types import (
+    Body,
+    Duration,
+    Failure,
+    QueueDescription,
+    QueueInfo,
+    QueueSettings,
+    SendOptions,
+    Settled,
+    SubscribeOptions,
+    TopicDescription,
+    TopicInfo,
+    TopicSettings,
+    WorkOptions,
+)
+from ._waiting import future_of, result_of
+from ._worker import TaskRunner, check_handler
+
+
+class AsyncQueue:
+    """A handle on a queue, which need not exist."""
+
+    def __init__(self, connection: _native.Connection, name: str, transient_ids: bool) -> None:
+        self.name = name
+        self._connection = connection
+        self._queue = _native.Queue(connection, name, transient_ids)
+
+    async def send(self, body: Body, **options: Unpack[SendOptions]) -> Receipt:
+        """Sends a message, and returns once a quorum has it on disk. Creates the queue if necessary."""
+        return await result_of(self._queue.send(NewMessage(body, **options)))
+
+    async def send_many(self, messages: Iterable[Body | NewMessage]) -> list[Receipt]:
+        """Sends up to 4,096 messages atomically."""
+        return await result_of(self._queue.send_many(batch_of(messages)))
+
+    async def enqueue(self, body: Body, **options: Unpack[SendOptions]) -> asyncio.Future[Receipt]:
+        """Starts a send after this client's earlier ones. Waits only while too many are in flight."""
+        if room := self._connection.backpressure():
+            await result_of(room)
+        return future_of(self._queue.send(NewMessage(body, **options)))
+
+    async def receive(self, count: int = 1, *, wait: Duration = 0, lease: Duration = 30) -> list[Message]:
+        """Leases up to `count` messages. Waits up to `wait` for the first, and returns none if none arrives."""
+        return await result_of(self._queue.receive(count, wait, lease))
+
+    async def ack(self, *messages: Message) -> list[Settled]:
+        """Acknowledges messages, which removes them."""
+        return await result_of(self._queue.ack(messages))
+
+    async def nack(self, *messages: Message, delay: Duration = 0, reason: str = "") -> list[Settled]:
+        """Requeues messages after `delay`, or else the queue's backoff. A dead letter keeps `reason`."""
+        return await result_of(self._queue.nack(messages, delay, reason))
+
+    async def extend(self, *messages: Message, lease: Duration = 30) -> list[Settled]:
+        """Lets the leases end `lease` from now."""
+        return await result_of(self._queue.extend(messages, lease))
+
+    async def work(
+        self,
+        handler: Callable[[Message], Awaitable[object]],
+        *,
+        stop: asyncio.Event | None = None,
+        time_limit: Duration | None = None,
+        **options: Unpack[WorkOptions],
+    ) -> None:
+        """Runs `handler` in a task for each message. A return acknowledges it, and an exception requeues it."""
+        check_handler(handler, is_async=True)
+        seconds = None if time_limit is None else _native.seconds(time_limit)
+        if seconds == 0:
+            raise InvalidArgumentError("time_limit must be greater than zero, or None")
+        await TaskRunner(_native.Worker(self._queue, **options), handler, seconds).run(stop)
+
+    async def browse(self, count: int = 100, *, after: Message | None = None) -> list[Message]:
+        """Reads messages in order without receiving them. For the next page, give the last one as `after`."""
+        return await result_of(self._queue.browse(count, after))
+
+    async def failure(self, message: Message) -> Failure | None:
+        """Why a message that is still in this queue became a dead letter."""
+        return await result_of(self._queue.failure(message))
+
+    async def redrive(self, to: str | None = None, *, per_second: int | None = None) -> int:
+        """Starts to move the available messages to `to`, or back to where they failed. Returns their number."""
+        return await result_of(self._queue.redrive(to, per_second))
+
+    async def create(self, *, exist_ok: bool = False, **settings: Unpack[QueueSettings]) -> bool:
+        """Creates the queue. With `exist_ok`, an existing queue keeps its settings, and the result is false."""
+        return await result_of(self._queue.create(exist_ok, settings))
+
+    async def update(self, **settings: Unpack[QueueSettings]) -> QueueSettings:
+        """Changes the given settings, and returns all of them. `None` removes one."""
+        return await result_of(self._queue.update(settings))
+
+    async def describe(self) -> QueueDescription:
+        """The queue's counters and settings."""
+        return await result_of(self._queue.describe())
+
+    async def purge(self) -> int:
+        """Removes all messages, and returns their number."""
+        return await result_of(self._queue.purge())
+
+    async def delete(self) -> int:
+        """Deletes the queue, and returns how many messages it had."""
+        return await result_of(self._queue.delete())
+
+
+class AsyncTopic:
+    """A handle on a topic, which need not exist."""
+
+    def __init__(self, connection: _native.Connection, name: str) -> None:
+        self.name = name
+        self._topic = _native.Topic(connection, name)
+
+    async def publish(self, body: Body, **options: Unpack[SendOptions]) -> Receipt:
+        """Copies a message to every queue whose subscription matches. The topic must exist."""
+        return (await self.publish_many([NewMessage(body, **options)]))[0]
+
+    async def publish_many(self, messages: Iterable[Body | NewMessage]) -> list[Receipt]:
+        """Publishes up to 4,096 messages atomically."""
+        return await result_of(self._topic.publish_many(batch_of(messages)))
+
+    async def subscribe(self, target: str, **options: Unpack[SubscribeOptions]) -> int:
+        """Subscribes a queue, creating it and the topic if necessary. Returns the subscription's id."""
+        return await result_of(self._topic.subscribe(target, **options))
+
+    async def unsubscribe(self, subscription: int) -> None:
+        """Removes a subscription. Its copies stay in their queue."""
+        await result_of(self._topic.unsubscribe(subscription))
+
+    async def seek(self, subscription: int, to: str) -> None:
+        """Replays retained messages from "start", a duration before now, or an RFC 3339 time."""
+        await result_of(self._topic.seek(subscription, to))
+
+    async def subscriptions(self) -> list[dict[str, Any]]:
+        """The subscriptions, with the fields of the HTTP API."""
+        return await result_of(self._topic.subscriptions())
+
+    async def create(self, *, exist_ok: bool = False, **settings: Unpack[TopicSettings]) -> bool:
+        """Creates the topic. With `exist_ok`, an existing topic keeps its settings, and the result is false."""
+        return await result_of(self._topic.create(exist_ok, settings))
+
+    async def update(self, **settings: Unpack[TopicSettings]) -> TopicSettings:
+        """Changes the given settings, and returns all of them. `None` removes one."""
+        return await result_of(self._topic.update(settings))
+
+    async def describe(self) -> TopicDescription:
+        """The topic's counters and settings."""
+        return await result_of(self._topic.describe())
+
+    async def delete(self) -> None:
+        """Deletes the topic with its subscriptions and retained messages."""
+        await result_of(self._topic.delete())
+
+
+class AsyncTransaction(TransactionBuilder):
+    """Acknowledgements, sends and publishes that take effect together or not at all."""
+
+    def __init__(self, connection: _native.Connection) -> None:
+        super().__init__()
+        self._connection = connection
+
+    async def commit(self) -> list[Receipt]:
+        """Applies all steps or none, and returns a receipt for each message."""
+        return await result_of(self._submit(self._connection))
+
+
+class AsyncClient:
+    """A client for asyncio, from `async with connect()` or `await connect()`."""
+
+    def __init__(self, connection: _native.Connection) -> None:
+        self._connection = connection
+
+    def queue(self, name: str, *, transient_ids: bool = False) -> AsyncQueue:
+        """With `transient_ids`, the cluster forgets a generated id as soon as its message leaves the queue."""
+        return AsyncQueue(self._connection, name, transient_ids)
+
+    def topic(self, name: str) -> AsyncTopic:
+        return AsyncTopic(self._connection, name)
+
+    def transaction(self) -> AsyncTransaction:
+        return AsyncTransaction(self._connection)
+
+    async def queues(self) -> list[QueueInfo]:
+        """The names and counters of all queues."""
+        return await result_of(self._connection.queues())
+
+    async def topics(self) -> list[TopicInfo]:
+        """The names and counters of all topics."""
+        return await result_of(self._connection.topics())
+
+    async def leader(self) -> int:
+        """The number of the node that leads the cluster."""
+        return await result_of(self._connection.leader())
+
+    async def close(self) -> None:
+        """Ends workers and receives, waits for the other calls in flight, and disconnects."""
+        await result_of(self._connection.close())
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()

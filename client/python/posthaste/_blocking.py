@@ -1,0 +1,307 @@
+"""`connect` and the blocking API, which `_asyncio` mirrors."""
+
+import atexit
+import functools
+import os
+import threading
+import weakref
+from collections.abc import Callable, Generator, Iterable, Sequence
+from typing import Any, Self, Unpack
+
+from . import _native
+from ._asyncio import AsyncClient
+from ._batches import TransactionBuilder, batch_of
+from ._errors import ClosedError, Error, FailedPreconditionError
+from ._native import Message, NewMessage, Receipt
+from ._types import (
+    Body,
+    Duration,
+    Failure,
+    QueueDescription,
+    QueueInfo,
+    QueueSettings,
+    SendOptions,
+    Settled,
+    SubscribeOptions,
+    TopicDescription,
+    TopicInfo,
+    TopicSettings,
+    WorkOptions,
+)
+from ._waiting import block_on, result_of
+from ._worker import ThreadRunner, check_handler
+
+
+def connect(
+    nodes: str | Sequence[str] | None = None,
+    *,
+    credentials: str | os.PathLike[str] | None = None,
+    timeout: Duration = 10,
+    connect_timeout: Duration = 5,
+) -> "Client":
+    """Returns a blocking client, or an `AsyncClient` if used with `async with` or `await`.
+
+    `nodes` defaults to POSTHASTE_NODES, and `credentials` to POSTHASTE_PASS. An empty string overrides the variable.
+    """
+    nodes = os.environ.get("POSTHASTE_NODES", "") if nodes is None else nodes
+    addresses = nodes.replace(",", " ").split() if isinstance(nodes, str) else list(nodes)
+    credentials = os.environ.get("POSTHASTE_PASS") if credentials is None else credentials
+    path = os.path.abspath(credentials) if credentials else None
+    return Client(functools.partial(_native.connect, addresses, path, timeout, connect_timeout))
+
+
+class Client:
+    """A thread-safe blocking client, from `connect`. It connects at its first call in each process."""
+
+    def __init__(self, dial: Callable[[], _native.Call[_native.Connection]]) -> None:
+        self._dial = dial
+        self._is_closed = False
+        self._async: AsyncClient | None = None
+        self._reset()
+        _clients.add(self)
+
+    def queue(self, name: str, *, transient_ids: bool = False) -> "Queue":
+        """With `transient_ids`, the cluster forgets a generated id as soon as its message leaves the queue."""
+        return Queue(self, name, transient_ids)
+
+    def topic(self, name: str) -> "Topic":
+        return Topic(self, name)
+
+    def transaction(self) -> "Transaction":
+        return Transaction(self)
+
+    def queues(self) -> list[QueueInfo]:
+        """The names and counters of all queues."""
+        return block_on(self._connect().queues())
+
+    def topics(self) -> list[TopicInfo]:
+        """The names and counters of all topics."""
+        return block_on(self._connect().topics())
+
+    def leader(self) -> int:
+        """The number of the node that leads the cluster."""
+        return block_on(self._connect().leader())
+
+    def close(self) -> None:
+        """Ends workers and receives, waits for the other calls in flight, and disconnects."""
+        with self._lock:
+            self._is_closed = True
+        if self._connection:
+            block_on(self._connection.close())
+
+    def __enter__(self) -> Self:
+        self._connect()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __await__(self) -> Generator[Any, None, AsyncClient]:
+        connection = yield from result_of(self._dial()).__await__()
+        return AsyncClient(connection)
+
+    async def __aenter__(self) -> AsyncClient:
+        client = await self
+        if self._async:
+            raise FailedPreconditionError("this client is already in an `async with`; share the result of that one")
+        self._async = client
+        return client
+
+    async def __aexit__(self, *_: object) -> None:
+        client, self._async = self._async, None
+        if client:
+            await client.close()
+
+    def _reset(self) -> None:
+        self._lock = threading.RLock()
+        self._connection: _native.Connection | None = None
+
+    def _connect(self) -> _native.Connection:
+        if self._connection:
+            return self._connection
+        # Outside the lock, or each thread would wait for the timeouts of all others during an outage.
+        connection = None if self._is_closed else block_on(self._dial())
+        with self._lock:
+            if self._is_closed or not connection:
+                raise ClosedError("the client is closed; call posthaste.connect() for a new one")
+            self._connection = self._connection or connection
+            return self._connection
+
+
+class Pending:
+    """A send in flight. Only its result tells whether the message was stored."""
+
+    def __init__(self, call: _native.Call[Receipt]) -> None:
+        self._call = call
+        self._outcome: Receipt | Error | None = None
+
+    def result(self) -> Receipt:
+        """Waits for the receipt, or raises the error of the send. One thread may wait at a time."""
+        while self._outcome is None:
+            try:
+                if self._call.wait():
+                    self._outcome = self._call.result()
+            except Error as error:
+                self._outcome = error
+        if isinstance(self._outcome, Error):
+            raise self._outcome
+        return self._outcome
+
+
+class Queue:
+    """A handle on a queue, which need not exist."""
+
+    def __init__(self, client: Client, name: str, transient_ids: bool) -> None:
+        self.name = name
+        self._client, self._transient_ids = client, transient_ids
+
+    def send(self, body: Body, **options: Unpack[SendOptions]) -> Receipt:
+        """Sends a message, and returns once a quorum has it on disk. Creates the queue if necessary."""
+        return block_on(self._queue().send(NewMessage(body, **options)))
+
+    def send_many(self, messages: Iterable[Body | NewMessage]) -> list[Receipt]:
+        """Sends up to 4,096 messages atomically."""
+        return block_on(self._queue().send_many(batch_of(messages)))
+
+    def enqueue(self, body: Body, **options: Unpack[SendOptions]) -> Pending:
+        """Starts a send after this client's earlier ones. Waits only while too many are in flight."""
+        if room := self._client._connect().backpressure():
+            block_on(room)
+        return Pending(self._queue().send(NewMessage(body, **options)))
+
+    def receive(self, count: int = 1, *, wait: Duration = 0, lease: Duration = 30) -> list[Message]:
+        """Leases up to `count` messages. Waits up to `wait` for the first, and returns none if none arrives."""
+        return block_on(self._queue().receive(count, wait, lease))
+
+    def ack(self, *messages: Message) -> list[Settled]:
+        """Acknowledges messages, which removes them."""
+        return block_on(self._queue().ack(messages))
+
+    def nack(self, *messages: Message, delay: Duration = 0, reason: str = "") -> list[Settled]:
+        """Requeues messages after `delay`, or else the queue's backoff. A dead letter keeps `reason`."""
+        return block_on(self._queue().nack(messages, delay, reason))
+
+    def extend(self, *messages: Message, lease: Duration = 30) -> list[Settled]:
+        """Lets the leases end `lease` from now."""
+        return block_on(self._queue().extend(messages, lease))
+
+    def work(
+        self,
+        handler: Callable[[Message], object],
+        *,
+        stop: threading.Event | None = None,
+        **options: Unpack[WorkOptions],
+    ) -> None:
+        """Runs `handler` in a thread for each message. A return acknowledges it, and an exception requeues it."""
+        check_handler(handler, is_async=False)
+        ThreadRunner(_native.Worker(self._queue(), **options), handler, options.get("concurrency", 1)).run(stop)
+
+    def browse(self, count: int = 100, *, after: Message | None = None) -> list[Message]:
+        """Reads messages in order without receiving them. For the next page, give the last one as `after`."""
+        return block_on(self._queue().browse(count, after))
+
+    def failure(self, message: Message) -> Failure | None:
+        """Why a message that is still in this queue became a dead letter."""
+        return block_on(self._queue().failure(message))
+
+    def redrive(self, to: str | None = None, *, per_second: int | None = None) -> int:
+        """Starts to move the available messages to `to`, or back to where they failed. Returns their number."""
+        return block_on(self._queue().redrive(to, per_second))
+
+    def create(self, *, exist_ok: bool = False, **settings: Unpack[QueueSettings]) -> bool:
+        """Creates the queue. With `exist_ok`, an existing queue keeps its settings, and the result is false."""
+        return block_on(self._queue().create(exist_ok, settings))
+
+    def update(self, **settings: Unpack[QueueSettings]) -> QueueSettings:
+        """Changes the given settings, and returns all of them. `None` removes one."""
+        return block_on(self._queue().update(settings))
+
+    def describe(self) -> QueueDescription:
+        """The queue's counters and settings."""
+        return block_on(self._queue().describe())
+
+    def purge(self) -> int:
+        """Removes all messages, and returns their number."""
+        return block_on(self._queue().purge())
+
+    def delete(self) -> int:
+        """Deletes the queue, and returns how many messages it had."""
+        return block_on(self._queue().delete())
+
+    def _queue(self) -> _native.Queue:
+        return _native.Queue(self._client._connect(), self.name, self._transient_ids)
+
+
+class Topic:
+    """A handle on a topic, which need not exist."""
+
+    def __init__(self, client: Client, name: str) -> None:
+        self.name = name
+        self._client = client
+
+    def publish(self, body: Body, **options: Unpack[SendOptions]) -> Receipt:
+        """Copies a message to every queue whose subscription matches. The topic must exist."""
+        return self.publish_many([NewMessage(body, **options)])[0]
+
+    def publish_many(self, messages: Iterable[Body | NewMessage]) -> list[Receipt]:
+        """Publishes up to 4,096 messages atomically."""
+        return block_on(self._topic().publish_many(batch_of(messages)))
+
+    def subscribe(self, target: str, **options: Unpack[SubscribeOptions]) -> int:
+        """Subscribes a queue, creating it and the topic if necessary. Returns the subscription's id."""
+        return block_on(self._topic().subscribe(target, **options))
+
+    def unsubscribe(self, subscription: int) -> None:
+        """Removes a subscription. Its copies stay in their queue."""
+        block_on(self._topic().unsubscribe(subscription))
+
+    def seek(self, subscription: int, to: str) -> None:
+        """Replays retained messages from "start", a duration before now, or an RFC 3339 time."""
+        block_on(self._topic().seek(subscription, to))
+
+    def subscriptions(self) -> list[dict[str, Any]]:
+        """The subscriptions, with the fields of the HTTP API."""
+        return block_on(self._topic().subscriptions())
+
+    def create(self, *, exist_ok: bool = False, **settings: Unpack[TopicSettings]) -> bool:
+        """Creates the topic. With `exist_ok`, an existing topic keeps its settings, and the result is false."""
+        return block_on(self._topic().create(exist_ok, settings))
+
+    def update(self, **settings: Unpack[TopicSettings]) -> TopicSettings:
+        """Changes the given settings, and returns all of them. `None` removes one."""
+        return block_on(self._topic().update(settings))
+
+    def describe(self) -> TopicDescription:
+        """The topic's counters and settings."""
+        return block_on(self._topic().describe())
+
+    def delete(self) -> None:
+        """Deletes the topic with its subscriptions and retained messages."""
+        block_on(self._topic().delete())
+
+    def _topic(self) -> _native.Topic:
+        return _native.Topic(self._client._connect(), self.name)
+
+
+class Transaction(TransactionBuilder):
+    """Acknowledgements, sends and publishes that take effect together or not at all."""
+
+    def __init__(self, client: Client) -> None:
+        super().__init__()
+        self._client = client
+
+    def commit(self) -> list[Receipt]:
+        """Applies all steps or none, and returns a receipt for each message."""
+        return block_on(self._submit(self._client._connect()))
+
+
+_clients: weakref.WeakSet[Client] = weakref.WeakSet()
+
+
+def _for_all_clients(action: Callable[[Client], None]) -> None:
+    for client in list(_clients):
+        action(client)
+
+
+atexit.register(_for_all_clients, Client.close)
+os.register_at_fork(after_in_child=lambda: _for_all_clients(Client._reset))

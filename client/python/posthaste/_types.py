@@ -1,0 +1,126 @@
+"""The types of arguments and results."""
+
+import json
+from collections.abc import Mapping, Sequence
+from datetime import timedelta
+from typing import Any, Literal, TypeAlias, TypedDict
+from uuid import UUID
+
+Body: TypeAlias = bytes | bytearray | memoryview | str | dict[str, Any] | list[Any]
+"""A string is sent as UTF-8, and a dictionary or list as JSON."""
+Duration: TypeAlias = float | timedelta | str
+"""Seconds, a timedelta, or a string such as "5m"."""
+Settled: TypeAlias = Literal["done", "expired", "gone"]
+"""The settlement took effect, the lease was lost, or the message has left the queue."""
+
+# Consumers in other languages cannot parse NaN.
+encode_json = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
+
+
+class SendOptions(TypedDict, total=False):
+    headers: Mapping[str, str] | None
+    id: UUID | str | None
+    """Sending the same id again has no effect."""
+    sender: str | None
+    subject: str | None
+    """What the patterns of subscriptions match."""
+    delay: Duration | None
+    group: str | None
+    """A grouped queue delivers the messages of a group in order."""
+    key: str | None
+    """Further sends with this key have no effect within `key_window`, by default five minutes."""
+    key_window: Duration | None
+    priority: int
+    """From 0 to 255; the highest is delivered first."""
+    ttl: Duration | None
+
+
+class WorkOptions(TypedDict, total=False):
+    concurrency: int
+    lease: Duration | None
+    backoff: tuple[Duration, Duration] | None
+    """The first and the longest delay after a failure."""
+    grace: Duration | None
+    """How long a graceful shutdown waits for running handlers."""
+    until_empty: bool
+
+
+class SubscribeOptions(TypedDict, total=False):
+    to_topic: bool
+    """The target is another topic."""
+    match: str | None
+    """A subject pattern, such as "eu.#"."""
+    where: Sequence[str]
+    """Header conditions: "NAME=VALUE", "NAME^=PREFIX", "NAME" or "!NAME"."""
+    any: bool
+    """One condition suffices."""
+    filter: str | None
+    """An SNS filter policy, as JSON."""
+    filter_body: bool
+    fallback: str | None
+    """The queue that gets the copies while the target does not exist."""
+    wrapped: bool
+    """SQS consumers get the JSON envelope of SNS."""
+    outlives: bool
+    """The subscription stays when its target is deleted."""
+    start: str
+    """Replays retained messages from "start", a duration before now, or an RFC 3339 time."""
+
+
+class TopicSettings(TypedDict, total=False):
+    max_age: Duration | None
+    max_bytes: int | str | None
+    max_messages: int | None
+    tags: dict[str, str] | None
+
+
+class QueueSettings(TopicSettings, total=False):
+    grouped: bool | None
+    paused: bool | None
+    max_deliveries: int | None
+    dead_letter: str | None
+    backoff: tuple[Duration, Duration] | Duration | None
+    max_unused: Duration | None
+    share: int | str | None
+    expired_to: str | None
+    copy_delay: Duration | None
+    abandon_after: Duration | None
+
+
+class QueueInfo(TypedDict):
+    queue: str
+    available: int
+    leased: int
+    delayed: int
+    bytes: int
+    sent_total: int
+    dropped_total: int
+    dead_lettered_total: int
+
+
+class QueueDescription(QueueInfo):
+    settings: QueueSettings
+
+
+class TopicInfo(TypedDict):
+    topic: str
+    subscriptions: int
+    replaying: int
+    published_total: int
+    copies_total: int
+    missed_total: int
+    retained: int
+    retained_bytes: int
+
+
+class TopicDescription(TopicInfo):
+    settings: TopicSettings
+
+
+class Failure(TypedDict):
+    """Why a message became a dead letter."""
+
+    queue: str
+    deliveries: int
+    cause: str
+    reason: str | None

@@ -1,0 +1,33 @@
+//! The native half of the Python package; see docs/guide/python.md.
+//!
+//! Each `connection` runs the Rust client on a thread that never touches the interpreter, so that neither the GIL nor
+//! the interpreter's shutdown can stall it. Every operation returns a `call`, for which the blocking and the asyncio
+//! API wait in their own ways.
+
+mod call;
+mod connection;
+mod convert;
+mod error;
+mod message;
+mod process_local;
+mod queue;
+mod settings;
+mod topic;
+mod worker;
+
+#[pyo3::pymodule]
+mod _native {
+    #[pymodule_export]
+    use crate::{
+        call::{Call, Notifier},
+        connection::{Connection, connect},
+        convert::seconds,
+        message::{Message, NewMessage, Receipt},
+        queue::Queue,
+        topic::Topic,
+        worker::{Job, Worker},
+    };
+
+    #[pymodule_export]
+    const VERSION: &str = env!("CARGO_PKG_VERSION");
+}

@@ -1,0 +1,243 @@
+//! The calls on a queue.
+
+use crate::call::{Call, Output};
+use crate::connection::Connection;
+use crate::convert::{Json, Span, counters, in_range};
+use crate::error::Error;
+use crate::message::{Message, NewMessage, Receipt, Source};
+use crate::settings::{Changes, Settings};
+use posthaste::{Accepted, ErrorKind, ReceiveMode, Received, Settled, Settlement, Withdrawal};
+use pyo3::IntoPyObjectExt;
+use pyo3::prelude::*;
+use pyo3::types::PyDict;
+use serde_json::{Value, json};
+use std::pin::pin;
+use std::sync::Arc;
+
+const MESSAGES_PER_CALL_MAX: i64 = 4_096;
+
+#[pyclass(frozen, module = "posthaste._native")]
+pub(crate) struct Queue {
+    pub(crate) connection: Py<Connection>,
+    pub(crate) name: Arc<str>,
+    has_transient_ids: bool,
+}
+
+#[pymethods]
+impl Queue {
+    #[new]
+    fn new(connection: Py<Connection>, name: &str, transient_ids: bool) -> Self {
+        Self { connection, name: name.into(), has_transient_ids: transient_ids }
+    }
+
+    fn send(&self, message: NewMessage) -> Result<Call, Error> {
+        self.send_in_order(vec![message], |all| Receipt::from(all[0]))
+    }
+
+    fn send_many(&self, messages: Vec<NewMessage>) -> Result<Call, Error> {
+        if messages.is_empty() {
+            return self.call(async |_| Ok(Vec::<Receipt>::new()));
+        }
+        self.send_in_order(messages, |all| Vec::from_iter(all.into_iter().map(Receipt::from)))
+    }
+
+    fn receive(&self, count: i64, wait: Span, lease: Span) -> Result<Call, Error> {
+        let count = in_range("count", count, 1, MESSAGES_PER_CALL_MAX)?;
+        let (name, mode) = (Arc::clone(&self.name), ReceiveMode::Lease { millis: lease.millis() });
+        self.connection.get().spawn(move |session, mut reply| {
+            let (queue, closing, token) =
+                (session.client.queue(&*name), session.closing(), Withdrawal::default());
+            let cancellable = session.client.with_cancellation(&token).queue(&*name);
+            async move {
+                let mut receiving = pin!(async {
+                    let messages = cancellable.receive(count, mode).wait(wait.0).await?;
+                    Ok(Undelivered { messages, queue, runtime: tokio::runtime::Handle::current() })
+                });
+                tokio::select! {
+                    biased;
+                    received = &mut receiving => return reply.send(received),
+                    () = reply.cancelled() => {}
+                    () = closing => reply.send(Err::<(), _>(Error::closed())),
+                }
+                token.withdraw();
+                drop(receiving.await);
+            }
+        })
+    }
+
+    fn ack(&self, messages: Vec<PyRef<'_, Message>>) -> Result<Call, Error> {
+        self.settle(&messages, Settlement::Acknowledge, String::new())
+    }
+
+    fn nack(
+        &self,
+        messages: Vec<PyRef<'_, Message>>,
+        delay: Span,
+        reason: String,
+    ) -> Result<Call, Error> {
+        self.settle(&messages, Settlement::Release { delay_millis: delay.millis() }, reason)
+    }
+
+    fn extend(&self, messages: Vec<PyRef<'_, Message>>, lease: Span) -> Result<Call, Error> {
+        self.settle(&messages, Settlement::Extend { lease_millis: lease.millis() }, String::new())
+    }
+
+    fn browse(&self, count: i64, after: Option<&Message>) -> Result<Call, Error> {
+        let count = in_range("count", count, 1, MESSAGES_PER_CALL_MAX)?;
+        after.into_iter().try_for_each(|it| self.check_owns(it))?;
+        let after = match after.map(|it| &it.source) {
+            Some(Source::Browsed(stored)) => Some(stored.place),
+            Some(Source::Received(_)) => {
+                return Err(Error::invalid("`after` must be a message that browse() returned"));
+            }
+            None => None,
+        };
+        let name = Arc::clone(&self.name);
+        self.call(async move |queue| {
+            let found = queue.browse(after, count).await?.into_iter();
+            Ok(Vec::from_iter(found.map(|it| Message::new(&name, Source::Browsed(it)))))
+        })
+    }
+
+    fn failure(&self, message: &Message) -> Result<Call, Error> {
+        self.check_owns(message)?;
+        let message = message.id_and_position();
+        self.call(async move |queue| {
+            let failure = queue.details(&[message]).await?.pop().flatten().and_then(|it| it.failure);
+            Ok(Json(failure.map_or(Value::Null, |it| {
+                let (cause, reason) = (it.cause.name(), it.cause.reason());
+                json!({"queue": it.queue, "deliveries": it.deliveries, "cause": cause, "reason": reason})
+            })))
+        })
+    }
+
+    fn redrive(&self, to: Option<String>, per_second: Option<u32>) -> Result<Call, Error> {
+        self.call(async move |queue| Ok(queue.redrive(to.as_deref(), per_second).await?.total))
+    }
+
+    fn create(&self, exist_ok: bool, settings: &Bound<'_, PyDict>) -> PyResult<Call> {
+        let settings = Changes::parse(settings)?.apply_to_defaults();
+        Ok(self.call(async move |queue| match queue.create(settings).await {
+            Err(error) if exist_ok && error.kind() == ErrorKind::AlreadyExists => Ok(false),
+            created => Ok(created.map(|()| true)?),
+        })?)
+    }
+
+    fn update(&self, settings: &Bound<'_, PyDict>) -> PyResult<Call> {
+        let changes = Changes::parse(settings)?;
+        Ok(self.call(async move |queue| {
+            Ok(Json(queue.update(|it| changes.apply(it)).await?.into_keywords()))
+        })?)
+    }
+
+    fn describe(&self) -> Result<Call, Error> {
+        self.call(async |queue| {
+            let description = queue.describe().await?;
+            let mut value = counters(&description.info);
+            value["settings"] = description.settings.into_keywords();
+            Ok(Json(value))
+        })
+    }
+
+    fn purge(&self) -> Result<Call, Error> {
+        self.call(async |queue| Ok(queue.purge().await?))
+    }
+
+    fn delete(&self) -> Result<Call, Error> {
+        self.call(async |queue| Ok(queue.delete().await?))
+    }
+}
+
+impl Queue {
+    fn call<T: Output, F: Future<Output = Result<T, Error>> + Send + 'static>(
+        &self,
+        operation: impl FnOnce(posthaste::Queue) -> F + Send + 'static,
+    ) -> Result<Call, Error> {
+        let name = Arc::clone(&self.name);
+        self.connection.get().call(move |client| operation(client.queue(&*name)))
+    }
+
+    fn send_in_order<T: Output>(
+        &self,
+        messages: Vec<NewMessage>,
+        output: fn(Vec<Accepted>) -> T,
+    ) -> Result<Call, Error> {
+        let (name, is_transient) = (Arc::clone(&self.name), self.has_transient_ids);
+        self.connection.get().spawn(move |session, reply| {
+            let (queue, order) = (session.client.queue(&*name), session.hold_later_calls());
+            let queue = if is_transient { queue.with_transient_ids() } else { queue };
+            async move {
+                let enqueued = queue.enqueue(NewMessage::batch(messages)).await;
+                drop(order);
+                reply.send(async { Ok(output(enqueued?.await?)) }.await);
+            }
+        })
+    }
+
+    fn settle(
+        &self,
+        messages: &[PyRef<'_, Message>],
+        settlement: Settlement,
+        reason: String,
+    ) -> Result<Call, Error> {
+        let mut deliveries = Vec::with_capacity(messages.len());
+        for message in messages {
+            self.check_owns(message)?;
+            // The worker would acknowledge the message when its handler returns.
+            if message.job.is_some() && settlement != Settlement::Acknowledge {
+                return Err(Error::invalid(
+                    "a worker manages the lease of this message; to requeue it, raise an exception in the handler",
+                ));
+            }
+            deliveries.push((message.handle()?, settlement));
+        }
+        self.call(async move |queue| {
+            if deliveries.is_empty() {
+                return Ok(Vec::new());
+            }
+            let results = queue.settle(&deliveries).reason(&reason).await?;
+            Ok(Vec::from_iter(results.into_iter().map(|result| match result {
+                Settled::Done => "done",
+                Settled::Expired => "expired",
+                Settled::Gone => "gone",
+            })))
+        })
+    }
+
+    fn check_owns(&self, message: &Message) -> Result<(), Error> {
+        let (its, own) = (&message.queue, &self.name);
+        if its == own {
+            return Ok(());
+        }
+        Err(Error::invalid(format!(
+            "the message is from queue `{its}`, not `{own}`; make the call on that queue"
+        )))
+    }
+}
+
+/// Leased messages, which are requeued unless Python takes them.
+struct Undelivered {
+    messages: Vec<Received>,
+    queue: posthaste::Queue,
+    runtime: tokio::runtime::Handle,
+}
+
+impl Output for Undelivered {
+    fn into_python(mut self: Box<Self>, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let queue = self.queue.name().into();
+        let messages =
+            self.messages.drain(..).map(|it| Message::new(&queue, Source::Received(it.delivery)));
+        Vec::from_iter(messages).into_py_any(py)
+    }
+}
+
+impl Drop for Undelivered {
+    fn drop(&mut self) {
+        if !self.messages.is_empty() {
+            let handles = Vec::from_iter(self.messages.iter().map(|it| it.delivery.handle));
+            let queue = self.queue.clone();
+            // If this fails, the leases expire.
+            drop(self.runtime.spawn(async move { queue.give_back(&handles).await }));
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Settings of queues and topics as keyword arguments, by the table that all interfaces share.
+
+use crate::convert::Span;
+use crate::error::Error;
+use gateway::setting_table::{Setting, SettingField, SettingTable};
+use posthaste::{QueueSettings, TopicSettings};
+use pyo3::exceptions::PyTypeError;
+use pyo3::prelude::*;
+use pyo3::types::{PyDict, PyString, PyTuple};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+type Tags = BTreeMap<String, String>;
+
+pub(crate) trait Settings: SettingTable {
+    fn tags(&mut self) -> &mut Tags;
+
+    /// The keyword arguments that would set these settings.
+    fn into_keywords(mut self) -> Value {
+        let mut keywords = json!({"tags": self.tags()});
+        for setting in Self::SETTINGS {
+            keywords[setting.name] = match (setting.field)(&mut self) {
+                SettingField::Flag(it) => json!(it),
+                SettingField::Size(it) | SettingField::Count(it) => json!(it),
+                SettingField::SmallCount(it) => json!(it),
+                field => json!(field.to_text()),
+            };
+        }
+        keywords
+    }
+}
+
+impl Settings for QueueSettings {
+    fn tags(&mut self) -> &mut Tags {
+        &mut self.tags
+    }
+}
+
+impl Settings for TopicSettings {
+    fn tags(&mut self) -> &mut Tags {
+        &mut self.tags
+    }
+}
+
+/// Validated changes of some settings.
+pub(crate) struct Changes<S: 'static> {
+    /// Each new value as text; `None` restores the default.
+    values: Vec<(&'static Setting<S>, Option<String>)>,
+    tags: Option<Tags>,
+}
+
+impl<S: Settings> Changes<S> {
+    pub(crate) fn parse(keywords: &Bound<'_, PyDict>) -> PyResult<Self> {
+        let (mut changes, mut scratch) = (Self { values: Vec::new(), tags: None }, S::default());
+        for (name, value) in keywords {
+            let name: String = name.extract()?;
+            if name == "tags" {
+                changes.tags = Some(value.extract::<Option<Tags>>()?.unwrap_or_default());
+                continue;
+            }
+            let Some(setting) = S::SETTINGS.iter().find(|it| it.name == name) else {
+                let known = Vec::from_iter(S::SETTINGS.iter().map(|it| it.name)).join(", ");
+                return Err(PyTypeError::new_err(format!(
+                    "unknown setting `{name}`; use {known} or tags"
+                )));
+            };
+            let field = (setting.field)(&mut scratch);
+            let text = (!value.is_none()).then(|| to_text(&field, &value)).transpose()?;
+            if let Some(text) = &text {
+                field
+                    .parse(text)
+                    .map_err(|problem| Error::invalid(format!("{name}: {problem}")))?;
+            }
+            changes.values.push((setting, text));
+        }
+        Ok(changes)
+    }
+
+    pub(crate) fn apply(&self, settings: &mut S) {
+        for (setting, text) in &self.values {
+            let field = (setting.field)(settings);
+            match text {
+                Some(text) => field.parse(text).expect("it was parsed before"),
+                None => field.reset(),
+            }
+        }
+        if let Some(tags) = &self.tags {
+            settings.tags().clone_from(tags);
+        }
+    }
+
+    pub(crate) fn apply_to_defaults(&self) -> S {
+        let mut settings = S::default();
+        self.apply(&mut settings);
+        settings
+    }
+}
+
+fn to_text(field: &SettingField<'_>, value: &Bound<'_, PyAny>) -> PyResult<String> {
+    Ok(match field {
+        _ if value.is_instance_of::<PyString>() => value.extract()?,
+        SettingField::Queue(_) => value.extract()?,
+        SettingField::Flag(_) => value.extract::<bool>()?.to_string(),
+        SettingField::Backoff(_) if value.is_instance_of::<PyTuple>() => {
+            let (first, max): (Span, Span) = value.extract()?;
+            format!("{}ms..{}ms", first.millis(), max.millis())
+        }
+        SettingField::Duration(_) | SettingField::Delay(_) | SettingField::Backoff(_) => {
+            format!("{}ms", value.extract::<Span>()?.millis())
+        }
+        SettingField::Size(_) | SettingField::Count(_) | SettingField::SmallCount(_) => {
+            value.to_string()
+        }
+    })
+}

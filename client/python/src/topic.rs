@@ -1,0 +1,128 @@
+//! The calls on a topic.
+
+use crate::call::{Call, Output};
+use crate::connection::Connection;
+use crate::convert::Json;
+use crate::error::Error;
+use crate::message::{NewMessage, Receipt};
+use crate::settings::{Changes, Settings};
+use gateway::topic_forms::{
+    counters_json, create_fallback, parse_condition, parse_seek, subscription_json,
+};
+use posthaste::{ErrorKind, Filter, FilterScope, SubscriptionSettings, Target};
+use pyo3::prelude::*;
+use pyo3::types::PyDict;
+
+#[pyclass(frozen, module = "posthaste._native")]
+pub(crate) struct Topic {
+    connection: Py<Connection>,
+    name: String,
+}
+
+#[pymethods]
+impl Topic {
+    #[new]
+    fn new(connection: Py<Connection>, name: String) -> Self {
+        Self { connection, name }
+    }
+
+    fn publish_many(&self, messages: Vec<NewMessage>) -> Result<Call, Error> {
+        self.call(async |topic| {
+            if messages.is_empty() {
+                return Ok(Vec::new());
+            }
+            let published = topic.publish_many(NewMessage::batch(messages)).await?;
+            Ok(Vec::from_iter(published.into_iter().map(Receipt)))
+        })
+    }
+
+    #[pyo3(signature = (
+        target, *, to_topic = false, r#match = None, r#where = Vec::new(), any = false, filter = None,
+        filter_body = false, fallback = None, wrapped = false, outlives = false, start = "now",
+    ))]
+    #[expect(clippy::too_many_arguments, reason = "keyword arguments")]
+    fn subscribe(
+        &self,
+        target: String,
+        to_topic: bool,
+        r#match: Option<String>,
+        r#where: Vec<String>,
+        any: bool,
+        filter: Option<String>,
+        filter_body: bool,
+        fallback: Option<String>,
+        wrapped: bool,
+        outlives: bool,
+        start: &str,
+    ) -> Result<Call, Error> {
+        let target = if to_topic { Target::Topic(target) } else { Target::Queue(target) };
+        let scope = if filter_body { FilterScope::Body } else { FilterScope::Attributes };
+        let conditions = r#where.iter().map(|it| parse_condition(it).map_err(Error::invalid));
+        let mut settings = SubscriptionSettings::to(target);
+        settings.pattern = r#match;
+        settings.conditions = conditions.collect::<Result<_, _>>()?;
+        settings.any_condition = any;
+        settings.filter = filter.map(|policy| Filter::new(policy, scope));
+        settings.fallback = fallback;
+        settings.wrapped = wrapped;
+        settings.outlives_target = outlives;
+        let (name, start) = (self.name.clone(), parse_seek(start).map_err(Error::invalid)?);
+        self.connection.get().call(async move |client| {
+            create_fallback(&client, &settings).await?;
+            Ok(client.topic(name).subscribe_from(settings, start).await?.id)
+        })
+    }
+
+    fn unsubscribe(&self, subscription: u64) -> Result<Call, Error> {
+        self.call(async move |topic| Ok(topic.unsubscribe(subscription).await?))
+    }
+
+    fn seek(&self, subscription: u64, to: &str) -> Result<Call, Error> {
+        let to = parse_seek(to).map_err(Error::invalid)?;
+        self.call(async move |topic| Ok(topic.seek(subscription, to).await?))
+    }
+
+    fn subscriptions(&self) -> Result<Call, Error> {
+        self.call(async |topic| {
+            Ok(Json(topic.subscriptions().await?.iter().map(subscription_json).collect()))
+        })
+    }
+
+    fn create(&self, exist_ok: bool, settings: &Bound<'_, PyDict>) -> PyResult<Call> {
+        let settings = Changes::parse(settings)?.apply_to_defaults();
+        Ok(self.call(async move |topic| match topic.create(settings).await {
+            Err(error) if exist_ok && error.kind() == ErrorKind::AlreadyExists => Ok(false),
+            created => Ok(created.map(|()| true)?),
+        })?)
+    }
+
+    fn update(&self, settings: &Bound<'_, PyDict>) -> PyResult<Call> {
+        let changes = Changes::parse(settings)?;
+        Ok(self.call(async move |topic| {
+            Ok(Json(topic.update(|it| changes.apply(it)).await?.into_keywords()))
+        })?)
+    }
+
+    fn describe(&self) -> Result<Call, Error> {
+        self.call(async |topic| {
+            let description = topic.describe().await?;
+            let mut value = counters_json(&description.info);
+            value["settings"] = description.settings.into_keywords();
+            Ok(Json(value))
+        })
+    }
+
+    fn delete(&self) -> Result<Call, Error> {
+        self.call(async |topic| Ok(topic.delete().await?))
+    }
+}
+
+impl Topic {
+    fn call<T: Output, F: Future<Output = Result<T, Error>> + Send + 'static>(
+        &self,
+        operation: impl FnOnce(posthaste::Topic) -> F + Send + 'static,
+    ) -> Result<Call, Error> {
+        let name = self.name.clone();
+        self.connection.get().call(move |client| operation(client.topic(name)))
+    }
+}

@@ -1,0 +1,36 @@
+import subprocess
+import sys
+import textwrap
+
+import pytest
+
+
+@pytest.fixture
+def client(posthaste_client):
+    return posthaste_client
+
+
+@pytest.fixture
+def queue(client):
+    queue = client.queue("jobs")
+    queue.create()
+    return queue
+
+
+@pytest.fixture
+def python():
+    """Starts a script in a process of its own, with its output in a pipe."""
+    processes = []
+
+    def start(script, *arguments):
+        # A shell makes its background jobs ignore SIGINT.
+        prelude = "import asyncio, os, posthaste, signal, sys, threading, time\n"
+        prelude += "signal.signal(signal.SIGINT, signal.default_int_handler)\n"
+        command = [sys.executable, "-u", "-c", prelude + textwrap.dedent(script), *arguments]
+        processes.append(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+        return processes[-1]
+
+    yield start
+    for process in processes:
+        with process:
+            process.kill()
