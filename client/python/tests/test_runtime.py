@@ -114,15 +114,22 @@ def test_ctrl_c_interrupts_a_receive_and_the_client_goes_on(queue, python):
     assert process.wait() == 0 and counts(queue) == (1, 0, 0)
 
 
-def test_an_exit_completes_sends_and_does_not_wait_for_daemon_threads(queue, python):
+def test_an_exit_completes_sends_and_does_not_wait_for_daemon_threads(posthaste_cluster, queue, python):
     process = python("""
         client = posthaste.connect(timeout="1h")
         threading.excepthook = lambda _: None
         threading.Thread(target=lambda: client.queue("idle").receive(wait="1h"), daemon=True).start()
-        for _ in range(3000):
+        print(client.leader())
+        input()
+        for _ in range(300):
             client.queue("jobs").enqueue("x")
     """)
-    assert process.wait() == 0 and counts(queue) == (3000, 0, 0)
+    posthaste_cluster.kill(int(process.stdout.readline()))
+    print(file=process.stdin, flush=True)
+    with pytest.raises(subprocess.TimeoutExpired):
+        process.wait(1)
+    posthaste_cluster.start(1)
+    assert process.wait() == 0 and counts(queue) == (300, 0, 0)
 
 
 def test_after_fork_a_blocking_client_works_and_inherited_calls_fail_clearly(queue, python):
