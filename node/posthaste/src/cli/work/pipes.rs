@@ -57,15 +57,16 @@ impl JobPipe<ChildStdout> {
 }
 
 impl JobPipe<ChildStderr> {
-    /// Copies the pipe to the worker's standard error, and returns the last bytes of the job.
-    pub(super) async fn forward(mut self) -> Vec<u8> {
-        let tail = self.copy().await;
+    /// Copies the pipe to the worker's standard error, and returns the last bytes of the job. Returns `None` and closes
+    /// the pipe if the reader has exited.
+    pub(super) async fn forward(mut self) -> Option<Vec<u8>> {
+        let tail = self.copy().await?;
         self.unread = Some(u64::MAX);
         drop(tokio::spawn(async move { self.copy().await }));
-        tail
+        Some(tail)
     }
 
-    async fn copy(&mut self) -> Vec<u8> {
+    async fn copy(&mut self) -> Option<Vec<u8>> {
         let mut tail = Vec::new();
         while let Ok(chunk) = self.read().await
             && !chunk.is_empty()
@@ -74,10 +75,12 @@ impl JobPipe<ChildStderr> {
             // More than a reason holds, since indentation is removed later.
             tail.drain(..tail.len().saturating_sub(4 * REASON_BYTES_MAX));
             // A slow reader must not stall the thread that extends the leases.
-            let _written =
-                tokio::task::spawn_blocking(move || io::stderr().write_all(&chunk)).await;
+            let written = tokio::task::spawn_blocking(move || io::stderr().write_all(&chunk)).await;
+            if matches!(written, Ok(Err(error)) if error.kind() == io::ErrorKind::BrokenPipe) {
+                return None;
+            }
         }
-        tail
+        Some(tail)
     }
 }
 

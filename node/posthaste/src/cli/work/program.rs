@@ -31,6 +31,7 @@ const VARIABLE_BYTES_MAX: usize = 64 << 10;
 const START_RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A service manager signals the worker and its programs together, and either may notice first.
 const SIGNAL_SKEW: Duration = Duration::from_millis(100);
+const OUTPUT_CLOSED: &str = "the reader of the worker's output has exited";
 const STOPPED: &str = "the worker was stopped";
 
 /// How long a program may run after the worker was told to stop, and in all.
@@ -118,6 +119,7 @@ impl Program {
         };
         let collecting = async { Some(stdout?.collect().await) };
         let (end, output, stderr) = tokio::join!(running, collecting, stderr.forward());
+        let Some(stderr) = stderr else { return self.give_up(OUTPUT_CLOSED.to_owned()) };
         let end = match (end, output.zip(results)) {
             (JobEnd::Succeeded | JobEnd::Failed(_), Some((Err(problem), _))) => {
                 JobEnd::Failed(problem)
@@ -202,7 +204,7 @@ impl Program {
         // A shell reports the signal that killed its command as 128 and the signal's number.
         let signal = status.signal().or(status.code().map(|code| code - 128)).unwrap_or(0);
         if is_any_output_closed() {
-            self.give_up("the reader of the worker's output has exited".to_owned())
+            self.give_up(OUTPUT_CLOSED.to_owned())
         } else if has_crlf_shebang(&self.path) && status.code() == Some(127) {
             self.give_up(format!(
                 "cannot start `{name}`: its first line ends in CRLF, and must end in LF"

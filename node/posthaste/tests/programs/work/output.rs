@@ -136,3 +136,13 @@ async fn each_job_has_one_result_through_killed_workers_and_nodes() {
     results.sort();
     assert_eq!(results, bodies);
 }
+
+#[tokio::test]
+async fn a_closed_standard_error_stops_the_worker_and_costs_no_delivery() {
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let (cluster, _client, queue) = node_with_jobs(&["echo report >&2"; 2]).await;
+    deliver_only_once(&queue).await;
+    let status = work(&cluster, "--until-empty", &["sh"]).stderr(writer).status().unwrap();
+    assert_eq!((status.code(), waiting_and_leased(&queue).await), (Some(6), (2, 0)));
+}
