@@ -171,6 +171,8 @@ step_upgrades() {
     done < <(grep -oP 'level: \K\d+' sim/src/releases.rs)
 }
 
+step_schedules() { sweep madsim 4800000020 200; }
+
 step_embedded() { FAULTS=100 real_tests --test embed -- processes:: --show-output; }
 
 step_services() { SEEDS=300 cargo test --locked --features sim --test embed -- services:: --show-output; }

@@ -154,12 +154,14 @@ fn of_refusal(refusal: Refusal) -> ErrorKind {
         | Refusal::NoRedrive
         | Refusal::NoTopic
         | Refusal::NoSubscription
+        | Refusal::NoSchedule
         | Refusal::NoTarget
         | Refusal::NoMessage => ErrorKind::NotFound,
-        Refusal::Exists => ErrorKind::AlreadyExists,
+        Refusal::Exists | Refusal::ScheduleExists => ErrorKind::AlreadyExists,
         Refusal::Reserved
         | Refusal::ExpiresBeforeDue
         | Refusal::SeekToFuture
+        | Refusal::DateTooFar
         | Refusal::AmbiguousPosition
         | Refusal::DuplicateOfInput => ErrorKind::InvalidArgument,
         Refusal::LeaseLost { .. } => ErrorKind::LeaseLost,
@@ -169,6 +171,7 @@ fn of_refusal(refusal: Refusal) -> ErrorKind {
         | Refusal::TooManySubscriptions { .. }
         | Refusal::TooManySources { .. }
         | Refusal::TooManyFilters { .. }
+        | Refusal::TooManySchedules { .. }
         | Refusal::TooManyReplays { .. } => ErrorKind::QuotaExceeded,
         Refusal::Repeated { .. } => ErrorKind::ReplyLost,
         _ => ErrorKind::FailedPrecondition,

@@ -105,6 +105,7 @@ pub use engine::queue::{
 #[doc(hidden)]
 pub use engine::queue::{CallId, Held};
 pub use engine::queue::{Loss, LossCause, MessageDetails, QueueFlow, RemovalCause, TopicRouting};
+pub use engine::queue::{SCHEDULE_HEADER, ScheduleInfo, ScheduleSettings, TICK_HEADER, TickError};
 pub use engine::raft::{
     Change, ChangeError, ChangeRequest, Claim, FlowStatus, FollowerStatus, Leave, Member,
     Membership, SnapshotMeta, Step, TimeoutStatus,
@@ -128,13 +129,13 @@ pub use message::{Delivery, Handle, HandleError, NewMessage, Order, ReceiveOptio
 pub use operate::OperateError;
 pub use options::{Cluster, Node, Options};
 pub use pass::{Pass, PassError};
-pub use queue::{NackOptions, Queue, QueueError, Receive, Received, Settle};
+pub use queue::{NackOptions, Queue, QueueError, Receive, Received, Schedule, Settle};
 pub use reader::Reader;
 pub use topic::{Subscribed, Topic};
 pub use transaction::Transaction;
 #[doc(hidden)]
 pub use withdrawal::Withdrawal;
-pub use worker::{Job, Jobs, WorkError, WorkEvent, WorkOptions};
 #[doc(hidden)]
-pub use worker::{JobEnd, is_valid_traceparent};
+pub use worker::is_valid_traceparent;
+pub use worker::{Job, JobEnd, Jobs, WorkError, WorkEvent, WorkOptions};
 pub use zeroize::Zeroizing;

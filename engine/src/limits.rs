@@ -187,6 +187,14 @@ pub const LEASE_MILLIS_DEFAULT: u64 = 30_000;
 pub const LEASE_MILLIS_MAX: u64 = 12 * 60 * 60 * 1_000;
 /// Longest delay of a send, and longest window of a deduplication key: 14 days.
 pub const DELAY_MILLIS_MAX: u64 = 14 * 24 * 60 * 60 * 1_000;
+/// How far ahead a message's delivery date may be, and the longest catch-up window of a schedule: 366 days.
+pub const DATE_AHEAD_MILLIS_MAX: u64 = 366 * 24 * 60 * 60 * 1_000;
+/// The most schedules in a cluster.
+pub const SCHEDULES_MAX: usize = 10_000;
+/// The most schedules in one page of a list, and the most whose ticks share a log entry.
+pub const SCHEDULES_PER_BATCH_MAX: usize = 16;
+/// The largest body and headers of a schedule, together. Every node keeps them in memory.
+pub const SCHEDULE_MESSAGE_BYTES_MAX: usize = 16 * 1024;
 /// Longest retention that a queue can have: 100 years.
 pub const RETENTION_MILLIS_MAX: u64 = 100 * 366 * 24 * 60 * 60 * 1_000;
 /// Default window, in log time, within which a message id or a retried command is recognised.

@@ -340,6 +340,16 @@ pub trait StateMachine {
     }
 
     #[doc(hidden)]
+    fn leader_commands(&self) -> Option<&dyn unstable::LeaderCommands> {
+        None
+    }
+
+    #[doc(hidden)]
+    fn leader_commands_mut(&mut self) -> Option<&mut dyn unstable::LeaderCommands> {
+        None
+    }
+
+    #[doc(hidden)]
     fn detached(&self) -> Option<&dyn unstable::Detached<Self::Reply>> {
         None
     }

@@ -25,6 +25,10 @@ pub mod weight {
     pub const DEDUP_ID_BYTES: u64 = 40;
     /// The accounted size of a deduplication key.
     pub const DEDUP_KEY_BYTES: u64 = 352;
+    /// The additional accounted size of a key whose text is kept, not counting its bytes. Since level 9.
+    pub const DEDUP_KEY_TEXT_OVERHEAD_BYTES: u64 = 64;
+    /// The accounted size of a schedule, not counting its texts, body and headers.
+    pub const SCHEDULE_OVERHEAD_BYTES: u64 = 1_024;
     /// The accounted size of a call id stored to recognise retries, and of each message in a receive result stored for
     /// retries.
     pub const CALL_RECORD_BYTES: u64 = 288;

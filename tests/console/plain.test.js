@@ -340,6 +340,33 @@ test("a position names one message, and a receive shows details on request", asy
   await call(`DELETE /queues/exact-to/messages/${id}?position=${position}`);
 });
 
+test("a schedule sends until it is paused, and schedules are listed in pages", async () => {
+  const path = "/queues/ticks/schedules/a%2Fb";
+  assert.deepEqual(await call(`PUT ${path}`, { cron: "* * * * * *", body: "run" }), { queue: "ticks", name: "a/b" });
+  const [tick] = (await call("POST /queues/ticks/receive?wait=20s")).messages;
+  assert.deepEqual([tick.body, tick.headers[0]], ["run", ["posthaste:schedule", "a/b"]]);
+  assert.deepEqual(await call(`POST /queues/ticks/reject?handle=${tick.handle}&reason=why`), { results: ["done"] });
+  await call(`POST ${path}/pause`);
+  assert.equal((await call(`GET ${path}`)).paused, true);
+  await call(`POST ${path}/resume`);
+  await call(`DELETE ${path}`);
+  for (let number = 10; number < 27; number++) await call(`PUT /queues/ticks/schedules/${number}`, { cron: "@yearly" });
+  for (const list of ["/schedules", "/queues/ticks/schedules"]) {
+    const last = await call(`GET ${list}?after=${(await call(`GET ${list}`)).next}`);
+    assert.deepEqual([last.schedules.map((it) => it.name), last.next], [["26"], null]);
+  }
+});
+
+test("a message waits for its date, and its key and its queue's order can be read back", async () => {
+  const date = new Date(Date.now() + 300 * 86_400_000);
+  await call("PUT /queues/dated", { order: "sent-at", window: "5ms" }, { status: 201 });
+  assert.equal((await call("GET /queues/dated")).order_window_ms, 5);
+  await call("POST /topics/dated/subscriptions", { queue: "dated" }, { status: 201 });
+  for (const kind of ["queues", "topics"]) await call(`POST /${kind}/dated/messages?at=${date.toISOString()}&key=${kind}`, "x");
+  const { messages } = await call("GET /queues/dated/messages");
+  assert.deepEqual(messages.map((it) => [it.until_millis, it.key]), [[+date, "queues"], [+date, "topics"]]);
+});
+
 test("requests outlast the leader, and stale reads the quorum", async () => {
   const [leader, second, { url }] = await cluster.byRole();
   const polled = call("POST /queues/last/receive?wait=50s", "", { url });

@@ -19,6 +19,19 @@ async function search(page, text) {
   await page.keyboard.press("Enter");
 }
 
+test("a schedule shows why it is blocked, and can be paused and deleted", async (t) => {
+  await cluster.call("PUT /queues/reports", { share_bytes: 1 }, { status: 201 });
+  await cluster.call("PUT /queues/reports/schedules/pulse", { cron: "* * * * * *", tz: "Europe/Berlin" });
+  const page = await open(t, "reports", PHONE);
+  await says(page, "#schedules", /pulse.*Europe\/Berlin.*Blocked: /s);
+  await isTidy(page);
+  await confirm(page, "Pause schedule", /pulse/, "Pause");
+  await lists(page, "#schedules .tag", ["paused"]);
+  await confirm(page, "Delete schedule", /pulse/, "Delete");
+  await lists(page, "#schedules", []);
+  await cluster.call("DELETE /queues/reports");
+});
+
 test("with the keyboard alone, a queue is created, gets a message, and is deleted", async (t) => {
   const page = await open(t, "", PHONE);
   const activate = async (name) => {

@@ -1,6 +1,6 @@
 //! The delivery contract in the simulator: whole applications, judged by the black-box checker.
 
-use sim::contract::{Application, SEEDS, Workload};
+use sim::contract::{Application, SCHEDULE_SEEDS, SEEDS, Workload};
 use sim::lockstep;
 use sim::scenario::Scenario;
 use sim::sweep::{each_seed, find_failure};
@@ -11,9 +11,20 @@ fn seeds(count: u64) -> Range<u64> {
     SEEDS.start..SEEDS.start + count
 }
 
+fn schedule_seeds(count: u64) -> Range<u64> {
+    SCHEDULE_SEEDS.start..SCHEDULE_SEEDS.start + count
+}
+
 #[test]
 fn applications_get_what_was_promised() {
     each_seed(seeds(60), |seed| lockstep::run_scenario(&Scenario::from_seed(seed)));
+}
+
+#[test]
+fn schedules_send_each_tick_once() {
+    each_seed(schedule_seeds(10), |seed| lockstep::run_scenario(&Scenario::from_seed(seed)));
+    #[cfg(feature = "sim")]
+    each_seed(schedule_seeds(20), |seed| sim::madsim::run_scenario(&Scenario::from_seed(seed)));
 }
 
 #[test]
@@ -26,7 +37,11 @@ fn the_checker_rejects_level_8() {
         };
         let failure = seeds(60).filter(uses_it).find_map(|seed| {
             let scenario = Scenario::from_seed(seed);
-            let workload = Workload { applications: vec![application], ..Workload::of(&scenario) };
+            let workload = Workload {
+                applications: vec![application],
+                uses_level_9: false,
+                ..Workload::of(&scenario)
+            };
             find_failure(seed..seed + 1, |_| {
                 lockstep::contract::run(&scenario, &workload, 8, Trace::hash_only())
             })
@@ -44,7 +59,10 @@ fn the_checker_rejects_level_8() {
 
 #[test]
 fn the_checker_imports_only_the_standard_library() {
-    let source = include_str!("../../sim/src/contract/checker.rs");
+    let of_ticks =
+        include_str!("../../sim/src/contract/tick_checker.rs").split("mod tests").take(1);
+    let source =
+        String::from_iter(of_ticks.chain([include_str!("../../sim/src/contract/checker.rs")]));
     assert!(
         ["crate::", "super::", "engine::", "client::"].iter().all(|path| !source.contains(path))
     );
@@ -60,7 +78,7 @@ fn applications_get_what_was_promised_through_the_client_library() {
 #[test]
 fn applications_use_every_route_that_changes_state() {
     let (sender, lines) = std::sync::mpsc::channel();
-    each_seed(seeds(20), |seed| {
+    let run = |seed| {
         let sender = sender.clone();
         let successes = move |line: &str| {
             line.split(" 20").skip(1).for_each(|it| drop(sender.send(it.to_owned())))
@@ -69,7 +87,9 @@ fn applications_use_every_route_that_changes_state() {
             &Scenario::for_gateway(seed),
             Trace::readable(Box::new(successes)),
         )
-    });
+    };
+    each_seed(seeds(20), run);
+    each_seed(schedule_seeds(8), run);
     let document: serde_json::Value =
         serde_json::from_str(include_str!("../../node/gateway/src/rest/openapi.json"))
             .expect("JSON");

@@ -25,7 +25,7 @@ const MAX_AGE: u64 = 2 * MINUTE;
 const START: u64 = 1_767_225_600;
 
 /// Starts a node with timekeeping set up as in a real server, and lets it elect itself.
-fn boot(disk: SimDisk, identity: &Identity, level: u16, wall: u64) -> SoleVoter {
+pub(crate) fn boot(disk: SimDisk, identity: &Identity, level: u16, wall: u64) -> SoleVoter {
     let limits = small_limits();
     let now = Now { wall: Micros::from_secs(wall), ..Now::default() };
     let mut host =
@@ -39,11 +39,11 @@ fn boot(disk: SimDisk, identity: &Identity, level: u16, wall: u64) -> SoleVoter 
     node
 }
 
-fn restart(node: SoleVoter, wall: u64) -> SoleVoter {
+pub(crate) fn restart(node: SoleVoter, wall: u64) -> SoleVoter {
     boot(node.host.disk, &identity(1, 1), LEVEL_MAX, wall)
 }
 
-fn wait(node: &mut SoleVoter, seconds: u64) {
+pub(crate) fn wait(node: &mut SoleVoter, seconds: u64) {
     (0..seconds).for_each(|_| node.host.wait(Micros::from_secs(1)));
 }
 
@@ -58,7 +58,7 @@ fn loaded(level: u16) -> SoleVoter {
     node
 }
 
-fn decide(node: &mut SoleVoter, request: TimeRequest) {
+pub(crate) fn decide(node: &mut SoleVoter, request: TimeRequest) {
     node.host.replica.ask(node.host.now, Token(2), &Ask::Time(request)).unwrap();
     node.host.run(Input::Turn);
     assert!(matches!(node.host.take_response(Token(2)), Some(Response::Changed { .. })));

@@ -36,6 +36,7 @@ mod repair;
 mod report;
 mod rescue;
 mod scenarios;
+mod schedules;
 mod scripts;
 mod scrub;
 mod sessions;

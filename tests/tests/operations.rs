@@ -4,6 +4,7 @@ mod calls;
 mod delivery;
 mod failures;
 mod full;
+mod jobs;
 mod lasting;
 mod transient;
 
@@ -415,7 +416,8 @@ fn a_damaged_operation_is_invalid_or_decodes_and_leaves_a_sound_state() {
         .flat_map(|bytes| with_one_byte_changed(bytes))
     {
         let mut queues = before.restored();
-        queues.wait(1);
+        // Validation accepts the operations of every level.
+        queues.agree();
         let is_valid = queues.feeder.machine.validate(&bytes).is_ok();
         let reply = queues.feeder.apply(&bytes);
         assert_eq!(is_valid, !matches!(reply, Reply::Invalid(_)), "{bytes:?}");

@@ -60,10 +60,7 @@ impl Queue {
     ) -> Result<Vec<Settled>, QueueError> {
         let leases = handles.iter().map(|handle| handle.0).collect();
         let reason = truncate_reason(reason, REASON_BYTES_MAX).to_owned();
-        match self.perform(Action::Nack { leases, delay_millis, reason }).await? {
-            (Outcome::Settled(settled), _) if settled.len() == handles.len() => Ok(settled),
-            (other, _) => Err(unexpected(&other).into()),
-        }
+        self.perform_settlement(Action::Nack { leases, delay_millis, reason }, handles.len()).await
     }
 
     /// Gives back deliveries that were not worked on. The messages are available at once, and from cluster level 8 on
@@ -78,7 +75,7 @@ impl Queue {
         Ok(held.map(|is_held| if is_held { Settled::Done } else { Settled::Expired }).collect())
     }
 
-    /// The priority, time to live and failure of each message that is still in this queue. Copies from a topic share
+    /// The priority, time to live, key and failure of each message that is still in this queue. Copies from a topic share
     /// their id, so each is also named by the position in its receipt or handle. A cluster below level 9 knows only
     /// the [`failures`](Self::failures).
     pub async fn details(
@@ -110,7 +107,8 @@ impl Queue {
 
     /// For each id, why that message of this queue became a dead letter. It is `None` if the message is not in the queue,
     /// did not come as a dead letter, or failed before the cluster reached level 8. Ask before you acknowledge.
-    /// Of several messages with one id it takes the first; [`details`](Self::details) tells them apart.
+    /// Of several messages with one id it takes the first, and it reports a rejection as a nack;
+    /// [`details`](Self::details) tells them apart.
     pub async fn failures(&self, ids: &[MessageId]) -> Result<Vec<Option<Failure>>, QueueError> {
         let mut all = Vec::with_capacity(ids.len());
         for some in ids.chunks(FAILURES_PER_READ_MAX) {

@@ -6,12 +6,14 @@
 mod everyday;
 mod failures;
 mod receive;
+mod schedule;
 mod send;
 mod settle;
 
 pub use crate::error::QueueError;
 pub use failures::NackOptions;
 pub use receive::{Receive, Received};
+pub use schedule::Schedule;
 pub(crate) use send::encoded_send_bytes_max;
 pub use settle::Settle;
 
@@ -19,7 +21,7 @@ use crate::api::{Answer, Client};
 use crate::error::{client_closed_error, invalid, unexpected};
 use crate::freshness::ReadFrom;
 use crate::handover::{IdempotentRequest, Payload, ReplySize};
-use crate::message::check_queue;
+use crate::message::{Order, check_queue};
 use engine::ids::{LogIndex, Position};
 use engine::limits;
 use engine::queue::{
@@ -27,6 +29,7 @@ use engine::queue::{
     Precondition, QueueFlow, QueueSettings, Redrive, Refusal, Reply, Target,
 };
 use std::pin::Pin;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// Enough for a receive, or for settling one delivery, excluding the queue's name.
@@ -142,6 +145,17 @@ impl Queue {
     pub async fn flow(&self) -> Result<QueueFlow, QueueError> {
         match self.run_query(Inquiry::Flow(Target::Queue(self.name.clone()))).await?.0 {
             Outcome::Flow(flow) => Ok(*flow),
+            other => Err(unexpected(&other).into()),
+        }
+    }
+
+    /// The order in which the queue delivers. Needs cluster level 9.
+    pub async fn order(&self) -> Result<Order, QueueError> {
+        match self.run_query(Inquiry::Order { queue: self.name.clone() }).await?.0 {
+            Outcome::OrderWindow(None) => Ok(Order::Log),
+            Outcome::OrderWindow(Some(millis)) => {
+                Ok(Order::SentAt { window: Duration::from_millis(millis) })
+            }
             other => Err(unexpected(&other).into()),
         }
     }
@@ -292,7 +306,9 @@ impl Queue {
                 ReplySize::Deliveries(REPLY_ITEMS_PER_MESSAGE * *max as usize)
             }
             Action::Settle(held) => ReplySize::Items(held.len()),
-            Action::Nack { leases, .. } => ReplySize::Items(leases.len()),
+            Action::Nack { leases, .. } | Action::Reject { leases, .. } => {
+                ReplySize::Items(leases.len())
+            }
             _ => ReplySize::Items(REPLY_ITEMS_WITH_QUEUE_NAME),
         };
         let operation =

@@ -10,7 +10,7 @@ use engine::queue::{
 };
 
 /// Upper bound on the encoded size of a message's send options, excluding its group and deduplication key.
-const OPTIONS_FIXED_BYTES: usize = 7 * 9 + 2;
+const OPTIONS_FIXED_BYTES: usize = 9 * 9 + 2;
 
 impl Queue {
     /// Lets the cluster forget a generated id as soon as its message leaves the queue, which saves memory at high

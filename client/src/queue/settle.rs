@@ -3,7 +3,8 @@
 use super::{Queue, QueueError, Started};
 use crate::error::unexpected;
 use crate::message::Handle;
-use engine::queue::{Action, BadValue, Outcome, Settled, Settlement};
+use engine::limits::REASON_BYTES_MAX;
+use engine::queue::{Action, BadValue, Outcome, Settled, Settlement, truncate_reason};
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -18,8 +19,8 @@ pub struct Settle<'a> {
 }
 
 impl<'a> Settle<'a> {
-    /// Says why the deliveries failed. All settlements must be the same [`Settlement::Release`]. A dead letter keeps
-    /// the first 512 bytes, from feature level 8 on.
+    /// Says why the deliveries failed. All settlements must be [`Settlement::Reject`], or the same
+    /// [`Settlement::Release`]. A dead letter keeps the first 512 bytes, from feature level 8 on.
     pub fn reason(self, reason: &'a str) -> Self {
         Self { reason, ..self }
     }
@@ -44,8 +45,8 @@ impl fmt::Debug for Settle<'_> {
 }
 
 impl Queue {
-    /// Acknowledges, nacks or extends 1 to 4,096 deliveries, and returns a result for each. Unless the queue is grouped,
-    /// a handle stays valid after its lease has ended, until the message is delivered again.
+    /// Acknowledges, nacks, rejects or extends 1 to 4,096 deliveries, and returns a result for each. Unless the queue is
+    /// grouped, a handle stays valid after its lease has ended, until the message is delivered again.
     pub fn settle<'a>(&'a self, deliveries: &'a [(Handle, Settlement)]) -> Settle<'a> {
         Settle { queue: self, deliveries, reason: "", started: None }
     }
@@ -58,22 +59,39 @@ impl Queue {
         if !reason.is_empty()
             && let Some(&(_, first)) = deliveries.first()
         {
-            // Several commands would not fail or succeed together.
-            let (Settlement::Release { delay_millis }, true) =
-                (first, deliveries.iter().all(|it| it.1 == first))
-            else {
-                let problem = "all settlements must be `Release` with the same delay; settle the others in a separate call";
-                return Err(BadValue::new("invalid settlement with a reason", problem).into());
-            };
             let handles = Vec::from_iter(deliveries.iter().map(|it| it.0));
-            match self.nack_with_reason(&handles, delay_millis, reason).await {
-                Err(QueueError::TooOld) => {}
-                answered => return answered,
+            // Several commands would not fail or succeed together.
+            match deliveries.iter().all(|it| it.1 == first).then_some(first) {
+                Some(Settlement::Release { delay_millis }) => {
+                    match self.nack_with_reason(&handles, delay_millis, reason).await {
+                        Err(QueueError::TooOld) => {}
+                        answered => return answered,
+                    }
+                }
+                Some(Settlement::Reject) => {
+                    let leases = handles.iter().map(|it| it.0).collect();
+                    let reason = truncate_reason(reason, REASON_BYTES_MAX).to_owned();
+                    return self
+                        .perform_settlement(Action::Reject { leases, reason }, handles.len())
+                        .await;
+                }
+                _ => {
+                    let problem = "all settlements must be `Reject`, or `Release` with the same delay; settle the others in a separate call";
+                    return Err(BadValue::new("invalid settlement with a reason", problem).into());
+                }
             }
         }
         let held = deliveries.iter().map(|(handle, settlement)| (handle.0, *settlement));
-        match self.perform(Action::Settle(held.collect())).await? {
-            (Outcome::Settled(settled), _) if settled.len() == deliveries.len() => Ok(settled),
+        self.perform_settlement(Action::Settle(held.collect()), deliveries.len()).await
+    }
+
+    pub(super) async fn perform_settlement(
+        &self,
+        action: Action,
+        count: usize,
+    ) -> Result<Vec<Settled>, QueueError> {
+        match self.perform(action).await? {
+            (Outcome::Settled(settled), _) if settled.len() == count => Ok(settled),
             (other, _) => Err(unexpected(&other).into()),
         }
     }

@@ -27,6 +27,16 @@ pub enum WorkEvent {
         /// The handler's error, or what else ended the job.
         reason: String,
     },
+    /// A job has rejected its message, which is not retried.
+    #[non_exhaustive]
+    Rejected {
+        /// The message's id.
+        id: MessageId,
+        /// The number of the delivery, from 1.
+        attempt: u32,
+        /// The handler's reason.
+        reason: String,
+    },
     /// A lease was lost before its job was acknowledged. The handler no longer runs.
     #[non_exhaustive]
     LeaseLost {
@@ -47,6 +57,9 @@ impl fmt::Display for WorkEvent {
             }
             Self::Failed { id, attempt, reason } => {
                 write!(f, "message {id}, attempt {attempt}, has failed: {reason}")
+            }
+            Self::Rejected { id, attempt, reason } => {
+                write!(f, "message {id}, attempt {attempt}, is rejected: {reason}")
             }
             Self::LeaseLost { id, attempt } => write!(
                 f,

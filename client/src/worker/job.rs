@@ -50,6 +50,16 @@ impl Job {
         self.guard.fail_and_wait(reason.to_string(), Some(delay))
     }
 
+    /// Fails the message without a retry. It moves to the dead-letter queue with `reason`, or is dropped if there is
+    /// none. Needs cluster level 9.
+    pub fn reject<R: Display>(
+        self,
+        reason: R,
+    ) -> impl Future<Output = Result<Settled, QueueError>> + use<R> {
+        let verdict = self.guard.report_rejection(reason.to_string());
+        self.guard.settle_and_wait(verdict)
+    }
+
     /// Gives the message back without a failure: it is available at once, and this delivery does not count.
     pub async fn give_back(self) -> Result<Settled, QueueError> {
         self.guard.settle_and_wait(Verdict::Return).await
@@ -100,6 +110,11 @@ impl SettleGuard {
         self.submit(verdict, None);
     }
 
+    pub(super) fn reject(mut self, reason: String) {
+        let verdict = self.report_rejection(reason);
+        self.submit(verdict, None);
+    }
+
     pub(super) fn interrupt(mut self, reason: String) {
         self.report_failure(reason, None);
         self.submit(Verdict::Return, None);
@@ -133,6 +148,12 @@ impl SettleGuard {
         let Held { id, attempt, .. } = *self.held();
         self.options.report(&WorkEvent::Failed { id, attempt, reason: reason.clone() });
         Verdict::Nack { reason, delay }
+    }
+
+    fn report_rejection(&self, reason: String) -> Verdict {
+        let Held { id, attempt, .. } = *self.held();
+        self.options.report(&WorkEvent::Rejected { id, attempt, reason: reason.clone() });
+        Verdict::Reject { reason }
     }
 
     fn held(&self) -> &Held {

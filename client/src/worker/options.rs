@@ -118,7 +118,10 @@ impl WorkOptions {
     pub(super) fn report(&self, event: &WorkEvent) {
         match event {
             WorkEvent::Acknowledged { .. } => tracing::debug!(target: "client::worker", "{event}"),
-            WorkEvent::Failed { .. } | WorkEvent::LeaseLost { .. } | WorkEvent::CallFailed(_) => {
+            WorkEvent::Failed { .. }
+            | WorkEvent::Rejected { .. }
+            | WorkEvent::LeaseLost { .. }
+            | WorkEvent::CallFailed(_) => {
                 tracing::warn!(target: "client::worker", "{event}");
             }
         }

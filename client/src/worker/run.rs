@@ -75,8 +75,10 @@ impl Queue {
         self.run_jobs(options, stop, ends).await
     }
 
-    /// Like [`work_until`](Self::work_until), for a handler that can also be interrupted.
-    #[doc(hidden)]
+    /// Like [`work_until`](Self::work_until), for a handler that chooses how its job ends, such as by a rejection.
+    ///
+    /// # Errors
+    /// As [`work_until`](Self::work_until).
     pub async fn run_jobs<F>(
         &self,
         options: WorkOptions,
@@ -129,6 +131,8 @@ pub enum JobEnd {
     Succeeded,
     /// The message is nacked with this reason.
     Failed(String),
+    /// The message is rejected with this reason, and is not retried; see [`Job::reject`].
+    Rejected(String),
     /// The worker could not run the job to its end, for this reason. The delivery does not count.
     Interrupted(String),
     /// Another consumer may have the message by now.
@@ -159,6 +163,7 @@ async fn run_job(
     match end {
         JobEnd::Succeeded => guard.ack(),
         JobEnd::Failed(reason) => guard.fail(reason, None),
+        JobEnd::Rejected(reason) => guard.reject(reason),
         JobEnd::LeaseLost => guard.abandon(),
         JobEnd::Interrupted(reason) => guard.interrupt(reason),
     }

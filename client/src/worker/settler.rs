@@ -40,6 +40,9 @@ pub(super) enum Verdict {
         reason: String,
         delay: Option<Duration>,
     },
+    Reject {
+        reason: String,
+    },
     /// The worker did not start or finish the job, so the delivery should not count.
     Return,
     /// The lease ends now. Only the cluster knows whether an outage is to blame, and so whether the delivery counts.
@@ -110,6 +113,7 @@ impl<'a> Settler<'a> {
             Verdict::Return => 1,
             Verdict::Expire => 2,
             Verdict::Nack { .. } => 3,
+            Verdict::Reject { .. } => 4,
         });
         let handles = |is_wanted: fn(&Verdict) -> bool| -> Vec<Handle> {
             let wanted = batch.iter().filter(|request| is_wanted(&request.verdict));
@@ -139,6 +143,13 @@ impl<'a> Settler<'a> {
             };
             nacks.push(start(nack(queue, held.lease.handle, reason, delay)).await);
         }
+        let mut rejections = Vec::new();
+        for Request { held, verdict, .. } in &*batch {
+            let Verdict::Reject { reason } = verdict else { continue };
+            let one = [(held.lease.handle, Settlement::Reject)];
+            rejections
+                .push(start(async move { Ok(queue.settle(&one).reason(reason).await?[0]) }).await);
+        }
         let mut results = Vec::new();
         for (count, call) in calls {
             match call.await {
@@ -147,6 +158,9 @@ impl<'a> Settler<'a> {
             }
         }
         for call in nacks {
+            results.push(call.await);
+        }
+        for call in rejections {
             results.push(call.await);
         }
         results
@@ -190,7 +204,10 @@ impl<'a> Settler<'a> {
             (Ok(Settled::Expired), Verdict::Ack) => {
                 self.options.report(&WorkEvent::LeaseLost { id, attempt });
             }
-            (Ok(_), Verdict::Nack { .. } | Verdict::Return | Verdict::Expire) => {}
+            (
+                Ok(_),
+                Verdict::Nack { .. } | Verdict::Reject { .. } | Verdict::Return | Verdict::Expire,
+            ) => {}
             (Err(error), _) => {
                 request.failures_while_stopping += u32::from(is_stopping);
                 if is_transient(&error)

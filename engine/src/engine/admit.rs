@@ -94,7 +94,7 @@ impl<S: StateMachine> Engine<S> {
         self.raft.is_leader().then_some(()).ok_or_else(not_leader)
     }
 
-    fn check_may_append(&self) -> Result<(), Rejection> {
+    pub(super) fn check_may_append(&self) -> Result<(), Rejection> {
         self.check_is_leader()?;
         // Refuse during a leadership transfer: the target would have to replicate each new entry first, which delays
         // it.

@@ -7,7 +7,7 @@
 //! refer to.
 
 use super::lookahead::Lookahead;
-use super::{Effect, Effects, Engine, Event};
+use super::{Effect, Effects, Engine, Event, apply_leader_command};
 use crate::access::ResolvedAccessChange;
 use crate::agreement::Agreement;
 use crate::api::{CommandError, Response};
@@ -259,6 +259,17 @@ impl<S: StateMachine> Engine<S> {
                     .into_iter()
                     .for_each(|it| self.stamping.bounds.push(it));
                 return Ok(());
+            }
+            Some(Control::LeaderCommand) => {
+                let context = CommandContext {
+                    term: record.term(),
+                    index,
+                    log_time: record.hlc(),
+                    offset: 0,
+                };
+                let applied = apply_leader_command(&mut self.machine, context, payload);
+                self.turn.applying.add(self.machine.take_work());
+                return applied;
             }
             Some(Control::Users) => ResolvedAccessChange::read(kind, payload)?
                 .into_iter()

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | the vocabulary | `io`, `event`, `config` |
 //! | a request, in order | `access`, `admit`, `propose` or `read`, `apply` with `lookahead`, `fetches` with `excerpts` |
+//! | the ticks of schedules | `leader_commands` |
 //! | short turns | `turn` |
 //! | operators' requests | `change` (members and leader), `agreement` (levels and settings), `backups` |
 //! | a short log | `snapshots` with `pace`, `install`, `kept_log`, `referenced`, `reclaim`, `relocation` |
@@ -33,6 +34,7 @@ mod index_set;
 mod install;
 mod io;
 mod kept_log;
+mod leader_commands;
 mod leaps;
 mod links;
 mod lookahead;
@@ -94,6 +96,8 @@ use fetches::{FetchPurpose, Fetches, PendingBodyReads};
 use fitness::HealthMonitor;
 use install::Install;
 use io::{Effects, ServeResult, not_leader, respond_all};
+#[doc(hidden)]
+pub use leader_commands::apply_leader_command;
 use leaps::LogTimeJumpState;
 use propose::Proposals;
 use read::ReadQueue;
@@ -161,6 +165,8 @@ pub struct Engine<S: StateMachine> {
     pub(crate) opened_last_index: LogIndex,
     /// On a leader: when to append the next tick (an empty entry that advances log time), on the monotonic clock.
     tick_at: Option<Micros>,
+    /// The last entry that this member appended for its state machine; see `leader_commands`.
+    last_leader_command: (Term, LogIndex),
     /// The role, term and leader that were last reported in an `Event::Role`.
     told: (RoleName, Term, Option<NodeId>),
     pub(crate) group: GroupId,
@@ -236,6 +242,7 @@ impl<S: StateMachine> Engine<S> {
             clock: Clock::recovered(recovered.last_stamp.max(applied_stamp)),
             time: Timekeeper::new(config.node, config.seed),
             stamping: TimestampErrorTracker::default(),
+            last_leader_command: Default::default(),
             leaps: LogTimeJumpState::default(),
             machine,
             sessions: Sessions::new(&config.limits),
@@ -410,6 +417,7 @@ impl<S: StateMachine> Engine<S> {
             self.append_agreement_if_changed(now);
             self.append_time_change(now);
             self.append_batch_unless_disk_busy(now);
+            self.append_leader_command(now);
             self.append_tick(now);
             self.append_reclaim_tick(now);
         }
@@ -430,7 +438,8 @@ impl<S: StateMachine> Engine<S> {
         }
         self.machine.detached_mut().into_iter().for_each(|it| it.submit());
         self.raft.trim_cache();
-        self.tick_at = self.tick_deadline(now);
+        self.tick_at =
+            self.tick_deadline(now).into_iter().chain(self.leader_command_deadline(now)).min();
         self.end_turn();
     }
 
@@ -579,11 +588,14 @@ impl<S: StateMachine> Engine<S> {
             return None;
         }
         let due = [self.machine.next_deadline(), self.idle_tick_due(), self.state_check_due()];
-        let due = due.into_iter().flatten().min()?;
+        Some(self.monotonic_time_after(due.into_iter().flatten().min()?, now))
+    }
+
+    fn monotonic_time_after(&self, due: Hlc, now: Now) -> Micros {
         // Wait one more millisecond: the deadline is a hybrid logical timestamp, and its logical counter may be above
         // zero.
         let wait = (due.millis() + 1).saturating_sub(self.log_time(now).as_millis());
-        Some(now.monotonic + Micros::from_millis(wait))
+        now.monotonic + Micros::from_millis(wait)
     }
 
     fn append(&mut self, now: Now, builder: RecordBuilder, kind: EntryKind) -> LogIndex {

@@ -151,7 +151,7 @@ fn parse_relocated_bodies(payload: &[u8]) -> Option<Vec<RelocatedBody<'_>>> {
 }
 
 /// The byte ranges in a record's payload that may be message bodies.
-fn bodies_in<S: StateMachine>(record: &Record) -> Vec<BodyRef> {
+fn bodies_in<S: StateMachine>(machine: &S, record: &Record) -> Vec<BodyRef> {
     let mut bodies = Vec::new();
     let mut push = |offset: usize, len: usize| {
         let fits = "within a record";
@@ -173,7 +173,11 @@ fn bodies_in<S: StateMachine>(record: &Record) -> Vec<BodyRef> {
             let moved = parse_relocated_bodies(record.payload()).unwrap_or_default();
             moved.iter().for_each(|it| push(it.offset as usize, it.body.len()));
         }
-        EntryKind::Noop | EntryKind::Tick | EntryKind::Membership | EntryKind::Space => {}
+        EntryKind::Space => {
+            let all = super::leader_commands::bodies_in(machine, record.payload());
+            all.into_iter().for_each(|it| push(it.start, it.len()));
+        }
+        EntryKind::Noop | EntryKind::Tick | EntryKind::Membership => {}
     }
     bodies
 }
@@ -269,8 +273,9 @@ impl<S: StateMachine> Engine<S> {
     fn collect_bodies(&mut self, record: &Record) {
         let bytes = record.bytes().len() as u64;
         self.relocation.budget_bytes = self.relocation.budget_bytes.saturating_sub(bytes);
-        let bodies =
-            bodies_in::<S>(record).into_iter().map(|it| (it.position, body_of(record, it)));
+        let bodies = bodies_in(&self.machine, record)
+            .into_iter()
+            .map(|it| (it.position, body_of(record, it)));
         let live = Vec::from_iter(bodies.filter(|(from, body)| self.machine.is_live(*from, body)));
         // Headers and checksums alone can make an entry look sparse. A copy that is no smaller would move forever.
         let copy_bytes = live.iter().map(|(_, body)| ITEM_HEADER_BYTES + body.len()).sum::<usize>();

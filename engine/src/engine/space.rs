@@ -161,6 +161,10 @@ impl<S: StateMachine> Engine<S> {
         Ok(Event::Space { shortage: self.space.shortage.clone() })
     }
 
+    pub(super) fn is_quorum_low_on_space(&self) -> bool {
+        self.space.shortage.is_some() || matches!(self.space.opinion, Some((true, _)))
+    }
+
     /// Refuses a block that would add stored data while disk space is short. Retries of applied commands are allowed:
     /// they add nothing, and the client needs their outcome.
     pub(super) fn check_space(

@@ -2,13 +2,15 @@
 
 mod inquiries;
 pub(super) mod leases;
+mod ticks;
 
 use super::compat::v1::{Command, Query, Reply};
 use super::compat::{self, carrier, reorder, v1_codec};
+use super::protocol::calendar::{TimeZoneData, bundled_time_zone};
 use super::protocol::inquiry::Inquiry;
-use super::protocol::invalid::Invalid;
+use super::protocol::invalid::{BadValue, Invalid};
 use super::protocol::outcome::{Outcome, Refusal};
-use super::protocol::request::{Request, RequestKind};
+use super::protocol::request::{Request, RequestKind, SendMessages};
 use super::protocol::response::Page;
 use super::protocol::topic::{TopicInfo, TopicOperation};
 use super::protocol::transaction::TransactionView;
@@ -21,7 +23,7 @@ use super::verbs::read::Summary;
 use super::verbs::rights::{check_command, check_query};
 use super::{Settlement, Transaction};
 use crate::access::{Denied, User};
-use crate::agreement::Agreement;
+use crate::agreement::{Agreement, LEVEL_DELIVERY_CONTRACT};
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position};
@@ -32,7 +34,7 @@ use crate::limits::{self, Limits};
 use crate::queue::protocol::accounting::{Loss, LossCause, QueueFlow, TopicRouting};
 use crate::queue::protocol::definitions::DefinitionsRecord;
 use crate::queue::protocol::topic::TopicAction;
-use crate::state_machine::unstable::{Accounting, Incremental};
+use crate::state_machine::unstable::{Accounting, Incremental, LeaderCommands};
 use crate::state_machine::{
     BodyChanges, BodyRef, CommandContext, RestoreError, RestoreProgress, SnapshotReader,
     StateMachine, WatchOutcome, read_value,
@@ -56,6 +58,8 @@ pub struct Queues {
     snapshots: Snapshots,
     /// This node's configured limit on body size. Used only for validation, because it may differ between nodes.
     body_bytes_max: u32,
+    /// Never used while an entry is applied, for the same reason.
+    time_zones: TimeZoneData,
 }
 
 impl Queues {
@@ -67,6 +71,7 @@ impl Queues {
             state: State::new(dedup, IdScope::default()),
             snapshots: Snapshots::default(),
             body_bytes_max: limits.body_bytes_max.min(limits::BODY_BYTES_MAX),
+            time_zones: bundled_time_zone,
         }
     }
 
@@ -183,14 +188,19 @@ impl Queues {
     #[inline(never)]
     fn execute(&mut self, context: CommandContext, command: &[u8]) -> Reply {
         // Use the hard limit on body size: the configured limits may differ between nodes.
-        let request = compat::decode(command, limits::BODY_BYTES_MAX);
+        let mut request = compat::decode(command, limits::BODY_BYTES_MAX);
         // A request that needs a higher cluster level gets the reply that older builds give: undecodable.
-        let Some(request) = request.as_ref().filter(|it| self.state.features.has_level(it.level))
+        let Some(request) = request.as_mut().filter(|it| self.state.features.has_level(it.level))
         else {
             return self.execute_across_queues(context, command);
         };
         if let Err(invalid) = request.check(limits::BODY_BYTES_MAX) {
             return Reply::Invalid(invalid);
+        }
+        if request.level >= LEVEL_DELIVERY_CONTRACT
+            && let Err(reply) = self.prepare(&mut request.verb)
+        {
+            return reply;
         }
         match (self.state.execute(context, request), &request.terms) {
             (Ok(response), None) => v1_codec::reply(response),
@@ -198,6 +208,20 @@ impl Queues {
                 carrier::response_to_reply(response, terms.options.is_detailed)
             }
             (Err(refused), _) => carrier::refusal(refused),
+        }
+    }
+
+    /// Checks a schedule, and turns delivery dates into delays.
+    #[cold]
+    fn prepare(&self, verb: &mut RequestKind<'_>) -> Result<(), Reply> {
+        let utc = self.state.timeline.utc(self.state.now);
+        match verb {
+            RequestKind::Schedule { name, action } => action.check(name).map_err(bad_value),
+            RequestKind::Send { messages: SendMessages::WithOptions(all), .. } => all
+                .iter_mut()
+                .try_for_each(|it| it.resolve_date(utc))
+                .map_err(|it| carrier::refusal(it.into())),
+            _ => Ok(()),
         }
     }
 
@@ -216,7 +240,18 @@ impl Queues {
                 self.state.definitions.add(record);
                 Ok(Outcome::Done)
             }
-            Ok(AcrossQueues::Transaction(transaction)) => {
+            Ok(AcrossQueues::Transaction(it))
+                if !self.state.features.contract && it.needs_level_9() =>
+            {
+                return Reply::Invalid(Invalid::Undecodable);
+            }
+            Ok(AcrossQueues::Transaction(mut transaction)) => {
+                let utc = self.state.timeline.utc(self.state.now);
+                for (ordinal, put) in (0..).zip(&mut transaction.put) {
+                    if let Err(refusal) = put.sending.resolve_date(utc) {
+                        return Outcome::PutRefused { ordinal, refusal }.wrap_in_reply();
+                    }
+                }
                 self.state.transact(context, &transaction)
             }
             Ok(AcrossQueues::Topic(operation)) => self.state.execute_on_topic(position, &operation),
@@ -244,7 +279,11 @@ fn decode_across_queues(command: &[u8], body_bytes_max: u32) -> Result<AcrossQue
             }
         },
     };
-    checked.map_err(|bad| Outcome::BadValue(bad.into()).wrap_in_reply())
+    checked.map_err(bad_value)
+}
+
+fn bad_value(bad: BadValue) -> Reply {
+    Outcome::BadValue(bad.into()).wrap_in_reply()
 }
 
 impl StateMachine for Queues {
@@ -254,7 +293,14 @@ impl StateMachine for Queues {
     /// applied the entry that raised the level yet.
     fn validate(&self, command: &[u8]) -> Result<(), Reply> {
         match &compat::decode(command, self.body_bytes_max) {
-            Some(request) => request.check(self.body_bytes_max).map_err(Reply::Invalid),
+            Some(request) => {
+                request.check(self.body_bytes_max).map_err(Reply::Invalid)?;
+                let RequestKind::Schedule { name, action } = &request.verb else { return Ok(()) };
+                action
+                    .check(name)
+                    .and_then(|()| action.check_calendar(self.time_zones))
+                    .map_err(bad_value)
+            }
             None => decode_across_queues(command, self.body_bytes_max).map(drop),
         }
     }
@@ -287,6 +333,15 @@ impl StateMachine for Queues {
 
     #[inline]
     fn accounting_mut(&mut self) -> Option<&mut dyn Accounting<Reply>> {
+        Some(self)
+    }
+
+    #[inline]
+    fn leader_commands(&self) -> Option<&dyn LeaderCommands> {
+        Some(self)
+    }
+
+    fn leader_commands_mut(&mut self) -> Option<&mut dyn LeaderCommands> {
         Some(self)
     }
 

@@ -49,6 +49,8 @@ pub use protocol::accounting::{
     Loss, LossCause, MessageDetails, QueueFlow, RemovalCause, TopicRouting,
 };
 #[doc(hidden)]
+pub use protocol::calendar::{TimeZoneData, bundled_time_zone};
+#[doc(hidden)]
 pub use protocol::definitions::{AppliedDefinitions, DefinitionsRecord};
 #[doc(hidden)]
 pub use protocol::failure::truncate_reason;
@@ -63,6 +65,11 @@ pub use protocol::outcome::Published;
 pub use protocol::outcome::{
     Accepted, DeliveryInfo, Description, Lease, Outcome, OutcomeDetail, QueueInfo, Redrive,
     RedriveSkippedMessages, RedriveState, Refusal, Settled,
+};
+#[doc(hidden)]
+pub use protocol::schedule::ScheduleAction;
+pub use protocol::schedule::{
+    SCHEDULE_HEADER, ScheduleInfo, ScheduleSettings, TICK_HEADER, TickError,
 };
 #[doc(hidden)]
 pub use protocol::settings::Setting;

@@ -17,6 +17,7 @@ pub(crate) enum Control {
     StampBound = 3,
     Users = 4,
     TimeChange = 6,
+    LeaderCommand = 7,
 }
 
 impl Control {
@@ -27,8 +28,14 @@ impl Control {
 
     /// The type of a control entry, from the first byte of its payload; `None` if it is unknown.
     pub(crate) fn from_payload(payload: &[u8]) -> Option<Self> {
-        let all =
-            [Self::Shortage, Self::Agreement, Self::StampBound, Self::Users, Self::TimeChange];
+        let all = [
+            Self::Shortage,
+            Self::Agreement,
+            Self::StampBound,
+            Self::Users,
+            Self::TimeChange,
+            Self::LeaderCommand,
+        ];
         all.into_iter().find(|control| payload.first() == Some(&control.tag()))
     }
 

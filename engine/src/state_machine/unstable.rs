@@ -3,7 +3,7 @@
 //! A machine implements the traits that it needs, and returns itself from the matching methods of [`StateMachine`].
 //! The engine calls them through [`Capabilities`], which supplies the behaviour of a machine without them.
 
-use super::{CommandContext, StateMachine};
+use super::{CommandContext, RestoreError, StateMachine};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Term};
 use crate::time::Micros;
@@ -12,6 +12,7 @@ use crate::work::WorkAmount;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
+use core::ops::Range;
 
 /// A machine that splits steps which would take too long for one turn. `R` is its reply.
 pub trait Incremental<R> {
@@ -60,6 +61,28 @@ pub trait Accounting<R> {
 
     /// Adds the machine's resource pools to a report. `sessions_bytes` is what the sessions add to the state.
     fn usage(&self, sessions_bytes: u64, usage: &mut Usage);
+}
+
+/// A machine for which the leader appends commands by itself. They have no session and no reply, and no client can send one.
+pub trait LeaderCommands {
+    /// The log time after which the next command is due.
+    fn next_command_due(&self) -> Option<Hlc>;
+
+    /// Encodes that command. It may depend on data that only this member has.
+    fn write_command(&self, log_time: Hlc, out: &mut Vec<u8>);
+
+    /// Applies a command. Other entries may have changed the state since it was written.
+    ///
+    /// # Errors
+    /// The command does not decode.
+    fn apply_command(
+        &mut self,
+        context: CommandContext,
+        command: &[u8],
+    ) -> Result<(), RestoreError>;
+
+    /// As [`StateMachine::bodies_of`].
+    fn bodies_of_command(&self, command: &[u8]) -> Vec<Range<usize>>;
 }
 
 /// A machine that turns each call into a job for a worker on another thread. Its driver must run a turn whenever the

@@ -48,6 +48,8 @@ mod reach;
 mod receive;
 mod rest;
 mod routes;
+#[doc(hidden)]
+pub mod schedule_forms;
 mod service;
 #[doc(hidden)]
 pub mod setting_table;

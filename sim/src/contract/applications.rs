@@ -20,7 +20,7 @@ const EUROPE: (Name, &[Name]) = ("eu.*", &["eu.paid", "eu.new"]);
 /// A use of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Application {
-    /// Workers that fail, stall and requeue, and an operator who redrives their dead letters into a small queue.
+    /// Workers that fail, reject, stall and requeue, and an operator who redrives their dead letters into a small queue.
     Workers,
     /// Three transactional stages, which begin when the cluster is full.
     Pipeline,
@@ -32,6 +32,8 @@ pub enum Application {
     Housekeeping,
     /// Nodes that start with a definitions file, and an operator who applies newer ones.
     Definitions,
+    /// Schedules that are replaced, paused and deleted.
+    Schedules,
 }
 
 impl Application {
@@ -40,6 +42,9 @@ impl Application {
         [Self::Workers, Self::Replay, Self::TimeLimits, Self::Housekeeping, Self::Definitions];
 
     pub(super) fn draw(scenario: &Scenario) -> Vec<Self> {
+        if scenario.tests_schedules() {
+            return vec![Self::Schedules];
+        }
         if scenario.starts_full() {
             return vec![Self::Pipeline];
         }
@@ -56,6 +61,7 @@ impl Application {
             Self::TimeLimits => Box::pin(time_limits(user)),
             Self::Housekeeping => Box::pin(housekeeping(user)),
             Self::Definitions => Box::pin(definitions(user)),
+            Self::Schedules => Box::pin(super::schedules::run(user)),
         }
     }
 }
@@ -106,6 +112,10 @@ async fn workers(user: &User<'_>) {
                     End::Failed,
                     End::Lapsed,
                 ]) {
+                    End::Failed if user.uses_level_9 && job.item % 3 == 0 => {
+                        user.settle(job, Settlement::Reject).await;
+                        End::Rejected
+                    }
                     End::Failed => {
                         user.settle(
                             job,

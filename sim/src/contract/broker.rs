@@ -1,5 +1,6 @@
 //! The way from an application to a cluster.
 
+use super::tick_checker::Entry;
 use engine::queue::{Action, LeaseRef, Message, QueueFlow, QueueInfo, TopicAction, Transaction};
 use std::fmt;
 use std::pin::Pin;
@@ -9,6 +10,8 @@ pub(crate) type Task<'a, T = ()> = Pin<Box<dyn Future<Output = T> + 'a>>;
 pub(crate) trait Broker {
     /// The time since the run began.
     fn now_ms(&self) -> u64;
+    /// The true time, in milliseconds since 1970.
+    fn utc_ms(&self) -> u64;
     fn sleep(&self, millis: u64) -> Task<'_>;
     /// Makes one attempt.
     fn call<'a>(&'a self, request: &'a Request) -> Task<'a, Answer>;
@@ -21,6 +24,10 @@ pub(crate) enum Request {
     Commit(Transaction),
     Count(&'static str),
     Flow(&'static str),
+    /// The ticks and markers in a queue.
+    Entries(&'static str),
+    /// By how many milliseconds an operator has set the clock back.
+    ClockCorrection,
     /// How many subscriptions of a topic are replaying.
     Replaying(&'static str),
     /// Applies a definitions file, as a starting node or as an operator does.
@@ -37,6 +44,8 @@ pub(crate) enum Answer {
     Done(u64),
     /// Items with their leases.
     Received(Vec<(u64, LeaseRef)>),
+    /// With their timestamps.
+    Entries(Vec<(Entry, u64)>),
     Counts {
         entered: u64,
         held: u64,

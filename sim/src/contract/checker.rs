@@ -43,6 +43,8 @@ pub(super) enum End {
     PerhapsAcknowledged,
     /// The consumer said that it had failed.
     Failed,
+    /// The consumer said that no retry would help.
+    Rejected,
     /// The cluster had no room for the consumer's transaction.
     Refused,
     /// The lease ran out.
@@ -52,6 +54,8 @@ pub(super) enum End {
 #[derive(Debug)]
 pub(super) enum Fact {
     Created(Limits),
+    /// The finding of another checker.
+    Broken(String),
     /// The queue takes the messages of a topic with these subjects, from now on.
     Subscribed {
         topic: Name,
@@ -117,6 +121,7 @@ pub(super) fn check(history: &[Event], outages: &[Span]) -> Result<u64, String> 
             Fact::Sent { message, is_confirmed } => {
                 sends.extend([(message.number, (message, span, is_confirmed))])
             }
+            Fact::Broken(ref what) => return Err(format!("{what}, in `{name}`")),
             Fact::Serves(other) => drop(served.insert(name, other)),
             Fact::Feeds(next) => drop(fed_by.insert(next, name)),
             Fact::Handled { item, lease_ms, end } => {
@@ -249,10 +254,11 @@ impl Queue<'_> {
         }
     }
 
-    /// A dead letter needs its full number of failures. An outage or a refusal is none; a receive without an answer may be one.
+    /// A dead letter needs a rejection, or its full number of failures. An outage or a refusal is none; a receive
+    /// without an answer may be one.
     fn check_dead_letters(&self, outages: &[Span]) -> Result<(), String> {
         let is_failure = |&&(at, lease_ms, end): &&(Span, u64, End)| match end {
-            End::Acknowledged | End::Refused => false,
+            End::Acknowledged | End::Refused | End::Rejected => false,
             End::Failed => true,
             End::Lapsed | End::PerhapsAcknowledged => !outages.iter().any(|it| {
                 at.to <= it.from
@@ -274,6 +280,8 @@ impl Queue<'_> {
             .values()
             .map(|all| (all.iter().filter(is_failure).count() + unanswered) / max)
             .sum();
+        let earned =
+            earned + self.deliveries.values().flatten().filter(|it| it.2 == End::Rejected).count();
         if letters > earned as u64 {
             return Err(format!(
                 "blamed: {letters} dead letters, and the consumers' failures explain {earned}"

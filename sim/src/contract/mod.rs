@@ -9,9 +9,11 @@ pub(crate) mod broker;
 mod checker;
 #[cfg(any(feature = "sim", feature = "processes"))]
 pub mod native;
+pub(crate) mod schedules;
+mod tick_checker;
 mod user;
 
-pub use crate::scenario::contract::SEEDS;
+pub use crate::scenario::contract::{SCHEDULE_SEEDS, SEEDS};
 pub use applications::Application;
 pub use checker::Span;
 
@@ -31,6 +33,8 @@ pub struct Workload {
     pub until_ms: u64,
     /// The most messages in one call of the pipeline.
     pub batch: u32,
+    /// Whether the applications use rejections and delivery dates.
+    pub uses_level_9: bool,
 }
 
 /// What the users of a run did and were told.
@@ -46,6 +50,7 @@ impl Workload {
             applications: Application::draw(scenario),
             until_ms: scenario.faults_ms,
             batch: 20,
+            uses_level_9: true,
         }
     }
 
@@ -58,7 +63,7 @@ impl Workload {
     /// Ends when every queue is drained, which is never if the cluster is stuck.
     pub(crate) async fn run(&self, broker: &dyn Broker) -> History {
         let events = RefCell::default();
-        let user = User::new(broker, &events, self.seed, self.until_ms);
+        let user = User::new(broker, &events, self.seed, self.until_ms, self.uses_level_9);
         join_all(self.applications.iter().map(|it| it.run(&user, self.batch)).collect()).await;
         History(events.take())
     }

@@ -1,9 +1,10 @@
 //! The client library as a broker, on simulated or real nodes.
 
 use super::broker::{Answer, Broker, Request, Task, item_of};
+use super::schedules::entry_of;
 use crate::real_nodes::runtime::time::{Instant, sleep};
 use client::{CallError, Client, Handle, NewMessage, Queue, QueueError, Topic};
-use engine::queue::{Action, Message, Refusal, Settled, TopicAction, Transaction};
+use engine::queue::{Action, Message, Refusal, ScheduleAction, Settled, TopicAction, Transaction};
 use node::definitions::{Definitions, Error, PlanOptions, apply_at_start, plan, record_applied};
 use std::time::Duration;
 
@@ -16,11 +17,17 @@ pub struct Native {
     pub client: Client,
     /// The time 0 of the history.
     pub origin: Instant,
+    /// The same, in milliseconds since 1970.
+    pub origin_utc_ms: u64,
 }
 
 impl Broker for Native {
     fn now_ms(&self) -> u64 {
         self.origin.elapsed().as_millis() as u64
+    }
+
+    fn utc_ms(&self) -> u64 {
+        self.origin_utc_ms + self.now_ms()
     }
 
     fn sleep(&self, millis: u64) -> Task<'_> {
@@ -62,6 +69,18 @@ impl Native {
             }
             Request::Count(name) => Answer::of_info(&client.queue(name).describe().await?.info),
             Request::Flow(name) => Answer::of_flow(&client.queue(name).flow().await?),
+            Request::Entries(name) => {
+                let all = client.queue(name).browse(None, 4_096).await?;
+                Answer::Entries(
+                    all.iter()
+                        .map(|it| (entry_of(&it.message), it.receipt.stamp.millis()))
+                        .collect(),
+                )
+            }
+            Request::ClockCorrection => client
+                .timeline_status(None)
+                .await
+                .map_or(Answer::Unavailable, |it| Answer::Done(it.timeline.ahead_millis())),
             Request::Replaying(name) => {
                 Answer::Done(client.topic(name).describe().await?.info.replaying)
             }
@@ -99,6 +118,12 @@ async fn on_queue(queue: Queue, action: Action) -> Result<Answer, QueueError> {
         )),
         Action::Create(settings) => queue.create(*settings).await.map(done),
         Action::Update(settings) => queue.set(*settings).await.map(done),
+        Action::Schedule { name, action } => match (queue.schedule(name), action) {
+            (it, ScheduleAction::Set(settings)) => it.set(*settings).await.map(done),
+            (it, ScheduleAction::Pause) => it.pause().await.map(done),
+            (it, ScheduleAction::Resume) => it.resume().await.map(done),
+            (it, _) => it.delete().await.map(done),
+        },
         Action::Purge => queue.purge().await.map(done),
         Action::Delete => queue.delete().await.map(done),
         Action::StartRedrive { to, per_second } => {

@@ -23,6 +23,7 @@ pub(super) struct User<'a> {
     stream: RefCell<Stream>,
     numbers: Cell<u64>,
     until_ms: u64,
+    pub(super) uses_level_9: bool,
 }
 
 /// The last answer to a request, and the time from its first attempt.
@@ -94,6 +95,7 @@ impl<'a> User<'a> {
         history: &'a RefCell<Vec<Event>>,
         seed: u64,
         until_ms: u64,
+        uses_level_9: bool,
     ) -> Self {
         Self {
             broker,
@@ -101,6 +103,7 @@ impl<'a> User<'a> {
             stream: Stream::new(seed, "contract").into(),
             numbers: Cell::new(1),
             until_ms,
+            uses_level_9,
         }
     }
 
@@ -126,6 +129,10 @@ impl<'a> User<'a> {
 
     pub(super) fn pause(&self, mean_ms: u64) -> Task<'_> {
         self.broker.sleep(self.stream.borrow_mut().between(1, 2 * mean_ms))
+    }
+
+    pub(super) fn sleep(&self, millis: u64) -> Task<'_> {
+        self.broker.sleep(millis)
     }
 
     pub(super) fn record(&self, queue: Name, span: Span, fact: Fact) {
@@ -209,7 +216,14 @@ impl<'a> User<'a> {
 
     /// Sends or publishes items that all go the same way. Returns whether that was confirmed.
     pub(super) async fn send(&self, items: &[Item]) -> bool {
-        let puts = items.iter().map(|item| put(*item, item.number));
+        let puts = items.iter().map(|item| {
+            let mut it = put(*item, item.number);
+            if self.uses_level_9 && item.delay_ms > 0 && item.number % 2 == 0 {
+                (it.options.delay_millis, it.options.deliver_at_millis) =
+                    (0, Some(self.broker.utc_ms() + item.delay_ms));
+            }
+            it
+        });
         let reply = match items[0].subject {
             Some(_) => self.commit(&[], puts.collect()).await,
             None => {

@@ -1,12 +1,14 @@
 //! The applications of the delivery contract on the lockstep world. They are one future, which is polled whenever a
 //! client is free to carry a request.
 
+use super::clock::EPOCH_US;
 use super::state_machine::Operation;
 use super::state_machine::application::{Application, ClientStep};
 use super::state_machine::case::Case;
 use super::state_machine::subject::run_case;
 use crate::contract::Workload;
 use crate::contract::broker::{Answer, Broker, Request, Task, item_of};
+use crate::contract::schedules::entry_of;
 use crate::oracle::{Rule, Violation};
 use crate::scenario::Scenario;
 use crate::streams::Stream;
@@ -74,6 +76,10 @@ impl Broker for Mailbox {
         self.now_ms.get()
     }
 
+    fn utc_ms(&self) -> u64 {
+        EPOCH_US / 1_000 + self.now_ms()
+    }
+
     fn sleep(&self, millis: u64) -> Task<'_> {
         let until = self.now_ms() + millis;
         Box::pin(poll_fn(
@@ -85,6 +91,7 @@ impl Broker for Mailbox {
         let slot = AnswerSlot::default();
         match request {
             Request::Apply { .. } => slot.set(Some(Answer::Refused)),
+            Request::ClockCorrection => slot.set(Some(Answer::Done(0))),
             _ => self.requests.borrow_mut().push_back((request.clone(), Rc::clone(&slot))),
         }
         Box::pin(poll_fn(move |_| slot.take().map_or(Poll::Pending, Poll::Ready)))
@@ -165,12 +172,26 @@ fn encode(request: Request) -> Operation {
         Request::Replaying(name) => {
             return query(Inquiry::Topics(TopicInquiry::Describe { topic: name.into() }));
         }
-        Request::Apply { .. } => unreachable!("it is refused at once"),
+        Request::Entries(name) => {
+            return Operation::Query(
+                queue::Query::Browse { queue: name.into(), after: None, max: 4_096 }.encode(),
+            );
+        }
+        Request::Apply { .. } | Request::ClockCorrection => unreachable!("it is answered at once"),
     }
     Operation::Command(command)
 }
 
 fn decode(reply: &Reply, bodies: &[Bytes]) -> Answer {
+    let messages = bodies.iter().map(|it| Message::decode(it).expect("a body is a message"));
+    if let Reply::Browsed(all) = reply {
+        return Answer::Entries(
+            messages
+                .zip(all)
+                .map(|(message, it)| (entry_of(&message), it.receipt.stamp.millis()))
+                .collect(),
+        );
+    }
     // The cluster has not reached its level yet.
     let Some(outcome) = Outcome::of(reply) else { return Answer::Unavailable };
     match outcome {
@@ -178,8 +199,7 @@ fn decode(reply: &Reply, bodies: &[Bytes]) -> Answer {
         Outcome::Refused(_) | Outcome::PutRefused { .. } | Outcome::BadValue(_) => Answer::Refused,
         Outcome::Full(_) => Answer::Full,
         Outcome::Received { token, handouts, .. } => {
-            let items =
-                bodies.iter().map(|it| item_of(&Message::decode(it).expect("a body is a message")));
+            let items = messages.map(|it| item_of(&it));
             Answer::Received(
                 items
                     .zip(

@@ -4,6 +4,7 @@ use super::app::{Cluster, Simulation};
 use crate::contract::Workload;
 use crate::contract::broker::{Answer, Broker, Request, Task};
 use crate::contract::native::Native;
+use crate::lockstep::clock::EPOCH_US;
 use crate::outcome::Outcome;
 use crate::scenario::Scenario;
 use crate::trace::Trace;
@@ -24,6 +25,7 @@ pub(super) fn run(scenario: &Scenario, gateway: Option<Gateway>, trace: Trace) -
             let native = Native {
                 client: cluster.connect().await,
                 origin: Instant::now() - cluster.elapsed(),
+                origin_utc_ms: EPOCH_US / 1_000,
             };
             let broker = match gateway {
                 Some(gateway) => gateway(native, cluster.clone()),
@@ -43,6 +45,10 @@ struct Traced {
 impl Broker for Traced {
     fn now_ms(&self) -> u64 {
         self.broker.now_ms()
+    }
+
+    fn utc_ms(&self) -> u64 {
+        self.broker.utc_ms()
     }
 
     fn sleep(&self, millis: u64) -> Task<'_> {

@@ -337,7 +337,8 @@ enum Removal<'a> {
 
 impl<'a> Removal<'a> {
     fn of(command: &'a Command, reply: &Reply) -> Option<Self> {
-        let removes = |how| matches!(how, Settlement::Acknowledge | Settlement::Remove);
+        let removes =
+            |how| matches!(how, Settlement::Acknowledge | Settlement::Remove | Settlement::Reject);
         let operation = match (Request::from(command), Outcome::of(reply)) {
             (Request::Transaction(it), Some(Outcome::Committed(_))) => {
                 let removed = it.settle.iter().filter(|(.., how)| removes(*how));
@@ -364,6 +365,10 @@ impl<'a> Removal<'a> {
                     let done = all.iter().zip(each).filter(|(_, it)| *it == Settled::Done);
                     let removed = done.filter(|((_, how), _)| removes(*how));
                     Self::Positions(removed.map(|((held, _), _)| held.position).collect())
+                }
+                (Action::Reject { leases, .. }, Outcome::Settled(each)) => {
+                    let done = leases.iter().zip(each).filter(|(_, it)| *it == Settled::Done);
+                    Self::Positions(done.map(|(held, _)| held.position).collect())
                 }
                 (Action::RemoveAt { position, .. }, Outcome::Done) => {
                     Self::Positions([position].into())

@@ -61,9 +61,11 @@ fn needs(request: &Request<'_>) -> Needs {
         },
         Request::Operation(it) => match &it.action {
             Action::Send(_) => all([on_queue(Send, &it.queue)]),
-            Action::Receive { .. } | Action::Settle(_) | Action::Nack { .. } | Action::Touch => {
-                all([on_queue(Receive, &it.queue)])
-            }
+            Action::Receive { .. }
+            | Action::Settle(_)
+            | Action::Nack { .. }
+            | Action::Reject { .. }
+            | Action::Touch => all([on_queue(Receive, &it.queue)]),
             Action::Create(new) | Action::Update(new) => {
                 manage(&it.queue, new.retention.dead_letter.iter().chain(&new.expired_to))
             }

@@ -47,7 +47,8 @@ use engine::limits::bounds::{
     DROPS_PER_ENTRY_MAX, EXPIRIES_PER_ADVANCE_MAX, FORGET_PER_ADVANCE_MIN,
 };
 use engine::queue::{
-    Command, FailureCause, Invalid, Receipt, RemovalCause, Reply, Retention, TopicAction,
+    Command, FailureCause, Invalid, Receipt, RemovalCause, Reply, Retention, Settlement,
+    TopicAction,
 };
 use engine::state_machine::CommandContext;
 use queue::{DedupKey, HoldState, Queue, QueueNumber, QueuedMessage};
@@ -335,7 +336,8 @@ impl QueueModel {
         if let HoldState::Receiver { token, .. } = message.holder {
             message.lapsed = level_supports_operations.then_some(token);
         }
-        let is_spent = self.is_at_delivery_limit(queue, position);
+        let is_rejected = matches!(cause, FailureCause::Rejected { .. });
+        let is_spent = is_rejected || self.is_at_delivery_limit(queue, position);
         let dead_letter = self.queues[queue].settings.retention.dead_letter.clone();
         if is_spent && self.must_dead_letter_wait(queue, dead_letter.as_deref()) {
             return self.wait_for_room(queue, position, cause);
@@ -354,6 +356,7 @@ impl QueueModel {
         }
         match dead_letter {
             Some(to) => self.dead_letter(queue, position, &to, cause),
+            None if is_rejected => self.drop_message(queue, position, RemovalCause::Rejected),
             None => self.drop_message(queue, position, RemovalCause::MaxDeliveries),
         }
     }
@@ -469,6 +472,12 @@ impl QueueModel {
             }
             Request::Topic(it)
                 if matches!(it.action, TopicAction::Isolate(_)) && !self.has_contract() =>
+            {
+                Reply::Invalid(Invalid::Undecodable)
+            }
+            Request::Transaction(it)
+                if !self.has_contract()
+                    && it.settle.iter().any(|it| it.2 == Settlement::Reject) =>
             {
                 Reply::Invalid(Invalid::Undecodable)
             }

@@ -217,6 +217,9 @@ impl ClientObservations {
             Action::Nack { leases, delay_millis, .. } => Action::Settle(
                 leases.iter().map(|it| (*it, Settlement::Release { delay_millis })).collect(),
             ),
+            Action::Reject { leases, .. } => {
+                Action::Settle(leases.iter().map(|it| (*it, Settlement::Reject)).collect())
+            }
             Action::RedriveAt { id, to, .. } => Action::RedriveMessage { id, to },
             other => other,
         };

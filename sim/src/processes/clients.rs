@@ -79,7 +79,10 @@ async fn replay_operations(
                 | ClientOperation::Extend { .. }
         ) || matches!(
             RequestSpec::from(&ask),
-            RequestSpec::Queue(Task { verb: TaskAction::Settle(_) | TaskAction::Nack { .. }, .. })
+            RequestSpec::Queue(Task {
+                verb: TaskAction::Settle(_) | TaskAction::Nack { .. } | TaskAction::Reject { .. },
+                ..
+            })
         ) {
             while calls.join_next().await.is_some() {}
         }

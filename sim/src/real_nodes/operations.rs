@@ -6,7 +6,7 @@
 use client::{CallError, Client, Delivery, Handle, Queue, QueueError, Received};
 use engine::queue::{
     Action, Delivered, DeliveryInfo, Invalid, Message, Operation, Outcome, OutcomeDetail, Refusal,
-    Reply,
+    Reply, Settlement,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -59,6 +59,10 @@ async fn run_action(
         Action::Nack { leases, delay_millis, reason } => {
             let handles = Vec::from_iter(leases.into_iter().map(Handle));
             queue.nack_with_reason(&handles, delay_millis, &reason).await.map(Outcome::Settled)
+        }
+        Action::Reject { leases, reason } => {
+            let all = Vec::from_iter(leases.into_iter().map(|it| (Handle(it), Settlement::Reject)));
+            queue.settle(&all).reason(&reason).await.map(Outcome::Settled)
         }
         Action::RedriveMessage { id, to } => {
             queue.redrive_message(id, to.as_deref()).await.map(found)

@@ -6,6 +6,8 @@ use std::ops::Range;
 
 /// In each simulated world, these seeds run whole applications, and are judged by the delivery contract.
 pub const SEEDS: Range<u64> = 4_000_000_000..5_000_000_000;
+/// Those of them that run schedules, also with wrong clocks and through outages of up to 400 days.
+pub const SCHEDULE_SEEDS: Range<u64> = 4_800_000_000..SEEDS.end;
 pub(crate) const OUTAGE_MS_MIN: u64 = 7_000;
 /// The time that the applications have to drain their queues after the faults.
 const DRAIN_MS: u64 = 300_000;
@@ -15,8 +17,12 @@ impl Scenario {
         SEEDS.contains(&self.seed)
     }
 
+    pub(crate) fn tests_schedules(&self) -> bool {
+        SCHEDULE_SEEDS.contains(&self.seed)
+    }
+
     pub(crate) fn starts_full(&self) -> bool {
-        self.seed % 5 == 4
+        self.seed % 5 == 4 && !self.tests_schedules()
     }
 
     pub(super) fn for_contract(seed: u64) -> Self {
@@ -28,7 +34,10 @@ impl Scenario {
             _ => {
                 let Self { nodes, network, disk, streams, mut faults, .. } =
                     Self::without_performance_model(seed);
-                faults.retain(|it| !it.fault.is_clock_fault() && !it.fault.is_whole_run_setting());
+                faults.retain(|it| {
+                    (scenario.tests_schedules() || !it.fault.is_clock_fault())
+                        && !it.fault.is_whole_run_setting()
+                });
                 // A cluster that loses a founder's disk at once stays at level 1, until an operator replaces that node.
                 faults.retain(|it| {
                     !matches!(
@@ -43,7 +52,9 @@ impl Scenario {
             }
         }
         scenario.drop_faults_of_absent_nodes();
-        if !stream.one_in(4) {
+        if scenario.tests_schedules() && !stream.one_in(4) {
+            scenario.add_time_jump_for_schedules(stream);
+        } else if !stream.one_in(4) {
             scenario.insert_outage(
                 stream.between(1_500, 6_000),
                 OUTAGE_MS_MIN + stream.between(0, 5_000),

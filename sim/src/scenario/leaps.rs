@@ -46,6 +46,33 @@ impl Scenario {
         self
     }
 
+    /// Adds an outage or a wrong time. It is often so short that the true time reaches ticks which were sent early, or so
+    /// long that it spans both changes of daylight saving time.
+    pub(super) fn add_time_jump_for_schedules(&mut self, stream: &mut Stream) {
+        let (at_ms, servers) = (stream.between(2_000, 5_000), stream.pick(&[0, 3]));
+        let length_ms = [
+            Some(stream.between(2_000, 9_000)),
+            Some(stream.between(300 * DAY_MS, 400 * DAY_MS)),
+            None,
+        ][stream.below(3)];
+        let steps = if stream.one_in(2) {
+            self.draw_outage(stream)
+        } else {
+            self.draw_wrong_time(stream, servers, true)
+        };
+        for (after_ms, mut fault) in steps {
+            match (&mut fault, length_ms) {
+                (Fault::Outage { for_ms }, Some(length)) => *for_ms = length,
+                (Fault::WrongTime { by_ms: by_ms @ 1.., .. }, Some(length)) => {
+                    *by_ms = length.cast_signed()
+                }
+                _ => {}
+            }
+            self.add(at_ms + after_ms, fault);
+        }
+        self.faults_ms = self.faults_ms.max(at_ms + 7_000);
+    }
+
     /// Removes all other faults and configures queues often: a time jump has visible effects only in a working cluster
     /// whose messages have an age limit.
     fn remove_other_faults(&mut self) {

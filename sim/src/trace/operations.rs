@@ -66,6 +66,9 @@ pub(super) fn format_operation(
                 reason.len()
             )
         }
+        Action::Reject { leases, reason } => {
+            format!("reject {} with a reason of {} bytes", leases.len(), reason.len())
+        }
         Action::RedriveMessage { id: message, to } => {
             format!("redrive {} to {}", id(*message), to.as_deref().unwrap_or("its origin"))
         }

@@ -20,6 +20,10 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ("Routing", "oracle/queues/audit.rs", "Inquiry::Routing"),
     ("Losses", "madsim/gateway/tour/library.rs", ".losses()"),
     ("Definitions", "contract/native.rs", "definitions::"),
+    ("Schedule", "contract/schedules.rs", "Action::Schedule"),
+    ("Schedules", "madsim/gateway/tour/library.rs", ".schedules()"),
+    ("Order", "madsim/gateway/tour/library.rs", ".order()"),
+    ("deliver_at_millis", "contract/user.rs", "deliver_at_millis"),
     ("attributes", "madsim/gateway/tour/sns.txt", "SetTopicAttributes"),
 ];
 

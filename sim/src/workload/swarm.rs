@@ -49,7 +49,9 @@ impl Generator {
                 TaskAction::Send(_) => ("send", false),
                 TaskAction::Receive { lease_ms: None, .. } => ("take", true),
                 TaskAction::Receive { .. } => ("lease", false),
-                TaskAction::Settle(_) | TaskAction::Nack { .. } => ("settle", false),
+                TaskAction::Settle(_) | TaskAction::Nack { .. } | TaskAction::Reject { .. } => {
+                    ("settle", false)
+                }
                 TaskAction::Purge => ("purge", true),
                 TaskAction::Update(_) => ("update", true),
                 TaskAction::Delete => ("delete", true),
@@ -117,6 +119,9 @@ impl Generator {
                 lease_ms.iter_mut().chain(watch_ms).for_each(|millis| self.aim_duration(millis));
             }
             TaskAction::Settle(all) => all.iter_mut().for_each(|it| self.aim_settlement(it)),
+            &mut TaskAction::Nack { count, reason_bytes, .. } if self.uses("reject") => {
+                *verb = TaskAction::Reject { count, reason_bytes }
+            }
             TaskAction::Nack { delay_ms, .. } => self.aim_duration(delay_ms),
             TaskAction::Create(it) | TaskAction::Update(it) => self.aim_settings(*queue, it),
             TaskAction::Redrive { per_second, .. } if !self.uses("slow redrive") => {
@@ -147,6 +152,9 @@ impl Generator {
     }
 
     fn aim_settlement(&mut self, settlement: &mut Settlement) {
+        if matches!(settlement, Settlement::Release { .. }) && self.uses("reject") {
+            *settlement = Settlement::Reject;
+        }
         if let Settlement::Release { delay_millis: millis }
         | Settlement::Extend { lease_millis: millis }
         | Settlement::Hide { millis } = settlement

@@ -233,6 +233,11 @@ impl Generator {
                 leases.truncate(count);
                 Action::Nack { leases, delay_millis: delay_ms, reason: "r".repeat(reason_bytes) }
             }
+            TaskAction::Reject { count, reason_bytes } => {
+                let mut leases = Some(self.leases_of(&queue)).filter(|held| !held.is_empty())?;
+                leases.truncate(count);
+                Action::Reject { leases, reason: "r".repeat(reason_bytes) }
+            }
             TaskAction::RedriveMessage { id, to } => {
                 Action::RedriveMessage { id: id.minted(), to: to.map(queue_name) }
             }
@@ -353,9 +358,10 @@ impl Generator {
                     &ended.map(|(held, _)| *held).collect::<Vec<LeaseRef>>(),
                 );
             }
-            (Action::Nack { leases, .. }, Some(Outcome::Settled(_))) => {
-                self.forget_settled_leases(&leases)
-            }
+            (
+                Action::Nack { leases, .. } | Action::Reject { leases, .. },
+                Some(Outcome::Settled(_)),
+            ) => self.forget_settled_leases(&leases),
             (_, Some(Outcome::Sent(all))) => {
                 let indexes = all.iter().map(|it| it.sent.receipt.position.index);
                 self.index_last = indexes.fold(self.index_last, LogIndex::max);

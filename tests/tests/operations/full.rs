@@ -64,7 +64,8 @@ fn everything_that_takes_memory_counts() {
     let [message, hold] =
         [weight::MESSAGE_BYTES, weight::LEASE_OR_DELAY_BYTES].map(u64::cast_signed);
     it.send(keyed("k"));
-    assert_eq!(grown(&it), message + weight::DEDUP_KEY_BYTES.cast_signed());
+    let key = weight::DEDUP_KEY_BYTES + weight::DEDUP_KEY_TEXT_OVERHEAD_BYTES + 1;
+    assert_eq!(grown(&it), message + key.cast_signed());
     let (_, held, _) = it.receive(1);
     assert_eq!(grown(&it), hold);
     it.act("q", Action::Settle(vec![(held[0], Settlement::Release { delay_millis: 0 })]));
@@ -250,6 +251,19 @@ fn a_full_cluster_keeps_only_the_beginning_of_a_reason() {
     assert_eq!(it.used(Pool::State), before);
     let kept = it.failures("dead").into_iter().flatten().map(|it| it.cause.to_string().len());
     assert_eq!(Vec::from_iter(kept), [512, 96]);
+}
+
+#[test]
+fn a_dead_letter_without_room_for_its_reason_survives_a_snapshot() {
+    let mut it = Subject::with(|it| {
+        it.retention.max_deliveries = Some(1);
+        it.retention.dead_letter = Some("dead".into());
+    });
+    it.send(plain());
+    let held = it.receive(1).1[0];
+    let _low = LoweredBoundsGuard::new([("STATE_BYTES_MAX", it.used(Pool::State) / 2)]);
+    it.nack(held, "why");
+    assert_eq!(it.failures("dead")[0].as_ref().map(|it| it.cause.reason()), Some(None));
 }
 
 #[test]

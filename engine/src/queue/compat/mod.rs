@@ -5,6 +5,7 @@
 //! confined to one submodule.
 
 pub(crate) mod carrier;
+pub(crate) mod failure;
 pub(crate) mod group_header;
 pub(crate) mod noop;
 pub(crate) mod reorder;

@@ -1,6 +1,7 @@
 //! Answers inquiries. Next: `verbs::read` and `verbs::read_topics`.
 
 use crate::limits;
+use crate::queue::compat::reorder::window_millis;
 use crate::queue::compat::v1::Reply;
 use crate::queue::machine::Queues;
 use crate::queue::protocol::inquiry::Inquiry;
@@ -42,6 +43,19 @@ impl Queues {
                 Outcome::Routing(self.routing(topic).ok_or(Refusal::NoTopic)?)
             }
             Inquiry::Losses => Outcome::Losses(self.recent_losses().cloned().collect()),
+            Inquiry::Schedules { queue, after } => {
+                Outcome::Schedules(state.list_schedules(queue.as_deref(), after, self.time_zones))
+            }
+            Inquiry::Schedule { queue, name } => {
+                let found = state.schedules.get(&(queue.as_str().into(), name.as_str().into()));
+                Outcome::Schedules([found.ok_or(Refusal::NoSchedule)?.info(self.time_zones)].into())
+            }
+            Inquiry::Order { queue } => {
+                let buffer = state.queues[state.queues.find(queue).ok_or(Refusal::NoQueue)?].buffer;
+                Outcome::OrderWindow(
+                    buffer.and_then(|it| window_millis(state.queues[it].retention())),
+                )
+            }
             Inquiry::Definitions => Outcome::Definitions(state.definitions.clone().into()),
         };
         Ok(outcome.wrap_in_reply())

@@ -29,12 +29,14 @@ pub enum RemovalCause {
     TimeToLive,
     /// It used up its deliveries, and the queue has no dead-letter queue.
     MaxDeliveries,
+    /// A consumer rejected it, and the queue has no dead-letter queue.
+    Rejected,
     /// It left before the cluster reached level 9, and its cause was not recorded.
     Unrecorded,
 }
 
 impl RemovalCause {
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::Acknowledged,
         Self::DeadLettered,
         Self::Redriven,
@@ -44,6 +46,7 @@ impl RemovalCause {
         Self::MaxAge,
         Self::TimeToLive,
         Self::MaxDeliveries,
+        Self::Rejected,
         Self::Unrecorded,
     ];
 
@@ -60,17 +63,19 @@ impl RemovalCause {
             Self::MaxAge => "max_age",
             Self::TimeToLive => "ttl",
             Self::MaxDeliveries => "max_deliveries",
+            Self::Rejected => "rejected",
             Self::Unrecorded => "unrecorded",
         }
     }
 
-    /// The loss that this is, if a limit dropped the message.
+    /// The loss that this is, if the message was dropped.
     pub(crate) fn as_loss(self) -> Option<LossCause> {
         match self {
             Self::SizeLimit => Some(LossCause::SizeLimit),
             Self::MaxAge => Some(LossCause::MaxAge),
             Self::TimeToLive => Some(LossCause::TimeToLive),
             Self::MaxDeliveries => Some(LossCause::MaxDeliveries),
+            Self::Rejected => Some(LossCause::Rejected),
             Self::Acknowledged
             | Self::DeadLettered
             | Self::Redriven
@@ -109,6 +114,8 @@ pub enum LossCause {
     TimeToLive,
     /// See [`RemovalCause::MaxDeliveries`].
     MaxDeliveries,
+    /// See [`RemovalCause::Rejected`].
+    Rejected,
     /// A queue with messages or subscriptions was deleted by its idle timeout.
     IdleQueue,
     /// A subscription matched, and could make no copy.
@@ -117,18 +124,22 @@ pub enum LossCause {
     Unroutable,
     /// A copy went to its subscription's fallback queue.
     Fallback,
+    /// A schedule skipped ticks that were too late. The count is a lower bound.
+    SkippedTick,
 }
 
 impl LossCause {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::SizeLimit,
         Self::MaxAge,
         Self::TimeToLive,
         Self::MaxDeliveries,
+        Self::Rejected,
         Self::IdleQueue,
         Self::Missed,
         Self::Unroutable,
         Self::Fallback,
+        Self::SkippedTick,
     ];
 
     pub(crate) fn is_of_topic(self) -> bool {
@@ -143,10 +154,12 @@ impl LossCause {
             Self::MaxAge => "max_age",
             Self::TimeToLive => "ttl",
             Self::MaxDeliveries => "max_deliveries",
+            Self::Rejected => "rejected",
             Self::IdleQueue => "idle_queue",
             Self::Missed => "missed",
             Self::Unroutable => "unroutable",
             Self::Fallback => "fallback",
+            Self::SkippedTick => "skipped_tick",
         }
     }
 }
@@ -174,6 +187,10 @@ impl fmt::Display for Loss {
             LossCause::MaxAge => ("queue", "dropped", "that exceeded its maximum age"),
             LossCause::TimeToLive => ("queue", "dropped", "whose time to live had ended"),
             LossCause::MaxDeliveries => ("queue", "dropped", "that had used up their deliveries"),
+            LossCause::Rejected => ("queue", "dropped", "that a consumer rejected"),
+            LossCause::SkippedTick => {
+                ("queue", "skipped at least", "whose scheduled time had passed")
+            }
             LossCause::IdleQueue => ("queue", "was deleted with", "because no consumer used it"),
             LossCause::Missed => ("topic", "could not copy", "to a subscriber"),
             LossCause::Unroutable => ("topic", "got", "that no subscription matched"),
@@ -205,4 +222,6 @@ pub struct MessageDetails {
     pub expires_at: Option<Hlc>,
     /// Why it became a dead letter.
     pub failure: Option<Failure>,
+    /// Its deduplication key and the end of the key's window, in log time, while the key is in effect.
+    pub key: Option<(String, Hlc)>,
 }

@@ -46,25 +46,31 @@ pub enum FailureCause {
     Expired,
     /// The limit of deliveries was set or lowered while it was delayed.
     LimitLowered,
+    /// A receiver rejected it, so it was not retried. Since level 9.
+    Rejected {
+        /// What that receiver said, if anything: 1 to 512 bytes.
+        reason: Option<Arc<str>>,
+    },
 }
 
 impl FailureCause {
-    /// The cause's name in JSON: `nacked`, `lease_expired`, `expired` or `limit_lowered`.
+    /// The cause's name in JSON: `nacked`, `rejected`, `lease_expired`, `expired` or `limit_lowered`.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
             Self::Nacked { .. } => "nacked",
+            Self::Rejected { .. } => "rejected",
             Self::LeaseExpired => "lease_expired",
             Self::Expired => "expired",
             Self::LimitLowered => "limit_lowered",
         }
     }
 
-    /// The reason that a receiver gave with its nack.
+    /// The reason that a receiver gave with its nack or rejection.
     #[must_use]
     pub fn reason(&self) -> Option<&str> {
         match self {
-            Self::Nacked { reason } => reason.as_deref(),
+            Self::Nacked { reason } | Self::Rejected { reason } => reason.as_deref(),
             Self::LeaseExpired | Self::Expired | Self::LimitLowered => None,
         }
     }
@@ -73,7 +79,10 @@ impl FailureCause {
 impl fmt::Display for FailureCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Nacked { reason: Some(reason) } => reason,
+            Self::Nacked { reason: Some(reason) } | Self::Rejected { reason: Some(reason) } => {
+                reason
+            }
+            Self::Rejected { reason: None } => "it was rejected without a reason",
             Self::Nacked { reason: None } => "it was nacked without a reason",
             Self::LeaseExpired => "its lease expired",
             Self::Expired => "it exceeded the maximum age",

@@ -55,4 +55,14 @@ pub enum Inquiry {
     /// Gives `Outcome::Definitions`. Allowed for observers.
     #[doc(hidden)]
     Definitions,
+    /// Gives `Outcome::Schedules`: a page of the schedules of a queue, or of all, after this queue and name. Allowed for
+    /// observers, and for users who may browse or manage the queue.
+    #[doc(hidden)]
+    Schedules { queue: Option<String>, after: (String, String) },
+    /// Like `Schedules`, for the one with this name.
+    #[doc(hidden)]
+    Schedule { queue: String, name: String },
+    /// Gives `Outcome::OrderWindow`. Allowed for users who may describe the queue.
+    #[doc(hidden)]
+    Order { queue: String },
 }

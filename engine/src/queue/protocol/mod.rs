@@ -4,6 +4,7 @@
 //! forms.
 
 pub(crate) mod accounting;
+pub(crate) mod calendar;
 pub(crate) mod definitions;
 pub(crate) mod failure;
 pub(crate) mod inquiry;
@@ -15,7 +16,9 @@ pub(crate) mod outcome;
 pub(crate) mod pattern;
 pub(crate) mod request;
 pub(crate) mod response;
+pub(crate) mod schedule;
 pub(crate) mod settings;
+pub(crate) mod tick;
 pub(crate) mod topic;
 pub(crate) mod transaction;
 pub(crate) mod views;

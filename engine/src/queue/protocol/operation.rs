@@ -4,6 +4,7 @@
 //! defines the requests. Next: `outcome` for the replies, `operation_codec` for the bytes, `verbs` for what each does.
 
 use super::message::{LeaseRef, Message, ReceiveMode};
+use super::schedule::ScheduleAction;
 use super::settings::QueueSettings;
 use crate::ids::{LogIndex, MessageId, Position};
 use crate::limits::{HEADER_BYTES_MAX, HEADERS_MAX};
@@ -127,8 +128,8 @@ pub enum Action {
     /// Replaces the settings of an existing queue. A newly named dead-letter queue is created if it does not exist.
     /// Gives [`Outcome::Done`](crate::queue::Outcome::Done).
     Update(Box<QueueSettings>),
-    /// Deletes an existing queue with its messages, settings, counters, keys and reorder buffer. Message ids stay known
-    /// for the dedup window. A later send or dead letter to the queue recreates it. Gives
+    /// Deletes an existing queue with its messages, settings, counters, keys, schedules and reorder buffer. Message ids
+    /// stay known for the dedup window. A later send or dead letter to the queue recreates it. Gives
     /// [`Outcome::Removed`](crate::queue::Outcome::Removed).
     Delete,
     /// Starts to move as many messages as are available now out of an existing queue; see
@@ -167,6 +168,12 @@ pub enum Action {
     /// Removes the message with this id and this position in its receipt. Gives `Outcome::Done`.
     #[doc(hidden)]
     RemoveAt { id: MessageId, position: Position },
+    /// Like `Settle` with [`Settlement::Reject`] for each lease, and with a reason of 1 to 512 bytes.
+    #[doc(hidden)]
+    Reject { leases: Vec<LeaseRef>, reason: String },
+    /// Changes the queue's schedule of this name. Gives `Outcome::Done`.
+    #[doc(hidden)]
+    Schedule { name: String, action: ScheduleAction },
 }
 
 impl Action {
@@ -204,6 +211,9 @@ pub struct SendOptions {
     /// The time to live, 1 ms to 100 years from the message's stamp. From then on no receive gets the message, and it
     /// is dropped or moved to [`QueueSettings::expired_to`] unless it is leased. Since level 8.
     pub ttl_millis: Option<u64>,
+    /// The message is delayed until this time, in milliseconds since 1970-01-01 UTC by the cluster's clock, and at most
+    /// 366 days ahead. With a delay too, the later one counts. Since level 9.
+    pub deliver_at_millis: Option<u64>,
 }
 
 impl SendOptions {
@@ -211,6 +221,12 @@ impl SendOptions {
     #[must_use]
     pub fn delayed(self, delay_millis: u64) -> Self {
         Self { delay_millis, ..self }
+    }
+
+    /// Sets [`deliver_at_millis`](Self::deliver_at_millis).
+    #[must_use]
+    pub fn deliver_at(self, unix_millis: u64) -> Self {
+        Self { deliver_at_millis: Some(unix_millis), ..self }
     }
 
     /// Sets [`group`](Self::group).
@@ -273,4 +289,7 @@ pub enum Settlement {
         /// How long to hide the message, counted from now; at most 12 h.
         millis: u64,
     },
+    /// Fails the message without a retry: it moves to the dead-letter queue, or is dropped if there is none. Since
+    /// level 9.
+    Reject,
 }

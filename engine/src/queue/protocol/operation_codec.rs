@@ -56,6 +56,8 @@ enum TaggedOption {
     Priority(u32, u8),
     /// The time to live of the message with this ordinal in a send.
     TimeToLive(u32, u64),
+    /// The delivery date of the message with this ordinal in a send.
+    DeliverAt(u32, u64),
 }
 
 impl TaggedOption {
@@ -63,7 +65,11 @@ impl TaggedOption {
     fn of_messages<'a>(all: impl Iterator<Item = &'a SendOptions>) -> impl Iterator<Item = Self> {
         (0..).zip(all).flat_map(|(at, options)| {
             let priority = (options.priority > 0).then_some(Self::Priority(at, options.priority));
-            priority.into_iter().chain(options.ttl_millis.map(|it| Self::TimeToLive(at, it)))
+            let ttl = options.ttl_millis.map(|it| Self::TimeToLive(at, it));
+            priority
+                .into_iter()
+                .chain(ttl)
+                .chain(options.deliver_at_millis.map(|it| Self::DeliverAt(at, it)))
         })
     }
 }
@@ -114,6 +120,9 @@ impl EncodedCallParameters {
                 TaggedOption::TimeToLive(at, millis) => {
                     options_of(messages.get_mut(at as usize)?).ttl_millis = Some(millis);
                 }
+                TaggedOption::DeliverAt(at, millis) => {
+                    options_of(messages.get_mut(at as usize)?).deliver_at_millis = Some(millis);
+                }
                 _ => return None,
             }
         }
@@ -142,7 +151,9 @@ impl EncodedCallParameters {
                     Action::Create(it) | Action::Update(it) => it.set(setting.clone()),
                     _ => return None,
                 },
-                TaggedOption::Priority(..) | TaggedOption::TimeToLive(..) => return None,
+                TaggedOption::Priority(..)
+                | TaggedOption::TimeToLive(..)
+                | TaggedOption::DeliverAt(..) => return None,
             }
         }
         (all.is_empty() || all == options.to_tagged_options(action))
@@ -248,6 +259,7 @@ impl Operation {
                 | Action::Receive { .. }
                 | Action::Settle(_)
                 | Action::Nack { .. }
+                | Action::Reject { .. }
                 | Action::Touch
         );
         (!is_of_messages).then_some(operation)
@@ -304,8 +316,12 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
         Action::CancelRedrive { id } => RequestKind::CancelRedrive { id },
         Action::Touch => RequestKind::Touch,
         Action::Nack { leases, delay_millis, reason } => {
-            RequestKind::Nack { leases, delay_millis, reason }
+            RequestKind::Fail { leases, settlement: Settlement::Release { delay_millis }, reason }
         }
+        Action::Reject { leases, reason } => {
+            RequestKind::Fail { leases, settlement: Settlement::Reject, reason }
+        }
+        Action::Schedule { name, action } => RequestKind::Schedule { name, action },
         Action::RedriveMessage { id, to } => RequestKind::RedriveMessage { id, position: None, to },
         Action::RedriveAt { id, position, to } => {
             RequestKind::RedriveMessage { id, position: Some(position), to }
@@ -322,8 +338,14 @@ fn decode_send<'a>(command: &'a [u8], mut reader: Reader<'a>) -> Option<Request<
     let (queue, terms): (_, EncodedCallParameters) =
         encoding::decode("an operation", reader.0).ok()?;
     let has_tags = matches!(terms, EncodedCallParameters::WithOptions(..));
-    let level = if has_tags { LEVEL_IDEMPOTENT_CALLS } else { LEVEL_OPERATIONS };
     let precondition = terms.into_precondition_of_send(&mut all, |it| &mut it.options)?;
+    let level = match has_tags {
+        true if all.iter().any(|it| it.options.deliver_at_millis.is_some()) => {
+            LEVEL_DELIVERY_CONTRACT
+        }
+        true => LEVEL_IDEMPOTENT_CALLS,
+        false => LEVEL_OPERATIONS,
+    };
     let terms = Some(CallParameters { precondition, options: CallOptions::default() });
     let verb = RequestKind::Send { messages: SendMessages::WithOptions(all), is_transient: false };
     Some(Request { level, queue, terms, verb })
@@ -338,10 +360,16 @@ fn required_cluster_level(action: &Action) -> u16 {
         Action::Touch | Action::Nack { .. } | Action::RedriveMessage { .. } => {
             LEVEL_IDEMPOTENT_CALLS
         }
+        Action::Settle(all) if all.iter().any(|it| it.1 == Settlement::Reject) => {
+            LEVEL_DELIVERY_CONTRACT
+        }
         Action::Settle(all) if all.iter().any(|(_, settlement)| is_new(*settlement)) => {
             LEVEL_IDEMPOTENT_CALLS
         }
-        Action::RedriveAt { .. } | Action::RemoveAt { .. } => LEVEL_DELIVERY_CONTRACT,
+        Action::RedriveAt { .. }
+        | Action::RemoveAt { .. }
+        | Action::Reject { .. }
+        | Action::Schedule { .. } => LEVEL_DELIVERY_CONTRACT,
         _ => LEVEL_OPERATIONS,
     }
 }

@@ -3,6 +3,7 @@
 use super::failure::Failure;
 use super::invalid::BadValue;
 use super::message::{Delivered, Sent};
+use super::schedule::ScheduleInfo;
 use super::settings::{QueueSettings, Retention, Setting};
 use super::topic::{Filter, Origin, Subscription, TopicDescription, TopicInfo};
 use crate::hlc::Hlc;
@@ -92,6 +93,11 @@ pub enum Outcome {
     Losses(Vec<Loss>),
     #[doc(hidden)]
     Definitions(Box<AppliedDefinitions>),
+    #[doc(hidden)]
+    Schedules(Vec<ScheduleInfo>),
+    /// In milliseconds; `None` for log order.
+    #[doc(hidden)]
+    OrderWindow(Option<u64>),
 }
 
 /// Extra information that follows an [`Outcome`] if the client has asked for it.
@@ -304,6 +310,25 @@ pub enum Refusal {
          exact subject"
     )]
     SubscriptionTooCostly,
+    /// A message's delivery date is too far ahead.
+    #[error(
+        "the delivery date is more than 366 days ahead; choose an earlier date, or use a schedule"
+    )]
+    DateTooFar,
+    /// The queue has no schedule of this name.
+    #[error("no such schedule; `posthaste schedule list` shows the names")]
+    NoSchedule,
+    /// The queue has a schedule of this name with other settings.
+    #[error(
+        "a schedule of this name already exists with other settings; replace it, or choose another name"
+    )]
+    ScheduleExists,
+    /// The cluster has its maximum of schedules.
+    #[error("the cluster has reached its limit of {max} schedules; remove some")]
+    TooManySchedules {
+        /// The maximum.
+        max: u64,
+    },
 }
 
 /// The outcome for one message of a send.

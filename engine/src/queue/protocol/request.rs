@@ -10,9 +10,12 @@ use super::invalid::{
 };
 use super::message::{LeaseRef, ReceiveMode};
 use super::operation::{CallOptions, Precondition, SendOptions, Settlement};
+use super::outcome::Refusal;
+use super::schedule::ScheduleAction;
 use super::settings::{QueueSettings, Retention, check_retention};
 use super::views::{EncodedList, MessageView, PackedMessages, SentMessageView};
 use crate::encoding::reader::Reader;
+use crate::hlc::Hlc;
 use crate::ids::{MessageId, Position};
 use crate::limits;
 use crate::state_machine::read_value;
@@ -72,9 +75,14 @@ pub(crate) enum RequestKind<'a> {
         id: u64,
     },
     Touch,
-    Nack {
+    Schedule {
+        name: String,
+        action: ScheduleAction,
+    },
+    /// A release or a rejection with a reason.
+    Fail {
         leases: Vec<LeaseRef>,
-        delay_millis: u64,
+        settlement: Settlement,
         reason: String,
     },
     RedriveMessage {
@@ -169,9 +177,9 @@ impl RequestKind<'_> {
                 check_messages(all.len())?;
                 all.iter().try_for_each(|(_, settlement)| check_settlement(*settlement))
             }
-            Self::Nack { leases, delay_millis, reason } => {
+            Self::Fail { leases, settlement, reason } => {
                 check_messages(leases.len())?;
-                check_duration(*delay_millis)?;
+                check_settlement(*settlement)?;
                 check_count(reason.len() as u64, limits::REASON_BYTES_MAX)
             }
             Self::RedriveMessage { to, .. } => {
@@ -184,6 +192,8 @@ impl RequestKind<'_> {
                 to.iter().try_for_each(|to| check_queue_name(to.as_bytes()))?;
                 per_second.iter().try_for_each(|count| check_messages(*count as usize))
             }
+            // `Invalid` cannot describe what is wrong with it; see `ScheduleAction::check`.
+            Self::Schedule { .. } => Ok(()),
             Self::Send { messages: SendMessages::Plain(_), .. }
             | Self::Purge
             | Self::Delete
@@ -197,7 +207,9 @@ impl RequestKind<'_> {
 #[inline]
 pub(super) fn check_settlement(settlement: Settlement) -> Result<(), Invalid> {
     match settlement {
-        Settlement::Acknowledge | Settlement::Return | Settlement::Remove => Ok(()),
+        Settlement::Acknowledge | Settlement::Return | Settlement::Remove | Settlement::Reject => {
+            Ok(())
+        }
         Settlement::Hide { millis } | Settlement::Release { delay_millis: millis } => {
             check_duration(millis)
         }
@@ -219,6 +231,13 @@ impl<'a> MessageWithOptions<'a> {
             return Err(Invalid::Undecodable);
         }
         self.check_contents(body_bytes_max)
+    }
+
+    /// Turns the delivery date into a delay from `utc`.
+    pub(crate) fn resolve_date(&mut self, utc: Hlc) -> Result<(), Refusal> {
+        let ahead = self.options.deliver_at_millis.map_or(0, |at| at.saturating_sub(utc.millis()));
+        self.options.delay_millis = self.options.delay_millis.max(ahead);
+        if ahead > limits::DATE_AHEAD_MILLIS_MAX { Err(Refusal::DateTooFar) } else { Ok(()) }
     }
 
     /// Checks everything but the name of the queue.

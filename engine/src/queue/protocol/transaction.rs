@@ -73,6 +73,7 @@ enum Term {
     Precondition(Precondition),
     Priority(u8),
     TimeToLive(u64),
+    DeliverAt(u64),
 }
 
 /// A transaction whose messages are read in place.
@@ -113,13 +114,14 @@ impl Put {
     }
 
     fn terms(&self) -> Vec<Term> {
-        let SendOptions { priority, ttl_millis, .. } = self.options;
+        let SendOptions { priority, ttl_millis, deliver_at_millis, .. } = self.options;
         let terms = [
             self.publish.clone().map(Term::Publish),
             (self.precondition != Precondition::None)
                 .then_some(Term::Precondition(self.precondition)),
             (priority > 0).then_some(Term::Priority(priority)),
             ttl_millis.map(Term::TimeToLive),
+            deliver_at_millis.map(Term::DeliverAt),
         ];
         terms.into_iter().flatten().collect()
     }
@@ -185,6 +187,11 @@ impl<'a> TransactionView<'a> {
         reader.is_empty().then_some(Self { settle, put, once })
     }
 
+    pub(crate) fn needs_level_9(&self) -> bool {
+        self.settle.iter().any(|it| it.2 == Settlement::Reject)
+            || self.put.iter().any(|it| it.sending.options.deliver_at_millis.is_some())
+    }
+
     /// Checks every name, count, duration and size against its limit.
     pub(crate) fn check(&self, body_bytes_max: u32) -> Result<(), BadValue> {
         let (settlements, messages) = (self.settle.len(), self.put.len());
@@ -219,6 +226,7 @@ impl<'a> PutView<'a> {
                 Term::Precondition(precondition) => put.precondition = precondition,
                 Term::Priority(priority) => put.sending.options.priority = priority,
                 Term::TimeToLive(millis) => put.sending.options.ttl_millis = Some(millis),
+                Term::DeliverAt(millis) => put.sending.options.deliver_at_millis = Some(millis),
             }
         }
         Some(put)

@@ -41,6 +41,8 @@ impl State {
         }
         if self.features.contract {
             hashed.update_encoded(&(self.outage, &self.losses, &self.definitions));
+            hashed.update_encoded(&self.schedules.counters);
+            self.schedules.iter().for_each(|it| hashed.update_encoded(it));
         }
         let ids = self.queues_in_snapshot();
         hashed.update_u64s([ids.len() as u64]);

@@ -52,8 +52,9 @@
 //! the cause of a dead letter's failure. A publication has no queue.
 //! Its copies come behind all other messages of its entry, as their offsets say, and are written like dead letters.
 //!
-//! Version 8 is written from level 9 on. After the number of subscriptions it has the `Outage`, the `Losses` and the
-//! `AppliedDefinitions`. Each queue and topic ends with its `Removals` and its `TopicRouting`, each subscription with its
+//! Version 8 is written from level 9 on. After the number of subscriptions it has the `Outage`, the `Losses`, the
+//! `AppliedDefinitions`, the `ScheduleCounters` and the number of schedules, which follow the subscriptions. Each queue
+//! and topic ends with its `Removals` and its `TopicRouting`, each key with its text, each subscription with its
 //! `Replay`, and each `Extension` with what is `Pending`. `OptionalMessageFields` are longer.
 //!
 //! Numbers without a size are bincode's varints. A queue has the count of messages that have left it, how many of those

@@ -21,6 +21,7 @@ use crate::queue::snapshot::format::VERSION_WITH_DELIVERY_CONTRACT;
 use crate::queue::state::State;
 use crate::queue::state::meta::{QueueHistory, QueueMeta};
 use crate::queue::state::removals::Removals;
+use crate::queue::state::schedules::Schedule;
 use crate::queue::state::subscribers::TopicCounters;
 use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable};
 use crate::queue::store::extension::{Extension, Pending, Role};
@@ -49,6 +50,7 @@ pub(super) struct HeaderCounts {
     pub(super) calls: u64,
     pub(super) receives: u64,
     pub(super) subscriptions: u64,
+    pub(super) schedules: u64,
     pub(super) sends_since_forgetting: u64,
 }
 
@@ -107,11 +109,30 @@ impl State {
                 reader.value("outages, losses and definitions")?;
             let latest = self.outage.jump.0.max(self.outage.ended.unwrap_or_default());
             reader.check(latest.0 <= STAMP_MAX, "an outage has an impossible time")?;
+            self.schedules.counters.version_last =
+                reader.number(COUNTER_MAX, "the last version of a schedule")?;
+            self.schedules.counters.ahead_millis =
+                reader.number(u64::MAX, "the clock offset of schedules")?;
+            counts.schedules =
+                reader.number(limits::SCHEDULES_MAX as u64, "the number of schedules")?;
         }
         self.token_last = LeaseToken(reader.number(COUNTER_MAX, "the last token")?);
         counts.sends_since_forgetting = reader.number(COUNTER_MAX, "the latest sends")?;
         counts.queues = reader.number(u64::from(u32::MAX), "the number of queues")?;
         Ok(counts)
+    }
+
+    pub(super) fn read_schedule(
+        &mut self,
+        reader: &mut SnapshotReader<'_>,
+    ) -> Result<(), RestoreError> {
+        let it: Schedule = reader.value("a schedule")?;
+        let is_valid = it.settings.check().is_ok()
+            && it.version <= self.schedules.counters.version_last
+            && [&it.key.0, &it.key.1]
+                .iter()
+                .all(|name| (1..=limits::NAME_BYTES_MAX).contains(&name.len()));
+        reader.check(is_valid && self.schedules.insert(it), "a schedule is invalid or duplicated")
     }
 
     pub(super) fn read_queue<'a>(

@@ -216,6 +216,8 @@ impl IncrementalRestore {
             (&mut counts.receives, read)
         } else if counts.subscriptions > 0 {
             (&mut counts.subscriptions, reader.try_read(is_end, |it| new.read_subscription(it))?)
+        } else if counts.schedules > 0 {
+            (&mut counts.schedules, reader.try_read(is_end, |it| new.read_schedule(it))?)
         } else {
             return Ok(Some(Stage::Done));
         };

@@ -16,6 +16,7 @@ use crate::queue::snapshot::format::VERSION_WITH_DELIVERY_CONTRACT;
 use crate::queue::state::State;
 use crate::queue::state::calls::QueueDeletionTable;
 use crate::queue::state::catalog::QueueHeader;
+use crate::queue::state::schedules::Schedule;
 use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable, Expiry};
 use crate::queue::store::extension::CopyOf;
 use crate::queue::store::garbage::Garbage;
@@ -113,6 +114,7 @@ enum Stage {
     Receives(Option<Expiry>),
     /// The subscriptions, continuing in the topic with this index in name order after this id.
     Subscriptions(usize, u64),
+    Schedules,
     /// Everything is written; the copy-on-write data kept for the snapshot can be freed.
     Done,
 }
@@ -136,6 +138,8 @@ pub(crate) struct SnapshotWriter {
     records_left: [u64; 3],
     replayed_last: u64,
     subscriptions: u64,
+    /// The schedules that are still to be written.
+    schedules: Vec<Arc<Schedule>>,
     /// The encoded fields that level 9 adds to the header.
     contract_fields: Option<Vec<u8>>,
     /// The publications that are written as gone; see `State::publications_of_purged_copies`.
@@ -202,10 +206,11 @@ impl SnapshotWriter {
             records_left: [keys, calls, receives],
             replayed_last: state.subscriptions.replayed_last,
             subscriptions: state.subscriptions.topic_of.len() as u64,
-            contract_fields: state
-                .features
-                .contract
-                .then(|| encoding::encode(&(state.outage, &state.losses, &state.definitions))),
+            schedules: state.schedules.iter().cloned().collect(),
+            contract_fields: state.features.contract.then(|| {
+                let schedules = (state.schedules.counters, state.schedules.iter().len() as u64);
+                encoding::encode(&(state.outage, &state.losses, &state.definitions, schedules))
+            }),
             purged_publications,
             ordinals: vec![0; state.queues.id_count()],
             heads: BinaryHeap::new(),
@@ -279,6 +284,7 @@ impl SnapshotWriter {
                 Stage::Subscriptions(ordinal, after) => {
                     self.write_subscription(ordinal, after, out)
                 }
+                Stage::Schedules => self.write_schedule(out),
                 Stage::Done => return true,
             };
         }
@@ -344,7 +350,7 @@ impl SnapshotWriter {
 
     fn write_subscription(&mut self, ordinal: usize, after: u64, out: &mut Vec<u8>) -> Stage {
         if self.subscriptions == 0 {
-            return Stage::Done;
+            return self.write_schedule(out);
         }
         let topic = self.headers[self.by_name[ordinal].index()].topic.as_ref();
         let later = (Bound::Excluded(after), Bound::Unbounded);
@@ -355,6 +361,12 @@ impl SnapshotWriter {
         subscriber.write(self.features, out);
         self.subscriptions -= 1;
         Stage::Subscriptions(ordinal, *id)
+    }
+
+    fn write_schedule(&mut self, out: &mut Vec<u8>) -> Stage {
+        let Some(schedule) = self.schedules.pop() else { return Stage::Done };
+        encoding::encode_into(&schedule, out);
+        Stage::Schedules
     }
 
     fn collect_first_message(&mut self, state: &State, queue: usize) -> Stage {

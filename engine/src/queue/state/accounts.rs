@@ -30,7 +30,7 @@ struct QueueAccounting {
     bytes: u64,
     /// The part of `bytes` that is for leases and delays.
     lease_bytes: u64,
-    keys: u64,
+    key_bytes: u64,
     /// The settings for which `labels` (the size of the tags and attributes) was computed, kept so that thousands of
     /// unchanged ones need not be recounted.
     settings: Option<Arc<QueueSettings>>,
@@ -40,7 +40,7 @@ struct QueueAccounting {
 
 impl QueueAccounting {
     fn bytes_including_keys(&self) -> u64 {
-        self.bytes + self.keys * weight::DEDUP_KEY_BYTES
+        self.bytes + self.key_bytes
     }
 }
 
@@ -121,7 +121,7 @@ impl StateSizeAccounting {
 
     /// Like [`bytes_of`](Self::bytes_of), with the messages that came or left in the current step.
     pub(crate) fn current_bytes_of(&self, queues: &Catalog, id: QueueId) -> u64 {
-        let rest = |it: &QueueAccounting| it.labels + it.keys * weight::DEDUP_KEY_BYTES;
+        let rest = |it: &QueueAccounting| it.labels + it.key_bytes;
         let each = queues.queue_and_reorder_buffer(id);
         each.map(|id| base_state_bytes(&queues[id]) + self.by_id.get(id.index()).map_or(0, rest))
             .sum()
@@ -193,9 +193,9 @@ impl StateSizeAccounting {
         self.bytes += account.bytes;
         self.lease_bytes = self.lease_bytes - account.lease_bytes + lease_bytes(queue);
         account.lease_bytes = lease_bytes(queue);
-        account.keys = keys.count(queue.meta.key_scope);
+        account.key_bytes = keys.state_bytes_of(queue.meta.key_scope);
         let class = size_class(account.bytes_including_keys());
-        let has_own_bound = queue.meta.quota_bytes().is_some() || account.keys > 0;
+        let has_own_bound = queue.meta.quota_bytes().is_some() || account.key_bytes > 0;
         if class != class_before || account.is_nearly_full || has_own_bound {
             self.update_size_ranking(queues, keys, id, class_before, class);
         }
@@ -248,7 +248,8 @@ impl StateSizeAccounting {
                 + queue.meta.settings.as_deref().map_or(0, tags_and_attributes_bytes);
             let account = self.by_id.get(id.index()).cloned().unwrap_or_default();
             assert!(
-                (account.bytes, account.keys) == (bytes, keys.count(queue.meta.key_scope)),
+                (account.bytes, account.key_bytes)
+                    == (bytes, keys.state_bytes_of(queue.meta.key_scope)),
                 "state_is_counted"
             );
             let place = (size_class(account.bytes_including_keys()), queue.sort_key());

@@ -18,6 +18,7 @@ pub(crate) mod outage;
 pub(crate) mod queue;
 pub(crate) mod quotas;
 pub(crate) mod removals;
+pub(crate) mod schedules;
 pub(crate) mod send_keys;
 pub(crate) mod subscribers;
 pub(crate) mod subscriptions;
@@ -47,6 +48,7 @@ pub(crate) struct State {
     pub(crate) send_keys: send_keys::DeduplicationKeys,
     pub(crate) calls: calls::IdempotencyRecords,
     pub(crate) subscriptions: subscriptions::Subscriptions,
+    pub(crate) schedules: schedules::Schedules,
     pub(crate) drops: drops::DropSchedule,
     pub(crate) accounts: accounts::StateSizeAccounting,
     pub(crate) quotas: quotas::Quotas,
@@ -100,6 +102,7 @@ impl State {
             send_keys: send_keys::DeduplicationKeys::new(),
             calls: calls::IdempotencyRecords::new(),
             subscriptions: subscriptions::Subscriptions::default(),
+            schedules: schedules::Schedules::default(),
             drops: drops::DropSchedule::new(),
             accounts: accounts::StateSizeAccounting::default(),
             quotas: quotas::Quotas::NONE,
@@ -139,6 +142,7 @@ impl State {
         self.calls.receives.discard(garbage);
         self.accounts.discard(garbage);
         self.subscriptions.discard(garbage);
+        self.schedules.discard(garbage);
         self.drops.discard(garbage);
         garbage.append(self.garbage);
         self.queues.discard(garbage)

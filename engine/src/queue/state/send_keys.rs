@@ -3,7 +3,8 @@
 //! Keys are stored separately from their messages: a key expires on time whether or not its message is still queued. A
 //! key is kept as a 128-bit hash under the *scope* (key namespace) of its queue. A purge or deletion drops the scope,
 //! which invalidates all its keys at once, and later log entries free their records. Keys from before level 8 do not
-//! know their scope, and stay until their windows end. A key costs about 330 bytes.
+//! know their scope, and stay until their windows end. A key costs about 330 bytes. Since level 9 its text is kept too,
+//! so that it can be read back.
 //! Next: `store::expiring` for the table, `verbs::admit` for the bounds, `dedup` for message ids.
 
 use super::catalog::Catalog;
@@ -17,12 +18,15 @@ use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable, Expiry, Scope
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::message::QueueId;
 use crate::state_machine::{RestoreError, SnapshotReader};
+use crate::usage::weight;
 use crate::work::WorkMeter;
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// A deduplication key and the first message that was sent with it. Part of the snapshot format.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct DedupKeyRecord {
     key: ScopedKeyHash,
     id: MessageId,
@@ -30,6 +34,15 @@ pub(crate) struct DedupKeyRecord {
     until: Hlc,
     /// The namespace of the key, which identifies its queue; 0 for a key from before level 8.
     scope: u64,
+    /// `None` for a key from before level 9.
+    text: Option<Arc<str>>,
+}
+
+impl DedupKeyRecord {
+    fn state_bytes(&self) -> u64 {
+        let text_bytes = |it: &str| weight::DEDUP_KEY_TEXT_OVERHEAD_BYTES + it.len() as u64;
+        weight::DEDUP_KEY_BYTES + self.text.as_deref().map_or(0, text_bytes)
+    }
 }
 
 impl ExpiringRecord for DedupKeyRecord {
@@ -46,6 +59,9 @@ impl ExpiringRecord for DedupKeyRecord {
         if features.calls {
             encoding::encode_into(&self.scope, out);
         }
+        if features.contract {
+            encoding::encode_into(&self.text, out);
+        }
     }
 }
 
@@ -56,6 +72,16 @@ struct KeyNamespace {
     queue: Option<QueueId>,
     /// The expiry time of each key, by the position of its message.
     keys: BTreeMap<Position, Hlc>,
+    state_bytes: u64,
+}
+
+/// What is derived from the records, and so not part of a snapshot.
+#[derive(Default, Debug)]
+struct KeyIndex {
+    scopes: BTreeMap<u64, KeyNamespace>,
+    /// The expiry time of each key that has a text, by the position of its message.
+    with_text: BTreeMap<Position, Hlc>,
+    state_bytes: u64,
 }
 
 /// The deduplication keys of all queues.
@@ -63,8 +89,7 @@ struct KeyNamespace {
 pub(crate) struct DeduplicationKeys {
     pub(crate) records: ExpiringTable<DedupKeyRecord>,
     pub(crate) scope_last: u64,
-    /// The keys by scope. Derived from the records, so not part of a snapshot.
-    scopes: BTreeMap<u64, KeyNamespace>,
+    index: KeyIndex,
     /// The key namespaces (scopes) that may still contain keys invalidated by a purge or deletion.
     purged: BTreeSet<u64>,
 }
@@ -74,17 +99,29 @@ fn keys_purged_up_to(queues: &Catalog, queue: Option<QueueId>) -> LogIndex {
     queue.map_or(LogIndex(u64::MAX), |queue| queues[queue].history.keys_purged)
 }
 
-fn unindex(
-    scopes: &mut BTreeMap<u64, KeyNamespace>,
-    queues: &mut Catalog,
-    record: &DedupKeyRecord,
-) {
-    let Some(scope) = scopes.get_mut(&record.scope) else { return };
-    scope.keys.remove(&record.receipt.position);
-    match scope.queue {
-        Some(queue) => queues.mark_changed(queue),
-        None if scope.keys.is_empty() => drop(scopes.remove(&record.scope)),
-        None => {}
+impl KeyIndex {
+    /// Returns the queue that owns the key.
+    fn insert(&mut self, record: &DedupKeyRecord) -> Option<QueueId> {
+        self.state_bytes += record.state_bytes();
+        let scope = (record.scope != 0).then(|| self.scopes.entry(record.scope).or_default())?;
+        scope.keys.insert(record.receipt.position, record.until);
+        scope.state_bytes += record.state_bytes();
+        self.with_text
+            .extend(record.text.as_ref().map(|_| (record.receipt.position, record.until)));
+        scope.queue
+    }
+
+    fn remove(&mut self, queues: &mut Catalog, record: &DedupKeyRecord) {
+        self.state_bytes -= record.state_bytes();
+        let Some(scope) = self.scopes.get_mut(&record.scope) else { return };
+        scope.keys.remove(&record.receipt.position);
+        scope.state_bytes -= record.state_bytes();
+        self.with_text.remove(&record.receipt.position);
+        match scope.queue {
+            Some(queue) => queues.mark_changed(queue),
+            None if scope.keys.is_empty() => drop(self.scopes.remove(&record.scope)),
+            None => {}
+        }
     }
 }
 
@@ -93,7 +130,7 @@ impl DeduplicationKeys {
         Self {
             records: ExpiringTable::new(),
             scope_last: 0,
-            scopes: BTreeMap::new(),
+            index: KeyIndex::default(),
             purged: BTreeSet::new(),
         }
     }
@@ -102,8 +139,34 @@ impl DeduplicationKeys {
     pub(crate) fn count(&self, scope: u64) -> u64 {
         match scope {
             0 => 0,
-            _ => self.scopes.get(&scope).map_or(0, |scope| scope.keys.len() as u64),
+            _ => self.index.scopes.get(&scope).map_or(0, |scope| scope.keys.len() as u64),
         }
+    }
+
+    #[inline]
+    pub(crate) fn state_bytes(&self) -> u64 {
+        self.index.state_bytes
+    }
+
+    #[inline]
+    pub(crate) fn state_bytes_of(&self, scope: u64) -> u64 {
+        match scope {
+            0 => 0,
+            _ => self.index.scopes.get(&scope).map_or(0, |scope| scope.state_bytes),
+        }
+    }
+
+    /// The key of the message that was sent at `position`, and the end of its window, while the key is in effect.
+    pub(crate) fn key_of(
+        &self,
+        queues: &Catalog,
+        position: Position,
+        now: Hlc,
+    ) -> Option<(&str, Hlc)> {
+        let until = *self.index.with_text.get(&position).filter(|until| **until > now)?;
+        let record = self.records.get((until, position))?;
+        let purged = keys_purged_up_to(queues, self.index.scopes.get(&record.scope)?.queue);
+        Some((record.text.as_deref().filter(|_| position.index > purged)?, until))
     }
 
     /// Hashes a deduplication key with its queue's scope number, allocating that number for the queue's first key.
@@ -116,7 +179,7 @@ impl DeduplicationKeys {
         if queues[queue].meta.key_scope == 0 {
             self.scope_last += 1;
             queues[queue].meta.key_scope = self.scope_last;
-            self.scopes.entry(self.scope_last).or_default().queue = Some(queue);
+            self.index.scopes.entry(self.scope_last).or_default().queue = Some(queue);
         }
         queues.id_scope().hash_scoped(&queues[queue].meta.key_scope.to_le_bytes(), key)
     }
@@ -152,39 +215,36 @@ impl DeduplicationKeys {
         &mut self,
         queues: &mut Catalog,
         queue: QueueId,
-        (key, window_millis): (ScopedKeyHash, u64),
+        (key, (text, window_millis)): (ScopedKeyHash, &(String, u64)),
         (id, receipt): (MessageId, Receipt),
         features: Features,
     ) {
-        let until = receipt.stamp.after_millis(window_millis);
+        let until = receipt.stamp.after_millis(*window_millis);
         let scope = if features.calls { queues[queue].meta.key_scope } else { 0 };
-        let record = DedupKeyRecord { key, id, receipt, until, scope };
+        let text = features.contract.then(|| text.as_str().into());
+        let record = DedupKeyRecord { key, id, receipt, until, scope, text };
         if let Some(displaced) = self.records.evict_for_insert(key, receipt.stamp) {
-            unindex(&mut self.scopes, queues, &displaced);
+            self.index.remove(queues, &displaced);
         }
         // Below level 8 a full table evicts a key; later levels refuse the send instead.
         if !features.calls && self.records.weight() >= limits::KEYS_MAX as u64 {
-            self.records.pop_earliest_expiring();
+            self.records
+                .pop_earliest_expiring()
+                .iter()
+                .for_each(|it| self.index.remove(queues, it));
         }
+        self.index.insert(&record);
         self.records.insert(record);
-        self.add_to_scope_index(&record);
         queues.mark_changed(queue);
-    }
-
-    /// Adds a key to the index of its namespace (scope). Returns the queue that owns the key.
-    fn add_to_scope_index(&mut self, record: &DedupKeyRecord) -> Option<QueueId> {
-        let scope = (record.scope != 0).then(|| self.scopes.entry(record.scope).or_default())?;
-        scope.keys.insert(record.receipt.position, record.until);
-        scope.queue
     }
 
     /// Invalidates all deduplication keys of a queue.
     pub(crate) fn invalidate_queue_keys(&mut self, queues: &mut Catalog, queue: QueueId) {
         let scope = core::mem::take(&mut queues[queue].meta.key_scope);
         self.schedule_scope_cleanup(scope);
-        match self.scopes.get_mut(&scope) {
+        match self.index.scopes.get_mut(&scope) {
             Some(scope) if !scope.keys.is_empty() => scope.queue = None,
-            Some(_) | None => drop(self.scopes.remove(&scope)),
+            Some(_) | None => drop(self.index.scopes.remove(&scope)),
         }
         queues.mark_changed(queue);
     }
@@ -210,7 +270,7 @@ impl DeduplicationKeys {
     /// Frees a bounded number of expired keys, and of keys invalidated by a purge or deletion.
     #[inline]
     pub(crate) fn free_expired(&mut self, queues: &mut Catalog, now: Hlc, work: &WorkMeter) {
-        self.records.free_expired(now, work, |record| unindex(&mut self.scopes, queues, &record));
+        self.records.free_expired(now, work, |record| self.index.remove(queues, &record));
         if !self.purged.is_empty() {
             self.free_purged_keys(queues, work);
         }
@@ -226,7 +286,7 @@ impl DeduplicationKeys {
             if FORGOTTEN_PER_ENTRY_MAX.is_reached_by(forgotten) {
                 break;
             }
-            unindex(&mut self.scopes, queues, &self.records.remove(end));
+            self.index.remove(queues, &self.records.remove(end));
             work.charge_with_limit(1, 1);
             forgotten += 1;
         }
@@ -234,7 +294,7 @@ impl DeduplicationKeys {
 
     /// The oldest key of a namespace (scope), if a purge or deletion has invalidated it.
     fn oldest_purged_key(&self, queues: &Catalog, scope: u64) -> Option<Expiry> {
-        let scope = self.scopes.get(&scope)?;
+        let scope = self.index.scopes.get(&scope)?;
         let (position, until) = scope.keys.first_key_value()?;
         (position.index <= keys_purged_up_to(queues, scope.queue)).then_some((*until, *position))
     }
@@ -250,9 +310,9 @@ impl DeduplicationKeys {
     /// Assigns a namespace (scope) of deduplication keys to a restored queue. Returns false if the scope was never
     /// issued or belongs to another queue.
     pub(crate) fn restore_scope(&mut self, scope: u64, queue: QueueId) -> bool {
-        let is_own = scope <= self.scope_last && !self.scopes.contains_key(&scope);
+        let is_own = scope <= self.scope_last && !self.index.scopes.contains_key(&scope);
         if is_own && scope != 0 {
-            self.scopes.entry(scope).or_default().queue = Some(queue);
+            self.index.scopes.entry(scope).or_default().queue = Some(queue);
         }
         is_own
     }
@@ -267,11 +327,15 @@ impl DeduplicationKeys {
         let (key, id, receipt, until) = reader.value("a key")?;
         let scope =
             if features.calls { reader.number(self.scope_last, "a key's scope")? } else { 0 };
-        let record = DedupKeyRecord { key, id, receipt, until, scope };
-        let keys = self.scopes.get(&scope).map(|scope| &scope.keys);
+        let text = if features.contract { reader.value("a key's text")? } else { None };
+        let record = DedupKeyRecord { key, id, receipt, until, scope, text };
+        let keys = self.index.scopes.get(&scope).map(|scope| &scope.keys);
         let is_alone = keys.is_none_or(|keys| !keys.contains_key(&record.receipt.position));
-        reader.check(is_alone && self.records.insert(record), "duplicate deduplication key")?;
-        let queue = self.add_to_scope_index(&record);
+        reader.check(
+            is_alone && self.records.insert(record.clone()),
+            "duplicate deduplication key",
+        )?;
+        let queue = self.index.insert(&record);
         if record.receipt.position.index <= keys_purged_up_to(queues, queue) {
             self.schedule_scope_cleanup(scope);
         }
@@ -281,7 +345,8 @@ impl DeduplicationKeys {
     pub(crate) fn discard(self, garbage: &mut Garbage) {
         let items = |scope: KeyNamespace| scope.keys.into_values().map(drop).chain([()]);
         self.records.discard(garbage);
-        garbage.add(self.scopes.into_values().flat_map(items));
+        garbage.add(self.index.scopes.into_values().flat_map(items));
+        garbage.add(self.index.with_text);
         garbage.add(self.purged);
     }
 }

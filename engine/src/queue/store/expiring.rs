@@ -67,6 +67,10 @@ impl<R: ExpiringRecord> ExpiringTable<R> {
         self.records.get(&self.expiry_of(key).filter(|(until, _)| *until > now)?)
     }
 
+    pub(crate) fn get(&self, end: Expiry) -> Option<&R> {
+        self.records.get(&end)
+    }
+
     /// Makes room for a record with this key: removes the record that has the key, or else an expired one, so that
     /// freeing keeps up with adding.
     pub(crate) fn evict_for_insert(&mut self, key: ScopedKeyHash, now: Hlc) -> Option<R> {

@@ -56,7 +56,8 @@ impl State {
     fn state_size_usage(&self, sessions_bytes: u64) -> PoolUse {
         let calls = self.calls.done.weight() + self.calls.receives.weight();
         let records = self.retained_removed_id_count() * weight::DEDUP_ID_BYTES
-            + self.send_keys.records.weight() * weight::DEDUP_KEY_BYTES
+            + self.send_keys.state_bytes()
+            + self.schedules.state_bytes()
             + calls * weight::CALL_RECORD_BYTES;
         PoolUse::new(
             Pool::State,

@@ -1,4 +1,4 @@
-//! Dead letters: what becomes of a message that has failed too often, or has expired.
+//! Dead letters: what becomes of a message that has failed too often, was rejected, or has expired.
 //!
 //! After its last allowed delivery a message moves to the end of the dead-letter queue, or is dropped if there is none.
 //! It keeps its id, receipt, body, dedup key and the log position that identifies its leases. Only its queue position
@@ -42,6 +42,7 @@ impl State {
         let queue = &self.queues[self.messages[slot].queue];
         let leaves = match cause {
             FailureCause::Expired => queue.meta.expired_to().is_some(),
+            FailureCause::Rejected { .. } => queue.dead_letter.is_some(),
             _ => {
                 self.has_no_delivery_left(slot)
                     && (queue.dead_letter.is_some() || !self.features.contract)
@@ -59,7 +60,11 @@ impl State {
     pub(super) fn dead_letter(&mut self, slot: Slot, cause: FailureCause) {
         let from = self.messages[slot].queue;
         let Some(to) = self.open_dead_letter_queue(from, &cause) else {
-            self.remove_hidden(slot, RemovalCause::MaxDeliveries);
+            let removal = match cause {
+                FailureCause::Rejected { .. } => RemovalCause::Rejected,
+                _ => RemovalCause::MaxDeliveries,
+            };
+            self.remove_hidden(slot, removal);
             return;
         };
         let letter = if self.queues[from].is_reorder_buffer() {

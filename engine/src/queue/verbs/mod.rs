@@ -23,8 +23,10 @@ mod replay;
 mod retention;
 pub(crate) mod rights;
 mod route;
+mod schedules;
 mod send;
 mod settle;
+mod ticks;
 mod timers;
 mod topics;
 mod transact;
@@ -108,8 +110,12 @@ impl State {
             RequestKind::Settle { leases, counts_late } => {
                 Response::Settled(self.settle(queue, leases, *counts_late))
             }
-            RequestKind::Nack { leases, delay_millis, reason } => {
-                Response::Settled(self.nack(queue, leases, *delay_millis, reason))
+            RequestKind::Fail { leases, settlement, reason } => {
+                Response::Settled(self.settle_with_reason(queue, leases, *settlement, reason))
+            }
+            RequestKind::Schedule { name: schedule, action } => {
+                self.change_schedule(name, schedule, action)?;
+                Response::Done
             }
             RequestKind::RemoveAt { id, position } => {
                 self.messages.work.charge_with_limit(1, 1);
@@ -144,6 +150,7 @@ impl State {
             }
             RequestKind::Delete => {
                 self.losses.forget(&self.queues[existing?].name, false);
+                self.delete_schedules_of(name);
                 Response::Removed(self.delete_queue(existing?))
             }
             RequestKind::StartRedrive { to, per_second } => {

@@ -16,6 +16,7 @@ impl State {
     pub(crate) fn note_outage(&mut self, index: LogIndex, now: Hlc) {
         if self.features.contract {
             (self.outage.ended, self.outage.token_last) = (Some(now), self.token_last);
+            self.rewind_schedules_after_clock_correction(now);
             if self.timeline.hold().is_some_and(|leap| leap.to > self.outage.jump.0) {
                 self.outage.jump = (now, Position { index, offset: 0 });
             }

@@ -3,6 +3,7 @@
 use crate::hlc::Hlc;
 use crate::ids::{MessageId, Position};
 use crate::limits::{self};
+use crate::queue::compat::failure::for_level_8;
 use crate::queue::protocol::accounting::MessageDetails;
 use crate::queue::protocol::failure::Failure;
 use crate::queue::protocol::message::Browsed;
@@ -136,7 +137,7 @@ impl State {
     /// For each id, why that message of the queue became a dead letter.
     pub(crate) fn find_failures(&self, name: &str, ids: &[MessageId]) -> Vec<Option<Failure>> {
         let queue = self.queues.find(name);
-        let failure = |id: &MessageId| self.failure(self.find_by_id(queue?, *id)?);
+        let failure = |id: &MessageId| self.failure(self.find_by_id(queue?, *id)?).map(for_level_8);
         ids.iter().take(limits::FAILURES_PER_READ_MAX).map(failure).collect()
     }
 
@@ -149,7 +150,10 @@ impl State {
         let details = |&(id, position): &(MessageId, Position)| {
             let slot = self.find_at(queue?, id, position)?;
             let urgency = self.messages.urgency(slot).unwrap_or_default();
+            let sent_at = self.messages.origin(slot).map_or(position, |it| it.position);
+            let key = self.send_keys.key_of(&self.queues, sent_at, self.now);
             Some(MessageDetails {
+                key: key.map(|(key, until)| (key.into(), until)),
                 priority: urgency.priority,
                 expires_at: urgency.expiry(),
                 failure: self.failure(slot),

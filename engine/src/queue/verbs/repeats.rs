@@ -31,7 +31,7 @@ impl State {
         let deleted = self.calls.deletions.last_deletion_index(request.queue);
         let changed = match request.verb {
             RequestKind::Delete => history.map_or(LogIndex::ZERO, |it| it.created),
-            RequestKind::Create(_) | RequestKind::Update(_) => {
+            RequestKind::Create(_) | RequestKind::Update(_) | RequestKind::Schedule { .. } => {
                 history.map_or(deleted, |it| it.created)
             }
             RequestKind::StartRedrive { .. } => {
@@ -45,7 +45,7 @@ impl State {
             | RequestKind::Purge
             | RequestKind::Configure(_)
             | RequestKind::Touch
-            | RequestKind::Nack { .. }
+            | RequestKind::Fail { .. }
             | RequestKind::RedriveMessage { .. }
             | RequestKind::CancelRedrive { .. } => LogIndex::ZERO,
         };

@@ -16,7 +16,7 @@ use crate::queue::protocol::inquiry::Inquiry;
 use crate::queue::protocol::request::RequestKind;
 use crate::queue::protocol::topic::{Target, TopicInquiry};
 use crate::queue::protocol::views::MessageView;
-use send::check_send;
+use send::{check_destination, check_send};
 
 /// Checks that a user may issue a command. An undecodable command passes here; validation rejects it.
 pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
@@ -36,9 +36,15 @@ pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
         }
         RequestKind::Receive { .. }
         | RequestKind::Settle { .. }
-        | RequestKind::Nack { .. }
+        | RequestKind::Fail { .. }
         | RequestKind::Touch => {
             return user.check(Right::Receive, public_name(request.queue));
+        }
+        RequestKind::Schedule { action, .. } => {
+            if action.settings().is_some() {
+                check_destination(user, request.queue)?;
+            }
+            None
         }
         _ if noop::is_noop(&request) => return Ok(()),
         RequestKind::Remove(_)
@@ -64,13 +70,19 @@ pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
 
 fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
     let (queue, needed, enough) = match inquiry {
-        Inquiry::Describe { .. } | Inquiry::DescribeInDetail { .. } | Inquiry::Flow(_)
+        Inquiry::Describe { .. }
+        | Inquiry::DescribeInDetail { .. }
+        | Inquiry::Flow(_)
+        | Inquiry::Schedules { .. }
+        | Inquiry::Schedule { .. }
+        | Inquiry::Order { .. }
             if user.check_observe().is_ok() =>
         {
             return Ok(());
         }
         Inquiry::Describe { queue }
         | Inquiry::DescribeInDetail { queue }
+        | Inquiry::Order { queue }
         | Inquiry::Flow(Target::Queue(queue)) => {
             (queue, Right::Browse, &[Right::Send, Right::Receive, Right::Manage][..])
         }
@@ -81,7 +93,12 @@ fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
         Inquiry::Flow(Target::Topic(topic)) | Inquiry::Routing { topic } => {
             return topics::check_inquiry(user, &TopicInquiry::Describe { topic: topic.clone() });
         }
-        Inquiry::Losses | Inquiry::Definitions => return user.check_observe(),
+        Inquiry::Schedules { queue: Some(queue), .. } | Inquiry::Schedule { queue, .. } => {
+            (queue, Right::Browse, &[Right::Manage][..])
+        }
+        Inquiry::Losses | Inquiry::Definitions | Inquiry::Schedules { queue: None, .. } => {
+            return user.check_observe();
+        }
         Inquiry::Topics(inquiry) => return topics::check_inquiry(user, inquiry),
     };
     let has_other = enough.iter().any(|right| user.check(*right, queue).is_ok());
@@ -112,7 +129,7 @@ mod tests {
     use crate::queue::tests::{self, encoded};
     use crate::queue::{
         Action, CallId, CallOptions, Command, Message, Operation, QueueSettings, Queues,
-        ReceiveMode, Retention, order_by_sent_at,
+        ReceiveMode, Retention, ScheduleAction, ScheduleSettings, order_by_sent_at,
     };
     use crate::state_machine::StateMachine;
     use alloc::string::String;
@@ -176,6 +193,7 @@ mod tests {
         let redrive = |to: &str| Action::StartRedrive { to: Some(to.into()), per_second: None };
         let redrive_one =
             |to: &str| Action::RedriveMessage { id: MessageId([1; 16]), to: Some(to.into()) };
+        let schedule = |action| Action::Schedule { name: "s".into(), action };
         let mut to_other = QueueSettings::default();
         to_other.retention.dead_letter = Some("b".into());
         for (right, queue) in RIGHTS.into_iter().flat_map(|right| [(right, "a"), (right, "b")]) {
@@ -188,6 +206,9 @@ mod tests {
                     Some(Right::Receive),
                     Action::Nack { leases: Vec::new(), delay_millis: 0, reason: "a".into() },
                 ),
+                (Some(Right::Receive), Action::Reject { leases: Vec::new(), reason: "a".into() }),
+                (None, schedule(ScheduleAction::Create(ScheduleSettings::new("@daily").into()))),
+                (Some(Right::Manage), schedule(ScheduleAction::Delete)),
                 (Some(Right::Manage), redrive_one("a2")),
                 (None, redrive_one("b")),
                 (Some(Right::Manage), Action::Purge),
@@ -215,6 +236,12 @@ mod tests {
             assert_eq!(may(Inquiry::DescribeInDetail { queue: queue.into() }), is_own);
             let leases = Inquiry::Leases { queue: queue.into(), positions: Vec::new() };
             assert_eq!(may(leases), is_own && matches!(right, Right::Receive | Right::Manage));
+            let schedules = |queue| Inquiry::Schedules { queue, after: Default::default() };
+            assert_eq!(
+                may(schedules(Some(queue.into()))),
+                is_own && matches!(right, Right::Browse | Right::Manage)
+            );
+            assert!(!may(schedules(None)));
             let failures = Inquiry::Failures { queue: queue.into(), ids: Vec::new() };
             assert_eq!(may(failures), is_own && matches!(right, Right::Receive | Right::Browse));
         }

@@ -133,9 +133,7 @@ impl State {
         store: impl FnOnce(&mut Self) -> Sent,
     ) -> Accepted {
         let key = options.key.as_ref();
-        let key = key.map(|(key, millis)| {
-            (self.send_keys.scoped_key(&mut self.queues, queue, key), *millis)
-        });
+        let key = key.map(|key| (self.send_keys.scoped_key(&mut self.queues, queue, &key.0), key));
         let known =
             key.and_then(|(key, _)| self.send_keys.find(&self.queues, queue, key, self.now));
         if let Some((id, receipt)) = known {

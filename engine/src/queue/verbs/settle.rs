@@ -74,46 +74,46 @@ impl State {
                 false => self.end_lease(queue, lease).ok_or(Settled::Expired),
             };
             results.push(match hold {
-                Ok(hold) => self.apply_settlement(hold, settlement),
+                Ok(hold) => self.apply_settlement(hold, settlement, None),
                 Err(settled) => settled,
             });
         }
         results
     }
 
-    /// Releases leases, also ended ones. A message that becomes a dead letter keeps the reason.
-    pub(super) fn nack(
+    /// Releases or rejects leases, also ended ones. A message that becomes a dead letter keeps the reason.
+    pub(super) fn settle_with_reason(
         &mut self,
         queue: Option<QueueId>,
         leases: &[LeaseRef],
-        delay_millis: u64,
+        settlement: Settlement,
         reason: &str,
     ) -> Vec<Settled> {
         self.messages.work.charge_with_limit(leases.len() as u64, leases.len() as u64);
-        let bytes_max = self.reason_bytes_max().min(reason.len());
-        let reason = Arc::<str>::from(truncate_reason(reason, bytes_max));
-        let nack = |lease: &LeaseRef| {
-            let hold = self.end_current_or_lapsed_lease(
-                queue,
-                *lease,
-                Settlement::Release { delay_millis },
-            )?;
-            self.queues.touch_by_receiver(self.messages[hold.slot].queue, self.now);
-            self.release(hold, delay_millis, FailureCause::Nacked { reason: Some(reason.clone()) });
-            Ok(Settled::Done)
-        };
-        leases.iter().map(nack).map(|result| result.unwrap_or_else(|refused| refused)).collect()
+        let reason = truncate_reason(reason, self.reason_bytes_max());
+        let reason = (!reason.is_empty()).then(|| Arc::<str>::from(reason));
+        let settle =
+            |lease: &LeaseRef| match self.end_current_or_lapsed_lease(queue, *lease, settlement) {
+                Ok(hold) => self.apply_settlement(hold, settlement, reason.as_ref()),
+                Err(refused) => refused,
+            };
+        leases.iter().map(settle).collect()
     }
 
     /// Settles a leased message whose lease record was just removed.
     #[inline(always)]
-    fn apply_settlement(&mut self, hold: LeaseOrDelay, settlement: Settlement) -> Settled {
+    fn apply_settlement(
+        &mut self,
+        hold: LeaseOrDelay,
+        settlement: Settlement,
+        reason: Option<&Arc<str>>,
+    ) -> Settled {
         if self.features.calls {
             // A settlement counts as use of the queue: its receiver may be about to ask for the next message.
             let queue = self.messages[hold.slot].queue;
             self.queues.touch_by_receiver(queue, self.now);
         }
-        let nacked = || FailureCause::Nacked { reason: None };
+        let nacked = || FailureCause::Nacked { reason: reason.cloned() };
         match settlement {
             Settlement::Acknowledge | Settlement::Remove => {
                 self.remove_hidden(hold.slot, RemovalCause::Acknowledged);
@@ -125,6 +125,9 @@ impl State {
                     .insert(LeaseOrDelay { until: self.now.after_millis(lease_millis), ..hold });
             }
             Settlement::Return => self.undo_delivery(hold.slot),
+            Settlement::Reject => {
+                self.dead_letter(hold.slot, FailureCause::Rejected { reason: reason.cloned() })
+            }
         }
         Settled::Done
     }
@@ -193,6 +196,7 @@ impl State {
         self.apply_settlement(
             hold.expect("settlements of other messages do not end this lease"),
             settlement,
+            None,
         );
     }
 

@@ -29,6 +29,8 @@ fn loss_finding(loss: &Loss, now_millis: u64) -> Option<Finding> {
         LossCause::SizeLimit => (false, format!("if this is unintended, add consumers, or raise the limit; see `posthaste queue show {name}`")),
         LossCause::MaxAge | LossCause::TimeToLive => (false, format!("add consumers, or keep such messages: `posthaste queue change {name} --expired-to QUEUE`")),
         LossCause::MaxDeliveries => (true, format!("keep such messages: `posthaste queue change {name} --dead-letter QUEUE`")),
+        LossCause::Rejected => (false, format!("to keep such messages, run `posthaste queue change {name} --max-deliveries COUNT --dead-letter QUEUE`")),
+        LossCause::SkippedTick => (false, format!("`posthaste schedule list --queue {name}` names the schedule; if it needs every tick, give it a longer --catch-up")),
         LossCause::IdleQueue => (loss.count > 0, "if it is needed, create it with a longer --abandon-after or --max-unused, and subscribe it again".to_owned()),
         LossCause::Unroutable => (false, format!("compare their subjects and headers with the subscriptions in `posthaste topic show {name}`")),
         LossCause::Fallback => (true, format!("create or drain the subscriber in `posthaste topic show {name}`, and redrive the fallback queue there with --to")),

@@ -111,13 +111,15 @@ impl From<QueueError> for Rejection {
                 Refusal::NoQueue
                 | Refusal::NoRedrive
                 | Refusal::NoTopic
+                | Refusal::NoSchedule
                 | Refusal::NoSubscription => StatusCode::NOT_FOUND,
                 Refusal::TooMuchWork { .. } => StatusCode::PAYLOAD_TOO_LARGE,
                 Refusal::Busy | Refusal::NeedsChoice => StatusCode::SERVICE_UNAVAILABLE,
                 Refusal::NoRoom => StatusCode::INSUFFICIENT_STORAGE,
-                Refusal::Reserved | Refusal::ExpiresBeforeDue | Refusal::SeekToFuture => {
-                    StatusCode::BAD_REQUEST
-                }
+                Refusal::Reserved
+                | Refusal::ExpiresBeforeDue
+                | Refusal::SeekToFuture
+                | Refusal::DateTooFar => StatusCode::BAD_REQUEST,
                 _ => StatusCode::CONFLICT,
             },
             QueueError::Full(_) => StatusCode::INSUFFICIENT_STORAGE,

@@ -9,6 +9,7 @@ use crate::gateway::Gateway;
 use client::{Queue, ReadFrom, Reader, Topic};
 use engine::ids::MessageId;
 use hyper::StatusCode;
+use percent_encoding::percent_decode_str;
 
 /// An authenticated request for a known route.
 pub(super) struct Call<'a> {
@@ -17,7 +18,7 @@ pub(super) struct Call<'a> {
     pub(super) caller: &'a Caller,
     /// The queue named by the second segment of the request's path; see also [`topic`](Self::topic).
     pub(super) queue: Queue,
-    /// The `{id}` segment of the request's path.
+    /// The `{id}` or `{name}` segment of the request's path.
     pub(super) id: &'a str,
     pub(super) parameters: Parameters<'a>,
     pub(super) body: &'a [u8],
@@ -71,4 +72,12 @@ pub(super) fn message_id(text: &str) -> Result<MessageId, Rejection> {
         ))
     })?;
     Ok(MessageId(id.into_bytes()))
+}
+
+/// The name in a segment of a path.
+pub(super) fn decode_name(segment: &str) -> Result<String, Rejection> {
+    // Clients normalise `.` and `..` in a path however they are escaped, so these names are written `=.` and `=..`.
+    let segment = if matches!(segment, "=." | "=..") { &segment[1..] } else { segment };
+    let name = percent_decode_str(segment).decode_utf8();
+    Ok(name.map_err(|_| bad_request(format!("the name `{segment}` is not UTF-8")))?.into())
 }

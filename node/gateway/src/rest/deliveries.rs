@@ -1,4 +1,4 @@
-//! The routes for receiving messages and settling them: ack, nack and extend.
+//! The routes for receiving messages and settling them: ack, nack, reject and extend.
 
 use super::answer::{Answer, bad_request, message, ok, with_status};
 use super::call::Call;
@@ -8,9 +8,7 @@ use super::parameters::Parameters;
 use crate::exchange::{Rejection, error_json};
 use crate::poll;
 use crate::receive::{self, Receive};
-use client::{
-    ErrorKind, Handle, NackOptions, Precondition, ReceiveMode, Received, Settled, Settlement,
-};
+use client::{ErrorKind, Handle, Precondition, ReceiveMode, Received, Settled, Settlement};
 use engine::limits::{LEASE_MILLIS_DEFAULT, LEASE_MILLIS_MAX, MESSAGES_PER_RECEIVE_MAX};
 use hyper::StatusCode;
 use serde::Deserialize;
@@ -96,11 +94,12 @@ pub(super) async fn ack(call: Call<'_>) -> Answer {
 }
 
 pub(super) async fn nack(call: Call<'_>) -> Answer {
-    let options = NackOptions::default()
-        .delay(Duration::from_millis(call.parameters.millis("delay")?.unwrap_or_default()))
-        .reason(call.parameters.text("reason").unwrap_or_default());
-    let handles = call.parse(|body| parse_delivery_handles(&call.parameters, body))?;
-    results(&call.queue.nack_with(&handles, options).await?)
+    let delay_millis = call.parameters.millis("delay")?.unwrap_or_default();
+    settle(&call, Settlement::Release { delay_millis }).await
+}
+
+pub(super) async fn reject(call: Call<'_>) -> Answer {
+    settle(&call, Settlement::Reject).await
 }
 
 pub(super) async fn extend(call: Call<'_>) -> Answer {
@@ -136,7 +135,8 @@ pub(super) fn parse_delivery_handles(
 async fn settle(call: &Call<'_>, settlement: Settlement) -> Answer {
     let handles = call.parse(|body| parse_delivery_handles(&call.parameters, body))?;
     let deliveries = Vec::from_iter(handles.into_iter().map(|handle| (handle, settlement)));
-    results(&call.queue.settle(&deliveries).await?)
+    let reason = call.parameters.text("reason").unwrap_or_default();
+    results(&call.queue.settle(&deliveries).reason(reason).await?)
 }
 
 fn results(settled: &[Settled]) -> Answer {

@@ -1,4 +1,4 @@
-//! The fields `failure`, `priority` and `expires_at_millis` of messages, which take a read of their own.
+//! The fields `failure`, `priority`, `key` and `expires_at_millis` of messages, which take a read of their own.
 
 use super::call::Call;
 use crate::exchange::Rejection;
@@ -41,6 +41,10 @@ pub(super) fn add_to_json(call: &Call<'_>, messages: &mut [Value], all: &[Messag
         }
         if let Some(at) = details.expires_at {
             message["expires_at_millis"] = call.caller.utc_millis(at).into();
+        }
+        if let Some((key, until)) = &details.key {
+            message["key"] = key.as_str().into();
+            message["key_expires_at_millis"] = call.caller.utc_millis(*until).into();
         }
         let Some(failure) = &details.failure else { continue };
         message["failure"] = json!({

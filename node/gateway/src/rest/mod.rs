@@ -15,6 +15,7 @@ mod json;
 mod parameters;
 mod queues;
 mod receivers;
+mod schedules;
 mod search;
 mod send;
 mod settings;
@@ -29,12 +30,11 @@ use crate::aws::names::AWS_ACCOUNT_ID;
 use crate::exchange::{Rejection, Request, Response, respond};
 use crate::gateway::Gateway;
 use crate::proxy;
-use answer::{Answer, bad_request};
+use answer::Answer;
 use body::Body;
-use call::Call;
+use call::{Call, decode_name};
 use hyper::header::ALLOW;
 use hyper::{Method, StatusCode};
-use percent_encoding::percent_decode_str;
 use std::collections::BTreeSet;
 use std::pin::Pin;
 
@@ -48,11 +48,12 @@ type Route = (&'static str, &'static str, &'static [&'static str], Body, Handler
 
 #[rustfmt::skip] // A table: a route a line.
 const ROUTES: &[Route] = &[
-    ("POST", "/queues/{queue}/messages", &["id", "from", "header", "delay", "group", "key", "key_window", "priority", "ttl"], Body::Message, |it| Box::pin(send::send_one(it))),
+    ("POST", "/queues/{queue}/messages", &["id", "from", "header", "delay", "at", "group", "key", "key_window", "priority", "ttl"], Body::Message, |it| Box::pin(send::send_one(it))),
     ("POST", "/queues/{queue}/batch", &[], Body::Batch, |it| Box::pin(send::batch(it))),
     ("POST", "/queues/{queue}/receive", &["max", "wait", "lease", "take", "details"], Body::None, |it| Box::pin(deliveries::receive(it))),
     ("POST", "/queues/{queue}/ack", &["handle"], Body::Handles, |it| Box::pin(deliveries::ack(it))),
     ("POST", "/queues/{queue}/nack", &["handle", "delay", "reason"], Body::Handles, |it| Box::pin(deliveries::nack(it))),
+    ("POST", "/queues/{queue}/reject", &["handle", "reason"], Body::Handles, |it| Box::pin(deliveries::reject(it))),
     ("POST", "/queues/{queue}/extend", &["handle", "lease"], Body::Handles, |it| Box::pin(deliveries::extend(it))),
     ("GET", "/queues/{queue}/messages", &["after", "max", "body_max", "stale"], Body::None, |it| Box::pin(browse::page(it))),
     ("GET", "/queues/{queue}/search", &["text", "after", "max", "body_max", "stale"], Body::None, |it| Box::pin(search::search(it))),
@@ -68,7 +69,14 @@ const ROUTES: &[Route] = &[
     ("POST", "/queues/{queue}/purge", &[], Body::None, |it| Box::pin(queues::purge(it))),
     ("POST", "/queues/{queue}/redrives", &["to", "per_second"], Body::None, |it| Box::pin(queues::redrive(it))),
     ("DELETE", "/queues/{queue}/redrives/{id}", &[], Body::None, |it| Box::pin(queues::cancel_redrive(it))),
-    ("POST", "/topics/{topic}/messages", &["id", "from", "header", "delay", "group", "key", "key_window", "priority", "ttl", "subject"], Body::Message, |it| Box::pin(send::publish_one(it))),
+    ("GET", "/schedules", &["after"], Body::None, |it| Box::pin(schedules::list(it))),
+    ("GET", "/queues/{queue}/schedules", &["after"], Body::None, |it| Box::pin(schedules::list_of_queue(it))),
+    ("PUT", "/queues/{queue}/schedules/{name}", &[], Body::Settings, |it| Box::pin(schedules::set(it))),
+    ("GET", "/queues/{queue}/schedules/{name}", &[], Body::None, |it| Box::pin(schedules::describe(it))),
+    ("DELETE", "/queues/{queue}/schedules/{name}", &[], Body::None, |it| Box::pin(schedules::delete(it))),
+    ("POST", "/queues/{queue}/schedules/{name}/pause", &[], Body::None, |it| Box::pin(schedules::pause(it))),
+    ("POST", "/queues/{queue}/schedules/{name}/resume", &[], Body::None, |it| Box::pin(schedules::resume(it))),
+    ("POST", "/topics/{topic}/messages", &["id", "from", "header", "delay", "at", "group", "key", "key_window", "priority", "ttl", "subject"], Body::Message, |it| Box::pin(send::publish_one(it))),
     ("POST", "/topics/{topic}/batch", &[], Body::Batch, |it| Box::pin(send::publish_batch(it))),
     ("GET", "/topics/{topic}/messages", &["after", "max", "body_max"], Body::None, |it| Box::pin(browse::retained(it))),
     ("GET", "/topics", &["after", "max"], Body::None, |it| Box::pin(topics::list(it))),
@@ -124,7 +132,7 @@ pub(crate) async fn answer(gateway: &Gateway, request: &Request, is_page: bool) 
     headers::check(request, *body)?;
     let parameters = Parameters::of(request, names)?;
     let segment = |at| path.split('/').nth(at).unwrap_or_default();
-    let queue = caller.client.queue(queue_name(segment(2))?);
+    let queue = caller.client.queue(decode_name(segment(2))?);
     if !parameters.flag("stale")? {
         gateway.await_level_agreement().await;
     }
@@ -157,14 +165,6 @@ fn matches_template(template: &str, path: &str) -> bool {
     let mut next_fits =
         |wanted: &str| segments.next().is_some_and(|it| it == wanted || wanted.starts_with('{'));
     template.split('/').all(&mut next_fits) && segments.next().is_none()
-}
-
-fn queue_name(segment: &str) -> Result<String, Rejection> {
-    // Clients normalise `.` and `..` in a path however they are escaped, so these queue names are written `=.` and
-    // `=..`.
-    let segment = if matches!(segment, "=." | "=..") { &segment[1..] } else { segment };
-    let name = percent_decode_str(segment).decode_utf8();
-    Ok(name.map_err(|_| bad_request(format!("the name `{segment}` is not UTF-8")))?.into())
 }
 
 /// Lists the methods that a path allows, as the answer to `OPTIONS` or as a refusal.

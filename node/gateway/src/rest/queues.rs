@@ -2,12 +2,12 @@
 
 use super::answer::{Answer, bad_request, ok, with_status, with_warnings};
 use super::call::Call;
-use super::settings::{apply, with_settings};
+use super::settings::{add_order, apply, with_settings};
 use crate::exchange::{Rejection, header};
 use crate::topic_forms::{flow_json, if_supported};
 use crate::{fence, warnings};
-use client::{Precondition, Queue, QueueSettings, Redrive, RedriveState};
-use engine::queue::QueueInfo;
+use client::{ErrorKind, Order, Precondition, Queue, QueueSettings, Redrive, RedriveState};
+use engine::queue::{ORDERED_NAME_BYTES_MAX, QueueInfo};
 use hyper::StatusCode;
 use hyper::header::IF_NONE_MATCH;
 use serde_json::{Value, json};
@@ -26,7 +26,7 @@ pub(super) async fn list(call: Call<'_>) -> Answer {
 
 pub(super) async fn create(call: Call<'_>) -> Answer {
     let mut settings = QueueSettings::default();
-    call.parse(|body| apply(body, &mut settings))?;
+    let order = parse_settings(&call, &mut settings)?;
     let value = settings_json(&call, &settings);
     let create = async |queue: Queue| queue.create(settings.clone()).await;
     fence::run_fenced_change(call.caller, call.queue.name(), create).await.map_err(|error| {
@@ -41,29 +41,59 @@ pub(super) async fn create(call: Call<'_>) -> Answer {
             other => other,
         }
     })?;
-    Ok(with_status(StatusCode::CREATED, &value))
+    Ok(with_status(StatusCode::CREATED, &set_order(&call, order, value).await?))
 }
 
 pub(super) async fn describe(call: Call<'_>) -> Answer {
-    let (description, flow) = tokio::join!(biased; call.queue.describe(), call.queue.flow());
+    let (description, flow, order) =
+        tokio::join!(biased; call.queue.describe(), call.queue.flow(), call.queue.order());
     let description = description?;
     let mut value = with_settings(counters(&description.info), &description.settings);
     value["created_at_millis"] = call.caller.utc_millis(description.created).into();
     value["modified_at_millis"] = call.caller.utc_millis(description.modified).into();
     value["state_bytes"] = description.state_bytes.into();
     value["flow"] = if_supported(flow)?.as_ref().map(flow_json).into();
+    if_supported(order)?.into_iter().for_each(|it| add_order(&mut value, it));
     value["redrives"] =
         description.redrives.iter().map(|it| redrive_progress_json(&call, it)).collect();
     ok(&value)
 }
 
 pub(super) async fn change(call: Call<'_>) -> Answer {
-    call.parse(|body| apply(body, &mut QueueSettings::default()))?;
+    let order = parse_settings(&call, &mut QueueSettings::default())?;
     let update = async |queue: Queue| {
-        queue.update(|it| apply(call.body, it).expect("they were applied above")).await
+        queue.update(|it| _ = apply(call.body, it).expect("they were applied above")).await
     };
     let changed = fence::run_fenced_change(call.caller, call.queue.name(), update);
-    ok(&settings_json(&call, &changed.await?))
+    ok(&set_order(&call, order, settings_json(&call, &changed.await?)).await?)
+}
+
+fn parse_settings(
+    call: &Call<'_>,
+    settings: &mut QueueSettings,
+) -> Result<Option<Order>, Rejection> {
+    let order = call.parse(|body| apply(body, settings))?;
+    if order.is_some() && call.queue.name().len() > ORDERED_NAME_BYTES_MAX {
+        return Err(bad_request(format!(
+            "`order` needs a queue name of at most {ORDERED_NAME_BYTES_MAX} bytes"
+        )));
+    }
+    Ok(order)
+}
+
+/// Sets the order after the other settings, and adds it to their JSON.
+async fn set_order(
+    call: &Call<'_>,
+    order: Option<Order>,
+    mut settings: Value,
+) -> Result<Value, Rejection> {
+    let Some(order) = order else { return Ok(settings) };
+    call.queue.set_order(order).await.map_err(|error| {
+        let reason = format!("the other settings are stored, but setting the order failed: {error}; repeat it with PATCH");
+        Rejection::with_kind(StatusCode::GATEWAY_TIMEOUT, ErrorKind::PartialFailure, reason)
+    })?;
+    add_order(&mut settings, order);
+    Ok(settings)
 }
 
 pub(super) async fn delete(call: Call<'_>) -> Answer {

@@ -7,8 +7,7 @@ use super::json::{self, BoundedList, JsonInteger};
 use super::parameters::parse_duration_millis;
 
 use crate::exchange::Rejection;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use crate::schedule_forms::{parse_body, parse_date};
 use client::{Accepted, NewMessage, Published, SendOptions};
 use engine::limits::{MESSAGES_PER_SEND_MAX, OPERATION_HEADERS_MAX};
 use hyper::StatusCode;
@@ -47,6 +46,7 @@ pub(super) struct MessageInput {
     from: Option<String>,
     headers: Option<BoundedList<(String, String), OPERATION_HEADERS_MAX>>,
     delay: Option<String>,
+    at: Option<String>,
     group: Option<String>,
     key: Option<String>,
     key_window: Option<String>,
@@ -59,20 +59,13 @@ impl MessageInput {
                 "the fields `queue` and `topic` are allowed only in POST /transactions",
             ));
         }
-        let body = match (self.body, self.body_base64) {
-            (None, None) => {
-                return Err(bad_request(
-                    "give each message a `body` or `body_base64`, which may be empty",
-                ));
-            }
-            (Some(text), None) => text.into_bytes(),
-            (None, Some(encoded)) => STANDARD
-                .decode(encoded)
-                .map_err(|why| bad_request(format!("body_base64: {why}")))?,
-            (Some(_), Some(_)) => {
-                return Err(bad_request("give `body` or `body_base64`, not both"));
-            }
-        };
+        let body =
+            parse_body(self.body, self.body_base64).map_err(bad_request)?.ok_or_else(|| {
+                bad_request("give each message a `body` or `body_base64`, which may be empty")
+            })?;
+        if self.at.is_some() && self.delay.is_some() {
+            return Err(bad_request("give `at` or `delay`, not both"));
+        }
         let window = parse_duration_millis("key_window", self.key_window.as_deref())?;
         if window.is_some() && self.key.is_none() {
             return Err(bad_request("`key_window` needs a `key`"));
@@ -82,6 +75,8 @@ impl MessageInput {
             parse_duration_millis("delay", self.delay.as_deref())?.unwrap_or_default();
         options.priority = self.priority.map_or(0, |it| it.0);
         options.ttl_millis = parse_duration_millis("ttl", self.ttl.as_deref())?;
+        options.deliver_at_millis =
+            self.at.as_deref().map(parse_date).transpose().map_err(bad_request)?;
         options.group = self.group;
         options.key = self.key.map(|key| (key, window.unwrap_or(DEDUP_WINDOW_MILLIS_DEFAULT)));
         let id = self.id.as_deref().map(message_id).transpose()?;
@@ -125,6 +120,7 @@ async fn put_one(
         from: text("from"),
         body: Some(String::new()),
         delay: text("delay"),
+        at: text("at"),
         group: text("group"),
         key: text("key"),
         key_window: text("key_window"),

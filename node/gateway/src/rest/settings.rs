@@ -1,24 +1,52 @@
 //! The settings of queues and topics, as JSON.
 
+use super::answer::bad_request;
 use super::json::{self, JsonInteger};
+use super::parameters::parse_duration_millis;
 use crate::exchange::Rejection;
 use crate::setting_table::{Setting, SettingField, SettingTable};
-use client::{Backoff, QueueSettings};
+use client::{Backoff, Order, QueueSettings};
+use engine::queue::ORDER_WINDOW_MILLIS_MAX;
 use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeSeed, Deserializer, Error, IntoDeserializer, MapAccess, Visitor};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 /// The maximum number of tags in a request: a short tag takes ten times its size in memory.
 const TAGS_MAX: usize = 1_024;
 
-/// Replaces the settings that `body` names.
-pub(super) fn apply(body: &[u8], settings: &mut QueueSettings) -> Result<(), Rejection> {
-    let others = apply_table(body, settings, &["tags"])?;
+/// The window of `"order": "sent-at"`, as on the command line.
+const ORDER_WINDOW_MILLIS_DEFAULT: u64 = 200;
+
+/// Replaces the settings that `body` names. Returns the order if it names one, since that takes a call of its own.
+pub(super) fn apply(body: &[u8], settings: &mut QueueSettings) -> Result<Option<Order>, Rejection> {
+    let others = apply_table(body, settings, &["order", "window", "tags"])?;
     others.tags.into_iter().for_each(|tags| settings.tags = tags.0);
-    Ok(())
+    match (others.order.as_deref(), parse_duration_millis("window", others.window.as_deref())?) {
+        (None, None) => Ok(None),
+        (Some("log"), None) => Ok(Some(Order::Log)),
+        (None | Some("log"), Some(_)) => Err(bad_request("`window` needs the order `sent-at`")),
+        (Some("sent-at" | "sent_at"), millis @ (None | Some(1..=ORDER_WINDOW_MILLIS_MAX))) => {
+            let window = Duration::from_millis(millis.unwrap_or(ORDER_WINDOW_MILLIS_DEFAULT));
+            Ok(Some(Order::SentAt { window }))
+        }
+        (Some("sent-at" | "sent_at"), Some(millis)) => Err(bad_request(format!(
+            "window: {millis}ms is out of range; it must be from 1ms to 1m"
+        ))),
+        (Some(other), _) => {
+            Err(bad_request(format!("unknown order `{other}`; use log or sent-at")))
+        }
+    }
+}
+
+pub(super) fn add_order(value: &mut Value, order: Order) {
+    (value["order"], value["order_window_ms"]) = match order {
+        Order::SentAt { window } => ("sent_at".into(), (window.as_millis() as u64).into()),
+        _ => ("log".into(), Value::Null),
+    };
 }
 
 /// The fields of a request that are not in a table of settings.
@@ -26,6 +54,8 @@ pub(super) fn apply(body: &[u8], settings: &mut QueueSettings) -> Result<(), Rej
 pub(super) struct OtherFields {
     pub(super) tags: Option<Tags>,
     pub(super) isolate: Option<bool>,
+    order: Option<String>,
+    window: Option<String>,
 }
 
 /// Replaces the settings that `body` names. It may also have the fields `others`.
@@ -89,6 +119,8 @@ impl<'a, S: SettingTable> Visitor<'a> for SettingsUpdateVisitor<'_, S> {
                     )));
                 }
                 None if key == "tags" => map.next_value().map(|it| others.tags = it),
+                None if key == "order" => map.next_value().map(|it| others.order = it),
+                None if key == "window" => map.next_value().map(|it| others.window = it),
                 None => map.next_value().map(|it| others.isolate = it),
             };
             read.map_err(|error| Error::custom(format_args!("{key}: {error}")))?;

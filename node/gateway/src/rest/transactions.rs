@@ -44,13 +44,14 @@ impl SettlementInput {
         let lease = parse_duration_millis("lease", self.lease.as_deref())?;
         let settlement = match (self.action.as_deref().unwrap_or("ack"), delay, lease) {
             ("ack", None, None) => Settlement::Acknowledge,
+            ("reject", None, None) => Settlement::Reject,
             ("nack", delay, None) => Settlement::Release { delay_millis: delay.unwrap_or(0) },
             ("extend", None, lease) => {
                 Settlement::Extend { lease_millis: lease.unwrap_or(LEASE_MILLIS_DEFAULT) }
             }
             _ => {
                 return Err(bad_request(
-                    "`action` must be ack, nack with a `delay`, or extend with a `lease`",
+                    "`action` must be ack, reject, nack with a `delay`, or extend with a `lease`",
                 ));
             }
         };

@@ -21,7 +21,8 @@ async fn run(
     workload: &Workload,
     outage_seconds: &[u64],
 ) -> u64 {
-    let native = Native { client, origin: Instant::now() };
+    let origin_utc_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
+    let native = Native { client, origin: Instant::now(), origin_utc_ms };
     let now = || native.origin.elapsed().as_millis() as u64;
     let (mut running, mut outages) = (pin!(workload.run_natively(&native)), Vec::new());
     for &seconds in outage_seconds {
@@ -41,8 +42,13 @@ async fn run(
 async fn a_pipeline_drains_a_full_cluster_through_outages_with_one_output_for_each_input() {
     let (cluster, client) = cluster().await;
     client.set_state_bytes_max(Some(1 << 20)).await.unwrap();
-    let workload =
-        Workload { seed: 0, applications: vec![Application::Pipeline], until_ms: 0, batch: 200 };
+    let workload = Workload {
+        seed: 0,
+        applications: vec![Application::Pipeline],
+        until_ms: 0,
+        batch: 200,
+        uses_level_9: true,
+    };
     // Each input is owed to four queues.
     let inputs = run(cluster, client, &workload, &[2, 2, 2]).await / 4;
     println!("{inputs} inputs");
@@ -52,7 +58,8 @@ async fn a_pipeline_drains_a_full_cluster_through_outages_with_one_output_for_ea
 #[tokio::test]
 async fn applications_lose_nothing_in_an_outage_that_outlasts_their_time_limits() {
     let (cluster, client) = cluster().await;
+    let applications = [&Application::SHARING[..], &[Application::Schedules]].concat();
     let workload =
-        Workload { seed: 0, applications: Application::SHARING.into(), until_ms: 13_000, batch: 1 };
+        Workload { seed: 0, applications, until_ms: 13_000, batch: 1, uses_level_9: true };
     assert!(run(cluster, client, &workload, &[7]).await > 20);
 }

@@ -12,8 +12,8 @@ use engine::engine::Status;
 use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::queue::{
-    Action, Command, LeaseRef, Loss, Operation, QueueLeases, Queues, Reply, TopicAction,
-    TopicOperation,
+    Action, Command, LeaseRef, Loss, Operation, QueueLeases, Queues, Reply, ScheduleAction,
+    TopicAction, TopicOperation,
 };
 use engine::replica::{Effect, Input, Replica};
 use engine::state_machine::StateMachine;
@@ -164,6 +164,15 @@ impl Service for QueueService {
                 Action::RedriveMessage { .. } | Action::RedriveAt { .. } => "redrives a message of",
                 Action::RemoveAt { .. } => "deletes a message of",
                 Action::CancelRedrive { .. } => "cancels the redrive of",
+                Action::Schedule { name, action } => {
+                    let does = match action {
+                        ScheduleAction::Pause => "pauses",
+                        ScheduleAction::Resume => "resumes",
+                        ScheduleAction::Delete => "deletes",
+                        _ => "sets",
+                    };
+                    &format!("{does} the schedule {name:?} of")
+                }
                 _ => "configures",
             };
             return Some(format!("{does} {queue:?}"));

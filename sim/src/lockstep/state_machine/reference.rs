@@ -7,6 +7,7 @@ use crate::history::CommittedEntry;
 use crate::oracle::{Rule, Violation};
 use engine::agreement::{Agreement, LEVEL_DELIVERY_CONTRACT, LEVEL_TIMELINE};
 use engine::block::{self, Block, BlockKind};
+use engine::engine::apply_leader_command;
 use engine::engine::relocate_bodies;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Sequence, SessionId};
@@ -77,6 +78,12 @@ impl<S: StateMachine> Reference<S> {
         let window_millis = self.agreement.map_or(0, |it| it.settings.dedup_window_millis);
         self.sessions.advance(self.timeline.retry_time(entry.stamp, window_millis));
         self.machine.note_sessions(self.sessions.state_bytes());
+        let context = CommandContext {
+            term: entry.term,
+            index: entry.index,
+            log_time: entry.stamp,
+            offset: 0,
+        };
         match entry.kind {
             EntryKind::Commands => {
                 for block in block::in_payload(&entry.payload) {
@@ -85,6 +92,8 @@ impl<S: StateMachine> Reference<S> {
                 }
             }
             EntryKind::Space => {
+                apply_leader_command(&mut self.machine, context, &entry.payload)
+                    .expect("a node has applied it");
                 if let Some(agreement) = entry.agreement() {
                     self.agreement = Some(agreement);
                     self.sessions.limit(&agreement.settings);
@@ -96,12 +105,6 @@ impl<S: StateMachine> Reference<S> {
             }
             EntryKind::Noop | EntryKind::Tick | EntryKind::Membership => {}
             EntryKind::Relocation => {
-                let context = CommandContext {
-                    term: entry.term,
-                    index: entry.index,
-                    log_time: entry.stamp,
-                    offset: 0,
-                };
                 relocate_bodies(&mut self.machine, context, &entry.payload)
                     .expect("a node has applied it");
             }

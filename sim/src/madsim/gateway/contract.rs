@@ -1,5 +1,5 @@
 //! Plain HTTP as a broker for the applications of the delivery contract. Half of the redrives are move tasks of SQS, and
-//! definitions, which have no route, go through the client library.
+//! definitions and raw timestamps, which have no route, go through the client library.
 
 use super::super::app::Cluster;
 use super::http::{self, Connection, Response};
@@ -7,9 +7,9 @@ use super::sqs::ACCOUNT;
 use crate::contract::broker::{Answer, Broker, Request, Task, item_of};
 use crate::contract::native::Native;
 use crate::streams::Stream;
-use client::Handle;
+use client::{Handle, Hlc};
 use engine::queue::{
-    Action, Message, QueueSettings, ReceiveMode, SeekTo, SendOptions, Settlement,
+    Action, Message, QueueSettings, ReceiveMode, ScheduleAction, SeekTo, SendOptions, Settlement,
     SubscriptionSettings, TopicAction, Transaction,
 };
 use madsim::time::timeout;
@@ -35,6 +35,10 @@ impl Broker for Http {
         self.native.now_ms()
     }
 
+    fn utc_ms(&self) -> u64 {
+        self.native.utc_ms()
+    }
+
     fn sleep(&self, millis: u64) -> Task<'_> {
         self.native.sleep(millis)
     }
@@ -42,7 +46,9 @@ impl Broker for Http {
     fn call<'a>(&'a self, request: &'a Request) -> Task<'a, Answer> {
         let stream = &mut self.stream.borrow_mut();
         let encoded = match request {
-            Request::Apply { .. } => return self.native.call(request),
+            Request::Apply { .. } | Request::Entries(_) | Request::ClockCorrection => {
+                return self.native.call(request);
+            }
             Request::Queue(name, Action::StartRedrive { to, per_second }) if stream.one_in(2) => {
                 move_task(name, to.as_deref(), *per_second)
             }
@@ -103,7 +109,8 @@ fn message_json(message: &Message, options: &SendOptions) -> Value {
         "id": message.id.to_string(),
         "body": item_of(message).to_string(),
         "subject": message.subject(),
-        "delay": format!("{}ms", options.delay_millis),
+        "delay": options.deliver_at_millis.is_none().then(|| format!("{}ms", options.delay_millis)),
+        "at": options.deliver_at_millis.map(|it| Hlc::from_millis(it).to_rfc3339()),
         "ttl": options.ttl_millis.map(|it| format!("{it}ms")),
     })
 }
@@ -158,10 +165,22 @@ fn on_queue(path: &str, action: &Action) -> http::Request {
             (handle, Settlement::Extend { lease_millis }) => {
                 format!("extend?handle={handle}&lease={lease_millis}ms")
             }
+            (handle, Settlement::Reject) => format!("reject?handle={handle}"),
             (handle, _) => format!("ack?handle={handle}"),
         }),
         Action::Create(settings) => with_json("PUT", path, &settings_json(settings)),
         Action::Update(settings) => with_json("PATCH", path, &settings_json(settings)),
+        Action::Schedule { name, action } => match action {
+            ScheduleAction::Set(it) => {
+                let (body, catch_up) =
+                    (String::from_utf8_lossy(&it.body), format!("{}ms", it.catch_up_millis));
+                let settings = json!({"cron": it.cron, "tz": it.time_zone, "body": body, "catch_up": catch_up});
+                with_json("PUT", format!("{path}/schedules/{name}"), &settings)
+            }
+            ScheduleAction::Pause => post(format!("schedules/{name}/pause")),
+            ScheduleAction::Resume => post(format!("schedules/{name}/resume")),
+            _ => bare("DELETE", format!("{path}/schedules/{name}")),
+        },
         Action::Purge => post("purge".into()),
         Action::Delete => bare("DELETE", path.into()),
         Action::StartRedrive { to, per_second } => {

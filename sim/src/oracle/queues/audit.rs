@@ -70,6 +70,7 @@ impl QueueModel {
             let mut it = MessageDetails::default();
             (it.priority, it.expires_at) = (message.priority, message.ttl.map(|(end, _)| end));
             it.failure = self.failure_of(message);
+            it.key = self.key_at(message.origin.map_or(message.receipt.position, |it| it.position));
             Some(it)
         };
         check(

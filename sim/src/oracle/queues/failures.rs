@@ -66,11 +66,11 @@ impl QueueModel {
         self.fail(queue, position, delay_millis, FailureCause::Nacked { reason: None });
     }
 
-    pub(super) fn nack_with_reason(
+    pub(super) fn fail_with_reason(
         &mut self,
         queue: Option<QueueNumber>,
         leases: &[LeaseRef],
-        delay_millis: u64,
+        how: Settlement,
         reason: &str,
     ) -> Vec<Settled> {
         let mut reason = reason.to_owned();
@@ -84,17 +84,16 @@ impl QueueModel {
         }
         let nack = |held: &LeaseRef| {
             let Some(queue) = queue else { return Settled::Gone };
-            if let Err(refused) =
-                self.lease_to_settle(queue, *held, Settlement::Release { delay_millis })
-            {
+            if let Err(refused) = self.lease_to_settle(queue, *held, how) {
                 return refused;
             }
-            self.fail(
-                queue,
-                held.position,
-                delay_millis,
-                FailureCause::Nacked { reason: Some(reason.as_str().into()) },
-            );
+            let reason = (!reason.is_empty()).then(|| reason.as_str().into());
+            match how {
+                Settlement::Release { delay_millis } => {
+                    self.fail(queue, held.position, delay_millis, FailureCause::Nacked { reason })
+                }
+                _ => self.release(queue, held.position, 0, FailureCause::Rejected { reason }),
+            }
             self.record_settlement_as_use(queue);
             Settled::Done
         };
@@ -161,11 +160,15 @@ impl QueueModel {
         self.move_to_end(from, position, to, None);
     }
 
-    /// Why the message with this id in a queue became a dead letter.
+    /// Why the message with this id in a queue became a dead letter, in the terms of level 8.
     #[must_use]
     pub fn failure(&self, queue: &str, id: &MessageId) -> Option<Failure> {
         let (queue, position) = self.find(*self.numbers.get(queue)?, id)?;
-        self.failure_of(self.message(queue, position)?)
+        let mut failure = self.failure_of(self.message(queue, position)?)?;
+        if let FailureCause::Rejected { reason } = failure.cause {
+            failure.cause = FailureCause::Nacked { reason };
+        }
+        Some(failure)
     }
 
     pub(super) fn failure_of(&self, message: &QueuedMessage) -> Option<Failure> {

@@ -8,8 +8,9 @@ use super::{IdRetention, QueueModel};
 use crate::coverage::probes::{KEY_AT_DEADLINE, SETTLED_AT_DEADLINE, SETTLED_OVERDUE};
 use engine::ids::{LeaseToken, MessageId, Position};
 use engine::queue::{
-    Accepted, Action, CallOptions, Invalid, LeaseRef, Message, Operation, Outcome, OutcomeDetail,
-    Precondition, Receipt, Refusal, RemovalCause, Reply, SendOptions, Sent, Settled, Settlement,
+    Accepted, Action, CallOptions, FailureCause, Invalid, LeaseRef, Message, Operation, Outcome,
+    OutcomeDetail, Precondition, Receipt, Refusal, RemovalCause, Reply, SendOptions, Sent, Settled,
+    Settlement,
 };
 use engine::state_machine::CommandContext;
 use engine::usage::LimitReached;
@@ -41,6 +42,11 @@ fn needs_idempotent_calls_level(operation: &Operation) -> bool {
         || matches!(&operation.action, Action::Settle(all) if all.iter().any(is_new))
 }
 
+fn needs_contract(action: &Action) -> bool {
+    matches!(action, Action::RedriveAt { .. } | Action::RemoveAt { .. } | Action::Reject { .. })
+        || matches!(action, Action::Settle(all) if all.iter().any(|it| it.1 == Settlement::Reject))
+}
+
 /// The outcome of an operation that has no effect.
 pub(super) struct Refused(pub(super) Outcome);
 
@@ -61,8 +67,7 @@ impl QueueModel {
         let Operation { action, queue: name, options, .. } = operation;
         if !self.level_supports_operations()
             || !self.level_supports_idempotent_calls() && needs_idempotent_calls_level(operation)
-            || !self.has_contract()
-                && matches!(action, Action::RedriveAt { .. } | Action::RemoveAt { .. })
+            || !self.has_contract() && needs_contract(action)
         {
             return Reply::Invalid(Invalid::Undecodable);
         }
@@ -120,8 +125,15 @@ impl QueueModel {
                 Outcome::Settled(all.iter().map(settle).collect())
             }
             Action::Nack { leases, delay_millis, reason } => {
-                Outcome::Settled(self.nack_with_reason(queue.ok(), leases, *delay_millis, reason))
+                let how = Settlement::Release { delay_millis: *delay_millis };
+                Outcome::Settled(self.fail_with_reason(queue.ok(), leases, how, reason))
             }
+            Action::Reject { leases, reason } => Outcome::Settled(self.fail_with_reason(
+                queue.ok(),
+                leases,
+                Settlement::Reject,
+                reason,
+            )),
             Action::RedriveMessage { id, to } => {
                 self.redrive_message(queue?, id, to.as_deref())?;
                 Outcome::Done
@@ -325,6 +337,9 @@ impl QueueModel {
             Settlement::Extend { lease_millis } | Settlement::Hide { millis: lease_millis } => {
                 let until = self.now.after_millis(lease_millis);
                 self.set_holder(queue, position, HoldState::Receiver { token, until });
+            }
+            Settlement::Reject => {
+                self.release(queue, position, 0, FailureCause::Rejected { reason: None })
             }
             Settlement::Return => {
                 let message = self.message_mut(queue, position);

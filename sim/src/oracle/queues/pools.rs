@@ -145,7 +145,17 @@ impl QueueModel {
 
     pub(super) fn count_key(&mut self, queue: QueueNumber, key: &str, end: (Hlc, Position)) {
         let name = (self.key_scope(queue), key.to_owned());
-        self.pools.keys.add(end, name, 1, self.now);
+        let text_bytes = u64::from(self.has_contract())
+            * (weight::DEDUP_KEY_TEXT_OVERHEAD_BYTES + key.len() as u64);
+        self.pools.keys.add(end, name, weight::DEDUP_KEY_BYTES + text_bytes, self.now);
+    }
+
+    /// The key of the message that was sent at `position`, if it is in effect and its text was kept.
+    pub(super) fn key_at(&self, position: Position) -> Option<(String, Hlc)> {
+        let mut all = self.queues.iter().flat_map(|it| &it.keys);
+        let (key, until, ..) = all.find(|it| it.3.position == position && self.now < it.1)?;
+        (self.pools.keys.0.get(&(*until, position))?.1 > weight::DEDUP_KEY_BYTES)
+            .then(|| (key.clone(), *until))
     }
 
     /// The deduplication keys that count against their queues' limits, each with its queue's generation number. Only
@@ -197,7 +207,9 @@ impl QueueModel {
     }
 
     fn bytes_with_keys(&self, queue: QueueNumber) -> u64 {
-        self.bytes_without_keys(queue) + self.key_count(queue) * weight::DEDUP_KEY_BYTES
+        let own = self.scoped_keys().filter(|(scope, ..)| *scope == self.queues[queue].key_scope);
+        self.bytes_without_keys(queue)
+            + own.map(|(_, at, until)| self.pools.keys.0[&(until, at)].1).sum::<u64>()
     }
 
     /// The bytes of state that a queue uses, including its reorder buffer.
@@ -230,7 +242,7 @@ impl QueueModel {
         let CapacityPools { keys, calls, receives, sessions_bytes, state_bytes_max, .. } =
             &self.pools;
         let queues: u64 = self.queues_and_topics().map(|it| self.bytes_without_keys(*it)).sum();
-        let records = keys.total_weight() * weight::DEDUP_KEY_BYTES
+        let records = keys.total_weight()
             + (calls.total_weight() + receives.total_weight()) * weight::CALL_RECORD_BYTES;
         let used =
             queues + self.removed_id_count() * weight::DEDUP_ID_BYTES + records + sessions_bytes;
@@ -346,7 +358,7 @@ impl QueueModel {
         if options.key.is_some() {
             let (used, max) = (queue.map_or(0, |queue| self.key_count(queue)), KEYS_MAX.get());
             self.check(PoolUse::new(Pool::QueueKeys, used, capacity_without_reserve(max)), own)?;
-            self.check(PoolUse::new(Pool::Keys, self.pools.keys.total_weight(), max), || {
+            self.check(PoolUse::new(Pool::Keys, self.pools.keys.0.len() as u64, max), || {
                 self.largest_queue()
             })?;
         }

@@ -55,6 +55,11 @@ pub(crate) enum TaskAction {
         delay_ms: u64,
         reason_bytes: usize,
     },
+    /// Like `Nack`.
+    Reject {
+        count: usize,
+        reason_bytes: usize,
+    },
     RedriveMessage {
         id: Id,
         to: Option<u64>,
@@ -128,6 +133,10 @@ impl Task {
             "nack" => TaskAction::Nack {
                 count: words.number("")?,
                 delay_ms: parse_millis_after(words, "after")?,
+                reason_bytes: words.expect("reason").and_then(|()| words.number(""))?,
+            },
+            "reject" => TaskAction::Reject {
+                count: words.number("")?,
                 reason_bytes: words.expect("reason").and_then(|()| words.number(""))?,
             },
             "redrive-message" => TaskAction::RedriveMessage {
@@ -205,11 +214,12 @@ pub(super) fn read_settlement(words: &mut Words<'_>) -> Result<Settlement, Strin
         "acknowledge" => Settlement::Acknowledge,
         "release" => Settlement::Release { delay_millis: parse_millis_after(words, "after")? },
         "extend" => Settlement::Extend { lease_millis: parse_millis_after(words, "by")? },
+        "reject" => Settlement::Reject,
         "return" => Settlement::Return,
         "remove" => Settlement::Remove,
         "hide" => Settlement::Hide { millis: parse_millis_after(words, "for")? },
         word => {
-            let known = "acknowledge, release, extend, return, remove or hide";
+            let known = "acknowledge, release, reject, extend, return, remove or hide";
             return Err(words.wrong(&format!("{word:?} is not {known}")));
         }
     })
@@ -220,6 +230,7 @@ pub(super) fn settlement_text(settlement: &Settlement) -> String {
         Settlement::Acknowledge => "acknowledge".to_owned(),
         Settlement::Release { delay_millis } => format!("release after {delay_millis} ms"),
         Settlement::Extend { lease_millis } => format!("extend by {lease_millis} ms"),
+        Settlement::Reject => "reject".to_owned(),
         Settlement::Return => "return".to_owned(),
         Settlement::Remove => "remove".to_owned(),
         Settlement::Hide { millis } => format!("hide for {millis} ms"),
@@ -330,6 +341,9 @@ impl fmt::Display for Task {
             }
             TaskAction::Nack { count, delay_ms, reason_bytes } => {
                 write!(f, "nack {count} after {delay_ms} ms reason {reason_bytes}")
+            }
+            TaskAction::Reject { count, reason_bytes } => {
+                write!(f, "reject {count} reason {reason_bytes}")
             }
             TaskAction::RedriveMessage { id, to } => {
                 write!(f, "redrive-message {id}")?;

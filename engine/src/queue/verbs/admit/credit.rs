@@ -61,7 +61,8 @@ impl State {
             growth.iter().filter_map(move |(queue, bytes)| queue.filter(|_| (*bytes > 0) == grows))
         };
         // Ids, keys and calls expire by themselves, so waiting for them is no deadlock.
-        let expiring_bytes = self.state_size_usage(0).used - self.accounts.bytes();
+        let expiring_bytes =
+            self.state_size_usage(0).used - self.accounts.bytes() - self.schedules.state_bytes();
         let state = !acknowledged.is_empty()
             && expiring_bytes / RESERVE_FACTOR < self.quotas.state_bytes
             && (growth.values().sum::<i64>() <= 0 || self.has_reserve_for(queues(true)));

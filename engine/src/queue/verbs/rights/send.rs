@@ -17,14 +17,18 @@ pub(super) fn check_send<'a>(
         if checked != Some(addresses) {
             let [from, to] = [message.from, message.to].map(str::from_utf8);
             let (Ok(from), Ok(to)) = (from, to) else { return Ok(()) };
-            // Every user may delete from this queue, so it must not hold messages.
-            if noop::is_reserved_queue_name(to) {
-                return Err(user.denied(&format!("send to `{to}`, which is a reserved name")));
-            }
-            user.check(Right::Send, public_name(to))?;
+            check_destination(user, to)?;
             user.check_sender(from)?;
             checked = Some(addresses);
         }
     }
     Ok(())
+}
+
+pub(super) fn check_destination(user: &User, to: &str) -> Result<(), Denied> {
+    // Every user may delete from this queue, so it must not hold messages.
+    if noop::is_reserved_queue_name(to) {
+        return Err(user.denied(&format!("send to `{to}`, which is a reserved name")));
+    }
+    user.check(Right::Send, public_name(to))
 }

@@ -128,9 +128,29 @@ export const redriveMessage = (queue, { id, position, failure }) => confirm({
   },
 });
 
+const schedulePath = ({ queue, name }) => pathOf(queue) + pathOf(name, "schedules");
+
+export const pauseSchedule = (it) => confirm({
+  question: `${it.paused ? "Resume" : "Pause"} the schedule ${format.visible(it.name)}?`,
+  consequence: "Ticks that fall into the pause are not sent later.",
+  verb: it.paused ? "Resume" : "Pause",
+  async perform() {
+    await call("POST", `${schedulePath(it)}/${it.paused ? "resume" : "pause"}`);
+    return `${it.paused ? "resumed" : "paused"} the schedule`;
+  },
+});
+
+export const deleteSchedule = (it) => confirm({
+  question: `Delete the schedule ${format.visible(it.name)}?`,
+  consequence: "The messages that it has sent stay in the queue. This cannot be undone.",
+  verb: "Delete",
+  destroys: true,
+  perform: () => call("DELETE", schedulePath(it)).then(() => "deleted the schedule"),
+});
+
 export const deleteQueue = (queue) => confirm({
   question: `Delete ${named(queue)} with ${messages(total(queue))}?`,
-  consequence: "Its settings and its subscriptions to topics are deleted too, and a later send recreates it without them. This cannot be undone.",
+  consequence: "Its settings, schedules and subscriptions to topics are deleted too, and a later send recreates it without them. This cannot be undone.",
   verb: "Delete",
   destroys: true,
   perform: async () => `deleted ${named(queue)} with ${messages((await call("DELETE", pathOf(queue.queue))).removed)}`,

@@ -11,6 +11,7 @@ const PREVIEW_CHARACTERS = 200;
 /** @type {Record<string, string>} */
 const CAUSES = {
   nacked: "It was nacked without a reason",
+  rejected: "It was rejected without a reason",
   lease_expired: "Its lease expired",
   expired: "It exceeded the maximum age",
   limit_lowered: "The limit of deliveries was lowered while it was delayed",
@@ -72,6 +73,7 @@ function details(it, queue, row) {
       it.queue !== queue.name && it.queue !== it.failure?.queue && fact("Sent to", queueLink(it.queue)),
       it.topic && fact("Published to", format.visible(it.topic)),
       it.priority !== undefined && fact("Priority", format.number(it.priority)),
+      it.key !== undefined && fact("Deduplication key", format.visible(it.key)),
       it.expires_at_millis !== undefined && fact("Expires", format.time(it.expires_at_millis)),
       it.attempts > 0 && fact("Delivered", format.count(it.attempts, "time")),
       fact("Size", format.size(it.body_bytes) + cut)),

@@ -52,6 +52,7 @@ pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {
         "/console/queues.js" => (SCRIPT_CONTENT_TYPE, include_str!("queues.js")),
         "/console/receivers.js" => (SCRIPT_CONTENT_TYPE, include_str!("receivers.js")),
         "/console/route.js" => (SCRIPT_CONTENT_TYPE, include_str!("route.js")),
+        "/console/schedules.js" => (SCRIPT_CONTENT_TYPE, include_str!("schedules.js")),
         "/console/search.js" => (SCRIPT_CONTENT_TYPE, include_str!("search.js")),
         "/console/topics.js" => (SCRIPT_CONTENT_TYPE, include_str!("topics.js")),
         "/console/users.js" => (SCRIPT_CONTENT_TYPE, include_str!("users.js")),

@@ -1,4 +1,4 @@
-// One queue: its figures, settings, depth and receivers. Next: `messages.js`.
+// One queue: its figures, settings, depth, schedules and receivers. Next: `messages.js`.
 
 import * as actions from "./actions.js";
 import { call, pathOf, poll } from "./api.js";
@@ -9,6 +9,7 @@ import { refreshMessages, showMessages } from "./messages.js";
 import { button, fact, failure, figures, queueLink, report, tag } from "./parts.js";
 import { receiverList } from "./receivers.js";
 import { go, linkTo, route } from "./route.js";
+import { scheduleList } from "./schedules.js";
 
 const PAUSE = 1000;
 
@@ -26,14 +27,16 @@ const refresh = poll(load, (read, error) => {
 });
 
 async function load() {
-  if (!open.name || state.leader === null) return { description: null, receivers: null };
+  if (!open.name || state.leader === null) return { description: null, receivers: null, schedules: null };
   // The node counts its queues once a second, so only the leader knows at once of a new or deleted one.
   const unlessAbsent = (error) => (error.status === 404 || (error.status === 403 && !state.selected) ? null : Promise.reject(error));
   const [description, receivers] = await Promise.all([
     call("GET", pathOf(open.name)).catch(unlessAbsent),
     state.may.includes("observe") ? call("GET", `${pathOf(open.name)}/receivers`).catch((error) => error) : null,
   ]);
-  return { description, receivers };
+  // `flow` is null below feature level 9, which has no schedules.
+  const hasSchedules = description?.flow && (state.may.includes("observe") || may("browse") || may("manage"));
+  return { description, receivers, schedules: hasSchedules && await call("GET", `${pathOf(open.name)}/schedules`) };
 }
 
 export function showQueue(next) {
@@ -71,7 +74,7 @@ async function deleteAndClose(queue) {
 }
 
 function draw() {
-  const { description, receivers, error } = open;
+  const { description, receivers, schedules, error } = open;
   if (!state.selected) {
     const isAbsent = description === null || error;
     render($("settings"), h("p", { class: "empty" }, isAbsent ? "There is no such queue, or you may not see it." : "Counting…"));
@@ -86,6 +89,7 @@ function draw() {
     description && settings(description));
   render($("activity"),
     state.depth.length > 0 && depthChart(state.depth),
+    schedules && scheduleList(schedules, { may, action }),
     receivers && h("div", { id: "receivers" },
       h("h3", {}, "Consumers"),
       receivers instanceof Error ? failure(receivers) : receiverList(receivers)));

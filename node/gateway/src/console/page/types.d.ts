@@ -19,6 +19,7 @@ interface Message {
   id: string;
   queue: string;
   topic?: string;
+  key?: string;
   priority?: number;
   expires_at_millis?: number;
   from: string;
@@ -51,6 +52,23 @@ interface Receivers {
   receivers: Receiver[];
   total: number;
   leased_by_unknown: number;
+}
+
+interface Schedule {
+  queue: string;
+  name: string;
+  cron: string;
+  tz: string;
+  paused: boolean;
+  next_tick_millis: number | null;
+  sent_total: number;
+  skipped_total: number;
+  blocked_by: string | null;
+}
+
+interface Schedules {
+  schedules: Schedule[];
+  next: string | null;
 }
 
 type PatternRight = Right | "publish" | "subscribe" | "browse_topic" | "manage_topic";

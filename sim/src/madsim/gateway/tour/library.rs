@@ -4,8 +4,8 @@ use super::{Stop, rights};
 use crate::difference;
 use crate::madsim::app::Cluster;
 use client::{
-    CallError, Client, NackOptions, NewMessage, OperateError, Order, QueueError, ReadFrom,
-    ReceiveOptions, Rejected, SettingsChange, WorkError, WorkOptions,
+    CallError, Client, JobEnd, NackOptions, NewMessage, OperateError, Order, QueueError, ReadFrom,
+    ReceiveOptions, Rejected, ScheduleSettings, SettingsChange, WorkError, WorkOptions,
 };
 use core::fmt::Debug;
 use engine::ids::NodeId;
@@ -15,7 +15,7 @@ use engine::queue::{
 };
 use std::time::Duration;
 
-pub(super) const CHAPTERS: usize = 8;
+pub(super) const CHAPTERS: usize = 9;
 
 pub(super) async fn run(
     chapter: usize,
@@ -32,6 +32,7 @@ pub(super) async fn run(
         4 => invalid_calls(client, name).await,
         5 => inspecting(cluster, client, name, NodeId(node)).await,
         6 => long_polls(client, name).await,
+        7 => scheduled_jobs(client, name).await,
         _ => operating(cluster, client, name, NodeId(node)).await,
     }
 }
@@ -94,7 +95,41 @@ async fn deliveries(client: &Client, name: &str) -> Result<(), Stop> {
 
     let window = Duration::from_millis(70);
     queue.set_order(Order::SentAt { window }).await?;
+    check("order", Order::SentAt { window }, queue.order().await?)?;
     check("ordered_queues", Some(&window), client.ordered_queues().await?.get(name))
+}
+
+async fn scheduled_jobs(client: &Client, name: &str) -> Result<(), Stop> {
+    let (queue, dead) = (client.queue(name), client.queue(format!("{name}-dead")));
+    queue.set_retention(dead_letters_after(9, name)).await?;
+    let (schedule, settings) =
+        (queue.schedule("s"), ScheduleSettings::new("* * * * * *").body("run"));
+    schedule.create(settings.clone()).await?;
+    let mut jobs = queue.jobs(WorkOptions::default());
+    let first = jobs.recv().await.expect("the stream does not end")?;
+    check("a tick", &b"run"[..], &first.delivery.message.body)?;
+    schedule.pause().await?;
+    first.reject("malformed").await?;
+    jobs.close().await?;
+
+    let info = schedule.describe().await?;
+    check("describe", (&settings, true, None), (&info.settings, info.paused, info.next_tick))?;
+    check("Client::schedules", true, client.schedules().await?.contains(&info))?;
+    check("Queue::schedules", vec![info.clone()], queue.schedules().await?)?;
+    schedule.delete().await?;
+
+    queue.push(NewMessage::default()).await?;
+    let reject = |_| async { JobEnd::Rejected("malformed".into()) };
+    queue
+        .run_jobs(WorkOptions::default().until_empty(), core::future::pending::<()>(), reject)
+        .await?;
+    let letters = Vec::from_iter(
+        dead.browse(None, 4_096).await?.iter().map(|it| (it.message.id, it.receipt.position)),
+    );
+    let causes =
+        dead.details(&letters).await?.into_iter().filter_map(|it| Some(it?.failure?.cause));
+    let rejected = causes.filter(|it| (it.name(), it.reason()) == ("rejected", Some("malformed")));
+    check_without_faults("rejections", info.sent_total + 1, rejected.count() as u64)
 }
 
 async fn long_polls(client: &Client, name: &str) -> Result<(), Stop> {
@@ -385,8 +420,8 @@ mod tests {
         ("typed.rs", "the simulated services of `embed` make them"),
         ("machine.rs", "only tests on real nodes make them"),
     ];
-    /// Definitions and workers make these calls in simulated runs.
-    const INDIRECT: [&str; 3] = ["applied_definitions", "record_definitions", "run_jobs"];
+    /// Definitions and the gateway make these calls in simulated runs.
+    const INDIRECT: [&str; 3] = ["applied_definitions", "record_definitions", "schedule_page"];
 
     fn sources(folder: &Path) -> Vec<(String, String)> {
         let paths = std::fs::read_dir(folder).expect("a folder").flatten().map(|it| it.path());

@@ -1,0 +1,108 @@
+//! Schedules, which send a message to their queue at each tick of a cron expression. They need feature level 9.
+
+use super::{Queue, QueueError};
+use crate::api::Client;
+use crate::error::unexpected;
+use engine::limits::SCHEDULES_PER_BATCH_MAX;
+use engine::queue::{Action, Inquiry, Outcome, ScheduleAction, ScheduleInfo, ScheduleSettings};
+
+/// A cheap handle on one schedule of a queue, which need not exist.
+///
+/// ```no_run
+/// # async fn example(client: client::Client) -> Result<(), client::QueueError> {
+/// let settings = client::ScheduleSettings::new("0 3 * * *").time_zone("Europe/Berlin").body("run");
+/// client.queue("reports").schedule("nightly").set(settings).await
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Schedule {
+    queue: Queue,
+    name: String,
+}
+
+impl Schedule {
+    /// Creates the schedule, and its queue if necessary. Refused if the schedule exists with other settings.
+    pub async fn create(&self, settings: ScheduleSettings) -> Result<(), QueueError> {
+        self.perform(ScheduleAction::Create(settings.into())).await
+    }
+
+    /// Creates the schedule or replaces its settings. A paused schedule stays paused.
+    pub async fn set(&self, settings: ScheduleSettings) -> Result<(), QueueError> {
+        self.perform(ScheduleAction::Set(settings.into())).await
+    }
+
+    /// Stops the ticks, including overdue ones.
+    pub async fn pause(&self) -> Result<(), QueueError> {
+        self.perform(ScheduleAction::Pause).await
+    }
+
+    /// Continues with the next tick from now.
+    pub async fn resume(&self) -> Result<(), QueueError> {
+        self.perform(ScheduleAction::Resume).await
+    }
+
+    /// Deletes the schedule. Its messages stay in the queue.
+    pub async fn delete(&self) -> Result<(), QueueError> {
+        self.perform(ScheduleAction::Delete).await
+    }
+
+    /// Reads the schedule's settings and progress.
+    pub async fn describe(&self) -> Result<ScheduleInfo, QueueError> {
+        let inquiry = Inquiry::Schedule { queue: self.queue.name.clone(), name: self.name.clone() };
+        match self.queue.run_query(inquiry).await?.0 {
+            Outcome::Schedules(mut found) if found.len() == 1 => Ok(found.remove(0)),
+            other => Err(unexpected(&other).into()),
+        }
+    }
+
+    async fn perform(&self, action: ScheduleAction) -> Result<(), QueueError> {
+        self.queue.perform(Action::Schedule { name: self.name.clone(), action }).await.map(drop)
+    }
+}
+
+impl Queue {
+    /// A handle on this queue's schedule of this name.
+    #[must_use]
+    pub fn schedule(&self, name: impl Into<String>) -> Schedule {
+        Schedule { queue: self.clone(), name: name.into() }
+    }
+
+    /// This queue's schedules, ordered by name.
+    pub async fn schedules(&self) -> Result<Vec<ScheduleInfo>, QueueError> {
+        self.client.all_schedules(Some(&self.name)).await
+    }
+}
+
+impl Client {
+    /// All schedules, ordered by queue and name. Needs the permission to observe.
+    pub async fn schedules(&self) -> Result<Vec<ScheduleInfo>, QueueError> {
+        self.all_schedules(None).await
+    }
+
+    /// A page of the schedules of one queue or of all, after this queue and name.
+    #[doc(hidden)]
+    pub async fn schedule_page(
+        &self,
+        queue: Option<&str>,
+        after: (String, String),
+    ) -> Result<Vec<ScheduleInfo>, QueueError> {
+        let inquiry = Inquiry::Schedules { queue: queue.map(Into::into), after };
+        match self.inquire(inquiry, QueueError::Aborted).await? {
+            Outcome::Schedules(page) => Ok(page),
+            other => Err(unexpected(&other).into()),
+        }
+    }
+
+    async fn all_schedules(&self, queue: Option<&str>) -> Result<Vec<ScheduleInfo>, QueueError> {
+        let mut all = Vec::<ScheduleInfo>::new();
+        loop {
+            let after = all.last().map(|it| (it.queue.clone(), it.name.clone()));
+            let page = self.schedule_page(queue, after.unwrap_or_default()).await?;
+            let is_last = page.len() < SCHEDULES_PER_BATCH_MAX;
+            all.extend(page);
+            if is_last {
+                return Ok(all);
+            }
+        }
+    }
+}

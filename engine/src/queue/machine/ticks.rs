@@ -1,0 +1,53 @@
+//! The leader's commands, with which schedules advance. Next: `verbs::ticks`.
+
+use crate::hlc::Hlc;
+use crate::queue::machine::Queues;
+use crate::queue::protocol::calendar::TimeZoneData;
+use crate::queue::protocol::{operation_codec, tick};
+use crate::state_machine::unstable::LeaderCommands;
+use crate::state_machine::{CommandContext, RestoreError, StateMachine};
+use alloc::vec::Vec;
+use core::ops::Range;
+
+impl Queues {
+    /// Replaces the built-in time zone data, to simulate another build.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_time_zones(self, time_zones: TimeZoneData) -> Self {
+        Self { time_zones, ..self }
+    }
+}
+
+impl LeaderCommands for Queues {
+    #[inline]
+    fn next_command_due(&self) -> Option<Hlc> {
+        Some(self.state.schedules.next_due()?.after_millis(self.state.timeline.ahead_millis()))
+    }
+
+    fn write_command(&self, log_time: Hlc, out: &mut Vec<u8>) {
+        // An earlier time would not get the offset of a clock correction in the last entry.
+        self.state.write_due_steps(log_time.max(self.state.now), self.time_zones, out);
+    }
+
+    fn apply_command(
+        &mut self,
+        context: CommandContext,
+        command: &[u8],
+    ) -> Result<(), RestoreError> {
+        for (offset, step) in tick::decode(command)? {
+            let context = CommandContext { offset: context.offset + offset as u32, ..context };
+            self.state.apply_step(context, &step, operation_codec::decode(step.operation).as_ref());
+            self.state.finish_request();
+        }
+        Ok(())
+    }
+
+    fn bodies_of_command(&self, command: &[u8]) -> Vec<Range<usize>> {
+        let (mut all, mut own) = (Vec::new(), Vec::new());
+        for (offset, step) in tick::decode(command).unwrap_or_default() {
+            Self::bodies_of(step.operation, &mut own);
+            all.extend(own.drain(..).map(|it| offset + it.start..offset + it.end));
+        }
+        all
+    }
+}

@@ -1,0 +1,159 @@
+//! The black-box checker of schedules. It sees only what a queue holds, and has a calendar of its own.
+
+use std::collections::BTreeSet;
+
+const MINUTE_MS: u64 = 60_000;
+const DAY_MS: u64 = 1_440 * MINUTE_MS;
+/// The days since 1970 on which summer time begins and ends in Berlin, from 2026 to 2028.
+const SUMMERS: [(u64, u64); 3] = [(20_541, 20_751), (20_905, 21_122), (21_269, 21_486)];
+/// How long after the leader's decision its entry may be timestamped.
+const STAMP_DELAY_MS: u64 = 10;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Timetable {
+    EverySeconds(u64),
+    /// This time of day is missing on one day of the year, and occurs twice on another.
+    HalfPastTwoInBerlin,
+}
+
+/// A message in a schedule's queue. All but ticks are markers, which the schedule's owner sends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Entry {
+    Tick(u64),
+    Running,
+    /// It may be running or not.
+    Changing,
+    Stopped,
+    /// Only tells the time.
+    Probe,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Promise {
+    pub(super) timetable: Timetable,
+    pub(super) catch_up_ms: u64,
+}
+
+impl Timetable {
+    fn latest(self, up_to: u64) -> u64 {
+        let on_day = |day| {
+            let minutes = match SUMMERS.iter().find(|it| (it.0..=it.1).contains(&day)) {
+                Some((first, _)) if *first == day => 60,
+                Some(_) => 30,
+                None => 90,
+            };
+            day * DAY_MS + minutes * MINUTE_MS
+        };
+        match self {
+            Self::EverySeconds(seconds) => up_to - up_to % (seconds * 1_000),
+            Self::HalfPastTwoInBerlin => {
+                on_day(up_to / DAY_MS - u64::from(on_day(up_to / DAY_MS) > up_to))
+            }
+        }
+    }
+}
+
+impl Promise {
+    /// Judges messages with their timestamps, and returns whether no tick is owed as of the last probe. An operator has
+    /// set the clock back by `set_back_ms`, at some moment before the last two probes.
+    pub(super) fn check(self, all: &[(Entry, u64)], set_back_ms: u64) -> Result<bool, String> {
+        let mut verdict = self.check_with_correction(all, all.len(), 0);
+        if set_back_ms > 0 {
+            let probes = (0..all.len()).filter(|at| all[*at].0 == Entry::Probe);
+            let each = (0..=probes.rev().nth(1).unwrap_or(0))
+                .map(|at| self.check_with_correction(all, at, set_back_ms));
+            // The moment that explains the most.
+            verdict = each
+                .max_by_key(|it| {
+                    it.as_ref().map_or_else(|(at, _)| (None, *at), |it| (Some(*it), 0))
+                })
+                .expect("not empty");
+        }
+        verdict.map_err(|(at, what)| {
+            format!("{what}: {:?}, with {self:?}", &all[at.saturating_sub(2)..=at])
+        })
+    }
+
+    fn check_with_correction(
+        self,
+        all: &[(Entry, u64)],
+        corrected_at: usize,
+        set_back_ms: u64,
+    ) -> Result<bool, (usize, &'static str)> {
+        let (mut sent, mut state, mut owed_after, mut probed) =
+            (BTreeSet::new(), Entry::Changing, 0, 0);
+        let latest_unsent = |sent: &BTreeSet<u64>, up_to| {
+            let mut tick = self.timetable.latest(up_to);
+            while sent.contains(&tick) {
+                tick = self.timetable.latest(tick - 1);
+            }
+            tick
+        };
+        for (at, &(entry, stamp)) in all.iter().enumerate() {
+            let now = if at < corrected_at { stamp } else { stamp - set_back_ms };
+            if at == corrected_at || entry == Entry::Running {
+                owed_after = now;
+            }
+            let Entry::Tick(tick) = entry else {
+                if entry == Entry::Probe {
+                    probed = now
+                } else {
+                    state = entry
+                }
+                continue;
+            };
+            let (omitted, decided) = (latest_unsent(&sent, tick - 1), now - STAMP_DELAY_MS);
+            let findings = [
+                (!sent.insert(tick), "doubled tick"),
+                (self.timetable.latest(tick) != tick || state == Entry::Stopped, "invented tick"),
+                (tick > now, "early tick"),
+                (
+                    state == Entry::Running
+                        && omitted > owed_after
+                        && omitted + self.catch_up_ms >= now,
+                    "missing tick",
+                ),
+                (
+                    tick + self.catch_up_ms < decided && latest_unsent(&sent, decided) > tick,
+                    "stale tick",
+                ),
+            ];
+            if let Some((_, what)) = findings.into_iter().find(|it| it.0) {
+                return Err((at, what));
+            }
+            owed_after = owed_after.max(tick);
+        }
+        Ok(state != Entry::Running || probed > 0 && latest_unsent(&sent, probed) <= owed_after)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Entry::*, *};
+
+    #[test]
+    fn each_rule_rejects_its_history() {
+        let promise = Promise { timetable: Timetable::EverySeconds(1), catch_up_ms: 2_000 };
+        let check = |rest: &[(Entry, u64)], set_back_ms| {
+            let all = [&[(Running, 90_500), (Tick(91_000), 91_001)], rest].concat();
+            promise.check(&all, set_back_ms).map_or_else(|it| it, |it| it.to_string())
+        };
+        for (rest, expected) in [
+            (&[(Tick(95_000), 96_500), (Tick(96_000), 96_501), (Probe, 96_999)][..], "true"),
+            (&[(Probe, 92_000)], "false"),
+            (&[(Tick(91_000), 91_002)], "doubled"),
+            (&[(Tick(91_500), 91_500)], "invented"),
+            (&[(Stopped, 91_500), (Tick(92_000), 92_000)], "invented"),
+            (&[(Tick(92_000), 91_999)], "early"),
+            (&[(Tick(96_000), 96_500)], "missing"),
+            (&[(Tick(94_000), 96_500)], "stale"),
+        ] {
+            assert!(check(rest, 0).starts_with(expected), "{expected}: {}", check(rest, 0));
+        }
+        assert_eq!(check(&[(Probe, 91_500), (Probe, 92_500)], 60_000), "false");
+        assert_eq!(
+            check(&[(Probe, 91_500), (Tick(32_000), 92_001), (Probe, 92_500)], 60_000),
+            "true"
+        );
+    }
+}
