@@ -1,8 +1,8 @@
 """The client of Posthaste, a replicated message broker. Start with `connect`."""
 
 from . import _native
-from ._asyncio import AsyncClient, AsyncQueue, AsyncTopic, AsyncTransaction
-from ._blocking import Client, Pending, Queue, Topic, Transaction, connect
+from ._asyncio import AsyncClient, AsyncQueue, AsyncSchedule, AsyncTopic, AsyncTransaction
+from ._blocking import Client, Pending, Queue, Schedule, Topic, Transaction, connect
 from ._errors import (
     AlreadyExistsError,
     ClosedError,
@@ -30,9 +30,12 @@ from ._types import (
     Body,
     Duration,
     Failure,
+    MessageDetails,
     QueueDescription,
     QueueInfo,
     QueueSettings,
+    ScheduleInfo,
+    ScheduleOptions,
     SendOptions,
     Settled,
     SubscribeOptions,
@@ -41,12 +44,14 @@ from ._types import (
     TopicSettings,
     WorkOptions,
 )
+from ._worker import Reject
 
 __version__ = _native.VERSION
 __all__ = [
     "AlreadyExistsError",
     "AsyncClient",
     "AsyncQueue",
+    "AsyncSchedule",
     "AsyncTopic",
     "AsyncTransaction",
     "Body",
@@ -63,6 +68,7 @@ __all__ = [
     "IoError",
     "LeaseLostError",
     "Message",
+    "MessageDetails",
     "NewMessage",
     "NotFoundError",
     "OutcomeUnknownError",
@@ -75,7 +81,11 @@ __all__ = [
     "QueueSettings",
     "QuotaExceededError",
     "Receipt",
+    "Reject",
     "ReplyLostError",
+    "Schedule",
+    "ScheduleInfo",
+    "ScheduleOptions",
     "SendOptions",
     "Settled",
     "SubscribeOptions",

@@ -12,9 +12,12 @@ from ._types import (
     Body,
     Duration,
     Failure,
+    MessageDetails,
     QueueDescription,
     QueueInfo,
     QueueSettings,
+    ScheduleInfo,
+    ScheduleOptions,
     SendOptions,
     Settled,
     SubscribeOptions,
@@ -61,6 +64,10 @@ class AsyncQueue:
         """Requeues messages after `delay`, or else the queue's backoff. A dead letter keeps `reason`."""
         return await result_of(self._queue.nack(messages, delay, reason))
 
+    async def reject(self, *messages: Message, reason: str = "") -> list[Settled]:
+        """Fails messages without a retry. They move to the dead-letter queue, or are dropped if there is none."""
+        return await result_of(self._queue.reject(messages, reason))
+
     async def extend(self, *messages: Message, lease: Duration = 30) -> list[Settled]:
         """Lets the leases end `lease` from now."""
         return await result_of(self._queue.extend(messages, lease))
@@ -88,6 +95,17 @@ class AsyncQueue:
         """Why a message that is still in this queue became a dead letter."""
         return await result_of(self._queue.failure(message))
 
+    async def details(self, message: Message) -> MessageDetails | None:
+        """The priority, expiry and deduplication key of a message that is still in this queue."""
+        return await result_of(self._queue.details(message))
+
+    async def schedules(self) -> list[ScheduleInfo]:
+        """The queue's schedules, ordered by name."""
+        return await result_of(self._queue.schedules())
+
+    def schedule(self, name: str) -> "AsyncSchedule":
+        return AsyncSchedule(self._queue, name)
+
     async def redrive(self, to: str | None = None, *, per_second: int | None = None) -> int:
         """Starts to move the available messages to `to`, or back to where they failed. Returns their number."""
         return await result_of(self._queue.redrive(to, per_second))
@@ -111,6 +129,33 @@ class AsyncQueue:
     async def delete(self) -> int:
         """Deletes the queue, and returns how many messages it had."""
         return await result_of(self._queue.delete())
+
+
+class AsyncSchedule:
+    """A handle on a schedule, which sends a message to its queue at each tick of a cron expression."""
+
+    def __init__(self, queue: _native.Queue, name: str) -> None:
+        self.name, self._schedule = name, _native.Schedule(queue, name)
+
+    async def set(self, cron: str, body: Body = b"", **options: Unpack[ScheduleOptions]) -> None:
+        """Creates the schedule and its queue, or replaces the schedule's settings."""
+        await result_of(self._schedule.set(cron, body, **options))
+
+    async def describe(self) -> ScheduleInfo:
+        """The schedule's settings and progress."""
+        return await result_of(self._schedule.describe())
+
+    async def pause(self) -> None:
+        """Stops the ticks, including overdue ones."""
+        await result_of(self._schedule.pause())
+
+    async def resume(self) -> None:
+        """Continues with the next tick from now."""
+        await result_of(self._schedule.resume())
+
+    async def delete(self) -> None:
+        """Deletes the schedule. Its messages stay in the queue."""
+        await result_of(self._schedule.delete())
 
 
 class AsyncTopic:

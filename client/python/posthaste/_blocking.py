@@ -17,9 +17,12 @@ from ._types import (
     Body,
     Duration,
     Failure,
+    MessageDetails,
     QueueDescription,
     QueueInfo,
     QueueSettings,
+    ScheduleInfo,
+    ScheduleOptions,
     SendOptions,
     Settled,
     SubscribeOptions,
@@ -181,6 +184,10 @@ class Queue:
         """Requeues messages after `delay`, or else the queue's backoff. A dead letter keeps `reason`."""
         return block_on(self._queue().nack(messages, delay, reason))
 
+    def reject(self, *messages: Message, reason: str = "") -> list[Settled]:
+        """Fails messages without a retry. They move to the dead-letter queue, or are dropped if there is none."""
+        return block_on(self._queue().reject(messages, reason))
+
     def extend(self, *messages: Message, lease: Duration = 30) -> list[Settled]:
         """Lets the leases end `lease` from now."""
         return block_on(self._queue().extend(messages, lease))
@@ -203,6 +210,17 @@ class Queue:
     def failure(self, message: Message) -> Failure | None:
         """Why a message that is still in this queue became a dead letter."""
         return block_on(self._queue().failure(message))
+
+    def details(self, message: Message) -> MessageDetails | None:
+        """The priority, expiry and deduplication key of a message that is still in this queue."""
+        return block_on(self._queue().details(message))
+
+    def schedules(self) -> list[ScheduleInfo]:
+        """The queue's schedules, ordered by name."""
+        return block_on(self._queue().schedules())
+
+    def schedule(self, name: str) -> "Schedule":
+        return Schedule(self, name)
 
     def redrive(self, to: str | None = None, *, per_second: int | None = None) -> int:
         """Starts to move the available messages to `to`, or back to where they failed. Returns their number."""
@@ -230,6 +248,36 @@ class Queue:
 
     def _queue(self) -> _native.Queue:
         return _native.Queue(self._client._connect(), self.name, self._transient_ids)
+
+
+class Schedule:
+    """A handle on a schedule, which sends a message to its queue at each tick of a cron expression."""
+
+    def __init__(self, queue: Queue, name: str) -> None:
+        self.name, self._queue = name, queue
+
+    def set(self, cron: str, body: Body = b"", **options: Unpack[ScheduleOptions]) -> None:
+        """Creates the schedule and its queue, or replaces the schedule's settings."""
+        block_on(self._schedule().set(cron, body, **options))
+
+    def describe(self) -> ScheduleInfo:
+        """The schedule's settings and progress."""
+        return block_on(self._schedule().describe())
+
+    def pause(self) -> None:
+        """Stops the ticks, including overdue ones."""
+        block_on(self._schedule().pause())
+
+    def resume(self) -> None:
+        """Continues with the next tick from now."""
+        block_on(self._schedule().resume())
+
+    def delete(self) -> None:
+        """Deletes the schedule. Its messages stay in the queue."""
+        block_on(self._schedule().delete())
+
+    def _schedule(self) -> _native.Schedule:
+        return _native.Schedule(self._queue._queue(), self.name)
 
 
 class Topic:

@@ -2,8 +2,8 @@
 
 import json
 from collections.abc import Mapping, Sequence
-from datetime import timedelta
-from typing import Any, Literal, TypeAlias, TypedDict
+from datetime import datetime, timedelta
+from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 from uuid import UUID
 
 Body: TypeAlias = bytes | bytearray | memoryview | str | dict[str, Any] | list[Any]
@@ -25,6 +25,8 @@ class SendOptions(TypedDict, total=False):
     subject: str | None
     """What the patterns of subscriptions match."""
     delay: Duration | None
+    at: datetime | str | None
+    """The delivery date, with a time zone, at most 366 days ahead."""
     group: str | None
     """A grouped queue delivers the messages of a group in order."""
     key: str | None
@@ -124,3 +126,43 @@ class Failure(TypedDict):
     deliveries: int
     cause: str
     reason: str | None
+
+
+class MessageDetails(TypedDict):
+    priority: int
+    expires_at_millis: int | None
+    key: str | None
+    """The deduplication key, while it is in effect."""
+    key_expires_at_millis: int | None
+
+
+class ScheduleOptions(TypedDict, total=False):
+    tz: str
+    """An IANA time zone; UTC by default."""
+    catch_up: Duration | None
+    """A tick that is later than this is skipped, unless it is the latest one. Five minutes by default."""
+    headers: Mapping[str, str] | None
+    group: str | None
+    priority: int
+    ttl: Duration | None
+    """Counted from the tick."""
+
+
+class ScheduleInfo(TypedDict):
+    queue: str
+    name: str
+    cron: str
+    tz: str
+    catch_up_ms: int
+    body: NotRequired[str]
+    body_base64: NotRequired[str]
+    headers: list[list[str]]
+    group: str | None
+    priority: int
+    ttl_ms: int | None
+    paused: bool
+    next_tick_millis: int | None
+    last_tick_millis: int | None
+    sent_total: int
+    skipped_total: int
+    blocked_by: str | None

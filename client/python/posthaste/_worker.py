@@ -19,6 +19,12 @@ log = logging.getLogger("posthaste")
 _EXCEPTION_BYTES_MAX = 380
 
 
+class Reject(Exception):
+    """Raised by a handler to fail its message without a retry. A dead letter keeps the text."""
+
+    __module__ = "posthaste"
+
+
 class HandlerError(TypeError):
     """The handler cannot process any message, so the worker ends instead of failing them all."""
 
@@ -48,7 +54,8 @@ def _fail(job: Job, message: Message, error: BaseException) -> None:
     for frame in traceback.extract_tb(error.__traceback__, limit=-1):
         reason += f" (in {frame.name}, line {frame.lineno} of {frame.filename})".encode(errors="backslashreplace")
     log.error("message %s of queue %s failed in attempt %d", message.id, message.queue, message.attempt, exc_info=error)
-    job.fail(reason.decode(errors="ignore"))
+    finish = job.reject if isinstance(error, Reject) else job.fail
+    finish(reason.decode(errors="ignore"))
 
 
 class ThreadRunner:

@@ -1,11 +1,12 @@
-//! Durations from Python, and JSON values to it.
+//! Durations and dates from Python, and JSON values to it.
 
 use crate::call::Output;
 use crate::error::Error;
+use gateway::schedule_forms::parse_date;
 use posthaste::QueueInfo;
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
-use pyo3::types::{PyBool, PyDelta, PyString};
+use pyo3::types::{PyBool, PyDateTime, PyDelta, PyString};
 use serde_json::{Value, json};
 use server::quantities;
 use std::time::Duration;
@@ -43,6 +44,24 @@ impl FromPyObject<'_, '_> for Span {
         Ok(Self(
             duration.filter(|it| *it <= DURATION_MAX).ok_or_else(|| Error::invalid(invalid()))?,
         ))
+    }
+}
+
+/// Converts a `datetime` with a time zone, or a string in RFC 3339.
+pub(crate) fn unix_millis(date: &Bound<'_, PyAny>) -> PyResult<u64> {
+    if let Ok(text) = date.cast::<PyString>() {
+        Ok(parse_date(text.to_str()?).map_err(Error::invalid)?)
+    } else if !date.is_instance_of::<PyDateTime>() {
+        Err(PyTypeError::new_err(format!(
+            "{date:?} is not a date; give a datetime, or a string in RFC 3339"
+        )))
+    } else if date.call_method0("utcoffset")?.is_none() {
+        Err(Error::invalid(format!(
+            "the date {date} has no time zone; add tzinfo=, or call astimezone()"
+        ))
+        .into())
+    } else {
+        unix_millis(&date.call_method0("isoformat")?)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Errors that cross threads without the GIL, and become the exception of their code.
 
-use posthaste::{CallError, ConnectError, ErrorKind, QueueError, WorkError};
+use posthaste::{CallError, ConnectError, ErrorKind, OperateError, QueueError, WorkError};
 use pyo3::prelude::*;
 
 pub(crate) struct Error {
@@ -31,7 +31,7 @@ macro_rules! from_client_errors {
         }
     )*};
 }
-from_client_errors!(CallError, ConnectError, QueueError, WorkError);
+from_client_errors!(CallError, ConnectError, OperateError, QueueError, WorkError);
 
 impl From<Error> for PyErr {
     fn from(Error { kind, message }: Error) -> Self {

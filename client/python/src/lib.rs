@@ -11,6 +11,7 @@ mod error;
 mod message;
 mod process_local;
 mod queue;
+mod schedule;
 mod settings;
 mod topic;
 mod worker;
@@ -24,6 +25,7 @@ mod _native {
         convert::seconds,
         message::{Message, NewMessage, Receipt},
         queue::Queue,
+        schedule::Schedule,
         topic::Topic,
         worker::{Job, Worker},
     };

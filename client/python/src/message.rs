@@ -1,6 +1,6 @@
 //! Messages to send, their receipts, and messages that were received.
 
-use crate::convert::{Span, in_range};
+use crate::convert::{Span, in_range, unix_millis};
 use crate::error::Error;
 use posthaste::{
     Accepted, Delivery, GROUP_HEADER, Handle, MessageId, Position, Published, SUBJECT_HEADER,
@@ -28,8 +28,8 @@ pub(crate) struct NewMessage(pub(crate) posthaste::NewMessage, pub(crate) SendOp
 impl NewMessage {
     #[new]
     #[pyo3(signature = (
-        body, *, headers = None, id = None, sender = None, subject = None, delay = None, group = None, key = None,
-        key_window = None, priority = 0, ttl = None,
+        body, *, headers = None, id = None, sender = None, subject = None, delay = None, at = None, group = None,
+        key = None, key_window = None, priority = 0, ttl = None,
     ))]
     #[expect(clippy::too_many_arguments, reason = "keyword arguments")]
     fn new(
@@ -39,6 +39,7 @@ impl NewMessage {
         sender: Option<String>,
         subject: Option<String>,
         delay: Option<Span>,
+        at: Option<&Bound<'_, PyAny>>,
         group: Option<String>,
         key: Option<String>,
         key_window: Option<Span>,
@@ -47,6 +48,9 @@ impl NewMessage {
     ) -> PyResult<Self> {
         if key.is_none() && key_window.is_some() {
             return Err(Error::invalid("key_window needs a deduplication key; add key=").into());
+        }
+        if at.is_some() && delay.is_some() {
+            return Err(Error::invalid("give at= or delay=, not both").into());
         }
         let message = posthaste::NewMessage {
             id: id.map(parse_id).transpose()?,
@@ -57,6 +61,7 @@ impl NewMessage {
         };
         let mut options = SendOptions::default().priority(in_range("priority", priority, 0, 255)?);
         options.delay_millis = delay.map_or(0, Span::millis);
+        options.deliver_at_millis = at.map(unix_millis).transpose()?;
         options.group = group;
         options.key =
             key.map(|key| (key, key_window.map_or(KEY_WINDOW_MILLIS_DEFAULT, Span::millis)));
@@ -78,7 +83,7 @@ fn parse_id(id: &Bound<'_, PyAny>) -> PyResult<MessageId> {
     Ok(MessageId(uuid.into_bytes()))
 }
 
-fn parse_headers(headers: &Bound<'_, PyMapping>) -> PyResult<Vec<(String, String)>> {
+pub(crate) fn parse_headers(headers: &Bound<'_, PyMapping>) -> PyResult<Vec<(String, String)>> {
     let parse = |item: Bound<'_, PyAny>| {
         item.extract().map_err(|_| {
             PyTypeError::new_err(format!(
@@ -89,7 +94,7 @@ fn parse_headers(headers: &Bound<'_, PyMapping>) -> PyResult<Vec<(String, String
     headers.items()?.iter().map(parse).collect()
 }
 
-fn encode_body(body: &Bound<'_, PyAny>) -> PyResult<Vec<u8>> {
+pub(crate) fn encode_body(body: &Bound<'_, PyAny>) -> PyResult<Vec<u8>> {
     static ENCODE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
     let py = body.py();
     if let Ok(bytes) = body.cast::<PyBytes>() {

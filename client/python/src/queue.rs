@@ -6,6 +6,7 @@ use crate::convert::{Json, Span, counters, in_range};
 use crate::error::Error;
 use crate::message::{Message, NewMessage, Receipt, Source};
 use crate::settings::{Changes, Settings};
+use gateway::schedule_forms::schedule_json;
 use posthaste::{Accepted, ErrorKind, ReceiveMode, Received, Settled, Settlement, Withdrawal};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
@@ -78,6 +79,10 @@ impl Queue {
         self.settle(&messages, Settlement::Release { delay_millis: delay.millis() }, reason)
     }
 
+    fn reject(&self, messages: Vec<PyRef<'_, Message>>, reason: String) -> Result<Call, Error> {
+        self.settle(&messages, Settlement::Reject, reason)
+    }
+
     fn extend(&self, messages: Vec<PyRef<'_, Message>>, lease: Span) -> Result<Call, Error> {
         self.settle(&messages, Settlement::Extend { lease_millis: lease.millis() }, String::new())
     }
@@ -108,6 +113,26 @@ impl Queue {
                 let (cause, reason) = (it.cause.name(), it.cause.reason());
                 json!({"queue": it.queue, "deliveries": it.deliveries, "cause": cause, "reason": reason})
             })))
+        })
+    }
+
+    fn details(&self, message: &Message) -> Result<Call, Error> {
+        self.check_owns(message)?;
+        let (name, message) = (Arc::clone(&self.name), message.id_and_position());
+        self.connection.get().call(async move |client| {
+            let Some(it) = client.queue(&*name).details(&[message]).await?.pop().flatten() else {
+                return Ok(Json(Value::Null));
+            };
+            let timeline = client.timeline_status(None).await?.timeline;
+            let (key, until) = it.key.unzip();
+            let [expires, until] = [it.expires_at, until].map(|at| at.map(|it| timeline.utc(it).millis()));
+            Ok(Json(json!({"priority": it.priority, "expires_at_millis": expires, "key": key, "key_expires_at_millis": until})))
+        })
+    }
+
+    fn schedules(&self) -> Result<Call, Error> {
+        self.call(async |queue| {
+            Ok(Json(queue.schedules().await?.iter().map(schedule_json).collect()))
         })
     }
 
@@ -149,7 +174,7 @@ impl Queue {
 }
 
 impl Queue {
-    fn call<T: Output, F: Future<Output = Result<T, Error>> + Send + 'static>(
+    pub(crate) fn call<T: Output, F: Future<Output = Result<T, Error>> + Send + 'static>(
         &self,
         operation: impl FnOnce(posthaste::Queue) -> F + Send + 'static,
     ) -> Result<Call, Error> {
@@ -186,7 +211,7 @@ impl Queue {
             // The worker would acknowledge the message when its handler returns.
             if message.job.is_some() && settlement != Settlement::Acknowledge {
                 return Err(Error::invalid(
-                    "a worker manages the lease of this message; to requeue it, raise an exception in the handler",
+                    "a worker manages the lease of this message; to requeue it, raise an exception in the handler, and to reject it, raise posthaste.Reject",
                 ));
             }
             deliveries.push((message.handle()?, settlement));

@@ -40,6 +40,10 @@ impl Job {
         self.finish(JobEnd::Failed(reason))
     }
 
+    fn reject(&self, reason: String) -> Result<(), Error> {
+        self.finish(JobEnd::Rejected(reason))
+    }
+
     /// Requeues the message without counting the delivery, unless the job has ended already.
     fn release(&self) -> Result<(), Error> {
         lock(self.end.get()?).take();
