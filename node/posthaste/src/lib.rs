@@ -41,3 +41,9 @@ struct TopicsGuide;
 #[doc = include_str!("../../../docs/guide/workers.md")]
 #[doc(test(attr(allow(dead_code))))]
 struct WorkersGuide;
+
+/// Likewise for the page on schedules.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/schedules.md")]
+#[doc(test(attr(allow(dead_code))))]
+struct SchedulesGuide;

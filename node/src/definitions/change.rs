@@ -7,10 +7,12 @@ use super::cluster::{is_missing, refusal_of};
 use super::entries::Difference;
 use super::error::Error;
 use super::queue::{self, QueueDefinition};
+use super::schedule::ScheduleKey;
 use super::subscription::{subscribe_action, target_key};
 use client::{
     AccessError, AskError, Client, OperateError, Order, Precondition, QueueError, QueueSettings,
-    Refusal, Rights, SettingsChange, SubscriptionSettings, Target, TopicSettings, User,
+    Refusal, Rights, ScheduleSettings, SettingsChange, SubscriptionSettings, Target, TopicSettings,
+    User,
 };
 use engine::access::{Denied, Right};
 use engine::queue::{Queues, TopicAction, TopicOperation};
@@ -72,6 +74,11 @@ pub(super) enum Step {
         id: Option<u64>,
         settings: Box<SubscriptionSettings>,
     },
+    /// Sets a schedule, or deletes it if there are no settings.
+    Schedule {
+        key: ScheduleKey,
+        settings: Option<Box<ScheduleSettings>>,
+    },
     User {
         name: String,
         rights: Box<Rights>,
@@ -100,11 +107,14 @@ impl Change {
     /// What is done to what, on one line.
     #[must_use]
     pub fn title(&self) -> String {
-        let subject = match self.subject() {
+        let mut subject = match self.subject() {
             (kind, Some(topic), Some(target)) => format!("{kind} of {target} to topic `{topic}`"),
             (kind, Some(name), None) => format!("{kind} `{name}`"),
             (kind, None, _) => kind.to_owned(),
         };
+        if let Step::Schedule { key: (queue, _), .. } = &self.step {
+            subject += &format!(" of queue `{queue}`");
+        }
         Escaped(format!("{} {subject}", self.verb())).to_string()
     }
 
@@ -124,6 +134,9 @@ impl Change {
         match target {
             Some(to) => (value["topic"], value[target_key(to)]) = (name.into(), to.name().into()),
             None => value["name"] = name.into(),
+        }
+        if let Step::Schedule { key: (queue, _), .. } = &self.step {
+            value["queue"] = queue.as_str().into();
         }
         value
     }
@@ -150,6 +163,7 @@ impl Change {
                 ("subscription", Some(topic), Some(&settings.target))
             }
             Step::Unsubscribe { topic, target, .. } => ("subscription", Some(topic), Some(target)),
+            Step::Schedule { key: (_, name), .. } => ("schedule", Some(name), None),
             Step::User { name, .. } | Step::RemoveUser { name } => ("user", Some(name), None),
         }
     }
@@ -172,6 +186,10 @@ impl Change {
             },
             Step::Queue { name, queue } => {
                 Queues::permits(user, &queue::command(name, &queue.settings))
+            }
+            Step::Schedule { key: (queue, _), settings } => {
+                settings.iter().try_for_each(|_| user.check(Right::Send, queue))?;
+                user.check(Right::Manage, queue)
             }
             Step::Order { name, .. } => user.check(Right::Manage, name),
             Step::Topic { name, .. } | Step::Isolate { name, .. } => {
@@ -256,6 +274,12 @@ impl Change {
             }
             Step::Subscription { topic, id: Some(id), settings } => {
                 client.topic(topic).change(*id, (**settings).clone()).await?;
+            }
+            Step::Schedule { key: (queue, name), settings: Some(settings) } => {
+                client.queue(queue).schedule(name).set((**settings).clone()).await?;
+            }
+            Step::Schedule { key: (queue, name), settings: None } => {
+                if_found(client.queue(queue).schedule(name).delete().await)?;
             }
             Step::User { name, rights } => put_user(client, name, rights, is_new).await?,
             Step::Unsubscribe { topic, id, .. } => {

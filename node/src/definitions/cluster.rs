@@ -3,6 +3,7 @@
 use super::error::Error;
 use super::file::Definitions;
 use super::queue::{QueueDefinition, check_not_reserved};
+use super::schedule::ScheduleDefinition;
 use super::settings::SettingsDefinition;
 use super::subscription::SubscriptionDefinition;
 use super::topic::TopicDefinition;
@@ -11,7 +12,9 @@ use client::{
     AskError, Client, Pool, QueueError, QueueFlow, QueueInfo, Refusal, Subscription,
     SubscriptionsOf, Target, TopicInfo, User,
 };
-use engine::agreement::{Agreement, LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
+use engine::agreement::{
+    Agreement, LEVEL_DELIVERY_CONTRACT, LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS,
+};
 use gateway::topic_forms::if_supported;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -94,6 +97,12 @@ impl ClusterState {
             state.state_bytes_max = bound;
             state.now_millis = client.time().await?.cluster.map(|it| it.claim.middle().as_millis());
             state_bytes_max = Some(bound.filter(|_| usage.is_bound_set));
+        }
+        if agreement.level >= LEVEL_DELIVERY_CONTRACT {
+            for it in client.schedules().await? {
+                let schedule = ScheduleDefinition { line: None, settings: it.settings };
+                state.definitions.schedules.insert((it.queue, it.name), schedule);
+            }
         }
         state.definitions.settings =
             SettingsDefinition::of_cluster(&agreement.settings, state_bytes_max);
@@ -201,7 +210,10 @@ pub(super) fn refusal_of(error: &QueueError) -> Option<Refusal> {
 }
 
 pub(super) fn is_missing(error: &QueueError) -> bool {
-    matches!(refusal_of(error), Some(Refusal::NoQueue | Refusal::NoTopic | Refusal::NoSubscription))
+    matches!(
+        refusal_of(error),
+        Some(Refusal::NoQueue | Refusal::NoTopic | Refusal::NoSubscription | Refusal::NoSchedule)
+    )
 }
 
 /// Waits for at most `patience` until the cluster has the level `needed`.

@@ -4,6 +4,7 @@ use super::entries::{Entries, key};
 use super::error::Problem;
 use super::field::Field;
 use super::queue::QueueDefinition;
+use super::schedule::{ScheduleDefinition, ScheduleKey};
 use super::settings::SettingsDefinition;
 use super::source::{Source, decode_text};
 use super::subscription::SubscriptionDefinition;
@@ -17,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use toml::de::{DeTable, DeValue};
 
-const SECTIONS: &[&str] = &["settings", "queues", "topics", "subscriptions", "users"];
+const SECTIONS: &[&str] = &["settings", "queues", "topics", "subscriptions", "schedules", "users"];
 
 /// The contents of a file of definitions. It displays as such a file.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -27,6 +28,7 @@ pub struct Definitions {
     pub(super) topics: BTreeMap<String, TopicDefinition>,
     /// Ordered by topic and target, and then as in the file.
     pub(super) subscriptions: Vec<SubscriptionDefinition>,
+    pub(super) schedules: BTreeMap<ScheduleKey, ScheduleDefinition>,
     pub(super) users: BTreeMap<String, UserDefinition>,
 }
 
@@ -68,6 +70,18 @@ impl Definitions {
                 let tables = section.items().into_iter();
                 self.subscriptions.extend(tables.filter_map(SubscriptionDefinition::read));
             }
+            "schedules" => {
+                for table in section.items() {
+                    let read = ScheduleDefinition::read(table);
+                    if let Some(line) =
+                        read.and_then(|(key, it)| self.schedules.insert(key, it)?.line)
+                    {
+                        table.report(format!(
+                            "the schedule in line {line} has the same name and queue"
+                        ));
+                    }
+                }
+            }
             key if !section.is_table() => {
                 section.report(format!("{key}: give each a table of its own, as [{key}.NAME]"));
             }
@@ -101,6 +115,7 @@ impl Definitions {
     /// Whether it has nothing but settings.
     pub(super) fn names_nothing(&self) -> bool {
         self.queues.len() + self.topics.len() + self.subscriptions.len() + self.users.len() == 0
+            && self.schedules.is_empty()
     }
 
     /// The cluster level that the file needs.
@@ -109,7 +124,7 @@ impl Definitions {
             || !self.subscriptions.is_empty()
             || self.settings.state_bytes_max.is_some()
             || self.queues.values().any(|it| it.settings.non_default_settings_mask() != 0);
-        if self.topics.values().any(|it| it.isolates) {
+        if self.topics.values().any(|it| it.isolates) || !self.schedules.is_empty() {
             LEVEL_DELIVERY_CONTRACT
         } else if needs_topics {
             LEVEL_IDEMPOTENT_CALLS
@@ -130,6 +145,9 @@ impl Definitions {
             required.extend(settings.fallback.clone().map(|name| (Target::Queue(name), *line)));
             required.extend((!settings.outlives_target).then(|| (settings.target.clone(), *line)));
         }
+        required.extend(
+            self.schedules.iter().map(|((queue, _), it)| (Target::Queue(queue.clone()), it.line)),
+        );
         required
     }
 
@@ -212,6 +230,9 @@ impl fmt::Display for Definitions {
             if seen.insert(entries.to_string()) {
                 table("[subscriptions]".to_owned(), entries)?;
             }
+        }
+        for (key, schedule) in &self.schedules {
+            table("[schedules]".to_owned(), schedule.export(key))?;
         }
         self.users
             .iter()

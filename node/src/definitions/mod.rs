@@ -1,4 +1,4 @@
-//! The file of definitions: queues, topics, subscriptions, users and the cluster's settings. See
+//! The file of definitions: queues, topics, subscriptions, schedules, users and the cluster's settings. See
 //! docs/guide/definitions.md.
 //!
 //! Shared by `posthaste apply` and `export` and by a starting node. Reaches the cluster only as a client, and has the
@@ -6,7 +6,7 @@
 //!
 //! | for | read |
 //! |---|---|
-//! | from text to definitions and back | `file`, then `queue`, `topic`, `subscription`, `user`, `settings` |
+//! | from text to definitions and back | `file`, then `queue`, `topic`, `subscription`, `schedule`, `user`, `settings` |
 //! | TOML with lines; SQS and SNS attributes | `source`, `field`, `entries`; `attributes` |
 //! | from definitions to a cluster | `cluster`, `plan`, `limits`, `change`; `startup` for a node |
 
@@ -21,6 +21,7 @@ mod file;
 mod limits;
 mod plan;
 mod queue;
+mod schedule;
 mod settings;
 mod source;
 mod startup;

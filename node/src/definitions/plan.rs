@@ -1,7 +1,7 @@
 //! Compares a file with a cluster, and gives the changes or all that stands in their way. Changes nothing.
 //!
-//! The order is settings, queues, topics, subscriptions, users, deletions. So everything exists before something leads
-//! to it, and a new route is there before an old one ends.
+//! The order is settings, queues, topics, subscriptions, schedules, users, deletions. So everything exists before
+//! something leads to it, and a new route is there before an old one ends.
 
 use super::attributes::all_entries;
 use super::change::{Action, Change, Step, holds_messages, messages};
@@ -13,7 +13,9 @@ use super::limits::Limits;
 use super::queue::{QueueDefinition, message_count};
 use super::subscription::SubscriptionDefinition;
 use super::user;
-use client::{AccessError, Client, Refusal, Rights, Subscription, SubscriptionSettings, Target};
+use client::{
+    AccessError, Client, Refusal, Rights, Subscription, SubscriptionSettings, Target, TickError,
+};
 use engine::access::USERS_MAX;
 use engine::limits::{
     FILTERS_PER_TOPIC_MAX, SUBSCRIPTIONS_PER_TARGET_MAX, SUBSCRIPTIONS_PER_TOPIC_MAX,
@@ -79,6 +81,7 @@ fn compare(
     planner.topics();
     let unnamed_subscriptions = planner.subscriptions();
     planner.isolation();
+    planner.schedules();
     planner.users();
     planner.check_subscription_limits();
     if options.prune {
@@ -392,6 +395,32 @@ impl<'a> Planner<'a> {
         }
     }
 
+    fn schedules(&mut self) {
+        let (file, cluster) = (self.file, &self.cluster.definitions);
+        for (key @ (queue, name), new) in &file.schedules {
+            let is_grouped = file
+                .queues
+                .get(queue)
+                .or(cluster.queues.get(queue))
+                .is_some_and(|it| it.settings.grouped);
+            if is_grouped && new.settings.priority > 0
+                || !is_grouped && new.settings.group.is_some()
+            {
+                self.refuse(new.line, format!("schedule `{name}`: {}", TickError::Grouping));
+            }
+            let old = cluster.schedules.get(key);
+            let differences =
+                old.map(|it| it.entries()).unwrap_or_default().differences(&new.entries());
+            if !differences.is_empty() {
+                let step = Step::Schedule {
+                    key: key.clone(),
+                    settings: Some(new.settings.clone().into()),
+                };
+                self.add(action_for(old), new.line, step, differences);
+            }
+        }
+    }
+
     fn check_not_caller(&mut self, line: Option<usize>, name: &str) {
         if self.cluster.caller.as_ref().is_some_and(|caller| caller.name == name) {
             let why =
@@ -407,6 +436,16 @@ impl<'a> Planner<'a> {
         }
         subscriptions.iter().for_each(|it| self.unsubscribe(it, None));
         let (named, cluster) = (self.file.named(), self.cluster);
+        for key in cluster.definitions.schedules.keys() {
+            if !self.file.schedules.contains_key(key) {
+                self.add(
+                    Action::Delete,
+                    None,
+                    Step::Schedule { key: key.clone(), settings: None },
+                    Vec::new(),
+                );
+            }
+        }
         let topics =
             cluster.topics.values().map(|it| (Target::Topic(it.name.clone()), it.retained));
         let queues =

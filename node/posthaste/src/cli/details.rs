@@ -1,4 +1,4 @@
-//! A message's priority, time to live and failure, which take a read of their own.
+//! A message's priority, time to live, deduplication key and failure, which take a read of their own.
 
 use super::Failure;
 use super::output::{Printer, format_timestamp};
@@ -22,6 +22,7 @@ impl Details {
         let mut all = client.queue(queue).details(messages).await?;
         for details in all.iter_mut().flatten() {
             details.failure.iter_mut().for_each(|it| it.at = printer.utc(it.at));
+            details.key.iter_mut().for_each(|(_, until)| *until = printer.utc(*until));
             details.expires_at = details.expires_at.map(|at| printer.utc(at));
         }
         let found =
@@ -42,6 +43,9 @@ impl Details {
         [
             (details.priority > 0).then(|| ("priority", details.priority.to_string())),
             details.expires_at.map(|at| ("expires", format_timestamp(at))),
+            details.key.map(|(key, until)| {
+                ("key", format!("{} until {}", escape(key.as_bytes()), format_timestamp(until)))
+            }),
             failure.map(|text| ("failed", escape(text.as_bytes()))),
         ]
         .into_iter()
@@ -56,6 +60,10 @@ impl Details {
         if let Some(at) = details.expires_at {
             (value["expires_at"], value["expires_at_millis"]) =
                 (format_timestamp(at).into(), at.millis().into());
+        }
+        if let Some((key, until)) = &details.key {
+            (value["key"], value["key_expires_at_millis"]) =
+                (key.as_str().into(), until.millis().into());
         }
         let Some(it) = &details.failure else { return };
         value["failure"] = json!({

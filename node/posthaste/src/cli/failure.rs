@@ -74,7 +74,10 @@ impl From<QueueError> for Failure {
     fn from(error: QueueError) -> Self {
         match error {
             QueueError::Call(error) => Self::Call(error),
-            QueueError::Refused { refusal: Refusal::NoQueue | Refusal::NoRedrive, .. }
+            QueueError::Refused {
+                refusal: Refusal::NoQueue | Refusal::NoRedrive | Refusal::NoSchedule,
+                ..
+            }
             | QueueError::TopicRefused {
                 refusal: Refusal::NoTopic | Refusal::NoSubscription,
                 ..

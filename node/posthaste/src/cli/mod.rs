@@ -20,6 +20,7 @@ mod private_file;
 mod queue;
 mod queues;
 mod receive;
+mod schedule;
 mod send;
 mod setting_flags;
 mod settings;
@@ -129,6 +130,8 @@ enum Command {
     Ack(settle::SettleArgs),
     /// Requeue received messages for redelivery
     Nack(settle::NackArgs),
+    /// Fail received messages without a retry: they move to the dead-letter queue, or are dropped if there is none
+    Reject(settle::RejectArgs),
     /// Set the leases of received messages to expire a given time from now; this can also shorten them
     Extend(settle::ExtendArgs),
     /// Show a message without receiving it
@@ -142,6 +145,9 @@ enum Command {
     /// Create, show, configure, pause or delete a queue, or move its dead letters back
     #[command(subcommand)]
     Queue(queue::QueueCommand),
+    /// Send a message at each tick of a cron expression
+    #[command(subcommand)]
+    Schedule(schedule::ScheduleCommand),
     /// Subscribe a queue to a topic; creates both if necessary
     Subscribe(subscribe::SubscribeArgs),
     /// Unsubscribe a queue from a topic; messages already in the queue are kept
@@ -153,9 +159,9 @@ enum Command {
     /// Create, show, configure, browse or delete a topic
     #[command(subcommand)]
     Topic(topic::TopicCommand),
-    /// Create or update queues, topics, subscriptions, permissions and settings from a definitions file
+    /// Create or update queues, topics, subscriptions, schedules, permissions and settings from a definitions file
     Apply(definitions::ApplyArgs),
-    /// Print queues, topics, subscriptions, permissions and settings as a definitions file
+    /// Print queues, topics, subscriptions, schedules, permissions and settings as a definitions file
     Export(definitions::ExportArgs),
     /// Delete messages by id
     Delete(inspect::DeleteArgs),
@@ -322,6 +328,8 @@ async fn run_with_client(
         Command::Receive(args) => receive::receive(client, args, printer).await,
         Command::Ack(args) => settle::ack(client, args, printer).await,
         Command::Nack(args) => settle::nack(client, args, printer).await,
+        Command::Reject(args) => settle::reject(client, args, printer).await,
+        Command::Schedule(command) => schedule::run(client, command, printer).await,
         Command::Extend(args) => settle::extend(client, args, printer).await,
         Command::Get(args) => inspect::get(client, args, printer).await,
         Command::Browse(args) => inspect::browse(client, args, printer).await,

@@ -234,9 +234,14 @@ async fn pause(client: &Client, queue: &str, paused: bool, printer: Printer) -> 
 async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
     let Description { info, settings, created, modified, redrives, state_bytes, .. } =
         client.queue(queue).describe().await?;
-    let (mut value, cells) = match client.ordered_queues().await {
-        Ok(ordered) => queues::row(&info, ordered.get(queue).copied()),
-        // The delivery order is visible only to users with the right to observe.
+    let window = match if_supported(client.queue(queue).order().await)? {
+        Some(Order::SentAt { window }) => Ok(Some(window)),
+        Some(_) => Ok(None),
+        None => client.ordered_queues().await.map(|all| all.get(queue).copied()),
+    };
+    let (mut value, cells) = match window {
+        Ok(window) => queues::row(&info, window),
+        // Below level 9, the delivery order is visible only to users with the right to observe.
         Err(error) if error.denied().is_some() => {
             let (mut value, cells) = queues::row(&info, None);
             value["order"] = Value::Null;

@@ -17,6 +17,7 @@ use client::{
 use engine::ids::MessageId;
 use engine::queue::Sent;
 use engine::timekeeping::StampBounds;
+use node::cli::schedule_forms::parse_date;
 use serde_json::json;
 use std::collections::VecDeque;
 use std::fs::File;
@@ -70,6 +71,9 @@ struct MessageArgs {
     /// Deliver the message only after this long, like 30s or 10m; at most 14d
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     delay: Option<Duration>,
+    /// Deliver the message at this date, like 2027-01-31T09:00:00Z; at most 366 days ahead
+    #[arg(long, value_name = "DATE", value_parser = parse_date, conflicts_with = "delay")]
+    at: Option<u64>,
     /// Group within which messages are delivered in order; see `queue create --grouped`
     #[arg(long)]
     group: Option<String>,
@@ -194,6 +198,7 @@ impl MessageArgs {
     fn options(&self) -> SendOptions {
         let mut options = SendOptions::default().delayed(self.delay.map_or(0, millis));
         (options.priority, options.ttl_millis) = (self.priority, self.ttl.map(millis));
+        options.deliver_at_millis = self.at;
         options.group.clone_from(&self.group);
         options.key = self.key.clone().map(|key| (key, millis(self.key_window)));
         options

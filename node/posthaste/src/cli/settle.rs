@@ -1,4 +1,4 @@
-//! Commands on received messages: `ack`, `nack`, `extend`.
+//! Commands on received messages: `ack`, `nack`, `reject`, `extend`.
 
 use super::failure::EXIT_NOT_FOUND;
 use super::output::Printer;
@@ -42,6 +42,18 @@ pub(super) struct ExtendArgs {
     lease: Duration,
 }
 
+#[derive(Args, Debug)]
+pub(super) struct RejectArgs {
+    /// Queue that the messages were received from
+    queue: String,
+    /// Handles as receive printed them, like 42.0.7
+    #[arg(required = true, value_name = "HANDLE")]
+    handles: Vec<Handle>,
+    /// Why the messages failed; a dead letter keeps the first 512 bytes
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+}
+
 pub(super) async fn ack(client: &Client, args: SettleArgs, printer: Printer) -> Outcome {
     let held = match args.late {
         true => args.settle_allowing_expired_leases(client, Settlement::Acknowledge).await?,
@@ -63,6 +75,13 @@ pub(super) async fn nack(client: &Client, args: NackArgs, printer: Printer) -> O
         None => queue.nack(&settle.handles, delay).await?,
     };
     print_settlement(printer, "given back", &settle.handles, &held)
+}
+
+pub(super) async fn reject(client: &Client, args: RejectArgs, printer: Printer) -> Outcome {
+    let all = Vec::from_iter(args.handles.iter().map(|it| (*it, Settlement::Reject)));
+    let settled =
+        client.queue(args.queue).settle(&all).reason(&args.reason.unwrap_or_default()).await?;
+    print_settlement(printer, "rejected", &args.handles, &are_done(&settled))
 }
 
 pub(super) async fn extend(client: &Client, args: ExtendArgs, printer: Printer) -> Outcome {

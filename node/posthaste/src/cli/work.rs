@@ -61,6 +61,9 @@ pub(super) struct WorkArgs {
     /// After a signal to stop, wait this long for running programs; then terminate them and requeue their messages
     #[arg(long, value_name = "DURATION", default_value = "25s", value_parser = parse_duration)]
     grace: Duration,
+    /// Reject the message without a retry if the program exits with one of these codes, like 65
+    #[arg(long, value_name = "CODES", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(1..=255))]
+    reject_on: Vec<i32>,
     /// Send the program's standard output to this queue, in one transaction with the acknowledgement
     #[arg(long, value_name = "QUEUE", value_parser = parse_name::<NAME_BYTES_MAX>)]
     result_queue: Option<String>,
@@ -101,7 +104,8 @@ pub(super) async fn work(shared: &GlobalArgs, args: WorkArgs, printer: Printer) 
         .map_err(to_failure)?;
     let limits = Limits { grace: args.grace, time: args.time_limit };
     let program = Arc::new(
-        Program::find(&args.command, &args.queue, limits, printer).map_err(Failure::Usage)?,
+        Program::find(&args.command, &args.queue, limits, args.reject_on, printer)
+            .map_err(Failure::Usage)?,
     );
     let client = shared.connect(Options::default()).await?;
     let target = args.result_queue.map(Target::Queue).or(args.result_topic.map(Target::Topic));
@@ -196,6 +200,9 @@ fn print_event(printer: Printer, event: &WorkEvent) {
     let value = match event {
         WorkEvent::Failed { id, attempt, reason, .. } => {
             json!({"event": "failed", "id": id.to_string(), "attempt": attempt, "reason": reason})
+        }
+        WorkEvent::Rejected { id, attempt, reason, .. } => {
+            json!({"event": "rejected", "id": id.to_string(), "attempt": attempt, "reason": reason})
         }
         WorkEvent::LeaseLost { id, attempt, .. } => {
             json!({"event": "lease_lost", "id": id.to_string(), "attempt": attempt})

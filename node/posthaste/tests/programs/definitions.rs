@@ -3,6 +3,7 @@
 mod applying;
 mod mistakes;
 mod round_trip;
+mod schedules;
 mod starting;
 
 use crate::secured::{curl, pass_file, start_secured};

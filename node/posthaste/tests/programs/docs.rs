@@ -34,6 +34,7 @@ fn the_commands_of_the_pages_for_operators_do_what_they_say() {
         ("operating", include_str!("../../../../docs/guide/operating.md")),
         ("queues", include_str!("../../../../docs/guide/queues.md")),
         ("topics", include_str!("../../../../docs/guide/topics.md")),
+        ("schedules", include_str!("../../../../docs/guide/schedules.md")),
         ("failures", include_str!("../../../../docs/guide/failures.md")),
         ("backup", include_str!("../../../../docs/guide/backup.md")),
         ("definitions", include_str!("../../../../docs/guide/definitions.md")),

@@ -146,3 +146,31 @@ async fn every_setting_has_one_name_and_can_be_read_back() {
     node.cli("subscribe default default --wrapped").await.expect_code(0);
     assert!(node.client.topic("default").subscriptions().await.unwrap()[0].settings.wrapped);
 }
+
+#[tokio::test]
+async fn the_command_line_rejects_messages_and_sends_at_a_date() {
+    let node = Node::start().await;
+    let date = client::Hlc::from_millis(
+        std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64 + 300 * 86_400_000,
+    );
+    for line in [
+        "queue create q --max-deliveries 9 --dead-letter dead",
+        &format!("send q later --at {}", date.to_rfc3339()),
+        "send q 65 --key k",
+        "send q 1",
+        "work q --until-empty --backoff 1h --reject-on 64,65 -- sh -c 'echo why >&2; exit $(cat)'",
+        "send q by-hand",
+    ] {
+        node.cli(line).await.expect_code(0);
+    }
+    let handle = &node.http("POST /queues/q/receive", "")["messages"][0]["handle"];
+    node.cli(&format!("reject q {handle} --reason because")).await.expect_code(0);
+    let waiting = node.client.queue("q").browse(None, 9).await.unwrap();
+    assert_eq!((waiting.len(), waiting[0].unavailable_until.unwrap().millis()), (2, date.millis()));
+    let dead = parse_json_lines(&node.cli("browse dead").await.out);
+    assert_eq!(
+        [&dead[0]["key"], &dead[0]["failure"]["cause"], &dead[1]["failure"]["reason"]],
+        ["k", "rejected", "because"]
+    );
+    assert!(dead[0]["failure"]["reason"].as_str().unwrap().ends_with("why"));
+}

@@ -49,6 +49,7 @@ pub(super) struct Program {
     arguments: Vec<OsString>,
     queue: String,
     limits: Limits,
+    reject_codes: Vec<i32>,
     printer: Printer,
     /// Why no job can succeed any more, whatever its message.
     fault: OnceLock<String>,
@@ -63,6 +64,7 @@ impl Program {
         command: &[OsString],
         queue: &str,
         limits: Limits,
+        reject_codes: Vec<i32>,
         printer: Printer,
     ) -> Result<Self, String> {
         let (name, arguments) = command.split_first().expect("a required argument");
@@ -72,6 +74,7 @@ impl Program {
             arguments: arguments.to_vec(),
             queue: queue.to_owned(),
             limits,
+            reject_codes,
             printer,
             fault: OnceLock::new(),
             is_stopping: watch::Sender::new(false),
@@ -128,9 +131,13 @@ impl Program {
                 results.commit(&delivery, output).await.unwrap_or_else(|fault| self.give_up(fault))
             }
             (JobEnd::Failed(reason), _) => JobEnd::Failed(with_stderr(reason, &stderr)),
+            (JobEnd::Rejected(reason), _) => JobEnd::Rejected(with_stderr(reason, &stderr)),
             (end, _) => end,
         };
-        self.failures.fetch_add(matches!(end, JobEnd::Failed(_)).into(), Ordering::Relaxed);
+        self.failures.fetch_add(
+            matches!(end, JobEnd::Failed(_) | JobEnd::Rejected(_)).into(),
+            Ordering::Relaxed,
+        );
         end
     }
 
@@ -214,7 +221,9 @@ impl Program {
         {
             JobEnd::Interrupted(STOPPED.to_owned())
         } else if let Some(code) = status.code() {
-            JobEnd::Failed(format!("`{name}` exited with code {code}"))
+            let end =
+                if self.reject_codes.contains(&code) { JobEnd::Rejected } else { JobEnd::Failed };
+            end(format!("`{name}` exited with code {code}"))
         } else {
             JobEnd::Failed(format!("`{name}` was killed by signal {signal}"))
         }

@@ -69,6 +69,7 @@ pub(super) fn page() -> String {
     ])
     + &section("Times", [
         ("delay of a send", format_duration(DELAY_MILLIS_MAX), ""),
+        ("delivery date, from now; catch-up window of a schedule", format_duration(DATE_AHEAD_MILLIS_MAX), ""),
         ("window of a deduplication key", format_duration(DELAY_MILLIS_MAX), ""),
         ("lease, delay of a nack, or back-off", format_duration(LEASE_MILLIS_MAX), "A lease can be extended any number of times."),
         ("lease, by default", format_duration(LEASE_MILLIS_DEFAULT), ""),
@@ -79,6 +80,8 @@ pub(super) fn page() -> String {
         ("voters", count(VOTERS_MAX), ""),
         ("members, with learners", count(MEMBERS_MAX), ""),
         ("tags and attributes of a queue", bytes(QUEUE_LABELS_BYTES_MAX), ""),
+        ("schedules", count(SCHEDULES_MAX), ""),
+        ("body and headers of a schedule", bytes(SCHEDULE_MESSAGE_BYTES_MAX), ""),
         ("deduplication keys", count(KEYS_MAX), "One queue may have seven eighths of them."),
         ("remembered ids of messages that are gone, by default", count(REMEMBERED_IDS_DEFAULT), "The setting `remembered_ids_max` changes it."),
         ("sessions, by default", count(SESSIONS_MAX), "The least recently used session is evicted."),

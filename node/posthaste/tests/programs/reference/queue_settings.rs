@@ -21,7 +21,7 @@ pub(super) fn page() -> String {
         All settings are off by default. `posthaste queue change`, `posthaste topic change` and HTTP `PATCH` change the given\n\
         settings and keep the others. To remove one, use `--unset max-age`, or in JSON `null` (`false` for a boolean).\n\n\
         ## Queues\n{}\n\
-        A queue also has `tags`, and a [delivery order](../guide/time.md#ordering-by-send-time), which is not available over HTTP.\n\n\
+        A queue also has `tags`, and a [delivery order](../guide/time.md#ordering-by-send-time), which `order` and `window` set.\n\n\
         ## Topics\n{}\n\
         A topic also has `tags`, and can [`isolate`](../guide/topics.md#slow-or-missing-subscribers) its subscribers.\n",
         rows::<QueueSettings>(),
