@@ -54,7 +54,17 @@ fn the_forms_of_the_manual() {
     assert_eq!(ticks("0 0 L * *", "UTC", 0, 0), "01-31T00:00 02-28T00:00 03-31T00:00");
     assert_eq!(ticks("0 0 * * MON#1", "UTC", 0, 0), "01-05T00:00 02-02T00:00 03-02T00:00");
     assert_eq!(ticks("0 0 3 * SUN", "UTC", 0, 0), "01-03T00:00 01-04T00:00 01-11T00:00");
+    assert_eq!(ticks("5/20 * * * *", "UTC", 0, 0), "01-01T00:05 01-01T00:25 01-01T00:45");
     assert_eq!(ticks("@weekly", "UTC", 0, 0), "01-04T00:00 01-11T00:00 01-18T00:00");
+}
+
+#[test]
+fn the_rarest_dates_are_accepted() {
+    for weekday in 0..7 {
+        let settings =
+            ScheduleSettings::new(format!("0 0 * 2 {weekday}#5")).time_zone("Europe/Berlin");
+        assert_eq!(error(settings), None);
+    }
 }
 
 #[test]
@@ -66,6 +76,7 @@ fn a_mistake_is_refused_with_its_position() {
         (cron("*/0 * * * * *"), "column 1 is not a valid second"),
         (cron("0 0 1 1 MONDAY"), "column 9 is not a valid day of the week"),
         (cron("0\u{a0}0 1 Mär *"), "column 7 is not a valid month"),
+        (cron("*/90 * * * *"), "a step of at most */60"),
         (cron("0 3 * *"), "4 field(s)"),
         (cron("0 0 0 1 1 * 2030"), "7 field(s)"),
         (cron("0 0 30 2 *"), "matches no date"),

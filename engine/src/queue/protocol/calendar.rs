@@ -6,23 +6,26 @@
 use super::invalid::BadValue;
 use crate::hlc::Hlc;
 use alloc::format;
-use alloc::string::ToString;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 use croner::parser::{CronParser, FixedTimeRule, Year};
-use croner::{Cron, CronError, JobType};
+use croner::{Cron, JobType};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 
-/// The name and the allowed values of each field. The first is optional.
-const FIELDS: [(&str, &str); 6] = [
-    ("second", "0-59"),
-    ("minute", "0-59"),
-    ("hour", "0-23"),
-    ("day of the month", "1-31 or L"),
-    ("month", "1-12 or JAN-DEC"),
-    ("day of the week", "0-7 or SUN-SAT"),
+/// The name, the allowed values and the largest step of each field. The first is optional.
+const FIELDS: [(&str, &str, u64); 6] = [
+    ("second", "0-59", 60),
+    ("minute", "0-59", 60),
+    ("hour", "0-23", 24),
+    ("day of the month", "1-31 or L", 31),
+    ("month", "1-12 or JAN-DEC", 12),
+    ("day of the week", "0-7 or SUN-SAT", 7),
 ];
+
+/// A search gives up in the year 5000, which would stall the leader. From about 4970 it still tries every date on every
+/// day of the week.
+const SHORT_SEARCH_START: Hlc = Hlc::from_millis(3_000 * 31_556_952_000);
 
 /// Looks up the rules of a time zone, in the TZif format of RFC 8536.
 pub type TimeZoneData = fn(&str) -> Option<&'static [u8]>;
@@ -63,9 +66,13 @@ impl Calendar {
                 "use a name from the IANA database, like Europe/Berlin or UTC",
             )
         };
-        let cron = parse(cron).map_err(|error| locate_error(cron, &error))?;
+        let cron = parse(cron).ok_or_else(|| locate_error(cron))?;
         let zone = data(zone).and_then(|it| TimeZone::tzif(zone, it).ok()).ok_or_else(unknown)?;
         Ok(Self { cron, zone })
+    }
+
+    pub(crate) fn has_ticks(&self) -> bool {
+        self.first_after(SHORT_SEARCH_START).is_some()
     }
 
     pub(crate) fn first_after(&self, utc: Hlc) -> Option<Tick> {
@@ -95,16 +102,23 @@ impl Calendar {
     }
 }
 
-fn parse(text: &str) -> Result<Cron, CronError> {
-    CronParser::builder()
+fn parse(text: &str) -> Option<Cron> {
+    // The parser would take `*/90` minutes for once an hour.
+    let steps_fit =
+        text.split_whitespace().rev().zip(FIELDS.iter().rev()).all(|(field, (.., max))| {
+            let mut steps = field.split(',').filter_map(|it| it.split_once('/'));
+            steps.all(|(_, step)| step.parse().is_ok_and(|step: u64| step <= *max))
+        });
+    // Sloppy ranges admit `0/5`, as Kubernetes and Quartz do.
+    let parser = CronParser::builder()
         .year(Year::Disallowed)
-        .fixed_time_rule(FixedTimeRule::NoWildcard)
-        .build()
-        .parse(text)
+        .sloppy_ranges(true)
+        .fixed_time_rule(FixedTimeRule::NoWildcard);
+    parser.build().parse(text).ok().filter(|_| steps_fit)
 }
 
 /// The parser reports no position, so this finds the first field that is invalid by itself.
-fn locate_error(text: &str, error: &CronError) -> BadValue {
+fn locate_error(text: &str) -> BadValue {
     let place = format!("invalid cron expression {text:?}");
     let fields = Vec::from_iter(text.split_whitespace());
     if !matches!(fields.len(), 5 | 6) {
@@ -120,13 +134,15 @@ fn locate_error(text: &str, error: &CronError) -> BadValue {
         end = start + field.len();
         let mut alone = ["*"; FIELDS.len()];
         alone[index] = field;
-        if parse(&alone.join(" ")).is_err() {
-            let ((name, allowed), column) = (FIELDS[index], text[..start].chars().count() + 1);
+        if parse(&alone.join(" ")).is_none() {
+            let ((name, allowed, step_max), column) =
+                (FIELDS[index], text[..start].chars().count() + 1);
             let problem = format!(
-                "{field:?} at column {column} is not a valid {name}; use {allowed}, or a form like *, 1,5, 1-5 or */2"
+                "{field:?} at column {column} is not a valid {name}; use {allowed}, *, a list, an ascending range, \
+                 or a step of at most */{step_max}"
             );
             return BadValue::new(place, problem);
         }
     }
-    BadValue::new(place, error.to_string())
+    BadValue::new(place, "its fields cannot be combined")
 }

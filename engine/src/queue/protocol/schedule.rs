@@ -195,7 +195,7 @@ impl ScheduleSettings {
         check_millis(self.catch_up_millis, 0, limits::DATE_AHEAD_MILLIS_MAX)
             .map_err(within("the catch-up window"))?;
         check_millis(self.ttl_millis.unwrap_or(1_000), 1_000, limits::RETENTION_MILLIS_MAX)
-            .map_err(within("the time to live"))
+            .map_err(within("the time to live, whose minimum is 1s"))
     }
 }
 
@@ -222,6 +222,6 @@ impl ScheduleAction {
                 "it matches no date; check the day of the month and the month",
             )
         };
-        settings.calendar(data)?.first_after(Hlc::ZERO).map(drop).ok_or_else(never)
+        settings.calendar(data)?.has_ticks().then_some(()).ok_or_else(never)
     }
 }

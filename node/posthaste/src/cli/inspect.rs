@@ -201,11 +201,8 @@ fn format_deadline(stamp: engine::hlc::Hlc) -> String {
     format!("until {}", format_timestamp(stamp))
 }
 
-/// Formats a deadline without its date, to fit a table: no lease or delay exceeds 12 hours.
-fn format_deadline_without_date(stamp: engine::hlc::Hlc) -> String {
-    let text = format_timestamp(stamp);
-    let hour = text.split_once('T').and_then(|(_, rest)| rest.split('.').next());
-    format!("until {}Z", hour.unwrap_or(&text))
+fn format_brief_deadline(stamp: engine::hlc::Hlc) -> String {
+    format!("until {}", format_brief_time(stamp))
 }
 
 pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) -> Outcome {
@@ -252,7 +249,7 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
 }
 
 fn format_state(stored: &Stored) -> String {
-    stored.unavailable_until.map_or("available".to_owned(), format_deadline_without_date)
+    stored.unavailable_until.map_or("available".to_owned(), format_brief_deadline)
 }
 
 /// Prints browsed messages on a wide terminal.

@@ -167,6 +167,8 @@ async fn the_command_line_rejects_messages_and_sends_at_a_date() {
     node.cli(&format!("reject q {handle} --reason because")).await.expect_code(0);
     let waiting = node.client.queue("q").browse(None, 9).await.unwrap();
     assert_eq!((waiting.len(), waiting[0].unavailable_until.unwrap().millis()), (2, date.millis()));
+    let table = sh(&node.cluster.addresses, "posthaste browse q").await.out;
+    assert!(table.contains(&date.to_rfc3339()[..19]), "{table}");
     let dead = parse_json_lines(&node.cli("browse dead").await.out);
     assert_eq!(
         [&dead[0]["key"], &dead[0]["failure"]["cause"], &dead[1]["failure"]["reason"]],

@@ -49,12 +49,12 @@ async fn schedules_are_applied_exported_and_pruned_and_keep_their_pause() {
 async fn a_mistake_in_a_schedule_is_reported_with_its_line_and_changes_nothing() {
     let site = Site::open().await;
     for (text, expected) in [
-        (FILE.replace("0 3", "0 33"), "shop.toml:4: cron: invalid cron expression"),
-        (FILE.replace("Europe/", ""), "shop.toml:5: tz: unknown time zone"),
+        (FILE.replace("0 3", "0 33"), "line 4: cron: invalid cron expression"),
+        (FILE.replace("Europe/", ""), "line 5: tz: unknown time zone"),
         (FILE.replace("queue = ", "# "), "`queue` is missing"),
         (FILE.replace("[[schedules]]", "[schedules.nightly]"), "[[schedules]]"),
         (FILE.replace("priority", "group"), "grouped queue"),
-        (FILE.repeat(2), "shop.toml:11: the schedule in line 1"),
+        (FILE.repeat(2), "line 11: the schedule in line 1"),
     ] {
         let output = site.apply(&text, &[]);
         assert!(!output.status.success());
