@@ -53,9 +53,9 @@ fn dense_workloads_use_every_variant_and_vary_every_field() {
     let words = BTreeSet::from_iter(printed.iter().flat_map(|it| it.split(is_separator)));
     let varies = |name: &str, field: &str| {
         let (name, field) = (format!("{name} {{"), format!(" {field}: "));
-        let mut values = printed
-            .iter()
-            .filter_map(|it| it.split_once(&name)?.1.split_once(&field)?.1.split(',').next());
+        let mut values = printed.iter().filter_map(|it| {
+            it.split_once(&name)?.1.split_once(&field)?.1.split([',', '}']).next()
+        });
         values.next().is_some_and(|first| values.any(|it| it != first))
     };
     let files = std::fs::read_dir("../engine/src/queue/protocol").expect("a folder").flatten();
