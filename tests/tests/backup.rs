@@ -109,7 +109,7 @@ pub(crate) fn reader(mut rest: &[u8]) -> impl FnMut(usize) -> Result<Bytes, Infa
     }
 }
 
-fn check_bytes(file: &[u8]) -> Result<Contents, FormatError> {
+pub(crate) fn check_bytes(file: &[u8]) -> Result<Contents, FormatError> {
     check(reader(file), |_| ()).map_err(|error| match error {
         ReadError::Format(error) => error,
         ReadError::Source(never) => match never {},

@@ -6,6 +6,7 @@ use crate::backup::{file_of, reader};
 use engine::agreement::{LEVEL_MAX, LEVEL_OPERATIONS};
 use engine::api::{Ask, Response, Token};
 use engine::host::{self, Host, Session};
+use engine::limits::Limits;
 use engine::queue::{
     Action, Command, Operation, QueueSettings, Queues, ReceiveMode, Reply, Retention, Sent,
 };
@@ -26,7 +27,16 @@ const START: u64 = 1_767_225_600;
 
 /// Starts a node with timekeeping set up as in a real server, and lets it elect itself.
 pub(crate) fn boot(disk: SimDisk, identity: &Identity, level: u16, wall: u64) -> SoleVoter {
-    let limits = small_limits();
+    boot_with(small_limits(), disk, identity, level, wall)
+}
+
+pub(crate) fn boot_with(
+    limits: Limits,
+    disk: SimDisk,
+    identity: &Identity,
+    level: u16,
+    wall: u64,
+) -> SoleVoter {
     let now = Now { wall: Micros::from_secs(wall), ..Now::default() };
     let mut host =
         Host::open(host::config(identity, &limits), Queues::new(&limits), now, disk).unwrap();
