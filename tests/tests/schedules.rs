@@ -192,11 +192,21 @@ fn a_blocked_tick_waits_and_says_why() {
 }
 
 #[test]
-fn a_schedule_outlives_the_idle_timeout_of_its_queue() {
-    let mut it = Subject::new(minutely(|_| ()));
-    it.configure(|it| it.unused_millis_max = Some(1_000));
-    it.queues.wait(2_000);
-    assert_eq!((it.queues.feeder.machine.queue_count(), &*it.after(MINUTE)), (0, "00:01"));
+fn no_idle_timeout_deletes_a_queue_while_it_has_a_schedule() {
+    for timeouts in [(Some(1_000), None), (None, Some(1_000))] {
+        let mut it = Subject::new(minutely(|_| ()));
+        it.configure(|it| {
+            it.grouped = true;
+            (it.unused_millis_max, it.abandon_after_millis) = timeouts;
+        });
+        assert_eq!(it.act(set(minutely(|it| it.group = Some("g".into())))), Outcome::Done);
+        it.queues.wait(2_000);
+        assert_eq!(it.after(MINUTE), "00:01", "{timeouts:?}");
+        it.act(Action::Purge);
+        it.act(change(ScheduleAction::Delete));
+        it.queues.wait(2_000);
+        assert_eq!(it.queues.feeder.machine.queue_count(), 0, "{timeouts:?}");
+    }
 }
 
 #[test]

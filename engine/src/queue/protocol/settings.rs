@@ -76,8 +76,8 @@ pub struct QueueSettings {
     pub paused: bool,
     /// The queue is deleted this long (1 ms to 100 years) after its last stored send, receive, settlement or change of
     /// settings. Instead of a deletion, the timer restarts (for at least a second) if the queue then has messages, is
-    /// paused, is named as a dead-letter queue or by a running redrive, or has dead letters elsewhere. A watch does not
-    /// count as activity, so a waiting client sends a touch operation before the timer ends. Below level 8 only
+    /// paused, is named as a dead-letter queue or by a running redrive, or has a schedule or dead letters elsewhere. A
+    /// watch does not count as activity, so a waiting client sends a touch operation before the timer ends. Below level 8 only
     /// messages prevent the deletion, and neither settlements nor waiting count as activity.
     pub unused_millis_max: Option<u64>,
     /// Metadata stored for gateways, such as the one for SQS; the engine never interprets it. At most 64 KiB together
@@ -95,7 +95,7 @@ pub struct QueueSettings {
     /// The queue that gets what the age limit or a time to live removes, as a dead letter. It is created when needed.
     pub expired_to: Option<String>,
     /// The queue is deleted, with its messages and subscriptions, once nobody has received from it, waited at it or
-    /// settled for this long: 1 ms to 100 years. The time begins anew while it is paused or has leased messages.
+    /// settled for this long: 1 ms to 100 years. The timer restarts while it is paused, or has leases or a schedule.
     pub abandon_after_millis: Option<u64>,
     /// Delays a message that comes back because its lease ran out, or by a nack that names no delay.
     pub backoff: Option<Backoff>,

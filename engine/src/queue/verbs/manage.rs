@@ -224,7 +224,7 @@ impl State {
             let earliest = self.idle_timeout_end(queue.history.received_at, millis);
             if earliest > self.now {
                 self.queues.set_abandon_timer(id, Some(earliest));
-            } else if queue.meta.is_paused() || queue.leased > 0 {
+            } else if queue.meta.is_paused() || queue.leased > 0 || self.has_schedule(&queue.name) {
                 let at = self.now.after_millis(millis.max(UNUSED_QUEUE_RECHECK_MILLIS_MIN));
                 self.queues.set_abandon_timer(id, Some(at));
             } else {
@@ -248,7 +248,7 @@ impl State {
         }
     }
 
-    /// Whether an unused queue must be kept: it is paused, or may get dead letters, redriven messages or fallback
+    /// Whether an unused queue must be kept: it is paused, or may get ticks, dead letters, redriven messages or fallback
     /// copies. If it were deleted, those would have no destination, or would recreate it without its settings.
     fn must_keep_unused_queue(&self, id: QueueId) -> bool {
         let buffer = self.queues.find_buffer(id);
@@ -258,6 +258,7 @@ impl State {
         queue.meta.is_paused()
             || queue.references > by_its_buffer
             || self.queues.is_redrive_destination(id)
+            || self.has_schedule(&queue.name)
             || self.features.contract
                 && (self.queues.is_expiry_destination(id)
                     || self.subscriptions.is_fallback(&queue.name))

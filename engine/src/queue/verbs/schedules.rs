@@ -73,7 +73,10 @@ impl State {
         Ok(())
     }
 
-    /// Only for a deletion by a command. After an idle timeout, the next tick creates the queue again.
+    pub(super) fn has_schedule(&self, queue: &str) -> bool {
+        self.schedules.after(queue, "").next().is_some_and(|it| &*it.key.0 == queue)
+    }
+
     pub(super) fn delete_schedules_of(&mut self, queue: &str) {
         let own = self.schedules.after(queue, "").take_while(|it| &*it.key.0 == queue);
         for key in Vec::from_iter(own.map(|it| it.key.clone())) {
