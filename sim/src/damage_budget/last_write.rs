@@ -28,13 +28,9 @@ impl LastWriteDamage {
         let number =
             |(file, _)| if let FileName::Segment(number) = file { Some(number) } else { None };
         let segment = files_in_use(disk).into_iter().filter_map(number).max()?;
-        let (file, owner) = (FileName::Segment(segment), Owner::new(CLUSTER, GROUP, NodeId(node)));
+        let file = FileName::Segment(segment);
         let bytes = disk.contents(file)?;
-        let (start, header) =
-            (0..bytes.len()).step_by(FLUSH_ALIGNMENT).rev().find_map(|start| {
-                let place = Place { segment, offset: start as u64 };
-                Some((place.offset, FlushHeader::decode(&owner, place, &bytes[start..]).ok()?))
-            })?;
+        let (start, header) = last_flush(NodeId(node), segment, &bytes)?;
         let offset = start + byte % (FLUSH_HEADER_BYTES as u64 + u64::from(header.records_bytes));
         let has_records = header.record_count > 0;
         (offset < bytes.len() as u64).then_some(Self { file, offset, blanks_sector, has_records })
@@ -61,4 +57,13 @@ impl LastWriteDamage {
         disk.flip_bit(file, offset, 0);
         format!("a bit of byte {offset} of {file}, in its last write, flips")
     }
+}
+
+/// The offset and header of a segment's last flush, found without the engine's scan.
+pub(crate) fn last_flush(node: NodeId, segment: u64, bytes: &[u8]) -> Option<(u64, FlushHeader)> {
+    let owner = Owner::new(CLUSTER, GROUP, node);
+    (0..bytes.len()).step_by(FLUSH_ALIGNMENT).rev().find_map(|start| {
+        let place = Place { segment, offset: start as u64 };
+        Some((place.offset, FlushHeader::decode(&owner, place, &bytes[start..]).ok()?))
+    })
 }

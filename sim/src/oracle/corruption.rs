@@ -6,6 +6,7 @@ use engine::storage::disk::FileName;
 use engine::storage::{Damaged, Inspection};
 
 use super::{Rule, Violation};
+use crate::damage_budget::last_flush;
 use crate::disk::{FileDamageKind, SimDisk};
 
 /// Checks that an offline inspection reports each file whose bytes were just overwritten: `before` is the disk without
@@ -26,14 +27,31 @@ pub(crate) fn check_is_reported(
         }
         // A second flip of the same bit undoes the first.
         let was_corrupt = || inspect(before).is_none_or(|it| accounts_for(&it, file));
-        if !accounts_for(&report, file) && !was_corrupt() {
-            let what = format!(
-                "{file} of node {node} was corrupted, and an inspection does not report it"
-            );
+        let mistake = if !accounts_for(&report, file) {
+            "was corrupted, and an inspection does not report it"
+        } else if report.damaged.iter().all(|it| it.file != file)
+            && is_last_flush_intact(node, file, before, disk)
+        {
+            "was corrupted before its last write, and an inspection reports only a torn write"
+        } else {
+            continue;
+        };
+        if !was_corrupt() {
+            let what = format!("{file} of node {node} {mistake}");
             return Err(Violation::new(Rule::Recovery, at_us, what));
         }
     }
     Ok(())
+}
+
+fn is_last_flush_intact(node: NodeId, file: FileName, before: &SimDisk, disk: &SimDisk) -> bool {
+    let (FileName::Segment(segment), Some(old), Some(new)) =
+        (file, before.contents(file), disk.contents(file))
+    else {
+        return false;
+    };
+    let start = last_flush(node, segment, &old).and_then(|it| usize::try_from(it.0).ok());
+    start.is_some_and(|start| old.get(start..) == new.get(start..))
 }
 
 /// `None` if the directory is refused as a whole.

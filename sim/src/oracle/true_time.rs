@@ -102,6 +102,14 @@ impl TrueTime {
         }
         let report = replica.time_report(now);
         self.spans.on_turn_ended(moment, replica, &report);
+        // A report that echoes other members would count one clock twice, and would excuse its own error below.
+        if !report.is_known && !report.claim.allows(now.wall) {
+            let explanation = format!(
+                "node {node} reports {:?} as the time of its wall clock, which reads {}",
+                report.claim, now.wall
+            );
+            return Err(Violation::new(Rule::LogTime, at_us, explanation));
+        }
         let is_right = report.claim.allows(truth);
         // Near a leap second an interval is a second wider. That hides a wrong wall clock until the leap, when the
         // interval that other members have kept turns out to be wrong. A clock that misses the leap is not wrong.
