@@ -98,7 +98,7 @@ impl Search {
 
     /// Returns whether the run passed and reached something new, and so belongs in the corpus.
     pub(crate) fn record(&mut self, Input { world, scenario }: &Input, outcome: &Outcome) -> bool {
-        let (family, is_ok) = (Family::of(scenario), outcome.verdict.is_ok());
+        let (family, is_ok) = (Family::of(*world, scenario), outcome.verdict.is_ok());
         if let Some(source) =
             self.sources.iter_mut().find(|it| (it.world, it.family) == (*world, family))
         {

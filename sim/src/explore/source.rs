@@ -1,8 +1,9 @@
 //! The families of scenarios from which a search draws, and their shares of its time.
 
 use crate::releases::RELEASES;
+use crate::scenario::contract::{self, SCHEDULE_SEEDS};
 use crate::scenario::dense::{self, Focus};
-use crate::scenario::{PERFORMANCE_MODEL_SEEDS, Scenario, TOUR_SEEDS, contract};
+use crate::scenario::{PERFORMANCE_MODEL_SEEDS, Scenario, TOUR_SEEDS};
 use crate::streams::Stream;
 use crate::world::World::{self, Gateway, Lockstep, Madsim};
 
@@ -14,6 +15,8 @@ pub(super) enum Family {
     /// Slow links, disks and processors.
     Performance,
     Contract,
+    /// In other worlds than madsim, these seeds count as `Contract`.
+    Schedules,
     Tour,
 }
 
@@ -33,9 +36,10 @@ pub(super) const SOURCES: &[(World, Family, u64)] = &[
     (Madsim, Family::Dense(Focus::Queues), 2),
     (Madsim, Family::Dense(Focus::Topics), 3),
     (Madsim, Family::Dense(Focus::Consensus), 3),
-    (Madsim, Family::Ordinary, 7),
-    (Madsim, Family::Performance, 2),
+    (Madsim, Family::Ordinary, 4),
+    (Madsim, Family::Performance, 3),
     (Madsim, Family::Contract, 2),
+    (Madsim, Family::Schedules, 2),
     (Gateway, Family::Ordinary, 10),
     (Gateway, Family::Tour, 3),
     (Gateway, Family::Contract, 3),
@@ -52,9 +56,11 @@ pub(super) const fn event_cost(world: World) -> u64 {
 }
 
 impl Family {
-    pub(super) fn of(scenario: &Scenario) -> Self {
+    pub(super) fn of(world: World, scenario: &Scenario) -> Self {
         if scenario.is_dense() {
             Self::Dense(Focus::of(scenario.seed))
+        } else if world == Madsim && scenario.tests_schedules() {
+            Self::Schedules
         } else if scenario.tests_contract() {
             Self::Contract
         } else if scenario.is_tour() {
@@ -68,7 +74,17 @@ impl Family {
 
     pub(super) fn draw(self, world: World, stream: &mut Stream) -> Scenario {
         match self {
-            Self::Dense(focus) => world.draw(focus.draw_seed(stream)),
+            Self::Dense(focus) => {
+                let mut scenario = world.draw(focus.draw_seed(stream));
+                // At the rates of ordinary seeds, a flip rarely hits a frame that still decodes.
+                if world == Madsim && stream.one_in(4) {
+                    scenario.streams.flip_ppm = 20_000;
+                }
+                scenario
+            }
+            Self::Schedules => {
+                world.draw(stream.between(SCHEDULE_SEEDS.start, SCHEDULE_SEEDS.end - 1))
+            }
             Self::Contract => {
                 world.draw(stream.between(contract::SEEDS.start, contract::SEEDS.end - 1))
             }

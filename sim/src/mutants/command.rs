@@ -54,9 +54,9 @@ pub struct Arguments {
     /// Runs of one search, at most; with --sweep, 1,000 by default.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     seeds_max: Option<u64>,
-    /// The time limit of one search.
-    #[arg(long = "for", value_name = "TIME", default_value = "2m", value_parser = humantime::parse_duration)]
-    duration: Duration,
+    /// The time limit of one search: by default 20m, or 2m with --sample.
+    #[arg(long = "for", value_name = "TIME", value_parser = humantime::parse_duration)]
+    duration: Option<Duration>,
     /// Search with consecutive seeds, as `sim run --seeds` does, and not with `sim explore`.
     #[arg(long, conflicts_with_all = ["duration", "sample"])]
     sweep: bool,
@@ -97,8 +97,10 @@ impl Arguments {
         let worlds = worlds
             .take(if self.sample.is_some() { usize::MAX } else { 1 })
             .map(|it| format!("--world={it}"));
+        // Only a survivor uses all of its time, and survivors are expected only in a sample.
+        let default = Duration::from_secs(60 * if self.sample.is_some() { 2 } else { 20 });
         let limits = [
-            format!("--for={}ms", self.duration.as_millis()),
+            format!("--for={}ms", self.duration.unwrap_or(default).as_millis()),
             format!("--runs={}", self.search_budget().seeds_max),
         ];
         worlds.chain(limits).collect()

@@ -4,7 +4,8 @@
 //! What is wrong, in a sentence.
 //!
 //! Stands for: the project, and what happened.
-//! Seen by: the rules that should see it, by their names; or "the delivery contract", for its seeds.
+//! Seen by: the rules that should see it, by their names; or "the delivery contract" or
+//!          "the rules of schedules", for their seeds.
 //! Found by: lockstep | madsim | gateway | check PROFILE | test SUITE | test PACKAGE/MODULE
 //! Short form: yes                                            (if it is one of the few for every build)
 //! ```
@@ -87,6 +88,8 @@ impl Mutant {
     pub(super) fn first_seed(&self) -> u64 {
         if self.seen_by.starts_with("the delivery contract") {
             crate::contract::SEEDS.start
+        } else if self.seen_by.starts_with("the rules of schedules") {
+            crate::contract::SCHEDULE_SEEDS.start
         } else {
             0
         }
