@@ -13,7 +13,7 @@ mod survey;
 #[doc(hidden)]
 pub use compat::RaftHardState as Promises;
 pub use compat::RaftHardState;
-pub(crate) use last_write::{LastWriteDamage, last_flush};
+pub(crate) use last_write::LastWriteDamage;
 pub(crate) use survey::{ObservedLog, ObservedMachine, Survey};
 
 use crate::disk::{SimDisk, UnsyncedOutcome};

@@ -2,11 +2,11 @@
 
 use engine::ids::NodeId;
 use engine::storage::disk::FileName;
-use engine::storage::format::{FLUSH_ALIGNMENT, FLUSH_HEADER_BYTES, FlushHeader, Owner, Place};
+use engine::storage::format::FLUSH_HEADER_BYTES;
 
 use crate::damage::files_in_use;
 use crate::disk::{SECTOR_BYTES, SimDisk};
-use crate::scenario::{CLUSTER, GROUP};
+use crate::oracle::corruption::last_flush;
 
 /// A bit to flip, or a sector to blank, in the last flush of a log.
 #[derive(Debug)]
@@ -57,13 +57,4 @@ impl LastWriteDamage {
         disk.flip_bit(file, offset, 0);
         format!("a bit of byte {offset} of {file}, in its last write, flips")
     }
-}
-
-/// The offset and header of a segment's last flush, found without the engine's scan.
-pub(crate) fn last_flush(node: NodeId, segment: u64, bytes: &[u8]) -> Option<(u64, FlushHeader)> {
-    let owner = Owner::new(CLUSTER, GROUP, node);
-    (0..bytes.len()).step_by(FLUSH_ALIGNMENT).rev().find_map(|start| {
-        let place = Place { segment, offset: start as u64 };
-        Some((place.offset, FlushHeader::decode(&owner, place, &bytes[start..]).ok()?))
-    })
 }

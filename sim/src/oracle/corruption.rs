@@ -3,11 +3,12 @@
 use engine::ids::NodeId;
 use engine::replica::Event;
 use engine::storage::disk::FileName;
+use engine::storage::format::{FLUSH_ALIGNMENT, FlushHeader, Owner, Place};
 use engine::storage::{Damaged, Inspection};
 
 use super::{Rule, Violation};
-use crate::damage_budget::last_flush;
 use crate::disk::{FileDamageKind, SimDisk};
+use crate::scenario::{CLUSTER, GROUP};
 
 /// Checks that an offline inspection reports each file whose bytes were just overwritten: `before` is the disk without
 /// that corruption.
@@ -52,6 +53,15 @@ fn is_last_flush_intact(node: NodeId, file: FileName, before: &SimDisk, disk: &S
     };
     let start = last_flush(node, segment, &old).and_then(|it| usize::try_from(it.0).ok());
     start.is_some_and(|start| old.get(start..) == new.get(start..))
+}
+
+/// The offset and header of a segment's last flush, found without the engine's scan.
+pub(crate) fn last_flush(node: NodeId, segment: u64, bytes: &[u8]) -> Option<(u64, FlushHeader)> {
+    let owner = Owner::new(CLUSTER, GROUP, node);
+    (0..bytes.len()).step_by(FLUSH_ALIGNMENT).rev().find_map(|start| {
+        let place = Place { segment, offset: start as u64 };
+        Some((place.offset, FlushHeader::decode(&owner, place, &bytes[start..]).ok()?))
+    })
 }
 
 /// `None` if the directory is refused as a whole.
