@@ -22,12 +22,12 @@ install_crate() {
     fi
 }
 
-# with_tool NAME VERSION COMMAND...: takes the program NAME from conda-forge if it is missing.
+# with_tool NAME PACKAGE COMMAND...: takes the program NAME from that package of conda-forge if it is missing.
 with_tool() {
     local PATH=$PATH:$target/$1/bin
     if ! command -v "$1" >/dev/null; then
         command -v micromamba >/dev/null || { not_checked "${*:3}: install $1" && return; }
-        micromamba create --quiet --yes --no-deps --channel conda-forge --prefix "$target/$1" "$1=$2"
+        micromamba create --quiet --yes --channel conda-forge --prefix "$target/$1" "$2"
     fi
     "${@:3}"
 }
@@ -220,9 +220,9 @@ step_tutorial() { POSTHASTE_PROGRAMS=$programs node/embed/tutorial packaged; }
 # The variable replaces the flags of .cargo/config.toml, so `--cfg madsim` is repeated.
 step_rustdoc() { RUSTDOCFLAGS="--cfg madsim -D warnings" cargo doc --locked --no-deps; }
 
-step_manual() { with_tool mdbook 0.5.2 docs/build; }
+step_manual() { with_tool mdbook mdbook=0.5.2 docs/build; }
 
-step_workflow() { with_tool actionlint 1.7.12 actionlint -verbose; }
+step_workflow() { with_tool actionlint actionlint=1.7.12 actionlint -verbose; }
 
 step_readme() { tests/readme; }
 
@@ -246,6 +246,14 @@ step_packages() {
 }
 
 step_python() { CARGO_TARGET_DIR=$target client/python/tests/run; }
+
+# The comparison program passes its lints and tests, and runs each load against Posthaste.
+step_peerbench() {
+    local manifest=(--manifest-path tests/peers/Cargo.toml) options=(--locked --target-dir "$target/peers")
+    cargo fmt "${manifest[@]}" --check
+    with_tool protoc libprotobuf cargo clippy "${manifest[@]}" "${options[@]}" --all-targets --features etcd -- -D warnings
+    POSTHASTED=$programs/posthasted cargo test "${manifest[@]}" "${options[@]}"
+}
 
 step_fuzz() { FUZZ_SEED=1 bash fuzz/smoke 10; }
 

@@ -1,0 +1,154 @@
+//! An open-loop load: messages arrive at a fixed rate, while a consumer waits for them.
+//!
+//! Latency counts from the time at which a message was due, not from its send. So a stall counts against every message
+//! that it delays, which avoids coordinated omission.
+
+use super::{MessageSource, WARM_UP};
+use crate::sample::{Latencies, Metrics, OFFERED_RATE, THROUGHPUT};
+use crate::systems::System;
+use anyhow::Result;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use std::ops::Range;
+use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
+
+/// Further messages wait in the client, and that time counts as latency.
+const IN_FLIGHT_MAX: usize = 4_096;
+/// How long the consumer continues after the last message was due.
+const DRAIN_TIME: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy)]
+struct Arrivals {
+    start: Instant,
+    rate: u64,
+}
+
+impl Arrivals {
+    fn due(self, number: u64) -> Instant {
+        self.start + Duration::from_nanos(number * 1_000_000_000 / self.rate)
+    }
+
+    fn count_within(self, elapsed: Duration) -> u64 {
+        (elapsed.as_nanos() * u128::from(self.rate)).div_ceil(1_000_000_000) as u64
+    }
+
+    /// Reports message numbers as they become due. It uses a thread, because tokio's timers round up to a millisecond.
+    fn pace(self, total: u64) -> mpsc::Receiver<Range<u64>> {
+        let ((sender, receiver), mut next) = (mpsc::channel(1), 0);
+        std::thread::spawn(move || {
+            while next < total && !sender.is_closed() {
+                std::thread::sleep(self.due(next).saturating_duration_since(Instant::now()));
+                let end = self.count_within(self.start.elapsed()).min(total);
+                let _ = sender.blocking_send(std::mem::replace(&mut next, end)..end);
+            }
+        });
+        receiver
+    }
+}
+
+/// The deliveries of the messages that are due after the warm-up.
+struct Tally {
+    arrivals: Arrivals,
+    measured: Range<u64>,
+    is_delivered: Vec<bool>,
+    latencies: Latencies,
+}
+
+impl Tally {
+    fn new(arrivals: Arrivals, duration: Duration) -> Self {
+        let measured = arrivals.count_within(WARM_UP)..arrivals.count_within(WARM_UP + duration);
+        Self {
+            arrivals,
+            is_delivered: vec![false; measured.end as usize],
+            measured,
+            latencies: Latencies::new(),
+        }
+    }
+
+    fn record(&mut self, number: u64, now: Instant) {
+        if self.measured.contains(&number)
+            && !std::mem::replace(&mut self.is_delivered[number as usize], true)
+        {
+            self.latencies.record(now - self.arrivals.due(number));
+        }
+    }
+
+    fn undelivered(&self) -> u64 {
+        self.measured.end - self.measured.start - self.latencies.count()
+    }
+
+    /// An undelivered message counts with its age, which is a lower bound of its latency.
+    fn finish(mut self, now: Instant) -> Metrics {
+        let [start, end] = [self.measured.start, self.measured.end].map(|it| self.arrivals.due(it));
+        let mut metrics = Metrics::from([
+            (OFFERED_RATE.into(), self.arrivals.rate as f64),
+            (
+                THROUGHPUT.into(),
+                self.latencies.count() as f64 / (now.max(end) - start).as_secs_f64(),
+            ),
+            ("undelivered".into(), self.undelivered() as f64),
+        ]);
+        self.measured.clone().for_each(|number| self.record(number, now));
+        metrics.extend(self.latencies.metrics());
+        metrics
+    }
+}
+
+pub(super) async fn run(
+    system: &dyn System,
+    source: &MessageSource,
+    rate: u64,
+    duration: Duration,
+) -> Result<Metrics> {
+    let leader = system.leader().await?;
+    let (producer, mut consumer) = (system.producer(leader).await?, system.consumer(leader).await?);
+    let arrivals = Arrivals { start: Instant::now(), rate };
+    let mut tally = Tally::new(arrivals, duration);
+    let mut due = arrivals.pace(tally.measured.end);
+    let due = stream::poll_fn(|context| due.poll_recv(context)).flat_map(stream::iter).map(Ok);
+    let produce = due.try_for_each_concurrent(IN_FLIGHT_MAX, |_| producer.send(source.next()));
+    let consume = async {
+        while tally.undelivered() > 0 {
+            consumer
+                .receive(&mut |body| {
+                    source.number_of(body).map(|it| tally.record(it, Instant::now()))
+                })
+                .await?;
+        }
+        Ok(())
+    };
+    let both = async { tokio::try_join!(produce, consume) };
+    // Running out of time is a result: the system cannot sustain this rate.
+    tokio::time::timeout(WARM_UP + duration + DRAIN_TIME, both).await.ok().transpose()?;
+    Ok(tally.finish(Instant::now()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sample::{P50, P99};
+
+    /// Ten seconds at 1,000 a second. `delivery` maps the millisecond at which a message is due to that of its delivery.
+    fn metrics_of(delivery: fn(u64) -> Option<u64>) -> [f64; 4] {
+        let arrivals = Arrivals { start: Instant::now(), rate: 1_000 };
+        let mut tally = Tally::new(arrivals, Duration::from_secs(10));
+        for (number, at) in (0..11_000).filter_map(|it| Some((it, arrivals.due(delivery(it)?)))) {
+            tally.record(number, at);
+            tally.record(number, at + Duration::from_secs(30));
+        }
+        let metrics = tally.finish(arrivals.due(11_000));
+        [P50, P99, THROUGHPUT, "undelivered"].map(|name| metrics[name].round())
+    }
+
+    #[test]
+    fn a_stall_counts_against_every_message_that_it_delays() {
+        let stalled =
+            metrics_of(|due| Some(if (5_000..5_300).contains(&due) { 5_300 } else { due }));
+        assert_eq!(stalled, [0.0, 200.0, 1_000.0, 0.0]);
+    }
+
+    #[test]
+    fn undelivered_messages_count_with_their_age() {
+        assert_eq!(metrics_of(|due| (due < 10_700).then_some(due)), [0.0, 200.0, 970.0, 300.0]);
+    }
+}

@@ -1,0 +1,129 @@
+//! The loads, which are the same for every system.
+
+mod delivery;
+mod failover;
+mod throughput;
+
+use crate::cluster::Cluster;
+use crate::sample::Metrics;
+use crate::systems::{Kind, Message, System};
+use anyhow::{Context, Result, bail, ensure};
+use std::cell::Cell;
+use std::fmt;
+use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
+pub use throughput::Shape;
+
+const WARM_UP: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy)]
+pub enum Workload {
+    Send { shape: Shape, duration: Duration },
+    Receive { messages: u64 },
+    Delivery { rate: u64, duration: Duration },
+    Failover,
+}
+
+impl Workload {
+    pub fn check_support(self, kind: Kind) -> Result<()> {
+        match (self, kind) {
+            (Self::Receive { .. } | Self::Delivery { .. }, Kind::Etcd) => {
+                bail!("etcd has no consumers; remove it from --systems")
+            }
+            (Self::Failover, Kind::Valkey) => bail!(
+                "Valkey runs without Sentinel, and elects no leader; remove it from --systems"
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    /// The measured time, or zero if it depends on the system.
+    pub fn duration(self) -> Duration {
+        match self {
+            Self::Send { duration, .. } | Self::Delivery { duration, .. } => duration,
+            Self::Receive { .. } | Self::Failover => Duration::ZERO,
+        }
+    }
+
+    pub async fn run(
+        self,
+        system: &dyn System,
+        cluster: &mut Cluster,
+        body_bytes: usize,
+    ) -> Result<Metrics> {
+        let source = &MessageSource::new(body_bytes);
+        match self {
+            Self::Send { shape, duration } => {
+                throughput::send(system, cluster, source, shape, duration).await
+            }
+            Self::Receive { messages } => {
+                throughput::receive(system, cluster, source, messages).await
+            }
+            Self::Delivery { rate, duration } => {
+                delivery::run(system, source, rate, duration).await
+            }
+            Self::Failover => failover::run(system, cluster, source).await,
+        }
+    }
+}
+
+impl fmt::Display for Workload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Send { shape, .. } => {
+                write!(f, "send, {} x {}", shape.connections, shape.in_flight)
+            }
+            Self::Receive { messages } => write!(f, "receive {messages}"),
+            Self::Delivery { rate, .. } => write!(f, "delivery, {rate} a second"),
+            Self::Failover => f.write_str("failover"),
+        }
+    }
+}
+
+/// Numbers messages from 0. A body is its number, followed by random bytes.
+struct MessageSource {
+    template: Vec<u8>,
+    count: Cell<u64>,
+}
+
+impl MessageSource {
+    fn new(body_bytes: usize) -> Self {
+        let random = RandomState::new();
+        Self {
+            template: (0..body_bytes).map(|it| random.hash_one(it) as u8).collect(),
+            count: Cell::new(0),
+        }
+    }
+
+    fn next(&self) -> Message {
+        let (number, mut body) = (self.count.replace(self.count.get() + 1), self.template.clone());
+        body[..8].copy_from_slice(&number.to_le_bytes());
+        Message { number, body }
+    }
+
+    fn number_of(&self, body: &[u8]) -> Result<u64> {
+        let parts = body.split_first_chunk().filter(|(_, rest)| **rest == self.template[8..]);
+        let number = parts.map(|(number, _)| u64::from_le_bytes(*number));
+        number
+            .filter(|it| *it < self.count.get())
+            .context("a consumer has received a body that was not sent")
+    }
+}
+
+/// Retries, because a system's count may lag.
+async fn check_stored(
+    system: &dyn System,
+    cluster: &mut Cluster,
+    node: usize,
+    confirmed: u64,
+) -> Result<()> {
+    let check = async || {
+        let stored = system.count(node).await?;
+        ensure!(
+            stored >= confirmed,
+            "{confirmed} sends were confirmed, but only {stored} messages are stored"
+        );
+        Ok(())
+    };
+    cluster.retry(check).await
+}
