@@ -28,6 +28,8 @@ use tokio::time::Instant;
 /// Timeout for closing the session.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 const LARGE_COMMAND_BYTES: usize = 64 << 10;
+/// Under a backlog, a block grows to this multiple of [`BLOCK_BYTES_TARGET`], which fills one log entry.
+const BLOCK_GROWTH_MAX: usize = 4;
 
 impl Driver {
     pub(super) fn send_session_requests(&mut self, now: Instant) {
@@ -86,9 +88,10 @@ impl Driver {
         let now = self.now();
         let mut builder = window.start_block();
         let bytes: usize = self.waiting.iter().take(count_max).map(|call| call.bytes_max).sum();
+        let extra_bytes = extra_block_bytes(self.waiting.iter().take(count_max));
         builder.reserve(
             bytes
-                .min(BLOCK_BYTES_TARGET.get())
+                .min(BLOCK_BYTES_TARGET.get() + extra_bytes)
                 .max(self.waiting.front().map_or(0, |call| call.bytes_max)),
         );
         let mut callers = Vec::with_capacity(count_max.min(self.waiting.len()));
@@ -96,8 +99,9 @@ impl Driver {
         while callers.len() < count_max
             && let Some(call) = self.waiting.front()
         {
+            let bytes = builder.bytes_len() + call.bytes_max;
             let is_full = !builder.is_empty()
-                && (BLOCK_BYTES_TARGET.is_exceeded_by(builder.bytes_len() + call.bytes_max)
+                && (BLOCK_BYTES_TARGET.is_exceeded_by(bytes.saturating_sub(extra_bytes))
                     || BLOCK_ITEMS_MAX.is_exceeded_by(items + call.reply_items)
                     || call.caller.is_receiver
                         && receives > 0
@@ -309,6 +313,17 @@ impl Driver {
     }
 }
 
+/// By how much the next block may exceed [`BLOCK_BYTES_TARGET`]. It takes up to half of the backlog, so that the
+/// transfer of one block still overlaps with the sync of another.
+///
+/// Cancellable calls are excluded: once cancelled, the small ones in a block count against no memory pool of the gateway.
+fn extra_block_bytes<'a>(waiting: impl Iterator<Item = &'a CommandCall>) -> usize {
+    let backlog = waiting.take_while(|call| call.caller.withdrawal.is_none());
+    let bytes: usize = backlog.map(|call| call.bytes_max).sum();
+    let target = BLOCK_BYTES_TARGET.get();
+    (bytes / 2).clamp(target, BLOCK_GROWTH_MAX * target) - target
+}
+
 fn answer_command(caller: WaitingCaller, ended: CommandOutcome) {
     let answer = match ended {
         CommandOutcome::Applied(Reply::Invalid(invalid), _)
@@ -329,4 +344,39 @@ fn answer_command(caller: WaitingCaller, ended: CommandOutcome) {
         }
     };
     caller.end(answer);
+}
+
+#[cfg(all(test, not(feature = "sim")))]
+#[allow(clippy::unwrap_used, reason = "a test may fail")]
+mod tests {
+    use super::*;
+    use crate::entropy::Entropy;
+    use crate::{Options, Withdrawal};
+    use std::sync::Arc;
+
+    /// How many of `backlog` commands of 60,000 bytes go into the first block.
+    fn first_block_len(backlog: usize, withdrawal: Option<Withdrawal>) -> usize {
+        let entropy = Arc::new(Entropy::new(Some(1)).unwrap());
+        let mut window = Window::new(SessionId(1), &QueueProtocol, QueueProtocol.no_op(&entropy));
+        let (mut driver, _channels) = Driver::new(&[], Options::default(), None, entropy, None);
+        driver.waiting.extend((0..backlog).map(|_| CommandCall {
+            payload: Payload::Encoded(vec![0; 60_000].into()),
+            bytes_max: LENGTH_BYTES + 60_000,
+            reply_items: 1,
+            caller: WaitingCaller::new(Duration::ZERO, withdrawal.clone()).0,
+        }));
+        driver.build_block(&mut window, backlog);
+        window.callers().count()
+    }
+
+    #[test]
+    fn blocks_grow_with_the_backlog_up_to_one_mebibyte() {
+        let lengths = [1, 4, 8, 21, 64, 500].map(|backlog| first_block_len(backlog, None));
+        assert_eq!(lengths, [1, 4, 4, 10, 17, 17]);
+    }
+
+    #[test]
+    fn cancellable_calls_do_not_enlarge_a_block() {
+        assert_eq!(first_block_len(64, Some(Withdrawal::default())), 4);
+    }
 }

@@ -34,7 +34,7 @@ crate::bounds! {
     CLIENT_READS_PER_TURN: usize = 8, lowest 1;
     /// An outbound buffer that grew beyond this is freed once it is empty.
     CLIENT_BUFFER_KEPT_BYTES: usize = 4 * 1024 * 1024, lowest 64;
-    /// The client adds no command to a batch (block) if the batch would then exceed this many bytes.
+    /// The size up to which the client fills a batch (block). Under a backlog, batches grow to a multiple of it.
     BLOCK_BYTES_TARGET: usize = 256 * 1024, lowest 1;
     /// The most items, such as messages or receipts, in the replies to one block. Each takes less than 40 bytes, so
     /// they fit the head of a frame. Further commands go into the next block.
