@@ -1,4 +1,4 @@
-//! The costs that no durable broker avoids on this machine: a synced write, and a round trip.
+//! The costs that no durable broker avoids on this machine: a synced write, the disk's bandwidth, and a round trip.
 
 use crate::cluster::NODES;
 use crate::sample::{Latencies, Metrics};
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 const BLOCK: [u8; 4_096] = [7; 4_096];
 const BLOCKS: u64 = 1_024;
 
-pub fn measure(directory: &Path) -> Result<[(&'static str, Metrics); 4]> {
+pub fn measure(directory: &Path) -> Result<[(&'static str, Metrics); 5]> {
     let file = || tempfile::tempfile_in(directory).context("cannot write to --dir");
     let files = (0..NODES).map(|_| file()).collect::<Result<Vec<_>>>()?;
     for mut file in &files {
@@ -24,6 +24,7 @@ pub fn measure(directory: &Path) -> Result<[(&'static str, Metrics); 4]> {
         ("synced append of 4 KiB", synced_writes(&[file()?], u64::MAX)?),
         ("synced overwrite of 4 KiB", synced_writes(&files[..1], BLOCKS)?),
         ("synced overwrite of 4 KiB, beside two others", synced_writes(&files, BLOCKS)?),
+        ("synced appends of 1 MiB to three files at once", bandwidth(&files)?),
         ("loopback round trip of 256 bytes", round_trips()?),
     ])
 }
@@ -52,6 +53,21 @@ fn synced_writes(files: &[File], blocks: u64) -> io::Result<Metrics> {
         }
         write(&files[0])
     })
+}
+
+/// Appends 256 MiB to each file, and measures their combined rate.
+fn bandwidth(files: &[File]) -> io::Result<Metrics> {
+    const APPENDS: usize = 256;
+    let (chunk, began) = (vec![7; 1 << 20], Instant::now());
+    let append = |mut file: &File| {
+        (0..APPENDS).try_for_each(|_| file.write_all(&chunk).and_then(|()| file.sync_data()))
+    };
+    std::thread::scope(|scope| {
+        let writers = Vec::from_iter(files.iter().map(|file| scope.spawn(|| append(file))));
+        writers.into_iter().try_for_each(|it| it.join().expect("writing does not panic"))
+    })?;
+    let megabytes = (files.len() * APPENDS * chunk.len()) as f64 / 1e6;
+    Ok([("megabytes_per_s".into(), megabytes / began.elapsed().as_secs_f64())].into())
 }
 
 fn round_trips() -> io::Result<Metrics> {

@@ -62,7 +62,7 @@ enum Command {
     },
     /// Kill the leader, and measure the longest gap between confirmed sends
     Failover(Comparison),
-    /// Measure this machine's synced writes and loopback round trips
+    /// Measure this machine's synced writes, disk bandwidth and loopback round trips
     Floor(Setup),
     /// Print the medians and ranges of saved samples as Markdown
     Table { samples: PathBuf },

@@ -39,6 +39,14 @@ fn each_load_gives_a_sample_and_leaves_no_data() {
 }
 
 #[test]
+fn the_floor_includes_the_bandwidth_and_leaves_no_data() {
+    let directory = tempfile::tempdir().unwrap();
+    let samples = run(directory.path(), "floor --passes=1", &[]).unwrap();
+    assert!(samples.contains("megabytes_per_s") && samples.contains("latency_p50_ms"), "{samples}");
+    assert_eq!(directory.path().read_dir().unwrap().count(), 0);
+}
+
+#[test]
 fn bad_input_is_refused_with_its_reason() {
     let directory = tempfile::tempdir().unwrap();
     for (words, reason) in [
