@@ -1,4 +1,4 @@
-"""Compares Python clients on running three-node clusters; see docs/reference/benchmarks.md. Needs nats-py and pika.
+"""Compares Python clients on running three-node clusters; see docs/reference/measurements.md. Needs nats-py and pika.
 
 Each pass measures the systems in turn, on a new queue. A row has the median and the range of messages per second.
 """

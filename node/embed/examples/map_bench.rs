@@ -1,4 +1,4 @@
-//! Measures a map on three processes; see docs/reference/benchmarks.md.
+//! Measures a map on three processes; see docs/reference/measurements.md.
 //!
 //! `cargo run --release -p embed --example map_bench`
 
