@@ -88,7 +88,7 @@ spec:
                     app: posthaste
       containers:
         - name: posthasted
-          image: posthaste:0.1.2
+          image: posthaste:0.1.3
           args: ["start"]
           ports:
             - name: messages
