@@ -1,11 +1,20 @@
 # shellcheck shell=bash
-# Runs steps, which are functions named `step_NAME`, and prints their times at the end. Stops at the first failure.
+# Runs steps, which are functions named `step_NAME`, and prints their wall-clock and CPU times at the end.
 
 scratch=$(mktemp -d)
 lanes=()
+# Whether later steps still run after a failure.
+keeps_going=false
+
+# cpu_seconds: sets `cpu` to the CPU time of this shell's finished descendants. In a subshell it would count from zero.
+cpu_seconds() {
+    local file=$scratch/times-$BASHPID
+    LC_ALL=C times >"$file"
+    cpu=$(LC_ALL=C awk -F '[ms ]+' 'END { printf "%.0f", 60 * ($1 + $3) + $2 + $4 }' "$file")
+}
 
 finish() {
-    local status=$? lane
+    local status=$? lane cpu
     for lane in "${lanes[@]}"; do
         kill -- "-$lane" 2>/dev/null || true
     done
@@ -13,11 +22,14 @@ finish() {
     cat "$scratch"/lane-* 2>/dev/null || true
     printf '\n==== steps\n'
     cat "$scratch/summary" 2>/dev/null || true
+    if cat "$scratch"/unfinished-* 2>/dev/null && [ "$status" -eq 0 ]; then
+        status=1
+    fi
+    cpu_seconds
     if [ "$status" -eq 0 ]; then
-        printf '\nCI passed in %d s.\n' "$SECONDS"
+        printf '\nCI passed in %d s, with %d CPU seconds.\n' "$SECONDS" "$cpu"
     else
-        cat "$scratch"/unfinished-* 2>/dev/null || true
-        printf '\nCI FAILED (exit code %d) after %d s.\n' "$status" "$SECONDS"
+        printf '\nCI FAILED (exit code %d) after %d s, with %d CPU seconds.\n' "$status" "$SECONDS" "$cpu"
     fi
     rm -rf "$scratch"
     exit "$status"
@@ -32,12 +44,26 @@ not_checked() {
     echo "NOT CHECKED: $*" | tee -a "$scratch/summary"
 }
 
+# must_test COMMAND... [-- FILTER...]: runs a `cargo test`, and fails if it runs no test, or none that matches one of the filters.
+must_test() {
+    local log=$scratch/tests-$BASHPID word is_filter=false
+    "$@" | tee "$log"
+    grep -qE '^test result: ok\. [1-9]' "$log" || { echo "no test ran in: $*" >&2 && return 1; }
+    for word; do
+        if $is_filter && [[ $word != -* ]] && ! grep -qP "test (?=\S*\Q$word\E)\S+( - should panic)? \.\.\. (?!ignored)" "$log"; then
+            echo "no test that ran matches the filter '$word'" >&2
+            return 1
+        fi
+        [ "$word" != -- ] || is_filter=true
+    done
+}
+
 # in_order STEP...: never call it in a condition, where Bash would ignore failures inside the steps.
 in_order() {
-    local step began
+    local step began status cpu cpu_before
     for step; do
         if ! declare -F "step_$step" >/dev/null; then
-            echo "unknown step '$step'; give 'full', or any of: $(compgen -A function step_ | cut -d_ -f2- | xargs)" >&2
+            echo "unknown step '$step'; give 'full', 'packaging', 'all', or any of: $(compgen -A function step_ | cut -d_ -f2- | xargs)" >&2
             exit 2
         fi
     done
@@ -45,9 +71,22 @@ in_order() {
         began=$SECONDS
         printf '\n==== %s\n' "$step"
         echo " FAILED  $step; repeat it with: .ci/run $step" >"$scratch/unfinished-$step"
-        "step_$step" </dev/null
-        rm "$scratch/unfinished-$step"
-        printf '%5d s  %s (from %d s)\n' $((SECONDS - began)) "$step" "$began" >>"$scratch/summary"
+        cpu_seconds
+        cpu_before=$cpu
+        set +e
+        (
+            set -e
+            "step_$step"
+        ) </dev/null
+        status=$?
+        set -e
+        cpu_seconds
+        printf '%5d s %5d CPU s  %s (from %d s)\n' $((SECONDS - began)) $((cpu - cpu_before)) "$step" "$began" >>"$scratch/summary"
+        if [ "$status" -eq 0 ]; then
+            rm "$scratch/unfinished-$step"
+        elif ! $keeps_going; then
+            exit "$status"
+        fi
     done
 }
 
