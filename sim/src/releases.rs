@@ -17,12 +17,14 @@ pub const RELEASES: &[Release] = &[
     Release { commit: "f8d0925", level: 1 },
     Release { commit: "8162c28", level: 7 },
     Release { commit: "4555cf5e", level: 8 },
+    Release { commit: "37e61c49", level: 9 },
 ];
 
 const SEEDS_PER_LEVEL: u64 = 1_000_000;
 
 impl Release {
     /// The seeds whose clusters start on this release and are upgraded: those from 3,007,000,000 for level 7.
+    /// A release is modelled by its level alone, so for one with this build's level they are rolling restarts.
     #[must_use]
     pub fn upgrade_seeds(&self) -> Range<u64> {
         let start = 3_000_000_000 + SEEDS_PER_LEVEL * u64::from(self.level);

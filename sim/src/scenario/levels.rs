@@ -156,4 +156,15 @@ mod tests {
             assert!((1..=scenario.machines()).all(|node| levels(node).is_sorted()));
         }
     }
+
+    #[test]
+    fn the_seeds_of_a_release_mix_only_its_level_with_the_newest() {
+        for release in crate::releases::RELEASES {
+            for scenario in release.upgrade_seeds().take(20).map(Scenario::from_seed) {
+                let levels = [1, 2, 3].map(|life| scenario.level(NodeId(1), life));
+                assert_eq!(levels[0], release.level, "seed {}", scenario.seed);
+                assert!(levels.iter().all(|it| [release.level, LEVEL_MAX].contains(it)));
+            }
+        }
+    }
 }

@@ -82,6 +82,9 @@ fn upgrade_under_load(release: &Release) {
         }
         if release.level < LEVEL_MAX {
             assert_downgrade_fails_after_level_raise(&mut cluster, &client, &released).await;
+        } else {
+            // The feature level has not risen, so even a finished upgrade can be rolled back.
+            restart_node_with_build(&mut cluster, &client, 1, &released, FLAGS).await;
         }
         traffic.finish(&client).await;
     });
