@@ -14,7 +14,12 @@ fn type_of(schema: &Value) -> String {
     if let Some((_, name)) = text(&schema["$ref"]).rsplit_once('/') {
         return format!("[{name}](#{})", name.to_lowercase());
     }
-    let all = |values: &Value, each: fn(&Value) -> String| {
+    if schema["allOf"].is_array() {
+        let named = parts(schema).filter(|it| it["$ref"].is_string()).map(type_of);
+        let named = named.collect::<Vec<_>>().join(" and ");
+        return format!("object with all fields of {named}, and those below");
+    }
+    let any = |values: &Value, each: fn(&Value) -> String| {
         Some(values.as_array()?.iter().map(each).collect::<Vec<_>>().join(" or "))
     };
     let plain = match text(&schema["type"]) {
@@ -22,10 +27,54 @@ fn type_of(schema: &Value) -> String {
         "" => "bytes".to_owned(),
         other => other.to_owned(),
     };
-    all(&schema["enum"], |it| format!("`{it}`"))
-        .or_else(|| all(&schema["allOf"], type_of))
-        .or_else(|| all(&schema["type"], |it| text(it).to_owned()))
+    any(&schema["enum"], |it| format!("`{it}`"))
+        .or_else(|| any(&schema["oneOf"], type_of))
+        .or_else(|| any(&schema["type"], |it| text(it).to_owned()))
         .unwrap_or(plain)
+}
+
+/// The schemas that `allOf` combines. A value has the fields of all of them.
+fn parts(schema: &Value) -> impl Iterator<Item = &Value> {
+    schema["allOf"].as_array().into_iter().flatten()
+}
+
+/// A row for each field that the schema itself declares. Nested ones are named like `holder.user`.
+fn fields(schema: &Value, prefix: &str) -> Vec<[String; 3]> {
+    let mut rows = Vec::from_iter(parts(schema).flat_map(|part| fields(part, prefix)));
+    for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+        let path = format!("{prefix}{name}");
+        rows.push([format!("`{path}`"), type_of(field), text(&field["description"]).to_owned()]);
+        rows.extend(fields(field, &format!("{path}.")));
+        rows.extend(fields(&field["items"], &format!("{path}[].")));
+    }
+    rows
+}
+
+/// Panics unless `section` has a row for every property in `value`, however deeply it is nested.
+fn assert_lists_all_fields(section: &str, value: &Value) {
+    for name in value["properties"].as_object().into_iter().flat_map(|it| it.keys()) {
+        let rows = [format!("\n| `{name}` | "), format!(".{name}` | ")];
+        assert!(rows.iter().any(|row| section.contains(row)), "`{name}` is missing:{section}");
+    }
+    let members = value.as_object().into_iter().flat_map(|it| it.values());
+    for inner in members.chain(value.as_array().into_iter().flatten()) {
+        assert_lists_all_fields(section, inner);
+    }
+}
+
+fn describe_type(name: &str, schema: &Value) -> String {
+    let mut section = format!("\n### {name}\n");
+    if !schema["properties"].is_object() {
+        section += &format!("\nType: {}.\n", type_of(schema));
+    }
+    if let Some(description) = schema["description"].as_str() {
+        section += &format!("\n{description}\n");
+    }
+    let rows = fields(schema, "");
+    if !rows.is_empty() {
+        section += &table(["field", "type", "meaning"], rows);
+    }
+    section
 }
 
 /// The type of a request's or a response's body, if it has one.
@@ -66,14 +115,9 @@ pub(super) fn page() -> String {
     }
     page += "\n## Types\n";
     for (name, schema) in api["components"]["schemas"].as_object().unwrap() {
-        let Some(fields) = schema["properties"].as_object() else {
-            page += &format!("\n### {name}\n\n{}\n", type_of(schema));
-            continue;
-        };
-        let rows = fields.iter().map(|(name, field)| {
-            [format!("`{name}`"), type_of(field), text(&field["description"]).to_owned()]
-        });
-        page += &format!("\n### {name}\n{}", table(["field", "type", "meaning"], rows));
+        let section = describe_type(name, schema);
+        assert_lists_all_fields(&section, schema);
+        page += &section;
     }
     page
 }
