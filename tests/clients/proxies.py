@@ -29,6 +29,11 @@ class Proxy:
         return [int("".join(found)) for found in re.findall(f"{nginx}|{haproxy}", self.log.read_text())]
 
 
+def configuration(program: str, kind: str) -> str:
+    heading = f"{program} for {'a secured' if kind == 'secured' else 'an open'} cluster"
+    return block("load-balancer.md", heading, program.lower())
+
+
 def is_listening(port: int) -> bool:
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0
@@ -50,7 +55,7 @@ def behind(program: str, kind: str, home: Path, name: str = "localhost") -> Iter
         cluster.wait_until_ready()
         if is_secured:
             make_certificate(home / "queues.pem", name)
-        text = block("load-balancer.md", f"{program} for {'a secured' if is_secured else 'an open'} cluster", program.lower())
+        text = configuration(program, kind)
         ports = cluster.ports | {9: port}
         text = re.sub(r"10\.0\.0\.(\d):9324", lambda found: f"127.0.0.1:{ports[int(found[1])]}", text)
         text = re.sub(r"/etc/posthaste/|/var/log/nginx/|/run/", f"{home}/", text).replace("queues.example", name)

@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import json
+import re
 import socket
 import ssl
 import time
@@ -12,7 +13,8 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from cluster import until
-from proxies import SET_UPS, behind
+from manual import ROOT
+from proxies import SET_UPS, behind, configuration
 
 NAME = "queues.example"
 
@@ -54,6 +56,14 @@ class Client:
 def client(request, tmp_path_factory):
     with behind(*request.param, tmp_path_factory.mktemp("proxy"), NAME) as proxy:
         yield Client(proxy)
+
+
+@pytest.mark.parametrize(("program", "kind"), SET_UPS)
+def test_the_timeouts_outlast_the_longest_poll(program, kind):
+    api = (ROOT / "node/gateway/src/rest/openapi.json").read_text()
+    (longest_poll,) = re.findall(r"wait for the first message, at most (\d+)s", api)
+    timeouts = re.findall(r"(?:timeout client|timeout server|proxy_read_timeout) (\d+)s", configuration(program, kind))
+    assert timeouts and min(map(int, timeouts)) > int(longest_poll)
 
 
 def test_queue_urls_name_the_proxy_and_a_body_of_megabytes_passes(client):
