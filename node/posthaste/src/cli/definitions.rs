@@ -21,7 +21,7 @@ pub(super) struct ApplyArgs {
     /// With --dry-run, exit with 1 if the cluster differs from the file
     #[arg(long, requires = "dry_run")]
     exit_code: bool,
-    /// Also delete the queues, topics, subscriptions and users that the file does not name
+    /// Also delete the queues, topics, subscriptions, schedules and users that the file does not name
     #[arg(long)]
     prune: bool,
     /// Allow deleting a queue or topic that holds messages, ending a topic's retention, and a limit that drops messages
