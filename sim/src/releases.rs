@@ -1,5 +1,6 @@
 //! The releases, from each of which rolling upgrades are tested: in the simulator, and on real processes.
 
+use engine::agreement::LEVEL_MAX;
 use std::ops::Range;
 
 /// A released build.
@@ -19,6 +20,11 @@ pub const RELEASES: &[Release] = &[
     Release { commit: "4555cf5e", level: 8 },
     Release { commit: "37e61c49", level: 9 },
 ];
+
+/// The releases from which an upgrade raises the feature level, oldest first.
+pub(crate) fn below_newest_level() -> &'static [Release] {
+    &RELEASES[..RELEASES.partition_point(|release| release.level < LEVEL_MAX)]
+}
 
 const SEEDS_PER_LEVEL: u64 = 1_000_000;
 

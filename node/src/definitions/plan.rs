@@ -431,7 +431,7 @@ impl<'a> Planner<'a> {
 
     fn prune(&mut self, subscriptions: &[&Subscription]) {
         if self.file.names_nothing() {
-            let why = "the file defines no queue, topic, subscription or user, so --prune would delete all of them";
+            let why = "the file defines no queue, topic, subscription, schedule or user, so --prune would delete all of them";
             return self.refuse(None, why);
         }
         subscriptions.iter().for_each(|it| self.unsubscribe(it, None));

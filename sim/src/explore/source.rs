@@ -1,6 +1,6 @@
 //! The families of scenarios from which a search draws, and their shares of its time.
 
-use crate::releases::RELEASES;
+use crate::releases;
 use crate::scenario::contract::{self, SCHEDULE_SEEDS};
 use crate::scenario::dense::{self, Focus};
 use crate::scenario::{PERFORMANCE_MODEL_SEEDS, Scenario, TOUR_SEEDS};
@@ -93,7 +93,7 @@ impl Family {
                 let seeds = match self {
                     Self::Performance => PERFORMANCE_MODEL_SEEDS,
                     _ if world != Gateway && stream.one_in(10) => {
-                        stream.pick(RELEASES).upgrade_seeds()
+                        stream.pick(releases::below_newest_level()).upgrade_seeds()
                     }
                     _ => 0..PERFORMANCE_MODEL_SEEDS.start,
                 };

@@ -104,8 +104,8 @@ impl Simulation {
         }
     }
 
-    /// Begins a [`service`](Self::service) with the features of the last release, and restarts each host with the newest
-    /// during the faults. [`Host::is_upgraded`] lets the service choose its own types likewise.
+    /// Begins a [`service`](Self::service) at the previous released feature level, and restarts each host with the
+    /// newest during the faults. [`Host::is_upgraded`] lets the service choose its own types likewise.
     #[must_use]
     pub fn rolling_upgrade(mut self) -> Self {
         self.upgrades_ms = self.scenario.add_service_upgrades();

@@ -8,7 +8,7 @@ use super::world::{MachineHandle, SharedWorld, kind};
 use super::{tcp_faults, time_servers};
 use crate::oracle::Rule;
 use crate::real_nodes::{lock, node_index};
-use crate::releases::RELEASES;
+use crate::releases;
 use crate::streams::Stream;
 use crate::trace::NodeEventKind;
 use engine::ids::Term;
@@ -109,7 +109,8 @@ impl Host {
         options.threads = self.stream("threads").pick(&[0, 0, 2]);
         options.time_servers = time_servers::server_addresses(world.time_servers.len());
         if !self.is_upgraded() {
-            options.level_max = RELEASES.last().expect("there are releases").level;
+            let older = releases::below_newest_level();
+            options.level_max = older.last().expect("there are releases").level;
         }
         (config.clone(), ports, options)
     }

@@ -8,7 +8,7 @@ use super::draw::{
 };
 use super::{DiskSettings, Fault, LogTimeRemedy, Network, Scenario, TimedFault, Workload};
 use crate::damage::Decay;
-use crate::releases::RELEASES;
+use crate::releases;
 use crate::streams::Stream;
 use core::ops::Range;
 
@@ -267,7 +267,7 @@ impl Scenario {
     }
 
     fn add_upgrade(&mut self, stream: &mut Stream) {
-        let level = stream.pick(RELEASES).level;
+        let level = stream.pick(releases::below_newest_level()).level;
         for node in 1..=self.machines() {
             self.add(0, Fault::OldBuild { node, level, starts: 1 });
             self.add_quick_restart(stream, node);

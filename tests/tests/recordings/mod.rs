@@ -2,7 +2,7 @@
 //!
 //! There is one recording for each feature level. Each begins at level 1, and uses every command, operation and query,
 //! even at levels that do not support them yet. The file of a released level never changes: builds of one level
-//! compare their snapshots, and would stop each other. `RECORD_LEVEL=9 cargo test --test suites recordings::` records a
+//! compare their snapshots, and would stop each other. `RECORD_LEVEL=N cargo test --test suites recordings::` records a
 //! level that is not released yet.
 
 mod draw;
