@@ -14,7 +14,8 @@ use engine::hlc::Hlc;
 use engine::host::{self, Packet, Session};
 use engine::ids::{LeaseToken, LogIndex, MessageId, NodeId, Position, Sequence, SessionId, Term};
 use engine::queue::{Command, LeaseRef, Message, Query, Queues, ReceiveMode};
-use engine::replica::{Event, Input};
+use engine::replica::Event;
+use engine::replica::driver::Input;
 use engine::state_machine::StateMachine;
 use engine::storage::disk::Lane;
 use engine::time::Micros;
@@ -204,7 +205,7 @@ impl Cluster {
             }
             Action::Forget { node, token } => {
                 let token = Token(self.tokens.saturating_sub(token.into()));
-                self.input(node, Input::Forget { token });
+                self.input(node, Input::Cancel { token });
             }
             Action::Calm { rounds, trouble } => {
                 (0..rounds % 32).for_each(|_| self.run_round(trouble));
@@ -225,11 +226,11 @@ impl Cluster {
     fn request(&mut self, node: u8, request: Request) {
         self.tokens += 1;
         let token = Token(self.tokens);
-        self.input(node, Input::Client { token, request });
+        self.input(node, Input::Request { token, who: None, request });
     }
 
     fn input(&mut self, node: u8, input: Input) {
-        self.with_host(node, |host| host.step(input));
+        self.with_host(node, |host| host.handle(input));
     }
 
     fn crash(&mut self, node: u8, fates: [u8; 4]) {
@@ -258,6 +259,8 @@ impl Cluster {
                 self.sessions.push(session);
             }
         }
+        // Timekeeping messages are lost.
+        self.nodes.host(from).other_outputs.clear();
         for event in self.nodes.host(from).events.drain(..) {
             match event {
                 Event::Role { role: RoleName::Leader, term, .. } => {

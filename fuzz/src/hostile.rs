@@ -14,9 +14,10 @@ use engine::host::{CLUSTER, GROUP, HEALTHY_FOLLOWER_STATUS};
 use engine::ids::{LogIndex, NodeId, Sequence, SessionId, Term};
 use engine::raft::{AppendOutcome, Body, LogPosition, Message};
 use engine::record::{ChecksumSeed, EntryKind, Record, RecordBuilder};
-use engine::replica::Input;
+use engine::replica::driver::Input;
 use engine::storage::disk::Lane;
 use engine::time::Micros;
+use engine::wire::peer::PeerMessage;
 
 #[derive(Arbitrary, Debug)]
 enum Action {
@@ -110,22 +111,31 @@ pub fn run(bytes: &[u8]) {
         match action {
             Action::Peer { from, term, spec } => {
                 let message = Message { term: Term(term.value()), body: build_message_body(spec) };
-                host.step(Input::Peer { from: NodeId(u64::from(from % 5)), message });
+                let packet = PeerMessage::Raft(message).into();
+                host.handle(Input::Packet { from: NodeId(u64::from(from % 5)), packet });
             }
             Action::Propose(block) => {
-                host.step(Input::Client { token, request: Request::Propose(block.into()) });
+                host.handle(Input::Request {
+                    token,
+                    who: None,
+                    request: Request::Propose(block.into()),
+                });
             }
             Action::Query(query) => {
-                host.step(Input::Client { token, request: Request::Query(query.into()) });
+                host.handle(Input::Request {
+                    token,
+                    who: None,
+                    request: Request::Query(query.into()),
+                });
             }
             Action::Watch { query, millis } => {
                 let until = host.now.monotonic + Micros::from_millis(millis.into());
                 let request = Request::Watch { query: query.into(), until };
-                host.step(Input::Client { token, request });
+                host.handle(Input::Request { token, who: None, request });
             }
             Action::Turn { millis } => {
                 host.advance(Micros::from_millis(millis.into()));
-                host.step(Input::Turn);
+                host.handle(Input::Turn);
             }
             Action::Write => _ = complete(&mut host, Lane::Write, 0),
             Action::Read => _ = complete(&mut host, Lane::Read, 0),

@@ -5,9 +5,9 @@
 
 use crate::host::{assert_running, start};
 use arbitrary::{Arbitrary, Unstructured};
-use engine::replica::Input;
+use engine::replica::driver::{Input, Output, Setup};
 use engine::time::Micros;
-use engine::timekeeping::{PACKET_BYTES, TimeEffect};
+use engine::timekeeping::PACKET_BYTES;
 
 const SERVERS: usize = 3;
 
@@ -26,7 +26,9 @@ enum Step {
 pub fn run(bytes: &[u8]) {
     let mut steps = Unstructured::new(bytes);
     let mut host = start(1);
-    host.replica.set_time_servers([Micros::from_millis(500); SERVERS]);
+    let mut setup = Setup::default();
+    setup.time_servers = vec![Micros::from_millis(500); SERVERS];
+    host.handle(Input::Start(Box::new(setup)));
     let mut asked = [[0; 8]; SERVERS];
     // Stop when the input is used up: it would otherwise keep yielding default steps forever.
     while !steps.is_empty()
@@ -35,12 +37,12 @@ pub fn run(bytes: &[u8]) {
         match step {
             Step::Pass { millis } => {
                 host.advance(Micros::from_millis(millis.into()));
-                host.replica.note_steady(host.now, host.now.monotonic);
-                host.step(Input::Turn);
+                host.handle(Input::SteadyClock(host.now.monotonic));
+                host.handle(Input::Turn);
                 assert_running(&host);
-                for effect in host.replica.take_time_effects() {
-                    if let TimeEffect::AskServer { server, packet } = effect {
-                        asked[server].copy_from_slice(&packet[40..]);
+                for output in host.other_outputs.drain(..) {
+                    if let Output::TimeRequest { server, datagram } = output {
+                        asked[server].copy_from_slice(&datagram[40..]);
                     }
                 }
             }
@@ -51,7 +53,7 @@ pub fn run(bytes: &[u8]) {
                     packet[24..32].copy_from_slice(&asked[server]);
                 }
                 let len = if len < 200 { PACKET_BYTES } else { usize::from(len) % PACKET_BYTES };
-                host.replica.on_time_server(host.now, server, &packet[..len]);
+                host.handle(Input::TimeResponse { server, datagram: packet[..len].to_vec() });
             }
         }
         let claim = host.replica.time_report(host.now).claim;

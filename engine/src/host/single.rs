@@ -6,6 +6,7 @@ use crate::api::{Request, Response, Token};
 use crate::engine::Config;
 use crate::ids::NodeId;
 use crate::raft::Message;
+use crate::replica::driver::{self, Output};
 use crate::replica::{Effect, Event, Input, OpenError, Replica};
 use crate::state_machine::StateMachine;
 use crate::storage::disk::{Disk, Job};
@@ -28,7 +29,7 @@ pub struct Packet {
 /// A replica, its disk and its clocks.
 ///
 /// [`ask`](Self::ask), [`run`](Self::run) and [`wait`](Self::wait) go on until the replica is idle.
-/// [`step`](Self::step), [`turn`](Self::turn) and [`complete`](Self::complete) are single steps, for callers that
+/// [`handle`](Self::handle), [`turn`](Self::turn) and [`complete`](Self::complete) are single steps, for callers that
 /// control the order of events themselves. All lists are oldest first, and grow until the caller empties them.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -51,6 +52,8 @@ pub struct Host<S: StateMachine, D = MemoryDisk> {
     pub responses: Vec<(Token, Response<S::Reply>)>,
     /// The events that the replica reported.
     pub events: Vec<Event>,
+    /// The outputs of [`handle`](Self::handle) that belong in none of the other lists, such as requests to time servers.
+    pub other_outputs: Vec<Output<S::Reply>>,
 }
 
 impl<S: StateMachine, D: Disk> Host<S, D> {
@@ -69,6 +72,7 @@ impl<S: StateMachine, D: Disk> Host<S, D> {
             sent: Vec::new(),
             responses: Vec::new(),
             events: Vec::new(),
+            other_outputs: Vec::new(),
         })
     }
 
@@ -125,7 +129,14 @@ impl<S: StateMachine, D: Disk> Host<S, D> {
         self.now.wall = self.now.wall + span;
     }
 
-    /// Hands the replica one input.
+    /// Passes one input to [`Replica::handle`], and collects the outputs.
+    pub fn handle(&mut self, input: driver::Input) {
+        self.pass(input);
+        self.check_invariants();
+    }
+
+    /// Like [`handle`](Self::handle), for the inputs of [`Replica::step`]. A turn leaves the replica's time effects and
+    /// state digest for the caller to take, as do those of [`turn`](Self::turn) and [`run`](Self::run).
     pub fn step(&mut self, input: Input) {
         self.step_all([input]);
     }
@@ -148,29 +159,60 @@ impl<S: StateMachine, D: Disk> Host<S, D> {
     /// If there is no such job.
     pub fn complete(&mut self, at: usize) {
         let done = self.jobs.remove(at).perform(&mut self.disk);
-        self.step(Input::Disk(done));
+        self.handle(driver::Input::Disk(done));
     }
 
     /// Calls a method of the replica that has effects, such as [`Replica::request_of`], and collects them.
     pub fn act(&mut self, act: impl FnOnce(&mut Replica<S>, Now, &mut Vec<Effect<S::Reply>>)) {
-        let (from, mut effects) = (self.replica.raft().node(), Vec::new());
-        act(&mut self.replica, self.now, &mut effects);
-        if self.checks_invariants {
-            self.replica.check_invariants();
+        self.collect_effects_of(act);
+        self.check_invariants();
+    }
+
+    fn step_all(&mut self, inputs: impl IntoIterator<Item = Input>) {
+        for input in inputs {
+            if matches!(input, Input::Turn) {
+                // `Replica::handle` would take the time effects and the state digest.
+                self.collect_effects_of(|replica, now, effects| replica.step(now, input, effects));
+            } else {
+                self.pass(input.into());
+            }
         }
-        for effect in effects {
-            match effect {
-                Effect::Disk(job) => self.jobs.push(job),
-                Effect::Send { to, message } => self.sent.push(Packet { from, to, message }),
-                Effect::Respond { token, response } => self.responses.push((token, response)),
-                Effect::Event(event) => self.events.push(event),
+        self.check_invariants();
+    }
+
+    fn pass(&mut self, input: driver::Input) {
+        let mut outputs = Vec::new();
+        self.replica.handle(self.now, input, &mut outputs);
+        for output in outputs {
+            match Effect::try_from(output) {
+                Ok(effect) => self.collect(effect),
+                Err(other) => self.other_outputs.push(other),
             }
         }
     }
 
-    fn step_all(&mut self, inputs: impl IntoIterator<Item = Input>) {
-        self.act(|replica, now, effects| {
-            inputs.into_iter().for_each(|input| replica.step(now, input, effects));
-        });
+    fn collect_effects_of(
+        &mut self,
+        act: impl FnOnce(&mut Replica<S>, Now, &mut Vec<Effect<S::Reply>>),
+    ) {
+        let mut effects = Vec::new();
+        act(&mut self.replica, self.now, &mut effects);
+        effects.into_iter().for_each(|effect| self.collect(effect));
+    }
+
+    fn collect(&mut self, effect: Effect<S::Reply>) {
+        let from = self.replica.raft().node();
+        match effect {
+            Effect::Disk(job) => self.jobs.push(job),
+            Effect::Send { to, message } => self.sent.push(Packet { from, to, message }),
+            Effect::Respond { token, response } => self.responses.push((token, response)),
+            Effect::Event(event) => self.events.push(event),
+        }
+    }
+
+    fn check_invariants(&self) {
+        if self.checks_invariants {
+            self.replica.check_invariants();
+        }
     }
 }
