@@ -13,7 +13,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// A message to be sent.
+/// A message to be sent. A string or a byte vector converts into a message with that body: `"boots".into()`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NewMessage {
     /// The message id; the client generates one if `None`. Sending the same id again has no effect. An id that
@@ -99,6 +99,24 @@ impl From<Message> for NewMessage {
     fn from(message: Message) -> Self {
         let Message { id, from, to, sent_at: _, headers, body } = message;
         Self { id: Some(id), from, to, headers, body }
+    }
+}
+
+impl From<&str> for NewMessage {
+    fn from(body: &str) -> Self {
+        Self::default().body(body)
+    }
+}
+
+impl From<String> for NewMessage {
+    fn from(body: String) -> Self {
+        Self::default().body(body)
+    }
+}
+
+impl From<Vec<u8>> for NewMessage {
+    fn from(body: Vec<u8>) -> Self {
+        Self::default().body(body)
     }
 }
 
@@ -281,6 +299,12 @@ mod tests {
             let parsed: Result<Handle, _> = text.parse();
             assert_eq!(parsed, Err(HandleError { text: text.to_owned() }));
         }
+    }
+
+    #[test]
+    fn a_string_or_bytes_convert_into_a_message_with_only_that_body() {
+        let converted: [NewMessage; 3] = ["x".into(), "x".to_owned().into(), vec![b'x'].into()];
+        assert_eq!(converted, [(); 3].map(|()| NewMessage::default().body("x")));
     }
 
     #[test]

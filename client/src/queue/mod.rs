@@ -47,14 +47,14 @@ type Started<'a, T> = Pin<Box<dyn Future<Output = Result<T, QueueError>> + Send 
 ///
 /// ```no_run
 /// # async fn example(client: client::Client) -> Result<(), client::QueueError> {
-/// use client::{NewMessage, QueueSettings, SendOptions};
+/// use client::{QueueSettings, SendOptions};
 ///
 /// let orders = client.queue("orders");
 /// let mut settings = QueueSettings::default();
 /// settings.grouped = true;
 /// orders.create(settings).await?;
 /// let options = SendOptions::default().in_group("customer 7").delayed(10_000);
-/// orders.send(NewMessage::default().body("one pair of boots"), options).await?;
+/// orders.send("one pair of boots".into(), options).await?;
 /// orders.update(|settings| settings.paused = true).await?;
 /// # Ok(())
 /// # }

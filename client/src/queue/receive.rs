@@ -11,7 +11,7 @@ use engine::hlc::Hlc;
 use engine::limits;
 use engine::queue::{
     Action, CallOptions, DeliveryInfo, LeaseRef, Origin, Outcome, OutcomeDetail, Precondition,
-    ReceiveMode,
+    ReceiveMode, Settlement,
 };
 use std::fmt;
 use std::pin::Pin;
@@ -51,6 +51,12 @@ impl Received {
     #[must_use]
     pub fn queue(&self) -> &str {
         &self.queue
+    }
+
+    /// The entry for [`Queue::settle`] that acknowledges this delivery.
+    #[must_use = "pass it to `Queue::settle`"]
+    pub fn acknowledgement(&self) -> (Handle, Settlement) {
+        (self.delivery.handle, Settlement::Acknowledge)
     }
 }
 

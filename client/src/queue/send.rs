@@ -1,6 +1,6 @@
 //! Sends. Messages without options use the compact encoding, which every feature level accepts.
 
-use super::{Queue, QueueError, check_bounds};
+use super::{Queue, QueueError, check_bounds, outcome_of};
 use crate::api::Client;
 use crate::error::{client_closed_error, invalid, unexpected};
 use crate::message::{NewMessage, check_queue, encoded_bytes_max};
@@ -39,11 +39,11 @@ impl Queue {
     }
 
     /// Like [`send_many`](Self::send_many), but returns once the send is queued after this client's earlier calls.
-    /// Await the returned future for the result; dropping it does not cancel the send.
+    /// Await the returned future for the result. It may outlive this handle, and dropping it does not cancel the send.
     pub async fn enqueue(
         &self,
         messages: Vec<(NewMessage, SendOptions)>,
-    ) -> Result<impl Future<Output = Result<Vec<Accepted>, QueueError>>, QueueError> {
+    ) -> Result<impl Future<Output = Result<Vec<Accepted>, QueueError>> + use<>, QueueError> {
         let count = messages.len();
         let is_transient = self.has_transient_ids && messages.iter().all(|it| it.0.id.is_none());
         let each = messages.into_iter().map(|(message, options)| {
@@ -62,13 +62,15 @@ impl Queue {
         } else {
             self.submit(Action::Send(messages), CallOptions::default()).await?
         };
+        let queue = self.name.clone();
         Ok(async move {
             match answer.await.map_err(client_closed_error)??.0 {
                 Reply::SentOne(sent) if ids.len() == 1 => Ok(vec![Accepted { id: ids[0], sent }]),
                 Reply::SentMany(sent) if ids.len() == sent.len() => {
                     Ok(ids.into_iter().zip(sent).map(|(id, sent)| Accepted { id, sent }).collect())
                 }
-                reply => match self.decode_outcome(reply)? {
+                reply => match outcome_of(reply, |refusal| QueueError::Refused { queue, refusal })?
+                {
                     (Outcome::Sent(accepted), _) if accepted.len() == count => Ok(accepted),
                     (other, _) => Err(unexpected(&other).into()),
                 },
