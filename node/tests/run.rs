@@ -16,7 +16,7 @@ use node::clock::SystemClock;
 use node::disk::{Directory, FileDisk};
 use node::{DiskPort, NodeConfig, NodeError, Observer, Ports, Shutdown};
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -131,7 +131,7 @@ fn an_observer_sees_the_election_and_a_shutdown_releases_the_directory() {
 #[test]
 fn a_node_without_a_membership_tells_peers_its_address() {
     let home = tempfile::tempdir().unwrap();
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let address = format!("127.0.0.1:{}", node::launcher::free_ports(1).unwrap()[0]);
     let (cluster, group, node) = (ClusterId([1; 16]), GroupId(0), NodeId(2));
     let identity = Identity { cluster, group, node, address: address.clone(), members: Vec::new() };
     Store::format(FileDisk::create(home.path()).unwrap().recovery(), &identity).unwrap();

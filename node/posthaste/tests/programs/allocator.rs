@@ -36,6 +36,12 @@ async fn a_limit_just_above_the_size_of_an_arena_leaves_room_for_threads() {
     for mib in [140, 1_030, 1_040] {
         let mut cluster = Cluster::init(1);
         cluster.start_node_with_memory_limit(NodeId(1), mib << 20, &["--threads", "8"]);
-        cluster.connect().await.send(client::NewMessage::to("q")).await.unwrap();
+        cluster
+            .connect()
+            .await
+            .queue("q")
+            .send(client::NewMessage::default(), Default::default())
+            .await
+            .unwrap();
     }
 }

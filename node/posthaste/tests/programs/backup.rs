@@ -2,12 +2,12 @@
 
 use crate::shell::sh;
 use crate::support::{
-    Cluster, TEST_TIMEOUT, assert_contains, connect_to, posthaste, run, stderr_of,
-    stderr_of_failure, stdout_of_success,
+    Cluster, LEASE, TEST_TIMEOUT, acknowledge_all, assert_contains, connect_to, posthaste, run,
+    send_all, stderr_of, stderr_of_failure, stdout_of_success,
 };
 use crate::{QUEUE, Sends, receive_all};
 use bytes::Bytes;
-use client::{BackupError, BackupProgress, Client, NewMessage, ReceiveOptions};
+use client::{BackupError, BackupProgress, Client, NewMessage};
 use engine::backup::{Contents, check};
 use engine::ids::{LogIndex, MessageId, NodeId};
 use std::cell::Cell;
@@ -33,24 +33,21 @@ fn contents(file: &[u8]) -> Contents {
 
 /// Sends, receives and acknowledges in another queue as long as it is polled.
 async fn make_traffic(client: &Client) {
+    let queue = client.queue("traffic").with_transient_ids();
     loop {
-        let messages = (0..50).map(|at| NewMessage::to("traffic").body(vec![at; 2_000])).collect();
-        client.send_many(messages).await.unwrap();
-        let options = ReceiveOptions { max: 40, ..ReceiveOptions::default() };
-        let taken = client.receive("traffic", options).await.unwrap();
-        let handles: Vec<_> = taken.iter().map(|delivery| delivery.handle).collect();
-        client.ack("traffic", &handles).await.unwrap();
+        send_all(&queue, (0..50).map(|at| vec![at; 2_000])).await.unwrap();
+        acknowledge_all(&queue, &queue.receive(40, LEASE).await.unwrap()).await;
     }
 }
 
 /// Sends `count` messages and consumes the first `taken`. Returns the remaining ids, in order.
-async fn send_and_consume(client: &Client, count: usize, taken: usize) -> Vec<MessageId> {
+async fn send_and_consume(client: &Client, count: usize, taken: u32) -> Vec<MessageId> {
     let sends = Sends::begin(client, count, count).await;
-    let options = ReceiveOptions { max: taken, ..ReceiveOptions::default() };
-    let deliveries = client.receive(QUEUE, options).await.unwrap();
-    let handles: Vec<_> = deliveries.iter().map(|delivery| delivery.handle).collect();
-    assert_eq!(client.ack(QUEUE, &handles).await.unwrap(), vec![true; taken]);
-    sends.promised[taken..].iter().map(|(id, _)| *id).collect()
+    let queue = client.queue(QUEUE);
+    let received = queue.receive(taken, LEASE).await.unwrap();
+    assert_eq!(received.len(), taken as usize);
+    acknowledge_all(&queue, &received).await;
+    sends.promised[received.len()..].iter().map(|(id, _)| *id).collect()
 }
 
 /// Sends in another queue until every node has saved a snapshot.
@@ -58,7 +55,11 @@ async fn make_snapshots(client: &Client) {
     let start = Instant::now();
     for node in (1..=3).map(NodeId) {
         while client.status(node).await.unwrap().snapshot_index == LogIndex::ZERO {
-            client.send(NewMessage::to("traffic").body(vec![7; 500_000])).await.unwrap();
+            client
+                .queue("traffic")
+                .send(vec![7; 500_000].into(), Default::default())
+                .await
+                .unwrap();
             assert!(start.elapsed() < TEST_TIMEOUT, "node {node} makes no snapshot");
         }
     }
@@ -92,8 +93,12 @@ async fn a_restored_cluster_has_everything_acknowledged_before_the_backup() {
     assert_ne!(restored.id, cluster.id);
 
     let client = restored.connect().await;
-    let known = client.send(NewMessage::to(QUEUE).id(waiting[0])).await.unwrap();
-    assert!(known.duplicate, "what was sent before is known");
+    let known = client
+        .queue(QUEUE)
+        .send(NewMessage::default().id(waiting[0]), Default::default())
+        .await
+        .unwrap();
+    assert!(known.sent.duplicate, "what was sent before is known");
     let received: Vec<_> = receive_all(&client).await.iter().map(|(id, _)| *id).collect();
     assert_eq!(received, waiting, "each once and in order");
 }

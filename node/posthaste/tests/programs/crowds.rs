@@ -1,9 +1,9 @@
 //! Many calls at once: receives are batched, and senders that outrun the cluster get backpressure instead of errors.
 
-use crate::support::{Cluster, free_addresses, until};
+use crate::support::{Cluster, LEASE, free_addresses, send_all, until};
 use crate::{QUEUE, client_handshake};
 use bytes::{Bytes, BytesMut};
-use client::{Client, Delivery, NewMessage, ReceiveOptions};
+use client::{Client, Delivery, NewMessage, Queue, Received};
 use engine::block::BlockBuilder;
 use engine::host;
 use engine::ids::{NodeId, Sequence, SessionId};
@@ -17,12 +17,12 @@ use std::net::TcpStream;
 
 /// Makes `count` receives of one message at the same instant, and checks that each message comes once, in order.
 async fn receive_concurrently(client: &Client, count: u8) {
-    let options = || ReceiveOptions { max: 1, ..ReceiveOptions::default() };
-    let receive =
-        |client: Client| tokio::spawn(async move { client.receive(QUEUE, options()).await });
-    let receives = Vec::from_iter((0..count).map(|_| receive(client.clone())));
+    let receive = |queue: Queue| tokio::spawn(async move { queue.receive(1, LEASE).await });
+    let receives = Vec::from_iter((0..count).map(|_| receive(client.queue(QUEUE))));
     for (number, receive) in (0..).zip(receives) {
-        let [Delivery { message, attempt, .. }] = &receive.await.unwrap().unwrap()[..] else {
+        let [Received { delivery: Delivery { message, attempt, .. }, .. }] =
+            &receive.await.unwrap().unwrap()[..]
+        else {
             panic!("receive {number} has not got one message")
         };
         assert_eq!((message.body[0], *attempt), (number, 1));
@@ -32,8 +32,7 @@ async fn receive_concurrently(client: &Client, count: u8) {
 #[tokio::test]
 async fn concurrent_receives_of_one_client_are_batched_into_few_log_entries() {
     let (_cluster, client) = Cluster::with_client(1, &[]).await;
-    let messages = (0..240).map(|number| NewMessage::to(QUEUE).body(vec![number]));
-    client.send_many(messages.collect()).await.unwrap();
+    send_all(&client.queue(QUEUE), (0..240).map(|number| vec![number])).await.unwrap();
     let before = client.status(NodeId(1)).await.unwrap().last_index;
     receive_concurrently(&client, 240).await;
     let entries = client.status(NodeId(1)).await.unwrap().last_index.0 - before.0;
@@ -44,7 +43,7 @@ async fn concurrent_receives_of_one_client_are_batched_into_few_log_entries() {
 async fn batched_receives_get_their_messages_even_if_those_exceed_one_response() {
     let (_cluster, client) = Cluster::with_client(1, &[]).await;
     for number in 0..24 {
-        client.send(NewMessage::to(QUEUE).body(vec![number; 1 << 20])).await.unwrap();
+        client.queue(QUEUE).send(vec![number; 1 << 20].into(), Default::default()).await.unwrap();
     }
     receive_concurrently(&client, 24).await;
 }
@@ -78,7 +77,7 @@ fn flood(address: &str, count: u64, body_bytes: usize) -> Vec<Answer> {
 #[tokio::test]
 async fn a_flood_of_large_batches_gets_backpressure_and_no_batch_is_refused() {
     let (cluster, client) = Cluster::with_client(1, &["--uncommitted-bytes-max", "1MiB"]).await;
-    client.send(NewMessage::to(QUEUE)).await.unwrap();
+    client.queue(QUEUE).send(NewMessage::default(), Default::default()).await.unwrap();
     let address = &cluster.addresses[0];
     std::thread::scope(|scope| {
         let sizes = [300_000; 16].into_iter().chain([10]);
@@ -110,11 +109,11 @@ async fn http_receives_deliver_unexpectedly_large_messages_exactly_once() {
         let answer = post(address, "/queues/orders/receive?wait=1s&lease=1h", b"")?;
         answer["messages"].get(0).cloned()
     };
-    client.send(NewMessage::to(QUEUE).body("small")).await.unwrap();
+    client.queue(QUEUE).send("small".into(), Default::default()).await.unwrap();
     until("the listener serves", async || receive().is_some()).await;
     // JSON escaping can make each body six times as large, so only a dozen responses fit into memory at once.
     for _ in 0..48 {
-        client.send(NewMessage::to(QUEUE).body(vec![b'<'; 500_000])).await.unwrap();
+        client.queue(QUEUE).send(vec![b'<'; 500_000].into(), Default::default()).await.unwrap();
     }
     let ids = std::thread::scope(|scope| {
         let receivers = [(); 48].map(|()| scope.spawn(|| (0..30).find_map(|_| receive())));

@@ -4,8 +4,10 @@
 //! `DAMAGE_ROUNDS` sets the number of rounds and `DAMAGE_SEED` the seed; a failure prints both.
 
 use super::{QUEUE, block_on};
-use crate::support::{Cluster, connect_to};
-use client::{Client, NewMessage, ReceiveOptions};
+use crate::support::{
+    Cluster, LEASE, acknowledge_all, connect_to, enqueue, wait_for_feature_level,
+};
+use client::{Client, NewMessage};
 use engine::ids::{MessageId, NodeId, Position};
 use engine::wire::client::NodeStatus;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -49,32 +51,31 @@ struct ClientHistory {
 impl ClientHistory {
     /// Sends some messages and records their log positions.
     async fn send(&mut self, client: &Client, rng: &mut Xoshiro256PlusPlus) {
-        let mut underway = Vec::new();
+        let (queue, mut underway) = (client.queue(QUEUE), Vec::new());
         for _ in 0..24 {
             let (id, len) = (client.mint_id(), rng.random_range(0..4_000));
-            let message = NewMessage::to(QUEUE).id(id).body(body_of(id, len));
-            underway.push((id, client.enqueue(message).await.unwrap()));
+            let message = NewMessage::default().id(id).body(body_of(id, len));
+            underway.push((id, enqueue(&queue, message).await));
         }
         for (id, answer) in underway {
-            let sent = answer.await.unwrap();
+            let sent = answer.await.unwrap().sent;
             assert_eq!(self.promised.insert(id, sent.receipt.position), None);
         }
     }
 
     /// Receives, verifies and acknowledges up to `max` messages. Returns whether there were any.
     async fn receive(&mut self, client: &Client, max: usize) -> bool {
-        let options = ReceiveOptions { max, ..ReceiveOptions::default() };
-        let deliveries = client.receive(QUEUE, options).await.unwrap();
-        for delivery in &deliveries {
+        let queue = client.queue(QUEUE);
+        let batch = queue.receive(max as u32, LEASE).await.unwrap();
+        for delivery in batch.iter().map(|it| &it.delivery) {
             let (id, body) = (delivery.message.id, &delivery.message.body);
             assert_eq!(*body, body_of(id, body.len()), "{id} has other bytes");
             self.received.push((id, delivery.handle.0.position));
         }
-        if deliveries.is_empty() {
+        if batch.is_empty() {
             return false;
         }
-        let handles: Vec<_> = deliveries.iter().map(|delivery| delivery.handle).collect();
-        assert!(client.ack(QUEUE, &handles).await.unwrap().iter().all(|held| *held));
+        acknowledge_all(&queue, &batch).await;
         true
     }
 }
@@ -186,6 +187,7 @@ fn members_whose_files_are_corrupted_in_turn_repair_themselves_and_lose_nothing(
     eprintln!("DAMAGE_ROUNDS={rounds} DAMAGE_SEED={seed}");
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     let mut cluster = Cluster::start(3, &FLAGS);
+    block_on(async { wait_for_feature_level(&cluster.connect().await).await });
     let is_over = Arc::new(AtomicBool::new(false));
     let load = spawn_load(&cluster, seed, &is_over);
     let mut wounds = Vec::new();
@@ -223,10 +225,9 @@ fn members_whose_files_are_corrupted_in_turn_repair_themselves_and_lose_nothing(
 
 /// Sends filler messages to a separate queue that is never consumed, and waits for their acknowledgements.
 async fn send_filler_messages(client: &Client) {
-    let mut underway = Vec::new();
+    let (queue, mut underway) = (client.queue("ballast").with_transient_ids(), Vec::new());
     for _ in 0..400 {
-        let message = NewMessage::to("ballast").body(vec![7; 16_000]);
-        underway.push(client.enqueue(message).await.unwrap());
+        underway.push(enqueue(&queue, vec![7; 16_000].into()).await);
     }
     for answer in underway {
         answer.await.unwrap();

@@ -1,9 +1,10 @@
 //! Tests on real nodes that a poison message ends up in the dead-letter queue.
 
 use crate::support::{
-    Cluster, assert_contains, parse_json_lines, posthaste, stderr_of_failure, stdout_of_success,
+    Cluster, LEASE, acknowledge_all, assert_contains, parse_json_lines, posthaste,
+    stderr_of_failure, stdout_of_success, wait_for_feature_level,
 };
-use client::{NewMessage, ReceiveOptions};
+use client::{NewMessage, Settled, Settlement};
 use engine::queue::{ReceiveMode, Retention};
 use std::time::Duration;
 
@@ -12,24 +13,24 @@ async fn a_message_that_nobody_can_handle_ends_in_the_dead_letter_queue_and_surv
     let (mut cluster, client) = Cluster::with_client(3, &[]).await;
     let dead_letter = Some("orders.dead".to_owned());
     let retention = Retention { max_deliveries: Some(2), dead_letter, ..Retention::default() };
-    client.configure("orders", retention.clone()).await.unwrap();
+    let (orders, dead_letters) = (client.queue("orders"), client.queue("orders.dead"));
+    wait_for_feature_level(&client).await;
+    orders.set_retention(retention.clone()).await.unwrap();
     let id = client.mint_id();
-    client.send(NewMessage::to("orders").id(id).body("poison")).await.unwrap();
+    orders.send(NewMessage::default().id(id).body("poison"), Default::default()).await.unwrap();
 
     // The first receiver nacks the message; the second lets its lease expire.
-    let first = client.receive("orders", ReceiveOptions::default()).await.unwrap();
-    let held = client.nack("orders", &[first[0].handle], Duration::ZERO).await.unwrap();
-    assert_eq!(held, [true]);
-    let mode = ReceiveMode::Lease { millis: 50 };
-    let options = ReceiveOptions { mode, ..ReceiveOptions::default() };
-    assert_eq!(client.receive("orders", options).await.unwrap()[0].attempt, 2);
+    let first = orders.receive(1, LEASE).await.unwrap();
+    let nack = (first[0].delivery.handle, Settlement::Release { delay_millis: 0 });
+    assert_eq!(orders.settle(&[nack]).await.unwrap(), [Settled::Done]);
+    let second = orders.receive(1, ReceiveMode::Lease { millis: 50 }).await.unwrap();
+    assert_eq!(second[0].delivery.attempt, 2);
 
     // Nobody sends anything: the waiting receive is woken by the lease's expiry alone.
-    let wait = Duration::from_secs(20);
-    let options = ReceiveOptions { wait, ..ReceiveOptions::default() };
-    let dead = client.receive("orders.dead", options).await.unwrap();
-    assert_eq!((dead[0].message.id, &*dead[0].message.to), (id, "orders"));
-    assert_eq!((dead[0].attempt, &*dead[0].message.body), (3, &b"poison"[..]));
+    let dead = dead_letters.receive(1, LEASE).wait(Duration::from_secs(20)).await.unwrap();
+    let delivery = &dead[0].delivery;
+    assert_eq!((delivery.message.id, &*delivery.message.to), (id, "orders"));
+    assert_eq!((delivery.attempt, &*delivery.message.body), (3, &b"poison"[..]));
 
     cluster.kill_all();
     cluster.start_all(&[]);
@@ -37,7 +38,7 @@ async fn a_message_that_nobody_can_handle_ends_in_the_dead_letter_queue_and_surv
     let counts = queues.iter().map(|queue| (queue.leased, queue.dead_lettered_total));
     assert_eq!(counts.collect::<Vec<_>>(), [(0, 1), (1, 0)]);
     assert_eq!(queues[0].retention, retention);
-    assert_eq!(client.ack("orders.dead", &[dead[0].handle]).await.unwrap(), [true]);
+    acknowledge_all(&dead_letters, &dead).await;
 }
 
 #[tokio::test]

@@ -128,7 +128,7 @@ async fn each_loss_is_in_the_log_the_findings_and_the_metrics_which_balance() {
 async fn a_node_shows_no_counter_of_a_queue_below_its_value_before_a_restart() {
     let (mut cluster, client) = Cluster::with_client(3, &[]).await;
     for _ in 0..5 {
-        client.queue("q").push(NewMessage::default()).await.unwrap();
+        client.queue("q").send(NewMessage::default(), Default::default()).await.unwrap();
     }
     let (leader, metrics) = (cluster.leader(&client).await, free_addresses(1).remove(0));
     cluster.kill_all();

@@ -251,7 +251,7 @@ async fn a_stale_directory_copy_is_detected_even_after_all_nodes_were_killed() {
     };
     let before = saved();
     crate::support::until("both others have saved the log positions", async || {
-        client.send(client::NewMessage::to("q")).await.unwrap();
+        client.queue("q").send(client::NewMessage::default(), Default::default()).await.unwrap();
         saved().iter().zip(&before).all(|(now, before)| now != before)
     })
     .await;

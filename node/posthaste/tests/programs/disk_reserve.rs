@@ -1,18 +1,19 @@
 //! A producer at full speed is refused before it has used up the disk reserve.
 
 use super::support::*;
-use client::{CallError, Client, NewMessage, ReceiveMode, Rejected};
+use client::{CallError, Client, NewMessage, QueueError, ReceiveMode, Rejected};
 use std::os::unix::fs::PermissionsExt;
 use tokio::task::JoinSet;
 
 /// The leader waits for two election timeouts before it declares a shortage, and no send may pass meanwhile.
 const SLOW_ELECTIONS: &str = "--election-timeout=1s";
 
-async fn send(client: &Client) -> Result<(), CallError> {
-    client.send(NewMessage::to("big").body(vec![7; 1 << 20])).await.map(drop)
+async fn send(client: &Client) -> Result<(), QueueError> {
+    client.queue("big").send(vec![7; 1 << 20].into(), Default::default()).await.map(drop)
 }
 
 async fn fill_and_purge(cluster: &Cluster) {
+    wait_for_feature_level(&cluster.connect().await).await;
     let mut producers = JoinSet::new();
     for _ in 0..16 {
         let client = cluster.connect().await;
@@ -25,7 +26,8 @@ async fn fill_and_purge(cluster: &Cluster) {
         });
     }
     for error in producers.join_all().await {
-        assert!(matches!(error, CallError::Rejected(Rejected::NoSpace(_))), "{error}");
+        let is_short = matches!(error, QueueError::Call(CallError::Rejected(Rejected::NoSpace(_))));
+        assert!(is_short, "{error}");
         assert_contains(&error.to_string(), "low on disk space");
     }
     let client = cluster.connect().await;
@@ -36,7 +38,7 @@ async fn fill_and_purge(cluster: &Cluster) {
         client.queue("big").receive(1, ReceiveMode::Lease { millis: 60_000 }).await.unwrap();
     client.transaction().send("out", NewMessage::default()).commit().await.unwrap_err();
     client.transaction().ack(&input[0]).send("out", NewMessage::default()).commit().await.unwrap();
-    assert!(client.purge("big").await.unwrap() > 0);
+    assert!(client.queue("big").purge().await.unwrap() > 0);
     until("sends are accepted again", async || send(&client).await.is_ok()).await;
 }
 

@@ -1,7 +1,8 @@
 //! Nodes and clients behind links with high latency and low bandwidth.
 
-use crate::support::{Cluster, assert_contains, free_addresses, posthaste};
-use client::{NewMessage, ReceiveOptions};
+use crate::support::{
+    Cluster, LEASE, assert_contains, free_addresses, posthaste, wait_for_feature_level,
+};
 use engine::ids::NodeId;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -51,9 +52,10 @@ fn start_cluster_with_slow_links(flags: &[&str]) -> Cluster {
 async fn a_large_message_replicates_over_slow_links_with_default_settings() {
     let cluster = start_cluster_with_slow_links(&[]);
     let client = cluster.connect().await;
-    client.send(NewMessage::to("large").body(vec![7; 1_000_000])).await.unwrap();
-    let deliveries = client.receive("large", ReceiveOptions::default()).await.unwrap();
-    assert_eq!(deliveries[0].message.body.len(), 1_000_000);
+    client.queue("large").send(vec![7; 1_000_000].into(), Default::default()).await.unwrap();
+    wait_for_feature_level(&client).await;
+    let received = client.queue("large").receive(1, LEASE).await.unwrap();
+    assert_eq!(received[0].delivery.message.body.len(), 1_000_000);
 
     let status = client.timeout_status(NodeId(1)).await.unwrap();
     assert!(status.is_adaptive && status.election_timeout.as_millis() >= 450, "{status:?}");

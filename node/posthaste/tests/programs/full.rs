@@ -13,8 +13,7 @@ use crate::support::{
     stdout_of_success, until,
 };
 use client::{
-    CallError, Client, LimitReached, NewMessage, Pool, QueueError, QueueSettings, SendOptions,
-    SettingsChange,
+    Client, LimitReached, NewMessage, Pool, QueueError, QueueSettings, SendOptions, SettingsChange,
 };
 use engine::ids::NodeId;
 use node::cli::platform::IS_PORTABLE;
@@ -146,7 +145,7 @@ async fn fill_until_refused_then_free(load: Load) {
                 JoinSet::from_iter(each).join_all().await;
             }
         } else {
-            client.purge("big").await.unwrap();
+            client.queue("big").purge().await.unwrap();
         }
         send(&client, load, next.fetch_add(BATCH, Ordering::Relaxed)).await.unwrap();
         let keys = async || client.usage().await.unwrap().pool(Pool::Keys).unwrap().used;
@@ -191,7 +190,7 @@ async fn memory_freed_by_a_purge_is_returned_to_the_operating_system() {
         Cluster::with_client(1, &["--metrics", &metrics, "--memory-bytes", "256MiB"]).await;
     let resident = || metric(&metrics, "posthaste_resident_bytes");
     flood(&client, Load::Delayed, &Arc::default(), Duration::ZERO).await;
-    let (full, messages) = (resident(), client.purge("big").await.unwrap());
+    let (full, messages) = (resident(), client.queue("big").purge().await.unwrap());
     // A delayed message takes 143 bytes, of which its id keeps 33 until the window has passed.
     let mut change = SettingsChange::default();
     change.dedup_window_millis = Some(1_000);
@@ -206,14 +205,14 @@ async fn client_generated_ids_are_not_retained_and_caller_chosen_ids_are() {
     let send_and_purge = async || {
         let before = ids().await;
         send(&client, Load::Plain, 0).await.unwrap();
-        client.purge("big").await.unwrap();
+        client.queue("big").purge().await.unwrap();
         ids().await - before
     };
     until("the client knows the level", async || send_and_purge().await == 0).await;
     let chosen = NewMessage::to("big").id(client.mint_id());
     client.send_many(vec![NewMessage::to("big"), chosen.clone()]).await.unwrap();
-    client.purge("big").await.unwrap();
-    assert!(client.send(chosen).await.unwrap().duplicate);
+    client.queue("big").purge().await.unwrap();
+    assert!(client.queue("big").send(chosen, Default::default()).await.unwrap().sent.duplicate);
 }
 
 #[tokio::test]
@@ -238,8 +237,9 @@ async fn every_interface_reports_which_limit_is_reached_and_the_remedy() {
         let line = |flags| stderr_of_failure(1, &run(&format!("send {queue} x{flags}")));
         [plain, amazon, line(""), line(" --delay 1s")]
     };
-    let stored = NewMessage::to("big").id(client.mint_id());
-    let receipt = client.send(stored.clone()).await.unwrap().receipt;
+    let stored = NewMessage::default().id(client.mint_id());
+    let receipt =
+        client.queue("big").send(stored.clone(), Default::default()).await.unwrap().sent.receipt;
     assert_contains(&stdout_of_success(&run("settings")), "80MiB");
 
     stdout_of_success(&run("queue create a --share 1k"));
@@ -264,20 +264,20 @@ async fn every_interface_reports_which_limit_is_reached_and_the_remedy() {
     flood(&client, Load::Plain, &Arc::default(), Duration::ZERO).await;
     // Halve the state size limit, so that the state stays over it even if the memory used by sessions changes.
     stdout_of_success(&run("settings set state_bytes_max=128k"));
-    let error = client.send(NewMessage::to("a")).await.unwrap_err();
-    assert!(matches!(error, CallError::Rejected(_)), "{error}");
+    let error =
+        client.queue("a").send(NewMessage::default(), Default::default()).await.unwrap_err();
+    assert!(matches!(error, QueueError::Full(_)), "{error}");
     let doctor = String::from_utf8_lossy(&run("doctor").stdout).into_owned();
     let log = cluster.process(NodeId(1)).wait_for_line("REFUSED");
-    for words in
-        refusals("a").into_iter().chain([format!("{error}; {}", error.remedy()), doctor, log])
-    {
+    for words in refusals("a").into_iter().chain([error.to_string(), doctor, log]) {
         ["the cluster is full", "`big`", "purge"]
             .iter()
             .for_each(|part| assert_contains(&words, part));
     }
     assert_eq!(metric(metrics, "posthaste_is_full"), 1);
     assert_eq!(metric(metrics, r#"posthaste_pool_max{pool="state_bytes"}"#), 128 << 10);
-    assert_eq!(client.send(stored).await.unwrap().receipt, receipt);
+    let again = client.queue("big").send(stored, Default::default()).await.unwrap();
+    assert_eq!(again.sent.receipt, receipt);
     assert_eq!(stdout_of_success(&run("settings --json")).lines().count(), 3);
     assert_contains(&stdout_of_success(&run("settings --all --json")), "128KiB");
     stdout_of_success(&run("settings set state_bytes_max=auto"));

@@ -2,6 +2,7 @@
 
 use super::support::*;
 use super::{QUEUE, receive_all};
+use crate::support::{send_all, wait_for_feature_level};
 use client::NewMessage;
 use engine::ids::{MessageId, NodeId};
 use rand::rngs::Xoshiro256PlusPlus;
@@ -43,11 +44,12 @@ async fn stop_and_corrupt(is_graceful: bool, how: Corruption, hits_leader: bool)
     let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
     let [behind, follower] = [0, 1].map(|step| NodeId((leader.0 + step) % 3 + 1));
     let [victim, keeper] = if hits_leader { [leader, follower] } else { [follower, leader] };
+    wait_for_feature_level(&client).await;
     cluster.kill(behind);
     let acknowledged = Vec::from_iter((0..100).map(|_| client.mint_id()));
     // Zeros look like sectors that were never written.
-    let message = |id: &MessageId| NewMessage::to(QUEUE).id(*id).body([MARKER, &[0; 200]].concat());
-    client.send_many(acknowledged.iter().map(message).collect()).await.unwrap();
+    let message = |id: &MessageId| NewMessage::default().id(*id).body([MARKER, &[0; 200]].concat());
+    send_all(&client.queue(QUEUE), acknowledged.iter().map(message)).await.unwrap();
     for node in [follower, leader].into_iter().filter(|_| is_graceful) {
         assert!(cluster.process(node).terminate().success());
     }
@@ -108,5 +110,11 @@ async fn a_node_names_the_voter_that_it_waits_for_and_an_operator_can_end_the_wa
     assert_contains(&stdout_of_success(&run(&discard)), "is discarded");
     assert_contains(&stdout_of_success(&run(&discard)), "no torn write");
     cluster.start_node(victim, &[]);
-    cluster.connect().await.send(NewMessage::to(QUEUE)).await.unwrap();
+    cluster
+        .connect()
+        .await
+        .queue(QUEUE)
+        .send(NewMessage::default(), Default::default())
+        .await
+        .unwrap();
 }

@@ -52,7 +52,12 @@ async fn everything_acknowledged_is_received_from_a_cluster_of_one_after_a_lost_
     let address = &cluster.addresses[usize::try_from(leader.0).unwrap() - 1];
     let client = connect_to(std::slice::from_ref(address), Some(id)).await;
     let (first, receipt) = sends.promised[0];
-    let sent = client.send(NewMessage::to(QUEUE).id(first)).await.unwrap();
+    let sent = client
+        .queue(QUEUE)
+        .send(NewMessage::default().id(first), Default::default())
+        .await
+        .unwrap()
+        .sent;
     assert_eq!((sent.receipt, sent.duplicate), (receipt, true));
     sends.assert_acknowledged_are_delivered(&client).await;
 }
@@ -64,11 +69,11 @@ const CONSUMED_BODY: &str = "a body that was consumed";
 async fn stopped_node_with_archived_segment() -> Cluster {
     let flags = ["--segment-bytes-max=19MiB", "--snapshot-log-bytes=1MiB"];
     let (mut cluster, client) = Cluster::with_client(1, &flags).await;
-    client.send(NewMessage::to(QUEUE).body(UNCONSUMED_BODY)).await.unwrap();
-    client.send(NewMessage::to("consumed").body(CONSUMED_BODY)).await.unwrap();
-    client.purge("consumed").await.unwrap();
+    client.queue(QUEUE).send(UNCONSUMED_BODY.into(), Default::default()).await.unwrap();
+    client.queue("consumed").send(CONSUMED_BODY.into(), Default::default()).await.unwrap();
+    client.queue("consumed").purge().await.unwrap();
     while client.status(NodeId(1)).await.unwrap().segments < 4 {
-        client.send(NewMessage::to("bulk").body(vec![7; 1 << 20])).await.unwrap();
+        client.queue("bulk").send(vec![7; 1 << 20].into(), Default::default()).await.unwrap();
     }
     assert!(cluster.process(NodeId(1)).terminate().success());
     cluster

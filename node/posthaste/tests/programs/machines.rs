@@ -5,7 +5,7 @@ use crate::support::{
     Cluster, KillOnDrop, TEST_TIMEOUT, assert_contains, command, single_node_init_arguments,
     stderr_of, stderr_of_failure,
 };
-use client::{Client, NewMessage};
+use client::Client;
 use engine::ids::NodeId;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
 use std::fs::File;
@@ -38,7 +38,7 @@ impl Node {
 }
 
 async fn send(client: &Client, bytes: usize) {
-    client.send(NewMessage::to(QUEUE).body(vec![7; bytes])).await.unwrap();
+    client.queue(QUEUE).send(vec![7; bytes].into(), Default::default()).await.unwrap();
 }
 
 #[tokio::test]
@@ -110,7 +110,7 @@ fn a_restarted_node_frees_the_disk_space_of_its_purged_log() {
         }
         drop(node);
         let node = start();
-        client.purge(QUEUE).await.unwrap();
+        client.queue(QUEUE).purge().await.unwrap();
         let begun_at = Instant::now();
         while client.status(NodeId(1)).await.unwrap().segments > 2 || node.deleted_files() > 0 {
             let open = node.deleted_files();

@@ -1,17 +1,14 @@
 //! Tests with real processes, files and sockets, which the simulator replaces elsewhere. `fake_cluster` tests the
-//! client library and the command line against scripted nodes.
+//! client library and the command line against scripted nodes, and `compat` the older queue calls.
 //!
 //! Nothing here sleeps: tests wait for answers, for lines of a node's log, or for its exit.
 #![cfg(not(feature = "sim"))]
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
-#![allow(
-    deprecated,
-    reason = "the released calls of `Client` have to go on working; `queue_handle` has the new ones"
-)]
 
 mod allocator;
 mod backup;
 mod certificates;
+mod compat;
 mod contract;
 mod crowds;
 mod damage;
@@ -40,7 +37,6 @@ mod overload;
 mod ownership;
 mod pipeline;
 mod processes;
-mod queue_handle;
 mod reference;
 mod secured;
 mod senders;
@@ -55,9 +51,9 @@ mod upgrade;
 mod work;
 
 use bytes::BytesMut;
-use client::{CallError, Client, NewMessage, Pending, ReceiveOptions, Rejected};
+use client::{CallError, Client, NewMessage, QueueError, Rejected};
 use engine::ids::{ClusterId, MessageId, NodeId};
-use engine::queue::{Invalid, Receipt, Sent};
+use engine::queue::{Invalid, Receipt};
 use engine::wire::client::{
     Call, Caller, ClientFrame, Greeting, Health, Hello, Refusal, write_client_frame,
 };
@@ -66,8 +62,9 @@ use std::collections::VecDeque;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use support::{
-    Cluster, TEST_TIMEOUT, assert_contains, command, free_addresses, run,
-    single_node_init_arguments, stderr_of_failure, stdout_of_success, until, wait_for_view,
+    Cluster, LEASE, PendingSend, TEST_TIMEOUT, acknowledge_all, assert_contains, command, enqueue,
+    free_addresses, run, single_node_init_arguments, stderr_of_failure, stdout_of_success, until,
+    wait_for_feature_level, wait_for_view,
 };
 
 const QUEUE: &str = "orders";
@@ -81,26 +78,32 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 struct Sends {
     client: Client,
     /// The sends that await their answers, oldest first.
-    underway: VecDeque<(MessageId, Pending<Sent>)>,
+    underway: VecDeque<(MessageId, PendingSend)>,
     /// The acknowledged sends, in the order of sending.
     promised: Vec<(MessageId, Receipt)>,
 }
 
 impl Sends {
-    /// Enqueues `count` messages, and waits for the answers to the first `settled`.
+    fn new(client: &Client) -> Self {
+        Self { client: client.clone(), underway: VecDeque::new(), promised: Vec::new() }
+    }
+
+    /// Enqueues `count` messages, and waits for the answers to the first `settled`. All members must be running.
     async fn begin(client: &Client, count: usize, settled: usize) -> Self {
-        let mut sends =
-            Self { client: client.clone(), underway: VecDeque::new(), promised: Vec::new() };
+        // The test may stop a node for good, after which the level could not rise.
+        wait_for_feature_level(client).await;
+        let mut sends = Self::new(client);
         sends.enqueue(count).await.settle(settled).await;
         sends
     }
 
     /// Enqueues `count` more messages, which must fit into the client's window.
     async fn enqueue(&mut self, count: usize) -> &mut Self {
+        let queue = self.client.queue(QUEUE);
         for number in 0..count {
             let id = self.client.mint_id();
-            let message = NewMessage::to(QUEUE).id(id).body(number.to_string());
-            self.underway.push_back((id, self.client.enqueue(message).await.unwrap()));
+            let message = NewMessage::default().id(id).body(number.to_string());
+            self.underway.push_back((id, enqueue(&queue, message).await));
         }
         self
     }
@@ -108,7 +111,7 @@ impl Sends {
     /// Waits for the answers to the oldest `count` sends.
     async fn settle(&mut self, count: usize) {
         for (id, answer) in self.underway.drain(..count) {
-            self.promised.push((id, answer.await.unwrap().receipt));
+            self.promised.push((id, answer.await.unwrap().sent.receipt));
         }
     }
 
@@ -127,20 +130,16 @@ impl Sends {
 
 /// Receives and acknowledges everything.
 async fn receive_all(client: &Client) -> Vec<(MessageId, Receipt)> {
-    let mut received = Vec::new();
+    let (queue, mut received) = (client.queue(QUEUE), Vec::new());
     loop {
-        let options = ReceiveOptions { max: 500, ..ReceiveOptions::default() };
-        let deliveries = client.receive(QUEUE, options).await.unwrap();
-        if deliveries.is_empty() {
+        let batch = queue.receive(500, LEASE).await.unwrap();
+        if batch.is_empty() {
             return received;
         }
-        for delivery in &deliveries {
-            let id = delivery.message.id;
-            let stored = client.get(QUEUE, id).await.unwrap().unwrap();
-            received.push((id, stored.receipt));
+        for id in batch.iter().map(|it| it.delivery.message.id) {
+            received.push((id, queue.get(id).await.unwrap().unwrap().receipt));
         }
-        let handles: Vec<_> = deliveries.iter().map(|delivery| delivery.handle).collect();
-        assert!(client.ack(QUEUE, &handles).await.unwrap().iter().all(|held| *held));
+        acknowledge_all(&queue, &batch).await;
     }
 }
 
@@ -166,11 +165,12 @@ async fn acknowledged_messages_survive_kill_9_of_all_nodes_at_once_amid_sends() 
 #[tokio::test]
 async fn an_id_sent_again_after_a_restart_of_everything_gets_its_first_receipt() {
     let (mut cluster, client) = Cluster::with_client(1, &[]).await;
-    let message = NewMessage::to(QUEUE).id(client.mint_id());
-    let first = client.send(message.clone()).await.unwrap();
+    let message = NewMessage::default().id(client.mint_id());
+    let first = client.queue(QUEUE).send(message.clone(), Default::default()).await.unwrap().sent;
     cluster.kill_all();
     cluster.start_all(&[]);
-    let again = cluster.connect().await.send(message).await.unwrap();
+    let again =
+        cluster.connect().await.queue(QUEUE).send(message, Default::default()).await.unwrap().sent;
     assert_eq!((again.receipt, again.duplicate), (first.receipt, true));
 }
 
@@ -307,8 +307,9 @@ fn a_client_that_never_reads_is_cut_off() {
 async fn a_client_that_reads_is_not_cut_off_however_much_it_asks_for_at_once() {
     let (_cluster, client) =
         Cluster::with_client(1, &["--connection-outbound-bytes-max", "1MiB"]).await;
-    client.send(NewMessage::to(QUEUE).body(vec![7; 300_000])).await.unwrap();
-    let browse = |client: Client| tokio::spawn(async move { client.browse(QUEUE, None, 1).await });
+    client.queue(QUEUE).send(vec![7; 300_000].into(), Default::default()).await.unwrap();
+    let browse =
+        |client: Client| tokio::spawn(async move { client.queue(QUEUE).browse(None, 1).await });
     for page in Vec::from_iter((0..40).map(|_| browse(client.clone()))) {
         assert_eq!(page.await.unwrap().unwrap()[0].message.body.len(), 300_000);
     }
@@ -328,11 +329,12 @@ fn a_node_exits_successfully_on_sigterm_or_when_its_parent_exits() {
 async fn an_oversized_body_is_rejected_with_its_size_and_the_limit() {
     let (_cluster, client) = Cluster::with_client(1, &["--body-bytes-max", "1KiB"]).await;
     let id = client.mint_id();
-    let message = NewMessage::to(QUEUE).id(id);
-    client.send(message.clone().id(client.mint_id()).body(vec![0; 1_024])).await.unwrap();
-    let error = client.send(message.body(vec![0; 1_025])).await.unwrap_err();
+    let (queue, message) = (client.queue(QUEUE), NewMessage::default().id(id));
+    let largest = message.clone().id(client.mint_id()).body(vec![0; 1_024]);
+    queue.send(largest, Default::default()).await.unwrap();
+    let error = queue.send(message.body(vec![0; 1_025]), Default::default()).await.unwrap_err();
     let expected = Rejected::Invalid(Invalid::Body { id, bytes: 1_025, max: 1_024 });
-    assert_eq!(error, CallError::Rejected(expected));
+    assert_eq!(error, QueueError::Call(CallError::Rejected(expected)));
 }
 
 #[test]

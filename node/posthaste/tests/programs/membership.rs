@@ -2,11 +2,11 @@
 
 use crate::support::{
     Cluster, Process, TEST_TIMEOUT, assert_contains, command, created_cluster_id, free_addresses,
-    member_flags, run, stderr_of_failure, until, wait_for_view,
+    member_flags, run, stderr_of_failure, until, wait_for_feature_level, wait_for_view,
 };
 use crate::{Sends, receive_all};
 use bytes::BytesMut;
-use client::{CallError, Changed, Client, MemberRole, NewMessage, ReadFrom, Rejected};
+use client::{CallError, Changed, Client, MemberRole, ReadFrom, Rejected};
 use engine::api::AskError;
 use engine::ids::{ClusterId, GroupId, LogIndex, NodeId};
 use engine::raft::{Change, ChangeError, ChangeRequest, Leave, Step};
@@ -224,11 +224,13 @@ async fn founding_nodes_can_be_initialised_long_after_the_cluster_has_started() 
     cluster.start_node(NodeId(1), &[]);
     cluster.start_node(NodeId(2), &[]);
     let client = cluster.connect().await;
-    let mut sends = Sends::begin(&client, 100, 100).await;
+    let mut sends = Sends::new(&client);
+    sends.enqueue(100).await.settle(100).await;
     // Node 3 is initialised only now, like a machine that is set up after the cluster has started.
     std::fs::remove_dir_all(cluster.data(NodeId(3))).unwrap();
     cluster.init_node(NodeId(3), &cluster.id.to_string());
     cluster.start_node(NodeId(3), &[]);
+    wait_for_feature_level(&client).await;
     let leader = cluster.leader(&client).await;
     cluster.kill(NodeId(3 - leader.0));
     sends.enqueue(100).await.settle(100).await;
@@ -314,9 +316,12 @@ async fn a_reserved_node_id_goes_to_the_first_node_that_joins() {
 async fn send_until_log_is_purged(client: &Client, node: NodeId) {
     let start = Instant::now();
     while client.status(node).await.unwrap().first_index <= LogIndex(1) {
-        let message = |_| NewMessage::to(crate::QUEUE).body(vec![7; 500_000]);
-        for message in (0..20).map(message) {
-            client.send(message).await.unwrap();
+        for _ in 0..20 {
+            client
+                .queue(crate::QUEUE)
+                .send(vec![7; 500_000].into(), Default::default())
+                .await
+                .unwrap();
         }
         receive_all(client).await;
         assert!(start.elapsed() < TEST_TIMEOUT, "the log is never cut");

@@ -2,8 +2,10 @@
 
 use crate::membership::change;
 use crate::secured;
-use crate::support::{Cluster, KillOnDrop, TEST_TIMEOUT, assert_contains, free_addresses, until};
-use client::{NewMessage, QueueSettings, ReceiveOptions, SendOptions, SubscriptionSettings};
+use crate::support::{
+    Cluster, KillOnDrop, TEST_TIMEOUT, assert_contains, free_addresses, send_all, until,
+};
+use client::{NewMessage, QueueSettings, SendOptions, SubscriptionSettings};
 use engine::ids::NodeId;
 use engine::queue::ReceiveMode;
 use engine::raft::Step;
@@ -92,10 +94,10 @@ async fn metrics_can_be_scraped_and_have_help_texts() {
     let address = free_addresses(1).remove(0);
     let (_cluster, client) = Cluster::with_client(1, &["--metrics", &address]).await;
     let queue = r#"a "queue""#;
-    client.send(NewMessage::to(queue)).await.unwrap();
+    client.queue(queue).send(NewMessage::default(), Default::default()).await.unwrap();
     let before = Page::scrape(&address);
     for _ in 0..3 {
-        client.send(NewMessage::to(queue)).await.unwrap();
+        client.queue(queue).send(NewMessage::default(), Default::default()).await.unwrap();
     }
     let after = Page::scrape(&address);
     let risen = |key: &str| after.value(key) - before.value(key);
@@ -118,10 +120,10 @@ async fn metrics_can_be_scraped_and_have_help_texts() {
 async fn commits_and_fsyncs_are_timed_per_batch() {
     let address = free_addresses(1).remove(0);
     let (_cluster, client) = Cluster::with_client(1, &["--metrics", &address]).await;
-    client.send(NewMessage::to("orders")).await.unwrap();
+    client.queue("orders").send(NewMessage::default(), Default::default()).await.unwrap();
     let before = Page::scrape(&address);
     for _ in 0..3 {
-        client.send_many(vec![NewMessage::to("orders"); 1_000]).await.unwrap();
+        send_all(&client.queue("orders"), [""; 1_000]).await.unwrap();
     }
     let after = Page::scrape(&address);
     for histogram in ["posthaste_commit_duration_seconds", "posthaste_fsync_duration_seconds"] {
@@ -147,17 +149,16 @@ async fn a_queue_shows_what_its_receivers_do() {
     until("topics work", async || client.topic("t").subscribe(any.clone()).await.is_ok()).await;
     orders.create(settings).await.unwrap();
     for _ in 0..3 {
-        orders.send(NewMessage::to("orders"), SendOptions::default().in_group("g")).await.unwrap();
+        orders.send(NewMessage::default(), SendOptions::default().in_group("g")).await.unwrap();
     }
     let shown = |name| Page::scrape(&address).of_queue("orders", name);
-    let lease =
-        |millis| ReceiveOptions { mode: ReceiveMode::Lease { millis }, ..Default::default() };
-    orders.pull(lease(1)).await.unwrap();
+    let lease = |millis| ReceiveMode::Lease { millis };
+    orders.receive(1, lease(1)).await.unwrap();
     until("the lease has run out", async || shown("expired_leases_total") == 1).await;
-    let first = orders.pull(lease(3_600_000)).await.unwrap().remove(0);
-    orders.ack(&[first.handle]).await.unwrap();
+    let first = orders.receive(1, lease(3_600_000)).await.unwrap().remove(0);
+    orders.settle(&[first.acknowledgement()]).await.unwrap();
     assert_eq!(["blocked_groups", "is_paused"].map(shown), [0, 0]);
-    orders.pull(lease(3_600_000)).await.unwrap();
+    orders.receive(1, lease(3_600_000)).await.unwrap();
     orders.update(|settings| settings.paused = true).await.unwrap();
     let names = ["delivered_total", "acknowledged_total", "blocked_groups", "is_paused"];
     assert_eq!(names.map(shown), [3, 1, 1, 1]);
@@ -171,10 +172,10 @@ async fn the_oldest_message_ages_while_nothing_is_written() {
     let (_cluster, client) = Cluster::with_client(1, &["--metrics", &address]).await;
     let age = || Page::scrape(&address).of_queue("orders", "oldest_message_age_seconds");
     let began = Instant::now();
-    client.send(NewMessage::to("orders")).await.unwrap();
+    client.queue("orders").send(NewMessage::default(), Default::default()).await.unwrap();
     until("the message is a second old", async || age() >= 1).await;
     assert!(age().cast_unsigned() <= began.elapsed().as_secs() + 1);
-    client.purge("orders").await.unwrap();
+    client.queue("orders").purge().await.unwrap();
     assert_eq!(age(), 0);
 }
 
@@ -209,7 +210,7 @@ async fn a_receiver_counts_as_waiting_until_it_is_woken_or_leaves() {
     receive.args(["--pass", &secured::pass_file(&cluster), "receive", "a", "--wait", "10m"]);
     let leaver = KillOnDrop(receive.env_remove("POSTHASTE_NODES").spawn().unwrap());
     until("three receivers wait", async || waiting().await == [2, 1]).await;
-    client.send(NewMessage::to("b")).await.unwrap();
+    client.queue("b").send(NewMessage::default(), Default::default()).await.unwrap();
     drop(leaver);
     until("one receiver waits", async || waiting().await == [1, 0]).await;
 }
@@ -222,7 +223,7 @@ async fn a_topic_shows_its_copies_its_misses_and_its_fullest_queue() {
     absent.outlives_target = true;
     until("topics work", async || topic.subscribe(absent.clone()).await.is_ok()).await;
     topic.subscribe(SubscriptionSettings::to_queue("billing")).await.unwrap();
-    client.send(NewMessage::to("billing")).await.unwrap();
+    client.queue("billing").send(NewMessage::default(), Default::default()).await.unwrap();
     topic.publish_many(vec![Default::default(); 3]).await.unwrap();
     let page = Page::scrape(&address);
     let names = [
@@ -309,7 +310,7 @@ async fn a_node_is_live_from_startup_and_ready_only_with_a_leader() {
     cluster.start_node(NodeId(3), &[]);
     let client = cluster.connect().await;
     cluster.leader(&client).await;
-    client.send(NewMessage::to("orders")).await.unwrap();
+    client.queue("orders").send(NewMessage::default(), Default::default()).await.unwrap();
     // The node may learn of the leader later than the client does.
     let head = wait_for_body_prefix(&metrics, "/readyz", "ready");
     assert!(head.starts_with("HTTP/1.1 200 "), "{head}");

@@ -3,7 +3,7 @@
 //!
 //! `PIPELINE_INPUTS` and `PIPELINE_KILL_SECONDS` make it as large and as long as you like.
 
-use crate::support::{Cluster, KillOnDrop, TEST_TIMEOUT, connect_to, until};
+use crate::support::{Cluster, KillOnDrop, TEST_TIMEOUT, connect_to, send_all, until};
 use client::{Client, NewMessage, QueueError, ReceiveMode, Refusal, SubscriptionSettings};
 use engine::ids::NodeId;
 use rustix::process::{Pid, Signal, getpid, kill_process};
@@ -49,7 +49,8 @@ async fn work(nodes: &str, stage: u64, stalls: bool) {
             }
         });
         if let Err(QueueError::Aborted(Refusal::LeaseLost { .. })) = transaction.commit().await {
-            let _reported = client.queue("lost").push(NewMessage::default()).await;
+            let _reported =
+                client.queue("lost").send(NewMessage::default(), Default::default()).await;
         }
     }
 }
@@ -88,9 +89,8 @@ async fn each_input_has_one_output_however_late_its_workers_are() {
         workers.iter().for_each(|it| kill_process(Pid::from_child(&it.0), Signal::CONT).unwrap());
         let due = inputs.min((inputs as f64 * start.elapsed().div_duration_f64(feeding)) as u64);
         for some in Vec::from_iter(fed..due).chunks(1_000) {
-            let messages =
-                some.iter().map(|number| NewMessage::to("stage-0").body(number.to_string()));
-            client.send_many(messages.collect()).await.unwrap();
+            let queue = client.queue("stage-0").with_transient_ids();
+            send_all(&queue, some.iter().map(|number| number.to_string())).await.unwrap();
         }
         fed = due;
         if killed_last.elapsed() > between_kills {

@@ -2,10 +2,11 @@
 
 use crate::block_on;
 use crate::support::{
-    Cluster, Process, assert_contains, command, free_addresses, posthaste, run,
+    Cluster, LEASE, Process, assert_contains, command, free_addresses, posthaste, run, send_all,
     single_node_init_arguments, stderr_of, stderr_of_failure, stdout_of_success, until,
+    wait_for_feature_level,
 };
-use client::{Client, Members, NewMessage, Options, Pass, ReceiveOptions};
+use client::{Client, Members, NewMessage, Options, Pass, QueueError};
 use engine::ids::NodeId;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -57,21 +58,21 @@ pub(crate) fn run_expecting_refusal(arguments: &[&str]) -> String {
 #[tokio::test]
 async fn securing_an_open_cluster_keeps_its_data() {
     let mut cluster = Cluster::start(3, &[]);
-    cluster.connect().await.send(NewMessage::to("q").body("before")).await.unwrap();
+    cluster.connect().await.queue("q").send("before".into(), Default::default()).await.unwrap();
     cluster.kill_all();
     secure(&cluster);
     cluster.start_all(&[]);
     let client = connect(&cluster).await;
-    client.send(NewMessage::to("q").body(vec![7; 1_000_000])).await.unwrap();
+    client.queue("q").send(vec![7; 1_000_000].into(), Default::default()).await.unwrap();
 
     // A new node gets the log over encrypted connections, with credentials derived from the secret.
     let secret = secret_file(&cluster, 1);
     let node = cluster.begin_to_join(&["--secret-file", &secret]);
     cluster.process(node).wait_for_line("promoted: node 4 ");
 
-    let options = || ReceiveOptions { max: 10, ..ReceiveOptions::default() };
-    let received = client.receive("q", options()).await.unwrap();
-    let lens: Vec<_> = received.iter().map(|it| it.message.body.len()).collect();
+    wait_for_feature_level(&client).await;
+    let received = client.queue("q").receive(10, LEASE).await.unwrap();
+    let lens: Vec<_> = received.iter().map(|it| it.delivery.message.body.len()).collect();
     assert_eq!(lens, [6, 1_000_000]);
 }
 
@@ -81,8 +82,7 @@ async fn secure_nodes_one_by_one(cluster: &mut Cluster, client: &Client, flags: 
         assert!(cluster.process(NodeId(node)).terminate().success());
         secure_node(cluster, node, flags);
         cluster.start_node(NodeId(node), &[]);
-        let sent = (0..50).map(|number| NewMessage::to("q").body(number.to_string()));
-        client.send_many(sent.collect()).await.unwrap();
+        send_all(&client.queue("q"), (0..50).map(|number| number.to_string())).await.unwrap();
         // Stop the next node only after this one has caught up.
         let is_behind =
             |members: &Members| members.list.iter().any(|it| it.match_index < members.last_index);
@@ -99,8 +99,8 @@ async fn a_running_cluster_is_secured_gradually_without_locking_clients_out_earl
     secure_nodes_one_by_one(&mut cluster, &known, &[]).await;
     assert!(stranger.with_timeout(Duration::from_millis(200)).members().await.is_err());
 
-    let options = ReceiveOptions { max: 500, ..ReceiveOptions::default() };
-    assert_eq!(known.receive("q", options).await.unwrap().len(), 300);
+    wait_for_feature_level(&known).await;
+    assert_eq!(known.queue("q").receive(500, LEASE).await.unwrap().len(), 300);
 }
 
 #[test]
@@ -284,9 +284,14 @@ fn a_revoked_pass_or_a_removed_user_is_denied_access() {
         let pass = Pass::read(Path::new(&second)).unwrap();
         let options = Options { timeout: Duration::from_secs(2), ..Options::default() };
         let client = Client::connect_as(pass, options).await.unwrap();
-        client.send(NewMessage::to("q")).await.unwrap();
+        client.queue("q").send(NewMessage::default(), Default::default()).await.unwrap();
         run_ok_as_user(&admin, &["user", "renew", "shop", "--at-once", "--out", &third]);
-        let error = client.send(NewMessage::to("q")).await.unwrap_err().to_string();
+        let error = client
+            .queue("q")
+            .send(NewMessage::default(), Default::default())
+            .await
+            .unwrap_err()
+            .to_string();
         assert_contains(&error, "the credentials of `shop` are revoked");
     });
     run_ok_as_user(&third, &["send", "q", "x"]);
@@ -326,18 +331,23 @@ async fn a_denial_ends_pending_receives_calls_and_connects_immediately() {
     let day = Duration::from_secs(86_400);
     let options = Options { timeout: day, connect_timeout: day, ..Options::default() };
     let shop = Client::connect_as(pass.clone(), options.clone()).await.unwrap();
+    let denied = |error| match error {
+        QueueError::Call(error) => error.denied(),
+        other => panic!("{other}"),
+    };
     let all = async {
-        let waiting = shop.receive("q", ReceiveOptions { wait: day, ..ReceiveOptions::default() });
+        let queue = shop.queue("q");
+        let waiting = queue.receive(1, LEASE).wait(day);
         let removing = async {
             // Commands keep their order, so once this send is stored, the receive has found the queue empty and is
             // waiting.
-            shop.send(NewMessage::to("other")).await.unwrap();
+            shop.queue("other").send(NewMessage::default(), Default::default()).await.unwrap();
             admin.remove_user("shop").await.unwrap();
         };
         let (waited, ()) = tokio::join!(biased; waiting, removing);
         [
-            waited.unwrap_err().denied(),
-            shop.send(NewMessage::to("q")).await.unwrap_err().denied(),
+            denied(waited.unwrap_err()),
+            denied(queue.send(NewMessage::default(), Default::default()).await.unwrap_err()),
             Client::connect_as(pass, options).await.unwrap_err().denied(),
         ]
     };
@@ -396,7 +406,11 @@ fn the_cluster_secret_is_rotated_without_losing_a_call() {
             for sent in 0.. {
                 // Reconnect each time: established connections are not checked again.
                 match Client::connect_as(old_pass.clone(), Options::default()).await {
-                    Ok(client) => match client.send(NewMessage::to("q")).await {
+                    Ok(client) => match client
+                        .queue("q")
+                        .send(NewMessage::default(), Default::default())
+                        .await
+                    {
                         Ok(_) => {}
                         Err(_) if may_fail.load(Ordering::Relaxed) => return sent,
                         Err(error) => panic!("{error}"),

@@ -26,7 +26,11 @@ fn senders_count_as_verified_only_while_authentication_is_required() {
         assert!(cluster.process(NodeId(1)).terminate().success());
         secure_node(&cluster, 1, &["--gradually"]);
         cluster.start_all(&[]);
-        stranger.send(NewMessage::to("q").from("admin")).await.unwrap();
+        stranger
+            .queue("q")
+            .send(NewMessage::default().from("admin"), Default::default())
+            .await
+            .unwrap();
     });
     assert_eq!(sender_verified_flags(&admin), [false]);
     run_ok_as_user(&admin, &["security", "require", "--anyway"]);

@@ -1,21 +1,30 @@
 //! Real node processes for tests: started, watched through their log, and killed at the end.
 
-use client::{Client, Cluster as View, Options};
+use client::{
+    Accepted, Client, Cluster as View, NewMessage, Options, Queue, QueueError, ReceiveMode,
+    Received, SendOptions, Settled,
+};
+use engine::agreement::LEVEL_MAX;
 use engine::ids::{ClusterId, NodeId};
 use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Read};
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::LazyLock;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// The timeout of every step in these tests; only a hang should reach it.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A lease of the default length.
+pub(crate) const LEASE: ReceiveMode =
+    ReceiveMode::Lease { millis: engine::limits::LEASE_MILLIS_DEFAULT };
 
 /// The server that is tested.
 pub(crate) const SERVER: &str = env!("CARGO_BIN_EXE_posthasted");
@@ -124,6 +133,37 @@ pub(crate) async fn wait_for_view(client: &Client, is_so: impl Fn(&View) -> bool
             tokio::time::timeout(TEST_TIMEOUT, client.nodes_changed(&view)).await.unwrap().unwrap();
     }
     view
+}
+
+/// Waits until the cluster is at this build's feature level. A new cluster gets there only once its leader has heard
+/// from every member, and refuses `receive` and `settle` until then.
+pub(crate) async fn wait_for_feature_level(client: &Client) {
+    let is_current =
+        async || client.agreement().await.is_ok_and(|it| it.agreement.level == LEVEL_MAX);
+    until("the feature level has risen", is_current).await;
+}
+
+/// Sends messages atomically, without options.
+pub(crate) async fn send_all(
+    queue: &Queue,
+    messages: impl IntoIterator<Item = impl Into<NewMessage>>,
+) -> Result<Vec<Accepted>, QueueError> {
+    let batch = messages.into_iter().map(|it| (it.into(), SendOptions::default())).collect();
+    queue.send_many(batch).await
+}
+
+/// Queues a send without options, and returns the future of its result.
+pub(crate) async fn enqueue(queue: &Queue, message: NewMessage) -> PendingSend {
+    let answer = queue.enqueue(vec![(message, SendOptions::default())]).await.unwrap();
+    Box::pin(async move { Ok(answer.await?[0]) })
+}
+
+pub(crate) type PendingSend = Pin<Box<dyn Future<Output = Result<Accepted, QueueError>> + Send>>;
+
+/// Acknowledges deliveries, and asserts that each acknowledgement takes effect.
+pub(crate) async fn acknowledge_all(queue: &Queue, received: &[Received]) {
+    let settlements = Vec::from_iter(received.iter().map(Received::acknowledgement));
+    assert_eq!(queue.settle(&settlements).await.unwrap(), vec![Settled::Done; received.len()]);
 }
 
 pub(crate) use node::launcher::KillOnDrop;
@@ -422,18 +462,36 @@ pub(crate) fn member_flags(addresses: &[String]) -> Vec<String> {
     (1..).zip(addresses).map(|(node, address)| format!("--member={node}={address}")).collect()
 }
 
-/// Free ports, none of them given out twice: a test may stop its nodes for a while, and another must not take their
-/// ports then. The range lies below the ports of `posthasted cluster`, which lie below the ephemeral ports.
+/// The addresses of [`free_listeners`], for a process to bind.
 pub(crate) fn free_addresses(count: usize) -> Vec<String> {
-    const PORTS: std::ops::Range<usize> = 10_000..20_000;
-    // Start at a random port, since tests of another checkout may be running too.
-    static FIRST: LazyLock<usize> = LazyLock::new(|| getrandom::u32().unwrap() as usize);
-    static GIVEN_OUT: AtomicUsize = AtomicUsize::new(0);
-    let mut held = Vec::new();
-    while held.len() < count {
-        let ordinal = FIRST.wrapping_add(GIVEN_OUT.fetch_add(1, Ordering::Relaxed));
-        let port = u16::try_from(PORTS.start + ordinal % PORTS.len()).unwrap();
-        held.extend(TcpListener::bind(("127.0.0.1", port)).ok());
+    free_listeners(count).iter().map(|it| it.local_addr().unwrap().to_string()).collect()
+}
+
+/// Listeners on free ports, none of them given out twice: a test may stop its nodes for a while, and another must not
+/// take their ports then.
+pub(crate) fn free_listeners(count: usize) -> Vec<TcpListener> {
+    static UNUSED: Mutex<Range<u16>> = Mutex::new(0..0);
+    let (mut unused, mut listeners) = (UNUSED.lock().unwrap(), Vec::new());
+    while listeners.len() < count {
+        match unused.next() {
+            Some(port) => listeners.extend(TcpListener::bind(("127.0.0.1", port)).ok()),
+            None => *unused = reserve_ports(),
+        }
     }
-    held.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect()
+    listeners
+}
+
+/// Reserves a block of ports against other test processes, until this one exits. The lock is a UDP socket on the
+/// block's first port. All blocks lie below the ports of `posthasted cluster`, which lie below the ephemeral ports.
+fn reserve_ports() -> Range<u16> {
+    const PORTS: Range<u16> = 10_000..20_000;
+    const BLOCK_PORTS: u16 = 100;
+    let blocks = PORTS.step_by(BLOCK_PORTS.into());
+    // Start at a random block, since the nodes of a run that was killed may still be there.
+    let (count, skipped) = (blocks.len(), getrandom::u32().unwrap() as usize % blocks.len());
+    let lock = |first| Some((first, UdpSocket::bind(("127.0.0.1", first)).ok()?));
+    let (first, socket) =
+        blocks.cycle().skip(skipped).take(count).find_map(lock).expect("a free block of ports");
+    std::mem::forget(socket);
+    first..first + BLOCK_PORTS
 }

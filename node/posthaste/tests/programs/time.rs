@@ -3,9 +3,9 @@
 use crate::block_on;
 use crate::support::{
     Cluster, KillOnDrop, TEST_TIMEOUT, assert_contains, options_with_test_timeout, posthaste,
-    stdout_of_success,
+    stdout_of_success, wait_for_feature_level,
 };
-use client::{Client, NewMessage, Options, Order, ReceiveOptions};
+use client::{Client, NewMessage, Options, Order};
 use engine::ids::NodeId;
 use engine::queue::ReceiveMode;
 use engine::time::Micros;
@@ -81,7 +81,7 @@ fn wrong_time_servers_are_reported_and_stamps_stay_within_their_error_bound() {
     cluster.start_node(NodeId(3), &[&format!("--time-servers={wrong}")]);
     block_on(async {
         let client = cluster.connect().await;
-        client.send(NewMessage::to("q").body("early")).await.unwrap();
+        client.queue("q").send("early".into(), Default::default()).await.unwrap();
         let counts_all = |it: &TimeStatus| it.cluster.is_some_and(|it| it.claims == 3);
         let status = until(&client, |it| all_members_know_the_time(it) && counts_all(it)).await;
         let claims: Vec<bool> = status.members.iter().map(|member| member.is_claim_wrong).collect();
@@ -94,7 +94,12 @@ fn wrong_time_servers_are_reported_and_stamps_stay_within_their_error_bound() {
         let near = |status: &TimeStatus| status.stamps.within_millis.is_some();
         for number in 0..20 {
             let before = now();
-            let sent = client.send(NewMessage::to("q").body(number.to_string())).await.unwrap();
+            let sent = client
+                .queue("q")
+                .send(number.to_string().into(), Default::default())
+                .await
+                .unwrap()
+                .sent;
             let after = now();
             let status = until(&client, near).await;
             let bound = status.bounds.of(sent.receipt.position.index);
@@ -154,7 +159,13 @@ async fn a_message_timestamp_is_in_the_past_after_the_commit_wait() {
         if round >= 20 && early > 0 {
             break;
         }
-        let receipt = client.send(NewMessage::to("q")).await.unwrap().receipt;
+        let receipt = client
+            .queue("q")
+            .send(NewMessage::default(), Default::default())
+            .await
+            .unwrap()
+            .sent
+            .receipt;
         let has_passed = async || {
             let now = client.time().await.unwrap().cluster.unwrap().claim.earliest;
             now > Micros::from_millis(receipt.stamp.millis())
@@ -183,9 +194,10 @@ fn a_client_stamps_with_cluster_time_even_if_its_clock_is_wrong_or_stepped() {
             ahead_ms.store(hours * 3_600_000, Ordering::Relaxed);
             // The jump of the client's clock makes it request the cluster time, and the response arrives before this
             // send completes.
-            client.send(NewMessage::to("q").body("first")).await.unwrap();
-            let sent = client.send(NewMessage::to("q").body("second")).await.unwrap();
-            let stored = client.browse("q", None, 100).await.unwrap();
+            client.queue("q").send("first".into(), Default::default()).await.unwrap();
+            let sent =
+                client.queue("q").send("second".into(), Default::default()).await.unwrap().sent;
+            let stored = client.queue("q").browse(None, 100).await.unwrap();
             let stored = stored.iter().find(|it| it.receipt == sent.receipt).unwrap();
             let sent_at = Duration::from_millis(stored.message.sent_at.millis());
             assert!(now().abs_diff(sent_at) < Duration::from_secs(5), "{sent_at:?} {hours}");
@@ -211,22 +223,24 @@ fn senders_whose_clocks_differ_fill_a_queue_in_the_order_in_which_they_sent() {
             .await;
         // Each sender learns the cluster time with its first call.
         for sender in &senders {
-            sender.send(NewMessage::to("other")).await.unwrap();
+            sender.queue("other").send(NewMessage::default(), Default::default()).await.unwrap();
         }
         let window = Duration::from_millis(300);
-        senders[0].set_order("chat", Order::SentAt { window }).await.unwrap();
+        wait_for_feature_level(&senders[0]).await;
+        let chat = senders[0].queue("chat");
+        chat.set_order(Order::SentAt { window }).await.unwrap();
         assert_eq!(senders[0].ordered_queues().await.unwrap()["chat"], window);
         for number in 0..20 {
-            let message = NewMessage::to("chat").body(format!("{number:02}"));
-            senders[number % 2].send(message).await.unwrap();
+            let message = format!("{number:02}").into();
+            senders[number % 2].queue("chat").send(message, Default::default()).await.unwrap();
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         let mut bodies = Vec::new();
         while bodies.len() < 20 {
-            let options = ReceiveOptions { max: 100, mode: ReceiveMode::Take, wait: TEST_TIMEOUT };
-            let received = senders[0].receive("chat", options).await.unwrap();
-            bodies
-                .extend(received.into_iter().map(|it| String::from_utf8(it.message.body).unwrap()));
+            let received = chat.receive(100, ReceiveMode::Take).wait(TEST_TIMEOUT).await.unwrap();
+            bodies.extend(
+                received.into_iter().map(|it| String::from_utf8(it.delivery.message.body).unwrap()),
+            );
         }
         assert!(bodies.is_sorted(), "{bodies:?}");
     });

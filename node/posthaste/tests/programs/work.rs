@@ -6,7 +6,7 @@ mod output;
 
 use crate::secured::{as_user, pass_file, run_ok_as_user, start_secured};
 use crate::support::{
-    Cluster, Process, assert_contains, output_of, parse_json_lines, posthaste, stderr_of,
+    Cluster, Process, assert_contains, output_of, parse_json_lines, posthaste, send_all, stderr_of,
     stderr_of_failure, stdout_of_success, until,
 };
 use client::{Client, FailureCause, NewMessage, Queue, Retention};
@@ -34,7 +34,7 @@ async fn node_with_jobs(bodies: &[&str]) -> (Cluster, Client, Queue) {
     until("the level has risen", async || client.topics().await.is_ok()).await;
     let queue = client.queue("jobs");
     for body in bodies {
-        queue.push(NewMessage::default().body(*body)).await.unwrap();
+        queue.send(NewMessage::default().body(*body), Default::default()).await.unwrap();
     }
     (cluster, client, queue)
 }
@@ -65,8 +65,9 @@ async fn all_jobs_are_done_through_killed_nodes() {
     let jobs: usize = std::env::var("WORK_JOBS").map_or(400, |count| count.parse().unwrap());
     let (mut cluster, client, _) = Cluster::with_leader(&[]).await;
     for some in Vec::from_iter(0..jobs).chunks(1_000) {
-        let messages = some.iter().map(|number| NewMessage::to("jobs").body(format!("{number}\n")));
-        client.send_many(messages.collect()).await.unwrap();
+        send_all(&client.queue("jobs"), some.iter().map(|number| format!("{number}\n")))
+            .await
+            .unwrap();
     }
     // One job in a hundred fails at first.
     let script = r#"read n; case $n.$POSTHASTE_ATTEMPT in *37.1) exit 1;; esac; echo $n >> done"#;
@@ -106,8 +107,11 @@ async fn a_program_gets_the_body_and_the_messages_properties() {
         "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01",
     );
     let traced = NewMessage::default().header("traceparent", trace).header("tracestate", "a=b");
-    queue.push(traced.id(ids[0]).from("ann").body(vec![7; 1_000_000])).await.unwrap();
-    queue.push(NewMessage::default().id(ids[1]).from("nul\0")).await.unwrap();
+    queue
+        .send(traced.id(ids[0]).from("ann").body(vec![7; 1_000_000]), Default::default())
+        .await
+        .unwrap();
+    queue.send(NewMessage::default().id(ids[1]).from("nul\0"), Default::default()).await.unwrap();
     let script = "echo $(wc -c) $POSTHASTE_QUEUE $POSTHASTE_MESSAGE_ID $POSTHASTE_ATTEMPT \
         ${POSTHASTE_FROM-none} ${TRACEPARENT-none} ${TRACESTATE-none} \"$POSTHASTE_HEADERS\"";
     let mut command = work(&cluster, "--until-empty", &["sh", "-c", script]);
@@ -128,7 +132,7 @@ async fn a_failure_is_reported_and_becomes_the_reason_of_the_dead_letter() {
     let (cluster, client, queue) = node_with_jobs(&["exit 3", "kill -9 $$"]).await;
     // This program succeeds without reading all of its input.
     let unread = format!("exit 0\n{}", "#\n".repeat(400_000));
-    queue.push(NewMessage::default().body(unread)).await.unwrap();
+    queue.send(unread.into(), Default::default()).await.unwrap();
     let dead_letter = Some("dead".to_owned());
     let retention = Retention { max_deliveries: Some(1), dead_letter, ..Retention::default() };
     queue.set_retention(retention).await.unwrap();

@@ -31,7 +31,7 @@ async fn a_dry_run_shows_the_changes_that_apply_makes() {
     site.applied(SHOP, &[]);
     let id = site.client.topic("sales").subscriptions().await.unwrap()[0].id;
     site.client.queue("orders").update(|it| it.paused = true).await.unwrap();
-    site.client.queue("orders").push(NewMessage::default()).await.unwrap();
+    site.client.queue("orders").send(NewMessage::default(), Default::default()).await.unwrap();
     assert_eq!(site.applied(SHOP, &[]), "nothing to change\n", "a pause stays");
 
     let edited = SHOP
@@ -125,7 +125,7 @@ async fn a_queue_that_gets_a_message_after_the_plan_is_not_deleted() {
     options.prune = true;
     let changes =
         plan(&site.client, &file, options, std::time::Duration::ZERO).await.unwrap().changes;
-    site.client.queue("b").push(NewMessage::default()).await.unwrap();
+    site.client.queue("b").send(NewMessage::default(), Default::default()).await.unwrap();
     let refused = changes[0].perform(&site.client).await.unwrap_err();
     assert_contains(&refused.to_string(), "queue `b` holds 1 message");
     assert_eq!(site.client.list().await.unwrap().len(), 2);
@@ -150,7 +150,7 @@ async fn a_change_succeeds_if_another_client_has_just_made_it() {
 async fn what_the_cluster_would_refuse_is_told_with_its_line_before_the_first_change() {
     let site = Site::open().await;
     site.applied("[queues.busy]\n[queues.groups]\ngrouped = true", &[]);
-    site.client.queue("busy").push(NewMessage::default()).await.unwrap();
+    site.client.queue("busy").send(NewMessage::default(), Default::default()).await.unwrap();
     let before = site.export();
     let mut text = "[queues.a]\n[queues.busy]\ngrouped = true\n[users.shop]\n[queues.b]\n\
                     sqs.RedrivePolicy = { deadLetterTargetArn = 'groups', maxReceiveCount = 1 }\n"

@@ -4,7 +4,7 @@ use super::{Site, sqs};
 use crate::secured::curl;
 use crate::support::{
     Cluster, Process, assert_contains, command, connect_to, free_addresses, output_of, run,
-    stderr_of_failure, until,
+    send_all, stderr_of_failure, until,
 };
 use client::NewMessage;
 use engine::ids::NodeId;
@@ -60,7 +60,7 @@ fn a_wrong_file_is_refused_before_anything_starts() {
 #[tokio::test]
 async fn a_member_skips_and_reports_what_would_drop_messages_and_is_ready() {
     let mut site = Site::open().await;
-    site.client.send_many(vec![NewMessage::to("orders"); 100]).await.unwrap();
+    send_all(&site.client.queue("orders"), [""; 100]).await.unwrap();
     let text = "queues.orders.max_messages = 1\nqueues.new = {}";
     assert_contains(&stderr_of_failure(1, &site.apply(text, &[])), "--delete-messages");
     site.cluster.kill_all();
@@ -103,7 +103,7 @@ async fn a_restart_reverts_no_limit_and_no_permission() {
         "queues.orders.max_messages = 100_000\ntopics.events.max_age = '1h'\nusers.shop = {}",
         &[],
     );
-    site.client.send_many(vec![NewMessage::to("orders"); 1_000]).await.unwrap();
+    send_all(&site.client.queue("orders"), [""; 1_000]).await.unwrap();
     let before = site.export();
     restart(&mut site.cluster);
     assert_eq!(site.export(), before);
@@ -131,7 +131,7 @@ async fn a_single_node_whose_file_is_refused_exits() {
     connect_to(&addresses[..1], None)
         .await
         .queue("orders")
-        .push(NewMessage::default())
+        .send(NewMessage::default(), Default::default())
         .await
         .unwrap();
     node.kill();

@@ -1,8 +1,8 @@
 //! How a client handles leader changes, silent leaders and lost answers.
 
 use super::{FakeCluster, LeaderBehavior};
-use crate::support::{assert_contains, wait_for_view};
-use client::{CallError, NewMessage, Options, ReceiveOptions, Rejected, Unknown};
+use crate::support::{assert_contains, enqueue, free_addresses, send_all, wait_for_view};
+use client::{CallError, NewMessage, Options, QueueError, ReceiveOptions, Rejected, Unknown};
 use engine::limits::Limits;
 use engine::queue::Invalid;
 use std::collections::VecDeque;
@@ -15,16 +15,17 @@ fn numbered_bodies(count: usize) -> Vec<String> {
 #[tokio::test]
 async fn one_address_of_a_follower_is_enough_to_send_and_receive() {
     let (_cluster, client) = FakeCluster::with_client(1).await;
-    let sent = client.send(NewMessage::to("q").body("hello").header("k", "v")).await.unwrap();
-    assert!(!sent.duplicate);
+    let (queue, message) =
+        (client.queue("q"), NewMessage::default().body("hello").header("k", "v"));
+    assert!(!queue.send(message, Default::default()).await.unwrap().sent.duplicate);
 
-    let deliveries = client.receive("q", ReceiveOptions::default()).await.unwrap();
+    let deliveries = queue.pull(ReceiveOptions::default()).await.unwrap();
     assert_eq!(deliveries.len(), 1);
     assert_eq!(deliveries[0].message.body, b"hello");
     assert_eq!(deliveries[0].message.headers, [("k".to_owned(), "v".to_owned())]);
     assert_eq!(deliveries[0].attempt, 1);
-    assert_eq!(client.ack("q", &[deliveries[0].handle]).await.unwrap(), [true]);
-    assert_eq!(client.ack("q", &[deliveries[0].handle]).await.unwrap(), [false]);
+    assert_eq!(queue.ack(&[deliveries[0].handle]).await.unwrap(), [true]);
+    assert_eq!(queue.ack(&[deliveries[0].handle]).await.unwrap(), [false]);
     assert_eq!(client.list().await.unwrap()[0].available, 0);
     assert_eq!(client.nodes().nodes.len(), 3);
 }
@@ -33,11 +34,11 @@ async fn one_address_of_a_follower_is_enough_to_send_and_receive() {
 async fn a_waiting_receive_gets_a_message_that_is_sent_later() {
     let (_cluster, client) = FakeCluster::with_client(1).await;
     let options = ReceiveOptions { wait: Duration::from_secs(30), ..ReceiveOptions::default() };
-    let waiter = client.clone();
-    let waiting = tokio::spawn(async move { waiter.receive("q", options).await });
+    let waiter = client.queue("q");
+    let waiting = tokio::spawn(async move { waiter.pull(options).await });
     // The receive precedes the next send in the same session, so it found the queue empty.
     tokio::task::yield_now().await;
-    client.send(NewMessage::to("q").body("late")).await.unwrap();
+    client.queue("q").send("late".into(), Default::default()).await.unwrap();
     assert_eq!(waiting.await.unwrap().unwrap()[0].message.body, b"late");
 }
 
@@ -47,7 +48,7 @@ async fn what_a_killed_leader_applied_without_answering_is_stored_once_and_in_or
     let client = cluster.client(2, Options { window: 64, ..Options::default() }).await;
     let mut pending = VecDeque::new();
     for (number, body) in numbered_bodies(600).into_iter().enumerate() {
-        pending.push_back(client.enqueue(NewMessage::to("q").body(body)).await.unwrap());
+        pending.push_back(enqueue(&client.queue("q"), body.into()).await);
         if number == 200 {
             cluster.shared_state().mood = LeaderBehavior::AppliesAndHangsUp;
         }
@@ -60,7 +61,7 @@ async fn what_a_killed_leader_applied_without_answering_is_stored_once_and_in_or
         }
     }
     for answer in pending {
-        assert!(!answer.await.unwrap().duplicate);
+        assert!(!answer.await.unwrap().sent.duplicate);
     }
     assert_eq!(cluster.shared_state().bodies("q"), numbered_bodies(600));
 }
@@ -68,9 +69,9 @@ async fn what_a_killed_leader_applied_without_answering_is_stored_once_and_in_or
 #[tokio::test]
 async fn the_client_leaves_an_unresponsive_leader_as_soon_as_a_new_one_is_known() {
     let (cluster, client) = FakeCluster::with_client(3).await;
-    client.send(NewMessage::to("q").body("message 0")).await.unwrap();
+    client.queue("q").send("message 0".into(), Default::default()).await.unwrap();
     cluster.shared_state().mood = LeaderBehavior::Ignores;
-    let stuck = client.enqueue(NewMessage::to("q").body("message 1")).await.unwrap();
+    let stuck = enqueue(&client.queue("q"), "message 1".into()).await;
     let read = client.list().await.unwrap();
     assert_eq!(read[0].available, 1);
     cluster.elect_healthy_leader(2);
@@ -84,7 +85,7 @@ async fn a_leader_that_was_not_ready_is_reported_again_once_it_answers() {
     wait_for_view(&client, |view| view.nodes.iter().all(|node| node.connected)).await;
     let not_ready = LeaderBehavior::NotReady(u32::MAX);
     cluster.shared_state().mood = not_ready;
-    let sent = client.enqueue(NewMessage::to("q").body("message 0")).await.unwrap();
+    let sent = enqueue(&client.queue("q"), "message 0".into()).await;
     while cluster.shared_state().mood == not_ready {
         tokio::task::yield_now().await;
     }
@@ -100,14 +101,12 @@ async fn a_leader_that_was_not_ready_is_reported_again_once_it_answers() {
 #[tokio::test]
 async fn many_receives_at_once_get_each_message_once() {
     let (_cluster, client) = FakeCluster::with_client(11).await;
-    let messages =
-        numbered_bodies(60).into_iter().map(|body| NewMessage::to("q").body(body)).collect();
-    assert_eq!(client.send_many(messages).await.unwrap().len(), 60);
+    assert_eq!(send_all(&client.queue("q"), numbered_bodies(60)).await.unwrap().len(), 60);
     let mut receivers = tokio::task::JoinSet::new();
     for _ in 0..20 {
-        let client = client.clone();
+        let queue = client.queue("q");
         let options = ReceiveOptions { max: 3, ..ReceiveOptions::default() };
-        receivers.spawn(async move { client.receive("q", options).await.unwrap() });
+        receivers.spawn(async move { queue.pull(options).await.unwrap() });
     }
     let mut bodies: Vec<Vec<u8>> =
         receivers.join_all().await.into_iter().flatten().map(|d| d.message.body).collect();
@@ -125,7 +124,7 @@ async fn overload_refusals_delay_messages_and_keep_their_order() {
     cluster.shared_state().mood = LeaderBehavior::Full(5);
     let mut pending = Vec::new();
     for body in numbered_bodies(100) {
-        pending.push(client.enqueue(NewMessage::to("q").body(body)).await.unwrap());
+        pending.push(enqueue(&client.queue("q"), body.into()).await);
     }
     for answer in pending {
         answer.await.unwrap();
@@ -141,12 +140,16 @@ async fn an_invalid_message_is_rejected_and_its_neighbours_are_stored() {
     let mut pending = Vec::new();
     for (number, body) in numbered_bodies(30).into_iter().enumerate() {
         let body = if number % 10 == 7 { "x".repeat(21) } else { body };
-        pending.push(client.enqueue(NewMessage::to("q").body(body)).await.unwrap());
+        pending.push(enqueue(&client.queue("q"), body.into()).await);
     }
     for (number, answer) in pending.into_iter().enumerate() {
         match answer.await {
             Ok(_) => assert_ne!(number % 10, 7),
-            Err(CallError::Rejected(Rejected::Invalid(Invalid::Body { bytes, max, .. }))) => {
+            Err(QueueError::Call(CallError::Rejected(Rejected::Invalid(Invalid::Body {
+                bytes,
+                max,
+                ..
+            })))) => {
                 assert_eq!((number % 10, bytes, max), (7, 21, 20));
             }
             Err(other) => panic!("message {number}: {other}"),
@@ -164,13 +167,13 @@ async fn an_invalid_message_is_rejected_and_its_neighbours_are_stored() {
 #[tokio::test]
 async fn a_session_that_expired_while_idle_is_replaced_without_the_caller_noticing() {
     let (cluster, client) = FakeCluster::with_client(6).await;
-    client.send(NewMessage::to("q").body("message 0")).await.unwrap();
+    client.queue("q").send("message 0".into(), Default::default()).await.unwrap();
     cluster.shared_state().sessions = engine::session::Sessions::new(&Limits::default());
     // Consume session id 1: the new, empty session table would otherwise reissue the client's old id, which a real
     // cluster never does.
     cluster.shared_state().sessions.open(engine::hlc::Hlc::ZERO);
     cluster.shared_state().sessions.close(engine::ids::SessionId(1));
-    client.send(NewMessage::to("q").body("message 1")).await.unwrap();
+    client.queue("q").send("message 1".into(), Default::default()).await.unwrap();
     assert_eq!(cluster.shared_state().bodies("q"), numbered_bodies(2));
 }
 
@@ -179,30 +182,32 @@ async fn a_call_that_reached_no_leader_is_rejected_at_its_deadline() {
     let (cluster, client) = FakeCluster::with_client(7).await;
     cluster.elect(None);
     let hasty = client.with_timeout(Duration::from_millis(30));
-    let error = hasty.send(NewMessage::to("q").body("late")).await.unwrap_err();
+    let error = hasty.queue("q").send("late".into(), Default::default()).await.unwrap_err();
+    let QueueError::Call(error) = error else { panic!("{error}") };
     assert!(matches!(error, CallError::Rejected(Rejected::Deadline { .. })), "{error}");
     cluster.elect(Some(2));
-    client.send(NewMessage::to("q").body("message 0")).await.unwrap();
+    client.queue("q").send("message 0".into(), Default::default()).await.unwrap();
     assert_eq!(cluster.shared_state().bodies("q"), numbered_bodies(1));
 }
 
 #[tokio::test]
 async fn a_timed_out_call_is_not_applied_by_the_next_leader() {
     let (cluster, client) = FakeCluster::with_client(8).await;
-    client.send(NewMessage::to("q").body("message 0")).await.unwrap();
+    client.queue("q").send("message 0".into(), Default::default()).await.unwrap();
     cluster.shared_state().mood = LeaderBehavior::Ignores;
     let hasty = client.with_timeout(Duration::from_millis(30));
-    let error = hasty.send(NewMessage::to("q").body("given up")).await.unwrap_err();
+    let error = hasty.queue("q").send("given up".into(), Default::default()).await.unwrap_err();
+    let QueueError::Call(error) = error else { panic!("{error}") };
     assert!(matches!(error, CallError::Unknown(Unknown::Deadline { .. })), "{error}");
     cluster.elect_healthy_leader(3);
-    client.send(NewMessage::to("q").body("message 1")).await.unwrap();
+    client.queue("q").send("message 1".into(), Default::default()).await.unwrap();
     assert_eq!(cluster.shared_state().bodies("q"), numbered_bodies(2));
 }
 
 #[tokio::test]
 async fn closing_a_client_closes_its_session() {
     let (cluster, client) = FakeCluster::with_client(9).await;
-    client.send(NewMessage::to("q").body("x")).await.unwrap();
+    client.queue("q").send("x".into(), Default::default()).await.unwrap();
     assert_eq!(cluster.shared_state().sessions.len(), 1);
     client.close(Duration::from_secs(10)).await;
     // The close request is written by now; poll through another client until it is applied.
@@ -217,7 +222,7 @@ async fn a_node_that_freezes_with_its_connections_open_is_noticed_by_its_silence
     let (cluster, client) = FakeCluster::with_client(12).await;
     wait_for_view(&client, |view| view.nodes[0].connected).await;
     cluster.shared_state().frozen = Some(engine::ids::NodeId(1));
-    let stuck = client.enqueue(NewMessage::to("q").body("message 0")).await.unwrap();
+    let stuck = enqueue(&client.queue("q"), "message 0".into()).await;
     wait_for_view(&client, |view| !view.nodes[0].connected).await;
     cluster.elect(Some(2));
     stuck.await.unwrap();
@@ -226,9 +231,7 @@ async fn a_node_that_freezes_with_its_connections_open_is_noticed_by_its_silence
 
 #[tokio::test]
 async fn a_failed_connect_names_each_address_that_was_tried() {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    drop(listener);
+    let address = free_addresses(1).remove(0);
     for cluster in [None, Some(engine::ids::ClusterId([7; 16]))] {
         let connect_timeout = Duration::from_millis(50);
         let options = Options { connect_timeout, cluster, ..Options::default() };
@@ -252,7 +255,7 @@ async fn a_later_timeout_does_not_report_an_earlier_missing_body_as_its_cause() 
 
 #[tokio::test]
 async fn connect_waits_for_a_starting_cluster_but_connect_to_running_fails_at_once() {
-    let addresses = crate::support::free_addresses(2);
+    let addresses = free_addresses(2);
     let connect_timeout = Duration::from_secs(2);
     let options = Options { connect_timeout, ..Options::default() };
     let error = client::Client::connect(&addresses, options).await.unwrap_err();
@@ -266,6 +269,6 @@ async fn a_host_name_is_tried_at_all_of_its_addresses() {
     let cluster = FakeCluster::start().await;
     let by_name = cluster.addresses[0].replace("127.0.0.1", "localhost");
     let client = client::Client::connect(&[by_name], Options::default()).await.unwrap();
-    client.send(NewMessage::to("q").body("message 0")).await.unwrap();
+    client.queue("q").send("message 0".into(), Default::default()).await.unwrap();
     assert_eq!(cluster.shared_state().bodies("q"), numbered_bodies(1));
 }

@@ -1,12 +1,14 @@
 //! A cluster in one process: real sockets, real sessions and queues, and no replication. One shared
 //! log stands for what the nodes agree on, so a test decides who leads, who is killed and which
-//! answers are lost, and then looks at what was applied.
+//! answers are lost, and then looks at what was applied. It stays at feature level 1, so its
+//! clients receive with `pull` and `ack`.
 
 mod command_line;
 mod failover;
 mod machine;
 mod operations;
 
+use crate::support::free_listeners;
 use bytes::{Bytes, BytesMut};
 use client::{Client, Options};
 use engine::api::{BackupAnswer, CommandError, DamageStats, Rejection, Response};
@@ -93,8 +95,10 @@ impl FakeCluster {
         let mut listeners = Vec::new();
         let (leader, term) = (Some(NodeId(1)), Term(1));
         let mut view = ClusterView { leader, term, ..ClusterView::default() };
-        for node in 1..=3 {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        // Another test could get the ephemeral port of a killed node, and its cluster has the same id.
+        for (node, listener) in (1..).zip(free_listeners(3)) {
+            listener.set_nonblocking(true).unwrap();
+            let listener = TcpListener::from_std(listener).unwrap();
             let address = listener.local_addr().unwrap().to_string();
             let health = Health::Reachable;
             view.nodes.push(NodeView { node: NodeId(node), address, health });

@@ -2,7 +2,7 @@
 
 use super::{FakeCluster, LeaderBehavior, STALE_READ_TIMESTAMP};
 use crate::support::wait_for_view;
-use client::{CallError, Client, MemberRole, NewMessage, ReadFrom, Rejected, Unknown};
+use client::{CallError, Client, MemberRole, ReadFrom, Rejected, Unknown};
 use engine::ids::NodeId;
 use engine::raft::{Change, ChangeError, ChangeRequest, Claim, Step};
 use std::time::Duration;
@@ -107,7 +107,7 @@ async fn a_transfer_names_the_new_leader_also_when_its_answer_is_lost() {
 #[tokio::test]
 async fn follower_reads_bypass_the_leader_and_stale_reads_work_without_one() {
     let (cluster, client) = FakeCluster::with_client(7).await;
-    client.send(NewMessage::to("q").body("hello")).await.unwrap();
+    client.queue("q").send("hello".into(), Default::default()).await.unwrap();
     connect_to_all(&client).await;
     for _ in 0..4 {
         let read = client.reader(ReadFrom::Anywhere).list().await.unwrap();

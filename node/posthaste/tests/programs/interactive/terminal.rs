@@ -15,7 +15,11 @@ async fn until_counts(client: &Client, queue: &str, counts: (u64, u64)) {
 }
 
 async fn send(client: &Client, from: &str, to: &str, body: &str) {
-    client.send(NewMessage::to(to).from(from).body(body)).await.unwrap();
+    client
+        .queue(to)
+        .send(NewMessage::default().from(from).body(body), Default::default())
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
@@ -143,8 +147,8 @@ async fn a_terminated_shell_leaves_its_terminal_usable() {
 async fn receive_and_browse_show_people_the_sender_and_the_time() {
     let (cluster, client) = Cluster::with_client(1, &[]).await;
     let id = client.mint_id();
-    let message = NewMessage::to("q").id(id).from("ann").body("one pair of boots");
-    client.send(message).await.unwrap();
+    let message = NewMessage::default().id(id).from("ann").body("one pair of boots");
+    client.queue("q").send(message, Default::default()).await.unwrap();
     let sent_at = client.queue("q").get(id).await.unwrap().unwrap().message.sent_at.to_rfc3339();
     let (tmux, time) = (Tmux::new(&cluster.addresses), &sent_at[11..19]);
     for (columns, command) in [(80, "browse q"), (140, "browse q"), (140, "receive q")] {

@@ -1,8 +1,9 @@
 //! A seeded random mix of the costliest legal requests from 1,000 connections.
 
 use super::{Capped, begin_http, http, policies, readers, setting};
+use crate::support::send_all;
 use bytes::Bytes;
-use client::{Client, NewMessage, ReceiveMode};
+use client::{Client, ReceiveMode};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
@@ -67,8 +68,9 @@ impl Target {
     /// Returns the number of messages that were acknowledged for the queue `kept`; `None` if the request was not served.
     async fn request(&self, request: Request, client: &Client, queue: String) -> Option<u64> {
         let send = async |count: usize, body: &Bytes| {
-            let messages = vec![NewMessage::to("kept").body(body.clone()); count];
-            client.send_many(messages).await.ok().map(|_| count as u64)
+            let messages = vec![body.to_vec(); count];
+            let kept = client.queue("kept").with_transient_ids();
+            send_all(&kept, messages).await.ok().map(|_| count as u64)
         };
         let call = async |line: &str, body: &[u8], count| {
             http(&self.http, line, body).await.ok().filter(|it| it / 100 == 2).map(|_| count)
@@ -87,7 +89,9 @@ impl Target {
             Request::LongestReceive => {
                 return client.queue("kept").receive(4_096, lease).await.ok().map(|_| 0);
             }
-            Request::Browse => return client.browse(&queue, None, 4_096).await.ok().map(|_| 0),
+            Request::Browse => {
+                return client.queue(queue).browse(None, 4_096).await.ok().map(|_| 0);
+            }
             Request::ListPolicies => {
                 return client.topic("t").subscriptions().await.ok().map(|_| 0);
             }

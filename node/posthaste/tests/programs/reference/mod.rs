@@ -95,7 +95,7 @@ async fn the_page_of_metrics_is_current_and_has_all_that_a_node_shows() {
 
     let address = free_addresses(1).remove(0);
     let (_cluster, client) = Cluster::with_client(1, &["--metrics", &address]).await;
-    client.send(NewMessage::to("q")).await.unwrap();
+    client.queue("q").send(NewMessage::default(), Default::default()).await.unwrap();
     let (mut stream, mut shown) = (std::net::TcpStream::connect(address).unwrap(), String::new());
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
     stream.read_to_string(&mut shown).unwrap();

@@ -1,10 +1,10 @@
 //! Tests that one command line serves for a node's first start and all later ones, as in a systemd unit or a container.
 
 use crate::support::{
-    Process, assert_contains, connect_to, free_addresses, posthaste, run, stderr_of,
-    stderr_of_failure, stdout_of_success,
+    LEASE, Process, assert_contains, connect_to, free_addresses, posthaste, run, stderr_of,
+    stderr_of_failure, stdout_of_success, wait_for_feature_level,
 };
-use client::{Client, NewMessage, ReceiveOptions};
+use client::Client;
 use node::security::Secret;
 use std::path::Path;
 use tempfile::TempDir;
@@ -79,10 +79,12 @@ async fn one_command_line_initialises_nodes_on_first_start_and_restarts_them_lat
     first.kill();
 
     let nodes = machines.start_all();
-    machines.connect().await.send(NewMessage::to(QUEUE).body("boots")).await.unwrap();
+    machines.connect().await.queue(QUEUE).send("boots".into(), Default::default()).await.unwrap();
     drop(nodes);
     let _nodes = machines.start_all();
-    let received = machines.connect().await.receive(QUEUE, ReceiveOptions::default()).await;
+    let client = machines.connect().await;
+    wait_for_feature_level(&client).await;
+    let received = client.queue(QUEUE).receive(1, LEASE).await;
     assert_eq!(received.unwrap().len(), 1);
 }
 
@@ -90,7 +92,7 @@ async fn one_command_line_initialises_nodes_on_first_start_and_restarts_them_lat
 async fn a_wiped_founder_is_not_reinitialised_and_rejoins_as_a_new_node() {
     let machines = Machines::new();
     let mut nodes = machines.start_all();
-    machines.connect().await.send(NewMessage::to(QUEUE).body("boots")).await.unwrap();
+    machines.connect().await.queue(QUEUE).send("boots".into(), Default::default()).await.unwrap();
     nodes[0].kill();
     machines.wipe(1);
     for _ in 0..2 {

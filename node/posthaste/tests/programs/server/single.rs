@@ -1,10 +1,9 @@
 //! `posthasted single`. What the container image does with it is tested in tests/clients.
 
 use crate::support::{
-    Process, assert_contains, command, connect_to, free_addresses, run, single_node_init_arguments,
-    stderr_of_failure, stdout_of_success,
+    LEASE, Process, assert_contains, command, connect_to, free_addresses, run,
+    single_node_init_arguments, stderr_of_failure, stdout_of_success,
 };
-use client::{NewMessage, ReceiveOptions};
 use node::security::Secret;
 
 #[tokio::test]
@@ -20,12 +19,12 @@ async fn a_single_node_keeps_its_messages_in_a_given_directory_also_at_another_a
     };
     let mut node = start(&addresses[0]);
     let client = connect_to(&addresses[..1], None).await;
-    client.send(NewMessage::to("orders").body("boots")).await.unwrap();
+    client.queue("orders").send("boots".into(), Default::default()).await.unwrap();
     node.kill();
 
     let _node = start(&addresses[1]);
     let client = connect_to(&addresses[1..2], None).await;
-    assert_eq!(client.receive("orders", ReceiveOptions::default()).await.unwrap().len(), 1);
+    assert_eq!(client.queue("orders").receive(1, LEASE).await.unwrap().len(), 1);
 }
 
 #[test]

@@ -1,11 +1,12 @@
 //! Traffic that goes on while nodes are replaced.
 //!
 //! Each queue has one sender and one receiver, and its messages are numbered: one that is lost, doubled or out of order
-//! shows as a wrong number. Either end is the client library or a `posthaste` of some build.
+//! shows as a wrong number. Either end is the client library or a `posthaste` of some build. The library
+//! receives with `pull` and `ack`, which work at every feature level.
 
 use crate::block_on;
-use crate::support::{Cluster, KillOnDrop, TEST_TIMEOUT, connect_to};
-use client::{Client, NewMessage, ReceiveOptions};
+use crate::support::{Cluster, KillOnDrop, TEST_TIMEOUT, connect_to, enqueue};
+use client::{Client, ReceiveOptions};
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -97,7 +98,7 @@ impl Traffic {
         for (queue, sent, received) in lanes {
             let (sent, received) = (sent.unwrap(), received.unwrap());
             assert!(sent.messages > 0 && received.messages == sent.messages, "{queue}");
-            let left = client.receive(&queue, ReceiveOptions::default()).await.unwrap();
+            let left = client.queue(&queue).pull(ReceiveOptions::default()).await.unwrap();
             assert!(left.is_empty(), "{queue}: doubled: {left:?}");
             let gap = sent.gap_max.max(received.gap_max);
             println!("{queue}: {} messages, longest gap {gap:.1?}", sent.messages);
@@ -135,31 +136,30 @@ impl QueueClient {
     }
 
     async fn send_by_library(&self, is_over: &AtomicBool) -> TrafficStats {
-        let client = connect_to(&self.nodes, None).await;
+        let queue = connect_to(&self.nodes, None).await.queue(&self.queue).with_transient_ids();
         let (mut tally, mut underway, mut next) = (TrafficStats::begin(), VecDeque::new(), 0);
         loop {
             while underway.len() < WINDOW && !is_over.load(Ordering::Relaxed) {
-                let message = NewMessage::to(&self.queue).body(body(next));
-                underway.push_back(client.enqueue(message).await.unwrap());
+                underway.push_back(enqueue(&queue, body(next).into()).await);
                 next += 1;
             }
             let Some(answer) = underway.pop_front() else { break };
-            assert!(!answer.await.unwrap().duplicate);
+            assert!(!answer.await.unwrap().sent.duplicate);
             tally.count();
         }
-        client.send(NewMessage::to(&self.queue).body(LAST_MESSAGE_BODY)).await.unwrap();
+        queue.send(LAST_MESSAGE_BODY.into(), Default::default()).await.unwrap();
         tally
     }
 
     async fn receive_by_library(&self) -> TrafficStats {
-        let client = connect_to(&self.nodes, None).await;
+        let queue = connect_to(&self.nodes, None).await.queue(&self.queue);
         let mut tally = TrafficStats::begin();
         let options =
             ReceiveOptions { max: 100, wait: SERVICE_GAP_MAX, ..ReceiveOptions::default() };
         loop {
-            let deliveries = client.receive(&self.queue, options.clone()).await.unwrap();
+            let deliveries = queue.pull(options.clone()).await.unwrap();
             let handles: Vec<_> = deliveries.iter().map(|delivery| delivery.handle).collect();
-            assert!(client.ack(&self.queue, &handles).await.unwrap().iter().all(|held| *held));
+            assert!(queue.ack(&handles).await.unwrap().iter().all(|held| *held));
             for delivery in deliveries {
                 let body = String::from_utf8(delivery.message.body).unwrap();
                 if !self.check_next_message(&mut tally, &body) {

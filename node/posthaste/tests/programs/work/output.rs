@@ -2,8 +2,8 @@
 
 use super::{node_with_jobs, waiting_and_leased, work};
 use crate::support::{
-    Cluster, Process, assert_contains, output_of, stderr_of, stderr_of_failure, stdout_of_success,
-    until,
+    Cluster, Process, assert_contains, output_of, send_all, stderr_of, stderr_of_failure,
+    stdout_of_success, until,
 };
 use client::{Client, NewMessage, Queue, QueueSettings, Retention, SubscriptionSettings};
 
@@ -86,7 +86,10 @@ async fn a_daemon_that_inherits_the_pipes_does_not_hold_up_its_job() {
 async fn a_missing_or_full_destination_costs_no_delivery() {
     let (cluster, client, queue) = node_with_jobs(&[]).await;
     queue
-        .push(NewMessage::default().body("job").header("tracestate", "a=b").header("c", "d"))
+        .send(
+            NewMessage::default().body("job").header("tracestate", "a=b").header("c", "d"),
+            Default::default(),
+        )
         .await
         .unwrap();
     deliver_only_once(&queue).await;
@@ -97,7 +100,7 @@ async fn a_missing_or_full_destination_costs_no_delivery() {
     );
 
     let (full, mut settings) = (client.queue("results"), QueueSettings::default());
-    full.push(NewMessage::default()).await.unwrap();
+    full.send(NewMessage::default(), Default::default()).await.unwrap();
     client.topic("done").subscribe(SubscriptionSettings::to_queue("results")).await.unwrap();
     settings.share_bytes = Some(1);
     full.set(settings).await.unwrap();
@@ -115,10 +118,7 @@ async fn each_job_has_one_result_through_killed_workers_and_nodes() {
     let (mut cluster, client, _) = Cluster::with_leader(&[]).await;
     until("the level has risen", async || client.topics().await.is_ok()).await;
     let (queue, bodies) = (client.queue("jobs"), Vec::from_iter((0..=255).map(|it| vec![it])));
-    client
-        .send_many(bodies.iter().map(|it| NewMessage::to("jobs").body(it.clone())).collect())
-        .await
-        .unwrap();
+    send_all(&queue, bodies.clone()).await.unwrap();
     let flags = "--concurrency 8 --lease 3s --result-queue results";
     let start =
         |cluster: &Cluster| Process::spawn(work(cluster, flags, &["sh", "-c", "cat; sleep 0.05"]));
