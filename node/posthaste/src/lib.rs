@@ -22,6 +22,7 @@
 
 pub use client::*;
 #[cfg(feature = "machine")]
+#[doc(inline)]
 pub use embed as machine;
 
 /// Compiles the examples of the page on the Rust client as doctests.
