@@ -1,4 +1,4 @@
-# The checks themselves are in .ci/run: see docs/internals/ci.md.
+# The checks on Linux are in .ci/run: see docs/internals/ci.md.
 name: CI
 
 on:
@@ -8,6 +8,8 @@ on:
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
+  # From release.yml.
+  workflow_call:
 
 permissions:
   contents: read
@@ -17,30 +19,73 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  tests:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 240
+  linux:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 300
     container:
-      image: rust:1.95-trixie
+      image: rust:1.95-bookworm
       # The tests of containers make network and mount namespaces, and orphaned processes have to be reaped.
       options: --privileged --init
+    env:
+      ALL: ${{ github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag' }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           # The tests of upgrades build the releases from history.
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-node@v5
+      - uses: actions/setup-node@v7
         with:
           node-version: 20
       - run: git config --global --add safe.directory '*'
       - name: Gate
-        if: github.event_name == 'push' || github.event_name == 'pull_request'
+        if: env.ALL != 'true'
         run: .ci/run
         timeout-minutes: 90
-      - name: Full
-        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-        run: .ci/run full
+      - name: All tiers
+        if: env.ALL == 'true'
+        run: .ci/run all
+
+  # .ci/run and the tests of the programs need Linux.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: rustup toolchain install 1.95 --profile minimal --no-self-update && rustup default 1.95
+      - run: cargo test --locked --features sim
+      - run: cargo test --locked --lib -p client -p server -p gateway -p embed -p node
+      - run: cargo run --locked --bin posthasted -- demo
+      - run: PROFILE=dev client/python/tests/run
+
+  # Users of the libraries do not get Cargo.lock, but the newest dependencies, and often the newest Rust.
+  unlocked:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: rust:1-bookworm
+      options: --init
+    env:
+      CARGO_RESOLVER_INCOMPATIBLE_RUST_VERSIONS: allow
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: rm Cargo.lock
+      - run: cargo check --all-targets --features posthaste/simulator
+      - run: cargo check --all-targets --features sim
+      - run: cargo run --bin posthasted -- demo
 
   checks:
     name: ${{ matrix.step }}
@@ -51,7 +96,7 @@ jobs:
       matrix:
         step: [advisories, msrv, workflow]
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - if: matrix.step == 'workflow'

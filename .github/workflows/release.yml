@@ -1,4 +1,4 @@
-# Builds the release artefacts of a tag, and keeps them with the run. It publishes nothing.
+# Runs all checks on a tag, builds its release artefacts, and keeps them with the run. It publishes nothing.
 name: Release artefacts
 
 on:
@@ -9,25 +9,85 @@ permissions:
   contents: read
 
 jobs:
-  build:
+  version:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    container:
-      # Its glibc, 2.36, is the oldest on which the artefacts run.
-      image: rust:1.95-bookworm
-      options: --init
+    timeout-minutes: 5
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Check that the tag is the version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+
+  ci:
+    needs: version
+    uses: ./.github/workflows/ci.yml
+
+  linux:
+    needs: ci
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
       - run: apt-get update -qq && apt-get install -y -qq python3-venv
-      - run: cargo install --locked cargo-deb@3.8.0
       - run: node/package/build
       - run: client/python/tests/run target/packages/*.whl
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
-          name: posthaste-${{ github.ref_name }}
+          name: posthaste-${{ github.ref_name }}-${{ runner.os }}-${{ runner.arch }}
+          path: target/packages
+          if-no-files-found: error
+
+  oldest-glibc:
+    needs: linux
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 30
+    container:
+      # It has glibc 2.28.
+      image: almalinux:8
+      options: --init
+    steps:
+      - run: dnf install -y -q git gzip tar python3.11
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v8
+        with:
+          name: posthaste-${{ github.ref_name }}-${{ runner.os }}-${{ runner.arch }}
+          path: target/packages
+      - run: tar -xf target/packages/*.tar.gz -C target --strip-components 1 && target/bin/posthasted demo
+      - run: PYTHON=python3.11 client/python/tests/run target/packages/*.whl -k manual
+
+  macos:
+    needs: ci
+    runs-on: macos-15
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: rustup toolchain install 1.95 --profile minimal --no-self-update && rustup default 1.95
+      - run: node/package/build
+      - run: tar -xf target/packages/*.tar.gz -C target --strip-components 1 && target/bin/posthasted demo
+      - run: client/python/tests/run target/packages/*.whl
+      - uses: actions/upload-artifact@v7
+        with:
+          name: posthaste-${{ github.ref_name }}-${{ runner.os }}-${{ runner.arch }}
           path: target/packages
           if-no-files-found: error
