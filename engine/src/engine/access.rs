@@ -20,6 +20,7 @@ use crate::api::{AskError, CommandError, Request, Response, Token};
 use crate::block::{Block, BlockBuilder, BlockKind};
 use crate::ids::{LogIndex, SessionId, UserId};
 use crate::state_machine::StateMachine;
+use crate::state_machine::unstable::Capabilities;
 use crate::time::Now;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -110,7 +111,7 @@ impl<S: StateMachine> Engine<S> {
                 self.check(who, User::check_administer)
             }
             Request::Watch { query, .. } | Request::QueryStale(query) => {
-                self.check(who, |user| S::permits_query(user, query))
+                self.check(who, |user| self.machine.authorise_query(user, query))
             }
             // A follower redirects proposals; queries are checked when they are answered.
             Request::Propose(_) | Request::Query(_) | Request::QueryHere(_) => Ok(()),
@@ -167,7 +168,9 @@ impl<S: StateMachine> Engine<S> {
                 return AccessDecision::Refused(Response::Applied { index, results, bodies });
             }
             BlockKind::OpenSession | BlockKind::CloseSession => self.check(who, |_| Ok(())),
-            BlockKind::Commands => self.check(who, |user| check_commands::<S>(user, &block)),
+            BlockKind::Commands => {
+                self.check(who, |user| check_commands(&self.machine, user, &block))
+            }
         };
         match checked {
             Err(denied) => AccessDecision::Refused(Response::Rejected(denied.into())),
@@ -202,7 +205,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Checks a query against the rights as of the last applied entry.
     pub(super) fn check_query(&self, who: Who, query: &[u8]) -> ServeResult<S> {
-        let checked = self.check(who, |user| S::permits_query(user, query));
+        let checked = self.check(who, |user| self.machine.authorise_query(user, query));
         checked.map_err(|denied| Response::Rejected(denied.into()))
     }
 
@@ -246,9 +249,13 @@ impl<S: StateMachine> Engine<S> {
     }
 }
 
-fn check_commands<S: StateMachine>(user: &User, block: &Block<'_>) -> Result<(), Denied> {
+fn check_commands(
+    machine: &impl StateMachine,
+    user: &User,
+    block: &Block<'_>,
+) -> Result<(), Denied> {
     for (ordinal, (_, command)) in block.commands().enumerate() {
-        S::permits(user, command).map_err(|denied| {
+        machine.authorise_command(user, command).map_err(|denied| {
             let command = u32::try_from(ordinal).expect("bounded by the block's count");
             Denied { command: Some(command), ..denied }
         })?;

@@ -26,10 +26,15 @@ impl MachineName {
     pub fn of<M: StateMachine>() -> Self {
         const {
             if let Some(name) = M::NAME {
-                assert!(!name.is_empty() && name.len() <= NAME_BYTES_MAX, "NAME has 1 to 64 bytes");
+                Self::assert_valid(name);
             }
         }
         M::NAME.map_or(Self::Unnamed, |name| Self::Named(name.into()))
+    }
+
+    #[doc(hidden)]
+    pub const fn assert_valid(name: &str) {
+        assert!(!name.is_empty() && name.len() <= NAME_BYTES_MAX, "NAME has 1 to 64 bytes");
     }
 
     /// Whether a program with this machine may use a directory or a node that has `found`. A newer build may have given

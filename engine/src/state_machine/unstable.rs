@@ -3,7 +3,8 @@
 //! A machine implements the traits that it needs, and returns itself from the matching methods of [`StateMachine`].
 //! The engine calls them through [`Capabilities`], which supplies the behaviour of a machine without them.
 
-use super::{CommandContext, RestoreError, StateMachine};
+use super::{CommandContext, MachineName, RestoreError, StateMachine};
+use crate::access::{Denied, User};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Term};
 use crate::time::Micros;
@@ -87,9 +88,27 @@ pub trait LeaderCommands {
 
 /// A machine that turns each call into a job for a worker on another thread. Its driver must run a turn whenever the
 /// worker progresses.
+///
+/// One type stands for many machines, so that the engine is compiled once for all. The first four methods therefore
+/// replace the items of [`StateMachine`] that have no `self`.
 pub trait Detached<R> {
-    /// [`VERSION`](StateMachine::VERSION), unless one type stands for several builds, as in a simulated upgrade.
+    /// Replaces [`NAME`](StateMachine::NAME).
+    fn name(&self) -> MachineName;
+
+    /// Replaces [`VERSION`](StateMachine::VERSION).
     fn version(&self) -> u8;
+
+    /// Replaces [`permits`](StateMachine::permits).
+    ///
+    /// # Errors
+    /// The user lacks a required permission.
+    fn authorise_command(&self, user: &User, command: &[u8]) -> Result<(), Denied>;
+
+    /// Replaces [`permits_query`](StateMachine::permits_query).
+    ///
+    /// # Errors
+    /// The user lacks a required permission.
+    fn authorise_query(&self, user: &User, query: &[u8]) -> Result<(), Denied>;
 
     /// Whether the worker has room for an entry of this term. [`advance`](StateMachine::advance) follows if it has.
     fn admit_entry(&mut self, term: Term) -> bool;
@@ -223,6 +242,22 @@ pub trait Capabilities: StateMachine {
     #[inline]
     fn version(&self) -> u8 {
         self.detached().map_or(Self::VERSION, Detached::version)
+    }
+
+    #[inline]
+    fn authorise_command(&self, user: &User, command: &[u8]) -> Result<(), Denied> {
+        match self.detached() {
+            Some(machine) => machine.authorise_command(user, command),
+            None => Self::permits(user, command),
+        }
+    }
+
+    #[inline]
+    fn authorise_query(&self, user: &User, query: &[u8]) -> Result<(), Denied> {
+        match self.detached() {
+            Some(machine) => machine.authorise_query(user, query),
+            None => Self::permits_query(user, query),
+        }
     }
 
     #[inline]

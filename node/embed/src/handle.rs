@@ -40,10 +40,8 @@ impl<M: Replicable> Handle<M> {
     /// # Errors
     /// [`Error::OtherMachine`].
     pub fn new(client: Client) -> Result<Self, Error> {
-        let found = client.custom_machine().cloned().unwrap_or(MachineName::Queues);
-        if found != MachineName::of::<Hosted<M>>() {
-            return Err(Error::OtherMachine { own: M::Store::NAME, found });
-        }
+        const { MachineName::assert_valid(M::Store::NAME) };
+        check_machine(&client, M::Store::NAME)?;
         Ok(Self { client, from: ReadFrom::Leader, machine: PhantomData })
     }
 
@@ -69,7 +67,7 @@ impl<M: Replicable> Handle<M> {
     }
 
     pub(crate) async fn encoded_command(&self, command: Bytes) -> Result<M::Reply, Error> {
-        command_reply(&self.client.typed_command::<Hosted<M>>(command.clone()).await?).map_err(
+        command_reply(&self.client.typed_command::<Hosted>(command.clone()).await?).map_err(
             |error| match error {
                 // The types are not to blame for differing if this build cannot decode the command either.
                 Error::Refused(Refusal::Undecodable(_)) => {
@@ -96,15 +94,20 @@ impl<M: Replicable> Handle<M> {
         })
     }
 
-    pub(crate) async fn encoded_query(
-        &self,
-        query: Bytes,
-    ) -> Result<DeferredReply<M::Reply>, Error> {
-        self.client.typed_query::<Hosted<M>>(query, self.from).await?.ok_or(Error::ReplyTooLarge)
+    pub(crate) async fn encoded_query(&self, query: Bytes) -> Result<DeferredReply, Error> {
+        self.client.typed_query::<Hosted>(query, self.from).await?.ok_or(Error::ReplyTooLarge)
     }
 }
 
-pub(crate) fn own_reply<R: Data>(reply: &DeferredReply<R>) -> Result<R, Error> {
+/// Checks that the client's cluster replicates the machine named `own`.
+pub(crate) fn check_machine(client: &Client, own: &'static str) -> Result<(), Error> {
+    match client.custom_machine().unwrap_or(&MachineName::Queues) {
+        MachineName::Named(name) if name == own => Ok(()),
+        found => Err(Error::OtherMachine { own, found: found.clone() }),
+    }
+}
+
+pub(crate) fn own_reply<R: Data>(reply: &DeferredReply) -> Result<R, Error> {
     let reason = match reply.decode() {
         Ok(TypedReply::Done(reply)) => return Ok(reply),
         Ok(TypedReply::Refused(refusal)) => return Err(refusal.into()),
@@ -116,7 +119,7 @@ pub(crate) fn own_reply<R: Data>(reply: &DeferredReply<R>) -> Result<R, Error> {
 }
 
 /// As [`own_reply`], for a command: one whose reply is too large has taken effect.
-pub(crate) fn command_reply<R: Data>(reply: &DeferredReply<R>) -> Result<R, Error> {
+pub(crate) fn command_reply<R: Data>(reply: &DeferredReply) -> Result<R, Error> {
     let reason =
         "the command was applied, and its reply exceeds 16 MiB or the memory for cached replies";
     own_reply(reply).map_err(|error| match error {

@@ -4,6 +4,38 @@
 //! [`ReplicatedList`]. Each process of the service starts a node with `replicate`, and other processes connect a
 //! [`Handle`]. With the feature `simulator`, `simulate` tests the machine on clusters with faults.
 //!
+//! ```no_run
+//! use posthaste::machine::{CommandContext, Machine, replicate};
+//! use serde::{Deserialize, Serialize};
+//!
+//! #[derive(Default, Serialize, Deserialize)]
+//! struct Counter(u64);
+//!
+//! impl Machine for Counter {
+//!     const NAME: &str = "counter";
+//!     type Command = u64;
+//!     type Query = ();
+//!     type Reply = u64;
+//!
+//!     fn apply(&mut self, _: CommandContext, amount: u64) -> u64 {
+//!         self.0 = self.0.saturating_add(amount);
+//!         self.0
+//!     }
+//!
+//!     fn query(&self, (): ()) -> u64 {
+//!         self.0
+//!     }
+//! }
+//!
+//! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+//! let members = ["127.0.0.1:7401".to_owned()];
+//! let counter = replicate::<Counter>("data").founder(1, &members).start().await?;
+//! counter.command(5).await?;
+//! println!("{}", counter.query(()).await?);
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! To follow a command, read `handle`, `codec`, `host` and `host::worker`.
 
 #[cfg(feature = "sim")]

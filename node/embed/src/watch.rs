@@ -58,7 +58,7 @@ pub struct Watch<M: Replicable, T = <M as Replicable>::Reply> {
     /// The wake-ups in a row that brought no change.
     spurious: u32,
     /// The encoded reply that was returned last.
-    known: Option<DeferredReply<M::Reply>>,
+    known: Option<DeferredReply>,
     convert: fn(M::Reply) -> Result<T, Error>,
 }
 
@@ -104,7 +104,10 @@ impl<M: Replicable, T> Watch<M, T> {
                 tokio::time::sleep(SPURIOUS_WAKE_UP_PAUSE).await;
             }
             let reply = self.handle.encoded_query(query.clone()).await?;
-            let changed = (self.known.as_ref() != Some(&reply))
+            let changed = self
+                .known
+                .as_ref()
+                .is_none_or(|known| !known.is_same::<M::Reply>(&reply))
                 .then(|| own_reply(&reply).and_then(self.convert))
                 .transpose()?;
             self.spurious = if changed.is_some() { 0 } else { self.spurious.wrapping_add(1) };

@@ -64,7 +64,7 @@ use engine::queue::Queues;
 use engine::raft::Membership;
 use engine::replica::driver::{Input, LinkEvent, Output, Setup};
 use engine::replica::{Effect, Event, Input as ObservedInput, Replica};
-use engine::state_machine::unstable::{Capabilities, MachineHealth};
+use engine::state_machine::unstable::MachineHealth;
 use engine::state_machine::{MachineName, StateMachine};
 use engine::storage::Identity;
 use engine::storage::disk::JobDone;
@@ -174,7 +174,9 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     options: RunOptions,
 ) -> Result<(), NodeError> {
     let mut machine = S::machine_build();
-    machine.version = served.machine.version();
+    if let Some(detached) = served.machine.detached() {
+        (machine.name, machine.version) = (detached.name(), detached.version());
+    }
     ports.claims.check_machine(&machine.name).map_err(refused_directory_error)?;
     ports.claims.check_not_diverged(config.identity.node).map_err(refused_directory_error)?;
     let (inbox, mut inbound) = mpsc::channel(bounds::INBOX_BATCHES_MAX.get());

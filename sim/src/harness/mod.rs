@@ -5,7 +5,9 @@
 mod explain;
 mod explore;
 
-pub use crate::lockstep::state_machine::application::{Application, ClientStep, ReplyOf};
+pub use crate::lockstep::state_machine::application::{
+    Application, ClientStep, ReplyFormat, ReplyOf,
+};
 pub use crate::lockstep::state_machine::case::{Case, Round};
 pub use crate::lockstep::state_machine::subject::run_case;
 pub use explain::{Failure, find_and_explain};

@@ -1,18 +1,43 @@
 //! The engine's unstable traits for a machine that has a worker, and perhaps a store.
 
 use super::Hosted;
+use super::build::Permits;
 use super::capture::Captured;
+use super::panic::catch;
 use super::reply::DeferredReply;
 use super::worker::Job;
-use crate::replicable::Replicable;
+use engine::access::{Denied, User};
 use engine::fencing::epoch_start;
 use engine::ids::Term;
+use engine::state_machine::MachineName;
 use engine::state_machine::unstable::{Checkpointing, Detached};
 use engine::time::Micros;
 
-impl<M: Replicable> Detached<DeferredReply<M::Reply>> for Hosted<M> {
+fn check_right(user: &User, request: &[u8], permits: Permits) -> Result<(), Denied> {
+    if user.rights.administer || catch(|| permits(user, request)) == Ok(true) {
+        return Ok(());
+    }
+    Err(Denied::new(format!(
+        "the state machine denies this request to user `{}`; for a map or list see `posthaste user set --help`",
+        user.name
+    )))
+}
+
+impl Detached<DeferredReply> for Hosted {
+    fn name(&self) -> MachineName {
+        self.build.machine_name()
+    }
+
     fn version(&self) -> u8 {
         self.build.version
+    }
+
+    fn authorise_command(&self, user: &User, command: &[u8]) -> Result<(), Denied> {
+        check_right(user, command, self.build.permits)
+    }
+
+    fn authorise_query(&self, user: &User, query: &[u8]) -> Result<(), Denied> {
+        check_right(user, query, self.build.permits_query)
     }
 
     fn unwatch(&mut self, key: u64) {
@@ -41,7 +66,7 @@ impl<M: Replicable> Detached<DeferredReply<M::Reply>> for Hosted<M> {
         self.flush();
     }
 
-    fn is_pending(&self, reply: &DeferredReply<M::Reply>) -> bool {
+    fn is_pending(&self, reply: &DeferredReply) -> bool {
         reply.is_pending()
     }
 
@@ -84,7 +109,7 @@ impl<M: Replicable> Detached<DeferredReply<M::Reply>> for Hosted<M> {
     }
 }
 
-impl<M> Checkpointing for Hosted<M> {
+impl Checkpointing for Hosted {
     fn checkpoint(&mut self, mark: Vec<u8>) {
         self.push_write(Job::Checkpoint(mark), 0);
         self.flush();

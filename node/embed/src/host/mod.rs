@@ -5,6 +5,7 @@
 //! jobs, and `engine::detached` for the engine's side.
 
 pub(crate) mod backend;
+mod build;
 mod capabilities;
 mod capture;
 pub(crate) mod link;
@@ -16,11 +17,12 @@ mod tests;
 mod watches;
 pub(crate) mod worker;
 
+pub(crate) use build::Build;
+
 use crate::built_in::EntryContext;
 use crate::codec;
-use crate::disk::{DiskMachine, StoreError};
+use crate::disk::StoreError;
 use crate::error::Refusal;
-use crate::replicable::Replicable;
 use backend::Backend;
 use engine::access::{Denied, User};
 use engine::agreement::Agreement;
@@ -32,10 +34,8 @@ use engine::state_machine::{
 };
 use engine::time::Micros;
 use link::{Batch, Exchange, Link};
-use panic::catch;
 use reply::DeferredReply;
 use std::cell::{Cell, RefCell};
-use std::marker::PhantomData;
 use std::sync::Arc;
 use worker::{Job, Worker};
 
@@ -63,30 +63,6 @@ impl Bounds {
     };
 }
 
-/// What the loop needs to know of a build of the machine.
-#[derive(Clone, Copy)]
-pub(crate) struct Build {
-    pub(crate) version: u8,
-    /// Checks a command against the agreed version, and returns whether it grows the state.
-    validate: fn(&[u8], u8) -> Result<bool, Refusal>,
-}
-
-impl Build {
-    pub(crate) fn of<M: Replicable>() -> Self {
-        let validate = |command: &[u8], agreed| {
-            if command.is_empty() {
-                return Ok(false);
-            }
-            catch(|| {
-                codec::validate(command, agreed, M::Store::version_of)
-                    .map(|it| M::Store::grows(&it))
-            })
-            .map_err(Refusal::Panicked)?
-        };
-        Self { version: M::Store::VERSION, validate }
-    }
-}
-
 /// The section of a snapshot that a restore expects next.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RestoreStage {
@@ -96,7 +72,8 @@ enum RestoreStage {
     Finishing,
 }
 
-pub(crate) struct Hosted<M> {
+/// Any typed machine. It has no type parameter, because each would compile the engine and its drivers again.
+pub(crate) struct Hosted {
     link: Arc<Link>,
     /// The jobs of this turn.
     batch: RefCell<Batch>,
@@ -114,10 +91,9 @@ pub(crate) struct Hosted<M> {
     last_watch: Cell<u64>,
     /// The worker's step during which a call has last found it busy.
     blocked_at: Option<u64>,
-    machine: PhantomData<fn() -> M>,
 }
 
-impl<M> Hosted<M> {
+impl Hosted {
     pub(crate) fn new(
         backend: Box<dyn Backend>,
         build: Build,
@@ -139,7 +115,6 @@ impl<M> Hosted<M> {
             restore_stage: RestoreStage::Version,
             last_watch: Cell::new(0),
             blocked_at: None,
-            machine: PhantomData,
         })
     }
 
@@ -211,34 +186,14 @@ impl<M> Hosted<M> {
     }
 }
 
-impl<M> Drop for Hosted<M> {
+impl Drop for Hosted {
     fn drop(&mut self) {
         self.link.close();
     }
 }
 
-fn check_right<T>(
-    user: &User,
-    request: impl FnOnce() -> Result<T, String>,
-    permits: fn(&User, &T) -> bool,
-) -> Result<(), Denied> {
-    // What does not decode is refused later, with the reason.
-    if user.rights.administer
-        || catch(|| request().map_or(true, |it| permits(user, &it))) == Ok(true)
-    {
-        return Ok(());
-    }
-    Err(Denied::new(format!(
-        "the state machine denies this request to user `{}`; for a map or list see `posthaste user set --help`",
-        user.name
-    )))
-}
-
-impl<M: Replicable> StateMachine for Hosted<M> {
-    type Reply = DeferredReply<M::Reply>;
-
-    const NAME: Option<&'static str> = Some(M::Store::NAME);
-    const VERSION: u8 = M::Store::VERSION;
+impl StateMachine for Hosted {
+    type Reply = DeferredReply;
 
     fn detached(&self) -> Option<&dyn Detached<Self::Reply>> {
         Some(self)
@@ -249,11 +204,11 @@ impl<M: Replicable> StateMachine for Hosted<M> {
     }
 
     fn checkpointing(&self) -> Option<&dyn Checkpointing> {
-        M::KEEPS_STATE.then_some(self)
+        self.build.keeps_state.then_some(self)
     }
 
     fn checkpointing_mut(&mut self) -> Option<&mut dyn Checkpointing> {
-        M::KEEPS_STATE.then_some(self)
+        self.build.keeps_state.then_some(self)
     }
 
     fn agree(&mut self, _: LogIndex, agreement: &Agreement) {
@@ -278,12 +233,12 @@ impl<M: Replicable> StateMachine for Hosted<M> {
         (self.build.validate)(command, self.context.version) != Ok(false)
     }
 
-    fn permits(user: &User, command: &[u8]) -> Result<(), Denied> {
-        check_right(user, || codec::decode_command(command), M::Store::permits)
+    fn permits(_: &User, _: &[u8]) -> Result<(), Denied> {
+        unreachable!("the engine calls `Detached::authorise_command`");
     }
 
-    fn permits_query(user: &User, query: &[u8]) -> Result<(), Denied> {
-        check_right(user, || codec::decode_query(query), M::Store::permits_query)
+    fn permits_query(_: &User, _: &[u8]) -> Result<(), Denied> {
+        unreachable!("the engine calls `Detached::authorise_query`");
     }
 
     fn advance(&mut self, index: LogIndex, log_time: Hlc) {

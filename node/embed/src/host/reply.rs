@@ -3,8 +3,6 @@
 use crate::codec::{self, REPLY_BYTES_MAX, TypedReply};
 use crate::machine::Data;
 use std::collections::VecDeque;
-use std::fmt;
-use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// Replies of up to this size are bounded by their number alone.
@@ -13,7 +11,7 @@ const SMALL_REPLY_BYTES: usize = 1_024;
 const CACHE_BYTES_MIN: u64 = 32 << 20;
 
 /// The place for an encoded reply.
-#[derive(Default)]
+#[derive(Default, Debug)]
 pub(crate) struct Slot(Mutex<Option<Vec<u8>>>);
 
 impl Slot {
@@ -27,17 +25,17 @@ impl Slot {
     }
 }
 
-/// An encoded reply of type `R`, now or later.
-#[derive(Clone)]
-pub(crate) struct DeferredReply<R>(pub(super) Arc<Slot>, PhantomData<fn() -> R>);
+/// An encoded reply, now or later.
+#[derive(Clone, Debug)]
+pub(crate) struct DeferredReply(pub(super) Arc<Slot>);
 
-impl<R: Data> DeferredReply<R> {
+impl DeferredReply {
     pub(crate) fn pending() -> Self {
-        Self(Arc::default(), PhantomData)
+        Self(Arc::default())
     }
 
     pub(crate) fn ready(bytes: Vec<u8>) -> Self {
-        Self(Arc::new(Slot(Mutex::new(Some(bytes)))), PhantomData)
+        Self(Arc::new(Slot(Mutex::new(Some(bytes)))))
     }
 
     pub(super) fn is_pending(&self) -> bool {
@@ -53,18 +51,21 @@ impl<R: Data> DeferredReply<R> {
         )
     }
 
-    pub(crate) fn decode(&self) -> Result<TypedReply<R>, String> {
+    pub(crate) fn decode<R: Data>(&self) -> Result<TypedReply<R>, String> {
         self.with_bytes(codec::decode_reply)
+    }
+
+    /// Whether two computed replies are the same `R`.
+    pub(crate) fn is_same<R: Data>(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+            || self.with_bytes(|own| other.with_bytes(|other| is_same_reply::<R>(own, other)))
     }
 }
 
-impl<R: Data> PartialEq for DeferredReply<R> {
+/// Compares the bytes; [`is_same`](DeferredReply::is_same) compares the values.
+impl PartialEq for DeferredReply {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
-            || match (&*self.0.lock(), &*other.0.lock()) {
-                (Some(own), Some(other)) => is_same_reply::<R>(own, other),
-                (own, other) => own == other,
-            }
+        Arc::ptr_eq(&self.0, &other.0) || *self.0.lock() == *other.0.lock()
     }
 }
 
@@ -74,15 +75,14 @@ pub(crate) fn is_same_reply<R: Data>(one: &[u8], other: &[u8]) -> bool {
         || codec::decode_reply::<R>(one).is_ok_and(|it| Ok(it) == codec::decode_reply(other))
 }
 
-impl<R: Data> fmt::Debug for DeferredReply<R> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (!self.is_pending()).then(|| self.decode()) {
-            Some(Ok(TypedReply::Done(reply))) => reply.fmt(f),
-            Some(Ok(TypedReply::Refused(refusal))) => refusal.fmt(f),
-            Some(Ok(error)) => error.fmt(f),
-            Some(Err(why)) => write!(f, "undecodable ({why})"),
-            None => f.write_str("pending"),
-        }
+/// An encoded reply in words.
+#[cfg(any(test, feature = "simulator"))]
+pub(crate) fn describe_reply<R: Data>(bytes: &[u8]) -> String {
+    match codec::decode_reply::<R>(bytes) {
+        Ok(TypedReply::Done(reply)) => format!("{reply:?}"),
+        Ok(TypedReply::Refused(refusal)) => format!("{refusal:?}"),
+        Ok(error) => format!("{error:?}"),
+        Err(why) => format!("undecodable ({why})"),
     }
 }
 

@@ -1,9 +1,10 @@
 //! A hosted machine without an engine.
 
 use super::backend::Encoded;
+use super::reply::describe_reply;
 use super::*;
 use crate::replicable::InMemory;
-use crate::{MapCommand, ReplicatedMap};
+use crate::{MapCommand, MapReply, ReplicatedMap};
 use engine::ids::Term;
 
 type Map = ReplicatedMap<u64, u64>;
@@ -11,7 +12,7 @@ type Map = ReplicatedMap<u64, u64>;
 const AT: CommandContext =
     CommandContext { term: Term(1), index: LogIndex(7), log_time: Hlc(1), offset: 0 };
 
-fn hosted() -> Hosted<Map> {
+fn hosted() -> Hosted {
     let bounds =
         Bounds { backlog_bytes: 1_000, piece_bytes: 16, unsent_bytes: 100, ..Bounds::DEFAULT };
     Hosted::new(Box::new(Encoded::<Map>(InMemory::default())), Build::of::<Map>(), bounds)
@@ -23,7 +24,11 @@ fn insert(key: u64) -> Vec<u8> {
         .expect("numbers")
 }
 
-fn snapshot(machine: &mut Hosted<Map>) -> Vec<u8> {
+fn words(reply: &DeferredReply) -> String {
+    reply.with_bytes(describe_reply::<MapReply<u64, u64>>)
+}
+
+fn snapshot(machine: &mut Hosted) -> Vec<u8> {
     let mut bytes = Vec::new();
     machine.begin_snapshot();
     while !machine.snapshot_piece(0, &mut bytes) {
@@ -32,7 +37,7 @@ fn snapshot(machine: &mut Hosted<Map>) -> Vec<u8> {
     bytes
 }
 
-fn restore(machine: &mut Hosted<Map>, mut bytes: &[u8]) -> Result<RestoreProgress, RestoreError> {
+fn restore(machine: &mut Hosted, mut bytes: &[u8]) -> Result<RestoreProgress, RestoreError> {
     machine.begin_restore();
     loop {
         match machine.restore_piece(&mut bytes, true, 1)? {
@@ -50,7 +55,7 @@ fn no_entry_is_taken_while_the_backlog_is_full() {
     assert!(replies.iter().all(DeferredReply::is_pending));
     machine.wait();
     assert!(!machine.is_waiting() && machine.admit_entry(AT.term));
-    assert_eq!(format!("{:?}", replies[9]), "Written(10)");
+    assert_eq!(words(&replies[9]), "Written(10)");
 }
 
 #[test]
@@ -107,5 +112,5 @@ fn all_entries_that_are_due_expire_at_once() {
     let reply = machine.apply(AT, &command(MapCommand::Remove { key: 1_999 }));
     machine.submit();
     machine.wait();
-    assert_eq!(format!("{reply:?}"), "Removed(false)");
+    assert_eq!(words(&reply), "Removed(false)");
 }

@@ -20,6 +20,18 @@ use std::ops::RangeBounds;
 
 /// An ordered map with transactions, watches, leases and locks. Its calls are those of [`Handle`](crate::Handle); its own
 /// methods are for local reads.
+///
+/// # Example
+/// ```no_run
+/// use posthaste::machine::{Error, Handle, ReplicatedMap, prefix};
+///
+/// async fn list_prices(prices: &Handle<ReplicatedMap<String, u64>>) -> Result<(), Error> {
+///     prices.insert("shoes/boots".to_owned(), 90).await?;
+///     let page = prices.scan(prefix("shoes/"), 100).await?;
+///     println!("{:?} at revision {}", page.entries, page.revision);
+///     Ok(())
+/// }
+/// ```
 #[derive(Debug)]
 pub struct ReplicatedMap<K, V>(Store<K, Opaque>, PhantomData<V>);
 

@@ -1,19 +1,23 @@
 //! Configures a node, and starts it.
 
 use super::error::StartError;
+use super::lifecycle::Launched;
 #[cfg(not(feature = "sim"))]
 use super::real::launch;
 use super::running::Node;
 use super::settings::{FirstStart, Settings};
 #[cfg(feature = "sim")]
 use super::simulated::launch;
+use crate::disk::DiskMachine;
 use crate::handle::Handle;
+use crate::host::Build;
 use crate::replicable::Replicable;
 use client::{Client, NodeId};
 use server::monitor::Phase;
 use server::security::Secret;
 use std::marker::PhantomData;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -21,6 +25,21 @@ use tokio::time::timeout;
 const SELF_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Begins to configure a node of `M` that keeps its files in the directory `data`.
+///
+/// # Example
+/// The first of three initial members. The other two run the same with their own numbers and directories.
+///
+/// ```no_run
+/// use posthaste::machine::{ReplicatedList, replicate};
+///
+/// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+/// let members = ["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"].map(String::from);
+/// let node = replicate::<ReplicatedList<String>>("data/1").founder(1, &members).start().await?;
+/// node.push_back("first".to_owned()).await?;
+/// node.shutdown().await?;
+/// # Ok(())
+/// # }
+/// ```
 pub fn replicate<M: Replicable>(data: impl Into<PathBuf>) -> Builder<M> {
     Builder(Settings { data: data.into(), ..Settings::default() }, PhantomData)
 }
@@ -147,34 +166,39 @@ impl<M: Replicable> Builder<M> {
     /// # Errors
     /// See [`StartError`].
     pub async fn start(self) -> Result<Node<M>, StartError> {
-        self.0.check()?;
-        let (node, endpoint) = launch::<M>(self.0).await?;
-        let phase = node
-            .lifecycle
-            .monitor
-            .phase()
-            .wait_for(|it| (it != Phase::Opening).then_some(it))
-            .await;
-        if phase == Phase::Stopped {
-            let error = node.lifecycle.take_result().await.expect_err("nobody has stopped it");
-            return Err(node
-                .link
-                .exchange()
-                .failure
-                .take()
-                .map_or(error.into(), StartError::Machine));
-        }
-        let (address, client) = (endpoint.addresses[0].clone(), endpoint.client::<M>()?);
-        if phase != Phase::Bootstrapping
-            && timeout(SELF_CONNECT_TIMEOUT, connected(&client)).await.is_err()
-        {
-            tracing::warn!(
-                "node {} cannot be reached at its address {address}; if it has moved, start it with `address`",
-                node.id
-            );
-        }
+        const { assert!(M::Store::VERSION >= 1, "VERSION counts from 1") };
+        let (node, client) = start_boxed(self.0, Build::of::<M>()).await?;
         Ok(Node::new(node, Handle::new(client)?))
     }
+}
+
+type Started = Result<(Launched, Client), StartError>;
+
+/// A future is compiled in the crate that polls it, unless it is boxed. So this keeps the engine out of the user's crate.
+#[inline(never)]
+fn start_boxed(settings: Settings, build: Build) -> Pin<Box<dyn Future<Output = Started> + Send>> {
+    Box::pin(start(settings, build))
+}
+
+async fn start(settings: Settings, build: Build) -> Started {
+    settings.check()?;
+    let (node, endpoint) = launch(settings, build).await?;
+    let phase =
+        node.lifecycle.monitor.phase().wait_for(|it| (it != Phase::Opening).then_some(it)).await;
+    if phase == Phase::Stopped {
+        let error = node.lifecycle.take_result().await.expect_err("nobody has stopped it");
+        return Err(node.link.exchange().failure.take().map_or(error.into(), StartError::Machine));
+    }
+    let (address, client) = (endpoint.addresses[0].clone(), endpoint.client(build.machine_name())?);
+    if phase != Phase::Bootstrapping
+        && timeout(SELF_CONNECT_TIMEOUT, connected(&client)).await.is_err()
+    {
+        tracing::warn!(
+            "node {} cannot be reached at its address {address}; if it has moved, start it with `address`",
+            node.id
+        );
+    }
+    Ok((node, client))
 }
 
 async fn connected(client: &Client) {

@@ -4,7 +4,6 @@ use super::error::{NodeFailure, StartError};
 use super::settings::Settings;
 use crate::host::Hosted;
 use crate::host::link::Link;
-use crate::replicable::Replicable;
 use client::{Client, MachineName, NodeId, Options};
 use server::monitor::Monitored;
 use server::published::Published;
@@ -93,20 +92,15 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    pub(super) fn client<M: Replicable>(self) -> Result<Client, StartError> {
+    pub(super) fn client(self, machine: MachineName) -> Result<Client, StartError> {
         let pass =
             self.secret.map(|secret| secret.administrator(self.addresses.clone())).transpose()?;
-        Ok(Client::spawn(
-            &self.addresses,
-            self.options,
-            pass,
-            Some(MachineName::of::<Hosted<M>>()),
-        )?)
+        Ok(Client::spawn(&self.addresses, self.options, pass, Some(machine))?)
     }
 }
 
 /// Runs the node's loop until a graceful shutdown or a failure.
-pub(super) async fn serve<M: Replicable>(
+pub(super) async fn serve(
     settings: Settings,
     (lifecycle, monitored): (Arc<Lifecycle>, Monitored),
     (mut config, mut ports, mut options): (
@@ -114,7 +108,7 @@ pub(super) async fn serve<M: Replicable>(
         MachinePorts<impl DiskPort, impl ClockPort>,
         RunOptions,
     ),
-    machine: Hosted<M>,
+    machine: Hosted,
 ) -> Result<(), NodeError> {
     settings.apply(&mut config, &mut options);
     ports.attach(monitored);

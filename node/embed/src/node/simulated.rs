@@ -3,11 +3,9 @@
 use super::error::StartError;
 use super::lifecycle::{Endpoint, Launched, Lifecycle, serve};
 use super::settings::{FirstStart, Settings};
-use crate::disk::{DiskMachine, StoreError};
-use crate::host::backend::{Backend, Encoded};
+use crate::disk::StoreError;
 use crate::host::link::Link;
 use crate::host::{Bounds, Build, Hosted};
-use crate::replicable::Replicable;
 use crate::simulation::file::SimulatedFile;
 use client::Options;
 use server::monitor::Phase;
@@ -19,8 +17,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
-pub(super) async fn launch<M: Replicable>(
+pub(super) async fn launch(
     settings: Settings,
+    build: Build,
 ) -> Result<(Launched, Endpoint), StartError> {
     let is_founder = matches!(settings.first_start, None | Some(FirstStart::Found { .. }));
     let host = Host::current().filter(|_| is_founder).ok_or(StartError::NotSimulated)?;
@@ -28,7 +27,7 @@ pub(super) async fn launch<M: Replicable>(
     let (identity, secret) = (config.identity.clone(), settings.secret.clone());
     options.security =
         secret.as_ref().map(|secret| Security::new(secret, &identity, false)).transpose()?;
-    let machine = open::<M>(&host, settings.bounds())
+    let machine = open(&host, build, settings.bounds())
         .map_err(|error| StartError::Machine(error.to_string()))?;
     let (link, (lifecycle, monitored), (close, closed)) =
         (machine.link(), Lifecycle::new(), oneshot::channel());
@@ -43,10 +42,10 @@ pub(super) async fn launch<M: Replicable>(
     Ok((Launched { id: identity.node, link, lifecycle, _runner: Box::new(runner) }, endpoint))
 }
 
-fn open<M: Replicable>(host: &Host, bounds: Bounds) -> Result<Hosted<M>, StoreError> {
+fn open(host: &Host, mut build: Build, bounds: Bounds) -> Result<Hosted, StoreError> {
     let file = host.store(|| SimulatedFile::new(host.cluster().seed(), host.number()));
     file.lose_power();
-    let (mut backend, mut build) = (Encoded::<M>(M::Store::open(file.open())?), Build::of::<M>());
+    let mut backend = (build.open)(file.open())?;
     if backend.built_in().is_some() && !host.is_upgraded() {
         build.version = 1;
     }
@@ -58,7 +57,7 @@ fn open<M: Replicable>(host: &Host, bounds: Bounds) -> Result<Hosted<M>, StoreEr
         unsent_bytes: lowered(bounds.unsent_bytes),
         ..bounds
     };
-    Hosted::new(Box::new(backend), build, bounds)
+    Hosted::new(backend, build, bounds)
 }
 
 async fn work(

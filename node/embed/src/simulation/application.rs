@@ -4,16 +4,14 @@ use super::caller::{ClientCode, Runner};
 use super::file::SimulatedFile;
 use super::ledger::{SharedLedger, Simulated, describe_command, describe_query, guarded};
 use super::probe::Probe;
-use super::reference::{Checks, Reference};
-use crate::disk::{DiskMachine, StoreError};
-use crate::host::backend::{Backend, Encoded};
+use super::reference::{AnyReference, Checks, Reference};
+use crate::host::backend::Backend;
 use crate::host::link::Link;
-use crate::host::reply::DeferredReply;
+use crate::host::reply::{DeferredReply, describe_reply};
 use crate::host::{Bounds, Build, Hosted};
 use crate::replicable::Replicable;
-use crate::storage::Storage;
 use engine::ids::NodeId;
-use sim::harness::{Application, Case, ClientStep, run_case};
+use sim::harness::{Application, Case, ClientStep, ReplyFormat, run_case};
 use sim::oracle::{Rule, Violation};
 use sim::outcome::{Outcome, Verdict};
 use sim::state_machine::Operation;
@@ -22,53 +20,99 @@ use sim::trace::Trace;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A build of the machine, whatever its type.
-#[derive(Clone, Copy)]
-pub(super) struct Program {
-    build: Build,
-    open: fn(Storage) -> Result<Box<dyn Backend>, StoreError>,
-}
-
-impl Program {
-    pub(super) fn of<M: Replicable>() -> Self {
-        Self {
-            build: Build::of::<M>(),
-            open: |storage| Ok(Box::new(Encoded::<M>(M::Store::open(storage)?))),
-        }
-    }
-}
-
 /// All that the user has said about a test.
 pub(super) struct Setup<M: Replicable> {
-    pub(super) clients: Vec<ClientCode<M>>,
+    pub(super) clients: Vec<ClientCode>,
     pub(super) checks: Checks<M>,
-    pub(super) older: Option<Program>,
+    pub(super) older: Option<Build>,
 }
 
 impl<M: Simulated> Setup<M> {
     pub(super) fn run(&self, case: &Case, trace: Trace) -> Outcome {
-        let runner = |(client, code): (u64, &ClientCode<M>)| {
-            let rounds = case.rounds.iter().filter(|round| round.client == client);
-            Runner::new(code.clone(), case.scenario.seed, rounds.copied().collect())
-        };
-        let (clients, ledger) =
-            ((0..).zip(&self.clients).map(runner).collect(), SharedLedger::default());
-        let run = Run {
-            setup: self,
-            case,
-            clients,
-            nodes: BTreeMap::new(),
-            ledger: ledger.clone(),
-            has_faults: true,
-        };
-        let mut outcome = run_case(case, run, trace);
-        if let (Verdict::Safety(violation), Some(note)) =
-            (&mut outcome.verdict, &ledger.lock().lossy_snapshot)
-        {
-            violation.explanation += &format!("\n{note}");
-        }
-        outcome
+        run(self, &self.clients, case, trace)
     }
+}
+
+/// The parts of a run that depend on the machine's type.
+trait Subject {
+    fn build(&self) -> Build;
+    fn older_build(&self) -> Option<Build>;
+    fn reference(&self, ledger: SharedLedger) -> Box<dyn AnyReference + '_>;
+    /// Wraps a node's store in a [`Probe`].
+    fn probe(
+        &self,
+        backend: Box<dyn Backend>,
+        node: NodeId,
+        is_older: bool,
+        file: SimulatedFile,
+        ledger: SharedLedger,
+    ) -> Box<dyn Backend>;
+    fn describe(&self, operation: &Operation) -> String;
+    fn reply_format(&self) -> ReplyFormat<DeferredReply>;
+}
+
+impl<M: Simulated> Subject for Setup<M> {
+    fn build(&self) -> Build {
+        Build::of::<M>()
+    }
+
+    fn older_build(&self) -> Option<Build> {
+        self.older
+    }
+
+    fn reference(&self, ledger: SharedLedger) -> Box<dyn AnyReference + '_> {
+        Box::new(Reference::new(&self.checks, ledger))
+    }
+
+    fn probe(
+        &self,
+        backend: Box<dyn Backend>,
+        node: NodeId,
+        is_older: bool,
+        file: SimulatedFile,
+        ledger: SharedLedger,
+    ) -> Box<dyn Backend> {
+        Box::new(Probe::<M>::new(backend, node, is_older, file, ledger))
+    }
+
+    fn describe(&self, operation: &Operation) -> String {
+        match operation {
+            Operation::Command(command) => describe_command::<M>(command),
+            Operation::Query(query) => describe_query::<M>(query),
+        }
+    }
+
+    fn reply_format(&self) -> ReplyFormat<DeferredReply> {
+        ReplyFormat {
+            is_same: DeferredReply::is_same::<M::Reply>,
+            describe: |reply| reply.with_bytes(describe_reply::<M::Reply>),
+        }
+    }
+}
+
+/// Not generic, so that the simulated world is compiled once, in this crate.
+#[inline(never)]
+fn run(subject: &dyn Subject, clients: &[ClientCode], case: &Case, trace: Trace) -> Outcome {
+    let runner = |(client, code): (u64, &ClientCode)| {
+        let rounds = case.rounds.iter().filter(|round| round.client == client);
+        Runner::new(code.clone(), case.scenario.seed, rounds.copied().collect())
+    };
+    let (clients, ledger) = ((0..).zip(clients).map(runner).collect(), SharedLedger::default());
+    let run = Run {
+        subject,
+        case,
+        clients,
+        nodes: BTreeMap::new(),
+        ledger: ledger.clone(),
+        has_faults: true,
+    };
+    let mut outcome = run_case(case, run, trace);
+    if let (Verdict::Safety(violation), Some(note)) =
+        (&mut outcome.verdict, &ledger.lock().lossy_snapshot)
+    {
+        violation.explanation += &format!("\n{note}");
+    }
+    outcome
 }
 
 /// A node's file, and the worker of its latest process.
@@ -77,25 +121,25 @@ struct Host {
     link: Option<Arc<Link>>,
 }
 
-struct Run<'r, M: Replicable> {
-    setup: &'r Setup<M>,
+struct Run<'r> {
+    subject: &'r dyn Subject,
     case: &'r Case,
-    clients: Vec<Runner<M>>,
+    clients: Vec<Runner>,
     nodes: BTreeMap<NodeId, Host>,
     ledger: SharedLedger,
     has_faults: bool,
 }
 
-impl<'r, M: Simulated> Application for Run<'r, M> {
-    type Machine = Hosted<M>;
-    type Reference = Reference<'r, M>;
+impl<'r> Application for Run<'r> {
+    type Machine = Hosted;
+    type Reference = Box<dyn AnyReference + 'r>;
     const IS_DETACHED: bool = true;
 
     fn reference(&mut self) -> Self::Reference {
-        Reference::new(&self.setup.checks, self.ledger.clone())
+        self.subject.reference(self.ledger.clone())
     }
 
-    fn start(&mut self, node: NodeId, now_us: u64) -> Result<Hosted<M>, Violation> {
+    fn start(&mut self, node: NodeId, now_us: u64) -> Result<Hosted, Violation> {
         let seed = self.case.scenario.seed;
         let host = self
             .nodes
@@ -106,8 +150,9 @@ impl<'r, M: Simulated> Application for Run<'r, M> {
             // A process that was killed closes nothing, so how its store takes that does not count.
             let _ = sim::sweep::catch_panic(|| link.drop_worker());
         }
-        let older = self.setup.older.filter(|_| self.case.runs_older_build(node.0, now_us));
-        let Program { build, open } = older.unwrap_or(Program::of::<M>());
+        let older =
+            self.subject.older_build().filter(|_| self.case.runs_older_build(node.0, now_us));
+        let build = older.unwrap_or(self.subject.build());
         let mut stream = Stream::of(seed, "bounds of a worker", node.0);
         let backlog_bytes = stream.pick(&[1, 1_000, Bounds::DEFAULT.backlog_bytes]);
         let bounds = Bounds {
@@ -116,14 +161,14 @@ impl<'r, M: Simulated> Application for Run<'r, M> {
             ..Bounds::DEFAULT
         };
         let machine = guarded(|| {
-            let probe = Probe::<M>::new(
-                open(storage)?,
+            let probe = self.subject.probe(
+                (build.open)(storage)?,
                 node,
                 older.is_some(),
                 host.file.clone(),
                 self.ledger.clone(),
             );
-            Hosted::new(Box::new(probe), build, bounds)
+            Hosted::new(probe, build, bounds)
         });
         let machine = machine.map_err(|what| {
             Violation::new(Rule::Recovery, now_us, format!("on node {node}, `open` {what}"))
@@ -147,7 +192,7 @@ impl<'r, M: Simulated> Application for Run<'r, M> {
         })
     }
 
-    fn on_reply(&mut self, client: u64, reply: Option<DeferredReply<M::Reply>>) {
+    fn on_reply(&mut self, client: u64, reply: Option<DeferredReply>) {
         self.clients[client as usize].on_reply(reply);
     }
 
@@ -161,10 +206,11 @@ impl<'r, M: Simulated> Application for Run<'r, M> {
     }
 
     fn describe(&self, operation: &Operation) -> String {
-        match operation {
-            Operation::Command(command) => describe_command::<M>(command),
-            Operation::Query(query) => describe_query::<M>(query),
-        }
+        self.subject.describe(operation)
+    }
+
+    fn reply_format(&self) -> ReplyFormat<DeferredReply> {
+        self.subject.reply_format()
     }
 
     fn has_work(&self, node: NodeId) -> bool {

@@ -15,13 +15,29 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::fmt;
 use std::future::poll_fn;
+use std::marker::PhantomData;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 type Running = Pin<Box<dyn Future<Output = ()>>>;
-pub(super) type ClientCode<M> = Rc<dyn Fn(Caller<M>) -> Running>;
+
+/// Begins a round of the client with this number.
+#[derive(Clone)]
+pub(super) struct ClientCode(Rc<dyn Fn(u64, Rc<Mailbox>) -> Running>);
+
+impl ClientCode {
+    pub(super) fn new<M: Replicable>(
+        code: impl AsyncFn(Caller<M>) -> Result<(), Error> + 'static,
+    ) -> Self {
+        let code = Rc::new(code);
+        Self(Rc::new(move |id, mailbox| {
+            let (code, caller) = (code.clone(), Caller { id, mailbox, machine: PhantomData });
+            Box::pin(async move { drop(code(caller).await) })
+        }))
+    }
+}
 
 enum Wish {
     Ask(Operation),
@@ -29,17 +45,18 @@ enum Wish {
 }
 
 /// What passes between a client's code and the simulator.
-struct Mailbox<R> {
+struct Mailbox {
     stream: RefCell<Stream>,
     wish: Cell<Option<Wish>>,
     /// Set when the wish is fulfilled, with the reply if there is one.
-    outcome: Cell<Option<Option<DeferredReply<R>>>>,
+    outcome: Cell<Option<Option<DeferredReply>>>,
 }
 
 /// A client of a simulated cluster. It makes one call at a time, and retries it until it is answered.
 pub struct Caller<M: Replicable> {
     id: u64,
-    mailbox: Rc<Mailbox<M::Reply>>,
+    mailbox: Rc<Mailbox>,
+    machine: PhantomData<fn() -> M>,
 }
 
 impl<M: Replicable> fmt::Debug for Caller<M> {
@@ -88,11 +105,11 @@ impl<M: Replicable> Caller<M> {
         self.wait_for(Wish::Sleep(span)).await;
     }
 
-    async fn call(&self, operation: Operation) -> Result<DeferredReply<M::Reply>, Error> {
+    async fn call(&self, operation: Operation) -> Result<DeferredReply, Error> {
         self.wait_for(Wish::Ask(operation)).await.ok_or(Error::Call(Unknown::SessionExpired.into()))
     }
 
-    async fn wait_for(&self, wish: Wish) -> Option<DeferredReply<M::Reply>> {
+    async fn wait_for(&self, wish: Wish) -> Option<DeferredReply> {
         assert!(
             self.mailbox.wish.replace(Some(wish)).is_none(),
             "a simulated client makes one call at a time"
@@ -102,16 +119,16 @@ impl<M: Replicable> Caller<M> {
 }
 
 /// Runs the rounds of one client, one after another.
-pub(super) struct Runner<M: Replicable> {
-    code: ClientCode<M>,
+pub(super) struct Runner {
+    code: ClientCode,
     seed: u64,
     rounds: VecDeque<Round>,
-    running: Option<(Running, Rc<Mailbox<M::Reply>>)>,
+    running: Option<(Running, Rc<Mailbox>)>,
     sleeps_until_us: u64,
 }
 
-impl<M: Replicable> Runner<M> {
-    pub(super) fn new(code: ClientCode<M>, seed: u64, rounds: VecDeque<Round>) -> Self {
+impl Runner {
+    pub(super) fn new(code: ClientCode, seed: u64, rounds: VecDeque<Round>) -> Self {
         Self { code, seed, rounds, running: None, sleeps_until_us: 0 }
     }
 
@@ -156,11 +173,10 @@ impl<M: Replicable> Runner<M> {
         let Round { client, number, .. } = self.rounds.pop_front().expect("a round is due");
         let stream = RefCell::new(Stream::decision(self.seed, "round", [client, number]));
         let mailbox = Rc::new(Mailbox { stream, wish: Cell::new(None), outcome: Cell::new(None) });
-        self.running =
-            Some(((self.code)(Caller { id: client, mailbox: mailbox.clone() }), mailbox));
+        self.running = Some(((self.code.0)(client, mailbox.clone()), mailbox));
     }
 
-    pub(super) fn on_reply(&mut self, reply: Option<DeferredReply<M::Reply>>) {
+    pub(super) fn on_reply(&mut self, reply: Option<DeferredReply>) {
         self.running.as_ref().expect("it has made a call").1.outcome.set(Some(reply));
     }
 

@@ -17,8 +17,9 @@ pub use reference::Model;
 pub use sim::harness::Failure;
 
 use crate::error::Error;
+use crate::host::Build;
 use crate::replicable::Replicable;
-use application::{Program, Setup};
+use application::Setup;
 use caller::ClientCode;
 use engine::probes::Probe;
 use reference::Checks;
@@ -57,12 +58,7 @@ impl<M: Simulated> Simulation<M> {
         count: usize,
         code: impl AsyncFn(Caller<M>) -> Result<(), Error> + 'static,
     ) -> Self {
-        let code = Rc::new(code);
-        let code: ClientCode<M> = Rc::new(move |caller| {
-            let code = code.clone();
-            Box::pin(async move { drop(code(caller).await) })
-        });
-        self.setup.clients.extend(std::iter::repeat_n(code, count));
+        self.setup.clients.extend(std::iter::repeat_n(ClientCode::new(code), count));
         self
     }
 
@@ -91,7 +87,7 @@ impl<M: Simulated> Simulation<M> {
 
     /// Starts the founders with the build `Old` of the same machine, and upgrades most of them during the run.
     pub fn upgraded_from<Old: Replicable>(mut self) -> Self {
-        self.setup.older = Some(Program::of::<Old>());
+        self.setup.older = Some(Build::of::<Old>());
         self
     }
 

@@ -13,7 +13,7 @@ use crate::codec::fingerprint::Fingerprint;
 use crate::codec::{self, TypedReply};
 use crate::disk::{Records, StoreError};
 use crate::host::backend::Backend;
-use crate::host::reply::{DeferredReply, is_same_reply};
+use crate::host::reply::{describe_reply, is_same_reply};
 use crate::replicable::MemoryState;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, NodeId};
@@ -192,8 +192,7 @@ impl<M: Simulated> Probe<M> {
             .get(&step.place())
             .filter(|line| !is_same_reply::<M::Reply>(&line.reply, &reply))
         {
-            let [expected, found] = [&line.reply, &reply]
-                .map(|it| format!("{:?}", DeferredReply::<M::Reply>::ready(it.clone())));
+            let [expected, found] = [&line.reply, &reply].map(|it| describe_reply::<M::Reply>(it));
             let (sides, cause) = (
                 side_by_side([("expected", &expected), ("found", &found)]),
                 self.cause(&ledger, &reply, &line.reply),

@@ -9,7 +9,7 @@ use crate::codec::{self, TypedReply};
 use crate::disk::{DiskMachine, StoreError};
 use crate::handle::own_reply;
 use crate::host::backend::{Backend, Encoded};
-use crate::host::reply::{DeferredReply, is_same_reply};
+use crate::host::reply::{DeferredReply, describe_reply, is_same_reply};
 use crate::replicable::Replicable;
 use engine::agreement::Agreement;
 use engine::hlc::Hlc;
@@ -146,8 +146,7 @@ impl<'c, M: Simulated> Reference<'c, M> {
         else {
             return Ok(());
         };
-        let [before, after] = [before, after]
-            .map(|mut all| format!("{:?}", DeferredReply::<M::Reply>::ready(all.swap_remove(at))));
+        let [before, after] = [before, after].map(|all| describe_reply::<M::Reply>(&all[at]));
         let what = format!(
             "changes the reply to `{}`, and `next_deadline` had not announced it; without traffic it would never happen{}",
             describe_query::<M>(&queries[at]),
@@ -186,38 +185,60 @@ fn check_reply<M: Simulated>(
     {
         return Ok(bytes);
     }
-    let read = format!("{:?}", DeferredReply::<M::Reply>::ready(bytes));
+    let read = describe_reply::<M::Reply>(&bytes);
     Err(by_application(format!(
         "gets a reply that is read back wrongly{}",
         side_by_side([("written", &words), ("read", &read)])
     )))
 }
 
-/// The simulator only applies entries to its reference, and asks it queries.
-impl<M: Simulated> StateMachine for Reference<'_, M> {
-    type Reply = DeferredReply<M::Reply>;
+/// A [`Reference`], whatever its machine. Replies are encoded.
+pub(super) trait AnyReference {
+    fn context(&mut self) -> &mut EntryContext;
+    fn step(&mut self, step: Step) -> Vec<u8>;
+    fn answer(&self, query: &[u8]) -> Vec<u8>;
+}
 
-    fn advance(&mut self, index: LogIndex, log_time: Hlc) {
-        self.run(Step::Advance(index, log_time, self.context));
+impl<M: Simulated> AnyReference for Reference<'_, M> {
+    fn context(&mut self) -> &mut EntryContext {
+        &mut self.context
     }
 
-    fn agree(&mut self, _: LogIndex, agreement: &Agreement) {
-        self.context.version = agreement.machine_version;
+    fn step(&mut self, step: Step) -> Vec<u8> {
+        self.run(step)
     }
 
-    fn apply(&mut self, context: CommandContext, command: &[u8]) -> Self::Reply {
-        DeferredReply::ready(self.run(Step::Command(context, command.to_vec())))
-    }
-
-    fn query(&self, query: &[u8]) -> Self::Reply {
+    fn answer(&self, query: &[u8]) -> Vec<u8> {
         let mut recent = self.recent_queries.borrow_mut();
         recent.retain(|other| other != query);
         recent.push_front(query.to_vec());
         recent.truncate(RECENT_QUERIES_MAX);
-        DeferredReply::ready(self.query_checked(query).unwrap_or_else(|(rule, what)| {
+        self.query_checked(query).unwrap_or_else(|(rule, what)| {
             self.ledger.lock().report(rule, format!("`{}` {what}", describe_query::<M>(query)));
             Vec::new()
-        }))
+        })
+    }
+}
+
+/// The simulator only applies entries to its reference, and asks it queries.
+impl StateMachine for Box<dyn AnyReference + '_> {
+    type Reply = DeferredReply;
+
+    fn advance(&mut self, index: LogIndex, log_time: Hlc) {
+        let context = *self.context();
+        self.step(Step::Advance(index, log_time, context));
+    }
+
+    fn agree(&mut self, _: LogIndex, agreement: &Agreement) {
+        self.context().version = agreement.machine_version;
+    }
+
+    fn apply(&mut self, context: CommandContext, command: &[u8]) -> Self::Reply {
+        DeferredReply::ready(self.step(Step::Command(context, command.to_vec())))
+    }
+
+    fn query(&self, query: &[u8]) -> Self::Reply {
+        DeferredReply::ready(self.answer(query))
     }
 
     /// As that of the nodes, whose states `probe` compares.

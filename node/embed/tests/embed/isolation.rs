@@ -179,7 +179,7 @@ async fn a_query_that_hangs_is_not_taken_to_the_next_leader() {
 #[tokio::test]
 async fn an_interrupted_watch_holds_one_long_poll_and_a_dropped_one_none() {
     let hosts = Hosts::new();
-    let map = hosts.start::<ReplicatedMap<u8, u8>>(1, 1).await;
+    let map = hosts.start::<ReplicatedMap<u8, String>>(1, 1).await;
     let polls = async || map.client().usage().await.unwrap().pool(Pool::Watches).unwrap().used;
     let mut watch = map.watch_key(1);
     watch.next().await.unwrap();

@@ -4,6 +4,8 @@
 #[cfg(feature = "sim")]
 extern crate madsim_tokio as tokio;
 
+#[cfg(target_os = "linux")]
+mod code_size;
 #[cfg(not(feature = "sim"))]
 mod hosts;
 #[cfg(not(feature = "sim"))]

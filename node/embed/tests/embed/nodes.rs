@@ -174,7 +174,7 @@ async fn a_user_may_do_only_what_the_machine_permits() {
 #[tokio::test]
 async fn another_machine_gets_no_call_no_place_and_no_directory() {
     let hosts = Hosts::new();
-    let list = hosts.start::<ReplicatedList<u8>>(1, 1).await;
+    let list = hosts.start::<ReplicatedList<u64>>(1, 1).await;
     assert_eq!(list.push_back(7).await, Ok(1));
     let is_refused = |error: &dyn std::error::Error| {
         assert!(error.to_string().contains("`posthaste.list`"), "{error}")
@@ -259,7 +259,7 @@ async fn watches_see_writes_and_expiry_through_a_change_of_leader_and_leave_noth
 #[tokio::test]
 async fn a_feed_has_every_command_after_its_state_and_ends_rather_than_skip_one() {
     let hosts = Hosts::new();
-    let node = hosts.start::<ReplicatedMap<u64, String>>(1, 1).await;
+    let node = hosts.start::<ReplicatedMap<u8, String>>(1, 1).await;
     node.insert(0, String::new()).await.unwrap();
     let (state, mut feed) = node.follow(|map| format!("{map:?}")).await.unwrap();
     assert!(state.contains("revision: 1"), "{state}");
@@ -268,7 +268,7 @@ async fn a_feed_has_every_command_after_its_state_and_ends_rather_than_skip_one(
         node.insert(key, "x".repeat(500_000)).await.unwrap();
         let seen = feed.next().await.unwrap();
         assert!(matches!(seen.command, MapCommand::Insert { key: seen, .. } if seen == key));
-        assert_eq!(seen.reply, MapReply::Written(key + 1));
+        assert_eq!(seen.reply, MapReply::Written(u64::from(key) + 1));
     }
     let mut kept = 0;
     while unread.next().await.is_ok() {

@@ -184,8 +184,9 @@ async fn a_backup_becomes_a_new_cluster_of_the_same_machine_and_as_secured() {
         replicate::<Sum<1>>(&data).restoring(address, &file).start().await.unwrap_err(),
         "give a secret",
     );
-    let other =
-        replicate::<ReplicatedMap<u8, u8>>(&data).secret(secret.clone()).restoring(address, &file);
+    let other = replicate::<ReplicatedMap<u8, String>>(&data)
+        .secret(secret.clone())
+        .restoring(address, &file);
     refusal(other.start().await.unwrap_err(), "contains the state machine `sum`");
     let restore =
         |file| replicate::<Sum<1>>(&data).secret(secret.clone()).restoring(address, file).start();

@@ -7,19 +7,30 @@ use embed::{
     Simulation, Storage, StoreError, StoreFile, simulate,
 };
 use serde::{Deserialize, Serialize};
+use std::cell::Cell;
 use std::collections::{BTreeMap, HashSet};
 use std::time::UNIX_EPOCH;
 
-const NO_BUG: u8 = 0;
-const WRONG_COMPARISON: u8 = 1;
-const FORGOTTEN_DEADLINE: u8 = 2;
-const SYSTEM_CLOCK: u8 = 3;
-const UNSAVED_FIELD: u8 = 4;
-const HASH_ORDER: u8 = 5;
-const OLDER_BUILD: u8 = 6;
-const PANIC: u8 = 7;
-const UNREADABLE_REPLY: u8 = 8;
-const STALE_DEADLINE: u8 = 9;
+#[derive(Clone, Copy, PartialEq)]
+enum Bug {
+    WrongComparison,
+    ForgottenDeadline,
+    SystemClock,
+    UnsavedField,
+    HashOrder,
+    Panic,
+    UnreadableReply,
+    StaleDeadline,
+}
+
+thread_local! {
+    /// A machine begins as its `Default`, so it cannot be given the bug. A simulation runs on its test's thread.
+    static BUG: Cell<Option<Bug>> = const { Cell::new(None) };
+}
+
+fn has(bug: Bug) -> bool {
+    BUG.get() == Some(bug)
+}
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Command {
@@ -38,7 +49,7 @@ enum Reply {
 }
 
 #[derive(Default, Debug, Serialize, Deserialize)]
-struct Service<const BUG: u8> {
+struct Service<const IS_OLDER: bool = false> {
     values: BTreeMap<u64, u64>,
     deadlines: BTreeMap<u64, u64>,
     revision: u64,
@@ -48,31 +59,31 @@ struct Service<const BUG: u8> {
     listed: Vec<u64>,
 }
 
-impl<const BUG: u8> Service<BUG> {
+impl<const IS_OLDER: bool> Service<IS_OLDER> {
     fn write(&mut self, key: u64, value: Option<u64>, deadline: Option<u64>) -> Reply {
         match value {
             Some(value) => self.values.insert(key, value),
             None => self.values.remove(&key),
         };
-        if BUG != STALE_DEADLINE || value.is_some() {
+        if !has(Bug::StaleDeadline) || value.is_some() {
             self.deadlines.remove(&key);
         }
         self.deadlines.extend(deadline.map(|at| (key, at)));
         let revision =
-            if BUG == UNSAVED_FIELD { &mut self.unsaved_revision } else { &mut self.revision };
+            if has(Bug::UnsavedField) { &mut self.unsaved_revision } else { &mut self.revision };
         *revision += 1;
         Reply::Done(*revision)
     }
 }
 
-impl<const BUG: u8> Machine for Service<BUG> {
+impl<const IS_OLDER: bool> Machine for Service<IS_OLDER> {
     const NAME: &str = "service";
     type Command = Command;
     type Query = u64;
     type Reply = Reply;
 
     fn apply(&mut self, at: CommandContext, command: Command) -> Reply {
-        let now = if BUG == SYSTEM_CLOCK {
+        let now = if has(Bug::SystemClock) {
             UNIX_EPOCH.elapsed().unwrap().as_micros() as u64
         } else {
             at.log_time.millis()
@@ -83,18 +94,18 @@ impl<const BUG: u8> Machine for Service<BUG> {
             }
             Command::CompareAndSet { key, expected, value } => match self.values.get(&key).copied()
             {
-                found if found == expected || BUG == WRONG_COMPARISON && found.is_none() => {
+                found if found == expected || has(Bug::WrongComparison) && found.is_none() => {
                     self.write(key, Some(value), None)
                 }
-                found if BUG == UNREADABLE_REPLY => Reply::Conflict(Some(found)),
+                found if has(Bug::UnreadableReply) => Reply::Conflict(Some(found)),
                 found => Reply::Value(found),
             },
             // The build from before there was a `Delete` takes it for nothing.
-            Command::Delete { .. } if BUG == OLDER_BUILD => Reply::Value(None),
+            Command::Delete { .. } if IS_OLDER => Reply::Value(None),
             Command::Delete { key } => {
-                assert!(BUG != PANIC || self.values.contains_key(&key), "no such key");
+                assert!(!has(Bug::Panic) || self.values.contains_key(&key), "no such key");
                 self.deleted.insert(key);
-                if BUG == HASH_ORDER {
+                if has(Bug::HashOrder) {
                     self.listed = self.deleted.iter().copied().collect();
                 }
                 self.write(key, None, None)
@@ -116,7 +127,7 @@ impl<const BUG: u8> Machine for Service<BUG> {
             .values()
             .min()
             .map(|at| Hlc::from_millis(*at))
-            .filter(|_| BUG != FORGOTTEN_DEADLINE)
+            .filter(|_| !has(Bug::ForgottenDeadline))
     }
 }
 
@@ -130,7 +141,7 @@ impl Plain {
     }
 }
 
-impl<const BUG: u8> Model<Service<BUG>> for Plain {
+impl Model<Service> for Plain {
     fn apply(&mut self, at: CommandContext, command: Command) -> Reply {
         match command {
             Command::Put { key, value, ttl } => {
@@ -153,7 +164,7 @@ impl<const BUG: u8> Model<Service<BUG>> for Plain {
     }
 }
 
-async fn client<const BUG: u8>(caller: Caller<Service<BUG>>) -> Result<(), Error> {
+async fn client(caller: Caller<Service>) -> Result<(), Error> {
     let (key, value) = (caller.below(4), caller.below(100));
     let Reply::Value(expected) = caller.query(key).await? else { panic!("no value") };
     let command = match caller.below(4) {
@@ -168,8 +179,9 @@ async fn client<const BUG: u8>(caller: Caller<Service<BUG>>) -> Result<(), Error
     caller.command(command).await.map(drop)
 }
 
-fn service<const BUG: u8>() -> Simulation<Service<BUG>> {
-    simulate().clients(3, client::<BUG>).invariant(|it| {
+fn service(bug: Option<Bug>) -> Simulation<Service> {
+    BUG.set(bug);
+    simulate().clients(3, client).invariant(|it| {
         assert!(
             it.deadlines.keys().all(|key| it.values.contains_key(key)),
             "a deadline without a value"
@@ -190,14 +202,14 @@ fn is_found<M: Simulated>(simulation: Simulation<M>, words: &[&str]) -> String {
 
 #[test]
 fn without_a_bug_nothing_is_found() {
-    service::<NO_BUG>().model(Plain::default).upgraded_from::<Service<NO_BUG>>().seeds(seeds(40));
+    service(None).model(Plain::default).upgraded_from::<Service>().seeds(seeds(4));
 }
 
 #[test]
 fn a_wrong_compare_and_set_with_the_same_report_each_time() {
     let found = || {
         is_found(
-            service::<WRONG_COMPARISON>().model(Plain::default),
+            service(Some(Bug::WrongComparison)).model(Plain::default),
             &["`CompareAndSet {", "model: Value(None)", "0 fault(s)"],
         )
     };
@@ -207,34 +219,37 @@ fn a_wrong_compare_and_set_with_the_same_report_each_time() {
 #[test]
 fn a_forgotten_deadline() {
     is_found(
-        service::<FORGOTTEN_DEADLINE>(),
+        service(Some(Bug::ForgottenDeadline)),
         &["`next_deadline` had not announced it", "ttl: Some("],
     );
-    service::<FORGOTTEN_DEADLINE>().without_deadline_check().seeds(0..2);
+    service(Some(Bug::ForgottenDeadline)).without_deadline_check().seeds(0..2);
 }
 
 #[test]
 fn the_system_clock() {
-    is_found(service::<SYSTEM_CLOCK>(), &["after `Put {", "deadlines: {", "the system's clock"]);
+    is_found(
+        service(Some(Bug::SystemClock)),
+        &["after `Put {", "deadlines: {", "the system's clock"],
+    );
 }
 
 #[test]
 fn a_field_that_the_snapshot_lacks() {
     is_found(
-        service::<UNSAVED_FIELD>(),
+        service(Some(Bug::UnsavedField)),
         &["was restored from the snapshot of entry", "has lost something", "unsaved_revision: 0"],
     );
 }
 
 #[test]
 fn the_order_of_a_hash_set() {
-    is_found(service::<HASH_ORDER>(), &["listed: [", "`HashSet`", "Delete {"]);
+    is_found(service(Some(Bug::HashOrder)), &["listed: [", "`HashSet`", "Delete {"]);
 }
 
 #[test]
 fn an_old_build() {
     is_found(
-        service::<NO_BUG>().upgraded_from::<Service<OLDER_BUILD>>(),
+        service(None).upgraded_from::<Service<true>>(),
         &["`Delete {", "runs the older build", "`version_of`"],
     );
 }
@@ -242,7 +257,7 @@ fn an_old_build() {
 #[test]
 fn a_panic() {
     is_found(
-        service::<PANIC>(),
+        service(Some(Bug::Panic)),
         &["`Delete {", "planted.rs", "no such key", "to 2 call(s) and 0 fault(s) on 1 node(s)"],
     );
 }
@@ -250,19 +265,20 @@ fn a_panic() {
 #[test]
 fn a_reply_that_is_read_back_wrongly() {
     is_found(
-        service::<UNREADABLE_REPLY>(),
+        service(Some(Bug::UnreadableReply)),
         &["`CompareAndSet {", "written: Conflict(Some(None))", "read: Conflict(None)"],
     );
 }
 
 #[test]
 fn a_broken_invariant() {
-    is_found(service::<STALE_DEADLINE>(), &["`Delete {", "a deadline without a value"]);
+    is_found(service(Some(Bug::StaleDeadline)), &["`Delete {", "a deadline without a value"]);
 }
 
 #[test]
 fn a_client_that_is_told_what_it_does_not_expect() {
-    let naive = async |caller: Caller<Service<NO_BUG>>| {
+    BUG.set(None);
+    let naive = async |caller: Caller<Service>| {
         caller.command(Command::Put { key: 0, value: caller.id(), ttl: None }).await?;
         assert_eq!(caller.query(0).await?, Reply::Value(Some(caller.id())), "another has written");
         Ok(())

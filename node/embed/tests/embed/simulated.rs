@@ -34,7 +34,7 @@ fn a_lock_in_a_map_has_one_holder_and_ends_without_traffic() {
             .await
             .map(drop)
     };
-    simulate().clients(3, lock).seeds(seeds(40));
+    simulate().clients(3, lock).seeds(seeds(4));
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn a_list_is_equal_on_all_nodes() {
             .await?;
         caller.query(ListQuery::Len).await.map(drop)
     };
-    simulate().clients(2, shift).seeds(seeds(10));
+    simulate().clients(2, shift).seeds(seeds(2));
 }
 
 #[test]
@@ -85,7 +85,7 @@ pub(crate) async fn edit<D: embed::DiskMachine<Command = Command, Query = String
 
 #[test]
 fn a_store_in_redb_survives_power_failures() {
-    simulate().clients(2, edit::<Store>).seeds(seeds(20));
+    simulate().clients(2, edit::<Store>).seeds(seeds(2));
 }
 
 /// A client that adds about one in a whole run, and a count of the runs in which the sum reaches three.

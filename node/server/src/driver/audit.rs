@@ -10,7 +10,7 @@ use engine::access::{Access, AccessChange, Denied, User, Who};
 use engine::api::{Ask, BackupRequest, Request};
 use engine::block::Block;
 use engine::ids::NodeId;
-use engine::state_machine::StateMachine;
+use engine::state_machine::unstable::Capabilities;
 use std::fmt;
 
 /// An action of a client.
@@ -70,9 +70,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         {
             for (_, command) in block.commands() {
                 let Some(deed) = S::describe_for_audit(command) else { continue };
-                if self
-                    .is_leader_and_authorized(connection, |user| S::Machine::permits(user, command))
-                {
+                let check = |user: &User| self.replica.machine().authorise_command(user, command);
+                if self.is_leader_and_authorized(connection, check) {
                     self.write_audit_line(connection, &deed);
                 }
             }

@@ -13,6 +13,15 @@ use engine::state_machine::StateMachine;
 /// The reply type of an application's machines.
 pub type ReplyOf<A> = <<A as Application>::Machine as StateMachine>::Reply;
 
+/// How a node's reply is compared with the reference copy's, and shown when they differ.
+#[derive(Debug)]
+pub struct ReplyFormat<R> {
+    /// Whether two replies mean the same.
+    pub is_same: fn(&R, &R) -> bool,
+    /// A reply in words.
+    pub describe: fn(&R) -> String,
+}
+
 /// What a client does next.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ClientStep {
@@ -70,9 +79,14 @@ pub trait Application {
         format!("{operation:?}")
     }
 
-    /// A reply in words.
+    /// A reply in words, for a trace.
     fn describe_reply(&self, reply: &ReplyOf<Self>) -> String {
-        format!("{reply:?}")
+        (self.reply_format().describe)(reply)
+    }
+
+    /// Replies that are still encoded need more than the default, which is their `PartialEq` and `Debug`.
+    fn reply_format(&self) -> ReplyFormat<ReplyOf<Self>> {
+        ReplyFormat { is_same: PartialEq::eq, describe: |reply| format!("{reply:?}") }
     }
 
     /// Whether a node's machine has work to do beside the loop.

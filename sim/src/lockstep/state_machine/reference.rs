@@ -3,6 +3,7 @@
 //! Owns a state machine that is never restarted or restored, and its replies. Every other copy and every answer is
 //! compared with it. Knows nothing of nodes. Next: `subject` feeds it.
 
+use super::application::ReplyFormat;
 use crate::history::CommittedEntry;
 use crate::oracle::{Rule, Violation};
 use engine::agreement::{Agreement, LEVEL_DELIVERY_CONTRACT, LEVEL_TIMELINE};
@@ -33,6 +34,7 @@ struct Read<R> {
 /// The reference copy of the user's state machine: it applies the committed log once, and no fault affects it.
 pub(super) struct Reference<S: StateMachine> {
     pub(super) machine: S,
+    format: ReplyFormat<S::Reply>,
     sessions: Sessions<S::Reply>,
     applied: LogIndex,
     /// The timestamp of the last applied entry.
@@ -47,9 +49,10 @@ pub(super) struct Reference<S: StateMachine> {
 }
 
 impl<S: StateMachine> Reference<S> {
-    pub(super) fn new(machine: S, limits: &Limits) -> Self {
+    pub(super) fn new(machine: S, format: ReplyFormat<S::Reply>, limits: &Limits) -> Self {
         Self {
             machine,
+            format,
             sessions: Sessions::new(limits),
             applied: LogIndex::ZERO,
             stamp: Hlc::ZERO,
@@ -182,14 +185,17 @@ impl<S: StateMachine> Reference<S> {
         at: LogIndex,
         reply: &S::Reply,
     ) -> Result<(), Violation> {
+        let ReplyFormat { is_same, describe } = self.format;
         let read = self.reads.remove(&client).expect("the query was registered");
         let place = at.0.checked_sub(read.since.0).and_then(|place| usize::try_from(place).ok());
         let explanation = match place.and_then(|place| read.replies.get(place)) {
-            Some(expected) if expected == reply => return Ok(()),
+            Some(expected) if is_same(expected, reply) => return Ok(()),
             Some(expected) => format!(
-                "client {client} asked {} and was told {reply:?}, true after entry {at}; the log \
-                 gives {expected:?} there",
-                read.words
+                "client {client} asked {} and was told {}, true after entry {at}; the log \
+                 gives {} there",
+                read.words,
+                describe(reply),
+                describe(expected)
             ),
             None => format!(
                 "client {client} was told what was true after entry {at}, and entry {} was committed \
@@ -211,13 +217,17 @@ impl<S: StateMachine> Reference<S> {
         sequence: Sequence,
         reply: &S::Reply,
     ) -> Result<(), Violation> {
+        let ReplyFormat { is_same, describe } = self.format;
         let (rule, right) = match self.replies.get(&(session, sequence)) {
-            Some(expected) if expected == reply => return Ok(()),
-            Some(expected) => (Rule::Linearizability, format!("the log gives {expected:?}")),
+            Some(expected) if is_same(expected, reply) => return Ok(()),
+            Some(expected) => {
+                (Rule::Linearizability, format!("the log gives {}", describe(expected)))
+            }
             None => (Rule::NothingLost, "it is not in the log".to_owned()),
         };
+        let reply = describe(reply);
         let explanation =
-            format!("command {sequence} of session {session} was answered with {reply:?}; {right}");
+            format!("command {sequence} of session {session} was answered with {reply}; {right}");
         Err(Violation::new(rule, now_us, explanation))
     }
 }

@@ -79,7 +79,8 @@ pub fn run_case<A: Application>(case: &Case, mut application: A, trace: Trace) -
     let scenario = &case.scenario;
     let _lowered = scenario.apply_lowered_bounds();
     let clients = (0..scenario.workload.clients).map(|id| Client::new(scenario, id)).collect();
-    let reference = Reference::new(application.reference(), &scenario.limits());
+    let reference =
+        Reference::new(application.reference(), application.reply_format(), &scenario.limits());
     let (working, traced, counts) = Default::default();
     let own = MachineTest { case, application, clients, reference, working, traced, counts };
     let mut world = World::new(scenario, own, trace, &Recorder::default());

@@ -1,12 +1,11 @@
 //! Chooses how a node gets its data directory. Next: `server::bootstrap`, which makes it.
 
-use crate::disk::{DiskMachine, StoreError};
-use crate::handle::Handle;
-use crate::host::Hosted;
+use crate::disk::StoreError;
+use crate::handle::check_machine;
+use crate::host::Build;
 use crate::node::error::StartError;
 use crate::node::lifecycle::NODE_PANICKED;
 use crate::node::settings::{FirstStart, Settings};
-use crate::replicable::Replicable;
 use bytes::Bytes;
 use client::{Client, MachineName, NodeId, Options};
 use engine::backup::check_with_state;
@@ -28,10 +27,10 @@ pub(super) enum Directory {
 }
 
 impl Directory {
-    pub(super) async fn prepare<M: Replicable>(settings: &Settings) -> Result<Self, StartError> {
+    pub(super) async fn prepare(settings: &Settings, build: Build) -> Result<Self, StartError> {
         let (data, secret) = (&settings.data, settings.secret.as_ref());
         let first_start = match (DataDirectory::open(data), &settings.first_start) {
-            (Ok(directory), _) => return reopen::<M>(directory, settings).map(Self::Ready),
+            (Ok(directory), _) => return reopen(directory, settings, build).map(Self::Ready),
             (Err(error), Some(first_start)) if holds_no_node(&error) => first_start.clone(),
             (Err(error), _) => return Err(error.into()),
         };
@@ -41,29 +40,30 @@ impl Directory {
                 if founders.len() > 1 {
                     return Ok(Self::Founding(Founding::new(
                         data,
-                        founder_identity(M::Store::NAME, node, founders)?,
+                        founder_identity(build.name, node, founders)?,
                     )?));
                 }
-                DataDirectory::init(data, M::Store::NAME, node, founders)?
+                DataDirectory::init(data, build.name, node, founders)?
             }
             FirstStart::Join { address, members } => {
                 keep_secret(data, secret)?;
-                let cluster = Handle::<M>::new(match secret {
+                let cluster = match secret {
                     Some(secret) => {
                         Client::connect_as(secret.administrator(members)?, Options::default())
                             .await?
                     }
                     None => Client::connect(&members, Options::default()).await?,
-                })?;
+                };
+                check_machine(&cluster, build.name)?;
                 DataDirectory::join_with(data, &address, settings.is_learner, |it| {
-                    it.ask_once(cluster.client())
+                    it.ask_once(&cluster)
                 })
                 .await?
             }
             FirstStart::Restore { address, backup } => {
                 let settings = settings.clone();
                 let restored = tokio::task::spawn_blocking(move || {
-                    restore::<M>(&settings, &address, &backup)
+                    restore(&settings, build, &address, &backup)
                         .map_err(|error| StartError::Backup { backup, error })
                 });
                 restored.await.expect(NODE_PANICKED)?
@@ -105,11 +105,12 @@ impl Directory {
     }
 }
 
-fn reopen<M: Replicable>(
+fn reopen(
     directory: DataDirectory,
     settings: &Settings,
+    build: Build,
 ) -> Result<DataDirectory, StartError> {
-    directory.check_machine(&MachineName::of::<Hosted<M>>())?;
+    directory.check_machine(&build.machine_name())?;
     if let Some(secret) = &settings.secret {
         Secret::of(&settings.data)?.ok_or_else(|| StartError::NotSecured(settings.data.clone()))?;
         secret.keep(&settings.data)?;
@@ -146,8 +147,9 @@ fn keep_secret(data: &Path, secret: Option<&Secret>) -> Result<(), StartError> {
 }
 
 /// Checks the whole backup before anything is written.
-fn restore<M: Replicable>(
+fn restore(
     settings: &Settings,
+    build: Build,
     address: &str,
     backup: &Path,
 ) -> Result<DataDirectory, StoreError> {
@@ -162,7 +164,7 @@ fn restore<M: Replicable>(
     };
     let (contents, state) = check_with_state(reader()?, drop)?;
     let (own, found) =
-        (MachineName::of::<Hosted<M>>(), state.custom_machine().unwrap_or(&MachineName::Queues));
+        (build.machine_name(), state.custom_machine().unwrap_or(&MachineName::Queues));
     if *found != own {
         return Err(
             format!("the backup contains {found}, but this program replicates {own}").into()

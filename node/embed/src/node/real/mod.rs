@@ -6,10 +6,8 @@ mod directory;
 use super::error::StartError;
 use super::lifecycle::{Endpoint, Launched, Lifecycle, NODE_PANICKED, serve};
 use super::settings::Settings;
-use crate::disk::{DiskMachine, StoreError};
-use crate::host::backend::Encoded;
+use crate::disk::StoreError;
 use crate::host::{Build, Hosted};
-use crate::replicable::Replicable;
 use crate::storage::{self, Place, Storage};
 use client::Options;
 use directory::Directory;
@@ -30,10 +28,11 @@ const BLOCKING_TASKS_TIMEOUT: Duration = Duration::from_secs(1);
 /// As much as a main thread has, for deeply nested states.
 const WORKER_STACK_BYTES: usize = 8 << 20;
 
-pub(super) async fn launch<M: Replicable>(
+pub(super) async fn launch(
     settings: Settings,
+    build: Build,
 ) -> Result<(Launched, Endpoint), StartError> {
-    let directory = Directory::prepare::<M>(&settings).await?;
+    let directory = Directory::prepare(&settings, build).await?;
     let identity = directory.identity().clone();
     let security = load_security(&settings.data, &identity)?;
     let options = Options { cluster: Some(identity.cluster), ..Options::default() };
@@ -43,7 +42,7 @@ pub(super) async fn launch<M: Replicable>(
         secret: Secret::of(&settings.data)?,
     };
     let (lifecycle, monitored) = Lifecycle::new();
-    let (machine, closed) = start_worker::<M>(&settings, lifecycle.wake.clone()).await?;
+    let (machine, closed) = start_worker(&settings, build, lifecycle.wake.clone()).await?;
     let (link, shared) = (machine.link(), lifecycle.clone());
     let stall_timeout = Duration::from_micros(settings.bounds().stall_timeout.0);
     let runner = NodeThread::spawn(move || {
@@ -54,12 +53,12 @@ pub(super) async fn launch<M: Replicable>(
     Ok((Launched { id: identity.node, link, lifecycle, _runner: runner }, endpoint))
 }
 
-async fn run<M: Replicable>(
+async fn run(
     settings: Settings,
     (lifecycle, monitored): (Arc<Lifecycle>, Monitored),
     directory: Directory,
     security: Option<Security>,
-    machine: Hosted<M>,
+    machine: Hosted,
 ) -> Result<(), NodeError> {
     let (mut config, ports) = tokio::select! {
         biased;
@@ -122,19 +121,19 @@ impl Drop for NodeThread {
 }
 
 /// Opens the machine's store on the thread that will work on it. The receiver completes when the store is closed.
-async fn start_worker<M: Replicable>(
+async fn start_worker(
     settings: &Settings,
+    build: Build,
     wake: Arc<Notify>,
-) -> Result<(Hosted<M>, oneshot::Receiver<()>), StartError> {
+) -> Result<(Hosted, oneshot::Receiver<()>), StartError> {
     let (directory, bounds) = (settings.data.join(STORE_DIRECTORY), settings.bounds());
     let ((open, opened), (close, closed), place) =
         (oneshot::channel(), oneshot::channel(), directory.clone());
     let work = move || {
         let opening = || -> Result<_, StoreError> {
-            let lock = M::KEEPS_STATE.then(|| storage::lock(&place)).transpose()?;
-            let backend =
-                Box::new(Encoded::<M>(M::Store::open(Storage(Place::Directory(place.clone())))?));
-            Ok((Hosted::<M>::new(backend, Build::of::<M>(), bounds)?, lock))
+            let lock = build.keeps_state.then(|| storage::lock(&place)).transpose()?;
+            let backend = (build.open)(Storage(Place::Directory(place.clone())))?;
+            Ok((Hosted::new(backend, build, bounds)?, lock))
         };
         match opening() {
             Ok((machine, _lock)) => {
