@@ -28,6 +28,14 @@ fn a_mutant_that_no_simulator_can_show_is_refused_before_anything_is_built() {
     }
 }
 
+#[test]
+fn only_an_unoptimised_build_warns_before_it_measures_speed() {
+    let output = sim(&["bench", "oracles", "--runs=1", "--json"]);
+    assert!(serde_json::from_slice::<Value>(&output.stdout).is_ok(), "{output:?}");
+    let warns = String::from_utf8_lossy(&output.stderr).contains("unoptimised build");
+    assert_eq!(warns, cfg!(debug_assertions), "{output:?}");
+}
+
 fn empty_corpus(name: &str) -> String {
     let path = format!("{}/corpus-{name}", env!("CARGO_TARGET_TMPDIR"));
     let _ = fs::remove_dir_all(&path);

@@ -43,6 +43,8 @@ pub use addresses::check_reach;
 pub use addresses::{check_no_loopback_mix, parse_address};
 #[doc(hidden)]
 pub use allocator::AllocatorHooks;
+#[doc(hidden)]
+pub use bench::unoptimised_build_warning;
 pub use cluster_time::{describe_span, describe_time};
 #[doc(hidden)]
 pub use gateway::{

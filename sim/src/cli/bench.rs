@@ -72,7 +72,15 @@ pub fn run(what: Bench) -> bool {
             let load = Load { hours, messages_per_s, payload, backlog, cold, keep_one_in };
             bench_space(load, json)
         }
-        Bench::Oracles(arguments) => bench_oracles(arguments),
+        Bench::Oracles(arguments) => {
+            if cfg!(debug_assertions) {
+                eprintln!(
+                    "warning: this is an unoptimised build, which is many times slower; to measure \
+                     speed, build with `cargo build --release`"
+                );
+            }
+            bench_oracles(arguments)
+        }
     }
 }
 

@@ -171,6 +171,7 @@ impl BenchStats {
 }
 
 pub(super) async fn run(shared: &GlobalArgs, command: BenchCommand, printer: Printer) -> Outcome {
+    printer.print_warnings(node::cli::unoptimised_build_warning().map(str::to_owned));
     match command {
         BenchCommand::Send(SendBench { load, payload }) => {
             let clients = load.connect(shared).await?;

@@ -69,6 +69,9 @@ impl CommonBenchArgs {
 
 impl Bench {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
+        if let Some(warning) = unoptimised_build_warning() {
+            anstream::eprintln!("warning: {warning}");
+        }
         let runtime = runtime()?;
         // Tasks share counters without locks, all on this thread.
         let tasks = tokio::task::LocalSet::new();
@@ -81,6 +84,15 @@ impl Bench {
             }
         })
     }
+}
+
+/// What a benchmark has to say first if it was built without `--release`.
+#[must_use]
+pub fn unoptimised_build_warning() -> Option<&'static str> {
+    cfg!(debug_assertions).then_some(
+        "this is an unoptimised build, which is many times slower; to measure speed, build with \
+         `cargo build --release`",
+    )
 }
 
 /// The one node that is measured.
