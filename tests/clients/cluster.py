@@ -29,8 +29,10 @@ def until(condition, seconds=60):
 
 
 # Below the ephemeral range and that of `posthasted cluster`, so that nothing takes a port while its node restarts. The two
-# protocols are tested at once, and have a half each.
-PORTS = range(10_000 + (os.environ.get("SQS_PROTOCOL") == "query"), 20_000, 2)
+# protocols are tested at once, each by up to eight workers, and every process has its own ports.
+WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+assert WORKER < 8, "there are ports for eight workers"
+PORTS = range(10_000 + 2 * WORKER + (os.environ.get("SQS_PROTOCOL") == "query"), 20_000, 16)
 UNUSED_PORTS = iter(random.sample(PORTS, len(PORTS)))
 
 
