@@ -16,6 +16,7 @@
 //! | 6 | a queue keeps its reorder buffer after it has returned to log order |
 //! | 7 | operations on queues: delays, groups, keys, late settlement, settings, deletion, redrive |
 //! | 8 | calls that are safe to repeat or to arrive late; returned deliveries; the sources of dead letters; watches can be taken back; a bound on the state, shares, and transient ids; holds after a leap of time; page checksums in long records; the name and version of a custom state machine; members compare their states |
+//! | 9 | the delivery contract; schedules, delivery dates and rejections; topics that isolate their subscribers; permissions on keys |
 //!
 //! Owns the values. Next: `crate::engine::agreement` for when the level is raised, `wire::operator` for the related
 //! requests.
