@@ -59,6 +59,7 @@ fn explore(corpus: &str, flags: &[&str]) -> (Option<i32>, Value) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_search_repeats_from_its_seed_and_its_corpus_carries_its_coverage_to_another() {
     let [first, second, merged] = ["first", "second", "merged"].map(empty_corpus);
     let (code, found) = explore(&first, &["--seed=1", "--runs=20"]);

@@ -18,3 +18,10 @@ pub mod scenarios;
 pub mod single_raft;
 pub mod single_replica;
 pub mod sole_voter;
+
+/// How many of a sweep's seeds or a property's cases to run: all in an optimised build, and a tenth in a plain
+/// `cargo test`. See docs/internals/testing.md#short-and-long-runs.
+#[must_use]
+pub const fn runs(all: u32) -> u32 {
+    if cfg!(debug_assertions) { all.div_ceil(10) } else { all }
+}

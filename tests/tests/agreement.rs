@@ -149,6 +149,7 @@ fn a_build_stops_at_an_agreement_on_more_than_it_speaks() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn some_simulated_clusters_are_upgraded_while_they_run() {
     let level = |entry: &CommittedEntry| {
         let agreement = Agreement::read(entry.kind, &entry.payload).unwrap()?;

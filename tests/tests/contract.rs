@@ -6,6 +6,7 @@ use sim::scenario::Scenario;
 use sim::sweep::{each_seed, find_failure};
 use sim::trace::Trace;
 use std::ops::Range;
+use tests::runs;
 
 fn seeds(count: u64) -> Range<u64> {
     SEEDS.start..SEEDS.start + count
@@ -17,17 +18,22 @@ fn schedule_seeds(count: u64) -> Range<u64> {
 
 #[test]
 fn applications_get_what_was_promised() {
-    each_seed(seeds(60), |seed| lockstep::run_scenario(&Scenario::from_seed(seed)));
+    each_seed(seeds(runs(60).into()), |seed| lockstep::run_scenario(&Scenario::from_seed(seed)));
 }
 
 #[test]
 fn schedules_send_each_tick_once() {
-    each_seed(schedule_seeds(10), |seed| lockstep::run_scenario(&Scenario::from_seed(seed)));
+    each_seed(schedule_seeds(runs(10).into()), |seed| {
+        lockstep::run_scenario(&Scenario::from_seed(seed))
+    });
     #[cfg(feature = "sim")]
-    each_seed(schedule_seeds(20), |seed| sim::madsim::run_scenario(&Scenario::from_seed(seed)));
+    each_seed(schedule_seeds(runs(20).into()), |seed| {
+        sim::madsim::run_scenario(&Scenario::from_seed(seed))
+    });
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn the_checker_rejects_level_8() {
     for application in
         [Application::Workers, Application::Pipeline, Application::Replay, Application::TimeLimits]
@@ -71,11 +77,12 @@ fn the_checker_imports_only_the_standard_library() {
 #[cfg(feature = "sim")]
 #[test]
 fn applications_get_what_was_promised_through_the_client_library() {
-    each_seed(seeds(10), |seed| sim::madsim::run_scenario(&Scenario::from_seed(seed)));
+    each_seed(seeds(runs(10).into()), |seed| sim::madsim::run_scenario(&Scenario::from_seed(seed)));
 }
 
 #[cfg(feature = "sim")]
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn applications_use_every_route_that_changes_state() {
     let (sender, lines) = std::sync::mpsc::channel();
     let run = |seed| {

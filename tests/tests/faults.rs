@@ -31,6 +31,7 @@ fn lines(scenario: &Scenario) -> Vec<String> {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn the_power_goes_after_each_operation_of_a_write_and_the_node_comes_back() {
     for node in 1..=3 {
         for operations in 0..6 {
@@ -62,6 +63,7 @@ fn time_us(line: &str) -> u64 {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_time_server_that_lies_loses_and_doubles_nothing() {
     for (by_ms, slew_ppm) in [(86_400_000, 0), (-86_400_000, 0), (100, 50_000), (-100, 50_000)] {
         for nodes in [vec![1, 2, 3], vec![1], vec![2, 3]] {
@@ -73,6 +75,7 @@ fn a_time_server_that_lies_loses_and_doubles_nothing() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_leader_that_is_cut_off_first_and_crashes_then_loses_nothing_acknowledged() {
     for seed in 0..5 {
         let blow = Fault::StrikeLeader { blow: LeaderFault::IsolateAndCrash, for_ms: 800 };
@@ -104,6 +107,7 @@ fn poor_links_and_long_tails_are_borne() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn every_injection_point_changes_the_run_and_breaks_nothing() {
     let hash = |seed, point, ppm| {
         let mut scenario = calm(seed, Vec::new());
@@ -120,6 +124,7 @@ fn every_injection_point_changes_the_run_and_breaks_nothing() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn what_a_running_node_cannot_read_it_gets_from_the_others() {
     let bad = |at_ms| (at_ms, Fault::DiskRot { node: 2, how: Decay::Sectors });
     for seed in 1..=3 {
@@ -136,6 +141,7 @@ fn what_a_running_node_cannot_read_it_gets_from_the_others() {
 /// The scenario's recorded choices (its tape) determine where a disk is damaged, although each run has a different
 /// seed, and thus different random draws and different files.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_disk_is_struck_where_the_tape_says() {
     let rot = |at_ms, how| (at_ms, Fault::DiskRot { node: 2, how });
     // By 2.5 s the initial wait for unresponsive time servers is over, and commands have filled a segment.
@@ -188,6 +194,7 @@ fn recovered(scenario: &Scenario) -> u64 {
 /// The scenario's recorded choices (its tape) determine what a power failure leaves on disk. Without them, each run's
 /// seed would give a different crash state.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_power_failure_leaves_what_the_tape_says() {
     let fault = Fault::CrashAtWrite { node: 2, operations: 1, for_ms: 300 };
     let mut scenario = Scenario { faults_ms: 1_500, ..calm(1, vec![(1_000, fault)]) };
@@ -229,6 +236,7 @@ fn clients_that_die_come_back_in_their_old_sessions() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn the_corpus_reaches_what_it_is_kept_for_and_nothing_impossible() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../sim/corpus");
     let corpus = Corpus::read(&directory).expect("it is part of the sources");

@@ -124,6 +124,7 @@ fn script_bytes() -> u64 {
 /// Space runs out in the middle of a record, a segment header or a snapshot piece. In each case the node stays up,
 /// acknowledges nothing meanwhile, and resumes by itself.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_disk_that_fills_up_at_any_byte_holds_a_node_up_and_nothing_more() {
     let mut expected = Node::new();
     expected.run_script();
@@ -179,6 +180,7 @@ fn a_disk_that_fills_up_at_any_byte_holds_a_node_up_and_nothing_more() {
 /// Any failed sync stops the node, since a later sync could report the dropped data as durable. Acknowledged messages
 /// survive a subsequent power failure.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_failed_sync_is_never_followed_by_one_that_vouches_for_the_lost_page() {
     let mut failed = 0;
     for is_full in [false, true] {

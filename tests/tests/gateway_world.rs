@@ -27,11 +27,14 @@ fn first_with(is_of_kind: fn(&Fault) -> bool) -> Scenario {
 
 #[test]
 fn a_short_sweep_is_clean_and_replays_to_the_bit() {
-    let answered: u64 = (0..6).map(|seed| run(&Scenario::for_gateway(seed)).counts.answered).sum();
-    assert!(answered > 100, "only {answered} calls were answered");
+    let seeds = u64::from(tests::runs(6));
+    let answered: u64 =
+        (0..seeds).map(|seed| run(&Scenario::for_gateway(seed)).counts.answered).sum();
+    assert!(answered > 17 * seeds, "only {answered} calls were answered");
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn orderly_restarts_lose_no_answer() {
     let scenario = first_with(|fault| matches!(fault, Fault::Stop { .. } | Fault::Restart { .. }));
     let counts = run(&scenario).counts;
@@ -46,6 +49,7 @@ fn calls_at_a_node_that_is_cut_off_take_no_effect_after_their_answer() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn publishes_at_nodes_that_are_cut_off_reach_the_matching_queues_once() {
     let has_cuts =
         |it: &Scenario| it.faults.iter().any(|it| matches!(it.fault, Fault::Mute { .. }));
@@ -57,6 +61,7 @@ fn publishes_at_nodes_that_are_cut_off_reach_the_matching_queues_once() {
 /// Regression seeds: a restarted leader resumed the log's clock from the last timestamp on its disk, and the clock
 /// jumped forward later.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn no_lease_or_age_ends_early_after_a_restart() {
     for seed in [119, 1444] {
         let counts = run(&Scenario::for_gateway(seed)).counts;
@@ -65,11 +70,13 @@ fn no_lease_or_age_ends_early_after_a_restart() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_lease_that_outlasts_its_leader_may_exceed_the_delivery_limit() {
     run(&Scenario::for_gateway(8));
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn the_tour_is_clean_and_replays_to_the_bit_open_and_secured() {
     for scenario in [6_000_000_002, 6_000_000_003].map(Scenario::for_gateway) {
         run(&scenario);
@@ -77,16 +84,19 @@ fn the_tour_is_clean_and_replays_to_the_bit_open_and_secured() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn an_early_second_leader_may_wait_for_a_silent_time_server() {
     run(&Scenario::for_gateway(785_397_661));
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_long_poll_finds_messages_while_the_leader_is_at_its_watch_limit() {
     run(&Scenario::for_gateway(95_556_125));
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_delay_keeps_its_length_if_answers_about_the_time_are_lost_after_an_outage() {
     run(&Scenario::for_gateway(4_033_957_362));
 }

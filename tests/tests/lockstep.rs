@@ -21,18 +21,20 @@ use tests::scenarios::{
 
 #[test]
 fn drawn_clusters_keep_every_rule_and_recover() {
-    for seed in 0..25 {
+    for seed in 0..tests::runs(25).into() {
         run_lockstep(&Scenario::from_seed(seed));
     }
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn operations_keep_every_rule_and_have_every_outcome() {
     let runs = scenarios_for_all_outcomes().map(|scenario| run_lockstep(&scenario).outcome);
     assert_eq!(unseen(runs), [""; 0]);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn topics_keep_every_rule_and_have_every_outcome() {
     let (mut coverage, mut scenarios) = (Coverage::default(), scenarios_with_topics());
     loop {
@@ -48,6 +50,7 @@ fn topics_keep_every_rule_and_have_every_outcome() {
 
 /// The workload has large sends of which few messages stay queued, and many snapshots, so that bodies are relocated.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn what_little_is_left_of_old_entries_is_moved_while_everything_breaks() {
     let moves = |seed| {
         let mut scenario = Scenario::from_seed(seed);
@@ -65,6 +68,7 @@ fn what_little_is_left_of_old_entries_is_moved_while_everything_breaks() {
 /// Scenarios that once failed, as `sim show SEED` prints them: see
 /// docs/guide/simulation.md#debugging-a-failure.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn what_was_found_once_stays_repaired() {
     let count = run_regressions("regressions", World::Lockstep, run_scenario);
     assert!(count >= 4, "{count} scenarios");
@@ -81,6 +85,7 @@ fn equal_seeds_give_equal_runs_to_the_bit() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_run_goes_the_same_way_from_its_tape() {
     for seed in 0..15 {
         let drawn = Scenario::from_seed(seed);
@@ -97,6 +102,7 @@ fn a_run_goes_the_same_way_from_its_tape() {
 /// If every node's disk lies about syncs, a power failure loses acknowledged messages. One message and one power
 /// failure suffice to show it, and the shrunk file reproduces it.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_failure_comes_down_to_a_few_events() {
     let mut scenario = Scenario::from_seed(4);
     scenario.disk.lying_sync = true;
@@ -155,6 +161,7 @@ fn a_reader_of_the_trace_changes_nothing() {
 
 /// Many receivers wait for few messages, with 40% packet loss, so a wake-up notification is often lost.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn nobody_waits_behind_a_client_that_was_woken_in_vain() {
     // About one seed in seventeen loses a notification that no later one makes up for.
     for seed in 1..=100 {
@@ -232,6 +239,7 @@ fn the_search_finds_an_order_wherever_the_log_reveals_one() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_message_that_is_delivered_twice_is_noticed_by_both_checks() {
     let mut corrupted = 0;
     for (seed, run, _) in small_runs() {

@@ -87,6 +87,7 @@ fn assert_every_acknowledged_message_came_out_once(run: &Run) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn connections_that_tear_stall_and_fall_silent_lose_and_double_nothing() {
     let mut scenario = scenario(21, Mix { send: 1, ..NOTHING }, Vec::new());
     scenario.streams = TcpFaultSettings {
@@ -101,6 +102,7 @@ fn connections_that_tear_stall_and_fall_silent_lose_and_double_nothing() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_killed_leader_is_replaced_sooner_than_any_election_timeout() {
     let kills = in_turn(|node| Fault::Kill { node }, |node| Fault::Restart { node });
     // Spread the kills out, so that all nodes have reconnected before the next one dies.
@@ -117,6 +119,7 @@ fn a_killed_leader_is_replaced_sooner_than_any_election_timeout() {
 /// TCP takes a quarter of an hour to detect a half-open connection, and two such connections can leave a cluster
 /// without a quorum.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn connections_between_nodes_that_fall_half_open_are_made_anew() {
     let mut scenario = scenario(21, Mix { send: 1, ..NOTHING }, Vec::new());
     scenario.faults_ms = 12_000;
@@ -128,6 +131,7 @@ fn connections_between_nodes_that_fall_half_open_are_made_anew() {
 
 /// A reader that stalls blocks only its own connection.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn readers_that_stand_still_or_never_read_hold_up_nobody_else() {
     let mut scenario = scenario(21, Mix { send: 10, get: 1, browse: 1, ..NOTHING }, Vec::new());
     scenario.streams = TcpFaultSettings {
@@ -151,6 +155,7 @@ fn readers_that_stand_still_or_never_read_hold_up_nobody_else() {
 
 /// A frame with a wrong checksum ends its connection, and traffic resumes on a new connection.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn bits_that_flip_on_the_way_lose_double_and_change_nothing() {
     let mut scenario = scenario(21, Mix { send: 1, ..NOTHING }, Vec::new());
     scenario.streams = TcpFaultSettings { flip_ppm: 5_000, ..TcpFaultSettings::default() };
@@ -190,6 +195,7 @@ fn a_partitioned_leader_serves_no_stale_read() {
 
 /// Clients cannot reach the leader, so followers serve their reads with a read index from the leader.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn followers_answer_clients_that_do_not_reach_the_leader() {
     let faults = vec![(2_000, Fault::HideFromClients { node: 3 })];
     let mut scenario = scenario(10, Mix { send: 1, get: 1, list: 1, ..NOTHING }, faults);
@@ -221,6 +227,7 @@ fn stale_reads_are_answered_by_all_nodes_also_without_a_leader() {
 
 /// With a read lease the leader needs no heartbeat round, so a read takes a single round trip.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn under_a_lease_reads_take_one_round_less() {
     let median_us = |lease_drift_ppm| {
         let mut scenario = scenario(12, Mix { send: 1, list: 10, ..NOTHING }, Vec::new());
@@ -239,6 +246,7 @@ fn under_a_lease_reads_take_one_round_less() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_slow_link_makes_one_follower_late_and_not_the_other() {
     let mut scenario = scenario(16, Mix { send: 10, list: 10, ..NOTHING }, Vec::new());
     scenario.engine.priorities = vec![1, 0, 0];
@@ -263,6 +271,7 @@ fn a_slow_link_makes_one_follower_late_and_not_the_other() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn clients_that_die_and_come_back_lose_and_double_nothing() {
     let faults = in_turn(|node| Fault::Kill { node }, |node| Fault::Restart { node });
     let mut scenario = scenario(13, Mix { send: 1, ..NOTHING }, faults);
@@ -297,6 +306,7 @@ fn a_retry_through_fail_over_takes_effect_once() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn leases_are_fenced_while_leaders_pause_and_come_back() {
     let faults = in_turn(|node| Fault::Pause { node }, |node| Fault::Resume { node });
     let mix = Mix { send: 20, lease: 20, acknowledge: 15, nack: 5, extend: 5, ..NOTHING };
@@ -310,6 +320,7 @@ fn leases_are_fenced_while_leaders_pause_and_come_back() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn wall_clocks_that_jump_change_nothing_but_stamps() {
     let jump = |node| Fault::ClockJump { node, by_ms: if node == 2 { -3_600_000 } else { 90_000 } };
     let mut faults = in_turn(jump, |node| Fault::ClockFreeze { node });
@@ -320,6 +331,7 @@ fn wall_clocks_that_jump_change_nothing_but_stamps() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_node_whose_disk_fails_stops_and_catches_up_after_its_restart() {
     let faults = in_turn(|node| Fault::DiskError { node }, |node| Fault::Restart { node });
     let run = run(&scenario(7, Mix { send: 1, ..NOTHING }, faults));
@@ -329,6 +341,7 @@ fn a_node_whose_disk_fails_stops_and_catches_up_after_its_restart() {
 
 /// Full disks with the real driver and the real client, whose sends are rejected meanwhile.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn full_disks_stop_no_process_and_lose_nothing() {
     let full = (1..=3).map(|node| (1_500, Fault::DiskFull { node, room_bytes: 3_000 }));
     let free = (1..=3).map(|node| (3_500, Fault::DiskFree { node }));
@@ -338,6 +351,7 @@ fn full_disks_stop_no_process_and_lose_nothing() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn disks_that_lie_about_syncs_are_found_out() {
     let faults = vec![
         (3_000, Fault::CrashAll),
@@ -353,6 +367,7 @@ fn disks_that_lie_about_syncs_are_found_out() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn operations_through_the_library_have_every_outcome_and_replay_to_the_bit() {
     let mut runs = scenarios_for_all_outcomes().map(|scenario| run(&scenario).outcome).peekable();
     assert_eq!(Some(&run_scenario(&with_operations(0))), runs.peek());
@@ -360,6 +375,7 @@ fn operations_through_the_library_have_every_outcome_and_replay_to_the_bit() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn topics_through_the_library_keep_every_rule() {
     for scenario in scenarios_with_topics().take(2) {
         let coverage = run(&scenario).outcome.coverage;
@@ -369,7 +385,7 @@ fn topics_through_the_library_keep_every_rule() {
 
 #[test]
 fn a_short_sweep_is_clean() {
-    for seed in 0..12 {
+    for seed in 0..tests::runs(12).into() {
         run(&Scenario::from_seed(seed));
     }
 }
@@ -377,12 +393,14 @@ fn a_short_sweep_is_clean() {
 /// Scenarios that once failed, as `sim show SEED` prints them: see
 /// docs/guide/simulation.md#debugging-a-failure.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn what_was_found_once_stays_repaired() {
     let count = run_regressions("regressions_madsim", World::Madsim, run_scenario);
     assert!(count >= 3, "{count} scenarios");
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn the_same_seed_gives_the_same_trace_and_another_seed_another() {
     let outcomes: Vec<_> = [20, 20, 21].map(Scenario::from_seed).iter().map(run_scenario).collect();
     assert_eq!(outcomes[0], outcomes[1]);

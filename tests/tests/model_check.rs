@@ -14,6 +14,7 @@ fn exhaust(bounds: Bounds, expected: &[Witness]) -> Report {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn two_members_keep_every_promise_in_every_order_of_events() {
     let bounds =
         Bounds { members: 2, terms: 2, in_flight: 2, duplicates: 0, ..Profile::Elections.bounds() };
@@ -29,6 +30,7 @@ fn three_members_elect_one_leader_whatever_a_crash_interrupts() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn entries_of_deposed_leaders_stay_or_go_for_all_alike() {
     let bounds = Bounds { terms: 3, ..Profile::Succession.bounds() };
     let expected = [Witness::Overwritten, Witness::CommittedLater, Witness::TwoLeaders];
@@ -36,6 +38,7 @@ fn entries_of_deposed_leaders_stay_or_go_for_all_alike() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn persists_of_replaced_entries_vouch_for_nothing() {
     let bounds = Bounds { crashes: 1, duplicates: 0, ..Profile::Overwriting.bounds() };
     let expected = [Witness::Overwritten, Witness::LateCompletion, Witness::TornApart];
@@ -43,6 +46,7 @@ fn persists_of_replaced_entries_vouch_for_nothing() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn members_are_taken_out_whatever_a_crash_interrupts() {
     let bounds = Bounds { changes: 1, ..Profile::Cancellation.bounds() };
     let expected = [Witness::Joint, Witness::JointLeft, Witness::Removed, Witness::Deposed];

@@ -387,6 +387,7 @@ fn with_one_byte_changed(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_damaged_snapshot_is_refused_or_gives_a_state_that_works() {
     let mut accepted = 0;
     let snapshots =
@@ -408,6 +409,7 @@ fn a_damaged_snapshot_is_refused_or_gives_a_state_that_works() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_damaged_operation_is_invalid_or_decodes_and_leaves_a_sound_state() {
     let before = calls::one_of_each().queues;
     for bytes in [every_action(), calls::every_action()]

@@ -33,6 +33,7 @@ fn send_us_min(mut scenario: Scenario) -> u64 {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn drawn_clusters_keep_every_rule_under_every_strain() {
     let mut coverage = Coverage::default();
     let is_complete = PERFORMANCE_MODEL_SEEDS.take(60).any(|seed| {

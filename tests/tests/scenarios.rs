@@ -50,6 +50,7 @@ fn assert_calm(run: &Run, seed: u64) {
 
 /// A deposed leader keeps receiving heartbeat responses from its own term for seconds.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_deposed_leader_that_hears_late_answers_confirms_no_read() {
     for seed in 0..10 {
         let strike =
@@ -66,6 +67,7 @@ fn a_deposed_leader_that_hears_late_answers_confirms_no_read() {
 
 /// The leader is cut off at the moment when the membership becomes joint.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_joint_change_outlives_the_leader_that_began_it() {
     let mut changed = 0;
     for seed in 0..10 {
@@ -86,6 +88,7 @@ fn a_joint_change_outlives_the_leader_that_began_it() {
 
 /// Four topologies: 1, 2 and 3 connected, with 4 linked only to 2 and 5 only to 3; a chain; a bridge; one-way links.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn partial_links_lead_to_no_endless_elections() {
     let pair = |one, other| (100, Fault::CutPair { one, other });
     let arms = vec![pair(4, 1), pair(4, 3), pair(4, 5), pair(5, 1), pair(5, 2)];
@@ -107,6 +110,7 @@ fn partial_links_lead_to_no_endless_elections() {
 
 /// Members are repeatedly down while the leader purges as much of the log as it may.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_member_that_is_away_while_the_log_is_purged_comes_back_by_a_snapshot() {
     for seed in 0..10 {
         let faults = (0..6).flat_map(|round| {
@@ -129,6 +133,7 @@ fn a_member_that_is_away_while_the_log_is_purged_comes_back_by_a_snapshot() {
 
 /// Every operation on the leader's disk takes seconds, while its heartbeats continue.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_leader_whose_disk_stalls_hands_leadership_over() {
     for seed in 0..5 {
         let slow = |node| (1_500, Fault::DiskSlow { node, by_us: 5_000_000 });
@@ -148,6 +153,7 @@ fn a_leader_whose_disk_stalls_hands_leadership_over() {
 /// All nodes lose power in the same instant, again and again, in the middle of whatever
 /// their disks are doing.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn power_failures_of_all_nodes_at_once_lose_nothing_acknowledged() {
     for seed in 0..10 {
         let faults = (0..5).flat_map(|round| {
@@ -166,6 +172,7 @@ fn power_failures_of_all_nodes_at_once_lose_nothing_acknowledged() {
 
 /// One node repeatedly loses its unsynced writes, while the others pause in turn.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_node_that_forgets_what_was_not_synced_lets_nobody_split_the_cluster() {
     for seed in 0..10 {
         let faults = (0..12).flat_map(|round| {
@@ -218,24 +225,28 @@ fn assert_heals(decays: &[Decay], seeds: Range<u64>, damaged_min: u64) {
 
 /// Bits flip, pages are zeroed and log segments are truncated, at any offset.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_log_that_decays_on_a_minority_heals_from_the_others() {
     assert_heals(&[Decay::Bit, Decay::Page, Decay::Truncation], 0..8, 20);
 }
 
 /// Bits flip, pages become zeros and files are truncated, in snapshots.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_snapshot_that_decays_on_a_minority_heals_from_the_others() {
     assert_heals(&[Decay::SnapshotBit, Decay::SnapshotPage, Decay::SnapshotTruncation], 0..4, 20);
 }
 
 /// Bits flip in the vote file.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_vote_that_decays_is_written_again() {
     assert_heals(&[Decay::VoteBit], 0..8, 32);
 }
 
 /// A machine returns with an empty disk. Its node refuses to start, and the others keep serving.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_node_whose_disk_vanished_does_not_come_back_under_its_name() {
     for seed in 0..5 {
         for node in 1..=3 {
@@ -259,6 +270,7 @@ fn a_node_whose_disk_vanished_does_not_come_back_under_its_name() {
 /// All disks fill up together, immediately or after a few more bytes, in the middle of any write. No node stops, reads
 /// are answered, and service resumes when space is freed.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn full_disks_everywhere_hold_the_cluster_up_until_there_is_space() {
     for seed in 0..6 {
         for room_bytes in [0, 700, 20_000] {
@@ -285,6 +297,7 @@ fn full_disks_everywhere_hold_the_cluster_up_until_there_is_space() {
 
 /// One node's disk is full, possibly the leader's. The others keep serving.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_full_disk_on_one_node_stops_nobody() {
     for seed in 0..4 {
         for node in 1..=3 {
@@ -302,6 +315,7 @@ fn a_full_disk_on_one_node_stops_nobody() {
 /// One node's syncs do nothing, and it loses power twice. The others hold all acknowledged data, and the node's data
 /// loss is detected, so it does not count towards a quorum for entries that it lacks.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_lying_disk_on_a_minority_that_loses_power_costs_nothing_acknowledged() {
     for seed in 0..6 {
         for node in 1..=3 {
@@ -319,6 +333,7 @@ fn a_lying_disk_on_a_minority_that_loses_power_costs_nothing_acknowledged() {
 
 /// A node, leader or not, cannot receive or cannot send.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_deaf_node_and_a_mute_one_do_not_disturb_the_others() {
     for seed in 0..5 {
         for node in 1..=3 {
@@ -331,6 +346,7 @@ fn a_deaf_node_and_a_mute_one_do_not_disturb_the_others() {
 
 /// Nodes are removed while they are cut off, and return with their old state.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_removed_node_that_comes_back_disturbs_nobody() {
     let mut removed = 0;
     for seed in 0..10 {

@@ -69,6 +69,7 @@ fn place_of(node: &Node, ordinal: u64) -> (FileName, u64) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn what_is_damaged_is_found_within_a_round_however_far_apart_records_lie() {
     for victim in [0, 230] {
         let limits = Limits { segment_bytes_max: 8_192, ..small_limits() };
@@ -86,6 +87,7 @@ fn what_is_damaged_is_found_within_a_round_however_far_apart_records_lie() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_round_takes_its_time_and_no_more_is_read_than_was_said() {
     // Two rate limits: one too low to finish a scrub pass in its period, and one too high to matter.
     for bytes_per_second in [1, 1_000_000] {

@@ -231,7 +231,7 @@ impl Run {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(500))]
+    #![proptest_config(ProptestConfig::with_cases(tests::runs(500)))]
 
     #[test]
     fn a_damaged_snapshot_is_refused_or_sound_sessions(

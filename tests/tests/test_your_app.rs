@@ -100,6 +100,7 @@ async fn receive_now_and_then(cluster: Cluster) -> Result<(), String> {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_receive_that_is_dropped_takes_no_message_with_it() {
     each_seed(0..3, |seed| Simulation::calm(seed).run(receive_now_and_then));
 }

@@ -24,12 +24,14 @@ fn assert_upgrades_complete(run: impl Fn(&Scenario) -> CommittedLog) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn every_release_is_upgraded_in_the_lockstep_world() {
     assert_upgrades_complete(|scenario| run_lockstep(scenario).log);
 }
 
 #[test]
 #[cfg(feature = "sim")]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn every_release_is_upgraded_in_the_madsim_world() {
     let run =
         |scenario: &Scenario| sim::madsim::run_traced(scenario, sim::trace::Trace::hash_only());

@@ -84,12 +84,14 @@ fn every_number_in_a_member_affects_its_digest() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn members_with_equal_canonical_forms_behave_alike() {
     let aliases = audit_state_deduplication(SMALL_BOUNDS);
     assert!(aliases > 100, "only {aliases} members were taken for others");
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn members_with_equal_canonical_forms_behave_alike_under_membership_changes() {
     let bounds = Bounds { members: 2, changes: 2, proposals: 0, unsynced: 0, ..SMALL_BOUNDS };
     let aliases = audit_state_deduplication(bounds);
@@ -97,6 +99,7 @@ fn members_with_equal_canonical_forms_behave_alike_under_membership_changes() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn node_ids_do_not_affect_behaviour_when_a_leader_is_removed() {
     let pairs = audit_symmetry_reduction(Bounds {
         changes: 1,

@@ -41,6 +41,7 @@ fn is_separator(it: char) -> bool {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn dense_workloads_use_every_variant_and_vary_every_field() {
     let mut printed = BTreeSet::new();
     for seed in dense::SEEDS.take(400).filter(|it| Focus::of(*it) == Focus::Topics) {

@@ -153,6 +153,7 @@ fn step(group: &mut Group, rng: &mut Xoshiro256PlusPlus) {
 /// For any history, any damaged member and entry, and any later steps: no committed entry is lost (checked after every
 /// step), and the group makes progress once all three members are up.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn damage_anywhere_on_one_member_loses_nothing_committed_and_heals() {
     let mut healed = 0;
     for seed in 0..400 {
@@ -338,6 +339,7 @@ fn a_member_that_gets_a_snapshot_while_the_leader_changes_is_not_taken_for_an_ol
 /// Members lag, crash, lead, drop uncommitted tails, install snapshots and are repaired. No data directory is rolled
 /// back, so no member may be mistaken for an older copy and kept from catching up.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn whatever_happens_nobody_on_the_newest_directory_is_taken_for_an_older_copy() {
     for seed in 0..200 {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);

@@ -561,7 +561,7 @@ fn entries_that_no_leader_could_send_are_not_taken() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: tests::runs(200), ..ProptestConfig::default() })]
 
     /// §5.3, Log Matching (Figure 3): whichever of the leader's entries arrive, in any order, the follower's log equals
     /// the leader's up to the last index that an append has validated.

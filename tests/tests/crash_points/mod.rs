@@ -57,6 +57,7 @@ impl Effort {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_power_failure_after_any_operation_in_any_legal_way_loses_and_invents_nothing() {
     let effort = Effort::asked_for();
     let mut count = Count::default();

@@ -63,7 +63,7 @@ fn step(queues: &mut CheckedQueues, at: u64, (kind, queue, count): (u8, usize, u
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(tests::runs(64)))]
 
     #[test]
     fn an_entry_is_reported_live_while_it_has_a_message_however_often_it_is_emptied(

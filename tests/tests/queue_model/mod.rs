@@ -643,7 +643,7 @@ fn check_damage(before: &[Step], after: &[Step], at: prop::sample::Index, value:
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(400))]
+    #![proptest_config(ProptestConfig::with_cases(tests::runs(400)))]
 
     #[test]
     fn queues_answer_like_the_model(

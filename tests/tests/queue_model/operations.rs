@@ -221,7 +221,7 @@ pub(super) fn perform_watched(run: &mut Run, step: &Step, new_entry: bool) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(tests::runs(64)))]
 
     #[test]
     fn queues_answer_and_wake_like_the_model(steps in rising(), new_entries: u64) {

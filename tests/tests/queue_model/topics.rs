@@ -289,7 +289,7 @@ fn the_first_topic_of_a_cluster_is_not_the_queue_of_its_name() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(tests::runs(64)))]
 
     #[test]
     fn topics_answer_like_the_model(steps in history(), new_entries: u64, bounds: u64) {

@@ -371,7 +371,7 @@ fn perform(group: &mut Group, step: &Step, token: u64) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, max_shrink_iters: 20_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: tests::runs(400), max_shrink_iters: 20_000, ..ProptestConfig::default() })]
 
     /// The five safety properties of Figure 3 hold after every step, reads see
     /// all that was committed before them, and once the faults end the group elects a leader and

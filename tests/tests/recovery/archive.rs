@@ -377,7 +377,7 @@ fn perform(world: &mut World, act: &Act) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(192))]
+    #![proptest_config(ProptestConfig::with_cases(tests::runs(192)))]
     #[test]
     fn every_live_entry_outlives_the_log_and_the_disk_stays_within_its_bound(
         acts in proptest::collection::vec(act(), 1..120),

@@ -615,7 +615,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(256) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(tests::runs(256)) })]
 
     #[test]
     fn any_workload_recovers_what_it_made_durable_and_nothing_that_it_never_wrote(

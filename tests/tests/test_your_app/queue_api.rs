@@ -49,6 +49,7 @@ fn a_generated_id_is_forgotten_only_on_request() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_long_poll_that_is_dropped_at_any_time_loses_no_message() {
     each_seed(0..3, |seed| {
         Simulation::calm(NEWEST_BUILD + seed).run(|cluster| async move {

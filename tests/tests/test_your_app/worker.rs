@@ -111,6 +111,7 @@ fn a_handler_is_cancelled_when_its_extension_is_refused() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_handler_is_cancelled_when_its_message_comes_to_the_same_worker_again() {
     run(async |client| {
         let queue = queue_with(&client, "q", &["job"]).await;

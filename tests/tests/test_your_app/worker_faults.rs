@@ -29,6 +29,7 @@ const LEASE: Duration = Duration::from_millis(1_500);
 const STEP: Duration = Duration::from_millis(25);
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn workers_lose_no_job_stop_at_a_lost_lease_and_leave_nothing_leased() {
     let seeds = std::env::var("WORKER_SEEDS").unwrap_or_else(|_| "8".to_owned());
     let (from, to) = seeds.split_once("..").unwrap_or(("0", &seeds));
@@ -37,6 +38,7 @@ fn workers_lose_no_job_stop_at_a_lost_lease_and_leave_nothing_leased() {
 
 /// This seed drew a limit of fewer connections than the workers and the operator need.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn the_workers_leave_the_operator_a_connection() {
     each_seed(401..402, run);
 }

@@ -259,6 +259,7 @@ fn a_snapshot_that_is_damaged_before_it_is_read_back_is_sent_again() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_snapshot_beyond_4_gib_is_taken_sent_installed_and_loaded_in_pieces() {
     let limits = Limits { snapshot_log_bytes: 10_000, ..Limits::default() };
     let mut joining = Joining::new(limits, Ballast::default);

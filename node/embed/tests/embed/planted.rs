@@ -202,7 +202,7 @@ fn is_found<M: Simulated>(simulation: Simulation<M>, words: &[&str]) -> String {
 
 #[test]
 fn without_a_bug_nothing_is_found() {
-    service(None).model(Plain::default).upgraded_from::<Service>().seeds(seeds(4));
+    service(None).model(Plain::default).upgraded_from::<Service>().seeds(seeds(40));
 }
 
 #[test]
@@ -334,6 +334,7 @@ impl DiskMachine for Merging {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_restore_that_merges() {
     is_found(
         simulate().clients(2, edit::<Merging>),
@@ -400,6 +401,7 @@ impl DiskMachine for Torn {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_checkpoint_that_is_not_atomic() {
     let count = async |caller: Caller<OnDisk<Torn>>| caller.command(()).await.map(drop);
     is_found(

@@ -197,7 +197,7 @@ fn run_map(seed: u64, history: &History, from: ReadFrom) -> Outcome {
 
 #[test]
 fn a_map_is_linearizable_and_its_watches_are_complete() {
-    let (seeds, totals) = (seeds(4), Cell::new((0, 0)));
+    let (seeds, totals) = (seeds(30), Cell::new((0, 0)));
     each_seed(seeds.clone(), |seed| {
         let history = History::default();
         let outcome = run_map(seed, &history, ReadFrom::Anywhere);
@@ -272,7 +272,7 @@ async fn take_turns<V: Value>(host: &Host, map: &Handle<Map<V>>, turns: &Mutex<T
 #[test]
 fn a_lock_has_one_holder_and_its_tokens_rise() {
     let total = Cell::new(0);
-    each_seed(seeds(4), |seed| {
+    each_seed(seeds(30), |seed| {
         let (leaders, turns) = (Leaders::default(), Arc::<Mutex<Turns>>::default());
         let (of_nodes, of_story) = (turns.clone(), turns.clone());
         let simulation = Simulation::service(seed, move |host| {

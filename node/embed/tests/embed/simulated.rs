@@ -11,8 +11,9 @@ use std::ops::Bound::Unbounded;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The seeds of each test, or as many as `SEEDS` says, from `FIRST_SEED` on.
+/// The seeds of each test, a tenth of them in an unoptimised build, or as many as `SEEDS` says, from `FIRST_SEED` on.
 pub(crate) fn seeds(count: u64) -> std::ops::Range<u64> {
+    let count = if cfg!(debug_assertions) { count.div_ceil(10) } else { count };
     let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
     number("FIRST_SEED", 0)..number("FIRST_SEED", 0) + number("SEEDS", count)
 }
@@ -34,7 +35,7 @@ fn a_lock_in_a_map_has_one_holder_and_ends_without_traffic() {
             .await
             .map(drop)
     };
-    simulate().clients(3, lock).seeds(seeds(4));
+    simulate().clients(3, lock).seeds(seeds(40));
 }
 
 #[test]
@@ -49,10 +50,11 @@ fn a_list_is_equal_on_all_nodes() {
             .await?;
         caller.query(ListQuery::Len).await.map(drop)
     };
-    simulate().clients(2, shift).seeds(seeds(2));
+    simulate().clients(2, shift).seeds(seeds(10));
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_newer_command_is_refused_until_all_members_are_upgraded() {
     let counts = Rc::new([Cell::new(0), Cell::new(0)]);
     let counted = counts.clone();
@@ -85,7 +87,7 @@ pub(crate) async fn edit<D: embed::DiskMachine<Command = Command, Query = String
 
 #[test]
 fn a_store_in_redb_survives_power_failures() {
-    simulate().clients(2, edit::<Store>).seeds(seeds(2));
+    simulate().clients(2, edit::<Store>).seeds(seeds(20));
 }
 
 /// A client that adds about one in a whole run, and a count of the runs in which the sum reaches three.
@@ -102,6 +104,7 @@ fn rare_sums() -> (embed::Simulation<Sum<1>>, Rc<Cell<u32>>) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_search_returns_to_a_named_state_more_often_than_seeds_do() {
     let [(swept, by_seeds), (explored, by_search)] = [rare_sums(), rare_sums()];
     swept.seeds(0..100);
@@ -116,6 +119,7 @@ fn a_search_fails_with_the_states_that_it_has_not_reached() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn the_failure_of_a_mutated_case_replays_from_its_printed_name() {
     let search = || {
         rare_sums()

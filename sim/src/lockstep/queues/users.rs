@@ -346,6 +346,7 @@ mod tests {
     use engine::ids::SessionId;
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "long")]
     fn in_some_clusters_users_come_and_go_and_do_what_they_may() {
         let (mut users, mut commands) = (0, 0);
         for seed in 0..60 {

@@ -134,6 +134,7 @@ fn broken_rule(run: impl Fn(u64) -> Outcome) -> (Rule, String) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn a_correct_state_machine_passes_under_random_faults() {
     each_seed(0..100, |seed| simulate(seed, Mistake::None));
 }

@@ -520,7 +520,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(256) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(tests::runs(256)) })]
 
     #[test]
     fn any_workload_with_snapshots_recovers_a_log_and_a_snapshot_that_belong_together(
