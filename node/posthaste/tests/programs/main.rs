@@ -7,6 +7,7 @@
 
 mod allocator;
 mod backup;
+mod bench;
 mod certificates;
 mod compat;
 mod contract;
