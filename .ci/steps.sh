@@ -3,13 +3,21 @@
 
 : "${scratch:?source .ci/runner.sh first}"
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-# Copies of the real programs, because a build with the feature `sim` replaces those in target/debug with stubs.
+# Copies of the programs, because each build replaces those in target/debug; one with the feature `sim`, with stubs.
 programs=$target/programs
-# The data and programs of the releases, which are not a part of the repository.
-samples=../shared/compat
-real_packages=(-p client -p server -p gateway -p embed -p node -p posthaste)
+optimised=(--config .cargo/optimised.toml)
+# Real nodes have to keep up with their timeouts under load. These tests use little of `sim` and `embed`.
+real_build=(
+    "${optimised[@]}" --config profile.dev.package.sim.opt-level=0 --config profile.dev.package.embed.opt-level=0
+    -p client -p server -p gateway -p embed -p node -p posthaste
+)
 # The tests that the gate runs with I/O threads, which nodes have by default only from four cores on.
 threaded_tests=(acknowledged_messages a_client_ crowds:: damage:: https:: membership:: pipeline:: secured:: topics:: work::)
+# The tests that keep a core busy, or that have short timeouts. The others mostly wait, so more of them run at once.
+busy_tests=(
+    allocator:: backup:: certificates:: compat::concurrent contract:: distance:: fake_cluster:: full:: leaps:: machines::
+    overload:: processes:: quorum_recovery_ignores terminal:: the_demo_ through_killed time::
+)
 PATH=$PATH:/usr/sbin
 
 # ---- Helpers
@@ -57,11 +65,15 @@ demo() {
 
 # sweep WORLD FIRST COUNT: each seed that fails is printed with the command that replays it.
 sweep() {
-    expect "it['seeds'] == $3 and it['failed'] == []" "$target/debug/sim" run --world "$1" --seeds "$2..$(($2 + $3))" --json
+    expect "it['seeds'] == $3 and it['failed'] == []" "$programs/sim" run --world "$1" --seeds "$2..$(($2 + $3))" --json
 }
 
 real_tests() {
-    cargo test --locked "${real_packages[@]}" "$@"
+    must_test cargo test --locked "${real_build[@]}" "$@"
+}
+
+simulated_tests() {
+    must_test cargo test --locked --features sim "$@"
 }
 
 # ---- The gate
@@ -101,48 +113,40 @@ step_scripts() {
     tests/ci-runner
 }
 
-step_licences() { cargo_deny --offline check licenses bans sources; }
-
 step_allocators() { tests/allocators; }
 
 step_real-build() {
-    real_tests --no-run
+    cargo test --locked "${real_build[@]}" --no-run
     install -D --target-directory "$programs" "$target"/debug/{node,posthaste,posthasted}
 }
 
 step_real-tests() {
     POSTHASTE_THREADS=2 real_tests --tests -- "${threaded_tests[@]}"
-    real_tests -- "${threaded_tests[@]/#/--skip=}"
+    real_tests --tests -- "${busy_tests[@]}" "${threaded_tests[@]/#/--skip=}"
+    real_tests -- --test-threads=$((2 * $(nproc))) "${busy_tests[@]/#/--skip=}" "${threaded_tests[@]/#/--skip=}"
 }
 
-step_released-programs() {
-    [ -d $samples ] || { not_checked "programs of the releases: there is no $samples" && return; }
-    # It looks for the server in release/.
-    mkdir -p "$target/compat"
-    ln -sfn "$programs" "$target/compat/release"
-    CARGO_TARGET_DIR=$target/compat CARGO_PROFILE_DEV_DEBUG=false $samples/check-api .
-}
+step_released-programs() { tests/compat/check-api "$programs"; }
 
-step_released-data() {
-    [ -d $samples ] || { not_checked "data of the releases: there is no $samples" && return; }
-    $samples/check "$programs"
-}
+step_released-data() { tests/compat/check "$programs"; }
 
 step_demo() { POSTHASTE_THREADS=2 demo "$programs"; }
 
-step_stock-clients() { CI=true POSTHASTE_PROGRAMS=$programs bash tests/clients/run; }
-
-step_console() { PROGRAMS=$programs bash tests/console/run; }
-
-step_alerts() { CI=true POSTHASTE_PROGRAMS=$programs bash tests/monitoring/run; }
+step_stock-clients() { CI=true POSTHASTE_PROGRAMS=$programs bash tests/clients/run protocols; }
 
 step_sim-build() { cargo test --locked --features sim --no-run; }
 
 # The README's test command.
-step_sim-tests() { cargo test --locked --features sim; }
+step_sim-tests() { simulated_tests; }
 
 # Fails if a queued message takes 64 bytes. An allocator counts, so the test build will do.
 step_message-size() { MESSAGES=100000 cargo test --locked --features sim --bench memory; }
+
+# The tests that the README's command skips or shortens, on an optimised simulator, which later steps use too.
+step_long-tests() {
+    simulated_tests "${optimised[@]}" --test suites --test cli
+    install -D --target-directory "$programs" "$target/debug/sim"
+}
 
 # The world of processes runs among the real tests.
 step_sweeps() {
@@ -151,10 +155,16 @@ step_sweeps() {
     sweep gateway 100 30
     sweep lockstep 4000000100 100
     sweep gateway 6000000000 20
-    "$target/debug/sim" explore --seed 0 --jobs 1 --runs 400 --no-shrink --corpus "$scratch/corpus"
+    "$programs/sim" explore --seed 0 --jobs 1 --runs 400 --no-shrink --corpus "$scratch/corpus"
 }
 
-# ---- The slow checks
+# ---- The full tier: slow checks of behaviour, on the gate's builds
+
+step_deployments() { CI=true POSTHASTE_PROGRAMS=$programs bash tests/clients/run deployments; }
+
+step_console() { PROGRAMS=$programs bash tests/console/run; }
+
+step_alerts() { CI=true POSTHASTE_PROGRAMS=$programs bash tests/monitoring/run; }
 
 # Each real test with the setting that the gate did not give it.
 step_other-threads() {
@@ -175,7 +185,13 @@ step_schedules() { sweep madsim 4800000020 200; }
 
 step_embedded() { FAULTS=100 real_tests --test embed -- processes:: --show-output; }
 
-step_services() { SEEDS=300 cargo test --locked --features sim --test embed -- services:: --show-output; }
+step_typed-machines() {
+    simulated_tests "${optimised[@]}" --test embed -- --skip=services::
+    SEEDS=300 simulated_tests "${optimised[@]}" --test embed -- services:: --show-output
+}
+
+# The simulator's long unit tests. Optimising them would take longer than running them.
+step_sim-unit-tests() { simulated_tests --lib -- --ignored; }
 
 step_durability() {
     local tests=(last_write::)
@@ -190,16 +206,32 @@ step_overload() {
         for threads in 0 4; do
             echo "+ $mib MiB, $threads I/O threads"
             OVERLOAD_MIB=$mib OVERLOAD_THREADS=$threads real_tests --test programs -- overload:: --include-ignored \
-                "${skipped[@]}" --test-threads 1 --show-output | grep -vE '^[0-9]{4}-|^\{|^posthaste |^$'
+                "${skipped[@]}" --test-threads=1 --show-output | grep -vE '^[0-9]{4}-|^\{|^posthaste |^$'
         done
         # Filling a larger state takes minutes.
         skipped=(--skip=leases::)
     done
 }
 
-# The platform layer of macOS, on Linux.
+step_mutants() {
+    expect 'it["found"] == it["mutants"] >= 5 and it["errors"] == 0 and it["control_failed"] == []' \
+        "$programs/sim" mutants --short --json
+}
+
+step_manual() { with_tool mdbook mdbook=0.5.2 docs/build; }
+
+step_workflow() { with_tool actionlint actionlint=1.7.12 actionlint -verbose; }
+
+step_python() { CARGO_TARGET_DIR=$target PROFILE=dev client/python/tests/run; }
+
+# ---- The packaging tier: other builds
+
+step_licences() { cargo_deny --offline check licenses bans sources; }
+
+# The platform layer of macOS, on Linux: the tests of disks, clocks, memory and pipes.
 step_portable() {
-    real_tests --features server/portable --lib --bins --test programs
+    real_tests --features server/portable --lib --bins --test programs -- \
+        platform:: disk:: directory:: damage:: ownership:: time:: memory:: full:: allocator:: outlet:: shell::receive:: the_demo_
 }
 
 step_platforms() { tests/platforms; }
@@ -217,42 +249,28 @@ step_your-app() { POSTHASTED=$programs/posthasted bash sim/your-app; }
 
 step_tutorial() { POSTHASTE_PROGRAMS=$programs node/embed/tutorial packaged; }
 
-# The variable replaces the flags of .cargo/config.toml, so `--cfg madsim` is repeated.
-step_rustdoc() { RUSTDOCFLAGS="--cfg madsim -D warnings" cargo doc --locked --no-deps; }
-
-step_manual() { with_tool mdbook mdbook=0.5.2 docs/build; }
-
-step_workflow() { with_tool actionlint actionlint=1.7.12 actionlint -verbose; }
+step_rustdoc() { node/package/check-crates; }
 
 step_readme() { tests/readme; }
 
-step_mutants() {
-    expect 'it["found"] == it["mutants"] >= 5 and it["errors"] == 0 and it["control_failed"] == []' \
-        "$target/debug/sim" mutants --short --json
-}
+step_packages() { node/package/check; }
 
-# The programs as `cargo install` builds them. Half a million messages have to survive `kill -9` of their node, with
-# their bodies on disk, once, and not in memory.
+# The programs of the packages. Half a million messages have to survive `kill -9` of their node, with their bodies on
+# disk, once, and not in memory.
 step_release-build() {
-    cargo build --locked --release -p posthaste
-    demo "$target/release"
+    local release=$target/packaging/release
+    [ -x "$release/posthasted" ] || { echo "run the step 'packages' first" >&2 && return 1; }
+    demo "$release"
     expect 'it["disk_bytes_per_message"] < 1.25 * it["payload"] and it["restarted_bytes_per_message"] < 96' \
-        "$target/release/posthasted" bench backlog --messages 500000 --json
+        "$release/posthasted" bench backlog --messages 500000 --json
 }
-
-step_packages() {
-    install_crate cargo-deb 3.8.0
-    bash node/package/check
-}
-
-step_python() { CARGO_TARGET_DIR=$target client/python/tests/run; }
 
 # The comparison program passes its lints and tests, and runs each load against Posthaste.
 step_peerbench() {
     local manifest=(--manifest-path tests/peers/Cargo.toml) options=(--locked --target-dir "$target/peers")
     cargo fmt "${manifest[@]}" --check
     with_tool protoc libprotobuf cargo clippy "${manifest[@]}" "${options[@]}" --all-targets --features etcd -- -D warnings
-    POSTHASTED=$programs/posthasted cargo test "${manifest[@]}" "${options[@]}"
+    POSTHASTED=$programs/posthasted must_test cargo test "${manifest[@]}" "${options[@]}"
 }
 
 step_fuzz() { FUZZ_SEED=1 bash fuzz/smoke 10; }

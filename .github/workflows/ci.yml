@@ -48,7 +48,7 @@ jobs:
         timeout-minutes: 90
       - name: All tiers
         if: env.ALL == 'true'
-        run: .ci/run all
+        run: .ci/run --keep-going all
 
   # .ci/run and the tests of the programs need Linux.
   macos:
