@@ -2,13 +2,13 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! use posthaste::{Client, NewMessage, Options, ReceiveMode, SendOptions, Settlement};
+//! use posthaste::{Client, ReceiveMode};
 //!
-//! let client = Client::connect(&["127.0.0.1:7400".into()], Options::default()).await?;
+//! let client = Client::connect(&["127.0.0.1:7400".into()], Default::default()).await?;
 //! let orders = client.queue("orders");
-//! orders.send(NewMessage::default().body("one pair of boots"), SendOptions::default()).await?;
+//! orders.send("one pair of boots".into(), Default::default()).await?;
 //! for order in orders.receive(10, ReceiveMode::Lease { millis: 30_000 }).await? {
-//!     orders.settle(&[(order.delivery.handle, Settlement::Acknowledge)]).await?;
+//!     orders.settle(&[order.acknowledgement()]).await?;
 //! }
 //! # Ok(())
 //! # }
