@@ -27,6 +27,7 @@ fn order_service(seed: u64, care: DedupStrategy) -> Outcome {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
 fn an_order_service_that_gives_the_id_charges_nobody_twice() {
     each_seed(0..20, |seed| order_service(seed, DedupStrategy::GivesTheId));
 }
