@@ -16,7 +16,7 @@ threaded_tests=(acknowledged_messages a_client_ crowds:: damage:: https:: member
 # The tests that keep a core busy, or that have short timeouts. The others mostly wait, so more of them run at once.
 busy_tests=(
     allocator:: backup:: certificates:: compat::concurrent contract:: distance:: fake_cluster:: full:: leaps:: machines::
-    overload:: processes:: quorum_recovery_ignores terminal:: the_demo_ through_killed time::
+    overload:: processes:: quorum_recovery_ignores terminal:: the_demo_ time::
 )
 PATH=$PATH:/usr/sbin
 
