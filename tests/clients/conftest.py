@@ -9,13 +9,19 @@ pytest.register_assert_rewrite("support", "containers", "proxies", "topics")
 from cluster import Balancer, Cluster, connect
 from support import PROTOCOL, Queue
 
-for name in list(os.environ):
+for name in set(os.environ) - {"POSTHASTE_PROGRAMS"}:
     if name.startswith(("AWS_", "CELERY_", "POSTHASTE_")) or name.lower().endswith("_proxy"):
         del os.environ[name]
 os.environ.update(
     AWS_EC2_METADATA_DISABLED="true", AWS_CONFIG_FILE=os.devnull, AWS_SHARED_CREDENTIALS_FILE=os.devnull,
     AWS_ACCESS_KEY_ID="any", AWS_SECRET_ACCESS_KEY="any", AWS_REGION="us-east-1", AWS_DEFAULT_REGION="us-east-1",
 )
+
+
+@pytest.fixture(scope="session", autouse=True)
+def only_settings_in_the_environment():
+    """The variable is kept until now, because parallel workers inherit it."""
+    del os.environ["POSTHASTE_PROGRAMS"]
 
 
 @pytest.fixture(scope="module")
