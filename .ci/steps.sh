@@ -18,6 +18,7 @@ busy_tests=(
     allocator:: backup:: certificates:: compat::concurrent contract:: distance:: fake_cluster:: full:: leaps:: machines::
     overload:: processes:: quorum_recovery_ignores terminal:: the_demo_ time::
 )
+waiting_tests=("--test-threads=$((2 * $(nproc)))" "${busy_tests[@]/#/--skip=}" "${threaded_tests[@]/#/--skip=}")
 PATH=$PATH:/usr/sbin
 
 # ---- Helpers
@@ -123,7 +124,8 @@ step_real-build() {
 step_real-tests() {
     POSTHASTE_THREADS=2 real_tests --tests -- "${threaded_tests[@]}"
     real_tests --tests -- "${busy_tests[@]}" "${threaded_tests[@]/#/--skip=}"
-    real_tests -- --test-threads=$((2 * $(nproc))) "${busy_tests[@]/#/--skip=}" "${threaded_tests[@]/#/--skip=}"
+    real_tests --tests -- "${waiting_tests[@]}"
+    real_tests --doc
 }
 
 step_released-programs() { tests/compat/check-api "$programs"; }
@@ -169,7 +171,8 @@ step_alerts() { CI=true POSTHASTE_PROGRAMS=$programs bash tests/monitoring/run; 
 # Each real test with the setting that the gate did not give it.
 step_other-threads() {
     POSTHASTE_THREADS=0 real_tests --test programs -- "${threaded_tests[@]}"
-    POSTHASTE_THREADS=2 real_tests --test programs -- "${threaded_tests[@]/#/--skip=}"
+    POSTHASTE_THREADS=2 real_tests --test programs -- "${busy_tests[@]}" "${threaded_tests[@]/#/--skip=}"
+    POSTHASTE_THREADS=2 real_tests --test programs -- "${waiting_tests[@]}"
 }
 
 step_upgrades() {
