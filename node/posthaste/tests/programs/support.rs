@@ -315,10 +315,11 @@ impl Cluster {
         cluster
     }
 
-    /// A running cluster, and a client of it.
+    /// A running cluster at this build's feature level, and a client of it.
     pub(crate) async fn with_client(count: usize, flags: &[&str]) -> (Self, Client) {
         let cluster = Self::start(count, flags);
         let client = cluster.connect().await;
+        wait_for_feature_level(&client).await;
         (cluster, client)
     }
 
