@@ -147,7 +147,9 @@ async fn a_backup_is_restored_from_a_pipe_unless_it_is_cut_short() {
     let (data, address) = (restored.data(NodeId(1)), &restored.addresses[0]);
     let restore = async |filter: &str, file: &str| {
         let restore = format!("posthasted restore {file} --data {data} --address {address}");
-        sh(&cluster.addresses, &format!("posthaste backup - | {filter} | {restore}")).await
+        // If `head` closes the pipe early, the error of `backup` would interleave with that of `restore`.
+        let line = format!("posthaste backup - 2>/dev/null | {filter} | {restore}");
+        sh(&cluster.addresses, &line).await
     };
     std::fs::remove_dir_all(&data).unwrap();
     let refused = restore("head -c 1000", "-").await.expect_code(1);
