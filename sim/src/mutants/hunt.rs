@@ -319,8 +319,7 @@ mod tests {
         let arguments = ["-c", "while :; do :; done"];
         let child = FinishedProcess::run(Path::new("/bin/sh"), &arguments, 1).expect("sh runs");
         assert_ne!(child.status, Some(0));
-        // The kernel enforces the limit by sampling, which overcounts on a busy machine.
-        assert!(child.cpu_s >= 0.3, "{}", child.cpu_s);
+        assert!(child.cpu_s >= 0.9, "{}", child.cpu_s);
     }
 
     #[test]
