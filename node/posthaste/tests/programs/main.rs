@@ -256,9 +256,12 @@ fn a_second_process_on_a_directory_and_a_second_init_are_refused() {
     assert_contains(&stderr_of_failure(1, &output), "choose an empty directory");
 }
 
-/// Waits until the client's cluster view shows `node` with the given health.
-async fn wait_for_health(client: &Client, node: NodeId, health: Health) {
-    let is_so = |seen: &client::Node| seen.node == node && seen.health == health;
+/// The client has the view of whichever node reported last, which may be the node in question.
+const ALIVE: &[Health] = &[Health::Reachable, Health::Itself];
+
+/// Waits until the client's cluster view shows `node` in one of these states.
+async fn wait_for_health(client: &Client, node: NodeId, states: &[Health]) {
+    let is_so = |seen: &client::Node| seen.node == node && states.contains(&seen.health);
     wait_for_view(client, |view| view.nodes.iter().any(is_so)).await;
 }
 
@@ -266,11 +269,11 @@ async fn wait_for_health(client: &Client, node: NodeId, health: Health) {
 async fn clients_are_told_that_a_node_is_gone_and_that_it_is_back() {
     let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
     let follower = (1..=3).map(NodeId).find(|node| *node != leader).unwrap();
-    wait_for_health(&client, follower, Health::Reachable).await;
+    wait_for_health(&client, follower, ALIVE).await;
     cluster.kill(follower);
-    wait_for_health(&client, follower, Health::Unreachable).await;
+    wait_for_health(&client, follower, &[Health::Unreachable]).await;
     cluster.start_node(follower, &[]);
-    wait_for_health(&client, follower, Health::Reachable).await;
+    wait_for_health(&client, follower, ALIVE).await;
 }
 
 #[tokio::test]
