@@ -10,6 +10,7 @@
 //! Each file is stored once; an unsynced operation keeps only the data needed to undo it.
 
 mod contents;
+pub(crate) mod slow_io;
 
 use bytes::Bytes;
 use contents::Contents;

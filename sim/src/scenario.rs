@@ -9,13 +9,16 @@
 mod bounds;
 pub(crate) mod contract;
 mod cost;
+pub(crate) mod cuts;
 pub(crate) mod dense;
 mod draw;
 mod fault;
 mod gateway;
 mod last_write;
+mod lasting_faults;
 mod leaps;
 mod levels;
+mod liveness;
 mod mix;
 mod mutate;
 mod network;
@@ -33,7 +36,7 @@ pub use fault::LeaderFault as Blow;
 #[doc(hidden)]
 pub use fault::Moment;
 pub use fault::{
-    Fault, IsolationTrigger, LeaderFault, LogTimeRemedy, TimedFault, follow_time_server,
+    Fault, IoKind, IsolationTrigger, LeaderFault, LogTimeRemedy, TimedFault, follow_time_server,
 };
 pub(crate) use gateway::TOUR_SEEDS;
 pub use mix::Mix;
@@ -488,6 +491,11 @@ impl Scenario {
     #[must_use]
     pub const fn healed_us(&self) -> u64 {
         self.faults_ms * 1_000
+    }
+
+    /// When a fault ends that begins at `now_us` and is to last `for_ms`.
+    pub(crate) fn fault_end_us(&self, now_us: u64, for_ms: u64) -> u64 {
+        now_us.saturating_add(for_ms.saturating_mul(1_000)).min(self.healed_us())
     }
 
     /// When the cluster must have converged, microseconds.

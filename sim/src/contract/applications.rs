@@ -2,7 +2,7 @@
 
 use super::broker::{Answer, Request, Task};
 use super::checker::{End, Fact, Item, Limits};
-use super::user::{LEASE_MS, Name, User, join_all, message_id, put};
+use super::user::{Name, User, join_all, message_id, put};
 use crate::scenario::Scenario;
 use crate::scenario::contract::OUTAGE_MS_MIN;
 use crate::streams::Stream;
@@ -11,6 +11,7 @@ use std::cell::Cell;
 
 /// A time limit that every planned outage exceeds.
 const TIME_LIMIT_MS: u64 = OUTAGE_MS_MIN - 1_000;
+pub(super) const CANARY: Name = "canary";
 const DELAY_MS: u64 = 2_000;
 const SUBJECTS: &[Name] = &["eu.paid", "eu.new", "us.paid"];
 const ALL: (Name, &[Name]) = ("#", SUBJECTS);
@@ -34,6 +35,8 @@ pub enum Application {
     Definitions,
     /// Schedules that are replaced, paused and deleted.
     Schedules,
+    /// Producers, and consumers that acknowledge at once, by which progress is measured while faults last.
+    Canary,
 }
 
 impl Application {
@@ -50,7 +53,8 @@ impl Application {
         }
         let mut stream = Stream::new(scenario.seed, "applications");
         let certain = stream.pick(&Self::SHARING[..4]);
-        Self::SHARING.into_iter().filter(|it| stream.one_in(3) || *it == certain).collect()
+        let drawn = Self::SHARING.into_iter().filter(|it| stream.one_in(3) || *it == certain);
+        drawn.chain((!scenario.steady_periods().is_empty()).then_some(Self::Canary)).collect()
     }
 
     pub(super) fn run<'a>(self, user: &'a User<'_>, batch: u32) -> Task<'a> {
@@ -62,6 +66,7 @@ impl Application {
             Self::Housekeeping => Box::pin(housekeeping(user)),
             Self::Definitions => Box::pin(definitions(user)),
             Self::Schedules => Box::pin(super::schedules::run(user)),
+            Self::Canary => Box::pin(canary(user)),
         }
     }
 }
@@ -104,7 +109,7 @@ async fn workers(user: &User<'_>) {
             for job in user.receive("jobs", 2).await {
                 user.pause(100).await;
                 if user.one_in(8) {
-                    user.settle(job, Settlement::Extend { lease_millis: LEASE_MS }).await;
+                    user.settle(job, Settlement::Extend { lease_millis: user.lease_ms }).await;
                 }
                 let end = match user.pick(&[
                     End::Acknowledged,
@@ -156,6 +161,28 @@ async fn workers(user: &User<'_>) {
         user.consume("jobs-retry", 2, is_over),
     ])
     .await;
+}
+
+/// Has several callers of each kind, so that one that waits for a faulty node does not hide the progress of the cluster.
+async fn canary(user: &User<'_>) {
+    const CALLERS: usize = 3;
+    const DEAD: Name = "canary-dead";
+    let is_over = &Cell::new(false);
+    user.create_queue(DEAD, |_| {}).await;
+    user.create_queue(CANARY, |it| {
+        (it.retention.max_deliveries, it.retention.dead_letter) =
+            (Some(user.pick(&[1, 1, 3])), Some(DEAD.into()));
+    })
+    .await;
+    user.declare(DEAD, Fact::Serves(CANARY));
+    let producers = async {
+        let producer = |_| Box::pin(user.produce(|| user.new_item(CANARY))) as Task<'_>;
+        join_all((0..CALLERS).map(producer).collect()).await;
+        user.drain(&[CANARY, DEAD], is_over).await;
+    };
+    let mut tasks = vec![Box::pin(producers), user.consume(DEAD, 32, is_over)];
+    tasks.extend((0..CALLERS).map(|_| user.consume(CANARY, 8, is_over)));
+    join_all(tasks).await;
 }
 
 async fn pipeline(user: &User<'_>, batch: u32) {

@@ -75,8 +75,19 @@ pub(super) enum Fact {
         message: Item,
         is_confirmed: bool,
     },
-    /// A receive, with or without an answer.
-    Polled,
+    /// A receive of up to `max` messages, with or without an answer.
+    Polled {
+        max: u32,
+    },
+    /// A majority of the nodes is healthy, so the queue must never go for longer than this without a confirmed send, or
+    /// without a delivery. A new cluster may need all its nodes before the queue can be created.
+    Available {
+        limit_ms: u64,
+        has_all_nodes: bool,
+    },
+    /// Nothing keeps the queue's consumers from the cluster, and they acknowledge at once. So no lease runs out through
+    /// their fault.
+    Reliable,
     /// A delivery; the span is that of its receive.
     Handled {
         item: u64,
@@ -162,7 +173,12 @@ pub(super) fn check(history: &[Event], outages: &[Span]) -> Result<u64, String> 
                 format!("{what}, in `{name}`: {message:?}, sent at {} ms", sent.from)
             })?;
         }
-        queue.check_dead_letters(outages).map_err(|what| format!("{what}, in `{name}`"))?;
+        let confirmed =
+            sends.values().filter(|(message, _, is_confirmed)| *is_confirmed && message.to == name);
+        queue
+            .check_dead_letters(outages)
+            .and_then(|()| queue.check_progress(confirmed.map(|(_, sent, _)| sent.to).collect()))
+            .map_err(|what| format!("{what}, in `{name}`"))?;
     }
     Ok(owed_total)
 }
@@ -220,7 +236,7 @@ impl Queue<'_> {
     fn may_be_abandoned(&self, outages: &[Span]) -> bool {
         let Some(timeout) = self.limits.abandon_after_ms else { return false };
         let visits = self.facts.iter().filter(|(span, fact)| {
-            matches!(fact, Fact::Created(_) | Fact::Polled) && span.to < u64::MAX
+            matches!(fact, Fact::Created(_) | Fact::Polled { .. }) && span.to < u64::MAX
         });
         let mut gaps = visits.clone().zip(visits.skip(1)).peekable();
         gaps.peek().is_none()
@@ -254,32 +270,69 @@ impl Queue<'_> {
         }
     }
 
-    /// A dead letter needs a rejection, or its full number of failures. An outage or a refusal is none; a receive
-    /// without an answer may be one.
+    /// `sends` has the times at which sends were confirmed.
+    fn check_progress(&self, sends: Vec<u64>) -> Result<(), String> {
+        let created = self.facts.iter().find(|(_, fact)| matches!(fact, Fact::Created(_)));
+        let deliveries = self.deliveries.values().flatten().map(|(at, ..)| at.to).collect();
+        for (what, mut times) in
+            [("send was confirmed", sends), ("message was delivered", deliveries)]
+        {
+            times.sort_unstable();
+            for &(Span { mut from, to }, fact) in &self.facts {
+                let Fact::Available { limit_ms, has_all_nodes } = *fact else { continue };
+                if !has_all_nodes {
+                    from = from.max(created.map_or(to, |(span, _)| span.to));
+                }
+                for at in times.iter().map(|at| to.min(*at)).chain([to]) {
+                    if at.saturating_sub(from) > limit_ms {
+                        return Err(format!(
+                            "stalled: no {what} from {from} to {at} ms, although a majority was healthy; the limit is {limit_ms} ms"
+                        ));
+                    }
+                    from = from.max(at);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn is_reliable_at(&self, at: u64) -> bool {
+        let is_it = |(span, fact): &(Span, &Fact)| {
+            matches!(fact, Fact::Reliable) && (span.from..span.to).contains(&at)
+        };
+        self.facts.iter().any(is_it)
+    }
+
+    /// A dead letter needs a rejection, or its full number of failures. An outage or a refusal is none. A receive
+    /// without an answer may be one, for as many messages as it asked for.
     fn check_dead_letters(&self, outages: &[Span]) -> Result<(), String> {
         let is_failure = |&&(at, lease_ms, end): &&(Span, u64, End)| match end {
             End::Acknowledged | End::Refused | End::Rejected => false,
             End::Failed => true,
+            End::Lapsed | End::PerhapsAcknowledged if self.is_reliable_at(at.from) => false,
             End::Lapsed | End::PerhapsAcknowledged => !outages.iter().any(|it| {
                 at.to <= it.from
                     && it.to > it.from + lease_ms
                     && it.from + CLOCK_ERROR_MS < at.from + lease_ms
             }),
         };
-        let (mut unanswered, mut letters) = (0, 0);
+        let (mut unanswered, mut unseen, mut letters) = (0, 0, 0);
         for (span, fact) in &self.facts {
             match fact {
-                Fact::Polled => unanswered += usize::from(span.to == u64::MAX),
+                Fact::Polled { max } if span.to == u64::MAX && !self.is_reliable_at(span.from) => {
+                    (unanswered, unseen) = (unanswered + 1, unseen + *max as usize);
+                }
                 Fact::Counted { dead_lettered, .. } => letters = letters.max(*dead_lettered),
                 _ => {}
             }
         }
         let max = self.limits.max_deliveries.map_or(usize::MAX, |max| max as usize);
-        let earned: usize = self
-            .deliveries
-            .values()
-            .map(|all| (all.iter().filter(is_failure).count() + unanswered) / max)
-            .sum();
+        let failures = Vec::from_iter(
+            self.deliveries.values().map(|all| all.iter().filter(is_failure).count()),
+        );
+        let earned_with =
+            |more: usize| failures.iter().map(|count| (count + more) / max).sum::<usize>();
+        let earned = earned_with(unanswered).min(earned_with(0) + unseen);
         let earned =
             earned + self.deliveries.values().flatten().filter(|it| it.2 == End::Rejected).count();
         if letters > earned as u64 {

@@ -18,9 +18,14 @@ pub use applications::Application;
 pub use checker::Span;
 
 use crate::scenario::Scenario;
+use applications::CANARY;
 use broker::Broker;
+use checker::{Event, Fact};
 use std::cell::RefCell;
 use user::{User, join_all};
+
+/// For how long the applications keep their pace while faults last.
+const BUSY_MS: u64 = 3_000;
 
 /// What runs on a cluster.
 #[derive(Clone, Debug)]
@@ -31,15 +36,19 @@ pub struct Workload {
     pub applications: Vec<Application>,
     /// Producers stop at this time, and consumers once their queues are empty.
     pub until_ms: u64,
+    /// From this time on the applications pause longer, which keeps long runs cheap.
+    pub quiet_from_ms: u64,
     /// The most messages in one call of the pipeline.
     pub batch: u32,
     /// Whether the applications use rejections and delivery dates.
     pub uses_level_9: bool,
+    /// How long consumers lease a message, in milliseconds.
+    pub lease_ms: u64,
 }
 
 /// What the users of a run did and were told.
 #[derive(Debug)]
-pub struct History(Vec<checker::Event>);
+pub struct History(Vec<Event>);
 
 impl Workload {
     /// The applications of a scenario.
@@ -49,8 +58,13 @@ impl Workload {
             seed: scenario.seed,
             applications: Application::draw(scenario),
             until_ms: scenario.faults_ms,
+            quiet_from_ms: scenario
+                .steady_periods()
+                .last()
+                .map_or(u64::MAX, |it| it.span_ms.start + BUSY_MS),
             batch: 20,
             uses_level_9: true,
+            lease_ms: scenario.workload.request_timeout_ms.max(1_000) * 3 / 2,
         }
     }
 
@@ -63,7 +77,7 @@ impl Workload {
     /// Ends when every queue is drained, which is never if the cluster is stuck.
     pub(crate) async fn run(&self, broker: &dyn Broker) -> History {
         let events = RefCell::default();
-        let user = User::new(broker, &events, self.seed, self.until_ms, self.uses_level_9);
+        let user = User::new(broker, &events, self);
         join_all(self.applications.iter().map(|it| it.run(&user, self.batch)).collect()).await;
         History(events.take())
     }
@@ -78,7 +92,25 @@ impl History {
         checker::check(&self.0, outages)
     }
 
-    pub(crate) fn check_in(&self, scenario: &Scenario) -> Result<(), String> {
+    /// Judges the history, also by the progress that the scenario requires.
+    pub(crate) fn check_in(mut self, scenario: &Scenario) -> Result<(), String> {
+        let limit_ms = scenario.progress_limit_ms();
+        for period in scenario.steady_periods() {
+            let facts = [
+                (period.reliable_span_ms(), Fact::Reliable),
+                (
+                    period.has_majority.then_some(period.span_ms),
+                    Fact::Available { limit_ms, has_all_nodes: period.is_complete },
+                ),
+            ];
+            self.0.extend(facts.into_iter().filter_map(|(span, fact)| {
+                Some(Event {
+                    queue: CANARY,
+                    span: span.map(|it| Span { from: it.start, to: it.end })?,
+                    fact,
+                })
+            }));
+        }
         self.check(&Vec::from_iter(scenario.outages_ms().map(|(from, to)| Span { from, to })))
             .map(drop)
     }

@@ -1,5 +1,6 @@
 //! The calls of an application. They retry as the manual advises, and write the history.
 
+use super::Workload;
 use super::broker::{Answer, Broker, Request, Task};
 use super::checker::{End, Event, Fact, Item, Limits, Span};
 use crate::streams::Stream;
@@ -14,8 +15,9 @@ use std::task::Poll;
 
 pub(super) type Name = &'static str;
 
-pub(super) const LEASE_MS: u64 = 1_500;
 const RETRY_MS: u64 = 200;
+/// How much longer pauses are while the applications are quiet.
+const QUIET_FACTOR: u64 = 8;
 
 pub(super) struct User<'a> {
     broker: &'a dyn Broker,
@@ -23,7 +25,9 @@ pub(super) struct User<'a> {
     stream: RefCell<Stream>,
     numbers: Cell<u64>,
     until_ms: u64,
+    quiet_from_ms: u64,
     pub(super) uses_level_9: bool,
+    pub(super) lease_ms: u64,
 }
 
 /// The last answer to a request, and the time from its first attempt.
@@ -93,9 +97,7 @@ impl<'a> User<'a> {
     pub(super) fn new(
         broker: &'a dyn Broker,
         history: &'a RefCell<Vec<Event>>,
-        seed: u64,
-        until_ms: u64,
-        uses_level_9: bool,
+        &Workload { seed, until_ms, quiet_from_ms, uses_level_9, lease_ms, .. }: &Workload,
     ) -> Self {
         Self {
             broker,
@@ -103,7 +105,9 @@ impl<'a> User<'a> {
             stream: Stream::new(seed, "contract").into(),
             numbers: Cell::new(1),
             until_ms,
+            quiet_from_ms,
             uses_level_9,
+            lease_ms,
         }
     }
 
@@ -128,7 +132,9 @@ impl<'a> User<'a> {
     }
 
     pub(super) fn pause(&self, mean_ms: u64) -> Task<'_> {
-        self.broker.sleep(self.stream.borrow_mut().between(1, 2 * mean_ms))
+        let is_quiet = (self.quiet_from_ms..self.until_ms).contains(&self.broker.now_ms());
+        let factor = if is_quiet { QUIET_FACTOR } else { 1 };
+        self.broker.sleep(factor * self.stream.borrow_mut().between(1, 2 * mean_ms))
     }
 
     pub(super) fn sleep(&self, millis: u64) -> Task<'_> {
@@ -159,7 +165,8 @@ impl<'a> User<'a> {
         Box::pin(async move {
             let mut reply = self.attempt(&request).await;
             while matches!(reply.answer, Answer::Unavailable | Answer::Unknown) {
-                self.pause(RETRY_MS).await;
+                let millis = self.stream.borrow_mut().between(1, 2 * RETRY_MS);
+                self.sleep(millis).await;
                 let next = self.attempt(&request).await;
                 (reply.answer, reply.span.to, reply.unknown) =
                     (next.answer, next.span.to, reply.unknown + next.unknown);
@@ -265,10 +272,10 @@ impl<'a> User<'a> {
 
     /// Pauses if there is nothing to receive. Each delivery has to be [`finish`](Self::finish)ed.
     pub(super) async fn receive(&self, queue: Name, max: u32) -> Vec<Delivery> {
-        let mode = ReceiveMode::Lease { millis: LEASE_MS };
+        let mode = ReceiveMode::Lease { millis: self.lease_ms };
         let reply = self.attempt(&Request::Queue(queue, Action::Receive { max, mode })).await;
         if matches!(reply.answer, Answer::Received(_) | Answer::Unknown) {
-            self.record(queue, reply.reach(), Fact::Polled);
+            self.record(queue, reply.reach(), Fact::Polled { max });
         }
         match reply.answer {
             Answer::Received(all) if !all.is_empty() => all
@@ -291,7 +298,7 @@ impl<'a> User<'a> {
             self.record(
                 it.queue,
                 it.span,
-                Fact::Handled { item: it.item, lease_ms: LEASE_MS, end },
+                Fact::Handled { item: it.item, lease_ms: self.lease_ms, end },
             );
         }
     }

@@ -5,6 +5,7 @@
 
 use super::power::{self, PowerFailures};
 use crate::damage::{DamageCause, DamageLocation, Decay};
+use crate::disk::slow_io::SlowIo;
 use crate::disk::{SimDisk, UnsyncedOutcome};
 use crate::oracle::durable::Durable;
 use crate::scenario::Scenario;
@@ -78,6 +79,7 @@ pub(super) struct Faults {
 #[derive(Debug)]
 pub(super) struct Drive {
     pub(super) faults: Faults,
+    pub(super) slow_io: SlowIo,
     /// Chooses where the disk is damaged.
     pub(super) aim: DamagePicker,
     /// Decides which unsynced writes survive a power failure.
@@ -119,6 +121,7 @@ impl Drive {
         disk.set_sync_lying(scenario.disk.lying_sync);
         Self {
             faults: Faults::default(),
+            slow_io: SlowIo::default(),
             aim: DamagePicker::new(scenario, id, recorder),
             power: PowerFailures::new(scenario, id, recorder),
             is_lying: false,
@@ -171,14 +174,15 @@ impl Drive {
 
     /// Queues a disk job and returns its completion time. Write jobs complete in submission order.
     pub(super) fn submit(&mut self, now_us: u64, latency_us: u64, job: Job) -> u64 {
-        let latency_us = latency_us + self.faults.slow_us;
-        let done_us = match job.lane {
-            Lane::Write => {
-                self.write_lane_free_us = self.write_lane_free_us.max(now_us) + latency_us;
-                self.write_lane_free_us
-            }
-            Lane::Read => now_us + latency_us,
+        let mut done_us = match job.lane {
+            Lane::Write => self.write_lane_free_us.max(now_us),
+            Lane::Read => now_us,
         };
+        job.ops.iter().for_each(|op| done_us += self.slow_io.delay_us(done_us, job.lane, op));
+        done_us += latency_us + self.faults.slow_us;
+        if job.lane == Lane::Write {
+            self.write_lane_free_us = done_us;
+        }
         self.jobs.push(job);
         done_us
     }

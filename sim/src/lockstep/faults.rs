@@ -24,6 +24,10 @@ impl<T: SimulationTest> World<'_, T> {
                     self.schedule_follow_up(for_ms, end);
                 }
             }
+            Fault::SlowIo { node, io, delay_ms, for_ms } => {
+                let until_us = self.scenario.fault_end_us(now_us, for_ms);
+                self.node(node).drive.slow_io.add(io, delay_ms, until_us);
+            }
             Fault::Crash { node } => self.crash(node, true),
             Fault::CrashAll => (1..=machines).for_each(|node| self.crash(node, true)),
             Fault::Kill { node } | Fault::Stop { node } => self.crash(node, false),

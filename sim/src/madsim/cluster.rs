@@ -47,7 +47,15 @@ impl Cluster {
     pub fn options(&self) -> Options {
         let number = self.clients.fetch_add(1, Ordering::Relaxed);
         let seed = Some(Stream::of(self.seed(), "application's client", number).next_u64());
-        Options { timeout: Duration::from_secs(2), seed, ..options_with_clock(self.origin, 0) }
+        Options { timeout: self.call_timeout(), seed, ..options_with_clock(self.origin, 0) }
+    }
+
+    /// How long a client waits for an answer.
+    pub(crate) fn call_timeout(&self) -> Duration {
+        let scenario = &self.shared.lock().scenario;
+        let needed_ms =
+            if scenario.tests_contract() { scenario.workload.request_timeout_ms } else { 0 };
+        Duration::from_millis(needed_ms.max(2_000))
     }
 
     /// Connects with [`options`](Self::options), retrying until it succeeds.

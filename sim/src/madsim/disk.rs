@@ -71,7 +71,7 @@ impl MachineHandle {
     async fn perform_job(&self, job: Job, done: &UnboundedSender<JobDone>) {
         let mut reads = Vec::new();
         for (at, op) in job.ops.iter().enumerate() {
-            pause_us(self.latency_us(op)).await;
+            pause_us(self.latency_us(job.lane, op)).await;
             match self.perform_with_faults(op) {
                 Ok(bytes) if op.brings_bytes() => reads.push(bytes),
                 Ok(_) => {}
@@ -87,7 +87,7 @@ impl MachineHandle {
         drop(done.send(report));
     }
 
-    fn latency_us(&self, op: &DiskOp) -> u64 {
+    fn latency_us(&self, lane: Lane, op: &DiskOp) -> u64 {
         let world = &mut *self.shared.lock();
         let (now_us, machine) = (world.now_us(), &mut world.machines[node_index(self.node)]);
         let rate = world.physics.read_bytes_per_second;
@@ -95,7 +95,8 @@ impl MachineHandle {
             0 => 0,
             busy_us => machine.reads.enqueue_transfer(now_us, busy_us).end - now_us,
         };
-        reads_us + machine.disk_latency_us(&world.scenario, world.is_healed)
+        let delay_us = machine.slow_io.delay_us(now_us, lane, op);
+        reads_us + delay_us + machine.disk_latency_us(&world.scenario, world.is_healed)
     }
 
     fn perform_with_faults(&self, op: &DiskOp) -> Result<Bytes, DiskError> {

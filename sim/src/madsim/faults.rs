@@ -2,14 +2,14 @@
 //!
 //! Cuts and restores links, and stops and restarts processes. A power failure pauses a node's tasks and drops them only
 //! at the restart: madsim notifies the peers of a killed node at once, but a real power failure is silent.
-//! Next: `real_nodes::cuts` for the links that a fault cuts, `damage` for disks.
+//! Next: `scenario::cuts` for the links that a fault cuts, `damage` for disks.
 
 use super::machine::{Machine, ProcessState};
 use super::world::{SharedWorld, kind};
 use crate::damage::Decay;
 use crate::real_nodes::course::FollowUpFaults;
-use crate::real_nodes::cuts::{Endpoint, LinkCut, links_cut_by};
 use crate::real_nodes::node_index;
+use crate::scenario::cuts::{Endpoint, LinkCut, links_cut_by};
 use crate::scenario::{Fault, follow_time_server};
 use crate::trace::{NodeEventKind, Party, TraceEventKind, format};
 use engine::storage::Store;
@@ -137,6 +137,10 @@ impl Faults {
             Fault::ClockRepair { node } => self.with_machine(node, |it| it.clock.repair(now_us)),
             Fault::DiskSlow { node, by_us } => {
                 self.with_machine(node, |it| it.disk_slow_us = by_us)
+            }
+            Fault::SlowIo { node, io, delay_ms, for_ms } => {
+                let until_us = self.shared.lock().scenario.fault_end_us(now_us, for_ms);
+                self.with_machine(node, |it| it.slow_io.add(io, delay_ms, until_us));
             }
             Fault::DiskError { node } => {
                 self.with_machine(node, |it| it.fails_next_operation = true)

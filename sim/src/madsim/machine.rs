@@ -5,6 +5,7 @@
 
 use super::hosts::address;
 use crate::damage_budget::ObservedLog;
+use crate::disk::slow_io::SlowIo;
 use crate::disk::{CrashMode, SimDisk};
 use crate::lockstep::clock::Clock;
 use crate::oracle::excuses::AcceptedDownReason;
@@ -82,6 +83,7 @@ pub(super) struct Machine {
     pub(super) awaited_voters: Vec<NodeId>,
     /// Extra latency of each disk operation, in microseconds.
     pub(super) disk_slow_us: u64,
+    pub(super) slow_io: SlowIo,
     /// The queue of disk reads, which share the disk's bandwidth.
     pub(super) reads: FifoLink,
     /// Accumulated processing time that is still to be simulated by pausing the process, in microseconds.
@@ -136,6 +138,7 @@ impl Machine {
             log: ObservedLog::default(),
             awaited_voters: Vec::new(),
             disk_slow_us: 0,
+            slow_io: SlowIo::default(),
             reads: FifoLink::default(),
             work_owed_us: 0,
             is_working: false,

@@ -7,8 +7,8 @@ use super::direct;
 use super::links::Links;
 use super::nodes::Member;
 use crate::real_nodes::course::FollowUpFaults;
-use crate::real_nodes::cuts::{Endpoint, LinkCut, links_cut_by};
 use crate::real_nodes::node_index;
+use crate::scenario::cuts::{Endpoint, LinkCut, links_cut_by};
 use crate::scenario::tape::Tape;
 use crate::scenario::{Fault, Scenario};
 use crate::streams::Stream;
@@ -128,6 +128,7 @@ impl Faults {
             Fault::ClockRate { .. } => self.note_skipped("clock_rate"),
             Fault::ClockFreeze { .. } => self.note_skipped("clock_freeze"),
             Fault::DiskSlow { .. } => self.note_skipped("disk_slow"),
+            Fault::SlowIo { .. } => self.note_skipped("slow_io"),
             Fault::DiskError { .. } => self.note_skipped("disk_error"),
             Fault::DiskFull { .. } => self.note_skipped("disk_full"),
             Fault::DiskRot { .. } => self.note_skipped("disk_rot"),

@@ -3,8 +3,8 @@
 //! Owns no socket. A link has one direction. Data on a cut link waits silently, as in TCP, until one end gives up.
 //! Next: `proxy`, which consults the links for every chunk of bytes that it forwards.
 
-use crate::real_nodes::cuts::Endpoint;
 use crate::real_nodes::lock;
+use crate::scenario::cuts::Endpoint;
 use crate::scenario::{LatencyDistribution, Network};
 use crate::streams::{MILLION, Stream};
 use std::collections::{BTreeMap, BTreeSet};

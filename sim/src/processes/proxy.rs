@@ -7,9 +7,9 @@
 
 use super::links::Links;
 use super::tap::{ConnectionTap, Recorder};
-use crate::real_nodes::cuts::Endpoint;
 use crate::real_nodes::lock;
 use crate::scenario::Scenario;
+use crate::scenario::cuts::Endpoint;
 use bytes::{Bytes, BytesMut};
 use engine::wire::client::{Caller, Hello};
 use engine::wire::{decode, take_frame};

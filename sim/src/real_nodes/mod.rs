@@ -1,8 +1,7 @@
 //! Code shared by the two runners that use real nodes: `madsim` and `processes`.
 //!
-//! Owns the phases of a run (`course`), the clients (`clients`, which call through `library`), the links that a fault
-//! cuts (`cuts`) and the final checks (`verdict`). Depends on neither runner. A build has only one of the two, because
-//! madsim replaces tokio.
+//! Owns the phases of a run (`course`), the clients (`clients`, which call through `library`) and the final checks
+//! (`verdict`). Depends on neither runner. A build has only one of the two, because madsim replaces tokio.
 //!
 //! Two parts differ on purpose:
 //!
@@ -15,7 +14,6 @@
 
 pub(crate) mod clients;
 pub(crate) mod course;
-pub(crate) mod cuts;
 pub(crate) mod library;
 pub(crate) mod operations;
 pub(crate) mod pause;

@@ -67,6 +67,11 @@ impl Scenario {
         }
         (scenario.healing_ms, scenario.workload.clients, scenario.workload.pause_us) =
             (DRAIN_MS, 8, 100);
+        if !scenario.tests_schedules() && !scenario.starts_full() && stream.one_in(3) {
+            scenario.add_lasting_faults(stream);
+            // One for each task of the applications, so that none waits for another's slow call.
+            scenario.workload.clients = 32;
+        }
         scenario.faults.sort_by_key(|it| it.at_ms);
         scenario
     }

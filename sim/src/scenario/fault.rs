@@ -314,6 +314,33 @@ pub enum Fault {
         /// How many times the node starts with it.
         starts: u64,
     },
+    /// One kind of disk operation is slow on a node. With a delay of at least `for_ms`, those operations hang until the
+    /// fault ends.
+    SlowIo {
+        /// The id of the affected node.
+        node: u64,
+        /// The affected operations.
+        io: IoKind,
+        /// The extra latency of each, in milliseconds.
+        delay_ms: u64,
+        /// Duration in milliseconds. The fault ends with the fault phase at the latest.
+        for_ms: u64,
+    },
+}
+
+/// A kind of disk operation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum IoKind {
+    /// Reading a file.
+    Read,
+    /// Writing to a file.
+    Write,
+    /// An fsync of a file or of the directory.
+    Sync,
+    /// Truncating, renaming or deleting a file, or asking for the free space.
+    Metadata,
 }
 
 /// An operator's response to a wrong or jumped log time; see [`TimeRequest`].
@@ -486,6 +513,7 @@ impl Fault {
             | Self::ClockFreeze { node }
             | Self::ClockRepair { node }
             | Self::DiskSlow { node, .. }
+            | Self::SlowIo { node, .. }
             | Self::DiskError { node }
             | Self::DiskFull { node, .. }
             | Self::DiskFree { node }

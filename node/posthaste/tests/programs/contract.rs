@@ -48,6 +48,8 @@ async fn a_pipeline_drains_a_full_cluster_through_outages_with_one_output_for_ea
         until_ms: 0,
         batch: 200,
         uses_level_9: true,
+        lease_ms: 1_500,
+        quiet_from_ms: u64::MAX,
     };
     // Each input is owed to four queues.
     let inputs = run(cluster, client, &workload, &[2, 2, 2]).await / 4;
@@ -59,7 +61,14 @@ async fn a_pipeline_drains_a_full_cluster_through_outages_with_one_output_for_ea
 async fn applications_lose_nothing_in_an_outage_that_outlasts_their_time_limits() {
     let (cluster, client) = cluster().await;
     let applications = [&Application::SHARING[..], &[Application::Schedules]].concat();
-    let workload =
-        Workload { seed: 0, applications, until_ms: 13_000, batch: 1, uses_level_9: true };
+    let workload = Workload {
+        seed: 0,
+        applications,
+        until_ms: 13_000,
+        batch: 1,
+        uses_level_9: true,
+        lease_ms: 1_500,
+        quiet_from_ms: u64::MAX,
+    };
     assert!(run(cluster, client, &workload, &[7]).await > 20);
 }

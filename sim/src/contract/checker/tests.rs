@@ -53,7 +53,7 @@ fn an_outage_counts_towards_no_limit() {
             (Limits { max_age_ms: Some(5_000), ..none }, vec![counted(0)], "lost"),
             (
                 Limits { abandon_after_ms: Some(5_000), ..none },
-                vec![(10_000, Fact::Polled)],
+                vec![(10_000, Fact::Polled { max: 1 })],
                 "lost",
             ),
             (
@@ -67,5 +67,48 @@ fn an_outage_counts_towards_no_limit() {
                 if outages.is_empty() { "" } else { expected }
             );
         }
+    }
+}
+
+/// The finding for a queue with one delivery for each message, to which item 0 is sent at time 0.
+fn finding_with_spans(facts: Vec<(u64, u64, Fact)>) -> String {
+    let message = Item { to: "q", ..Item::default() };
+    let start = [
+        (0, 0, Fact::Created(Limits { max_deliveries: Some(1), ..Limits::default() })),
+        (0, 0, Fact::Sent { message, is_confirmed: true }),
+        (900, 1_000, handled(0, End::Acknowledged).1),
+    ];
+    let events = start.into_iter().chain(facts);
+    let events = events.map(|(from, to, fact)| Event { queue: "q", span: Span { from, to }, fact });
+    check(&Vec::from_iter(events), &[]).err().unwrap_or_default()
+}
+
+#[test]
+fn a_healthy_majority_confirms_and_delivers_in_time() {
+    let available = |to, limit_ms| (0, to, Fact::Available { limit_ms, has_all_nodes: true });
+    let send = |at| {
+        let message = Item { number: at, to: "q", ..Item::default() };
+        [(at, at, Fact::Sent { message, is_confirmed: true }), (at, at, Fact::Discarded(Some(at)))]
+    };
+    assert_eq!(finding_with_spans(vec![available(1_500, 1_500)]), "");
+    let finding = finding_with_spans(vec![available(1_501, 1_500)]);
+    assert!(finding.starts_with("stalled: no send was confirmed from 0 to 1501 ms"), "{finding}");
+    let finding =
+        finding_with_spans(send(1_400).into_iter().chain([available(2_600, 1_500)]).collect());
+    assert!(
+        finding.starts_with("stalled: no message was delivered from 1000 to 2600"),
+        "{finding}"
+    );
+}
+
+#[test]
+fn an_unanswered_receive_explains_a_dead_letter_only_if_its_response_may_have_been_lost() {
+    for (reliable_from, is_blamed) in [(100, true), (101, false)] {
+        let finding = finding_with_spans(vec![
+            (100, u64::MAX, Fact::Polled { max: 1 }),
+            (reliable_from, 5_000, Fact::Reliable),
+            (6_000, 6_000, Fact::Counted { held: 0, dead_lettered: 1 }),
+        ]);
+        assert_eq!(finding.starts_with("blamed"), is_blamed, "{finding}");
     }
 }

@@ -189,8 +189,16 @@ impl<A: Application> SimulationTest for MachineTest<'_, A> {
                 let leader = leaders.max_by_key(|machine| machine.role.1);
                 leader.map_or(Vec::new(), |leader| blow.against(leader.id.0, for_ms))
             }
-            // Event-triggered leader partitions and disk damage are not injected in this test.
-            _ => Vec::new(),
+            _ => {
+                let what = || {
+                    format!(
+                        "skipped, because this workload cannot inject it: {}",
+                        format::fault(&fault)
+                    )
+                };
+                world.trace_step(Party::World, || TraceEventKind::Fault(what()));
+                Vec::new()
+            }
         };
         steps.into_iter().for_each(|(after_ms, step)| world.schedule_follow_up(after_ms, step));
         Ok(())

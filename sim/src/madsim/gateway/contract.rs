@@ -18,7 +18,6 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Http {
     native: Native,
@@ -66,7 +65,8 @@ impl Broker for Http {
                 return Answer::Unavailable;
             };
             let encoded = encoded.with_host_of(node);
-            let Ok(Ok(response)) = timeout(RESPONSE_TIMEOUT, connection.exchange(&encoded)).await
+            let Ok(Ok(response)) =
+                timeout(self.cluster.call_timeout(), connection.exchange(&encoded)).await
             else {
                 return Answer::Unknown;
             };

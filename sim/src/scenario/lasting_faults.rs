@@ -1,0 +1,163 @@
+//! Extends a scenario with faults that last, like the liveness mode of TigerBeetle's simulator.
+//!
+//! The earlier faults are repaired. Then a minority gets any faults, and all disks may become slow, for longer than the
+//! others may take to make progress. Next: `liveness` for what is required meanwhile.
+
+use super::liveness::RECONNECT_MS;
+use super::{EngineSettings, Fault, IoKind, LatencyDistribution, LeaderFault, Network, Scenario};
+use crate::streams::Stream;
+
+/// A duration that outlasts every fault phase.
+const FOR_EVER_MS: u64 = 86_400_000;
+const SLOW_IO_DELAYS_MS: [u64; 6] = [10, 40, 100, 200, 400, 1_000];
+/// A node reads and syncs far more often than it changes metadata.
+const IO_KINDS: [IoKind; 8] = {
+    use IoKind::{Metadata, Read, Sync, Write};
+    [Read, Read, Read, Write, Sync, Sync, Sync, Metadata]
+};
+
+impl Scenario {
+    pub(super) fn add_lasting_faults(&mut self, stream: &mut Stream) {
+        self.bound_latency();
+        if !stream.one_in(4) {
+            let usual = EngineSettings::default();
+            self.engine.election_timeout_ms = usual.election_timeout_ms;
+            self.engine.heartbeat_interval_ms = usual.heartbeat_interval_ms;
+        }
+        if !stream.one_in(4) {
+            self.engine.log_cache_bytes_max = stream.pick(&[0, 1_000]);
+        }
+        stream.maybe_pick(3, &mut self.engine.segment_bytes_max, &[4_096, 16_384]);
+        let repaired_ms = self.faults_ms;
+        self.add_repairs(repaired_ms);
+
+        let (mut at_ms, minority) = (repaired_ms + 9_000, (self.nodes - 1) / 2);
+        let faulty_nodes = match stream.below(6) {
+            0 | 1 => stream.between(minority.min(1), minority),
+            // A new cluster needs all its nodes to reach its feature level, which slow disks may delay.
+            2 => {
+                self.slow_down_disks(0, stream);
+                0
+            }
+            _ => {
+                let slow_ms = repaired_ms + stream.pick(&[0, RECONNECT_MS, RECONNECT_MS]);
+                self.slow_down_disks(slow_ms, stream);
+                at_ms = at_ms.max(slow_ms + 4_000);
+                stream.between(0, minority)
+            }
+        };
+        for _ in 0..faulty_nodes {
+            self.add_lasting_fault(at_ms, stream);
+            at_ms += stream.between(0, 1_000);
+        }
+        if stream.one_in(2) {
+            self.add_short_fault(at_ms, stream);
+        }
+        self.workload.request_timeout_ms = self.request_timeout_ms_min();
+        self.faults_ms = at_ms + 2_000 + self.progress_limit_ms() * 9 / 8;
+    }
+
+    /// Random loss and stalls last for the whole fault phase, and leave no bound on any latency.
+    fn bound_latency(&mut self) {
+        let Network { latency_us_min, latency_us_max, duplicate_ppm, encode, .. } = self.network;
+        self.network = Network {
+            latency_us_min,
+            latency_us_max: latency_us_max.min(10_000),
+            shape: LatencyDistribution::Uniform,
+            duplicate_ppm,
+            encode,
+            ..Network::default()
+        };
+        (self.streams, self.disk.stall_ppm) = Default::default();
+    }
+
+    fn add_repairs(&mut self, at_ms: u64) {
+        self.faults.retain(|timed| timed.at_ms < at_ms);
+        let mut repairs = vec![Fault::Heal];
+        for timed in &self.faults {
+            let needed = match timed.fault {
+                Fault::Pause { node } => Fault::Resume { node },
+                Fault::TurnSlow { node, .. } => Fault::TurnSlow { node, by_us: 0 },
+                Fault::DiskSlow { node, .. } => Fault::DiskSlow { node, by_us: 0 },
+                Fault::DiskFull { node, .. } => Fault::DiskFree { node },
+                // These may not have struck yet.
+                Fault::DiskError { node } | Fault::CrashAtWrite { node, .. } => {
+                    Fault::Kill { node }
+                }
+                _ => continue,
+            };
+            if !repairs.contains(&needed) {
+                repairs.push(needed);
+            }
+        }
+        repairs.extend((1..=self.nodes).map(|node| Fault::Restart { node }));
+        repairs.into_iter().for_each(|fault| self.add(at_ms, fault));
+    }
+
+    /// Makes one kind of I/O slow on all nodes, equally or not. Reads may also hang, since sends do not need them.
+    fn slow_down_disks(&mut self, at_ms: u64, stream: &mut Stream) {
+        let (io, is_uneven) = (stream.pick(&IO_KINDS), stream.one_in(3));
+        let mut delay_ms = stream.pick(&SLOW_IO_DELAYS_MS);
+        if io == IoKind::Read && stream.one_in(3) {
+            delay_ms = FOR_EVER_MS;
+        }
+        for node in 1..=self.nodes {
+            self.add(at_ms, Fault::SlowIo { node, io, delay_ms, for_ms: FOR_EVER_MS });
+            if is_uneven {
+                delay_ms = stream.pick(&SLOW_IO_DELAYS_MS);
+            }
+        }
+    }
+
+    fn add_lasting_fault(&mut self, at_ms: u64, stream: &mut Stream) {
+        use LeaderFault::{Crash, Deafen, Kill, Mute, Pause};
+        let [node, other] = [(); 2].map(|()| stream.between(1, self.nodes));
+        let for_ms = FOR_EVER_MS;
+        let fault = match stream.weighted(&[6, 6, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1]) {
+            0 => Fault::SlowIo { node, io: stream.pick(&IO_KINDS), delay_ms: for_ms, for_ms },
+            1 => Fault::StrikeLeader {
+                blow: stream.pick(&[Crash, Kill, Pause, Deafen, Mute]),
+                for_ms,
+            },
+            2 => Fault::Stop { node },
+            3 => Fault::Crash { node },
+            4 => Fault::Deafen { node },
+            5 => Fault::Mute { node },
+            6 => Fault::OneWay { from: node, to: other },
+            7 => Fault::CutPair { one: node, other },
+            8 => Fault::Bridge { node },
+            9 => Fault::TurnSlow { node, by_us: stream.pick(&[20_000, 200_000, 1_000_000]) },
+            10 => Fault::DiskFull { node, room_bytes: 0 },
+            _ => Fault::DiskError { node },
+        };
+        self.add(at_ms, fault);
+    }
+
+    /// Forces an election under the lasting faults.
+    fn add_short_fault(&mut self, at_ms: u64, stream: &mut Stream) {
+        let (node, for_ms) = (stream.between(1, self.nodes), stream.between(1, 1_500));
+        if stream.one_in(4) {
+            self.add(at_ms, Fault::Stop { node });
+            self.add(at_ms + for_ms, Fault::Restart { node });
+        } else {
+            let blow = stream.pick(&[LeaderFault::Kill, LeaderFault::Pause]);
+            self.add(at_ms, Fault::StrikeLeader { blow, for_ms });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::contract::SEEDS;
+
+    #[test]
+    fn most_scenarios_with_lasting_faults_require_progress() {
+        let scenarios = SEEDS.take(300).map(Scenario::from_seed);
+        let lasting = Vec::from_iter(scenarios.filter(|it| it.faults_ms > 40_000));
+        let requires_progress =
+            |it: &&Scenario| it.steady_periods().iter().any(|it| it.has_majority);
+        let count = lasting.iter().filter(requires_progress).count();
+        assert!(count > 40 && 4 * count > 3 * lasting.len(), "{count} of {}", lasting.len());
+    }
+}
