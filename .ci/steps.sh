@@ -64,9 +64,9 @@ demo() {
         "$1/posthasted" demo --json
 }
 
-# sweep WORLD FIRST COUNT: each seed that fails is printed with the command that replays it.
+# sweep WORLD FIRST COUNT [OPTION...]: each seed that fails is printed with the command that replays it.
 sweep() {
-    expect "it['seeds'] == $3 and it['failed'] == []" "$programs/sim" run --world "$1" --seeds "$2..$(($2 + $3))" --json
+    expect "it['seeds'] == $3 and it['failed'] == []" "$programs/sim" run --world "$1" --seeds "$2..$(($2 + $3))" --json "${@:4}"
 }
 
 real_tests() {
@@ -155,8 +155,9 @@ step_sweeps() {
     sweep lockstep 0 200
     sweep madsim 100 30
     sweep gateway 100 30
-    sweep lockstep 4000000100 100
-    sweep gateway 6000000000 20
+    sweep lockstep 100 80 --workload contract
+    sweep lockstep 100 30 --workload liveness
+    sweep gateway 0 20 --workload tour
     "$programs/sim" explore --seed 0 --jobs 1 --runs 400 --no-shrink --corpus "$scratch/corpus"
 }
 
@@ -184,7 +185,7 @@ step_upgrades() {
     done < <(grep -oP 'level: \K\d+' sim/src/releases.rs)
 }
 
-step_schedules() { sweep madsim 4800000020 200; }
+step_schedules() { sweep madsim 20 200 --workload schedules; }
 
 step_embedded() { FAULTS=100 real_tests --test embed -- processes:: --show-output; }
 

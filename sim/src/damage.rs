@@ -228,11 +228,11 @@ impl DamageLocation {
             }
             Decay::Truncation | Decay::SnapshotTruncation => {
                 disk.truncate_at_rest(file, at);
-                Some(format!("{file} is cut from {len} to {at} bytes"))
+                Some(format!("{file} is truncated from {len} to {at} bytes"))
             }
             Decay::File => {
                 disk.lose_file(file);
-                Some(format!("{file} ({len} bytes) is gone"))
+                Some(format!("{file} ({len} bytes) is deleted"))
             }
             Decay::Sectors => {
                 let first = at / SECTOR_BYTES * SECTOR_BYTES;

@@ -156,11 +156,11 @@ pub enum Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Joint => f.write_str("the membership is joint"),
+            Self::Joint => f.write_str("the cluster is in joint consensus"),
             Self::Campaign { candidate } => write!(f, "node {candidate} is campaigning"),
             Self::TooFewCopies { needed, holders, quorum } => write!(
                 f,
-                "entry {} of term {} is whole on {holders:?} of the others, and {quorum} must have it",
+                "entry {} of term {} is intact only on {holders:?} of the other nodes, and {quorum} must have it",
                 needed.index, needed.term
             ),
         }

@@ -44,6 +44,7 @@ mod fixed_hash;
 #[doc(hidden)]
 pub mod harness;
 pub mod history;
+mod injector;
 pub mod lockstep;
 pub use lockstep::state_machine;
 #[cfg(feature = "sim")]

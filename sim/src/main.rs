@@ -3,7 +3,7 @@
 //! Owns the list of commands. Next: `sim::cli` for what each does.
 
 use clap::{Parser, Subcommand};
-use sim::cli::{World, bench, corpus, explore, replay, report, run, shrink};
+use sim::cli::{Workloads, World, bench, corpus, explore, replay, report, run, shrink};
 use sim::corpus::Corpus;
 use sim::{check, mutants};
 use std::path::{Path, PathBuf};
@@ -55,11 +55,13 @@ enum Command {
         /// The seed to draw the scenario from.
         seed: u64,
         /// The corpus directory of the sweep, if it used one.
-        #[arg(long, value_name = "DIR")]
+        #[arg(long, value_name = "DIR", conflicts_with = "chosen")]
         corpus: Option<PathBuf>,
         /// The world to draw for: the gateway world has scenarios of its own.
         #[arg(long, value_enum, default_value = "lockstep")]
         world: World,
+        #[command(flatten)]
+        workloads: Workloads,
     },
     /// Choose the scenarios that sweeps start from: the few that together cover the most states.
     Corpus(corpus::Arguments),
@@ -77,7 +79,9 @@ fn main() -> ExitCode {
         Command::Check(arguments) => Ok(check::command::check(&arguments)),
         Command::Mutants(arguments) => mutants::command::run(&arguments),
         Command::Bench(what) => Ok(bench::run(what)),
-        Command::Show { seed, corpus, world } => show(seed, corpus.as_deref(), world),
+        Command::Show { seed, corpus, world, workloads } => {
+            show(seed, corpus.as_deref(), world, &workloads)
+        }
         Command::Corpus(arguments) => corpus::run(&arguments),
     };
     match result {
@@ -90,10 +94,15 @@ fn main() -> ExitCode {
     }
 }
 
-fn show(seed: u64, corpus: Option<&Path>, world: World) -> Result<bool, String> {
+fn show(
+    seed: u64,
+    corpus: Option<&Path>,
+    world: World,
+    workloads: &Workloads,
+) -> Result<bool, String> {
     let scenario = match corpus {
         Some(directory) => Corpus::read(directory)?.vary(seed),
-        None => world.draw(seed),
+        None => workloads.draw(world, seed)?,
     };
     print!("{}", scenario.to_text());
     Ok(true)

@@ -1,5 +1,6 @@
 //! How a run ended: the verdict, and statistics of the run.
 
+use crate::contract::checker::{KNOWN_BUGS, name_of};
 use crate::coverage::Coverage;
 use crate::oracle::{Rule, Violation};
 use core::fmt;
@@ -41,6 +42,23 @@ impl Verdict {
             Self::Safety(violation) | Self::Liveness(violation) => Some(violation.rule.to_string()),
             Self::Crash { message } => Some(panic_label(message)),
         }
+    }
+
+    /// The name of a finding of the delivery contract, such as `lost`.
+    pub(crate) fn finding(&self) -> Option<&str> {
+        match self {
+            Self::Safety(Violation { rule: Rule::Application, explanation, .. }) => {
+                name_of(explanation)
+            }
+            _ => None,
+        }
+    }
+
+    /// The name of the finding, if it is that of a bug which is known and not fixed yet.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn known_bug(&self) -> Option<&str> {
+        self.finding().filter(|it| KNOWN_BUGS.contains(it))
     }
 
     /// Whether every rule held.

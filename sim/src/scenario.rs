@@ -4,15 +4,20 @@
 //! seed of whatever is left to chance. Never runs anything. A run has two phases: faults and workload until
 //! [`Scenario::faults_ms`]; then everything is repaired, and within [`Scenario::healing_ms`] the cluster must have
 //! converged.
-//! Next: [`draw`](Scenario::from_seed) generates a scenario from a seed, `lockstep` runs it.
+//! Next: `compose` generates a scenario from a seed, `file` reads and writes one, and `lockstep` runs it.
 
+pub(crate) mod applications;
 mod bounds;
-pub(crate) mod contract;
+pub(crate) mod compat;
+mod compose;
 mod cost;
 pub(crate) mod cuts;
 pub(crate) mod dense;
+mod describe;
 mod draw;
+mod exclusions;
 mod fault;
+mod file;
 mod gateway;
 mod last_write;
 mod lasting_faults;
@@ -30,6 +35,8 @@ mod service;
 mod streams;
 pub mod tape;
 mod topics;
+mod workload_kind;
+mod world;
 
 #[doc(hidden)]
 pub use fault::LeaderFault as Blow;
@@ -38,7 +45,6 @@ pub use fault::Moment;
 pub use fault::{
     Fault, IoKind, IsolationTrigger, LeaderFault, LogTimeRemedy, TimedFault, follow_time_server,
 };
-pub(crate) use gateway::TOUR_SEEDS;
 pub use mix::Mix;
 #[doc(hidden)]
 pub use network::Shape;
@@ -55,6 +61,8 @@ pub use point::{BuggifyPoint, InjectionPoints};
 #[doc(hidden)]
 pub use streams::Streams;
 pub use streams::TcpFaultSettings;
+pub use workload_kind::WorkloadKind;
+pub use world::World;
 
 use crate::streams::MILLION;
 use engine::ids::{ClusterId, GroupId, NodeId};
@@ -67,7 +75,7 @@ use tape::Tape;
 
 /// The complete input of a simulation run: cluster, workload, faults and random seed.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(from = "file::ScenarioFile", into = "file::ScenarioFile")]
 pub struct Scenario {
     /// The seed of all random choices that the other fields do not fix. At most 2^63 - 1, the largest TOML integer.
     pub seed: u64,
@@ -75,39 +83,29 @@ pub struct Scenario {
     pub nodes: u64,
     /// Machines that can be added as members later; their ids follow the initial members'. At most 14 machines in
     /// total.
-    #[serde(default)]
     pub spares: u64,
     /// Length of the phase with faults and workload, simulated milliseconds.
     pub faults_ms: u64,
     /// Time allowed for the cluster to converge after all faults have ended, in milliseconds.
     pub healing_ms: u64,
     /// The engine settings, which all nodes share.
-    #[serde(default)]
     pub engine: EngineSettings,
-    /// The clients' workload.
-    #[serde(default)]
+    /// The settings of the clients. What they do is chosen by [`workloads`](Self::workloads).
     pub workload: Workload,
     /// How often the simulated operator changes the membership or transfers leadership.
-    #[serde(default)]
     pub admin: Admin,
     /// The network's latency and faults during the fault phase.
-    #[serde(default)]
     pub network: Network,
-    /// TCP faults in the fault phase; only the madsim runner simulates them.
-    #[serde(default)]
+    /// TCP faults in the fault phase, `[tcp]` in a file; only the madsim runner simulates them.
     pub streams: TcpFaultSettings,
     /// The disks in the fault phase.
-    #[serde(default)]
     pub disk: DiskSettings,
-    /// How the nodes' event loops are scheduled.
-    #[serde(default)]
+    /// How the nodes' event loops are scheduled; `[event_loop]` in a file.
     pub turns: EventLoopScheduling,
     /// The faults to inject, sorted by time.
-    #[serde(default)]
     pub faults: Vec<TimedFault>,
-    /// Scripted events that replace random ones. The lockstep runner follows the whole script, the real-process runner
-    /// only its client operations; the madsim runner rejects it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Scripted events that replace random ones; `[script]` in a file. The lockstep runner follows the whole script, the
+    /// real-process runner only its client operations; the madsim runner rejects it.
     pub tape: Option<Tape>,
 }
 
@@ -321,25 +319,6 @@ pub const CLUSTER: ClusterId = ClusterId(*b"simulated ph 001");
 pub const GROUP: GroupId = GroupId(0);
 
 impl Scenario {
-    /// Reads a scenario file.
-    ///
-    /// # Errors
-    /// The text is not a valid scenario, or a value is outside its range.
-    pub fn parse(text: &str) -> Result<Self, ScenarioError> {
-        let scenario: Self = toml::from_str(text)?;
-        scenario.check()?;
-        Ok(scenario)
-    }
-
-    /// Writes a scenario file, which [`parse`](Self::parse) reads back to the same value.
-    ///
-    /// # Panics
-    /// If the seed is above 2^63 - 1, which the format cannot hold.
-    #[must_use]
-    pub fn to_text(&self) -> String {
-        toml::to_string_pretty(self).expect("numbers, names and lists of tables fit the format")
-    }
-
     /// A copy of the scenario that replays the event script `tape`, with the corresponding random events turned off.
     #[must_use]
     pub fn with_tape(&self, tape: Tape) -> Self {
@@ -352,22 +331,6 @@ impl Scenario {
         }
         scenario.disk.stall_ppm = 0;
         scenario
-    }
-
-    /// Writes a scenario file without the settings that have their default value.
-    ///
-    /// # Panics
-    /// As [`to_text`](Self::to_text).
-    #[must_use]
-    pub fn to_short_text(&self) -> String {
-        let table = |it: &Self| toml::Table::try_from(it).expect("as in `to_text`");
-        let essentials = ["seed", "nodes", "faults_ms", "healing_ms"];
-        let least = essentials.map(|key| format!("{key} = 1\n")).concat();
-        let mut usual = table(&Self::parse(&least).expect("nothing else is needed"));
-        usual.retain(|key, _| !essentials.contains(&key));
-        let mut own = table(self);
-        remove_defaults(&mut own, &usual);
-        toml::to_string_pretty(&own).expect("as in `to_text`")
     }
 
     /// Checks that the scenario can be run.
@@ -513,17 +476,6 @@ fn check_range(
     range: &'static str,
 ) -> Result<(), ScenarioError> {
     allowed.contains(&value).then_some(()).ok_or(ScenarioError::Range { field, value, range })
-}
-
-/// Removes from `own` the values that equal those in `usual`.
-fn remove_defaults(own: &mut toml::Table, usual: &toml::Table) {
-    own.retain(|key, value| match (value, usual.get(key)) {
-        (toml::Value::Table(own), Some(toml::Value::Table(usual))) => {
-            remove_defaults(own, usual);
-            !own.is_empty()
-        }
-        (value, usual) => Some(&*value) != usual,
-    });
 }
 
 #[cfg(test)]

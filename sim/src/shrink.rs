@@ -41,6 +41,7 @@ pub type Runner = fn(&Scenario) -> Outcome;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Target {
     oracle: String,
+    finding: Option<String>,
     is_any: bool,
 }
 
@@ -49,7 +50,8 @@ impl Target {
     /// `None` if `verdict` is not a failure.
     #[must_use]
     pub fn of(verdict: &Verdict, is_any: bool) -> Option<Self> {
-        Some(Self { oracle: without_digits(&verdict.oracle()?), is_any })
+        let finding = verdict.finding().map(str::to_owned);
+        Some(Self { oracle: without_digits(&verdict.oracle()?), finding, is_any })
     }
 
     /// Whether `verdict` reproduces the failure.
@@ -57,9 +59,10 @@ impl Target {
     pub fn is_hit(&self, verdict: &Verdict) -> bool {
         match verdict {
             Verdict::Ok => false,
-            Verdict::Safety(_) if self.is_any => true,
+            Verdict::Safety(_) if self.is_any && verdict.known_bug().is_none() => true,
             Verdict::Safety(_) | Verdict::Liveness(_) | Verdict::Crash { .. } => {
                 verdict.oracle().is_some_and(|oracle| without_digits(&oracle) == self.oracle)
+                    && verdict.finding() == self.finding.as_deref()
             }
         }
     }

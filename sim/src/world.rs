@@ -1,26 +1,12 @@
-//! The worlds by name: how each draws, reads and runs a scenario.
+//! The worlds by name: how each reads and runs a scenario.
 
 use crate::bounds;
 use crate::lockstep;
 use crate::outcome::Outcome;
 use crate::report::TracedRunner;
-use crate::scenario::Scenario;
-use clap::ValueEnum;
+use crate::scenario::{Scenario, World};
 use engine::bound::BoundDeclaration;
 use std::path::Path;
-
-/// Where scenarios run.
-#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-pub enum World {
-    /// Engines in one event loop: fast, for sweeps.
-    Lockstep,
-    /// The real node and client on a simulated network; needs the feature `sim`.
-    Madsim,
-    /// As madsim, with each node's gateway and with HTTP clients; needs the feature `sim`.
-    Gateway,
-    /// Real processes of the real node, in real time; not in builds with the feature `sim`.
-    Processes,
-}
 
 impl World {
     /// The size and work limits that a multi-seed run in this environment is expected to hit. They are the limits
@@ -31,17 +17,6 @@ impl World {
             Self::Madsim => bounds::OF_NETWORK,
             Self::Gateway => bounds::OF_GATEWAY,
             Self::Processes => &[],
-        }
-    }
-
-    /// The value of `--world` that selects this environment.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Lockstep => "lockstep",
-            Self::Madsim => "madsim",
-            Self::Gateway => "gateway",
-            Self::Processes => "processes",
         }
     }
 
@@ -73,16 +48,6 @@ impl World {
             .and_then(|_| std::env::args().next())
             .unwrap_or_else(|| format!("cargo run --release{flags} --bin sim --"));
         format!("{program} {verb} {subject} --world {world}")
-    }
-
-    /// Generates the scenario of a seed for this environment.
-    #[must_use]
-    pub fn draw(self, seed: u64) -> Scenario {
-        match self {
-            Self::Gateway => Scenario::for_gateway(seed),
-            Self::Lockstep | Self::Madsim => Scenario::from_seed(seed),
-            Self::Processes => Scenario::without_performance_model(seed),
-        }
     }
 
     /// The function that runs a scenario in this environment.
@@ -130,9 +95,5 @@ pub(crate) fn read_scenario(file: &Path, world: World) -> Result<Scenario, Strin
     let name = file.display();
     let text =
         std::fs::read_to_string(file).map_err(|error| format!("cannot read {name}: {error}"))?;
-    let scenario = Scenario::parse(&text).map_err(|error| format!("{name}: {error}"))?;
-    if scenario.tape.is_some() && matches!(world, World::Madsim | World::Gateway) {
-        return Err(format!("{name} has a tape, which the {} world cannot follow", world.name()));
-    }
-    Ok(scenario)
+    Scenario::parse_for(&text, world).map_err(|error| format!("{name}: {error}"))
 }

@@ -102,6 +102,7 @@ fn a_search_refuses_bad_input_before_it_begins() {
     for (flags, reason) in [
         (["--for", "soon"], "invalid value 'soon'"),
         (["--world", "processes"], "cannot be replayed"),
+        (["--world=lockstep", "--workload=tour"], "only the gateway world speaks HTTP"),
         (["--merge", &empty], "has no scenarios"),
         (["--runs", "1"], "a.toml: not a scenario"),
     ] {
@@ -123,7 +124,37 @@ fn a_trace_is_text_and_shows_the_quota_that_its_line_names() {
     .unwrap();
     let trace = String::from_utf8(sim(&["replay", &file]).stdout).unwrap();
     assert!(
-        trace.contains("sent at") && trace.contains("share 5000 bytes") && !trace.contains('\0'),
+        trace.contains("sent at") && trace.contains("quota 5000 bytes") && !trace.contains('\0'),
         "{trace}"
     );
+}
+
+#[test]
+fn workloads_are_chosen_by_name_and_shown_in_the_scenario() {
+    let shown =
+        String::from_utf8(sim(&["show", "7", "--workload", "workers,time-limits"]).stdout).unwrap();
+    assert!(shown.contains("\"workers\",\n    \"time-limits\""), "{shown}");
+    let file = format!("{}/a.toml", empty_corpus("workloads"));
+    fs::write(&file, shown).unwrap();
+    for (arguments, reason) in [
+        (
+            ["run", "7", "--workload=workers,operations"],
+            "`workers` cannot be combined with `operations`",
+        ),
+        (["replay", "7", "--workload=definitions"], "cannot be combined with the lockstep world"),
+        (["run", &file, "--workload=replay"], "names its own in the field `workloads`"),
+    ] {
+        let output = sim(&arguments);
+        assert_eq!(output.status.code(), Some(2));
+        assert!(String::from_utf8_lossy(&output.stderr).contains(reason), "{output:?}");
+    }
+}
+
+#[test]
+fn a_known_bug_fails_its_scenario_and_is_only_reported_by_a_search() {
+    let (corpus, file) = (empty_corpus("known"), "../tests/tests/known_bugs/unsent.toml");
+    assert_eq!(sim(&["run", file]).status.code(), Some(1));
+    fs::copy(file, format!("{corpus}/lockstep/a.toml")).unwrap();
+    let (code, found) = explore(&corpus, &["--runs=1"]);
+    assert_eq!((code, &found["known_bugs"]["unsent"]["runs"]), (Some(0), &1.into()), "{found}");
 }

@@ -141,7 +141,7 @@ pub fn run_well<R>(
 /// The commands that replay and shrink a failing seed or file.
 fn reproduction_commands(subject: &str, world: World) -> String {
     let (replay, shrink) = (world.replay_command(subject), world.shrink_command(subject));
-    format!("replay: {replay}\nmake it short: {shrink}")
+    format!("replay: {replay}\nshrink: {shrink}")
 }
 
 /// The command-line argument for a scenario: its seed if that generates it, otherwise a temporary file.
@@ -155,20 +155,30 @@ fn seed_or_file_argument(scenario: &Scenario, world: World) -> String {
     file.display().to_string()
 }
 
-/// Runs every scenario in `directory`, which is beside the tests, and returns their number.
+/// The scenarios in `directory`, which is beside the tests, sorted by their files.
 ///
 /// # Panics
-/// If a scenario fails. The message has the commands that replay and shrink it.
-pub fn run_regressions(directory: &str, world: World, run: fn(&Scenario) -> Outcome) -> usize {
+/// If one cannot be read.
+#[must_use]
+pub fn read_scenarios(directory: &str) -> Vec<(PathBuf, Scenario)> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(directory);
     let files = std::fs::read_dir(directory).expect("the directory is part of the sources");
     let mut files: Vec<PathBuf> =
         files.map(|file| file.expect("a readable entry").path()).collect();
     files.sort();
-    for file in &files {
-        let text = std::fs::read_to_string(file).expect("a readable file");
-        let scenario = Scenario::parse(&text).expect("a scenario");
-        let verdict = run_guarded(&scenario, run).verdict;
+    let read =
+        |file: &Path| Scenario::parse(&std::fs::read_to_string(file).expect("a readable file"));
+    files.into_iter().map(|file| (file.clone(), read(&file).expect("a scenario"))).collect()
+}
+
+/// Runs every scenario in `directory`, and returns their number.
+///
+/// # Panics
+/// If a scenario fails. The message has the commands that replay and shrink it.
+pub fn run_regressions(directory: &str, world: World, run: fn(&Scenario) -> Outcome) -> usize {
+    let files = read_scenarios(directory);
+    for (file, scenario) in &files {
+        let verdict = run_guarded(scenario, run).verdict;
         let file = file.display().to_string();
         assert!(verdict.is_ok(), "{file}: {verdict}\n{}", reproduction_commands(&file, world));
     }
@@ -180,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    #[should_panic(expected = "make it short: cargo run --release --features sim --bin sim -- \
+    #[should_panic(expected = "shrink: cargo run --release --features sim --bin sim -- \
                                shrink 3 --world madsim")]
     fn a_failure_says_how_to_make_it_short() {
         let fail =

@@ -1,83 +1,116 @@
 //! The delivery contract in the simulator: whole applications, judged by the black-box checker.
 
-use sim::contract::{Application, SCHEDULE_SEEDS, SEEDS, Workload};
+use sim::contract::Workload;
 use sim::lockstep;
-use sim::scenario::Scenario;
-use sim::sweep::{each_seed, find_failure};
-use sim::trace::Trace;
-use std::ops::Range;
+use sim::outcome::{Outcome, Verdict};
+use sim::scenario::WorkloadKind::{
+    self, Contract, Generated, Liveness, Pipeline, Replay, Schedules, TimeLimits, Workers,
+};
+use sim::scenario::{Fault, Scenario, TimedFault, World};
+use std::collections::BTreeSet;
 use tests::runs;
+use tests::scenarios::{read_scenarios, run_well};
 
-fn seeds(count: u64) -> Range<u64> {
-    SEEDS.start..SEEDS.start + count
+fn draw(world: World, seed: u64, workloads: &[WorkloadKind]) -> Scenario {
+    world.draw_with(seed, workloads).expect("they run in this world")
 }
 
-fn schedule_seeds(count: u64) -> Range<u64> {
-    SCHEDULE_SEEDS.start..SCHEDULE_SEEDS.start + count
+/// Runs the first seeds, which may fail only by a known bug.
+fn sweep_with(
+    world: World,
+    count: u32,
+    workloads: &[WorkloadKind],
+    run: impl Fn(&Scenario) -> Outcome,
+) {
+    for seed in 0..count.into() {
+        run_well(&draw(world, seed, workloads), world, &run, |outcome| {
+            match outcome.verdict.known_bug() {
+                Some(_) => &Verdict::Ok,
+                None => &outcome.verdict,
+            }
+        });
+    }
+}
+
+fn sweep(world: World, count: u32, workload: WorkloadKind) {
+    sweep_with(world, runs(count), &[workload], world.runner().expect("it is in this build"));
 }
 
 #[test]
 fn applications_get_what_was_promised() {
-    each_seed(seeds(runs(60).into()), |seed| lockstep::run_scenario(&Scenario::from_seed(seed)));
+    sweep(World::Lockstep, 30, Contract);
+    #[cfg(feature = "sim")]
+    sweep(World::Madsim, 10, Contract);
+}
+
+#[test]
+fn generated_applications_get_what_was_promised() {
+    sweep(World::Lockstep, 40, Generated);
+}
+
+#[test]
+fn a_healthy_majority_makes_progress_while_faults_last() {
+    sweep(World::Lockstep, 10, Liveness);
 }
 
 #[test]
 fn schedules_send_each_tick_once() {
-    each_seed(schedule_seeds(runs(10).into()), |seed| {
-        lockstep::run_scenario(&Scenario::from_seed(seed))
-    });
+    sweep(World::Lockstep, 10, Schedules);
     #[cfg(feature = "sim")]
-    each_seed(schedule_seeds(runs(20).into()), |seed| {
-        sim::madsim::run_scenario(&Scenario::from_seed(seed))
-    });
+    sweep(World::Madsim, 20, Schedules);
+}
+
+/// When one of these passes, move it to `regressions`, and remove its name from `KNOWN_BUGS`.
+#[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
+fn each_known_bug_has_a_scenario_that_fails_by_it() {
+    let mut found = BTreeSet::new();
+    for (file, scenario) in read_scenarios("known_bugs") {
+        let verdict = lockstep::run_scenario(&scenario).verdict;
+        assert_eq!(verdict.known_bug(), file.file_stem().and_then(|it| it.to_str()), "{verdict}");
+        found.extend(verdict.known_bug().map(str::to_owned));
+    }
+    assert_eq!(Vec::from_iter(found), sim::contract::KNOWN_BUGS);
 }
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "long")]
 fn the_checker_rejects_level_8() {
-    for application in
-        [Application::Workers, Application::Pipeline, Application::Replay, Application::TimeLimits]
-    {
-        let uses_it = |seed: &u64| {
-            Workload::of(&Scenario::from_seed(*seed)).applications.contains(&application)
-        };
-        let failure = seeds(60).filter(uses_it).find_map(|seed| {
-            let scenario = Scenario::from_seed(seed);
-            let workload = Workload {
-                applications: vec![application],
-                uses_level_9: false,
-                ..Workload::of(&scenario)
-            };
-            find_failure(seed..seed + 1, |_| {
-                lockstep::contract::run(&scenario, &workload, 8, Trace::hash_only())
-            })
+    for application in [Workers, Pipeline, Replay, TimeLimits] {
+        let failure = (0..30).find_map(|seed| {
+            let mut scenario = draw(World::Lockstep, seed, &[application]);
+            let builds = (1..=scenario.machines()).map(|node| Fault::OldBuild {
+                node,
+                level: 8,
+                starts: 100,
+            });
+            scenario.faults.splice(..0, builds.map(|fault| TimedFault { at_ms: 0, fault }));
+            let workload = Workload { uses_level_9: false, ..Workload::of(&scenario) };
+            let verdict = lockstep::run_applications(&scenario, workload).verdict;
+            verdict.oracle().inspect(|_| println!("{application}, seed {seed}: {verdict}"))
         });
-        println!("{application:?}: {failure:?}");
-        let expected =
-            if application == Application::Pipeline { "progress" } else { "application" };
-        assert_eq!(
-            failure.and_then(|(_, verdict)| verdict.oracle()).as_deref(),
-            Some(expected),
-            "{application:?}"
-        );
+        let expected = if application == Pipeline { "progress" } else { "application" };
+        assert_eq!(failure.as_deref(), Some(expected), "{application}");
     }
 }
 
 #[test]
 fn the_checker_imports_only_the_standard_library() {
-    let of_ticks =
-        include_str!("../../sim/src/contract/tick_checker.rs").split("mod tests").take(1);
-    let source =
-        String::from_iter(of_ticks.chain([include_str!("../../sim/src/contract/checker.rs")]));
-    assert!(
-        ["crate::", "super::", "engine::", "client::"].iter().all(|path| !source.contains(path))
-    );
-}
-
-#[cfg(feature = "sim")]
-#[test]
-fn applications_get_what_was_promised_through_the_client_library() {
-    each_seed(seeds(runs(10).into()), |seed| sim::madsim::run_scenario(&Scenario::from_seed(seed)));
+    let folder = std::path::Path::new("../sim/src/contract");
+    let parts = std::fs::read_dir(folder.join("checker"))
+        .expect("a folder")
+        .flatten()
+        .map(|it| (it.path(), "super::super"));
+    for (file, above) in
+        parts.chain(["checker.rs", "tick_checker.rs"].map(|it| (folder.join(it), "super::")))
+    {
+        let source = std::fs::read_to_string(&file).expect("text");
+        let code = source.split("mod tests {").next().unwrap_or_default();
+        assert!(
+            ["crate::", above, "engine::", "client::"].iter().all(|path| !code.contains(path)),
+            "{file:?}"
+        );
+    }
 }
 
 #[cfg(feature = "sim")]
@@ -85,18 +118,15 @@ fn applications_get_what_was_promised_through_the_client_library() {
 #[cfg_attr(debug_assertions, ignore = "long")]
 fn applications_use_every_route_that_changes_state() {
     let (sender, lines) = std::sync::mpsc::channel();
-    let run = |seed| {
+    let run = |scenario: &Scenario| {
         let sender = sender.clone();
         let successes = move |line: &str| {
             line.split(" 20").skip(1).for_each(|it| drop(sender.send(it.to_owned())))
         };
-        sim::madsim::gateway::run_traced(
-            &Scenario::for_gateway(seed),
-            Trace::readable(Box::new(successes)),
-        )
+        sim::madsim::gateway::run_traced(scenario, sim::trace::Trace::readable(Box::new(successes)))
     };
-    each_seed(seeds(20), run);
-    each_seed(schedule_seeds(8), run);
+    sweep_with(World::Gateway, 8, &[Workers, Replay, WorkloadKind::Housekeeping], run);
+    sweep_with(World::Gateway, 8, &[Generated, Schedules], run);
     let document: serde_json::Value =
         serde_json::from_str(include_str!("../../node/gateway/src/rest/openapi.json"))
             .expect("JSON");

@@ -7,8 +7,8 @@
 use sim::cli::World;
 use sim::madsim::gateway::run_scenario;
 use sim::outcome::Outcome;
-use sim::scenario::{Fault, Scenario};
-use tests::scenarios::run_well;
+use sim::scenario::{Fault, Scenario, WorkloadKind};
+use tests::scenarios::{run_regressions, run_well};
 
 /// Runs a scenario that must pass, and whose replay must be bit-identical.
 fn run(scenario: &Scenario) -> Outcome {
@@ -58,45 +58,17 @@ fn publishes_at_nodes_that_are_cut_off_reach_the_matching_queues_once() {
     assert!(run(&scenario).counts.answered > 20);
 }
 
-/// Regression seeds: a restarted leader resumed the log's clock from the last timestamp on its disk, and the clock
-/// jumped forward later.
-#[test]
-#[cfg_attr(debug_assertions, ignore = "long")]
-fn no_lease_or_age_ends_early_after_a_restart() {
-    for seed in [119, 1444] {
-        let counts = run(&Scenario::for_gateway(seed)).counts;
-        assert!(counts.answered > 0, "seed {seed} had no call answered");
-    }
-}
-
-#[test]
-#[cfg_attr(debug_assertions, ignore = "long")]
-fn a_lease_that_outlasts_its_leader_may_exceed_the_delivery_limit() {
-    run(&Scenario::for_gateway(8));
-}
-
 #[test]
 #[cfg_attr(debug_assertions, ignore = "long")]
 fn the_tour_is_clean_and_replays_to_the_bit_open_and_secured() {
-    for scenario in [6_000_000_002, 6_000_000_003].map(Scenario::for_gateway) {
-        run(&scenario);
+    for seed in [2, 3] {
+        run(&World::Gateway.draw_with(seed, &[WorkloadKind::Tour]).expect("it speaks HTTP"));
     }
 }
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "long")]
-fn an_early_second_leader_may_wait_for_a_silent_time_server() {
-    run(&Scenario::for_gateway(785_397_661));
-}
-
-#[test]
-#[cfg_attr(debug_assertions, ignore = "long")]
-fn a_long_poll_finds_messages_while_the_leader_is_at_its_watch_limit() {
-    run(&Scenario::for_gateway(95_556_125));
-}
-
-#[test]
-#[cfg_attr(debug_assertions, ignore = "long")]
-fn a_delay_keeps_its_length_if_answers_about_the_time_are_lost_after_an_outage() {
-    run(&Scenario::for_gateway(4_033_957_362));
+fn what_was_found_once_stays_repaired() {
+    let count = run_regressions("regressions_gateway", World::Gateway, run_scenario);
+    assert!(count >= 6, "{count} scenarios");
 }

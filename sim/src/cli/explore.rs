@@ -1,6 +1,6 @@
 //! `sim explore`: runs a coverage-guided search on several threads. Next: `explore` for what it tries.
 
-use super::shrink;
+use super::{Workloads, World, shrink};
 use crate::explore::directory::{CorpusDirectory, RunningFile};
 use crate::explore::{Input, Search};
 use crate::outcome::{Outcome, Verdict};
@@ -8,10 +8,10 @@ use crate::shrink::Target;
 use crate::sweep::run_guarded;
 use crate::terminal::{print_line, round_to_hundredths, spinner, threads};
 use crate::watchdog::Watchdog;
-use crate::world::World;
 use clap::Args;
 use indicatif::ProgressBar;
-use serde_json::json;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -35,6 +35,8 @@ pub struct Arguments {
     /// Search only this world; may be repeated. By default, all simulated worlds of this build.
     #[arg(long = "world", value_enum, value_name = "WORLD")]
     worlds: Vec<World>,
+    #[command(flatten)]
+    workloads: Workloads,
     /// Where scenarios that reach something new are kept, and those that fail. A later search continues from it.
     #[arg(long, value_name = "DIR", default_value = "target/explore")]
     corpus: PathBuf,
@@ -70,7 +72,13 @@ impl Arguments {
         let built = [World::Lockstep, World::Madsim, World::Gateway]
             .into_iter()
             .filter(|it| it.runner().is_ok());
-        Ok(built.filter(|it| self.worlds.is_empty() || self.worlds.contains(it)).collect())
+        let check = |world: &World| world.check_workloads(&self.workloads.chosen);
+        self.worlds.iter().try_for_each(check)?;
+        let mut worlds =
+            Vec::from_iter(built.filter(|it| self.worlds.is_empty() || self.worlds.contains(it)));
+        let refusal = worlds.iter().find_map(|it| check(it).err());
+        worlds.retain(|it| check(it).is_ok());
+        refusal.filter(|_| worlds.is_empty()).map_or(Ok(worlds), Err)
     }
 }
 
@@ -92,6 +100,8 @@ struct Progress<'a> {
     kept: u64,
     failed_runs: u64,
     failures: Vec<Failure>,
+    /// The first run that has failed by each known bug. These do not end the search.
+    known_bugs: BTreeMap<String, Value>,
     /// An error that ends the search.
     error: Option<String>,
 }
@@ -125,8 +135,11 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
         backlog.len()
     );
 
-    let (search, began, bar) =
-        (Search::new(seed, &worlds, backlog), Instant::now(), spinner("{spinner} {msg}"));
+    let (search, began, bar) = (
+        Search::new(seed, &worlds, &arguments.workloads.chosen, backlog),
+        Instant::now(),
+        spinner("{spinner} {msg}"),
+    );
     let progress = &Mutex::new(Progress {
         arguments,
         corpus,
@@ -138,6 +151,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
         kept: 0,
         failed_runs: 0,
         failures: Vec::new(),
+        known_bugs: BTreeMap::new(),
         error: None,
     });
     let watchdog = &watchdog(arguments);
@@ -200,12 +214,18 @@ impl Progress<'_> {
             self.kept += 1;
         }
         let (world, verdict) = (input.world, outcome.verdict);
-        if let Some(rule) = Target::of(&verdict, false) {
+        if let Some(name) = verdict.known_bug() {
+            self.record_known_bug(name, input)?;
+        } else if let Some(rule) = Target::of(&verdict, false) {
             self.failed_runs += 1;
             if !self.failures.iter().any(|it| it.world == world && rule.is_hit(&it.verdict)) {
                 let file = self.corpus.keep_failure(input)?;
                 let replay = world.replay_command(&file.display().to_string());
-                self.bar.suspend(|| print_line(&format!("{verdict}\n  replay: {replay}")));
+                let after =
+                    format!("after {} runs in {} s", self.runs, self.began.elapsed().as_secs());
+                self.bar.suspend(|| {
+                    print_line(&format!("{verdict}\n  found {after}\n  replay: {replay}"))
+                });
                 self.failures.push(Failure { world, verdict, file });
             } else if self.failed_runs <= FAILURE_FILES_MAX {
                 // The same rule may have another cause.
@@ -219,6 +239,20 @@ impl Progress<'_> {
             } else {
                 self.bar.set_message(self.status());
             }
+        }
+        Ok(())
+    }
+
+    fn record_known_bug(&mut self, name: &str, input: &Input) -> Result<(), String> {
+        if !self.known_bugs.contains_key(name) {
+            let file = self.corpus.keep_known_bug(input)?.display().to_string();
+            let (runs, seconds) = (self.runs, self.began.elapsed().as_secs());
+            self.bar.suspend(|| {
+                print_line(&format!("known bug `{name}`, after {runs} runs in {seconds} s: {file}"))
+            });
+            let found =
+                json!({"world": input.world.name(), "file": file, "runs": runs, "wall_s": seconds});
+            self.known_bugs.insert(name.to_owned(), found);
         }
         Ok(())
     }
@@ -270,6 +304,7 @@ impl Progress<'_> {
                 "probes": probes.len(),
                 "probes_not_reached": missed,
                 "failures": failures,
+                "known_bugs": self.known_bugs,
             });
             print_line(&summary.to_string());
         }

@@ -12,6 +12,7 @@ pub mod replay;
 pub mod report;
 pub mod run;
 pub mod shrink;
+mod workloads;
 
 use crate::outcome::Outcome;
 use crate::scenario::Scenario;
@@ -23,7 +24,9 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-pub use crate::world::World;
+pub use crate::scenario::World;
+#[doc(hidden)]
+pub use workloads::Workloads;
 
 /// The source of the scenario that a subcommand runs: a seed or a file.
 #[derive(Clone, Debug)]
@@ -85,6 +88,14 @@ pub struct OneRun {
     /// The world to run in. Only the lockstep world shows messages between nodes.
     #[arg(long, value_enum, default_value = "lockstep")]
     world: World,
+    #[command(flatten)]
+    workloads: Workloads,
+}
+
+impl OneRun {
+    fn scenario(&self) -> Result<Scenario, String> {
+        self.workloads.scenario(&self.subject, self.world)
+    }
 }
 
 /// A run's seed, verdict, trace hash and size, as one line of JSON.
@@ -93,6 +104,7 @@ fn verdict_json(outcome: &Outcome) -> String {
         "seed": outcome.seed,
         "verdict": outcome.verdict.word(),
         "oracle": outcome.verdict.oracle(),
+        "known_bug": outcome.verdict.known_bug(),
         "what": outcome.verdict.to_string(),
         "trace_hash": format!("{:016x}", outcome.trace_hash),
         "events": outcome.counts.events,

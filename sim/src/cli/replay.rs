@@ -27,8 +27,8 @@ pub struct Arguments {
 /// # Errors
 /// The selected `--world` is not in this build, the file cannot be read, or the two runs differ.
 pub fn run(arguments: &Arguments) -> Result<bool, String> {
-    let Arguments { one: OneRun { subject, world }, quiet, compact } = arguments;
-    let (traced, scenario) = (world.traced()?, subject.scenario(*world)?);
+    let Arguments { one: one @ OneRun { subject, world, .. }, quiet, compact } = arguments;
+    let (traced, scenario) = (world.traced()?, one.scenario()?);
     let run = |trace| sweep::outcome_catching_panic(scenario.seed, || traced(&scenario, trace));
     let mut reader = (!quiet).then(|| step_printer(&scenario, *compact));
     let ([first, second], parting) = run_twice_and_compare(run, |step| {

@@ -20,11 +20,11 @@ pub struct Arguments {
 /// # Errors
 /// The selected `--world` is not in this build, or the file cannot be read or written.
 pub fn run(arguments: &Arguments) -> Result<bool, String> {
-    let Arguments { one: OneRun { subject, world }, output } = arguments;
-    let (traced, scenario) = (world.traced()?, subject.scenario(*world)?);
+    let Arguments { one: one @ OneRun { subject, world, .. }, output } = arguments;
+    let (traced, scenario) = (world.traced()?, one.scenario()?);
     let caption = Caption {
         name: subject.to_string(),
-        replay: world.replay_command(&subject.argument()),
+        replay: world.replay_command(&one.workloads.arguments(&subject.argument())),
         healed_us: scenario.healed_us(),
     };
     let (outcome, page) = report::report(&scenario, &caption, traced);

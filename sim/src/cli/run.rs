@@ -1,6 +1,6 @@
 //! `sim run`: runs a range of seeds, one seed, or one scenario file.
 
-use super::{ScenarioSource, World, print_line, progress_bar, threads, verdict_json};
+use super::{ScenarioSource, Workloads, World, print_line, progress_bar, threads, verdict_json};
 use crate::clocks::{ClockErrorHistogram, Clocks};
 use crate::corpus::Corpus;
 use crate::coverage::Coverage;
@@ -13,6 +13,7 @@ use crate::watchdog::Watchdog;
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -30,6 +31,8 @@ pub struct Arguments {
     /// The world to run in.
     #[arg(long, value_enum, default_value = "lockstep")]
     world: World,
+    #[command(flatten)]
+    workloads: Workloads,
     /// Print verdicts as JSON, one line each, and the figures as one more.
     #[arg(long)]
     json: bool,
@@ -46,7 +49,7 @@ pub struct Arguments {
     )]
     shard: Shard,
     /// Start from the scenarios in this directory, such as sim/corpus: most seeds mutate one of them.
-    #[arg(long, value_name = "DIR", requires = "seeds")]
+    #[arg(long, value_name = "DIR", requires = "seeds", conflicts_with = "chosen")]
     corpus: Option<PathBuf>,
     /// Write to this file which states of the protocol and which bounds were reached and which were not.
     #[arg(long, value_name = "FILE")]
@@ -71,6 +74,7 @@ const NOTHING_TO_RUN: &str = "nothing to run: give many seeds (`sim run --seeds 
 /// # Errors
 /// The reason why no scenario could be run.
 pub fn run(arguments: Arguments) -> Result<bool, String> {
+    arguments.world.check_workloads(&arguments.workloads.chosen)?;
     if arguments.world == World::Processes {
         return run_processes(arguments);
     }
@@ -80,7 +84,7 @@ pub fn run(arguments: Arguments) -> Result<bool, String> {
             let seeds = Seeds { range: range.clone(), shard: arguments.shard };
             run_seeds(&seeds, &arguments)?
         }
-        (None, Some(subject)) => run_one(subject, arguments.world, arguments.json)?,
+        (None, Some(subject)) => run_one(subject, &arguments)?,
         (None, None) => return Err(NOTHING_TO_RUN.to_owned()),
     };
     let wall_s = began.elapsed().as_secs_f64();
@@ -117,6 +121,8 @@ pub(super) fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
 struct Totals {
     seeds: u64,
     failed: Vec<u64>,
+    /// The seeds of a sweep that fail by a known bug, by its name. They do not count as failed.
+    known_bugs: BTreeMap<String, Vec<u64>>,
     /// Number of runs with a membership change.
     churned: u64,
     counts: RunStats,
@@ -124,9 +130,11 @@ struct Totals {
 }
 
 impl Totals {
-    fn add(&mut self, outcome: &Outcome) {
+    fn add(&mut self, outcome: &Outcome, known_bug: Option<&str>) {
         self.seeds += 1;
-        if !outcome.verdict.is_ok() {
+        if let Some(name) = known_bug {
+            self.known_bugs.entry(name.to_owned()).or_default().push(outcome.seed);
+        } else if !outcome.verdict.is_ok() {
             self.failed.push(outcome.seed);
         }
         self.churned += u64::from(outcome.counts.changes > 0);
@@ -147,11 +155,15 @@ impl Totals {
     /// A readable summary of how many runs passed and failed.
     fn summary_line(&self) -> String {
         let runs = if self.seeds == 1 { "run" } else { "runs" };
+        let known = String::from_iter(self.known_bugs.iter().map(|(name, seeds)| {
+            format!("\n  known bug `{name}`: {} of them, first seed {}", seeds.len(), seeds[0])
+        }));
         if self.failed.is_empty() {
-            return format!("{} {runs}: ok", self.seeds);
+            let but = if known.is_empty() { "" } else { ", except for known bugs" };
+            return format!("{} {runs}: ok{but}{known}", self.seeds);
         }
         let failed: Vec<String> = self.failed.iter().map(u64::to_string).collect();
-        format!("{} {runs}: {} FAILED: {}", self.seeds, failed.len(), failed.join(", "))
+        format!("{} {runs}: {} FAILED: {}{known}", self.seeds, failed.len(), failed.join(", "))
     }
 
     /// A readable summary of clock accuracy.
@@ -161,8 +173,7 @@ impl Totals {
             Some(errors.percentile(percent)? as f64 / 1_000.0)
         };
         Some(format!(
-            "  time known within {:.1} ms, of a hundred times {:.1} ms once; stamps off by {:.1} ms, and {:.1} ms \
-             (each: median, 99th percentile)",
+            "  median and p99 of the clock error bound: {:.1} and {:.1} ms; of the timestamp error: {:.1} and {:.1} ms",
             millis(claims, 50)?,
             millis(claims, 99)?,
             millis(stamps, 50)?,
@@ -196,6 +207,7 @@ impl Totals {
         json!({
             "seeds": self.seeds,
             "failed": self.failed,
+            "known_bugs": self.known_bugs,
             "simulated_s": simulated_us / 1_000_000,
             "wall_s": round_to_hundredths(wall_s),
             "events": events,
@@ -231,23 +243,26 @@ fn run_seeds(seeds: &Seeds, arguments: &Arguments) -> Result<Totals, String> {
     let corpus = arguments.corpus.as_deref().map(Corpus::read).transpose()?;
     let draw = |seed| match &corpus {
         Some(corpus) => corpus.vary(seed),
-        None => world.draw(seed),
+        None => arguments.workloads.draw(world, seed).expect("the workloads were checked"),
     };
     let bar = progress_bar(seeds.count());
     let watchdog = watchdog(arguments, &bar);
     let run = |seed| watchdog.watch(seed, || sweep::run_guarded(&draw(seed), runner));
     let mut totals = Totals::default();
     sweep::sweep(seeds, threads(arguments.jobs), &run, |outcome| {
-        totals.add(&outcome);
+        let known_bug = outcome.verdict.known_bug();
+        totals.add(&outcome, known_bug);
         bar.inc(1);
-        let goes_on = outcome.verdict.is_ok() || !arguments.until_failure;
+        let is_expected = outcome.verdict.is_ok() || known_bug.is_some();
+        let goes_on = is_expected || !arguments.until_failure;
         let is_read = if arguments.json {
             bar.suspend(|| print_line(&verdict_json(&outcome)))
-        } else if outcome.verdict.is_ok() {
+        } else if is_expected {
             true
         } else {
             bar.set_message(format!("{} failed", totals.failed.len()));
-            let failure = failure_text(&outcome, world, arguments.corpus.as_deref());
+            let failure =
+                failure_text(&outcome, world, &arguments.workloads, arguments.corpus.as_deref());
             bar.suspend(|| print_line(&failure))
         };
         is_read && goes_on
@@ -259,11 +274,12 @@ fn run_seeds(seeds: &Seeds, arguments: &Arguments) -> Result<Totals, String> {
 /// Starts a watchdog that reports a hanging seed and exits the process, because a single thread cannot be killed.
 fn watchdog(arguments: &Arguments, bar: &ProgressBar) -> Watchdog {
     let Arguments { world, corpus, json, patience_s, .. } = arguments;
+    let workloads = arguments.workloads.clone();
     let (world, corpus, is_json) = (*world, corpus.clone(), *json);
     let (patience_s, bar) = (*patience_s, bar.clone());
     Watchdog::new(Duration::from_secs(patience_s), move |seed| {
         let what = format!("has run for more than {patience_s} s and seems to hang");
-        let replay = replay_commands(seed, world, corpus.as_deref());
+        let replay = replay_commands(seed, world, &workloads, corpus.as_deref());
         bar.suspend(|| {
             if is_json {
                 let line =
@@ -276,16 +292,26 @@ fn watchdog(arguments: &Arguments, bar: &ProgressBar) -> Watchdog {
     })
 }
 
-fn failure_text(outcome: &Outcome, world: World, corpus: Option<&Path>) -> String {
+fn failure_text(
+    outcome: &Outcome,
+    world: World,
+    workloads: &Workloads,
+    corpus: Option<&Path>,
+) -> String {
     let (seed, verdict) = (outcome.seed, &outcome.verdict);
-    let shrink = world.shrink_command(&scenario_argument(seed, corpus));
-    let replay = replay_commands(seed, world, corpus);
-    format!("seed {seed}: {verdict}\n{replay}\n  make it short: {shrink}")
+    let shrink = world.shrink_command(&scenario_argument(seed, workloads, corpus));
+    let replay = replay_commands(seed, world, workloads, corpus);
+    format!("seed {seed}: {verdict}\n{replay}\n  shrink: {shrink}")
 }
 
 /// The commands that replay a seed. A seed that mutated a corpus scenario must first be written to a file.
-fn replay_commands(seed: u64, world: World, corpus: Option<&Path>) -> String {
-    let subject = scenario_argument(seed, corpus);
+fn replay_commands(
+    seed: u64,
+    world: World,
+    workloads: &Workloads,
+    corpus: Option<&Path>,
+) -> String {
+    let subject = scenario_argument(seed, workloads, corpus);
     let replay = format!("  replay: {}", world.replay_command(&subject));
     let Some(corpus) = corpus else { return replay };
     let (flags, corpus) = (world.build_flags(), corpus.display());
@@ -294,8 +320,8 @@ fn replay_commands(seed: u64, world: World, corpus: Option<&Path>) -> String {
 }
 
 /// The argument that identifies a seed's scenario to the other commands.
-fn scenario_argument(seed: u64, corpus: Option<&Path>) -> String {
-    if corpus.is_some() { format!("{seed}.toml") } else { seed.to_string() }
+fn scenario_argument(seed: u64, workloads: &Workloads, corpus: Option<&Path>) -> String {
+    if corpus.is_some() { format!("{seed}.toml") } else { workloads.arguments(&seed.to_string()) }
 }
 
 #[cfg(all(feature = "processes", not(feature = "sim")))]
@@ -329,21 +355,25 @@ fn run_processes(_: Arguments) -> Result<bool, String> {
         .to_owned())
 }
 
-fn run_one(subject: &ScenarioSource, world: World, json: bool) -> Result<Totals, String> {
+fn run_one(
+    subject: &ScenarioSource,
+    &Arguments { world, json, ref workloads, .. }: &Arguments,
+) -> Result<Totals, String> {
     let runner = world.runner()?;
-    let scenario = subject.scenario(world)?;
+    let scenario = workloads.scenario(subject, world)?;
+    let again = workloads.arguments(&subject.argument());
     let outcome = sweep::run_guarded(&scenario, runner);
     if json {
         print_line(&verdict_json(&outcome));
     } else {
         print_line(&format!("{subject}: {}", outcome.verdict));
         if !outcome.verdict.is_ok() {
-            print_line(&format!("  replay: {}", world.replay_command(&subject.argument())));
-            print_line(&format!("  make it short: {}", world.shrink_command(&subject.argument())));
+            print_line(&format!("  replay: {}", world.replay_command(&again)));
+            print_line(&format!("  shrink: {}", world.shrink_command(&again)));
         }
     }
     let mut totals = Totals::default();
-    totals.add(&outcome);
+    totals.add(&outcome, None);
     Ok(totals)
 }
 
@@ -380,7 +410,12 @@ mod tests {
     #[test]
     fn a_failure_of_a_changed_scenario_says_how_to_have_it_and_make_it_short() {
         let outcome = Outcome::crashed(5, "it is to fail".to_owned());
-        let text = failure_text(&outcome, World::Madsim, Some(Path::new("sim/corpus")));
+        let text = failure_text(
+            &outcome,
+            World::Madsim,
+            &Workloads::default(),
+            Some(Path::new("sim/corpus")),
+        );
         let sim = "cargo run --release --features sim --bin sim --";
         let commands = [
             format!("{sim} show 5 --corpus sim/corpus > 5.toml"),

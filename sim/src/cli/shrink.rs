@@ -43,7 +43,11 @@ pub struct Arguments {
 impl Arguments {
     /// Shrinks `NAME.toml` to `NAME.shrunk.toml`.
     pub(super) fn beside(file: &Path, world: World) -> Self {
-        let one = OneRun { subject: ScenarioSource::File(file.to_owned()), world };
+        let one = OneRun {
+            subject: ScenarioSource::File(file.to_owned()),
+            world,
+            workloads: Default::default(),
+        };
         Self {
             one,
             budget_s: BUDGET_S_DEFAULT,
@@ -60,8 +64,9 @@ impl Arguments {
 /// # Errors
 /// The scenario does not fail, or the file cannot be written.
 pub fn run(arguments: &Arguments) -> Result<bool, String> {
-    let Arguments { one: OneRun { subject, world }, budget_s, any_rule, out, json } = arguments;
-    let (mut apart, scenario) = (candidate_runner(*world)?, subject.scenario(*world)?);
+    let Arguments { one: one @ OneRun { subject, world, .. }, budget_s, any_rule, out, json } =
+        arguments;
+    let (mut apart, scenario) = (candidate_runner(*world)?, one.scenario()?);
     let began = Instant::now();
     let until = deadline(began, *budget_s);
     let outcome = apart.run(&scenario);
@@ -71,21 +76,21 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     apart.patience =
         if apart.is_alive() { TIMEOUT_MARGIN + 4 * began.elapsed() } else { TIMEOUT_AFTER_HANG };
     let target = Target::of(&outcome.verdict, *any_rule)
-        .ok_or_else(|| format!("{subject} does not fail, so there is nothing to make short"))?;
+        .ok_or_else(|| format!("{subject} does not fail, so there is nothing to shrink"))?;
     let taped = if has_tape { shrink::with_recorded_events(&scenario, &target) } else { None };
     let failed = (taped.unwrap_or_else(|| scenario.clone()), outcome);
     let events_before = shrink::events(&failed.0, &failed.1);
     let file = out.clone().unwrap_or_else(|| format!("shrunk-{}.toml", scenario.seed).into());
     let about = |events, runs| {
         format!(
-            "{subject} in the {} world, {events_before} events made {events} in {runs} runs",
+            "{subject} in the {} world, shrunk from {events_before} events to {events} in {runs} runs",
             world.name()
         )
     };
     write(&file, &scenario_file_text(&failed.0, &failed.1, &about(events_before, 0)))?;
     let bar = spinner("{spinner} {elapsed} {msg}");
     let mut report = |Progress { runs, events, found }: Progress<'_>| {
-        bar.set_message(format!("{events_before} events, {events} are left after {runs} runs"));
+        bar.set_message(format!("shrunk from {events_before} events to {events} in {runs} runs"));
         if let Some((scenario, outcome)) = found {
             // Ignore a write error here: if it persists, the final write reports it.
             let _ = write(&file, &scenario_file_text(scenario, outcome, &about(events, runs)));

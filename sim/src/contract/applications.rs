@@ -1,11 +1,10 @@
-//! Applications, written as the manual advises. Each has its own queues and topics.
+//! Applications, written as the manual advises. Each has its own queues and topics. Next: `generated` for random ones.
 
 use super::broker::{Answer, Request, Task};
-use super::checker::{End, Fact, Item, Limits};
-use super::user::{Name, User, join_all, message_id, put};
-use crate::scenario::Scenario;
-use crate::scenario::contract::OUTAGE_MS_MIN;
-use crate::streams::Stream;
+use super::checker::facts::{End, Fact, Item, Limits, Name};
+use super::user::{User, join_all, message_id, put};
+use crate::scenario::WorkloadKind;
+use crate::scenario::applications::OUTAGE_MS_MIN;
 use engine::queue::{Action, SeekTo, Settlement, SubscriptionSettings, Target, TopicAction};
 use std::cell::Cell;
 
@@ -13,60 +12,24 @@ use std::cell::Cell;
 const TIME_LIMIT_MS: u64 = OUTAGE_MS_MIN - 1_000;
 pub(super) const CANARY: Name = "canary";
 const DELAY_MS: u64 = 2_000;
-const SUBJECTS: &[Name] = &["eu.paid", "eu.new", "us.paid"];
-const ALL: (Name, &[Name]) = ("#", SUBJECTS);
-const PAID: (Name, &[Name]) = ("*.paid", &["eu.paid", "us.paid"]);
-const EUROPE: (Name, &[Name]) = ("eu.*", &["eu.paid", "eu.new"]);
+pub(super) const SUBJECTS: &[Name] = &["eu.paid", "eu.new", "us.paid"];
+pub(super) const ALL: (Name, &[Name]) = ("#", SUBJECTS);
+pub(super) const PAID: (Name, &[Name]) = ("*.paid", &["eu.paid", "us.paid"]);
+pub(super) const EUROPE: (Name, &[Name]) = ("eu.*", &["eu.paid", "eu.new"]);
 
-/// A use of the cluster.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Application {
-    /// Workers that fail, reject, stall and requeue, and an operator who redrives their dead letters into a small queue.
-    Workers,
-    /// Three transactional stages, which begin when the cluster is full.
-    Pipeline,
-    /// Subscribers that replay and seek while messages are published.
-    Replay,
-    /// A subscriber with an idle timeout, and a queue with an age limit, delays and times to live.
-    TimeLimits,
-    /// An operator who changes and removes things beside a subscriber that has to get everything.
-    Housekeeping,
-    /// Nodes that start with a definitions file, and an operator who applies newer ones.
-    Definitions,
-    /// Schedules that are replaced, paused and deleted.
-    Schedules,
-    /// Producers, and consumers that acknowledge at once, by which progress is measured while faults last.
-    Canary,
-}
-
-impl Application {
-    /// Those that can share a cluster.
-    pub const SHARING: [Self; 5] =
-        [Self::Workers, Self::Replay, Self::TimeLimits, Self::Housekeeping, Self::Definitions];
-
-    pub(super) fn draw(scenario: &Scenario) -> Vec<Self> {
-        if scenario.tests_schedules() {
-            return vec![Self::Schedules];
-        }
-        if scenario.starts_full() {
-            return vec![Self::Pipeline];
-        }
-        let mut stream = Stream::new(scenario.seed, "applications");
-        let certain = stream.pick(&Self::SHARING[..4]);
-        let drawn = Self::SHARING.into_iter().filter(|it| stream.one_in(3) || *it == certain);
-        drawn.chain((!scenario.steady_periods().is_empty()).then_some(Self::Canary)).collect()
-    }
-
-    pub(super) fn run<'a>(self, user: &'a User<'_>, batch: u32) -> Task<'a> {
-        match self {
-            Self::Workers => Box::pin(workers(user)),
-            Self::Pipeline => Box::pin(pipeline(user, batch)),
-            Self::Replay => Box::pin(replay(user)),
-            Self::TimeLimits => Box::pin(time_limits(user)),
-            Self::Housekeeping => Box::pin(housekeeping(user)),
-            Self::Definitions => Box::pin(definitions(user)),
-            Self::Schedules => Box::pin(super::schedules::run(user)),
-            Self::Canary => Box::pin(canary(user)),
+pub(super) fn run<'a>(workload: WorkloadKind, user: &'a User<'_>, batch: u32) -> Task<'a> {
+    match workload {
+        WorkloadKind::Generated => Box::pin(super::generated::run(user)),
+        WorkloadKind::Workers => Box::pin(workers(user)),
+        WorkloadKind::Pipeline => Box::pin(pipeline(user, batch)),
+        WorkloadKind::Replay => Box::pin(replay(user)),
+        WorkloadKind::TimeLimits => Box::pin(time_limits(user)),
+        WorkloadKind::Housekeeping => Box::pin(housekeeping(user)),
+        WorkloadKind::Definitions => Box::pin(definitions(user)),
+        WorkloadKind::Schedules => Box::pin(super::schedules::run(user)),
+        WorkloadKind::Liveness => Box::pin(canary(user)),
+        WorkloadKind::Operations | WorkloadKind::Tour | WorkloadKind::Contract => {
+            unreachable!("`{workload}` is no application")
         }
     }
 }
@@ -176,7 +139,9 @@ async fn canary(user: &User<'_>) {
     .await;
     user.declare(DEAD, Fact::Serves(CANARY));
     let producers = async {
-        let producer = |_| Box::pin(user.produce(|| user.new_item(CANARY))) as Task<'_>;
+        // Delayed messages have left the nodes' caches when they are delivered.
+        let item = || Item { delay_ms: user.pick(&[0, 0, 10_000]), ..user.new_item(CANARY) };
+        let producer = |_| Box::pin(user.produce(item)) as Task<'_>;
         join_all((0..CALLERS).map(producer).collect()).await;
         user.drain(&[CANARY, DEAD], is_over).await;
     };

@@ -1,26 +1,26 @@
 //! Tests the delivery contract (docs/guide/delivery.md) from the outside.
 //!
 //! Whole `applications` run against a cluster, each `user` writes down what it did and was told, and the `checker` judges
-//! that history without knowing the engine. A world only has to be a `broker`: see `lockstep::contract`,
+//! that history without knowing the engine. A world only has to be a `broker`: see `lockstep::queues::applications`,
 //! `madsim::gateway::contract`, and `native` for the client library on simulated or real nodes.
 
 mod applications;
 pub(crate) mod broker;
-mod checker;
+pub(crate) mod checker;
+mod generated;
 #[cfg(any(feature = "sim", feature = "processes"))]
 pub mod native;
 pub(crate) mod schedules;
 mod tick_checker;
 mod user;
 
-pub use crate::scenario::contract::{SCHEDULE_SEEDS, SEEDS};
-pub use applications::Application;
-pub use checker::Span;
+pub use checker::KNOWN_BUGS;
+pub use checker::facts::Span;
 
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, WorkloadKind};
 use applications::CANARY;
 use broker::Broker;
-use checker::{Event, Fact};
+use checker::facts::{Conditions, Event, Fact};
 use std::cell::RefCell;
 use user::{User, join_all};
 
@@ -33,7 +33,7 @@ pub struct Workload {
     /// The source of the applications' choices.
     pub seed: u64,
     /// These run side by side.
-    pub applications: Vec<Application>,
+    pub applications: Vec<WorkloadKind>,
     /// Producers stop at this time, and consumers once their queues are empty.
     pub until_ms: u64,
     /// From this time on the applications pause longer, which keeps long runs cheap.
@@ -42,6 +42,8 @@ pub struct Workload {
     pub batch: u32,
     /// Whether the applications use rejections and delivery dates.
     pub uses_level_9: bool,
+    /// Whether the cluster's clocks may be wrong, so that dates mean nothing.
+    pub has_wrong_clocks: bool,
     /// How long consumers lease a message, in milliseconds.
     pub lease_ms: u64,
 }
@@ -56,7 +58,7 @@ impl Workload {
     pub fn of(scenario: &Scenario) -> Self {
         Self {
             seed: scenario.seed,
-            applications: Application::draw(scenario),
+            applications: scenario.workloads(),
             until_ms: scenario.faults_ms,
             quiet_from_ms: scenario
                 .steady_periods()
@@ -64,6 +66,7 @@ impl Workload {
                 .map_or(u64::MAX, |it| it.span_ms.start + BUSY_MS),
             batch: 20,
             uses_level_9: true,
+            has_wrong_clocks: scenario.has_clock_faults(),
             lease_ms: scenario.workload.request_timeout_ms.max(1_000) * 3 / 2,
         }
     }
@@ -78,7 +81,10 @@ impl Workload {
     pub(crate) async fn run(&self, broker: &dyn Broker) -> History {
         let events = RefCell::default();
         let user = User::new(broker, &events, self);
-        join_all(self.applications.iter().map(|it| it.run(&user, self.batch)).collect()).await;
+        join_all(
+            self.applications.iter().map(|it| applications::run(*it, &user, self.batch)).collect(),
+        )
+        .await;
         History(events.take())
     }
 }
@@ -89,7 +95,7 @@ impl History {
     /// # Errors
     /// The first broken promise.
     pub fn check(&self, outages: &[Span]) -> Result<u64, String> {
-        checker::check(&self.0, outages)
+        checker::check(&self.0, Conditions { outages, has_wrong_clocks: false })
     }
 
     /// Judges the history, also by the progress that the scenario requires.
@@ -111,7 +117,8 @@ impl History {
                 })
             }));
         }
-        self.check(&Vec::from_iter(scenario.outages_ms().map(|(from, to)| Span { from, to })))
-            .map(drop)
+        let outages = &Vec::from_iter(scenario.outages_ms().map(|(from, to)| Span { from, to }));
+        let has_wrong_clocks = scenario.has_clock_faults();
+        checker::check(&self.0, Conditions { outages, has_wrong_clocks }).map(drop)
     }
 }

@@ -77,6 +77,10 @@ impl Native {
                         .collect(),
                 )
             }
+            Request::Ticks { queue, schedule } => {
+                let it = client.queue(queue).schedule(schedule).describe().await?;
+                Answer::Done(it.sent_total + it.skipped_total)
+            }
             Request::ClockCorrection => client
                 .timeline_status(None)
                 .await

@@ -1,9 +1,9 @@
 //! The owner of some schedules. It sends markers to their queues, so that each queue is a history for `tick_checker`.
 
 use super::broker::{Answer, Request};
-use super::checker::{Fact, Item};
+use super::checker::facts::{Fact, Item, Name};
 use super::tick_checker::{Entry, Promise, Timetable};
-use super::user::{Name, User, join_all, put};
+use super::user::{User, join_all, put};
 use engine::hlc::Hlc;
 use engine::queue::{Action, Message, ScheduleAction, ScheduleSettings, TICK_HEADER};
 

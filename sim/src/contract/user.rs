@@ -2,7 +2,7 @@
 
 use super::Workload;
 use super::broker::{Answer, Broker, Request, Task};
-use super::checker::{End, Event, Fact, Item, Limits, Span};
+use super::checker::facts::{End, Event, Fact, Item, Limits, Name, Span};
 use crate::streams::Stream;
 use engine::hlc::Hlc;
 use engine::ids::MessageId;
@@ -11,11 +11,11 @@ use engine::queue::{
     SendOptions, Settlement, SubscriptionSettings, TopicAction, TopicSettings, Transaction,
 };
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::task::Poll;
 
-pub(super) type Name = &'static str;
-
 const RETRY_MS: u64 = 200;
+const KEY_WINDOW_MS: u64 = 3_600_000;
 /// How much longer pauses are while the applications are quiet.
 const QUIET_FACTOR: u64 = 8;
 
@@ -24,6 +24,9 @@ pub(super) struct User<'a> {
     history: &'a RefCell<Vec<Event>>,
     stream: RefCell<Stream>,
     numbers: Cell<u64>,
+    /// When a message of each receive was first settled, by the queue and the end of that receive.
+    settled_ms: RefCell<BTreeMap<(Name, u64), u64>>,
+    uses_dates: bool,
     until_ms: u64,
     quiet_from_ms: u64,
     pub(super) uses_level_9: bool,
@@ -82,10 +85,13 @@ pub(super) fn message_id(number: u64) -> MessageId {
 /// The item as a message with the id of this number.
 pub(super) fn put(item: Item, id: u64) -> Put {
     let headers = Vec::from_iter(item.subject.map(|it| (SUBJECT_HEADER.to_owned(), it.to_owned())));
-    let (id, to, body) = (message_id(id), item.to.to_owned(), item.number.to_string().into_bytes());
+    let body = item.number.to_string() + &" ".repeat(item.padding as usize);
+    let (id, to, body) = (message_id(id), item.to.to_owned(), body.into_bytes());
     let message = Message { id, from: String::new(), to, sent_at: Hlc::ZERO, headers, body };
     let mut options = SendOptions::default().delayed(item.delay_ms);
-    options.ttl_millis = item.ttl_ms;
+    (options.ttl_millis, options.priority) = (item.ttl_ms, item.priority);
+    options.group = item.group.map(Into::into);
+    options.key = item.is_keyed.then(|| (item.number.to_string(), KEY_WINDOW_MS));
     if item.subject.is_some() {
         Put::publish(message, options)
     } else {
@@ -93,17 +99,35 @@ pub(super) fn put(item: Item, id: u64) -> Put {
     }
 }
 
+pub(super) fn limits_of(it: &QueueSettings) -> Limits {
+    Limits {
+        max_deliveries: it.retention.max_deliveries,
+        max_age_ms: it.retention.max_age_millis,
+        max_messages: it.retention.max_messages,
+        max_bytes: it.retention.max_bytes,
+        abandon_after_ms: it.abandon_after_millis,
+        copy_delay_ms: it.copy_delay_millis,
+        has_dead_letter_queue: it.retention.dead_letter.is_some(),
+        has_expiry_queue: it.expired_to.is_some(),
+        is_grouped: it.grouped,
+    }
+}
+
 impl<'a> User<'a> {
     pub(super) fn new(
         broker: &'a dyn Broker,
         history: &'a RefCell<Vec<Event>>,
-        &Workload { seed, until_ms, quiet_from_ms, uses_level_9, lease_ms, .. }: &Workload,
+        &Workload {
+            seed, until_ms, quiet_from_ms, uses_level_9, has_wrong_clocks, lease_ms, ..
+        }: &Workload,
     ) -> Self {
         Self {
             broker,
             history,
             stream: Stream::new(seed, "contract").into(),
             numbers: Cell::new(1),
+            settled_ms: RefCell::default(),
+            uses_dates: uses_level_9 && !has_wrong_clocks,
             until_ms,
             quiet_from_ms,
             uses_level_9,
@@ -125,6 +149,10 @@ impl<'a> User<'a> {
 
     pub(super) fn new_item(&self, to: Name) -> Item {
         Item { number: self.new_number(), to, ..Item::default() }
+    }
+
+    pub(super) fn now_ms(&self) -> u64 {
+        self.broker.now_ms()
     }
 
     pub(super) fn is_producing(&self) -> bool {
@@ -179,14 +207,20 @@ impl<'a> User<'a> {
         self.call(Request::Queue(queue, action))
     }
 
+    /// Creates a queue whose size limits no producer exceeds, so that they explain no loss.
     pub(super) async fn create_queue(&self, queue: Name, change: impl FnOnce(&mut QueueSettings)) {
         let mut it = QueueSettings::default();
         change(&mut it);
-        let limits = Limits {
-            max_deliveries: it.retention.max_deliveries,
-            max_age_ms: it.retention.max_age_millis,
-            abandon_after_ms: it.abandon_after_millis,
-        };
+        let limits = Limits { max_messages: None, max_bytes: None, ..limits_of(&it) };
+        self.create(queue, it, limits).await;
+    }
+
+    pub(super) async fn create_queue_with_limits(&self, queue: Name, it: QueueSettings) {
+        let limits = limits_of(&it);
+        self.create(queue, it, limits).await;
+    }
+
+    async fn create(&self, queue: Name, it: QueueSettings, limits: Limits) {
         let reply = self.act(queue, Action::Create(it.into())).await;
         assert!(
             reply.is_done() || reply.unknown > 0,
@@ -223,33 +257,47 @@ impl<'a> User<'a> {
 
     /// Sends or publishes items that all go the same way. Returns whether that was confirmed.
     pub(super) async fn send(&self, items: &[Item]) -> bool {
-        let puts = items.iter().map(|item| {
-            let mut it = put(*item, item.number);
-            if self.uses_level_9 && item.delay_ms > 0 && item.number % 2 == 0 {
+        self.send_after(&[], items).await.is_done()
+    }
+
+    /// Like [`send`](Self::send), in one transaction with the acknowledgement of `inputs`.
+    pub(super) async fn send_after(&self, inputs: &[Delivery], items: &[Item]) -> Reply {
+        let reply = self.submit(inputs, items.iter().map(|it| (*it, it.number))).await;
+        let (is_confirmed, mut repeats) = (reply.is_done(), reply.unknown);
+        let keyed = items.iter().filter(|it| it.is_keyed && is_confirmed);
+        for item in keyed {
+            repeats += 1 + self.submit(&[], [(*item, self.new_number())].into_iter()).await.unknown;
+        }
+        let span = if is_confirmed { reply.span } else { reply.reach() };
+        for &message in items.iter().filter(|_| is_confirmed || reply.unknown > 0) {
+            self.record(message.to, span, Fact::Sent { message, is_confirmed, repeats });
+        }
+        reply
+    }
+
+    /// Each item comes with the number of its message id.
+    fn submit(
+        &self,
+        inputs: &[Delivery],
+        items: impl Iterator<Item = (Item, u64)>,
+    ) -> Task<'_, Reply> {
+        let mut queue = None;
+        let puts = Vec::from_iter(items.map(|(item, id)| {
+            let mut it = put(item, id);
+            if self.uses_dates && item.delay_ms > 0 && item.number % 2 == 0 {
                 (it.options.delay_millis, it.options.deliver_at_millis) =
                     (0, Some(self.broker.utc_ms() + item.delay_ms));
             }
+            queue = Some(item.to).filter(|_| item.subject.is_none() && inputs.is_empty());
             it
-        });
-        let reply = match items[0].subject {
-            Some(_) => self.commit(&[], puts.collect()).await,
-            None => {
-                self.act(
-                    items[0].to,
-                    Action::Send(puts.map(|it| (it.message, it.options)).collect()),
-                )
-                .await
-            }
-        };
-        let is_confirmed = reply.is_done();
-        for &message in items.iter().filter(|_| is_confirmed || reply.unknown > 0) {
-            self.record(
-                message.to,
-                if is_confirmed { reply.span } else { reply.reach() },
-                Fact::Sent { message, is_confirmed },
-            );
+        }));
+        match queue {
+            Some(queue) => self.act(
+                queue,
+                Action::Send(puts.into_iter().map(|it| (it.message, it.options)).collect()),
+            ),
+            None => self.commit(inputs, puts),
         }
-        is_confirmed
     }
 
     /// Sends a few items at a time, until the producers' time is over.
@@ -261,6 +309,7 @@ impl<'a> User<'a> {
     }
 
     pub(super) fn commit(&self, inputs: &[Delivery], outputs: Vec<Put>) -> Task<'_, Reply> {
+        inputs.iter().for_each(|it| self.note_settlement(it));
         let mut transaction = Transaction::default();
         transaction.settle = inputs
             .iter()
@@ -274,7 +323,7 @@ impl<'a> User<'a> {
     pub(super) async fn receive(&self, queue: Name, max: u32) -> Vec<Delivery> {
         let mode = ReceiveMode::Lease { millis: self.lease_ms };
         let reply = self.attempt(&Request::Queue(queue, Action::Receive { max, mode })).await;
-        if matches!(reply.answer, Answer::Received(_) | Answer::Unknown) {
+        if matches!(reply.answer, Answer::Received(_) | Answer::Refused | Answer::Unknown) {
             self.record(queue, reply.reach(), Fact::Polled { max });
         }
         match reply.answer {
@@ -289,17 +338,21 @@ impl<'a> User<'a> {
         }
     }
 
+    fn note_settlement(&self, delivery: &Delivery) {
+        let receive = (delivery.queue, delivery.span.to);
+        self.settled_ms.borrow_mut().entry(receive).or_insert(self.now_ms());
+    }
+
     pub(super) fn settle(&self, delivery: Delivery, how: Settlement) -> Task<'_, Reply> {
+        self.note_settlement(&delivery);
         self.act(delivery.queue, Action::Settle(vec![(delivery.lease, how)]))
     }
 
     pub(super) fn finish(&self, deliveries: &[Delivery], end: End) {
-        for it in deliveries {
-            self.record(
-                it.queue,
-                it.span,
-                Fact::Handled { item: it.item, lease_ms: self.lease_ms, end },
-            );
+        let (lease_ms, ended_ms) = (self.lease_ms, self.now_ms());
+        for &Delivery { queue, item, span, .. } in deliveries {
+            let settled_ms = *self.settled_ms.borrow().get(&(queue, span.to)).unwrap_or(&u64::MAX);
+            self.record(queue, span, Fact::Handled { item, lease_ms, settled_ms, ended_ms, end });
         }
     }
 
@@ -326,12 +379,14 @@ impl<'a> User<'a> {
     /// How many messages have entered a queue, and how many it holds.
     pub(super) async fn count(&self, queue: Name) -> (u64, u64) {
         let Reply { answer, span, .. } = self.call(Request::Count(queue)).await;
-        let Answer::Counts { entered, held, dead_lettered } = answer else { return (0, 0) };
-        self.record(queue, span, Fact::Counted { held, dead_lettered });
-        if let Answer::Flow { entered, held, removed } =
-            self.attempt(&Request::Flow(queue)).await.answer
+        let Answer::Counts { entered, held, delayed, dead_lettered } = answer else {
+            return (0, 0);
+        };
+        self.record(queue, span, Fact::Counted { held, delayed, dead_lettered });
+        if let Answer::Flow { entered, held, removed, evicted } =
+            self.call(Request::Flow(queue)).await.answer
         {
-            self.record(queue, span, Fact::Balanced { entered, held, removed });
+            self.record(queue, span, Fact::Balanced { entered, held, removed, evicted });
         }
         (entered, held)
     }

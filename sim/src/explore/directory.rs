@@ -1,10 +1,11 @@
-//! A corpus on disk: `WORLD/HASH.toml` for each scenario, and `failures/`.
+//! A corpus on disk: `WORLD/HASH.toml` for each scenario, `failures/` and `known-bugs/`.
 //!
 //! A file is named by its content and appears atomically, so searches can share a directory, and copying merges two.
 
 use super::Input;
 use crate::corpus::scenario_files;
-use crate::world::{World, read_scenario};
+use crate::scenario::World;
+use crate::world::read_scenario;
 use std::fs::{self, File};
 use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
@@ -43,6 +44,10 @@ impl CorpusDirectory {
 
     pub(crate) fn keep_failure(&self, input: &Input) -> Result<PathBuf, String> {
         self.write("failures", input)
+    }
+
+    pub(crate) fn keep_known_bug(&self, input: &Input) -> Result<PathBuf, String> {
+        self.write("known-bugs", input)
     }
 
     fn write(&self, folder: &str, input: &Input) -> Result<PathBuf, String> {

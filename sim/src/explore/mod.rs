@@ -9,9 +9,8 @@ mod source;
 
 use crate::coverage::Coverage;
 use crate::outcome::Outcome;
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, WorkloadKind, World};
 use crate::streams::Stream;
-use crate::world::World;
 use feedback::Feedback;
 use source::{Family, SOURCES, event_cost};
 use std::collections::BTreeSet;
@@ -39,6 +38,8 @@ struct Source {
 
 pub(crate) struct Search {
     stream: Stream,
+    /// The workloads that the user has chosen, if any.
+    workloads: Vec<WorkloadKind>,
     /// The scenarios of earlier searches, which run first.
     backlog: Vec<Input>,
     sources: Vec<Source>,
@@ -52,8 +53,13 @@ struct Reached {
 }
 
 impl Search {
-    pub(crate) fn new(seed: u64, worlds: &[World], backlog: Vec<Input>) -> Self {
-        let sources = SOURCES.iter().filter(|it| worlds.contains(&it.0));
+    pub(crate) fn new(
+        seed: u64,
+        worlds: &[World],
+        workloads: &[WorkloadKind],
+        backlog: Vec<Input>,
+    ) -> Self {
+        let sources = SOURCES.iter().filter(|it| worlds.contains(&it.0) && it.1.can_run(workloads));
         let sources = sources.map(|&(world, family, share)| Source {
             world,
             family,
@@ -69,6 +75,7 @@ impl Search {
         });
         Self {
             stream: Stream::new(seed, "search"),
+            workloads: workloads.to_vec(),
             backlog,
             sources: sources.collect(),
             reached: reached.collect(),
@@ -91,14 +98,15 @@ impl Search {
             (source.runs >= WARM_UP_RUNS && stream.one_in(3)).then(|| source.feedback.pick(stream));
         let scenario = match parent.flatten() {
             Some(parent) => parent.mutate(stream),
-            None => source.family.draw(source.world, stream),
+            None => source.family.draw(source.world, &self.workloads, stream),
         };
         Input { world: source.world, scenario: Arc::new(scenario) }
     }
 
     /// Returns whether the run passed and reached something new, and so belongs in the corpus.
     pub(crate) fn record(&mut self, Input { world, scenario }: &Input, outcome: &Outcome) -> bool {
-        let (family, is_ok) = (Family::of(*world, scenario), outcome.verdict.is_ok());
+        let (family, is_ok) =
+            (Family::of(*world, scenario, &self.workloads), outcome.verdict.is_ok());
         if let Some(source) =
             self.sources.iter_mut().find(|it| (it.world, it.family) == (*world, family))
         {

@@ -1,11 +1,10 @@
 //! The families of scenarios from which a search draws, and their shares of its time.
 
 use crate::releases;
-use crate::scenario::contract::{self, SCHEDULE_SEEDS};
+use crate::scenario::World::{self, Gateway, Lockstep, Madsim};
 use crate::scenario::dense::{self, Focus};
-use crate::scenario::{PERFORMANCE_MODEL_SEEDS, Scenario, TOUR_SEEDS};
+use crate::scenario::{PERFORMANCE_MODEL_SEEDS, Scenario, WorkloadKind};
 use crate::streams::Stream;
-use crate::world::World::{self, Gateway, Lockstep, Madsim};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Family {
@@ -15,24 +14,24 @@ pub(super) enum Family {
     /// Slow links, disks and processors.
     Performance,
     Contract,
-    /// In other worlds than madsim, these seeds count as `Contract`.
+    /// Schedules alone, which have more clock jumps. In other worlds than madsim, they count as `Contract`.
     Schedules,
     Tour,
 }
 
 /// Each family in each world, with its share in percent.
 pub(super) const SOURCES: &[(World, Family, u64)] = &[
-    (Lockstep, Family::Dense(Focus::Queues), 7),
-    (Lockstep, Family::Dense(Focus::Topics), 7),
-    (Lockstep, Family::Dense(Focus::Consensus), 9),
+    (Lockstep, Family::Dense(Focus::Queues), 6),
+    (Lockstep, Family::Dense(Focus::Topics), 6),
+    (Lockstep, Family::Dense(Focus::Consensus), 8),
     (Lockstep, Family::Dense(Focus::Storage), 6),
-    (Lockstep, Family::Dense(Focus::Elections), 8),
-    (Lockstep, Family::Dense(Focus::Reads), 6),
+    (Lockstep, Family::Dense(Focus::Elections), 7),
+    (Lockstep, Family::Dense(Focus::Reads), 5),
     (Lockstep, Family::Dense(Focus::LastWrite), 4),
-    (Lockstep, Family::Dense(Focus::Time), 5),
-    (Lockstep, Family::Ordinary, 6),
+    (Lockstep, Family::Dense(Focus::Time), 4),
+    (Lockstep, Family::Ordinary, 5),
     (Lockstep, Family::Performance, 4),
-    (Lockstep, Family::Contract, 3),
+    (Lockstep, Family::Contract, 12),
     (Madsim, Family::Dense(Focus::Queues), 2),
     (Madsim, Family::Dense(Focus::Topics), 3),
     (Madsim, Family::Dense(Focus::Consensus), 3),
@@ -40,7 +39,7 @@ pub(super) const SOURCES: &[(World, Family, u64)] = &[
     (Madsim, Family::Performance, 3),
     (Madsim, Family::Contract, 2),
     (Madsim, Family::Schedules, 2),
-    (Gateway, Family::Ordinary, 10),
+    (Gateway, Family::Ordinary, 8),
     (Gateway, Family::Tour, 3),
     (Gateway, Family::Contract, 3),
 ];
@@ -56,15 +55,25 @@ pub(super) const fn event_cost(world: World) -> u64 {
 }
 
 impl Family {
-    pub(super) fn of(world: World, scenario: &Scenario) -> Self {
-        if scenario.is_dense() {
-            Self::Dense(Focus::of(scenario.seed))
-        } else if world == Madsim && scenario.tests_schedules() {
+    pub(super) fn can_run(self, workloads: &[WorkloadKind]) -> bool {
+        workloads.iter().all(|workload| match self {
+            Self::Contract => workload.is_application(),
+            Self::Schedules => false,
+            Self::Tour => *workload == WorkloadKind::Tour,
+            _ => *workload == WorkloadKind::Operations,
+        })
+    }
+
+    pub(super) fn of(world: World, scenario: &Scenario, chosen: &[WorkloadKind]) -> Self {
+        if world == Madsim && chosen.is_empty() && scenario.workloads() == [WorkloadKind::Schedules]
+        {
             Self::Schedules
-        } else if scenario.tests_contract() {
+        } else if scenario.has_applications() {
             Self::Contract
-        } else if scenario.is_tour() {
+        } else if scenario.runs(WorkloadKind::Tour) {
             Self::Tour
+        } else if scenario.is_dense() {
+            Self::Dense(Focus::of(scenario.seed))
         } else if PERFORMANCE_MODEL_SEEDS.contains(&scenario.seed) {
             Self::Performance
         } else {
@@ -72,7 +81,17 @@ impl Family {
         }
     }
 
-    pub(super) fn draw(self, world: World, stream: &mut Stream) -> Scenario {
+    pub(super) fn draw(
+        self,
+        world: World,
+        chosen: &[WorkloadKind],
+        stream: &mut Stream,
+    ) -> Scenario {
+        let mut draw_with = |own| {
+            let seed = stream.between(0, PERFORMANCE_MODEL_SEEDS.start - 1);
+            let workloads = if chosen.is_empty() { &[own] } else { chosen };
+            world.draw_with(seed, workloads).expect("only worlds that run them are searched")
+        };
         match self {
             Self::Dense(focus) => {
                 let mut scenario = world.draw(focus.draw_seed(stream));
@@ -82,13 +101,9 @@ impl Family {
                 }
                 scenario
             }
-            Self::Schedules => {
-                world.draw(stream.between(SCHEDULE_SEEDS.start, SCHEDULE_SEEDS.end - 1))
-            }
-            Self::Contract => {
-                world.draw(stream.between(contract::SEEDS.start, contract::SEEDS.end - 1))
-            }
-            Self::Tour => world.draw(stream.between(TOUR_SEEDS.start, TOUR_SEEDS.end - 1)),
+            Self::Schedules => draw_with(WorkloadKind::Schedules),
+            Self::Contract => draw_with(WorkloadKind::Contract),
+            Self::Tour => draw_with(WorkloadKind::Tour),
             Self::Ordinary | Self::Performance => loop {
                 let seeds = match self {
                     Self::Performance => PERFORMANCE_MODEL_SEEDS,

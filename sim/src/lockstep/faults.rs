@@ -1,18 +1,32 @@
-//! Injects the faults of links and machines, and ends them all when the fault phase is over.
+//! The primitive faults of links and machines, and their end when the fault phase is over.
 //!
-//! Faults that target leaders, take several steps or damage disks are left to the test (`SimulationTest`). Next:
-//! `queues::faults`.
+//! Next: `injector` for faults of several steps, and `queues::faults` for those that only the queues' test has.
 
 use super::event::Event;
 use super::node::{DownReason, node_index};
 use super::world::{CheckResult, SimulationTest, World};
+use crate::injector::Injection;
 use crate::scenario::Fault;
-use crate::trace::{Party, TraceEventKind, format};
+use crate::trace::{Party, TraceEventKind};
+use engine::engine::RoleName;
 
 impl<T: SimulationTest> World<'_, T> {
     pub(super) fn on_fault(&mut self, fault: Fault) -> CheckResult {
-        self.trace_step(Party::World, || TraceEventKind::Fault(format::fault(&fault)));
         let (now_us, machines) = (self.now_us, self.scenario.machines());
+        let leaders =
+            self.nodes.iter().filter(|it| it.is_running() && it.role.0 == RoleName::Leader);
+        let leader = leaders.max_by_key(|it| it.role.1).map(|it| it.id.0);
+        let injection = T::RUNNER.resolve(&fault, machines, leader);
+        self.trace_step(Party::World, || TraceEventKind::Fault(injection.describe(&fault)));
+        if injection != Injection::Primitive {
+            for (after_ms, step) in injection.into_steps() {
+                match after_ms {
+                    0 => self.on_fault(step)?,
+                    _ => self.schedule_follow_up(after_ms, step),
+                }
+            }
+            return Ok(());
+        }
         if self.links.apply_fault(&fault, machines) || self.apply_machine_fault(&fault) {
             return Ok(());
         }
@@ -29,8 +43,7 @@ impl<T: SimulationTest> World<'_, T> {
                 self.node(node).drive.slow_io.add(io, delay_ms, until_us);
             }
             Fault::Crash { node } => self.crash(node, true),
-            Fault::CrashAll => (1..=machines).for_each(|node| self.crash(node, true)),
-            Fault::Kill { node } | Fault::Stop { node } => self.crash(node, false),
+            Fault::Kill { node } => self.crash(node, false),
             Fault::Restart { node } => T::start_node(self, node)?,
             Fault::Resume { node } => self.resume(node),
             Fault::ClockRate { node, ppm } => self.set_clock_rate(node, ppm),

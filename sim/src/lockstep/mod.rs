@@ -6,8 +6,6 @@
 //! engine, and [`state_machine`] a state machine of your own.
 
 pub(crate) mod clock;
-#[doc(hidden)]
-pub mod contract;
 mod drive;
 mod event;
 mod faults;
@@ -29,7 +27,6 @@ use crate::scenario::Scenario;
 use crate::scenario::tape::{Recorder, Tape};
 use crate::sweep;
 use crate::trace::Trace;
-use engine::agreement::LEVEL_MAX;
 
 pub use queues::judge::judge_again;
 
@@ -71,10 +68,18 @@ pub fn record(scenario: &Scenario) -> (Outcome, Tape) {
     (sweep::outcome_catching_panic(scenario.seed, run), recorder.tape())
 }
 
+/// Runs a scenario with other applications than its own.
+#[doc(hidden)]
+#[must_use]
+pub fn run_applications(scenario: &Scenario, workload: Workload) -> Outcome {
+    queues::run(scenario, Some(workload), Trace::hash_only(), &Recorder::default()).outcome
+}
+
 fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run {
-    if !scenario.tests_contract() {
-        return queues::run(scenario, trace, recorder);
-    }
-    let outcome = contract::run(scenario, &Workload::of(scenario), LEVEL_MAX, trace);
-    Run { outcome, history: History::default(), log: CommittedLog::default() }
+    queues::run(
+        scenario,
+        scenario.has_applications().then(|| Workload::of(scenario)),
+        trace,
+        recorder,
+    )
 }

@@ -66,24 +66,24 @@ fn unreported_transitions(before: &NodeState, after: &NodeState) -> Vec<(NodeEve
     let mut found = Vec::new();
     let (is_up, was_up) = (after.role != Role::Down, before.role != Role::Down);
     if was_up && (!is_up || after.life != before.life) {
-        found.push((NodeEventKind::Crashes, format!("crashes, life {}", before.life)));
+        found.push((NodeEventKind::Crashes, format!("crashes in incarnation {}", before.life)));
     }
     if is_up && (!was_up || after.life != before.life) {
-        found.push((NodeEventKind::Starts, format!("starts, life {}", after.life)));
+        found.push((NodeEventKind::Starts, format!("starts incarnation {}", after.life)));
     }
     if !is_up && !was_up && after.life != before.life {
-        found.push((NodeEventKind::Refuses, "cannot start on what is left of its disk".to_owned()));
+        found.push((NodeEventKind::Refuses, "cannot start: its disk is corrupt".to_owned()));
     }
     match (before.role == Role::Paused, after.role == Role::Paused) {
-        (false, true) => found.push((NodeEventKind::Pauses, "stands still".to_owned())),
-        (true, false) if is_up => found.push((NodeEventKind::Resumes, "goes on".to_owned())),
+        (false, true) => found.push((NodeEventKind::Pauses, "is paused".to_owned())),
+        (true, false) if is_up => found.push((NodeEventKind::Resumes, "resumes".to_owned())),
         (true, false) | (true, true) | (false, false) => {}
     }
     let has_voted = (after.term, after.vote) != (before.term, before.vote) && after.vote != 0;
     if has_voted && after.vote != after.leader && !matches!(after.role, Role::Candidate) {
         let NodeState { vote, term, log: (_, last), log_term, .. } = after;
-        let own = format!("its own log ends at {last} of t{log_term}");
-        found.push((NodeEventKind::Votes, format!("votes for n{vote} in term {term}, {own}")));
+        let own = format!("its own last entry is {last} of term {log_term}");
+        found.push((NodeEventKind::Votes, format!("votes for n{vote} in term {term}; {own}")));
     }
     found
 }

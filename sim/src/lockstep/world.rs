@@ -8,6 +8,7 @@ use super::event::{Event, EventQueue};
 use super::network::{ArrivalDelays, Links};
 use super::node::{Node, NodeInput, address, node_index};
 use crate::coverage::Coverage;
+use crate::injector::Runner;
 use crate::oracle::committed::CommitTracker;
 use crate::oracle::digests::Digests;
 use crate::oracle::{Rule, Violation};
@@ -59,6 +60,7 @@ pub(super) trait SimulationTest: Sized {
     /// The test's own events, such as message arrivals and client timers.
     type Event: Clone;
 
+    const RUNNER: Runner;
     /// Whether a node's turn runs exactly at its deadline, rather than after the usual scheduling delay.
     const TURNS_AT_DEADLINE: bool;
 
@@ -81,13 +83,15 @@ pub(super) trait SimulationTest: Sized {
     ) -> CheckResult;
     /// Checks a node after a turn, unless the turn stopped it.
     fn check_node(world: &mut World<Self>, node: u64) -> CheckResult;
-    /// Injects a fault that the `faults` module does not handle itself.
-    fn on_fault(world: &mut World<Self>, fault: Fault) -> CheckResult;
     /// Called when the fault phase ends: stops the workload and schedules the first [`Event::Check`].
     fn on_fault_phase_end(world: &mut World<Self>);
     /// Whether the run is over. Fails once the time to converge has passed.
     fn has_converged(world: &mut World<Self>) -> CheckResult<bool>;
 
+    /// Injects a primitive fault that the `faults` module does not have.
+    fn on_fault(_: &mut World<Self>, fault: Fault) -> CheckResult {
+        unreachable!("the injector skips {fault:?}")
+    }
     /// Called after all effects of a node's turn were performed.
     fn end_turn(_: &mut World<Self>, _node: u64) -> CheckResult {
         Ok(())

@@ -120,7 +120,10 @@ impl Admin {
         let asked_us = {
             let mut world = self.shared.lock();
             world.hash_event(kind::CALL, u64::MAX, [0, 0]);
-            world.trace_text(Party::Operator, format_args!("asks: {deed:?}"));
+            world.trace_text(
+                Party::Operator,
+                format_args!("request: {}", crate::trace::format::operator_action(&deed)),
+            );
             world.now_us()
         };
         let result = match deed {
@@ -130,7 +133,7 @@ impl Admin {
         let mut world = self.shared.lock();
         let at_us = world.now_us();
         world.hash_event(kind::ANSWER, u64::MAX, [u64::from(result.is_ok()), 0]);
-        world.trace_text(Party::Operator, format_args!("is told: {result:?}"));
+        world.trace_text(Party::Operator, format_args!("response: {result:?}"));
         if let Some(changed) = result? {
             let (index, membership) = (changed.index, changed.membership);
             world.changes.push(ChangeAnswer { asked_us, at_us, index, membership });

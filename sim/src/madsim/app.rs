@@ -129,7 +129,7 @@ impl Simulation {
     /// Whether a clock of this run goes wrong. A lease may then end earlier or later than it should.
     #[must_use]
     pub fn has_clock_faults(&self) -> bool {
-        self.scenario.faults.iter().any(|timed| timed.fault.is_clock_fault())
+        self.scenario.has_clock_faults()
     }
 
     /// Adds your program, on its own machine. During the fault phase its process is occasionally killed at an await and
@@ -293,7 +293,7 @@ impl UserPrograms {
         let (name, host) = &self.hosts[number];
         let mut world = self.cluster.shared.lock();
         world.hash_event(kind::OTHER, number as u64, [u64::from(is_alive), 0]);
-        let what = if is_alive { "starts again" } else { "is killed" };
+        let what = if is_alive { "restarts" } else { "is killed" };
         world.trace_text(Party::Program(name.clone()), format_args!("{what}"));
         host
     }

@@ -101,7 +101,7 @@ impl Caller for RecordingCaller {
         self.shared.lock().hash_event(kind::STOP, u64::MAX, [self.client, 0]);
         self.shared
             .lock()
-            .trace_text(Party::Client(self.client), format_args!("dies and comes back"));
+            .trace_text(Party::Client(self.client), format_args!("crashes and restarts"));
         let (handle, host) = (Handle::current(), madsim::plugin::node());
         // Killing the host closes its connections. Every task on the host, including this one, stops at its next await.
         handle.kill(host);

@@ -54,7 +54,7 @@ impl Cluster {
     pub(crate) fn call_timeout(&self) -> Duration {
         let scenario = &self.shared.lock().scenario;
         let needed_ms =
-            if scenario.tests_contract() { scenario.workload.request_timeout_ms } else { 0 };
+            if scenario.has_applications() { scenario.workload.request_timeout_ms } else { 0 };
         Duration::from_millis(needed_ms.max(2_000))
     }
 

@@ -58,7 +58,7 @@ impl Broker for Traced {
     fn call<'a>(&'a self, request: &'a Request) -> Task<'a, Answer> {
         Box::pin(async move {
             let (asked_ms, answer) = (self.now_ms(), self.broker.call(request).await);
-            self.cluster.note("user", &format!("at {asked_ms} ms, {request}: {answer:?}"));
+            self.cluster.note("user", &format!("{request}, requested at {asked_ms} ms: {answer}"));
             answer
         })
     }

@@ -9,9 +9,10 @@ use super::faults::Faults;
 use super::world::{SharedWorld, World, is_secured};
 use super::{Run, clients, process, stranger, time_servers};
 use crate::history::History;
+use crate::injector::Steps;
 use crate::oracle::model::Model;
 use crate::oracle::{Violation, check_history, nothing_lost};
-use crate::real_nodes::course::{FollowUpFaults, RunPhases};
+use crate::real_nodes::course::RunPhases;
 use crate::real_nodes::verdict::{final_verdict, look_up};
 use crate::scenario::{EngineSettings, Fault, Scenario};
 use crate::trace::{Party, Trace, TraceEventKind, format};
@@ -120,7 +121,7 @@ impl RunPhases for RunningCluster {
         self.shared.lock().violation.clone()
     }
 
-    async fn inject(&mut self, number: usize, fault: &Fault) -> Result<FollowUpFaults, Violation> {
+    async fn inject(&mut self, number: usize, fault: &Fault) -> Result<Steps, Violation> {
         if let Fault::DecideOnTime { decision } = *fault {
             self.admin.send_time_request(decision.into());
         }

@@ -24,13 +24,13 @@ impl World {
     /// Whether the cluster can survive this damage. If the node may forget its votes by it, the vote oracle does too.
     pub(super) fn try_allow_damage(&mut self, node: u64, how: Decay) -> bool {
         // Raising the cluster's feature level needs all members, and a node with a damaged disk may refuse to start.
-        if self.has_gateways && self.agreed < LEVEL_MAX {
+        if (self.has_gateways || self.scenario.has_applications()) && self.agreed < LEVEL_MAX {
             return false;
         }
         let survey = self.survey(node);
         let must_remember = survey.must_remember(how);
         if let Err(refusal) = survey.allows(must_remember) {
-            self.trace_text(Party::Node(node), format_args!("is not damaged: {refusal}"));
+            self.trace_text(Party::Node(node), format_args!("corruption skipped: {refusal}"));
             return false;
         }
         self.machine(node).is_struck = true;

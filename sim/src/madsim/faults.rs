@@ -7,11 +7,11 @@
 use super::machine::{Machine, ProcessState};
 use super::world::{SharedWorld, kind};
 use crate::damage::Decay;
-use crate::real_nodes::course::FollowUpFaults;
+use crate::injector::{Injection, Runner, Steps};
 use crate::real_nodes::node_index;
+use crate::scenario::Fault;
 use crate::scenario::cuts::{Endpoint, LinkCut, links_cut_by};
-use crate::scenario::{Fault, follow_time_server};
-use crate::trace::{NodeEventKind, Party, TraceEventKind, format};
+use crate::trace::{NodeEventKind, Party, TraceEventKind};
 use engine::storage::Store;
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle};
@@ -58,15 +58,22 @@ impl Faults {
     }
 
     /// Injects a fault or its repair.
-    pub(super) fn inject(&mut self, number: usize, fault: &Fault) -> FollowUpFaults {
+    pub(super) fn inject(&mut self, number: usize, fault: &Fault) -> Steps {
         if matches!(*fault, Fault::Restart { node } if self.with_machine(node, |it| it.is_stopping()))
         {
             return vec![(RESTART_POLL_MS, fault.clone())];
         }
         self.shared.lock().hash_event(kind::FAULT, 0, [number as u64, 0]);
-        self.shared.lock().trace_step(Party::World, || TraceEventKind::Fault(format::fault(fault)));
+        let leader = self.shared.lock().last_leader.map(|(_, leader)| leader);
+        let injection = Runner::Madsim.resolve(fault, self.nodes.len() as u64, leader);
+        self.shared
+            .lock()
+            .trace_step(Party::World, || TraceEventKind::Fault(injection.describe(fault)));
         let now_us = self.shared.lock().now_us();
         self.shared.lock().injected.push((now_us, fault.clone()));
+        if injection != Injection::Primitive {
+            return injection.into_steps();
+        }
         match *fault {
             Fault::Partition { .. }
             | Fault::OneWay { .. }
@@ -76,11 +83,6 @@ impl Faults {
             | Fault::Deafen { .. }
             | Fault::Mute { .. }
             | Fault::HideFromClients { .. } => self.cut_links(fault),
-            Fault::Ambush { .. } => self.isolate_latest_leader(),
-            Fault::StrikeLeader { blow, for_ms } => {
-                let leader = self.shared.lock().last_leader;
-                return leader.map_or(Vec::new(), |(_, leader)| blow.against(leader, for_ms));
-            }
             // A cut link only delays TCP data, so a temporary cut simulates lag.
             Fault::Lag { node, by_ms: 0, .. } => self.repair_incoming_links(node),
             Fault::Lag { node, by_ms, .. } => {
@@ -90,26 +92,11 @@ impl Faults {
             Fault::Rejoin { node } => self.restore_links_of(node),
             Fault::Heal => self.repair_links(|_, _| true),
             Fault::Crash { node } => self.crash(node),
-            // Here a disk job runs one operation at a time, so an ordinary crash can already interrupt it.
-            Fault::CrashAtWrite { node, for_ms, .. } => {
-                self.crash(node);
-                return vec![(for_ms, Fault::Restart { node })];
-            }
-            Fault::CrashAll => (1..=self.nodes.len() as u64).for_each(|node| self.crash(node)),
             Fault::Kill { node } => self.kill(node),
             Fault::Stop { node } => self.with_machine(node, |it| it.ask_to_stop(now_us)),
             Fault::Restart { node } => self.restart(node),
             Fault::Pause { node } => self.pause(node),
             Fault::Resume { node } => self.resume(node),
-            // A task cannot be slowed down, so it is paused instead.
-            Fault::TurnSlow { node, by_us: 0 } => self.resume(node),
-            Fault::TurnSlow { node, by_us } => {
-                self.pause(node);
-                return vec![(by_us.div_ceil(1_000), Fault::TurnSlow { node, by_us: 0 })];
-            }
-            Fault::TimeServer { ref nodes, by_ms, slew_ppm } => {
-                return follow_time_server(nodes, by_ms, slew_ppm);
-            }
             Fault::WrongTime { walls, by_ms, .. } => {
                 let (mut world, ahead_us) = (self.shared.lock(), by_ms.saturating_mul(1_000));
                 world.time_servers.set_clock_error(ahead_us);
@@ -160,12 +147,7 @@ impl Faults {
                 self.with_machine(node, |it| it.set_ignores_syncs(lies))
             }
             Fault::DiskVanish { node } => self.wipe_disk(node),
-            Fault::LowerBound { .. }
-            | Fault::OldBuild { .. }
-            | Fault::PeerLinks { .. }
-            | Fault::ClientLinks { .. }
-            | Fault::DiskReads { .. }
-            | Fault::WorkPrice { .. } => unreachable!("conditions are not injected"),
+            _ => unreachable!("{fault:?} is no primitive fault"),
         }
         Vec::new()
     }
@@ -186,16 +168,6 @@ impl Faults {
             self.cut.extend(is_mutual.then_some((to, from)));
         }
         self.cut.iter().for_each(|(from, to)| self.net.clog_link(*from, *to));
-    }
-
-    /// Isolates the latest leader. This approximates an event-triggered fault (`ambush`): the madsim runner injects
-    /// faults on a fixed schedule, so it hits the moment after an election only by chance, and no follower loses power.
-    fn isolate_latest_leader(&mut self) {
-        self.repair_links(|_, _| true);
-        let leader = self.shared.lock().last_leader;
-        if let Some((_, leader)) = leader {
-            self.cut_links(&Fault::Partition { group: vec![leader] });
-        }
     }
 
     /// Repairs all links of a node.
@@ -278,7 +250,7 @@ impl Faults {
         if machine.process == ProcessState::Running {
             machine.process = ProcessState::Paused;
             self.handle.pause(self.host(node));
-            world.trace_node_event(node, NodeEventKind::Pauses, "stands still");
+            world.trace_node_event(node, NodeEventKind::Pauses, "is paused");
         }
     }
 
@@ -288,7 +260,7 @@ impl Faults {
         if machine.process == ProcessState::Paused {
             machine.process = ProcessState::Running;
             self.handle.resume(self.host(node));
-            world.trace_node_event(node, NodeEventKind::Resumes, "goes on");
+            world.trace_node_event(node, NodeEventKind::Resumes, "resumes");
         }
     }
 

@@ -69,7 +69,7 @@ pub fn run_scenario(scenario: &Scenario) -> Outcome {
 /// As [`run_scenario`].
 #[must_use]
 pub fn run_traced(scenario: &Scenario, trace: Trace) -> Run {
-    if scenario.tests_contract() {
+    if scenario.has_applications() {
         return Run {
             outcome: contract::run(scenario, None, trace),
             history: History::default(),

@@ -60,7 +60,7 @@ async fn run_node(shared: SharedWorld, node: u64) {
             Security::new(secret, &config.identity, false).expect("deriving keys needs no entropy")
         });
         world.hash_event(kind::START, node, [life, seed]);
-        world.trace_node_event(node, NodeEventKind::Starts, &format!("starts, life {life}"));
+        world.trace_node_event(node, NodeEventKind::Starts, &format!("starts incarnation {life}"));
         let ports = Ports {
             disk: MachineDisk::new(port.clone()),
             claims: DirectoryIdRegistry::default(),
@@ -90,7 +90,7 @@ async fn run_node(shared: SharedWorld, node: u64) {
     let result = node::run_with(config, ports, options).await;
     relay.inspect(|relay| relay.abort());
     let mut world = shared.lock();
-    world.trace_node_event(node, NodeEventKind::Refuses, &format!("ends: {result:?}"));
+    world.trace_node_event(node, NodeEventKind::Refuses, &format!("exits: {result:?}"));
     world.hash_event(kind::STOP, node, [3, 0]);
     let result = check_exit(&mut world, node, result);
     world.record_if_violation(result);
@@ -108,7 +108,7 @@ async fn start_gateway(
 ) -> ::gateway::GatewayHandle {
     let (is_tour, has_proxy) = {
         let scenario = &port.shared.lock().scenario;
-        (scenario.is_tour(), scenario.is_tour_behind_proxy())
+        (scenario.runs(crate::scenario::WorkloadKind::Tour), scenario.is_tour_behind_proxy())
     };
     if has_proxy {
         config.public_url = Some(PUBLIC_URL.parse().expect("it is a URL"));

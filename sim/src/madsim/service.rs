@@ -170,7 +170,7 @@ async fn run(
             world.machines[node_index(node)].start_incarnation(&world.scenario, now_us);
         let life = world.machine(node).life;
         world.hash_event(kind::START, node, [life, seed]);
-        world.trace_node_event(node, NodeEventKind::Starts, &format!("starts, life {life}"));
+        world.trace_node_event(node, NodeEventKind::Starts, &format!("starts incarnation {life}"));
         if tcp_faults::needs_fault_proxies(&world.scenario) {
             config.listen = address_behind_proxy(node);
             madsim_tokio::spawn(tcp_faults::run_fault_proxy(machine.clone(), life));
@@ -191,7 +191,7 @@ async fn run(
         () = supervisor => Ok(()),
     };
     let mut world = shared.lock();
-    world.trace_node_event(node, NodeEventKind::Refuses, &format!("ends: {result:?}"));
+    world.trace_node_event(node, NodeEventKind::Refuses, &format!("exits: {result:?}"));
     world.machine(node).end_incarnation(ProcessState::Stopped);
     if let Err(error) = result {
         world.report_violation(

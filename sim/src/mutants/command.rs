@@ -272,7 +272,11 @@ fn build_target_for(finder: &DetectionMethod) -> BuildTarget<'_> {
 /// The regression scenarios that have a line `# Mutant: NAME`, each with that name.
 fn regressions(workspace: &Path) -> Result<Vec<(String, Witness)>, Error> {
     let mut found = Vec::new();
-    for (folder, world) in [("regressions", "lockstep"), ("regressions_madsim", "madsim")] {
+    for (folder, world) in [
+        ("regressions", "lockstep"),
+        ("regressions_madsim", "madsim"),
+        ("regressions_gateway", "gateway"),
+    ] {
         let folder = workspace.join("tests/tests").join(folder);
         for file in scenario_files(&folder).map_err(Error::from_io_error("list", &folder))? {
             let text =

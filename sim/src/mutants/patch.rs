@@ -87,9 +87,9 @@ impl Mutant {
     /// Where the seeds begin whose rules should see this bug.
     pub(super) fn first_seed(&self) -> u64 {
         if self.seen_by.starts_with("the delivery contract") {
-            crate::contract::SEEDS.start
+            crate::scenario::compat::CONTRACT_SEEDS.start
         } else if self.seen_by.starts_with("the rules of schedules") {
-            crate::contract::SCHEDULE_SEEDS.start
+            crate::scenario::compat::SCHEDULE_SEEDS.start
         } else {
             0
         }

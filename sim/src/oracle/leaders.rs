@@ -31,8 +31,8 @@ impl Leaders {
         if leader != (node, life) {
             let (other, other_life) = leader;
             let explanation = format!(
-                "term {term} was led by node {other} (life {other_life}) and is led by node \
-                 {node} (life {life})"
+                "term {term} was led by node {other} (incarnation {other_life}) and is led by node \
+                 {node} (incarnation {life})"
             );
             return Err(Violation::new(Rule::OneLeader, at_us, explanation));
         }

@@ -32,7 +32,7 @@ impl Votes {
             return Ok(());
         }
         let explanation =
-            format!("node {voter} votes for node {candidate} in term {term}, and has for {first}");
+            format!("node {voter} voted twice in term {term}: for nodes {first} and {candidate}");
         Err(Violation::new(Rule::OneVote, at_us, explanation))
     }
 

@@ -70,6 +70,10 @@ struct LeaderProgress {
 pub struct TrueTime {
     /// When each node last had a faulty steady clock or a time interval that excluded true time, in microseconds.
     wrong_us: BTreeMap<NodeId, u64>,
+    /// When each node last reported its wall clock without the margin of an announced leap second.
+    unwarned_us: BTreeMap<NodeId, u64>,
+    /// True time less simulated time in the last turn of any node, microseconds.
+    last_epoch_us: u64,
     /// Nodes whose steady clock was ever faulty: their estimates may stay wrong for a long time.
     unsteady: BTreeSet<NodeId>,
     /// The index of the membership that each node used in its last turn.
@@ -109,6 +113,19 @@ impl TrueTime {
                 report.claim, now.wall
             );
             return Err(Violation::new(Rule::LogTime, at_us, explanation));
+        }
+        // A leap second falsifies the reports of the nodes that had not heard of it, such as those that have just started.
+        let epoch_us = truth.0 - at_us;
+        if std::mem::replace(&mut self.last_epoch_us, epoch_us) > epoch_us {
+            for (node, since_us) in std::mem::take(&mut self.unwarned_us) {
+                self.wrong_us
+                    .entry(node)
+                    .and_modify(|it| *it = since_us.max(*it))
+                    .or_insert(since_us);
+            }
+        }
+        if !report.is_known && !report.claim.allows(truth - LEAP_SECOND) {
+            self.unwarned_us.insert(node, at_us);
         }
         let is_right = report.claim.allows(truth);
         // Near a leap second an interval is a second wider. That hides a wrong wall clock until the leap, when the

@@ -71,10 +71,10 @@ fn to_text(name: &str, report: &Report) -> String {
         all.join(", ")
     };
     if !skipped.is_empty() {
-        text.push_str(&format!("\n  left out: {}", list(skipped)));
+        text.push_str(&format!("\n  skipped: {}", list(skipped)));
     }
     if !replaced.is_empty() {
-        text.push_str(&format!("\n  done otherwise: {}", list(replaced)));
+        text.push_str(&format!("\n  approximated: {}", list(replaced)));
     }
     if let Some(kept) = kept {
         let kept = kept.display();

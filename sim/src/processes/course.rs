@@ -10,11 +10,12 @@ use super::proxy::Proxy;
 use super::tap::Recorder;
 use super::{Report, direct};
 use crate::coverage::Coverage;
+use crate::injector::Steps;
 use crate::oracle::progress::{NodeState, obstacles};
 use crate::oracle::{Rule, Violation};
 use crate::outcome::{Outcome, RunStats, Verdict};
 use crate::real_nodes::clients::Clients;
-use crate::real_nodes::course::{FollowUpFaults, RunPhases};
+use crate::real_nodes::course::RunPhases;
 use crate::real_nodes::lock;
 use crate::real_nodes::verdict::{
     LIST_ALL_QUEUES, QueueContentReplies, browse_queries, final_verdict,
@@ -94,7 +95,7 @@ impl RunPhases for ClusterRun<'_> {
         })
     }
 
-    async fn inject(&mut self, _: usize, fault: &Fault) -> Result<FollowUpFaults, AbortReason> {
+    async fn inject(&mut self, _: usize, fault: &Fault) -> Result<Steps, AbortReason> {
         let follow_ups = self.faults.inject(fault).await.map_err(AbortReason::Machine)?;
         self.record_incarnations();
         Ok(follow_ups)

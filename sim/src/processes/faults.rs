@@ -1,12 +1,11 @@
 //! Injects a scenario's faults into a cluster of real processes.
 //!
-//! Owns the mapping of a scenario's faults to processes and links, and the list of unsupported faults.
-//! Next: `links` and `nodes` for what is done.
+//! Next: `injector` for the faults that are skipped or approximated, `links` and `nodes` for what is done.
 
 use super::direct;
 use super::links::Links;
 use super::nodes::Member;
-use crate::real_nodes::course::FollowUpFaults;
+use crate::injector::{Injection, Runner, Steps};
 use crate::real_nodes::node_index;
 use crate::scenario::cuts::{Endpoint, LinkCut, links_cut_by};
 use crate::scenario::tape::Tape;
@@ -59,45 +58,35 @@ impl Faults {
         *self.skipped.entry(name.to_owned()).or_default() += 1;
     }
 
-    fn note_approximated(&mut self, how: &str) {
-        *self.replaced.entry(how.to_owned()).or_default() += 1;
-    }
-
     /// Injects a fault or its repair.
     ///
     /// # Errors
     /// A process cannot be started.
-    pub(super) async fn inject(&mut self, fault: &Fault) -> Result<FollowUpFaults, String> {
+    pub(super) async fn inject(&mut self, fault: &Fault) -> Result<Steps, String> {
         if fault.nodes().iter().any(|node| *node > self.node_count()) {
             self.note_skipped("faults of spares");
             return Ok(Vec::new());
         }
+        let needs_leader = matches!(fault, Fault::StrikeLeader { .. } | Fault::Ambush { .. });
+        let leader = if needs_leader { self.leader().await } else { None };
+        let injection = Runner::Processes.resolve(fault, self.node_count(), leader);
+        match injection {
+            Injection::Primitive => return self.inject_primitive(fault).map(|()| Vec::new()),
+            Injection::Composite(_) => {}
+            Injection::Approximated(how, _) => {
+                *self
+                    .replaced
+                    .entry(format!("{}, by {how}", fault.released_name()))
+                    .or_default() += 1;
+            }
+            Injection::Skipped => self.note_skipped(&fault.released_name()),
+        }
+        Ok(injection.into_steps())
+    }
+
+    fn inject_primitive(&mut self, fault: &Fault) -> Result<(), String> {
         match *fault {
-            Fault::StrikeLeader { blow, for_ms } => {
-                let leader = self.leader().await;
-                return Ok(leader.map_or(Vec::new(), |leader| blow.against(leader, for_ms)));
-            }
-            Fault::Ambush { .. } => {
-                self.note_approximated("ambush, by cutting off whoever leads at that time");
-                self.links.repair_where(|_, _| true);
-                if let Some(leader) = self.leader().await {
-                    self.cut_links(&Fault::Partition { group: vec![leader] });
-                }
-            }
-            Fault::Crash { node } => {
-                self.note_approximated("crash, by SIGKILL");
-                self.member(node).kill();
-            }
-            Fault::CrashAtWrite { node, for_ms, .. } => {
-                self.note_approximated("crash_at_write, by SIGKILL at any time");
-                self.member(node).kill();
-                return Ok(vec![(for_ms, Fault::Restart { node })]);
-            }
-            Fault::CrashAll => {
-                self.note_approximated("crash_all, by SIGKILL");
-                self.members.iter_mut().for_each(Member::kill);
-            }
-            Fault::Kill { node } | Fault::Stop { node } => self.member(node).kill(),
+            Fault::Kill { node } => self.member(node).kill(),
             Fault::Restart { node } => self.member(node).start()?,
             Fault::Pause { node } => self.member(node).pause(),
             Fault::Resume { node } => self.member(node).resume(),
@@ -119,33 +108,11 @@ impl Faults {
                 self.links.repair_where(|from, to| from == node || to == node);
             }
             Fault::Heal => self.links.repair_where(|_, _| true),
-            Fault::TurnSlow { .. } => self.note_skipped("turn_slow"),
-            Fault::TimeServer { .. } => self.note_skipped("time_server"),
-            Fault::WrongTime { .. } => self.note_skipped("wrong_time"),
-            Fault::Outage { .. } => self.note_skipped("outage"),
-            Fault::DecideOnTime { .. } => self.note_skipped("decide_on_time"),
-            Fault::ClockJump { .. } => self.note_skipped("clock_jump"),
-            Fault::ClockRate { .. } => self.note_skipped("clock_rate"),
-            Fault::ClockFreeze { .. } => self.note_skipped("clock_freeze"),
-            Fault::DiskSlow { .. } => self.note_skipped("disk_slow"),
-            Fault::SlowIo { .. } => self.note_skipped("slow_io"),
-            Fault::DiskError { .. } => self.note_skipped("disk_error"),
-            Fault::DiskFull { .. } => self.note_skipped("disk_full"),
-            Fault::DiskRot { .. } => self.note_skipped("disk_rot"),
-            Fault::CorruptLastWrite { .. } => self.note_skipped("corrupt_last_write"),
-            Fault::DiskMisdirect { .. } => self.note_skipped("disk_misdirect"),
-            Fault::DiskLies { .. } => self.note_skipped("disk_lies"),
-            Fault::DiskVanish { .. } => self.note_skipped("disk_vanish"),
-            Fault::LowerBound { .. }
-            | Fault::OldBuild { .. }
-            | Fault::PeerLinks { .. }
-            | Fault::ClientLinks { .. }
-            | Fault::DiskReads { .. }
-            | Fault::WorkPrice { .. } => unreachable!("conditions are not injected"),
             // Nothing to undo: the clock and disk faults that these would repair were skipped.
             Fault::ClockRepair { .. } | Fault::DiskFree { .. } => {}
+            _ => unreachable!("{fault:?} is no primitive fault"),
         }
-        Ok(Vec::new())
+        Ok(())
     }
 
     fn cut_links(&mut self, fault: &Fault) {

@@ -3,17 +3,15 @@
 //! Owns the schedule and the polling. Each runner injects and repairs faults itself. Next: `verdict`.
 
 use super::runtime::time::sleep;
+use crate::injector::Steps;
 use crate::oracle::Violation;
 use crate::oracle::progress::no_progress_violation;
 use crate::scenario::{Fault, Scenario};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// Interval between checks of the cluster, in microseconds.
 pub(crate) const POLL_INTERVAL_US: u64 = 20_000;
-
-/// The later steps of a fault, such as its repair, each with its delay in milliseconds.
-pub(crate) type FollowUpFaults = Vec<(u64, Fault)>;
 
 /// A running cluster, which the madsim or real-process runner takes through the phases of a run.
 pub(crate) trait RunPhases {
@@ -29,11 +27,7 @@ pub(crate) trait RunPhases {
     fn violation(&mut self) -> Option<Violation>;
 
     /// Injects a fault or its repair. Follow-ups are numbered after the scenario's own faults.
-    async fn inject(
-        &mut self,
-        number: usize,
-        fault: &Fault,
-    ) -> Result<FollowUpFaults, Self::AbortReason>;
+    async fn inject(&mut self, number: usize, fault: &Fault) -> Result<Steps, Self::AbortReason>;
 
     /// Runs the fault phase: injects each fault at its scheduled time.
     async fn run_faults(&mut self) -> Result<(), Self::AbortReason> {
@@ -46,9 +40,15 @@ pub(crate) trait RunPhases {
             && at_ms < self.scenario().faults_ms
         {
             self.wait_until(at_ms * 1_000).await?;
-            for (after_ms, follow_up) in self.inject(number, &fault).await? {
-                due.insert((at_ms + after_ms, next_number), follow_up);
-                next_number += 1;
+            let mut now = VecDeque::from([(number, fault)]);
+            while let Some((number, fault)) = now.pop_front() {
+                for (after_ms, step) in self.inject(number, &fault).await? {
+                    match after_ms {
+                        0 => now.push_back((next_number, step)),
+                        _ => drop(due.insert((at_ms + after_ms, next_number), step)),
+                    }
+                    next_number += 1;
+                }
             }
         }
         Ok(self.wait_until(self.scenario().healed_us()).await?)

@@ -11,18 +11,14 @@ use super::{
 use crate::streams::Stream;
 
 impl Scenario {
-    /// Generates a random scenario, determined entirely by `seed`.
-    #[must_use]
-    pub fn from_seed(seed: u64) -> Self {
-        if super::contract::SEEDS.contains(&seed) {
-            return Self::for_contract(seed);
-        }
+    pub(super) fn for_operations(seed: u64) -> Self {
         if super::dense::SEEDS.contains(&seed) {
             return Self::dense(seed);
         }
         Self::for_last_write(seed)
             .unwrap_or_else(|| Self::without_performance_model(seed).with_performance_model())
             .with_topics()
+            .with_slow_io()
     }
 
     /// The scenario of a seed, without simulated link rates, disk rates or processing time, for callers that cannot

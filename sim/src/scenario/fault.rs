@@ -1,8 +1,9 @@
 //! The faults that can be injected into a cluster.
 //!
-//! Owns the list of faults and their names in scenario files. Never injects them: each runner does that. Next: `plan`
-//! for their schedule.
+//! Owns the list of faults and their names in scenario files. Next: `plan` for their schedule, and
+//! `injector` for how they are injected.
 
+use super::WorkloadKind;
 use crate::damage::Decay;
 use engine::timekeeping::TimeRequest;
 use serde::{Deserialize, Serialize};
@@ -54,6 +55,7 @@ pub enum Fault {
     },
     /// Delays a node's incoming messages, like a queue that fills up: the delay grows as fast as time passes, up to
     /// `by_ms`. Outgoing messages are unaffected.
+    #[serde(rename = "delay_inbound", alias = "lag")]
     Lag {
         /// The id of the affected node.
         node: u64,
@@ -64,8 +66,10 @@ pub enum Fault {
     },
     /// Applies a fault to the current leader for a while, to provoke bugs around elections. Has no effect without a
     /// leader.
+    #[serde(rename = "leader_fault", alias = "strike_leader")]
     StrikeLeader {
         /// The fault to apply to the leader.
+        #[serde(rename = "kind", alias = "blow")]
         blow: LeaderFault,
         /// For how long, milliseconds.
         for_ms: u64,
@@ -76,11 +80,13 @@ pub enum Fault {
         node: u64,
     },
     /// Cuts the links from all other nodes to this node; its outgoing messages still arrive.
+    #[serde(rename = "drop_inbound", alias = "deafen")]
     Deafen {
         /// The id of the affected node.
         node: u64,
     },
     /// Cuts the links from this node to all other nodes; it still receives their messages.
+    #[serde(rename = "drop_outbound", alias = "mute")]
     Mute {
         /// The id of the affected node.
         node: u64,
@@ -93,11 +99,14 @@ pub enum Fault {
     /// Event-triggered isolation of leaders: for each trigger in `moments` in turn, waits until it occurs at a leader,
     /// then isolates that leader and repairs all other links. Elections in quick succession, with little replication,
     /// are Raft's hardest case (§5.4.2, Figure 8).
+    #[serde(rename = "isolate_leader_on", alias = "ambush")]
     Ambush {
         /// The events that trigger the isolation of a leader, in order.
+        #[serde(rename = "events", alias = "moments")]
         moments: Vec<IsolationTrigger>,
         /// Whether, at each trigger, the followers also lose power and restart at once, while the network redelivers
         /// recent messages.
+        #[serde(rename = "restart_followers", alias = "blink")]
         blink: bool,
     },
     /// All links work again.
@@ -146,6 +155,7 @@ pub enum Fault {
         node: u64,
     },
     /// Slows down each iteration of a node's event loop, as CPU starvation or overload does.
+    #[serde(rename = "slow_event_loop", alias = "turn_slow")]
     TurnSlow {
         /// The id of the affected node.
         node: u64,
@@ -167,6 +177,7 @@ pub enum Fault {
         /// counts.
         servers: u64,
         /// Whether all nodes' wall clocks show the wrong time too.
+        #[serde(rename = "wall_clocks", alias = "walls")]
         walls: bool,
         /// Offset from true time in milliseconds, negative if behind; 0 ends the fault.
         by_ms: i64,
@@ -178,6 +189,7 @@ pub enum Fault {
     },
     /// The operator asks the leader, if there is one, to set log time or to resume message expiry, which is suspended
     /// after a large jump of log time.
+    #[serde(rename = "correct_time", alias = "decide_on_time")]
     DecideOnTime {
         /// What the operator asks for.
         decision: LogTimeRemedy,
@@ -232,6 +244,7 @@ pub enum Fault {
         node: u64,
     },
     /// Corrupts bytes on disk, if the [damage budget](crate::damage_budget) allows it.
+    #[serde(rename = "disk_corruption", alias = "disk_rot")]
     DiskRot {
         /// The id of the affected node.
         node: u64,
@@ -240,20 +253,24 @@ pub enum Fault {
     },
     /// Misdirects one write to a wrong disk offset: the next write that the [damage budget](crate::damage_budget)
     /// allows to be damaged.
+    #[serde(rename = "misdirected_write", alias = "disk_misdirect")]
     DiskMisdirect {
         /// The id of the affected node.
         node: u64,
     },
     /// Turns on or off a fault in which syncs report success without doing anything. Such a machine loses power only if
     /// the [damage budget](crate::damage_budget) allows it; otherwise its process is killed.
+    #[serde(rename = "ignore_fsync", alias = "disk_lies")]
     DiskLies {
         /// The id of the affected node.
         node: u64,
         /// True starts the fault, false ends it.
+        #[serde(rename = "enabled", alias = "lies")]
         lies: bool,
     },
     /// The machine goes down and its disk is replaced with an empty one, if the
     /// [damage budget](crate::damage_budget) allows it.
+    #[serde(rename = "disk_loss", alias = "disk_vanish")]
     DiskVanish {
         /// The id of the affected node.
         node: u64,
@@ -291,6 +308,7 @@ pub enum Fault {
     },
     /// A [whole-run setting](Self::is_whole_run_setting): each iteration of a node's event loop takes time in
     /// proportion to its work.
+    #[serde(rename = "cpu_cost", alias = "work_price")]
     WorkPrice {
         /// The time that one unit of work takes, in nanoseconds. A unit is roughly the handling of one stored message.
         unit_ns: u64,
@@ -325,6 +343,12 @@ pub enum Fault {
         delay_ms: u64,
         /// Duration in milliseconds. The fault ends with the fault phase at the latest.
         for_ms: u64,
+    },
+    /// A [whole-run setting](Self::is_whole_run_setting): one of the [workloads](super::Scenario::workloads). A file
+    /// lists them in its field `workloads`.
+    Workload {
+        /// What the clients do.
+        name: WorkloadKind,
     },
 }
 
@@ -400,12 +424,15 @@ pub enum LeaderFault {
     /// Cut off from all nodes, and crashed halfway through the fault, with entries that no other node has.
     IsolateAndCrash,
     /// As [`Fault::Deafen`].
+    #[serde(rename = "drop_inbound", alias = "deafen")]
     Deafen,
     /// As [`Fault::Mute`].
+    #[serde(rename = "drop_outbound", alias = "mute")]
     Mute,
     /// Creates a stale leader. Its incoming messages are increasingly delayed, and halfway through the fault its
     /// outgoing links are cut. The other nodes then elect a new leader, while delayed responses make the old one
     /// believe that it still leads.
+    #[serde(rename = "make_stale", alias = "delude")]
     Delude,
 }
 
@@ -463,12 +490,21 @@ pub fn follow_time_server(nodes: &[u64], by_ms: i64, slew_ppm: u32) -> Vec<(u64,
 }
 
 impl Fault {
+    /// The name in scenario files.
+    pub(crate) fn name(&self) -> String {
+        let fields = serde_json::to_value(self).expect("a fault is an object");
+        fields["fault"].as_str().unwrap_or_default().to_owned()
+    }
+
     /// Whether this is a condition (a setting listed among the faults): it applies to the whole run regardless of its
     /// time, and is never repaired. Runners read conditions when they start.
     #[must_use]
     pub const fn is_whole_run_setting(&self) -> bool {
         self.is_performance_setting()
-            || matches!(self, Self::LowerBound { .. } | Self::OldBuild { .. })
+            || matches!(
+                self,
+                Self::LowerBound { .. } | Self::OldBuild { .. } | Self::Workload { .. }
+            )
     }
 
     /// Whether this is a whole-run setting for link speed, disk speed or processing time.
@@ -488,7 +524,7 @@ impl Fault {
             Self::Ambush { .. } | Self::StrikeLeader { .. } | Self::Heal | Self::CrashAll => {
                 Vec::new()
             }
-            Self::LowerBound { .. } => Vec::new(),
+            Self::LowerBound { .. } | Self::Workload { .. } => Vec::new(),
             Self::PeerLinks { node, .. } => Vec::from_iter(*node),
             Self::ClientLinks { .. } | Self::DiskReads { .. } | Self::WorkPrice { .. } => {
                 Vec::new()

@@ -17,21 +17,14 @@ const CONVERGENCE_TIMEOUT_MS: u64 = 90_000;
 /// Time between two graceful shutdowns; long enough for a node to stop and restart.
 const STOP_INTERVAL_MS: u64 = 4_000;
 
-/// In the gateway world, these seeds make every kind of request; the odd ones in a secured cluster.
-pub(crate) const TOUR_SEEDS: core::ops::Range<u64> = 6_000_000_000..7_000_000_000;
-
 impl Scenario {
-    pub(crate) fn is_tour(&self) -> bool {
-        TOUR_SEEDS.contains(&self.seed)
-    }
-
     /// Whether the gateways have a public URL, and trust the forwarding headers of their callers.
     #[cfg(feature = "sim")]
     pub(crate) fn is_tour_behind_proxy(&self) -> bool {
-        self.is_tour() && self.seed % 4 >= 2
+        self.runs(super::WorkloadKind::Tour) && self.seed % 4 >= 2
     }
 
-    fn for_tour(seed: u64) -> Self {
+    pub(super) fn for_tour(seed: u64) -> Self {
         let stream = &mut Stream::new(seed, "tour");
         let calm = Self::without_faults(seed, stream, 8_000);
         let mut it = match stream.below(3) {
@@ -43,15 +36,7 @@ impl Scenario {
         it
     }
 
-    /// Generates the gateway runner's scenario for a seed.
-    #[must_use]
-    pub fn for_gateway(seed: u64) -> Self {
-        if super::contract::SEEDS.contains(&seed) {
-            return Self::for_contract(seed);
-        }
-        if TOUR_SEEDS.contains(&seed) {
-            return Self::for_tour(seed);
-        }
+    pub(super) fn for_http_operations(seed: u64) -> Self {
         let stream = &mut Stream::new(seed, "gateway scenario");
         let mut scenario = match stream.weighted(&[8, 6, 4, 2]) {
             _ if Self::has_overloading_client(seed) => Self::without_faults(seed, stream, 4_000),
@@ -134,17 +119,14 @@ impl Scenario {
     /// The seed's ordinary scenario with random faults, sometimes with graceful shutdowns added. It has no clock
     /// faults, so that timeouts can be checked.
     fn with_random_faults(seed: u64, stream: &mut Stream) -> Self {
-        let mut scenario = Self::from_seed(seed);
+        let mut scenario = Self::for_operations(seed);
         scenario.faults_ms = scenario.faults_ms.min(FAULTS_MS_MAX);
         scenario.faults.retain(|timed| !timed.fault.is_clock_fault());
         // Delay all faults, so that the queues are usually set up before the first.
         scenario.faults.iter_mut().for_each(|timed| timed.at_ms += FAULT_FREE_WARMUP_MS);
         scenario.faults_ms += FAULT_FREE_WARMUP_MS;
-        let (engine, usual) = (&mut scenario.engine, EngineSettings::default());
-        engine.body_bytes_max = usual.body_bytes_max;
-        engine.dedup_window_millis = usual.dedup_window_millis;
-        engine.sessions_max = usual.sessions_max;
-        engine.waiting_requests_max = usual.waiting_requests_max;
+        scenario.use_default_capacities();
+        let engine = &mut scenario.engine;
         engine.election_timeout_ms = engine.election_timeout_ms.min(1_000);
         engine.heartbeat_interval_ms = engine.heartbeat_interval_ms.min(200);
         if stream.one_in(2) { scenario.with_rolling_restart(stream) } else { scenario }
@@ -194,23 +176,6 @@ impl Scenario {
 
     pub(super) fn add(&mut self, at_ms: u64, fault: Fault) {
         self.faults.push(TimedFault { at_ms, fault });
-    }
-}
-
-impl Fault {
-    /// Whether this is a clock fault or the repair of one.
-    pub(crate) const fn is_clock_fault(&self) -> bool {
-        matches!(
-            self,
-            Self::TimeServer { .. }
-                | Self::ClockJump { .. }
-                | Self::ClockRate { .. }
-                | Self::ClockFreeze { .. }
-                | Self::ClockRepair { .. }
-                | Self::WrongTime { .. }
-                | Self::Outage { .. }
-                | Self::DecideOnTime { .. }
-        )
     }
 }
 

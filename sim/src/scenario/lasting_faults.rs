@@ -1,10 +1,10 @@
-//! Extends a scenario with faults that last, like the liveness mode of TigerBeetle's simulator.
+//! Extends a scenario with slow I/O, or with faults that last, like the liveness mode of TigerBeetle's simulator.
 //!
 //! The earlier faults are repaired. Then a minority gets any faults, and all disks may become slow, for longer than the
 //! others may take to make progress. Next: `liveness` for what is required meanwhile.
 
 use super::liveness::RECONNECT_MS;
-use super::{EngineSettings, Fault, IoKind, LatencyDistribution, LeaderFault, Network, Scenario};
+use super::{Fault, IoKind, LatencyDistribution, LeaderFault, Network, Scenario};
 use crate::streams::Stream;
 
 /// A duration that outlasts every fault phase.
@@ -17,15 +17,39 @@ const IO_KINDS: [IoKind; 8] = {
 };
 
 impl Scenario {
+    /// In one scenario in six, makes some I/O slow or hang for a while, on one node or on all.
+    pub(super) fn with_slow_io(mut self) -> Self {
+        let stream = &mut Stream::new(self.seed, "slow I/O");
+        if !stream.one_in(6) || self.has_only_restart_faults() {
+            return self;
+        }
+        for _ in 0..stream.between(1, 4) {
+            let (at_ms, for_ms) =
+                (stream.between(0, self.faults_ms - 1), stream.skewed(100, 5_000));
+            let delay_ms = if stream.one_in(3) { for_ms } else { stream.pick(&SLOW_IO_DELAYS_MS) };
+            let (io, one) = (stream.pick(&IO_KINDS), stream.between(1, self.machines()));
+            for node in if stream.one_in(2) { one..=one } else { 1..=self.machines() } {
+                self.add(at_ms, Fault::SlowIo { node, io, delay_ms, for_ms });
+            }
+        }
+        self.faults.sort_by_key(|timed| timed.at_ms);
+        self
+    }
+
     pub(super) fn add_lasting_faults(&mut self, stream: &mut Stream) {
         self.bound_latency();
-        if !stream.one_in(4) {
-            let usual = EngineSettings::default();
-            self.engine.election_timeout_ms = usual.election_timeout_ms;
-            self.engine.heartbeat_interval_ms = usual.heartbeat_interval_ms;
+        // The progress limit allows for no small window or work budget.
+        self.faults.retain(|timed| {
+            !timed.fault.is_whole_run_setting() && !matches!(timed.fault, Fault::SlowIo { .. })
+        });
+        let drawn = core::mem::take(&mut self.engine);
+        if stream.one_in(4) {
+            self.engine.election_timeout_ms = drawn.election_timeout_ms;
+            self.engine.heartbeat_interval_ms = drawn.heartbeat_interval_ms;
         }
+        stream.maybe_pick(3, &mut self.engine.snapshot_log_bytes, &[8_000, 64_000]);
         if !stream.one_in(4) {
-            self.engine.log_cache_bytes_max = stream.pick(&[0, 1_000]);
+            self.engine.log_cache_bytes_max = stream.pick(&[0, 1_000, 2_000, 2_000]);
         }
         stream.maybe_pick(3, &mut self.engine.segment_bytes_max, &[4_096, 16_384]);
         let repaired_ms = self.faults_ms;
@@ -98,7 +122,7 @@ impl Scenario {
     fn slow_down_disks(&mut self, at_ms: u64, stream: &mut Stream) {
         let (io, is_uneven) = (stream.pick(&IO_KINDS), stream.one_in(3));
         let mut delay_ms = stream.pick(&SLOW_IO_DELAYS_MS);
-        if io == IoKind::Read && stream.one_in(3) {
+        if io == IoKind::Read && stream.one_in(2) {
             delay_ms = FOR_EVER_MS;
         }
         for node in 1..=self.nodes {
@@ -148,16 +172,15 @@ impl Scenario {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::scenario::contract::SEEDS;
+    use crate::scenario::{WorkloadKind, World};
 
     #[test]
     fn most_scenarios_with_lasting_faults_require_progress() {
-        let scenarios = SEEDS.take(300).map(Scenario::from_seed);
-        let lasting = Vec::from_iter(scenarios.filter(|it| it.faults_ms > 40_000));
-        let requires_progress =
-            |it: &&Scenario| it.steady_periods().iter().any(|it| it.has_majority);
-        let count = lasting.iter().filter(requires_progress).count();
-        assert!(count > 40 && 4 * count > 3 * lasting.len(), "{count} of {}", lasting.len());
+        let requires_progress = |seed: &u64| {
+            let scenario = World::Lockstep.draw_with(*seed, &[WorkloadKind::Liveness]);
+            scenario.expect("it runs there").steady_periods().iter().any(|it| it.has_majority)
+        };
+        let count = (0..100).filter(requires_progress).count();
+        assert!(count > 70, "{count} of 100");
     }
 }

@@ -32,9 +32,8 @@ impl Scenario {
         // Older builds cannot cope with links of high latency or low bandwidth, and have no topics.
         if self.performance_model().is_enabled()
             || TOPIC_SEEDS.contains(&self.seed)
-            || self.tests_contract()
+            || !self.runs(super::WorkloadKind::Operations)
             || self.is_dense()
-            || self.is_tour()
             || self.old_builds().next().is_some()
         {
             return VersionMix::New;

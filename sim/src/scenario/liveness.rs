@@ -117,7 +117,7 @@ impl Scenario {
 
     /// The periods of the fault phase that are long enough for a checker to require something of them.
     pub(crate) fn steady_periods(&self) -> Vec<SteadyPeriod> {
-        if !self.has_bounded_latency() {
+        if !self.runs(super::WorkloadKind::Liveness) || !self.has_bounded_latency() {
             return Vec::new();
         }
         let mut changes = BTreeMap::<u64, Vec<&Fault>>::new();
@@ -286,7 +286,7 @@ mod tests {
     fn periods(faults: &[(u64, &str)]) -> Vec<(u64, bool)> {
         let faults = faults.iter().map(|(at_ms, it)| format!("{{ at_ms = {at_ms}, {it} }}"));
         let text = format!(
-            "seed = 1\nnodes = 3\nfaults_ms = 100000\nhealing_ms = 1\nworkload.request_timeout_ms = 3000\nfaults = [{}]",
+            "seed = 1\nworkloads = ['liveness']\nnodes = 3\nfaults_ms = 100000\nhealing_ms = 1\nworkload.request_timeout_ms = 3000\nfaults = [{}]",
             Vec::from_iter(faults).join(",")
         );
         let periods = Scenario::parse(&text).expect("a scenario").steady_periods();

@@ -11,6 +11,10 @@ impl Scenario {
     /// A copy with another seed, and with some settings and faults redrawn.
     #[must_use]
     pub fn vary(&self, seed: u64) -> Self {
+        // Other workloads depend on their settings.
+        if !self.runs(super::WorkloadKind::Operations) {
+            return Self { seed, ..self.clone() };
+        }
         let mut stream = Stream::new(seed, "variation");
         let drawn = Self::without_performance_model(seed);
         let mut varied = Self { seed, ..self.clone() };

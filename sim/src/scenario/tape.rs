@@ -76,6 +76,7 @@ pub use operation::Deed;
 pub use operation::Place;
 #[doc(hidden)]
 pub use operation::TimedDeed;
+pub(crate) use operation::step_text;
 pub use operation::{Operation, OperatorAction, ReadTarget, Stall, TimedAdminAction};
 
 use crate::line_parser::lines;
@@ -91,6 +92,7 @@ pub struct Tape {
     pub operations: Vec<Operation>,
     /// The operator's requests, sorted by time.
     #[serde(with = "lines", skip_serializing_if = "Vec::is_empty")]
+    #[serde(rename = "operator_actions", alias = "deeds")]
     pub deeds: Vec<TimedAdminAction>,
     /// Network messages that are lost, delayed or duplicated.
     #[serde(with = "lines", skip_serializing_if = "Vec::is_empty")]
@@ -100,6 +102,7 @@ pub struct Tape {
     pub stalls: Vec<Stall>,
     /// The places on disks that faults damage.
     #[serde(with = "lines", skip_serializing_if = "Vec::is_empty")]
+    #[serde(rename = "corruptions", alias = "damages")]
     pub damages: Vec<Damage>,
     /// Which unsynced writes survive each power failure.
     #[serde(with = "lines", skip_serializing_if = "Vec::is_empty")]

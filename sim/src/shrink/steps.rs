@@ -15,7 +15,7 @@ const PAIR_REMOVAL_EVENTS_MAX: usize = 24;
 const SHORTENABLE_GAP_US_MIN: u64 = 10_000;
 /// The sections of a scenario file that the shrinker tries to reset, because their defaults inject no faults.
 const RESETTABLE_SECTIONS: [&str; 6] =
-    ["engine", "network", "streams", "disk", "turns", "workload"];
+    ["engine", "network", "tcp", "disk", "event_loop", "workload"];
 
 impl Search<'_> {
     /// Tries every simplification once. Returns whether any succeeded.

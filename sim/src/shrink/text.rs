@@ -1,7 +1,7 @@
 //! Prints a scenario as a script: one line for each thing that happens, in the order of time.
 
 use crate::line_parser::Seconds;
-use crate::scenario::{Fault, Scenario};
+use crate::scenario::Scenario;
 
 /// A readable list of a scenario's events. Lines without a time come last.
 #[must_use]
@@ -9,7 +9,7 @@ pub fn script(scenario: &Scenario) -> String {
     let mut lines: Vec<(u64, String)> = Vec::new();
     for timed in &scenario.faults {
         let at_us = timed.at_ms * 1_000;
-        lines.push((at_us, format!("{} {}", Seconds(at_us), fault(&timed.fault))));
+        lines.push((at_us, format!("{} {}", Seconds(at_us), timed.fault)));
     }
     let tape = scenario.tape.clone().unwrap_or_default();
     lines.extend(tape.operations.iter().map(|operation| (operation.at_us, operation.to_string())));
@@ -27,14 +27,6 @@ pub fn script(scenario: &Scenario) -> String {
     lines.iter().map(|line| format!("  {line}\n")).collect()
 }
 
-/// A fault with its fields in TOML, so that it can be copied to a scenario file: `crash node=2`.
-fn fault(fault: &Fault) -> String {
-    let fields = toml::Table::try_from(fault).expect("a fault is a table");
-    let name = fields.get("fault").and_then(toml::Value::as_str).unwrap_or_default();
-    let others = fields.iter().filter(|(key, _)| *key != "fault");
-    others.fold(name.to_owned(), |text, (key, value)| format!("{text} {key}={value}"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -48,7 +40,7 @@ mod tests {
         let scenario = Scenario::parse(text).expect("a scenario");
         assert_eq!(
             script(&scenario),
-            "  0.002000 c0 send q0 m0.1\n  0.010000 crash node=2\n  0.100000 op transfer n2\n  \
+            "  0.002000 c0 send q0 m0.1\n  0.010000 power off n2\n  0.100000 op transfer n2\n  \
              0.500000 c1 list\n  n1>n2 vote 1 lost\n"
         );
     }

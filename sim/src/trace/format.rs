@@ -7,14 +7,14 @@ use super::step::{NodeEventKind, Topic, TraceEventKind};
 use crate::history::{Action, Outcome};
 use crate::request::Request;
 use crate::scenario::Fault;
+use crate::scenario::tape::{OperatorAction, step_text};
 use engine::api::{Rejection, Response, Shortage};
 use engine::block::{Block, BlockKind};
 use engine::engine::RoleName;
 use engine::ids::{LogIndex, MessageId};
-use engine::queue::{Command, Inquiry, Query, ReceiveMode, Reply, Sent};
-use engine::raft::{AppendOutcome, Body, LogPosition, Membership, Message};
+use engine::queue::{Command, Inquiry, Query, ReceiveMode, Reply, Sent, TopicInquiry};
+use engine::raft::{AppendOutcome, Body, ChangeRequest, LogPosition, Membership, Message};
 use engine::replica::Event;
-use serde_json::Value;
 
 /// Describes a node's event; `has_led` is whether the node was leader before it.
 #[must_use]
@@ -22,50 +22,56 @@ pub fn event(event: &Event, has_led: bool) -> TraceEventKind {
     let (sign, words) = match event {
         Event::Applied { index, .. } => return TraceEventKind::Applies(index.0),
         Event::Role { role: RoleName::Leader, term, .. } => {
-            (NodeEventKind::Leads, format!("is elected in term {term}"))
+            (NodeEventKind::Leads, format!("becomes leader in term {term}"))
         }
         Event::Role { role: RoleName::Candidate, term, .. } => {
-            (NodeEventKind::Campaigns, format!("asks for votes in term {term}"))
+            (NodeEventKind::Campaigns, format!("becomes candidate in term {term}"))
         }
         Event::Role { role: RoleName::PreCandidate, term, .. } => {
-            (NodeEventKind::Sounds, format!("asks who would vote for it after term {term}"))
+            (NodeEventKind::Sounds, format!("starts a pre-vote for the term after {term}"))
         }
         Event::Role { role: RoleName::Follower, term, leader } => {
             let leader = leader.map(|leader| format!("follows n{leader} in term {term}"));
             match (has_led, leader) {
                 (true, Some(leader)) => (NodeEventKind::StepsDown, leader),
-                (true, None) => (NodeEventKind::StepsDown, format!("steps down, term {term}")),
+                (true, None) => (NodeEventKind::StepsDown, format!("steps down in term {term}")),
                 (false, Some(leader)) => (NodeEventKind::Follows, leader),
-                (false, None) => (NodeEventKind::Waits, format!("knows no leader of term {term}")),
+                (false, None) => {
+                    (NodeEventKind::Waits, format!("is a follower without a leader in term {term}"))
+                }
             }
         }
         Event::Truncated { from } => {
-            (NodeEventKind::Truncates, format!("cuts off its log from {from} on"))
+            (NodeEventKind::Truncates, format!("truncates its log from entry {from}"))
         }
         Event::Membership { index, membership } => (
             NodeEventKind::Members,
-            format!("goes by the members of {index}: {}", members(membership)),
+            format!("uses the configuration of entry {index}: {}", members(membership)),
         ),
-        Event::Removed { index } => (NodeEventKind::Leaves, format!("was removed by {index}")),
+        Event::Removed { index } => {
+            (NodeEventKind::Leaves, format!("was removed from the cluster by entry {index}"))
+        }
         Event::Installed { index, .. } => {
-            (NodeEventKind::Installs, format!("has a snapshot up to {index}"))
+            (NodeEventKind::Installs, format!("installs a snapshot up to entry {index}"))
         }
         Event::Damaged { index, is_snapshot: true } => {
-            (NodeEventKind::Damage, format!("its snapshot of {index} is damaged"))
+            (NodeEventKind::Damage, format!("finds its snapshot up to entry {index} corrupt"))
         }
         Event::Damaged { index, is_snapshot: false } => {
-            (NodeEventKind::Damage, format!("its entry {index} is damaged"))
+            (NodeEventKind::Damage, format!("finds entry {index} corrupt"))
         }
-        Event::FileDamaged(damaged) => (NodeEventKind::Damage, format!("finds damage: {damaged}")),
+        Event::FileDamaged(damaged) => {
+            (NodeEventKind::Damage, format!("finds corruption: {damaged}"))
+        }
         Event::Repaired { entries } => {
-            (NodeEventKind::Damage, format!("is whole, {entries} entries again"))
+            (NodeEventKind::Damage, format!("repair complete: {entries} entries"))
         }
         Event::SnapshotTooLarge { index, bytes } => (
             NodeEventKind::Damage,
-            format!("does not take a snapshot up to {index} of {bytes} bytes"),
+            format!("refuses a snapshot up to entry {index}: {bytes} bytes are too large"),
         ),
         Event::Lost { index } => {
-            (NodeEventKind::Damage, format!("nobody has the bodies of {index}"))
+            (NodeEventKind::Damage, format!("finds no intact copy of entry {index} on any node"))
         }
         Event::Space { shortage } => (NodeEventKind::Space, describe_disk_space(shortage.as_ref())),
         Event::Fatal { reason } => (NodeEventKind::Refuses, format!("stops: {reason}")),
@@ -74,7 +80,10 @@ pub fn event(event: &Event, has_led: bool) -> TraceEventKind {
 }
 
 fn describe_disk_space(shortage: Option<&Shortage>) -> String {
-    shortage.map_or_else(|| "has space again".to_owned(), |why| format!("lacks space: {why:?}"))
+    shortage.map_or_else(
+        || "has free disk space again".to_owned(),
+        |why| format!("is out of disk space: {why:?}"),
+    )
 }
 
 /// Formats a membership: its voters, preceded by the outgoing ones in a joint configuration, and its learners.
@@ -85,14 +94,15 @@ fn members(membership: &Membership) -> String {
     let mut words = list(&mut membership.incoming().iter().map(|node| node.0));
     if membership.is_joint() {
         let outgoing = list(&mut membership.outgoing().iter().map(|node| node.0));
-        words = format!("{outgoing} and {words}");
+        words = format!("joint consensus from {outgoing} to {words}");
     }
+    let words = if membership.is_joint() { words } else { format!("voters {words}") };
     let learners = list(&mut membership.learners().map(|node| node.0));
     if learners.is_empty() { words } else { format!("{words}, learners {learners}") }
 }
 
 fn position(LogPosition { term, index }: LogPosition) -> String {
-    format!("{index} of t{term}")
+    format!("{index} of term {term}")
 }
 
 /// Describes a Raft message, and returns its topic.
@@ -101,83 +111,113 @@ pub fn message(message: &Message) -> (Topic, String) {
     let term = message.term;
     let (topic, words) = match &message.body {
         Body::PreVoteRequest { last } => {
-            (Topic::Election, format!("would you vote? my log ends at {}", position(*last)))
+            (Topic::Election, format!("PreVote, last entry {}", position(*last)))
         }
-        Body::PreVoteResponse { granted } => {
-            (Topic::Election, if *granted { "I would vote" } else { "I would not" }.to_owned())
-        }
+        Body::PreVoteResponse { granted } => (
+            Topic::Election,
+            if *granted { "PreVote granted" } else { "PreVote rejected" }.to_owned(),
+        ),
         Body::VoteRequest { last, is_transfer } => {
-            let why = if *is_transfer { ", I was told to" } else { "" };
-            (Topic::Election, format!("vote for me, my log ends at {}{why}", position(*last)))
+            let why = if *is_transfer { ", for a leadership transfer" } else { "" };
+            (Topic::Election, format!("RequestVote, last entry {}{why}", position(*last)))
         }
         Body::VoteResponse { granted } => {
-            (Topic::Election, if *granted { "my vote" } else { "no vote" }.to_owned())
+            (Topic::Election, if *granted { "vote granted" } else { "vote rejected" }.to_owned())
         }
         Body::Append { previous, commit, round, records } => {
             let after = previous.index;
             let what = match records.len() as u64 {
-                0 => format!("heartbeat after {after}"),
-                1 => format!("append {}", after.0 + 1),
-                count => format!("append {} to {}", after.0 + 1, after.0 + count),
+                0 => format!("heartbeat, previous entry {after}"),
+                1 => format!("AppendEntries {}", after.0 + 1),
+                count => format!("AppendEntries {} to {}", after.0 + 1, after.0 + count),
             };
-            (Topic::Log, format!("{what}, commit {commit}, round {round}"))
+            (Topic::Log, format!("{what}, commit index {commit}, heartbeat round {round}"))
         }
         Body::AppendResponse { round, standing: _, outcome } => {
-            (Topic::Log, format!("{}, round {round}", append_outcome(outcome)))
+            (Topic::Log, format!("{}, heartbeat round {round}", append_outcome(outcome)))
         }
-        Body::Snapshot { round, meta, offset, chunk } => {
+        Body::Snapshot { meta, offset, chunk, .. } => {
             let (last, end) = (meta.last.index, offset + chunk.len() as u64);
-            (Topic::Snapshot, format!("snapshot of {last}, bytes {offset} to {end}, round {round}"))
+            (
+                Topic::Snapshot,
+                format!("InstallSnapshot up to entry {last}, bytes {offset} to {end}"),
+            )
         }
-        Body::SnapshotResponse { last, next_offset, .. } => {
-            (Topic::Snapshot, format!("snapshot of {}: have {next_offset} bytes", last.index))
+        Body::SnapshotResponse { last, next_offset, .. } => (
+            Topic::Snapshot,
+            format!("InstallSnapshot up to entry {}: {next_offset} bytes received", last.index),
+        ),
+        Body::TimeoutNow => (Topic::Election, "TimeoutNow".to_owned()),
+        Body::ReadRequest { id } => (Topic::Read, format!("ReadIndex request {id}")),
+        Body::ReadResponse { id, index } => {
+            (Topic::Read, format!("ReadIndex response {id}: index {index}"))
         }
-        Body::TimeoutNow => (Topic::Election, "take over".to_owned()),
-        Body::ReadRequest { id } => (Topic::Read, format!("read {id}: up to where?")),
-        Body::ReadResponse { id, index } => (Topic::Read, format!("read {id}: up to {index}")),
         Body::Removed { membership_index } => {
-            (Topic::Log, format!("you were removed by {membership_index}"))
+            (Topic::Log, format!("the recipient was removed by entry {membership_index}"))
         }
         Body::RecordsRequest { indices } => {
-            (Topic::Log, format!("I lack {} entries", indices.len()))
+            (Topic::Log, format!("repair request for {} entries", indices.len()))
         }
         Body::Records { records, absent, .. } => {
             let (here, absent) = (records.len(), absent.len());
-            (Topic::Log, format!("{here} entries that you lack; {absent} I have not"))
+            (Topic::Log, format!("repair response: {here} entries, {absent} unavailable"))
         }
-        Body::OlderCopy { matched } => {
-            (Topic::Log, format!("your disk is older than what I had from you: {}", matched.index))
-        }
+        Body::OlderCopy { matched } => (
+            Topic::Log,
+            format!("stale disk: the recipient had acknowledged entry {}", matched.index),
+        ),
         Body::Vouched { by } => {
-            let each = by.iter().map(|(node, last)| format!("{node} up to {}", last.index));
-            (Topic::Log, format!("vouched for: {}", each.collect::<Vec<_>>().join(", ")))
+            let each = by.iter().map(|(node, last)| format!("n{node} up to {}", last.index));
+            (
+                Topic::Log,
+                format!("entries known to be durable: {}", each.collect::<Vec<_>>().join(", ")),
+            )
         }
     };
-    (topic, format!("t{term} {words}"))
+    (topic, format!("term {term}, {words}"))
 }
 
 fn append_outcome(outcome: &AppendOutcome) -> String {
     match outcome {
-        AppendOutcome::Matched { match_index } => format!("have all up to {match_index}"),
-        AppendOutcome::Rejected { previous_index, hint } => {
-            format!("no such entry {previous_index}, try {}", hint.index)
+        AppendOutcome::Matched { match_index } => {
+            format!("AppendEntries ok, match index {match_index}")
         }
-        AppendOutcome::StaleTerm => "your term is over".to_owned(),
-        AppendOutcome::WantsSnapshot { at_least } => format!("want a snapshot of {at_least}"),
+        AppendOutcome::Rejected { previous_index, hint } => {
+            format!("AppendEntries rejected at entry {previous_index}, retry from {}", hint.index)
+        }
+        AppendOutcome::StaleTerm => "AppendEntries rejected: stale term".to_owned(),
+        AppendOutcome::WantsSnapshot { at_least } => {
+            format!("needs a snapshot up to entry {at_least} or later")
+        }
         AppendOutcome::Lost { previous_index, hint } => {
-            format!("my disk has lost {previous_index}, try {}", hint.index)
+            format!(
+                "AppendEntries rejected: entry {previous_index} was lost from disk, retry from {}",
+                hint.index
+            )
         }
     }
 }
 
-/// Describes a fault by the name and settings that it has in a scenario file.
+/// Describes a fault.
 #[must_use]
 pub fn fault(fault: &Fault) -> String {
-    let plain = |value: &Value| value.to_string().replace('"', "").replace(',', " ");
-    let Ok(Value::Object(settings)) = serde_json::to_value(fault) else { return String::new() };
-    let name = settings.get("fault").map(plain).unwrap_or_default();
-    let settings = settings.iter().filter(|(name, _)| *name != "fault");
-    settings.fold(name, |words, (name, value)| format!("{words} {name} {}", plain(value)))
+    fault.to_string()
+}
+
+/// Describes the operator's request.
+pub(crate) fn operator_action(action: &OperatorAction) -> String {
+    match action {
+        OperatorAction::Transfer(None) => "transfer leadership".to_owned(),
+        OperatorAction::Transfer(Some(to)) => format!("transfer leadership to n{to}"),
+        OperatorAction::Change(ChangeRequest::Leave) => "leave joint consensus".to_owned(),
+        OperatorAction::Change(ChangeRequest::Cancel) => "cancel the membership change".to_owned(),
+        OperatorAction::Change(ChangeRequest::Change(change)) => {
+            format!(
+                "change the membership: {}",
+                Vec::from_iter(change.steps.iter().map(step_text)).join(", ")
+            )
+        }
+    }
 }
 
 /// Describes an event-loop turn that takes 10 ms or more; `None` for a shorter one.
@@ -191,7 +231,7 @@ pub(crate) fn describe_long_turn(units: u64, work_us: u64) -> Option<TraceEventK
 /// Describes an encoded block (a client's batch of commands) by its session and sequence numbers.
 #[must_use]
 pub fn block(bytes: &[u8]) -> String {
-    let Ok(block) = Block::parse(bytes) else { return "a bad block".to_owned() };
+    let Ok(block) = Block::parse(bytes) else { return "a malformed batch".to_owned() };
     let (session, first) = (block.session, block.first_sequence.0);
     match block.kind {
         BlockKind::OpenSession => "open a session".to_owned(),
@@ -217,7 +257,7 @@ pub fn action(action: &Action) -> String {
     match action {
         Action::Command(command) => request(&command.into()),
         Action::Query(query) => self::query(query),
-        Action::StaleQuery(query) => format!("{}, however old", self::query(query)),
+        Action::StaleQuery(query) => format!("{} (stale read)", self::query(query)),
     }
 }
 
@@ -230,7 +270,16 @@ pub(crate) fn request(request: &Request<'_>) -> String {
         Request::Topic(it) => operations::format_topic_operation(it),
         Request::Query(it) => basic_query(it),
         Request::Inquiry(Inquiry::Describe { queue } | Inquiry::DescribeInDetail { queue }) => {
-            format!("on {queue} describe")
+            format!("describe queue {queue}")
+        }
+        Request::Inquiry(Inquiry::Flow(target)) => {
+            format!("read the counters of {}", target.name())
+        }
+        Request::Inquiry(Inquiry::Schedule { queue, name }) => {
+            format!("describe schedule {name} of {queue}")
+        }
+        Request::Inquiry(Inquiry::Topics(TopicInquiry::Describe { topic })) => {
+            format!("describe topic {topic}")
         }
         Request::Inquiry(Inquiry::Topics(it)) => format!("read {it:?}"),
         Request::Inquiry(it) => format!("read {it:?}"),
@@ -242,23 +291,25 @@ pub(crate) fn request(request: &Request<'_>) -> String {
 fn command(command: &Command) -> String {
     match command {
         Command::Send { messages } => match &messages[..] {
-            [one] => format!("send {} to {}", id(one.id), one.to),
+            [one] => format!("send message {} to {}", id(one.id), one.to),
             many => format!("send {} messages", many.len()),
         },
         Command::Receive { queue, max, mode: ReceiveMode::Take } => {
-            format!("take {max} of {queue}")
+            format!("receive up to {max} messages from {queue}, without a lease")
         }
         Command::Receive { queue, max, mode: ReceiveMode::Lease { millis } } => {
-            format!("lease {max} of {queue} for {millis} ms")
+            format!("receive up to {max} messages from {queue}, lease {millis} ms")
         }
-        Command::Acknowledge { queue, held } => format!("acknowledge {} of {queue}", held.len()),
+        Command::Acknowledge { queue, held } => {
+            format!("acknowledge {} messages in {queue}", held.len())
+        }
         Command::Nack { queue, held, delay_millis } => {
-            format!("nack {} of {queue} after {delay_millis} ms", held.len())
+            format!("nack {} messages in {queue}, delay {delay_millis} ms", held.len())
         }
         Command::Extend { queue, held, lease_millis } => {
-            format!("extend {} of {queue} to {lease_millis} ms from now", held.len())
+            format!("extend {} leases in {queue} to {lease_millis} ms from now", held.len())
         }
-        Command::Delete { queue, ids } => format!("delete {} of {queue}", ids.len()),
+        Command::Delete { queue, ids } => format!("delete {} messages from {queue}", ids.len()),
         Command::Purge { queue } => format!("purge {queue}"),
         Command::Configure { queue, .. } => format!("configure {queue}"),
     }
@@ -272,10 +323,10 @@ pub fn query(query: &Query) -> String {
 
 fn basic_query(query: &Query) -> String {
     match query {
-        Query::Get { queue, id } => format!("get {} of {queue}", self::id(*id)),
-        Query::Browse { queue, max, .. } => format!("browse {max} of {queue}"),
+        Query::Get { queue, id } => format!("get message {} from {queue}", self::id(*id)),
+        Query::Browse { queue, max, .. } => format!("browse up to {max} messages in {queue}"),
         Query::List { .. } => "list queues".to_owned(),
-        Query::Available { queue } => format!("is anything in {queue}?"),
+        Query::Available { queue } => format!("check whether {queue} has a message"),
     }
 }
 
@@ -283,8 +334,10 @@ fn basic_query(query: &Query) -> String {
 #[must_use]
 pub fn outcome(outcome: &Outcome) -> String {
     match outcome {
-        Outcome::Unknown => "nobody knows".to_owned(),
-        Outcome::Replied { index, reply, .. } => format!("{}, entry {index}", self::reply(reply)),
+        Outcome::Unknown => "outcome unknown".to_owned(),
+        Outcome::Replied { index, reply, .. } => {
+            format!("{}, at entry {index}", self::reply(reply))
+        }
         Outcome::Failed { index, error } => format!("refused by entry {index}: {error}"),
     }
 }
@@ -296,33 +349,44 @@ pub fn reply(reply: &Reply) -> String {
         return operations::outcome(&outcome);
     }
     let sent = |sent: &Sent| {
-        let again = if sent.duplicate { ", was there" } else { "" };
-        format!("at {}{again}", sent.receipt.position)
+        let again = if sent.duplicate { ", as a duplicate" } else { "" };
+        format!("stored at position {}{again}", sent.receipt.position)
     };
     let yes =
         |done: &[bool]| format!("{} of {}", done.iter().filter(|yes| **yes).count(), done.len());
     match reply {
         Reply::SentOne(one) => sent(one),
         Reply::SentMany(many) => {
-            format!("{} {}", many.len(), many.first().map_or(String::new(), sent))
+            format!(
+                "{} messages, the first {}",
+                many.len(),
+                many.first().map_or(String::new(), sent)
+            )
         }
         Reply::Received { deliveries, .. } => match &deliveries[..] {
-            [] => "nothing".to_owned(),
-            [one] => format!("got {}", one.position),
+            [] => "no messages".to_owned(),
+            [one] => format!("received position {}", one.position),
             [first, .., last] => {
-                format!("got {}, {} to {}", deliveries.len(), first.position, last.position)
+                format!(
+                    "received {} messages, positions {} to {}",
+                    deliveries.len(),
+                    first.position,
+                    last.position
+                )
             }
         },
         Reply::Settled(done) => format!("settled {}", yes(done)),
         Reply::Deleted(done) => format!("deleted {}", yes(done)),
-        Reply::Purged(count) => format!("purged {count}"),
-        Reply::Got(found) => if found.is_some() { "found" } else { "not there" }.to_owned(),
+        Reply::Purged(count) => format!("purged {count} messages"),
+        Reply::Got(found) => if found.is_some() { "found" } else { "not found" }.to_owned(),
         Reply::Browsed(found) => format!("{} messages", found.len()),
         Reply::Queues(queues) => format!("{} queues", queues.len()),
-        Reply::Available(true) => "yes".to_owned(),
-        Reply::Available(false) => "no".to_owned(),
+        Reply::Available(true) => "a message is available".to_owned(),
+        Reply::Available(false) => "no message is available".to_owned(),
         Reply::Configured => "done".to_owned(),
-        Reply::Moved { bodies, .. } => format!("{} bodies, some of them moved", bodies.len()),
+        Reply::Moved { bodies, .. } => {
+            format!("{} message bodies, some relocated by compaction", bodies.len())
+        }
         Reply::Invalid(why) => format!("invalid: {why:?}"),
     }
 }
@@ -330,22 +394,30 @@ pub fn reply(reply: &Reply) -> String {
 /// Describes a node's response to a client.
 #[must_use]
 pub fn response(response: &Response<Reply>) -> String {
-    let at = |index: &LogIndex, reply: &Reply| format!("{}, after {index}", self::reply(reply));
+    let at =
+        |index: &LogIndex, reply: &Reply| format!("{}, as of entry {index}", self::reply(reply));
     match response {
         Response::Applied { index, results, .. } => {
             let failed = results.iter().find_map(|result| result.as_ref().err());
             let failed = failed.map_or_else(String::new, |error| format!(", {error}"));
-            format!("{} replies from {index}{failed}", results.len())
+            format!("{} results from entry {index}{failed}", results.len())
         }
         Response::SessionOpened(session) => format!("session {session} is open"),
         Response::SessionClosed => "session closed".to_owned(),
         Response::Answer { at: index, reply, .. } => at(index, reply),
-        Response::Stale { at: index, reply, .. } => format!("{}, however old", at(index, reply)),
+        Response::Stale { at: index, reply, .. } => format!("{} (stale read)", at(index, reply)),
         Response::Rejected(Rejection::NotLeader { leader }) => {
-            let who = leader.map_or_else(|| "nobody".to_owned(), |leader| format!("n{leader}"));
-            format!("refused: {who} leads")
+            let who = leader.map_or_else(|| "unknown".to_owned(), |leader| format!("n{leader}"));
+            format!("refused: not the leader; the leader is {who}")
         }
         Response::Rejected(why) => format!("refused: {why}"),
+        Response::Ready => "long poll: a message is available".to_owned(),
+        Response::TimedOut => "long poll timed out".to_owned(),
+        Response::Unknown { .. } => "outcome unknown".to_owned(),
+        Response::Changed { index, membership } => {
+            format!("configuration of entry {index}: {}", members(membership))
+        }
+        Response::Transferred { leader } => format!("leadership transferred to n{leader}"),
         other => format!("{other:?}"),
     }
 }
@@ -365,15 +437,8 @@ mod tests {
         builder.push(b"one");
         builder.push(b"other");
         assert_eq!(block(&builder.finish()), "commands 3 to 4 of session 7");
-        assert_eq!(block(b"no block"), "a bad block");
+        assert_eq!(block(b"no block"), "a malformed batch");
         assert_eq!(id(mint(2, 300)), "2/300");
-    }
-
-    #[test]
-    fn a_fault_has_the_name_that_scenario_files_give_it() {
-        let lag = Fault::Lag { node: 2, by_ms: 40, for_ms: 300 };
-        assert_eq!(fault(&lag), "lag by_ms 40 for_ms 300 node 2");
-        assert_eq!(fault(&Fault::Partition { group: vec![1, 3] }), "partition group [1 3]");
     }
 
     #[test]
@@ -392,7 +457,10 @@ mod tests {
     fn several_messages_are_told_with_the_position_of_the_first() {
         let receipt = Receipt { position: Position::default(), term: Term(1), stamp: Hlc::ZERO };
         let sent = Reply::SentMany(vec![Sent { receipt, duplicate: false }; 2]);
-        assert_eq!(reply(&sent), format!("2 at {}", receipt.position));
+        assert_eq!(
+            reply(&sent),
+            format!("2 messages, the first stored at position {}", receipt.position)
+        );
     }
 
     #[test]

@@ -3,19 +3,28 @@
 use super::format::{id, reply};
 use crate::scenario::tape::task::options_text;
 use engine::queue::{
-    Action, Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Reply, SeekTo,
-    TopicAction, TopicOperation, Transaction,
+    Action, LeaseRef, Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Reply,
+    ScheduleAction, SeekTo, Settlement, TopicAction, TopicOperation, Transaction,
 };
 
+fn settlement(lease: &LeaseRef, how: &Settlement) -> String {
+    let verb = match how {
+        Settlement::Release { delay_millis } => format!("nack with a delay of {delay_millis} ms"),
+        Settlement::Extend { lease_millis } => format!("extend to {lease_millis} ms"),
+        Settlement::Hide { millis } => format!("hide for {millis} ms"),
+        other => format!("{other:?}").to_lowercase(),
+    };
+    format!("{verb} the message at position {} (lease {})", lease.position, lease.token)
+}
+
 pub(super) fn format_transaction(Transaction { settle, put, .. }: &Transaction) -> String {
-    let settle = settle.iter().map(|(queue, held, how)| {
-        format!("settle {} of {queue} by token {}: {how:?}", held.position, held.token)
-    });
+    let settle =
+        settle.iter().map(|(queue, held, how)| format!("{} in {queue}", settlement(held, how)));
     let put = put.iter().map(|put| {
         let (message, options) = (&put.message, options_text(&put.options));
         let verb = if put.publish.is_some() { "publish" } else { "send" };
         let subject = message.subject().map(|it| format!(" subject {it}")).unwrap_or_default();
-        format!("{verb} {} to {}{options}{subject}", id(message.id), message.to)
+        format!("{verb} message {} to {}{options}{subject}", id(message.id), message.to)
     });
     settle.chain(put).collect::<Vec<_>>().join(", and ")
 }
@@ -40,7 +49,7 @@ pub(super) fn format_topic_operation(
         }
         other => format!("{other:?}").to_lowercase(),
     };
-    format!("on topic {topic} {what}")
+    format!("topic {topic}: {what}")
 }
 
 pub(super) fn format_operation(
@@ -48,44 +57,54 @@ pub(super) fn format_operation(
 ) -> String {
     let mut what = match action {
         Action::Send(all) => match &all[..] {
-            [(message, options)] => format!("send {}{}", id(message.id), options_text(options)),
+            [(message, options)] => {
+                format!("send message {}{}", id(message.id), options_text(options))
+            }
             many => format!("send {} messages", many.len()),
         },
-        Action::Receive { max, mode: ReceiveMode::Take } => format!("receive {max}"),
+        Action::Receive { max, mode: ReceiveMode::Take } => {
+            format!("receive up to {max} messages, without a lease")
+        }
         Action::Receive { max, mode: ReceiveMode::Lease { millis } } => {
-            format!("receive {max} for {millis} ms")
+            format!("receive up to {max} messages, lease {millis} ms")
         }
         Action::Settle(all) => match &all[..] {
-            [(held, how)] => format!("settle {} by token {}: {how:?}", held.position, held.token),
-            many => format!("settle {}", many.len()),
+            [(held, how)] => settlement(held, how),
+            many => format!("settle {} messages", many.len()),
         },
         Action::Nack { leases, delay_millis, reason } => {
             format!(
-                "nack {} for {delay_millis} ms with a reason of {} bytes",
+                "nack {} messages for {delay_millis} ms, with a reason of {} bytes",
                 leases.len(),
                 reason.len()
             )
         }
         Action::Reject { leases, reason } => {
-            format!("reject {} with a reason of {} bytes", leases.len(), reason.len())
+            format!("reject {} messages, with a reason of {} bytes", leases.len(), reason.len())
         }
         Action::RedriveMessage { id: message, to } => {
-            format!("redrive {} to {}", id(*message), to.as_deref().unwrap_or("its origin"))
+            format!("redrive {} to {}", id(*message), to.as_deref().unwrap_or("its source queue"))
         }
         Action::Create(it) => format!("create{}", settings(it)),
         Action::Update(it) => format!("update{}", settings(it)),
         Action::StartRedrive { to, .. } => {
-            format!("redrive to {}", to.as_deref().unwrap_or("the origins"))
+            format!("redrive to {}", to.as_deref().unwrap_or("the source queues"))
         }
+        Action::Schedule { name, action: ScheduleAction::Create(it) | ScheduleAction::Set(it) } => {
+            format!("set schedule {name} to `{}`", it.cron)
+        }
+        Action::Schedule { name, action } => format!("{action:?} schedule {name}").to_lowercase(),
         Action::CancelRedrive { id } => format!("cancel redrive {id}"),
         other => format!("{other:?}").to_lowercase(),
     };
-    what.extend(options.once.map(|call| format!(", once as call {}", call.0[0])));
+    what.extend(options.once.map(|call| format!(", idempotency key {}", call.0[0])));
     what.extend(options.as_of.map(|index| format!(", as of entry {index}")));
     match precondition {
-        Precondition::None => format!("on {queue} {what}"),
-        Precondition::Revision(revision) => format!("on {queue} {what}, if at revision {revision}"),
-        _ => format!("on {queue} {what}, if it exists"),
+        Precondition::None => format!("queue {queue}: {what}"),
+        Precondition::Revision(revision) => {
+            format!("queue {queue}: {what}, if at revision {revision}")
+        }
+        _ => format!("queue {queue}: {what}, if it exists"),
     }
 }
 
@@ -94,7 +113,7 @@ fn settings(settings: &QueueSettings) -> String {
     let mut text: String = flags.iter().filter(|flag| flag.0).map(|flag| flag.1).collect();
     text.extend(settings.unused_millis_max.map(|millis| format!(" unused {millis} ms")));
     text.extend(settings.retention.dead_letter.as_ref().map(|to| format!(" dead letters to {to}")));
-    text.extend(settings.share_bytes.map(|bytes| format!(" share {bytes} bytes")));
+    text.extend(settings.share_bytes.map(|bytes| format!(" quota {bytes} bytes")));
     text.extend(
         settings.backoff.map(|it| format!(" back-off {} to {} ms", it.first_millis, it.max_millis)),
     );
@@ -115,7 +134,7 @@ pub(super) fn outcome(outcome: &Outcome) -> String {
             reply(&Reply::Received { token, until, deliveries })
         }
         Outcome::Settled(ref all) => format!("settled {all:?}"),
-        Outcome::Removed(count) => format!("removed {count}"),
+        Outcome::Removed(count) => format!("removed {count} messages"),
         Outcome::Redrive(ref it) => {
             format!("redrive {} of {} messages, {:?}", it.id, it.total, it.state)
         }
@@ -128,7 +147,7 @@ pub(super) fn outcome(outcome: &Outcome) -> String {
         Outcome::Committed(ref all) => {
             let sent = Reply::SentMany(all.iter().map(|it| it.accepted.sent).collect());
             let copies: u32 = all.iter().map(|it| it.copies).sum();
-            format!("committed {}, to {copies} queues", reply(&sent))
+            format!("committed {}; {copies} copies", reply(&sent))
         }
         Outcome::PutRefused { ordinal, refusal } => {
             format!("message {ordinal} refused: {refusal:?}")

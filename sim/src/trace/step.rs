@@ -122,23 +122,23 @@ impl NodeEventKind {
         match self {
             Self::Starts => ('^', "starts"),
             Self::Crashes => ('x', "crashes"),
-            Self::Refuses => ('!', "stops by itself, or cannot start"),
+            Self::Refuses => ('!', "stops with an error, or cannot start"),
             Self::Pauses => ('z', "pauses"),
-            Self::Resumes => ('w', "wakes"),
-            Self::Sounds => ('p', "asks who would vote for it"),
-            Self::Campaigns => ('C', "asks for votes"),
+            Self::Resumes => ('w', "resumes"),
+            Self::Sounds => ('p', "starts a pre-vote"),
+            Self::Campaigns => ('C', "becomes candidate"),
             Self::Votes => ('v', "votes"),
-            Self::Leads => ('L', "is elected"),
+            Self::Leads => ('L', "becomes leader"),
             Self::StepsDown => ('s', "steps down"),
             Self::Follows => ('f', "follows a leader"),
-            Self::Waits => ('t', "knows of a later term"),
+            Self::Waits => ('t', "learns of a later term"),
             Self::Commits => ('c', "commits"),
-            Self::Truncates => ('~', "cuts off entries"),
+            Self::Truncates => ('~', "truncates its log"),
             Self::Installs => ('i', "installs a snapshot"),
             Self::Members => ('m', "changes membership"),
             Self::Leaves => ('r', "is removed"),
-            Self::Damage => ('d', "lacks or repairs something"),
-            Self::Space => ('#', "space runs out, or is back"),
+            Self::Damage => ('d', "finds or repairs corruption"),
+            Self::Space => ('#', "disk is full, or has space again"),
         }
     }
 }
@@ -323,17 +323,17 @@ impl Step {
             TraceEventKind::Words(words)
             | TraceEventKind::Fault(words)
             | TraceEventKind::Turn(_, words) => words.clone(),
-            TraceEventKind::Applies(index) => format!("applies {index}"),
+            TraceEventKind::Applies(index) => format!("applies entry {index}"),
             TraceEventKind::State(_) => return None,
             TraceEventKind::Sends { to, what, arrives_us, .. } => {
                 if !arrives_us.is_empty() {
                     return None;
                 }
-                format!("to {to}, lost: {what}")
+                format!("message to {to} is lost: {what}")
             }
-            TraceEventKind::Hears { from, what, .. } => format!("hears {from}: {what}"),
-            TraceEventKind::Asks { operation, what } => format!("asks #{operation}: {what}"),
-            TraceEventKind::IsTold { operation, what } => format!("is told #{operation}: {what}"),
+            TraceEventKind::Hears { from, what, .. } => format!("receives from {from}: {what}"),
+            TraceEventKind::Asks { operation, what } => format!("request #{operation}: {what}"),
+            TraceEventKind::IsTold { operation, what } => format!("response #{operation}: {what}"),
         })
     }
 }
@@ -373,6 +373,9 @@ mod tests {
             Step { at_us: 1_000_007, who: Party::Node(1), role: 'F', what }
         };
         assert_eq!(sends(vec![2_000_000]).words(), None);
-        assert_eq!(sends(Vec::new()).to_string(), "   1.000007 n1  F to n2, lost: a vote");
+        assert_eq!(
+            sends(Vec::new()).to_string(),
+            "   1.000007 n1  F message to n2 is lost: a vote"
+        );
     }
 }

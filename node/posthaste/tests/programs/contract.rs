@@ -3,7 +3,10 @@
 use crate::support::{Cluster, TEST_TIMEOUT, until};
 use client::Client;
 use sim::contract::native::Native;
-use sim::contract::{Application, Span, Workload};
+use sim::contract::{Span, Workload};
+use sim::scenario::WorkloadKind::{
+    Definitions, Housekeeping, Pipeline, Replay, Schedules, TimeLimits, Workers,
+};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -44,10 +47,11 @@ async fn a_pipeline_drains_a_full_cluster_through_outages_with_one_output_for_ea
     client.set_state_bytes_max(Some(1 << 20)).await.unwrap();
     let workload = Workload {
         seed: 0,
-        applications: vec![Application::Pipeline],
+        applications: vec![Pipeline],
         until_ms: 0,
         batch: 200,
         uses_level_9: true,
+        has_wrong_clocks: false,
         lease_ms: 1_500,
         quiet_from_ms: u64::MAX,
     };
@@ -60,13 +64,14 @@ async fn a_pipeline_drains_a_full_cluster_through_outages_with_one_output_for_ea
 #[tokio::test]
 async fn applications_lose_nothing_in_an_outage_that_outlasts_their_time_limits() {
     let (cluster, client) = cluster().await;
-    let applications = [&Application::SHARING[..], &[Application::Schedules]].concat();
+    let applications = vec![Workers, Replay, TimeLimits, Housekeeping, Definitions, Schedules];
     let workload = Workload {
         seed: 0,
         applications,
         until_ms: 13_000,
         batch: 1,
         uses_level_9: true,
+        has_wrong_clocks: false,
         lease_ms: 1_500,
         quiet_from_ms: u64::MAX,
     };

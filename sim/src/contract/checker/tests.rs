@@ -1,114 +1,231 @@
 //! Each rule, on the shortest history that breaks it and on one that just keeps it.
 
+use super::facts::{Item, Limits, Span};
 use super::*;
 
-const OUTAGE: Span = Span { from: 1_100, to: 9_000 };
+type Timed = (Name, u64, u64, Fact);
 
-/// The finding for a queue with these limits, to which item 0 is sent at time 0.
-fn finding(limits: Limits, message: Item, facts: Vec<(u64, Fact)>, outages: &[Span]) -> String {
-    let start = [
-        (0, Fact::Created(limits)),
-        (0, Fact::Sent { message: Item { to: "q", ..message }, is_confirmed: true }),
-    ];
-    let events = start.into_iter().chain(facts).map(|(at, fact)| Event {
-        queue: "q",
-        span: Span { from: at, to: at },
-        fact,
-    });
-    let text = check(&Vec::from_iter(events), outages).err().unwrap_or_default();
-    text.split(':').next().unwrap_or_default().to_owned()
+const OUTAGE: Span = Span { from: 1_100, to: 9_000 };
+const NONE: Limits = Limits {
+    max_deliveries: None,
+    max_age_ms: None,
+    max_messages: None,
+    max_bytes: None,
+    abandon_after_ms: None,
+    copy_delay_ms: 0,
+    has_dead_letter_queue: false,
+    has_expiry_queue: false,
+    is_grouped: false,
+};
+
+fn item(number: u64) -> Item {
+    Item { number, to: "q", ..Item::default() }
 }
 
-fn handled(item: u64, end: End) -> (u64, Fact) {
-    (1_000, Fact::Handled { item, lease_ms: 2_000, end })
+fn at(time: u64, fact: Fact) -> Timed {
+    ("q", time, time, fact)
+}
+
+fn sent(time: u64, message: Item) -> Timed {
+    at(time, Fact::Sent { message, is_confirmed: true, repeats: 0 })
+}
+
+/// A delivery with a lease of two seconds, which its consumer settles at `settled_ms`.
+fn held(time: u64, item: u64, settled_ms: u64, end: End) -> Timed {
+    at(time, Fact::Handled { item, lease_ms: 2_000, settled_ms, ended_ms: settled_ms, end })
+}
+
+fn handled(time: u64, item: u64, end: End) -> Timed {
+    held(time, item, time, end)
+}
+
+fn ack(time: u64, item: u64) -> Timed {
+    handled(time, item, End::Acknowledged)
+}
+
+fn counted(held: u64, delayed: u64, dead_lettered: u64) -> Timed {
+    at(10_000, Fact::Counted { held, delayed, dead_lettered })
+}
+
+/// The name of the finding for a queue with these limits, to which `message` is sent at time 0.
+fn finding_under(
+    conditions: Conditions<'_>,
+    limits: Limits,
+    message: Item,
+    facts: Vec<Timed>,
+) -> String {
+    let events = [at(0, Fact::Created(limits)), sent(0, message)].into_iter().chain(facts);
+    let events =
+        events.map(|(queue, from, to, fact)| Event { queue, span: Span { from, to }, fact });
+    let text = check(&Vec::from_iter(events), conditions).err().unwrap_or_default();
+    name_of(&text).unwrap_or(&text).to_owned()
+}
+
+fn finding(limits: Limits, message: Item, facts: Vec<Timed>) -> String {
+    finding_under(Conditions::default(), limits, message, facts)
 }
 
 #[test]
 fn a_message_is_acknowledged_once_and_within_its_times() {
-    let (plain, ack) = (Item::default(), |item| handled(item, End::Acknowledged));
+    let plain = item(0);
     for (message, facts, expected) in [
-        (plain, vec![ack(0)], ""),
-        (plain, vec![(5, Fact::Discarded(None))], ""),
-        (plain, vec![(5, Fact::Discarded(Some(1))), handled(0, End::Failed)], "lost"),
-        (plain, vec![ack(0), ack(0)], "duplicated"),
-        (plain, vec![ack(0), ack(1)], "invented"),
-        (Item { delay_ms: 2_000, ..plain }, vec![ack(0)], "early"),
-        (Item { ttl_ms: Some(100), ..plain }, vec![ack(0)], "expired"),
+        (plain, vec![ack(1_000, 0)], ""),
+        (plain, vec![at(5, Fact::Discarded(None))], ""),
+        (plain, vec![at(5, Fact::Discarded(Some(1))), handled(1_000, 0, End::Failed)], "lost"),
+        (plain, vec![ack(1_000, 0), ack(1_000, 0)], "duplicated"),
+        (plain, vec![ack(1_000, 0), ack(1_000, 1)], "invented"),
+        (Item { delay_ms: 2_000, ..plain }, vec![ack(1_000, 0)], "early"),
+        (Item { ttl_ms: Some(100), ..plain }, vec![ack(1_000, 0)], "expired"),
         (
             plain,
-            vec![ack(0), (5, Fact::Balanced { entered: 2, held: 0, removed: 1 })],
+            vec![
+                ack(1_000, 0),
+                at(5, Fact::Balanced { entered: 2, held: 0, removed: 1, evicted: 0 }),
+            ],
             "unbalanced",
         ),
+        (plain, vec![counted(1, 0, 0)], "stuck"),
+        (plain, vec![counted(2, 1, 0)], "blocked"),
     ] {
-        assert_eq!(finding(Limits::default(), message, facts, &[]), expected);
+        assert_eq!(finding(NONE, message, facts), expected);
     }
+}
+
+#[test]
+fn wrong_clocks_excuse_wrong_times_and_no_loss() {
+    let conditions = Conditions { outages: &[], has_wrong_clocks: true };
+    let delayed = Item { delay_ms: 2_000, ..item(0) };
+    assert_eq!(finding_under(conditions, NONE, delayed, vec![ack(1_000, 0)]), "");
+    assert_eq!(finding_under(conditions, NONE, delayed, Vec::new()), "lost");
 }
 
 #[test]
 fn an_outage_counts_towards_no_limit() {
-    let (none, counted) =
-        (Limits::default(), |dead_lettered| (10_000, Fact::Counted { held: 0, dead_lettered }));
     for outages in [&[][..], &[OUTAGE]] {
         for (limits, facts, expected) in [
-            (Limits { max_age_ms: Some(5_000), ..none }, vec![counted(0)], "lost"),
+            (Limits { max_age_ms: Some(5_000), ..NONE }, vec![counted(0, 0, 0)], "lost"),
             (
-                Limits { abandon_after_ms: Some(5_000), ..none },
-                vec![(10_000, Fact::Polled { max: 1 })],
+                Limits { abandon_after_ms: Some(5_000), ..NONE },
+                vec![at(10_000, Fact::Polled { max: 1 })],
                 "lost",
             ),
             (
-                Limits { max_deliveries: Some(1), ..none },
-                vec![handled(0, End::Lapsed), handled(0, End::Acknowledged), counted(1)],
+                Limits { max_deliveries: Some(1), ..NONE },
+                vec![handled(1_000, 0, End::Lapsed)],
+                "lost",
+            ),
+            (
+                Limits { max_deliveries: Some(1), has_dead_letter_queue: true, ..NONE },
+                vec![handled(1_000, 0, End::Lapsed), ack(9_500, 0), counted(0, 0, 1)],
                 "blamed",
             ),
         ] {
-            assert_eq!(
-                finding(limits, Item::default(), facts, outages),
-                if outages.is_empty() { "" } else { expected }
-            );
+            let conditions = Conditions { outages, has_wrong_clocks: false };
+            let found = finding_under(conditions, limits, item(0), facts);
+            assert_eq!(found, if outages.is_empty() { "" } else { expected });
         }
     }
 }
 
-/// The finding for a queue with one delivery for each message, to which item 0 is sent at time 0.
-fn finding_with_spans(facts: Vec<(u64, u64, Fact)>) -> String {
-    let message = Item { to: "q", ..Item::default() };
-    let start = [
-        (0, 0, Fact::Created(Limits { max_deliveries: Some(1), ..Limits::default() })),
-        (0, 0, Fact::Sent { message, is_confirmed: true }),
-        (900, 1_000, handled(0, End::Acknowledged).1),
-    ];
-    let events = start.into_iter().chain(facts);
-    let events = events.map(|(from, to, fact)| Event { queue: "q", span: Span { from, to }, fact });
-    check(&Vec::from_iter(events), &[]).err().unwrap_or_default()
+#[test]
+fn a_size_limit_evicts_only_for_a_new_message_that_fits() {
+    let (one, small) =
+        (Limits { max_messages: Some(1), ..NONE }, Limits { max_bytes: Some(1_000), ..NONE });
+    for (limits, newer, evicted, expected) in [
+        (one, item(1), 1, ""),
+        (Limits { max_messages: Some(2), ..NONE }, item(1), 0, "lost"),
+        (one, Item { delay_ms: 100, ..item(1) }, 1, "evicted"),
+        (small, Item { padding: 900, ..item(1) }, 1, ""),
+        (small, Item { padding: 1_000, ..item(1) }, 1, "oversized"),
+    ] {
+        let flow = at(2_000, Fact::Balanced { entered: 2, held: 0, removed: 2, evicted });
+        assert_eq!(finding(limits, item(0), vec![sent(5, newer), ack(1_000, 1), flow]), expected);
+    }
+}
+
+#[test]
+fn no_setting_drops_a_message_that_no_consumer_could_have_had() {
+    let subscribed = || at(0, Fact::Subscribed { topic: "t", subjects: &["s"] });
+    for (ttl_ms, expected) in [(2_001, ""), (2_000, "undeliverable")] {
+        let message = Item { to: "t", subject: Some("s"), ttl_ms: Some(ttl_ms), ..item(1) };
+        let facts = vec![ack(1, 0), subscribed(), sent(5, message)];
+        assert_eq!(finding(Limits { copy_delay_ms: 2_000, ..NONE }, item(0), facts), expected);
+    }
+    let idle = Fact::Created(Limits { abandon_after_ms: Some(1_000), ..NONE });
+    let facts =
+        vec![("dead", 0, 0, Fact::Serves("q")), ("dead", 0, 0, idle), handled(5, 0, End::Rejected)];
+    assert_eq!(finding(Limits { has_dead_letter_queue: true, ..NONE }, item(0), facts), "deleted");
+}
+
+#[test]
+fn each_tick_is_sent_or_skipped() {
+    for (count, expected) in [(3, ""), (2, "unsent")] {
+        let facts = vec![ack(1, 0), ("q", 0, 4_000, Fact::Ticking), at(4_000, Fact::Ticked(count))];
+        assert_eq!(finding(NONE, item(0), facts), expected);
+    }
+}
+
+#[test]
+fn a_message_overtakes_another_only_by_its_priority_its_group_or_a_lost_response() {
+    let grouped = Limits { is_grouped: true, ..NONE };
+    for (limits, newer, unanswered_ms, expected) in [
+        (NONE, item(1), 101, "reordered"),
+        (NONE, item(1), 100, ""),
+        (NONE, Item { priority: 1, ..item(1) }, 101, ""),
+        (grouped, item(1), 101, "reordered"),
+        (grouped, Item { group: Some("other"), ..item(1) }, 101, ""),
+    ] {
+        let unanswered = ("q", unanswered_ms, u64::MAX, Fact::Polled { max: 1 });
+        assert_eq!(
+            finding(limits, item(0), vec![sent(5, newer), unanswered, ack(100, 1), ack(200, 0)]),
+            expected
+        );
+    }
+}
+
+#[test]
+fn a_message_or_a_group_has_one_consumer_at_a_time() {
+    for (is_grouped, second, settled_ms, expected) in [
+        (false, 0, 900, "shared"),
+        (false, 0, 500, ""),
+        (true, 1, 900, "shared"),
+        (false, 1, 900, ""),
+    ] {
+        let both = [held(100, 0, settled_ms, End::Failed), held(500, second, 600, End::Failed)];
+        let facts = both.into_iter().chain([sent(5, item(1)), ack(3_000, 0), ack(3_100, 1)]);
+        assert_eq!(finding(Limits { is_grouped, ..NONE }, item(0), facts.collect()), expected);
+    }
 }
 
 #[test]
 fn a_healthy_majority_confirms_and_delivers_in_time() {
-    let available = |to, limit_ms| (0, to, Fact::Available { limit_ms, has_all_nodes: true });
-    let send = |at| {
-        let message = Item { number: at, to: "q", ..Item::default() };
-        [(at, at, Fact::Sent { message, is_confirmed: true }), (at, at, Fact::Discarded(Some(at)))]
-    };
-    assert_eq!(finding_with_spans(vec![available(1_500, 1_500)]), "");
-    let finding = finding_with_spans(vec![available(1_501, 1_500)]);
-    assert!(finding.starts_with("stalled: no send was confirmed from 0 to 1501 ms"), "{finding}");
-    let finding =
-        finding_with_spans(send(1_400).into_iter().chain([available(2_600, 1_500)]).collect());
-    assert!(
-        finding.starts_with("stalled: no message was delivered from 1000 to 2600"),
-        "{finding}"
-    );
+    for (to, has_second_send, expected) in
+        [(1_500, false, ""), (1_501, false, "stalled"), (2_500, true, ""), (2_501, true, "stalled")]
+    {
+        let available = ("q", 0, to, Fact::Available { limit_ms: 1_500, has_all_nodes: true });
+        let mut facts = vec![available, ack(1_000, 0), at(3_000, Fact::Discarded(None))];
+        facts.extend(has_second_send.then(|| sent(1_400, item(1))));
+        assert_eq!(finding(NONE, item(0), facts), expected);
+    }
 }
 
 #[test]
 fn an_unanswered_receive_explains_a_dead_letter_only_if_its_response_may_have_been_lost() {
-    for (reliable_from, is_blamed) in [(100, true), (101, false)] {
-        let finding = finding_with_spans(vec![
-            (100, u64::MAX, Fact::Polled { max: 1 }),
-            (reliable_from, 5_000, Fact::Reliable),
-            (6_000, 6_000, Fact::Counted { held: 0, dead_lettered: 1 }),
-        ]);
-        assert_eq!(finding.starts_with("blamed"), is_blamed, "{finding}");
+    for (reliable_from, expected) in [(100, "blamed"), (101, "")] {
+        let facts = vec![
+            ("q", 100, u64::MAX, Fact::Polled { max: 1 }),
+            ("q", reliable_from, 5_000, Fact::Reliable),
+            ack(1_000, 0),
+            counted(0, 0, 1),
+        ];
+        assert_eq!(finding(Limits { max_deliveries: Some(1), ..NONE }, item(0), facts), expected);
     }
+}
+
+#[test]
+fn a_known_bug_hides_no_other_finding() {
+    assert_eq!(
+        finding(NONE, item(0), vec![counted(2, 1, 0), sent(5, item(1)), ack(6, 1), ack(7, 1)]),
+        "duplicated"
+    );
 }

@@ -3,6 +3,7 @@
 //!
 //! An actor is known by its client number. Next: `client`, `admin` and `users` for what each does.
 
+use super::applications::APPLICATIONS_ID;
 use super::client::{Client, ClientContext, ClientOutput};
 use super::peers::Payload;
 use super::users::USERS_CLIENT_ID;
@@ -11,6 +12,7 @@ use crate::lockstep::node::node_index;
 use crate::lockstep::world::{CheckResult, World, kind};
 use crate::oracle::Rule;
 use crate::scenario::tape::Address;
+use crate::trace::Party;
 use crate::workload::{body_of, mint};
 use engine::api::{Response, Token};
 use engine::hlc::Hlc;
@@ -34,6 +36,7 @@ impl World<'_, QueueTest> {
         let next_us = match actor {
             OPERATOR_CLIENT_ID => self.own.admin.next_wake_us(),
             USERS_CLIENT_ID => self.own.users.next_wake_us(),
+            APPLICATIONS_ID => self.own.applications.as_ref().and_then(|it| it.next_wake_us()),
             client => self.own.clients[client as usize].next_wake_us(),
         };
         let Some(at_us) = next_us.map(|at_us| at_us.max(self.now_us + 1)) else { return };
@@ -48,10 +51,10 @@ impl World<'_, QueueTest> {
         self.schedule_after(span_us, QueueTestEvent::Wake { actor });
     }
 
-    pub(super) fn on_wake(&mut self, actor: u64) {
+    pub(super) fn on_wake(&mut self, actor: u64) -> CheckResult {
         let now_us = self.now_us;
         if self.own.wakes.get(&actor) != Some(&now_us) {
-            return;
+            return Ok(());
         }
         self.own.wakes.remove(&actor);
         self.add_to_trace_hash(kind::WAKE_TAG, actor, [0, 0]);
@@ -61,6 +64,7 @@ impl World<'_, QueueTest> {
                 admin.wake(now_us, self.committed.memberships().newest().1, wishes)
             }
             USERS_CLIENT_ID => users.wake(now_us, history, wishes),
+            APPLICATIONS_ID => return self.wake_applications(),
             client => {
                 let accepts_transient_ids = judge.accepts_transient_ids();
                 let mut around = ClientContext { now_us, accepts_transient_ids, history, wishes };
@@ -68,6 +72,23 @@ impl World<'_, QueueTest> {
             }
         }
         self.perform_outputs(actor);
+        Ok(())
+    }
+
+    fn wake_applications(&mut self) -> CheckResult {
+        let Some(applications) = &mut self.own.applications else { return Ok(()) };
+        let replicas = self.nodes.iter().filter_map(|node| node.latest_replica());
+        let newest = replicas.max_by_key(|replica| replica.applied_index());
+        let result =
+            applications.wake(self.now_us, newest.map_or(0, |it| it.timeline().ahead_millis()));
+        let steps = applications.steps.as_mut().map(std::mem::take).unwrap_or_default();
+        let outputs = std::mem::take(&mut applications.outputs);
+        steps
+            .into_iter()
+            .for_each(|(client, what)| self.trace_with_role(Party::Client(client), what));
+        outputs.into_iter().for_each(|(client, output)| self.perform_output(client, output));
+        self.schedule_wake(APPLICATIONS_ID);
+        result
     }
 
     /// Delivers to an actor the response to its request `number`. `life` is the incarnation of the `node` that
@@ -82,7 +103,8 @@ impl World<'_, QueueTest> {
     ) -> CheckResult {
         let now_us = self.now_us;
         self.add_to_trace_hash(kind::TAG_RESPONSE, actor, [number, 0]);
-        let QueueTest { admin, users, clients, history, wishes, judge, .. } = &mut self.own;
+        let QueueTest { admin, users, clients, applications, history, wishes, judge, .. } =
+            &mut self.own;
         match actor {
             OPERATOR_CLIENT_ID => admin.handle_response(now_us, number, response, history)?,
             USERS_CLIENT_ID => {
@@ -90,6 +112,10 @@ impl World<'_, QueueTest> {
                 users.handle_response(now_us, node, number, &response, access, history)?;
             }
             client => {
+                if let Some(applications) = applications {
+                    applications.handle_response(now_us, client, number, response)?;
+                    return self.wake_applications();
+                }
                 let accepts_transient_ids = judge.accepts_transient_ids();
                 let mut around = ClientContext { now_us, accepts_transient_ids, history, wishes };
                 clients[client as usize].handle_response(number, life, response, &mut around)?;
@@ -103,15 +129,17 @@ impl World<'_, QueueTest> {
     /// Sends an actor's pending requests and disconnects, and schedules its next wake-up.
     fn perform_outputs(&mut self, actor: u64) {
         let mut wishes = std::mem::take(&mut self.own.wishes);
-        for wish in wishes.drain(..) {
-            let (to, payload) = match wish {
-                ClientOutput::Send { to, request, call } => (to, Payload::Call(request, call)),
-                ClientOutput::Disconnect { from } => (from, Payload::Disconnect),
-            };
-            self.send(address_of(actor), Address::Node(to), payload);
-        }
+        wishes.drain(..).for_each(|output| self.perform_output(actor, output));
         self.own.wishes = wishes;
         self.schedule_wake(actor);
+    }
+
+    fn perform_output(&mut self, actor: u64, output: ClientOutput) {
+        let (to, payload) = match output {
+            ClientOutput::Send { to, request, call } => (to, Payload::Call(request, call)),
+            ClientOutput::Disconnect { from } => (from, Payload::Disconnect),
+        };
+        self.send(address_of(actor), Address::Node(to), payload);
     }
 
     /// Checks a response against the model, if it answers a read.

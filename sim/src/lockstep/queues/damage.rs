@@ -9,6 +9,7 @@ use crate::lockstep::drive::Drive;
 use crate::lockstep::node::{DownReason, Node, address, node_index};
 use crate::lockstep::world::{CheckResult, SimulationTest, World};
 use crate::oracle::corruption;
+use engine::agreement::LEVEL_MAX;
 use engine::engine::{Config, RoleName};
 use engine::ids::NodeId;
 use engine::raft::LogPosition;
@@ -101,6 +102,16 @@ impl World<'_, QueueTest> {
 
     /// Whether the cluster can survive this damage. If the node may forget its votes by it, the vote oracle does too.
     fn try_allow_damage(&mut self, node: u64, how: Decay) -> bool {
+        // Applications need the newest feature level, to which all members have to agree.
+        let is_agreed =
+            |it: &Node| it.latest_replica().is_some_and(|it| it.agreement().level == LEVEL_MAX);
+        if self.own.applications.is_some() && !self.nodes.iter().any(is_agreed) {
+            self.trace_text(
+                node,
+                format_args!("corruption skipped: the feature level has not risen yet"),
+            );
+            return false;
+        }
         let survey = self.survey(node);
         let must_remember = survey.must_remember(how);
         let verdict = survey.allows(must_remember);
@@ -120,7 +131,7 @@ impl World<'_, QueueTest> {
                 self.own.damaged += 1;
                 self.node(node).drive.is_struck = true;
             }
-            Err(refusal) => self.trace_text(node, format_args!("is not damaged: {refusal}")),
+            Err(refusal) => self.trace_text(node, format_args!("corruption skipped: {refusal}")),
         }
         verdict.is_ok()
     }

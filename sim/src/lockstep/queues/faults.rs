@@ -1,27 +1,18 @@
-//! Faults that test the engine: faults that target the current leader, partitions that isolate a leader when a chosen
-//! event occurs (`ambush` faults), wrong time servers, and upgrades.
+//! The primitive faults that test the engine: partitions that isolate a leader when a chosen event occurs, wrong time
+//! servers, and upgrades.
 //!
 //! Next: `damage` for the faults of disks.
 
 use super::{QueueTest, QueueTestEvent};
 use crate::lockstep::node::{Node, NodeInput};
 use crate::lockstep::world::{CheckResult, SimulationTest, World};
-use crate::scenario::{Fault, IsolationTrigger, LeaderFault, follow_time_server};
+use crate::scenario::{Fault, IsolationTrigger};
 use engine::engine::RoleName;
 
 impl World<'_, QueueTest> {
     pub(super) fn on_engine_fault(&mut self, fault: Fault) -> CheckResult {
         match fault {
-            Fault::StrikeLeader { blow, for_ms } => self.inject_leader_fault(blow, for_ms)?,
             Fault::Ambush { moments, blink } => self.own.ambush = (moments.into(), blink),
-            Fault::TimeServer { nodes, by_ms, slew_ppm } => {
-                for (after_ms, step) in follow_time_server(&nodes, by_ms, slew_ppm) {
-                    match after_ms {
-                        0 => self.on_fault(step)?,
-                        _ => self.schedule_follow_up(after_ms, step),
-                    }
-                }
-            }
             Fault::WrongTime { walls, by_ms, .. } => {
                 let ahead_us = by_ms.saturating_mul(1_000);
                 self.own.time_servers.set_clock_error(ahead_us);
@@ -68,7 +59,8 @@ impl World<'_, QueueTest> {
         if self.is_healed {
             return Ok(());
         }
-        self.trace_text(leader, format_args!("is cut off, followers lose power: {blink}"));
+        let also = if blink { ", and its followers restart" } else { "" };
+        self.trace_text(leader, format_args!("is partitioned from all other nodes{also}"));
         self.links.heal();
         self.links.partition(&[leader]);
         for node in (1..=self.scenario.machines()).filter(|node| blink && *node != leader) {
@@ -82,16 +74,6 @@ impl World<'_, QueueTest> {
             self.resend_recent_messages();
         }
         Ok(())
-    }
-
-    fn inject_leader_fault(&mut self, blow: LeaderFault, for_ms: u64) -> CheckResult {
-        let leads = |machine: &&Node| machine.is_running() && machine.role.0 == RoleName::Leader;
-        let leaders = self.nodes.iter().filter(leads);
-        let Some(leader) = leaders.max_by_key(|machine| machine.role.1) else { return Ok(()) };
-        let mut strikes = blow.against(leader.id.0, for_ms).into_iter();
-        let (_, first) = strikes.next().expect("a blow begins at once");
-        strikes.for_each(|(after_ms, fault)| self.schedule_follow_up(after_ms, fault));
-        self.on_fault(first)
     }
 
     /// Restarts each node whose build is too old for the agreed feature level, until it runs a newer build.

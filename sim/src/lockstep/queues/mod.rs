@@ -5,6 +5,7 @@
 
 mod actors;
 mod admin;
+mod applications;
 mod client;
 mod damage;
 mod faults;
@@ -23,9 +24,11 @@ use super::event::Event;
 use super::node::{NodeInput, node_index};
 use super::time_servers::TimeServers;
 use super::world::{CHECK_EVERY_US, CheckResult, SimulationTest, World, kind};
+use crate::contract::Workload;
 use crate::coverage::Coverage;
 use crate::fixed_hash::DeterministicHash;
 use crate::history::History;
+use crate::injector::Runner;
 use crate::oracle::leaders::Leaders;
 use crate::oracle::quorums::Votes;
 use crate::oracle::read_leases::ReadLeases;
@@ -40,6 +43,7 @@ use crate::streams::Stream;
 use crate::trace::Trace;
 use actors::OPERATOR_CLIENT_ID;
 use admin::Admin;
+use applications::{APPLICATIONS_ID, Applications};
 use bytes::BytesMut;
 use client::{Client, ClientOutput};
 use engine::agreement::LEVEL_MAX;
@@ -87,6 +91,8 @@ enum QueueTestEvent {
 /// The state of one test run of the queues: clients, operator, users, pending leader faults and oracles.
 struct QueueTest {
     clients: Vec<Client>,
+    /// These take the place of the clients and of the reference model, which cannot follow all their commands.
+    applications: Option<Applications>,
     admin: Admin,
     users: AccessControlActors,
     /// The time of the next scheduled wake-up of each actor (client, operator or user), by client number.
@@ -121,12 +127,21 @@ struct QueueTest {
 }
 
 /// Runs a scenario to its end, and checks the whole run.
-pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run {
+pub(super) fn run(
+    scenario: &Scenario,
+    workload: Option<Workload>,
+    trace: Trace,
+    recorder: &Recorder,
+) -> Run {
     let _lowered = scenario.apply_lowered_bounds();
-    let clients = (0..scenario.workload.clients).map(|id| Client::new(scenario, id, recorder));
+    let applications = workload.map(|it| Applications::new(scenario, it, trace.is_read()));
+    let clients = (0..scenario.workload.clients)
+        .filter(|_| applications.is_none())
+        .map(|id| Client::new(scenario, id, recorder));
     let stalls = |tape: &Tape| tape.stalls.iter().map(|stall| (stall.job, stall.by_us)).collect();
     let own = QueueTest {
         clients: clients.collect(),
+        applications,
         admin: Admin::new(scenario, recorder),
         users: AccessControlActors::new(scenario),
         wakes: HashMap::default(),
@@ -155,9 +170,12 @@ pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run
     let result =
         world.run().and_then(|()| world.verify_all()).and_then(|()| world.check_late_restore());
     let QueueTest { history, leaders, coverage, true_time, .. } = &world.own;
+    let (calls, answered) =
+        world.own.applications.as_ref().map_or((0, 0), |it| (it.calls, it.answered));
     let counts = RunStats {
-        operations: history.operations.len() as u64,
-        answered: history.operations.iter().filter(|one| one.reply().is_some()).count() as u64,
+        operations: calls + history.operations.len() as u64,
+        answered: answered
+            + history.operations.iter().filter(|one| one.reply().is_some()).count() as u64,
         leaders: leaders.count() as u64,
         changes: history.changes.len() as u64,
         installs: world.committed.installs(),
@@ -177,6 +195,7 @@ impl SimulationTest for QueueTest {
     type Machine = Queues;
     type Event = QueueTestEvent;
 
+    const RUNNER: Runner = Runner::Lockstep;
     const TURNS_AT_DEADLINE: bool = true;
 
     fn start_node(world: &mut World<Self>, node: u64) -> CheckResult {
@@ -192,9 +211,9 @@ impl SimulationTest for QueueTest {
     }
 
     fn start_clients(world: &mut World<Self>) {
-        let actors = [OPERATOR_CLIENT_ID, USERS_CLIENT_ID]
+        let actors = [OPERATOR_CLIENT_ID, USERS_CLIENT_ID, APPLICATIONS_ID]
             .into_iter()
-            .chain(0..world.scenario.workload.clients);
+            .chain(0..world.own.clients.len() as u64);
         actors.for_each(|actor| world.schedule_wake(actor));
     }
 
@@ -220,7 +239,7 @@ impl SimulationTest for QueueTest {
                 }
             }
             QueueTestEvent::Ambush { leader, blink } => world.on_leader_isolation(leader, blink)?,
-            QueueTestEvent::Wake { actor } => world.on_wake(actor),
+            QueueTestEvent::Wake { actor } => world.on_wake(actor)?,
         }
         Ok(())
     }
@@ -252,11 +271,13 @@ impl SimulationTest for QueueTest {
 
     fn on_fault_phase_end(world: &mut World<Self>) {
         world.own.clients.iter_mut().for_each(Client::stop_generating);
-        (0..world.scenario.workload.clients).for_each(|client| world.wake_after(1, client));
+        (0..world.own.clients.len() as u64).for_each(|client| world.wake_after(1, client));
         world.own.time_servers.set_clock_error(0);
         world.own.admin.stop();
         world.own.users.stop();
-        world.send_probe();
+        if world.own.applications.is_none() {
+            world.send_probe();
+        }
         world.events.push(world.now_us + CHECK_EVERY_US, Event::Check);
     }
 

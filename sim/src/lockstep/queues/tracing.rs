@@ -67,11 +67,11 @@ impl World<'_, QueueTest> {
                 Err(violation) => (Topic::Log, violation.explanation),
             },
             Payload::Call(number, call) => {
-                (Topic::Client, format!("{number}: {}", format_call(call)))
+                (Topic::Client, format!("RPC {number}: {}", format_call(call)))
             }
-            Payload::Disconnect => (Topic::Client, "goodbye".to_owned()),
+            Payload::Disconnect => (Topic::Client, "connection closed".to_owned()),
             Payload::Response(number, _, response) => {
-                (Topic::Client, format!("{number}: {}", format::response(response)))
+                (Topic::Client, format!("RPC {number}: {}", format::response(response)))
             }
         }
     }
@@ -115,18 +115,18 @@ fn format_call(call: &ClientRequest) -> String {
     match call {
         ClientRequest::Propose(block) => format::block(block),
         ClientRequest::Query(query) => format_query(query),
-        ClientRequest::QueryHere(query) => format!("{}, here", format_query(query)),
-        ClientRequest::QueryStale(query) => format!("{}, however old", format_query(query)),
-        ClientRequest::Deed(deed) => format!("{deed:?}"),
+        ClientRequest::QueryHere(query) => format!("{} (follower read)", format_query(query)),
+        ClientRequest::QueryStale(query) => format!("{} (stale read)", format_query(query)),
+        ClientRequest::Deed(deed) => format::operator_action(deed),
         ClientRequest::OfUser(id, block) => format!("{}, as user {id}", format::block(block)),
         ClientRequest::Access(change) => format!("{change:?}"),
         ClientRequest::Watch { query, timeout_us } => {
-            format!("{}, wait {} ms", format_query(query), timeout_us / 1_000)
+            format!("{}, long poll {} ms", format_query(query), timeout_us / 1_000)
         }
     }
 }
 
 fn format_query(query: &[u8]) -> String {
     let query = envelope::decode_query(query);
-    query.map_or_else(|_| "a bad query".to_owned(), |query| format::query(&query))
+    query.map_or_else(|_| "a malformed query".to_owned(), |query| format::query(&query))
 }

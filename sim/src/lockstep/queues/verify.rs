@@ -55,6 +55,9 @@ impl World<'_, QueueTest> {
                 let replica = self.node(node).replica.as_ref();
                 let in_term = replica.map_or(term, |replica| replica.raft().term());
                 self.committed.applied(now_us, NodeId(node), in_term, applied)?;
+                if self.own.applications.is_some() {
+                    return Ok(());
+                }
                 self.own.judge.check_new_entries(
                     now_us,
                     &self.own.history,
@@ -171,6 +174,7 @@ impl World<'_, QueueTest> {
             if let Some(replica) = &self.nodes[node_index(node)].replica
                 && leads
                 && self.scenario.is_dense()
+                && self.own.applications.is_none()
                 && applied == self.committed.log().last_index()
             {
                 compare_with_model(
@@ -231,7 +235,9 @@ impl World<'_, QueueTest> {
         let waits = machine.drive.durable.waits(machine.clock.now(now_us).monotonic);
         // A leader does not wait for the writes of repaired records.
         let is_repairing = || machine.drive.is_struck && !machine.reports_no_damage();
-        if waits < patience || !raft.is_fit() || is_repairing() {
+        // A new membership may shorten the timeout after the leader has judged itself in this turn.
+        let [before, now] = &machine.seen.memberships;
+        if waits < patience || !raft.is_fit() || is_repairing() || !Arc::ptr_eq(before, now) {
             return Ok(());
         }
         let explanation = format!(
@@ -313,9 +319,8 @@ impl World<'_, QueueTest> {
 
     /// Whether the cluster has converged. Fails if the time limit has passed.
     pub(super) fn check_convergence(&mut self) -> CheckResult<bool> {
-        let is_answered = self.is_probe_answered();
-        let probe = self.own.clients.len() - 1;
-        if !is_answered && self.own.clients[probe].unanswered() == 0 {
+        let is_answered = self.own.applications.is_some() || self.is_probe_answered();
+        if !is_answered && self.own.clients.last().is_some_and(|probe| probe.unanswered() == 0) {
             // Other clients evicted the probe's session, which can happen with a low session limit.
             self.send_probe();
         }
@@ -325,6 +330,9 @@ impl World<'_, QueueTest> {
             .collect();
         let states: Vec<_> = self.members().map(|machine| (machine.id, machine.state())).collect();
         let mut found = obstacles(&states, &clients, is_answered);
+        if self.own.applications.as_ref().is_some_and(|it| !it.is_finished) {
+            found.push("the applications have not drained their queues".to_owned());
+        }
         let (made_at, membership) = self.committed.memberships().newest();
         self.own.admin.finish(self.now_us, membership);
         if self.own.admin.is_busy() {
@@ -346,7 +354,7 @@ impl World<'_, QueueTest> {
             return Ok(found.is_empty());
         }
         // Report a safety violation in preference to a liveness violation.
-        self.own.judge.finish(&self.own.history, self.committed.log())?;
+        self.finish_model()?;
         Err(no_progress_violation(self.now_us, self.scenario.healed_us(), &found))
     }
 
@@ -365,10 +373,18 @@ impl World<'_, QueueTest> {
         lost.map(|machine| format!("node {} does not know what time it is", machine.id)).collect()
     }
 
+    /// Checks the history against the reference model, if the run has one.
+    fn finish_model(&self) -> CheckResult<Option<&Model>> {
+        let QueueTest { applications, judge, history, .. } = &self.own;
+        applications.is_none().then(|| judge.finish(history, self.committed.log())).transpose()
+    }
+
     /// Checks all rules over the whole run.
-    pub(super) fn verify_all(&mut self) -> CheckResult {
-        let model = self.own.judge.finish(&self.own.history, self.committed.log())?;
-        self.own.true_time.check_expiries(self.now_us, self.committed.log(), model)?;
+    pub(super) fn verify_all(&self) -> CheckResult {
+        let model = self.finish_model()?;
+        if let Some(model) = model {
+            self.own.true_time.check_expiries(self.now_us, self.committed.log(), model)?;
+        }
         let memberships = self.committed.memberships();
         memberships.check_answers(&self.own.history.changes, self.committed.log())?;
         let up = self.members().filter_map(|it| Some((it.id, it.replica.as_ref()?)));
@@ -377,6 +393,7 @@ impl World<'_, QueueTest> {
             replica.check_invariants();
             let machine = replica.machine();
             machine.check_invariants();
+            let Some(model) = model else { continue };
             compare_with_model(self.now_us, node, machine, model)?;
             bodies::check(self.now_us, (node, machine), self.committed.log(), &model.queues)?;
         }

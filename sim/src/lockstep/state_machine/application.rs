@@ -5,7 +5,6 @@
 use super::client::Operation;
 use crate::oracle::Violation;
 use crate::streams::Stream;
-use bytes::Bytes;
 use engine::agreement::LEVEL_MAX;
 use engine::ids::NodeId;
 use engine::state_machine::StateMachine;
@@ -64,9 +63,6 @@ pub trait Application {
     fn level(&self) -> Option<u16> {
         (Self::Machine::VERSION > 1 || Self::IS_DETACHED).then_some(LEVEL_MAX)
     }
-
-    /// The bodies that come with the next reply.
-    fn on_bodies(&mut self, bodies: &[Bytes]) {}
 
     /// A client's operation has ended; without a reply if its outcome is unknown.
     fn on_reply(&mut self, client: u64, reply: Option<ReplyOf<Self>>);

@@ -118,13 +118,3 @@ impl Case {
         self.upgrades.iter().any(|(old, until_us)| *old == node && now_us < *until_us)
     }
 }
-
-impl Scenario {
-    /// Drops the faults of nodes that the scenario does not have, and those after its fault phase.
-    pub(crate) fn drop_faults_of_absent_nodes(&mut self) {
-        let (machines, end_ms) = (self.machines(), self.faults_ms);
-        self.faults.retain(|timed| {
-            timed.at_ms <= end_ms && timed.fault.nodes().iter().all(|node| *node <= machines)
-        });
-    }
-}

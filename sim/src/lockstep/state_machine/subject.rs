@@ -11,6 +11,7 @@ use super::random_operations::REFERENCE_NODE;
 use super::reference::Reference;
 use crate::admin::OperatorAction;
 use crate::coverage::Coverage;
+use crate::injector::Runner;
 use crate::lockstep::event::Event;
 use crate::lockstep::node::{ClientRequest, NodeInput, address};
 use crate::lockstep::world::{CheckResult, SimulationTest, World, kind};
@@ -18,8 +19,8 @@ use crate::oracle::committed::{Applied, Indices};
 use crate::oracle::progress::{ClientState, no_progress_violation, obstacles};
 use crate::oracle::{Rule, Violation};
 use crate::outcome::{Outcome, RunStats};
+use crate::scenario::Fault;
 use crate::scenario::tape::{Address, Kind, Recorder};
-use crate::scenario::{Fault, follow_time_server};
 use crate::streams::Stream;
 use crate::trace::{NodeEventKind, NodeState, Party, Trace, TraceEventKind, format};
 use engine::api::{Response, Token};
@@ -98,6 +99,7 @@ impl<A: Application> SimulationTest for MachineTest<'_, A> {
     type Machine = A::Machine;
     type Event = MachineTestEvent<ReplyOf<A>>;
 
+    const RUNNER: Runner = Runner::StateMachine;
     const TURNS_AT_DEADLINE: bool = false;
 
     fn start_clients(world: &mut World<Self>) {
@@ -177,31 +179,6 @@ impl<A: Application> SimulationTest for MachineTest<'_, A> {
             world.trace_nodes(&mut traced);
             world.own.traced = traced;
         }
-    }
-
-    fn on_fault(world: &mut World<Self>, fault: Fault) -> CheckResult {
-        let steps = match fault {
-            Fault::TimeServer { nodes, by_ms, slew_ppm } => {
-                follow_time_server(&nodes, by_ms, slew_ppm)
-            }
-            Fault::StrikeLeader { blow, for_ms } => {
-                let leaders = world.nodes.iter().filter(|it| it.role.0 == RoleName::Leader);
-                let leader = leaders.max_by_key(|machine| machine.role.1);
-                leader.map_or(Vec::new(), |leader| blow.against(leader.id.0, for_ms))
-            }
-            _ => {
-                let what = || {
-                    format!(
-                        "skipped, because this workload cannot inject it: {}",
-                        format::fault(&fault)
-                    )
-                };
-                world.trace_step(Party::World, || TraceEventKind::Fault(what()));
-                Vec::new()
-            }
-        };
-        steps.into_iter().for_each(|(after_ms, step)| world.schedule_follow_up(after_ms, step));
-        Ok(())
     }
 
     /// When the fault phase ends, gives each client one more operation, to check that all are served.
@@ -296,7 +273,7 @@ impl<A: Application> SimulationTest for MachineTest<'_, A> {
             world.announce_builds();
             if world.node(node).life > 1 && !world.own.case.is_detailed {
                 world.trace_step(Party::Node(node), || {
-                    TraceEventKind::Turn(NodeEventKind::Starts, "starts again".to_owned())
+                    TraceEventKind::Turn(NodeEventKind::Starts, "restarts".to_owned())
                 });
             }
         }
@@ -495,9 +472,6 @@ impl<A: Application> World<'_, MachineTest<'_, A>> {
             return Ok(());
         }
         self.add_to_trace_hash(kind::TAG_RESPONSE, client, [asked, 0]);
-        if let Response::Applied { bodies, .. } = &response {
-            self.own.application.on_bodies(bodies);
-        }
         let it = &mut self.own.clients[client as usize];
         let after_us = match it.on_response(now_us, response, &mut self.own.reference)? {
             NextStep::Ask => 0,

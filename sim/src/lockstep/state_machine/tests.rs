@@ -214,3 +214,19 @@ fn a_zero_time_limit_is_reported_as_a_liveness_violation() {
     let verdict = simulation.run(random_operation).verdict;
     assert!(matches!(verdict, Verdict::Liveness(_)), "{verdict}");
 }
+
+#[test]
+fn the_trace_says_that_a_fault_was_skipped() {
+    let text = "seed = 1\nnodes = 3\nfaults_ms = 200\nhealing_ms = 20000\n\
+                faults = [{ at_ms = 100, fault = 'disk_loss', node = 2 }]";
+    let (make, invariant) = (&|_| Cache::new(Mistake::None), &|_: &Cache| ());
+    let application =
+        super::RandomOperations { make, invariant, draw: &mut random_operation, served: None };
+    let case = super::Case::of(Scenario::parse(text).expect("a scenario"));
+    let (sender, lines) = std::sync::mpsc::channel();
+    let trace =
+        crate::trace::Trace::readable(Box::new(move |line| drop(sender.send(line.to_owned()))));
+    assert!(super::subject::run_case(&case, application, trace).verdict.is_ok());
+    let expected = "skipped, because it cannot be injected here: erase n2's disk";
+    assert!(lines.try_iter().any(|line| line.ends_with(expected)));
+}

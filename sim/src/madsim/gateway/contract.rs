@@ -4,7 +4,7 @@
 use super::super::app::Cluster;
 use super::http::{self, Connection, Response};
 use super::sqs::ACCOUNT;
-use crate::contract::broker::{Answer, Broker, Request, Task, item_of};
+use crate::contract::broker::{Answer, Broker, Request, Task};
 use crate::contract::native::Native;
 use crate::streams::Stream;
 use client::{Handle, Hlc};
@@ -55,6 +55,9 @@ impl Broker for Http {
             Request::Topic(name, action) => on_topic(&format!("/topics/{name}"), action),
             Request::Commit(transaction) => commit(transaction),
             Request::Count(name) | Request::Flow(name) => bare("GET", format!("/queues/{name}")),
+            Request::Ticks { queue, schedule } => {
+                bare("GET", format!("/queues/{queue}/schedules/{schedule}"))
+            }
             Request::Replaying(name) => bare("GET", format!("/topics/{name}")),
         };
         let node = stream.between(1, self.cluster.addresses().len() as u64);
@@ -107,10 +110,14 @@ fn query(fields: &Value) -> String {
 fn message_json(message: &Message, options: &SendOptions) -> Value {
     json!({
         "id": message.id.to_string(),
-        "body": item_of(message).to_string(),
+        "body": String::from_utf8_lossy(&message.body),
         "subject": message.subject(),
         "delay": options.deliver_at_millis.is_none().then(|| format!("{}ms", options.delay_millis)),
         "at": options.deliver_at_millis.map(|it| Hlc::from_millis(it).to_rfc3339()),
+        "group": options.group,
+        "priority": Some(options.priority).filter(|it| *it > 0),
+        "key": options.key.as_ref().map(|it| &it.0),
+        "key_window": options.key.as_ref().map(|it| format!("{}ms", it.1)),
         "ttl": options.ttl_millis.map(|it| format!("{it}ms")),
     })
 }
@@ -125,7 +132,7 @@ fn send(path: &str, mut messages: Vec<Value>) -> http::Request {
 
 fn commit(Transaction { settle, put, .. }: &Transaction) -> http::Request {
     let mut messages = Vec::from_iter(put.iter().map(|it| message_json(&it.message, &it.options)));
-    if settle.is_empty() {
+    if settle.is_empty() && put.iter().all(|it| it.message.to == put[0].message.to) {
         return send(&format!("/topics/{}", put[0].message.to), messages);
     }
     for (value, it) in messages.iter_mut().zip(put) {
@@ -142,6 +149,12 @@ fn settings_json(it: &QueueSettings) -> Value {
     json!({
         "max_age_ms": it.retention.max_age_millis,
         "max_messages": it.retention.max_messages,
+        "max_bytes": it.retention.max_bytes,
+        "copy_delay_ms": it.copy_delay_millis,
+        "expired_to": it.expired_to,
+        "backoff": it.backoff.map(|it| json!({"first_ms": it.first_millis, "max_ms": it.max_millis})),
+        "grouped": it.grouped,
+        "paused": it.paused,
         "max_deliveries": it.retention.max_deliveries,
         "dead_letter": it.retention.dead_letter,
         "share_bytes": it.share_bytes,
@@ -174,7 +187,7 @@ fn on_queue(path: &str, action: &Action) -> http::Request {
             ScheduleAction::Set(it) => {
                 let (body, catch_up) =
                     (String::from_utf8_lossy(&it.body), format!("{}ms", it.catch_up_millis));
-                let settings = json!({"cron": it.cron, "tz": it.time_zone, "body": body, "catch_up": catch_up});
+                let settings = json!({"cron": it.cron, "tz": it.time_zone, "body": body, "catch_up": catch_up, "group": it.group});
                 with_json("PUT", format!("{path}/schedules/{name}"), &settings)
             }
             ScheduleAction::Pause => post(format!("schedules/{name}/pause")),
@@ -246,7 +259,7 @@ fn decode(request: &Request, response: &Response) -> Answer {
         Request::Queue(_, Action::Receive { .. }) => {
             let delivery = |it: &Value| {
                 Some((
-                    it["body"].as_str()?.parse().ok()?,
+                    it["body"].as_str()?.trim_end().parse().ok()?,
                     it["handle"].as_str()?.parse::<Handle>().ok()?.0,
                 ))
             };
@@ -261,13 +274,22 @@ fn decode(request: &Request, response: &Response) -> Answer {
             let [entered, available, leased, delayed, dead_lettered] =
                 ["sent_total", "available", "leased", "delayed", "dead_lettered_total"]
                     .map(|name| number(&body[name]));
-            Answer::Counts { entered, held: available + leased + delayed, dead_lettered }
+            Answer::Counts { entered, held: available + leased + delayed, delayed, dead_lettered }
         }
         Request::Flow(_) => {
             let flow = &body["flow"];
             let removed =
                 flow["removed"].as_object().expect("counts by cause").values().map(number).sum();
-            Answer::Flow { entered: number(&flow["entered"]), held: number(&flow["held"]), removed }
+            let evicted = flow["removed"]["size_limit"].as_u64().unwrap_or(0);
+            Answer::Flow {
+                entered: number(&flow["entered"]),
+                held: number(&flow["held"]),
+                removed,
+                evicted,
+            }
+        }
+        Request::Ticks { .. } => {
+            Answer::Done(number(&body["sent_total"]) + number(&body["skipped_total"]))
         }
         Request::Replaying(_) => Answer::Done(number(&body["replaying"])),
         _ => Answer::Done(body["id"].as_u64().unwrap_or_default()),

@@ -26,7 +26,7 @@ mod tour;
 mod workload;
 
 use crate::outcome::Outcome;
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, WorkloadKind};
 use crate::trace::Trace;
 
 /// Runs a scenario, such as one of [`Scenario::for_gateway`]. Of its workload settings, only `clients` and `pause_us`
@@ -45,10 +45,10 @@ pub fn run_scenario(scenario: &Scenario) -> Outcome {
 /// As [`run_scenario`].
 #[must_use]
 pub fn run_traced(scenario: &Scenario, trace: Trace) -> Outcome {
-    if scenario.is_tour() {
+    if scenario.runs(WorkloadKind::Tour) {
         return tour::run(scenario, trace);
     }
-    if scenario.tests_contract() {
+    if scenario.has_applications() {
         return super::contract::run(scenario, Some(contract::broker), trace);
     }
     super::simulate(scenario.clone(), |scenario| course::run(scenario, trace))

@@ -163,7 +163,7 @@ impl Scenario {
     }
 
     /// Keeps the seed's faults, and adds rate-limited links that are fast enough for its workload.
-    fn draw_links_keeping_faults(&mut self, stream: &mut Stream) {
+    pub(in crate::scenario) fn draw_links_keeping_faults(&mut self, stream: &mut Stream) {
         let (engine, usual) = (&mut self.engine, EngineSettings::default());
         // Use the default replication window: with a small one, each entry would cost a round trip.
         engine.inflight_entries_max = usual.inflight_entries_max;

@@ -141,7 +141,7 @@ impl fmt::Display for TimedAdminAction {
     }
 }
 
-fn step_text(step: &Step) -> String {
+pub(crate) fn step_text(step: &Step) -> String {
     match step {
         Step::Add { address, is_joining: false, .. } => format!("add {address}"),
         Step::Add { address, is_joining: true, .. } => format!("join {address}"),

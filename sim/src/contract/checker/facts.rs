@@ -1,0 +1,146 @@
+//! What users did and were told.
+
+pub(crate) type Name = &'static str;
+
+/// From a call to its answer, in milliseconds. A call whose outcome is unknown never ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(missing_docs, reason = "described above")]
+pub struct Span {
+    pub from: u64,
+    pub to: u64,
+}
+
+/// The settings by which a queue's owner means it to delay, move or drop messages.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Limits {
+    pub(crate) max_deliveries: Option<u32>,
+    pub(crate) max_age_ms: Option<u64>,
+    pub(crate) max_messages: Option<u64>,
+    pub(crate) max_bytes: Option<u64>,
+    pub(crate) abandon_after_ms: Option<u64>,
+    pub(crate) copy_delay_ms: u64,
+    pub(crate) has_dead_letter_queue: bool,
+    pub(crate) has_expiry_queue: bool,
+    pub(crate) is_grouped: bool,
+}
+
+/// A message. Its number is unique in the run; with a subject, `to` is a topic.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Item {
+    pub(crate) number: u64,
+    pub(crate) to: Name,
+    pub(crate) subject: Option<Name>,
+    pub(crate) delay_ms: u64,
+    pub(crate) ttl_ms: Option<u64>,
+    pub(crate) group: Option<Name>,
+    pub(crate) priority: u8,
+    /// The bytes of its body, besides its number.
+    pub(crate) padding: u64,
+    /// Whether it has a deduplication key, under which it is sent again.
+    pub(crate) is_keyed: bool,
+}
+
+/// How a delivery ended for its consumer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum End {
+    Acknowledged,
+    PerhapsAcknowledged,
+    /// The consumer said that it had failed.
+    Failed,
+    /// The consumer said that no retry would help.
+    Rejected,
+    /// The cluster had no room for the consumer's transaction.
+    Refused,
+    /// The lease ran out.
+    Lapsed,
+}
+
+#[derive(Debug)]
+pub(crate) enum Fact {
+    Created(Limits),
+    Changed(Limits),
+    /// The finding of another checker.
+    Broken(String),
+    /// The queue takes the messages of a topic with these subjects, from now on.
+    Subscribed {
+        topic: Name,
+        subjects: &'static [Name],
+    },
+    /// The queue takes the earlier ones once more: all, or some if the replay is cancelled.
+    Replayed {
+        topic: Name,
+        subjects: &'static [Name],
+        is_complete: bool,
+    },
+    /// The run has ended before a replay into the queue did.
+    StillReplaying,
+    /// Consumers pass each message of the queue on to another, in a transaction.
+    Feeds(Name),
+    /// The queue holds the dead letters or expired messages of another, and its consumers stand in for that one's.
+    Serves(Name),
+    Sent {
+        message: Item,
+        is_confirmed: bool,
+        /// How many further attempts may have reached the cluster.
+        repeats: usize,
+    },
+    /// The queue has a schedule whose messages all carry this item.
+    Scheduled(u64),
+    /// That schedule had a tick in each second of the span.
+    Ticking,
+    /// It has sent or skipped this many ticks.
+    Ticked(u64),
+    /// A receive of up to `max` messages, with or without an answer.
+    Polled {
+        max: u32,
+    },
+    /// A majority of the nodes is healthy, so the queue must never go for longer than this without a confirmed send, or
+    /// without a delivery. A new cluster may need all its nodes before the queue can be created.
+    Available {
+        limit_ms: u64,
+        has_all_nodes: bool,
+    },
+    /// Nothing keeps the queue's consumers from the cluster, and they acknowledge at once. So no lease runs out through
+    /// their fault.
+    Reliable,
+    /// A delivery; the span is that of its receive.
+    Handled {
+        item: u64,
+        lease_ms: u64,
+        /// When the consumer began to settle any message of that receive.
+        settled_ms: u64,
+        /// When it knew how the delivery had ended.
+        ended_ms: u64,
+        end: End,
+    },
+    /// A command removed one message, or all.
+    Discarded(Option<u64>),
+    Counted {
+        held: u64,
+        delayed: u64,
+        dead_lettered: u64,
+    },
+    Balanced {
+        entered: u64,
+        held: u64,
+        removed: u64,
+        /// Those of `removed` that a size limit has dropped.
+        evicted: u64,
+    },
+}
+
+#[derive(Debug)]
+pub(crate) struct Event {
+    pub(crate) queue: Name,
+    pub(crate) span: Span,
+    pub(crate) fact: Fact,
+}
+
+/// What happened to the cluster, as far as it changes what users were promised.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Conditions<'a> {
+    /// The times during which all nodes were down.
+    pub(crate) outages: &'a [Span],
+    /// If clocks were wrong, any duration may have been longer or shorter.
+    pub(crate) has_wrong_clocks: bool,
+}

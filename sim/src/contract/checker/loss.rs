@@ -1,0 +1,196 @@
+//! The rules on messages that have gone, or have become dead letters.
+
+use super::facts::{End, Fact, Item, Limits, Name};
+use super::queue::{Arrival, CLOCK_ERROR_MS, Queue, Send};
+
+/// A message with a longer delay is not due within a run.
+const RUN_MS_MAX: u64 = 86_400_000;
+/// The most bytes of a message besides its padding.
+const OVERHEAD_BYTES_MAX: u64 = 200;
+
+impl Queue<'_> {
+    /// Whether a message has to be acknowledged here: no command or limit of its users explains that it is gone.
+    pub(super) fn is_owed(&self, arrival: &Arrival, all: &[Arrival]) -> bool {
+        let send = &arrival.send;
+        let is_discarded = self.facts.iter().any(|(_, span, fact)| {
+            matches!(fact, Fact::Discarded(item) if item.is_none_or(|it| it == send.message.number))
+                && send.span.from <= span.to
+        });
+        arrival.is_certain
+            && send.message.delay_ms < RUN_MS_MAX
+            && !is_discarded
+            && !self.may_be_abandoned(self.name)
+            && !self.may_expire(send)
+            && !(arrival.is_replayed && send.message.ttl_ms.is_some())
+            && !all.iter().any(|it| self.may_hold_up_its_group(&it.send, send))
+            && !self.may_have_failed_for_good(&send.message)
+            && !self.may_be_evicted(send, all)
+    }
+
+    fn may_hold_up_its_group(&self, earlier: &Send, send: &Send) -> bool {
+        // A redrive or a replay puts an older message behind a newer one.
+        self.first_limits().is_grouped
+            && earlier.message.group == send.message.group
+            && earlier.message.delay_ms >= RUN_MS_MAX
+            && (earlier.span.from <= send.span.to
+                || self.has(|it| matches!(it, Fact::Serves(_) | Fact::Replayed { .. })))
+    }
+
+    /// A time limit explains nothing if the queue was seen empty before it was over.
+    fn may_expire(&self, &Send { message, span: sent, .. }: &Send) -> bool {
+        let is_elsewhere = message.subject.is_some() || self.settings().any(|it| it.0 != self.name);
+        let empty = self.facts_of(self.name).find(|(span, fact)| {
+            matches!(fact, Fact::Counted { held: 0, .. }) && sent.to < span.from && !is_elsewhere
+        });
+        let gone_by = empty.map_or(u64::MAX / 2, |(span, _)| span.to);
+        let is_over = |ttl| sent.from + ttl <= gone_by + CLOCK_ERROR_MS;
+        let has_expired = message.ttl_ms.is_some_and(|ttl| {
+            ttl > self.delay_ms(&message) && (is_over(ttl) || self.conditions.has_wrong_clocks)
+        });
+        let is_too_old = |age| self.was_up_for(age, sent.from + message.delay_ms, gone_by);
+        has_expired && !self.first_limits().has_expiry_queue
+            || self
+                .settings()
+                .any(|(.., it)| !it.has_expiry_queue && it.max_age_ms.is_some_and(is_too_old))
+    }
+
+    fn may_have_failed_for_good(&self, message: &Item) -> bool {
+        let all = self.deliveries_of(message);
+        !self.first_limits().has_dead_letter_queue
+            && (all.iter().any(|it| it.end == End::Rejected)
+                || self.failures(all) + self.failed_receives().count() >= self.max_deliveries())
+    }
+
+    /// A size limit makes room for a newer message that is available at once and fits, or when the limit is lowered.
+    fn may_be_evicted(&self, send: &Send, all: &[Arrival]) -> bool {
+        let sizes = |it: Limits| [it.max_messages, it.max_bytes].map(|max| max.unwrap_or(u64::MAX));
+        let is_lowered = self.settings().any(|(name, span, new)| {
+            let is_looser =
+                |old| sizes(old).into_iter().zip(sizes(new)).any(|(old, new)| old > new);
+            let mut earlier = self.settings().filter(|it| it.0 == name && it.1.from < span.from);
+            send.span.from <= span.to && earlier.any(|it| is_looser(it.2))
+        });
+        let own = self.settings().filter(|it| it.0 == self.name).map(|it| sizes(it.2));
+        let [messages_max, bytes_max] =
+            own.fold([u64::MAX; 2], |a, b| [a[0].min(b[0]), a[1].min(b[1])]);
+        if [messages_max, bytes_max] == [u64::MAX; 2] {
+            return is_lowered;
+        }
+        let overflows = |newer: &Send| {
+            let present = all.iter().filter(|it| self.may_be_present(it, newer));
+            let (count, bytes) = present.fold((0, 0), |(count, bytes), it| {
+                let copies = it.copies_max as u64;
+                (count + copies, bytes + copies * (it.send.message.padding + OVERHEAD_BYTES_MAX))
+            });
+            count > messages_max || bytes > bytes_max
+        };
+        is_lowered
+            || self.has(|it| matches!(it, Fact::Scheduled(_)))
+            || all.iter().map(|it| &it.send).any(|newer| {
+                newer.message.number != send.message.number
+                    && send.span.from <= newer.span.to
+                    && self.delay_ms(&newer.message) == 0
+                    && newer.message.padding < bytes_max
+                    && overflows(newer)
+            })
+    }
+
+    fn may_be_present(&self, arrival: &Arrival, during: &Send) -> bool {
+        let is_gone = arrival.copies_max == 1
+            && self
+                .deliveries_of(&arrival.send.message)
+                .iter()
+                .any(|it| it.end == End::Acknowledged && it.ended_ms < during.span.from);
+        arrival.send.span.from <= during.span.to && !is_gone
+    }
+
+    /// Names the finding for a message that is owed, and was never acknowledged.
+    pub(super) fn describe_loss(&self, message: &Item, all: &[Arrival]) -> String {
+        let (mut available, mut delayed, mut evicted) = (0, 0, 0);
+        let mut names = Vec::<Name>::from_iter(self.settings().map(|it| it.0));
+        names.sort_unstable();
+        names.dedup();
+        for &name in &names {
+            let (mut counts, mut dropped) = ((0, 0), 0);
+            for (_, fact) in self.facts_of(name) {
+                match *fact {
+                    Fact::Counted { held, delayed, .. } => counts = (held - delayed, delayed),
+                    Fact::Balanced { evicted, .. } => dropped = dropped.max(evicted),
+                    _ => {}
+                }
+            }
+            (available, delayed, evicted) =
+                (available + counts.0, delayed + counts.1, evicted + dropped);
+        }
+        let is_waiting = available > 0 || self.has(|it| matches!(it, Fact::StillReplaying));
+        let bytes_max = self.settings().filter_map(|(.., it)| it.max_bytes).min();
+        let has_size_limit =
+            bytes_max.is_some() || self.settings().any(|it| it.2.max_messages.is_some());
+        let has_expiry_queue = self.first_limits().has_expiry_queue;
+        if message.ttl_ms.is_some_and(|ttl| ttl <= self.delay_ms(message)) && !has_expiry_queue {
+            "undeliverable: accepted, although its time to live ends before its delay".to_owned()
+        } else if let Some(name) = names.iter().find(|it| self.may_be_abandoned(it)) {
+            format!("deleted: gone, and an idle timeout may have deleted its destination `{name}`")
+        } else if evicted > 0
+            && all.iter().any(|it| bytes_max.is_some_and(|max| it.send.message.padding >= max))
+        {
+            "oversized: evicted by a message that is too large for the queue".to_owned()
+        } else if evicted > 0 && has_size_limit {
+            "evicted: dropped by a size limit, and not for a newly sent message".to_owned()
+        } else if is_waiting && delayed > 0 {
+            format!("blocked: still waits, behind {delayed} delayed messages")
+        } else if is_waiting {
+            "stuck: still waits, although consumers are idle".to_owned()
+        } else {
+            let count = self.deliveries_of(message).len();
+            format!("lost: gone after {count} deliveries, and never acknowledged")
+        }
+    }
+
+    /// A dead letter needs a rejection, or its full number of failures. A receive without an answer may be a failure, for
+    /// as many messages as it asked for.
+    pub(super) fn check_dead_letters(&self, arrivals: &[Arrival]) -> Result<(), String> {
+        let counts = self.facts_of(self.name).filter_map(|(_, fact)| match *fact {
+            Fact::Counted { dead_lettered, .. } => Some(dead_lettered),
+            _ => None,
+        });
+        let (letters, max) = (counts.max().unwrap_or(0), self.max_deliveries());
+        let undelivered =
+            arrivals.iter().filter(|it| self.deliveries_of(&it.send.message).is_empty());
+        let failures = self.deliveries.values().map(|all| self.failures(all));
+        let failures = Vec::from_iter(failures.chain(undelivered.map(|_| 0)));
+        let earned_with = |more: usize| failures.iter().map(|it| (it + more) / max).sum::<usize>();
+        let mut earned = earned_with(0) + self.failed_receives().map(|(_, max)| max).sum::<usize>();
+        let has_copies = self.has(|it| matches!(it, Fact::Scheduled(_)))
+            || arrivals.iter().any(|it| it.copies_max > 1);
+        if !has_copies {
+            earned = earned.min(earned_with(self.failed_receives().count()));
+        }
+        earned += self.deliveries.values().flatten().filter(|it| it.end == End::Rejected).count();
+        // Expired messages count as dead letters too.
+        if letters > earned as u64 && !self.first_limits().has_expiry_queue {
+            return Err(format!(
+                "blamed: {letters} dead letters, and the consumers' failures explain {earned}"
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_ticks(&self) -> Result<(), String> {
+        let mut due = 0;
+        for (span, fact) in self.facts_of(self.name) {
+            match *fact {
+                Fact::Ticking => {
+                    due += span.to.saturating_sub(span.from + 2 * CLOCK_ERROR_MS) / 1_000
+                }
+                Fact::Ticked(count) if count < due && !self.conditions.has_wrong_clocks => {
+                    return Err(format!(
+                        "unsent: {due} ticks were due, and {count} were sent or skipped"
+                    ));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,177 @@
+//! What a history says of one queue, together with the queues that serve it.
+
+use super::facts::{Conditions, End, Fact, Item, Limits, Name, Span};
+use std::collections::BTreeMap;
+
+/// How far the cluster's clock may be from the users', in milliseconds.
+pub(super) const CLOCK_ERROR_MS: u64 = 500;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Delivery {
+    pub(super) from: Name,
+    pub(super) receive: Span,
+    pub(super) lease_ms: u64,
+    pub(super) settled_ms: u64,
+    pub(super) ended_ms: u64,
+    pub(super) end: End,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Send {
+    pub(super) message: Item,
+    pub(super) span: Span,
+    pub(super) is_confirmed: bool,
+    pub(super) repeats: usize,
+}
+
+/// A send that may have reached a queue.
+#[derive(Clone, Copy)]
+pub(super) struct Arrival {
+    pub(super) send: Send,
+    /// Whether it has to arrive.
+    pub(super) is_certain: bool,
+    /// Whether only a replay has to bring it.
+    pub(super) is_replayed: bool,
+    pub(super) copies_max: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Queue<'a> {
+    pub(super) name: Name,
+    pub(super) conditions: Conditions<'a>,
+    /// Everything but sends and deliveries, each with the name of the queue that it is about.
+    pub(super) facts: Vec<(Name, Span, &'a Fact)>,
+    /// By item.
+    pub(super) deliveries: BTreeMap<u64, Vec<Delivery>>,
+}
+
+impl Queue<'_> {
+    pub(super) fn facts_of(&self, name: Name) -> impl Iterator<Item = (Span, &Fact)> + Clone {
+        self.facts.iter().filter(move |it| it.0 == name).map(|it| (it.1, it.2))
+    }
+
+    pub(super) fn has(&self, is_it: impl Fn(&Fact) -> bool) -> bool {
+        self.facts.iter().any(|(.., fact)| is_it(fact))
+    }
+
+    /// All settings that it and the queues that serve it ever had.
+    pub(super) fn settings(&self) -> impl Iterator<Item = (Name, Span, Limits)> + Clone {
+        self.facts.iter().filter_map(|&(name, span, fact)| match *fact {
+            Fact::Created(limits) | Fact::Changed(limits) => Some((name, span, limits)),
+            _ => None,
+        })
+    }
+
+    /// Its own settings at the start. Its destinations, grouping and copy delay never change.
+    pub(super) fn first_limits(&self) -> Limits {
+        self.settings().find(|it| it.0 == self.name).map(|it| it.2).unwrap_or_default()
+    }
+
+    pub(super) fn max_deliveries(&self) -> usize {
+        let all = self.settings().filter_map(|(.., limits)| limits.max_deliveries);
+        all.min().map_or(usize::MAX, |max| max as usize)
+    }
+
+    pub(super) fn deliveries_of(&self, message: &Item) -> &[Delivery] {
+        self.deliveries.get(&message.number).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn arrival(&self, send: Send) -> Arrival {
+        let (message, sent) = (send.message, send.span);
+        let takes = |topic, subjects: &[Name]| {
+            topic == message.to && message.subject.is_some_and(|it| subjects.contains(&it))
+        };
+        let mut is_live = message.subject.is_none() && message.to == self.name;
+        let (mut is_certain, mut is_replayed, mut replays) = (is_live, false, 0);
+        for (span, fact) in self.facts_of(self.name) {
+            match *fact {
+                Fact::Subscribed { topic, subjects } if takes(topic, subjects) => {
+                    is_certain |= span.to < sent.from;
+                    is_live |= span.from <= sent.to;
+                }
+                Fact::Replayed { topic, subjects, is_complete }
+                    if takes(topic, subjects) && sent.from <= span.to =>
+                {
+                    (is_replayed, replays) = (is_replayed || is_complete, replays + 1);
+                }
+                _ => {}
+            }
+        }
+        // A repeated send is recognised only within its window, and only while its queue exists.
+        let may_forget = send.repeats > 0
+            && (self.conditions.has_wrong_clocks
+                || message.subject.is_none() && self.may_be_abandoned(self.name));
+        let sends = if may_forget { 1 + send.repeats } else { 1 };
+        let copies_max = (usize::from(is_live) + replays) * sends;
+        (is_certain, is_replayed) = (is_certain || is_replayed, is_replayed && !is_certain);
+        Arrival { send, is_certain: is_certain && send.is_confirmed, is_replayed, copies_max }
+    }
+
+    /// For how long a message is delayed here.
+    pub(super) fn delay_ms(&self, message: &Item) -> u64 {
+        match message {
+            Item { subject: Some(_), delay_ms: 0, .. } => self.first_limits().copy_delay_ms,
+            _ => message.delay_ms,
+        }
+    }
+
+    /// Whether the cluster may have been up for `span_ms` without a break between two times.
+    pub(super) fn was_up_for(&self, span_ms: u64, mut from: u64, to: u64) -> bool {
+        let mut longest = 0;
+        for outage in self.conditions.outages.iter().filter(|it| it.from < to) {
+            (longest, from) = (longest.max(outage.from.saturating_sub(from)), from.max(outage.to));
+        }
+        longest.max(to.saturating_sub(from)) + CLOCK_ERROR_MS >= span_ms
+            || self.conditions.has_wrong_clocks
+    }
+
+    /// Whether a queue's consumers may have stayed away for its idle timeout while the cluster was up.
+    pub(super) fn may_be_abandoned(&self, name: Name) -> bool {
+        let timeouts = self.settings().filter(|it| it.0 == name);
+        let Some(timeout) = timeouts.filter_map(|it| it.2.abandon_after_ms).min() else {
+            return false;
+        };
+        let visits = self.facts_of(name).filter(|(span, fact)| {
+            matches!(fact, Fact::Created(_) | Fact::Polled { .. }) && span.to < u64::MAX
+        });
+        let mut gaps = visits.clone().zip(visits.skip(1)).peekable();
+        gaps.peek().is_none()
+            || gaps.any(|((last, _), (next, _))| self.was_up_for(timeout, last.from, next.to))
+    }
+
+    fn is_reliable_at(&self, at: u64) -> bool {
+        let is_it = |(_, span, fact): &(Name, Span, &Fact)| {
+            matches!(fact, Fact::Reliable) && (span.from..span.to).contains(&at)
+        };
+        self.facts.iter().any(is_it)
+    }
+
+    /// How many of these deliveries may count towards the limit. One that an outage or a refusal has ended does not.
+    pub(super) fn failures(&self, deliveries: &[Delivery]) -> usize {
+        let is_failure = |&&Delivery { receive, lease_ms, end, .. }: &&Delivery| match end {
+            End::Acknowledged | End::Refused | End::Rejected => false,
+            End::Failed => true,
+            End::Lapsed | End::PerhapsAcknowledged if self.conditions.has_wrong_clocks => true,
+            End::Lapsed | End::PerhapsAcknowledged if self.is_reliable_at(receive.from) => false,
+            End::Lapsed | End::PerhapsAcknowledged => !self.conditions.outages.iter().any(|it| {
+                receive.to <= it.from
+                    && it.to > it.from + lease_ms
+                    && it.from + CLOCK_ERROR_MS < receive.from + lease_ms
+            }),
+        };
+        deliveries.iter().filter(is_failure).count()
+    }
+
+    /// When each receive began whose response may have been lost, and how many messages it asked for.
+    pub(super) fn unanswered_receives(&self) -> impl Iterator<Item = (u64, usize)> + Clone {
+        self.facts_of(self.name).filter_map(|(span, fact)| match *fact {
+            Fact::Polled { max } if span.to == u64::MAX => Some((span.from, max as usize)),
+            _ => None,
+        })
+    }
+
+    /// Those of them that may count as a failed delivery.
+    pub(super) fn failed_receives(&self) -> impl Iterator<Item = (u64, usize)> + Clone {
+        self.unanswered_receives().filter(|(at, _)| !self.is_reliable_at(*at))
+    }
+}

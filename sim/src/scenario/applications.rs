@@ -1,0 +1,100 @@
+//! Adapts the settings and faults of a seed to applications, and adds what some of them need. Next: `contract`.
+
+use super::exclusions::FaultClass;
+use super::{EngineSettings, Fault, Scenario, Workload, WorkloadKind};
+use crate::streams::Stream;
+
+pub(crate) const OUTAGE_MS_MIN: u64 = 7_000;
+/// The time that the applications have to drain their queues after the faults.
+const DRAIN_MS: u64 = 300_000;
+/// Longer runs have timeouts of seconds, and would be too expensive at the pace of applications.
+const FAULTS_MS_MAX: u64 = 20_000;
+/// At their lowest, these bounds refuse the applications' calls, truncate their reads, or make an outage a clock jump.
+const BOUNDS_KEPT: [&str; 6] = [
+    "CLIENT_CONNECTIONS_MAX",
+    "REQUESTS_MAX",
+    "DELIVERY_BYTES_TARGET",
+    "PAGE_BYTES_TARGET",
+    "LISTED_PER_PAGE_MAX",
+    "LEAP_MILLIS_MAX",
+];
+
+impl Scenario {
+    pub(super) fn for_applications(seed: u64, workloads: &[WorkloadKind]) -> Self {
+        use WorkloadKind::{Liveness, Pipeline, Schedules};
+        let stream = &mut Stream::new(seed, "contract scenario");
+        let mut it = Self::without_performance_model(seed);
+        if it.faults_ms > FAULTS_MS_MAX || stream.one_in(3) {
+            it = Self::without_faults(seed, stream, 8_000);
+            if stream.one_in(2) {
+                it = it.with_node_isolations(stream).with_rolling_restart(stream);
+            }
+        }
+        it = it.with_slow_io().without_capacity_bounds().without_bounds(&BOUNDS_KEPT);
+        it.use_default_capacities();
+        (it.healing_ms, it.workload) = (DRAIN_MS, Workload::default());
+        if stream.one_in(6) {
+            it.draw_links_keeping_faults(stream);
+        }
+        // The checker cannot judge time limits, order and leases while clocks are wrong.
+        if !stream.one_in(3) {
+            it.faults.retain(|timed| timed.fault.class() != Some(FaultClass::Clocks));
+        }
+        it.drop_faults_of_absent_nodes();
+        if workloads.contains(&Schedules) && stream.below(workloads.len() + 3) < 3 {
+            it.add_time_jump_for_schedules(stream);
+        } else if !it.has_clock_faults() && !stream.one_in(3) {
+            let at_ms = stream.between(it.faults_ms / 5, it.faults_ms * 3 / 4);
+            it.insert_outage(at_ms, OUTAGE_MS_MIN + stream.between(0, 5_000));
+        }
+        it.remove_excluded_faults(workloads);
+        if workloads.contains(&Liveness) {
+            it.add_lasting_faults(stream);
+        }
+        it.lower_bound_to("REPLAYED_PER_ENTRY_MAX", stream.pick(&[1, 3, 100]));
+        it.lower_bound_to("REPLAY_BACKLOG_TARGET", stream.pick(&[2, 4, 100]));
+        if workloads.contains(&Pipeline) {
+            it.lower_bound_to("STATE_BYTES_MAX", stream.between(32, 64) << 10);
+        }
+        it.faults.sort_by_key(|timed| timed.at_ms);
+        it
+    }
+
+    /// Restores the settings at whose limits a valid request is refused, or its retry takes effect again.
+    pub(super) fn use_default_capacities(&mut self) {
+        let (engine, usual) = (&mut self.engine, EngineSettings::default());
+        engine.body_bytes_max = usual.body_bytes_max;
+        engine.dedup_window_millis = usual.dedup_window_millis;
+        engine.sessions_max = usual.sessions_max;
+        engine.waiting_requests_max = usual.waiting_requests_max;
+    }
+
+    fn insert_outage(&mut self, at_ms: u64, for_ms: u64) {
+        self.faults.iter_mut().filter(|it| it.at_ms >= at_ms).for_each(|it| it.at_ms += for_ms);
+        self.faults_ms += for_ms;
+        self.add(at_ms, Fault::CrashAll);
+        self.add(at_ms, Fault::Heal);
+        (1..=self.machines()).for_each(|node| self.add(at_ms + for_ms, Fault::Restart { node }));
+    }
+
+    /// From each power failure of all nodes to the next start of any.
+    pub(crate) fn outages_ms(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.faults.iter().enumerate().filter(|(_, it)| it.fault == Fault::CrashAll).map(
+            |(at, crash)| {
+                let restart =
+                    self.faults[at..].iter().find(|it| matches!(it.fault, Fault::Restart { .. }));
+                // These end with a restart of their own.
+                let follow_ups = self.faults.iter().filter_map(|it| match it.fault {
+                    Fault::CrashAtWrite { for_ms, .. } | Fault::StrikeLeader { for_ms, .. } => {
+                        Some(it.at_ms + for_ms)
+                    }
+                    _ => None,
+                });
+                let starts = follow_ups
+                    .filter(|at_ms| *at_ms >= crash.at_ms)
+                    .chain(restart.map(|it| it.at_ms));
+                (crash.at_ms, starts.fold(self.faults_ms, u64::min))
+            },
+        )
+    }
+}

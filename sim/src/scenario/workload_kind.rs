@@ -1,0 +1,48 @@
+//! The workloads by name.
+
+use clap::ValueEnum;
+use core::fmt;
+use serde::{Deserialize, Serialize};
+
+/// What the clients of a run do. All but `Operations` and `Tour` are *applications*, which the delivery contract judges.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum WorkloadKind {
+    /// Random requests, each compared with a reference model.
+    Operations,
+    /// Every HTTP route, and every action of SQS and SNS.
+    Tour,
+    /// A random selection of the applications below.
+    Contract,
+    /// A random graph of queues, topics, workers and schedules, with an operator who changes it.
+    Generated,
+    /// Workers that fail, reject, stall and requeue, and an operator who redrives their dead letters.
+    Workers,
+    /// Three transactional stages, which begin when the cluster is full.
+    Pipeline,
+    /// Subscribers that replay and seek while messages are published.
+    Replay,
+    /// A subscriber with an idle timeout, and a queue with an age limit, delays and times to live.
+    TimeLimits,
+    /// An operator who changes and removes things beside a subscriber that has to get everything.
+    Housekeeping,
+    /// Nodes that start with a definitions file, and an operator who applies newer ones.
+    Definitions,
+    /// Schedules that are replaced, paused and deleted.
+    Schedules,
+    /// Producers and consumers that have to make progress while faults last.
+    Liveness,
+}
+
+impl WorkloadKind {
+    pub(crate) const fn is_application(self) -> bool {
+        !matches!(self, Self::Operations | Self::Tour)
+    }
+}
+
+impl fmt::Display for WorkloadKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.to_possible_value().expect("no variant is skipped").get_name())
+    }
+}
