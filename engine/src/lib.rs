@@ -18,6 +18,7 @@ pub mod block;
 pub mod bound;
 mod checksum;
 mod damage;
+mod disk_latency;
 pub mod divergence;
 mod encoding;
 pub mod engine;

@@ -264,6 +264,9 @@ impl<S: StateMachine> Replica<S> {
                 self.begin_write(effects);
                 self.begin_compaction_read(effects);
                 self.poll_free_space(now, effects);
+                if !self.reads.is_empty() {
+                    self.engine.note_reads_in_flight(now);
+                }
                 (self.is_turn_over, self.turn_work) = (true, self.engine.turn_work());
             }
         }
@@ -601,6 +604,7 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         if let Some(read) = self.reads.remove(&done.id) {
+            self.engine.note_read_completed(now);
             self.on_read(now, read, done.result, effects);
         }
     }

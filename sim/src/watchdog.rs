@@ -6,30 +6,33 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Number of checks per timeout period.
 const CHECKS_PER_TIMEOUT: u32 = 16;
 
-/// Start times of the runs in progress, by seed.
-type StartTimes = Mutex<BTreeMap<u64, Instant>>;
+/// The runs in progress by seed, each with the number of checks that have seen it. Unlike elapsed time, that number does
+/// not grow while the whole process is suspended.
+type Runs = Mutex<BTreeMap<u64, u32>>;
 
 /// Watches runs until it is dropped.
 #[derive(Debug)]
 pub struct Watchdog {
-    begun: Arc<StartTimes>,
+    begun: Arc<Runs>,
 }
 
 impl Watchdog {
     /// Calls `alarm` with the seed of the first run that takes longer than `patience`.
     #[must_use]
     pub fn new(patience: Duration, alarm: impl FnOnce(u64) + Send + 'static) -> Self {
-        let begun = Arc::new(StartTimes::default());
+        let begun = Arc::new(Runs::default());
         let watched = Arc::downgrade(&begun);
         thread::spawn(move || {
             while let Some(begun) = watched.upgrade() {
-                let is_late = |(_, at): &(&u64, &Instant)| at.elapsed() > patience;
-                let late = lock(&begun).iter().find(is_late).map(|(seed, _)| *seed);
+                let late = lock(&begun).iter_mut().find_map(|(seed, checks)| {
+                    *checks += 1;
+                    (*checks > CHECKS_PER_TIMEOUT).then_some(*seed)
+                });
                 if let Some(seed) = late {
                     return alarm(seed);
                 }
@@ -42,14 +45,14 @@ impl Watchdog {
 
     /// Calls `run`, and raises the alarm with `seed` if it exceeds the time limit.
     pub fn watch<T>(&self, seed: u64, run: impl FnOnce() -> T) -> T {
-        lock(&self.begun).insert(seed, Instant::now());
+        lock(&self.begun).insert(seed, 0);
         let result = run();
         lock(&self.begun).remove(&seed);
         result
     }
 }
 
-fn lock(begun: &StartTimes) -> MutexGuard<'_, BTreeMap<u64, Instant>> {
+fn lock(begun: &Runs) -> MutexGuard<'_, BTreeMap<u64, u32>> {
     begun.lock().expect("the lock is not poisoned")
 }
 

@@ -227,7 +227,8 @@ impl<S: StateMachine> Engine<S> {
         let tokens = self.changes.waiting.take().into_iter().chain(moves);
         respond_all(tokens, &Response::Unknown { leader }, effects);
         if !self.changes.transfers.is_empty() {
-            self.changes.transfers_until = Some(now.monotonic + self.twice_election_timeout());
+            let timeout = self.twice_election_timeout() + self.raft.disk_allowance();
+            self.changes.transfers_until = Some(now.monotonic + timeout);
         }
     }
 

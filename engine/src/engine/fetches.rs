@@ -114,6 +114,8 @@ pub(super) fn take_consecutive_range<'a>(
 #[derive(Debug)]
 pub(super) struct PendingBodyReads<R> {
     last_answer: u64,
+    /// The last response from before the latest outage, whose leases do not count as deliveries if they expire.
+    last_excused: u64,
     waiting: BTreeMap<u64, PendingResponse<R>>,
     /// The total size of the message bodies of pending responses.
     bytes: u64,
@@ -134,12 +136,15 @@ struct PendingResponse<R> {
     found: Vec<Bytes>,
     missing: usize,
     bytes: u64,
+    /// Set at the end of the turn in which it began to wait.
+    since: Option<Micros>,
 }
 
 impl<R> Default for PendingBodyReads<R> {
     fn default() -> Self {
         Self {
             last_answer: 0,
+            last_excused: 0,
             waiting: BTreeMap::new(),
             bytes: 0,
             asked: BTreeMap::new(),
@@ -171,6 +176,24 @@ impl<R> PendingBodyReads<R> {
     ) -> impl Iterator<Item = Range<usize>> {
         let waiters = self.asked.get(&index).into_iter().flatten();
         waiters.map(|(answer, slot)| payload_range_of(self.waiting[answer].wanted[*slot]))
+    }
+
+    /// At the end of a turn: notes when the new responses began to wait.
+    pub(super) fn start_timers(&mut self, now: Micros) {
+        let new = self.waiting.values_mut().rev().take_while(|it| it.since.is_none());
+        new.for_each(|it| it.since = Some(now));
+    }
+
+    /// Whether a response to commands has waited this long for its bodies, and no outage was marked since it began to.
+    pub(super) fn has_delivery_waited(&self, span: Micros, now: Micros) -> bool {
+        let unexcused = self.waiting.range(self.last_excused + 1..).map(|(_, it)| it);
+        unexcused
+            .take_while(|it| it.since.is_some_and(|since| now.since(since) >= span))
+            .any(|it| matches!(it.response, Response::Applied { .. }))
+    }
+
+    pub(super) fn note_outage(&mut self) {
+        self.last_excused = self.last_answer;
     }
 
     pub(super) fn limit_cache(&mut self, bytes_max: usize) {
@@ -357,7 +380,8 @@ impl<S: StateMachine> Engine<S> {
         }
         self.bodies.last_answer = answer;
         self.bodies.bytes += bytes;
-        let waiting = PendingResponse { token, response, wanted, found, missing, bytes };
+        let waiting =
+            PendingResponse { token, response, wanted, found, missing, bytes, since: None };
         self.bodies.waiting.insert(answer, waiting);
         if is_stuck {
             self.bodies.stuck.push_back((self.turned_at + REPAIR_TIMEOUT, answer));

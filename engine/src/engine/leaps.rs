@@ -222,13 +222,16 @@ impl<S: StateMachine> Engine<S> {
         self.cluster_supports_timeline().then(|| self.applied_stamp.after_millis(every))
     }
 
-    /// Whether this leader has been frozen, or waiting for its disk, while a deadline passed.
+    /// Whether this leader has been frozen, or waiting for its disk, while a deadline passed; or cannot read the messages
+    /// that it has leased.
     pub(super) fn has_stalled(&self, now: Now) -> bool {
         let is_overdue = |at: Hlc| at.millis() + STALL_MILLIS < self.log_time(now).as_millis();
-        is_overdue(self.raft.last_stamp())
+        let has_missed_deadline = is_overdue(self.raft.last_stamp())
+            && self.machine.next_deadline().is_some_and(is_overdue);
+        let stall = Micros::from_millis(STALL_MILLIS);
+        (has_missed_deadline || self.bodies.has_delivery_waited(stall, now.monotonic))
             && self.agreement().level >= LEVEL_DELIVERY_CONTRACT
             && self.raft.transferring_to().is_none()
-            && self.machine.next_deadline().is_some_and(is_overdue)
     }
 
     /// Proposes an operator's request to correct log time or to resume paused expiry. Answered when it is applied.

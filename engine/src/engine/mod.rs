@@ -42,6 +42,7 @@ mod memory;
 mod pace;
 mod propose;
 mod read;
+mod read_stalls;
 mod reclaim;
 mod referenced;
 mod relocation;
@@ -101,6 +102,7 @@ pub use leader_commands::apply_leader_command;
 use leaps::LogTimeJumpState;
 use propose::Proposals;
 use read::ReadQueue;
+use read_stalls::ReadMonitor;
 use reclaim::ReclaimSchedule;
 use referenced::ReferencedEntries;
 use relocation::RelocationPass;
@@ -135,6 +137,7 @@ pub struct Engine<S: StateMachine> {
     backups: Backups,
     changes: MembershipRequests,
     fitness: HealthMonitor,
+    read_monitor: ReadMonitor,
     space: DiskSpaceState,
     agreeing: AgreementState,
     accessing: AccessState,
@@ -256,6 +259,7 @@ impl<S: StateMachine> Engine<S> {
             checks: StateCheckState::default(),
             backups: Backups::default(),
             fitness: HealthMonitor::default(),
+            read_monitor: ReadMonitor::default(),
             space: DiskSpaceState::default(),
             agreeing: AgreementState::new(&config.limits),
             accessing: AccessState::default(),
@@ -438,6 +442,7 @@ impl<S: StateMachine> Engine<S> {
         }
         self.machine.detached_mut().into_iter().for_each(|it| it.submit());
         self.raft.trim_cache();
+        self.bodies.start_timers(now.monotonic);
         self.tick_at =
             self.tick_deadline(now).into_iter().chain(self.leader_command_deadline(now)).min();
         self.end_turn();
@@ -459,13 +464,14 @@ impl<S: StateMachine> Engine<S> {
             now,
             applied,
             commit,
-            self.twice_election_timeout(),
+            self.twice_election_timeout() + self.read_monitor.latency.allowance(),
             is_incomplete,
             cluster,
         );
         let is_disk_full = self.is_disk_rejecting_writes();
         let is_apply_stalled = handicap.is_apply_stalled || self.stall.is_stalled;
         self.raft.set_handicap(HealthFlags { is_disk_full, is_apply_stalled, ..handicap });
+        self.raft.set_reads_stalled(self.are_reads_stalled(now));
     }
 
     /// Handles Raft's outputs, reports a role change, and applies committed entries.
@@ -564,6 +570,7 @@ impl<S: StateMachine> Engine<S> {
     /// §8). It also marks an outage for the state machine, so a leader repeats it after a stall.
     fn append_noop_if_due(&mut self, now: Now) {
         if self.raft.wants_first_entry() || self.has_stalled(now) {
+            self.bodies.note_outage();
             self.append(now, RecordBuilder::default(), EntryKind::Noop);
         }
     }

@@ -1,6 +1,13 @@
 //! Elections (§5.2, §5.4.1) with pre-vote (thesis §9.6): a member asks whether it could win before it raises any term,
 //! so that it does not disrupt the others when it returns from a partition.
 //!
+//! An election needs two persists in series, which may take longer than any timeout. §5.6 assumes that they do not. Three
+//! rules let the disks set the pace instead, without a measurement or a longer timeout:
+//!
+//! - A member whose term or vote is not durable yet starts no election,
+//! - and grants no pre-vote. So a term ends only once a quorum has persisted its votes, and sent them.
+//! - A candidate that times out goes on counting votes during its next pre-vote.
+//!
 //! Next: `promises` for when a vote is durable and how a damaged member votes, `leader` for what the winner does.
 
 use super::message::{Body, Message};
@@ -16,11 +23,24 @@ impl Raft {
     #[cold]
     pub(super) fn on_election_timeout(&mut self, now: Micros, out: &mut Vec<Output>) {
         self.report_log_end(out);
+        let is_durable = self.is_hard_state_durable();
         // A candidate must persist its vote at once; with a stalled disk it would only disrupt the others.
-        if self.may_campaign() && !self.is_disk_stalled(now) {
+        if self.may_campaign() && is_durable && !self.is_disk_stalled(now) {
             self.become_pre_candidate(now, out);
+        } else if self.may_campaign() && !is_durable && self.role.candidacy().is_some() {
+            self.restart_election_timer(now);
         } else {
             self.become_follower(self.term, None, now, out);
+        }
+    }
+
+    fn restart_election_timer(&mut self, now: Micros) {
+        let election_at = self.draw_election_deadline(now);
+        match &mut self.role {
+            Role::Follower(role) => role.election_at = election_at,
+            Role::PreCandidate(role) => role.election_at = election_at,
+            Role::Candidate(role) => role.election_at = election_at,
+            Role::Leader(_) => {}
         }
     }
 
@@ -78,7 +98,8 @@ impl Raft {
         let mut votes = Votes::default();
         votes.note(self.settings.node, true);
         let election_at = self.draw_election_deadline(now);
-        self.role = Role::PreCandidate(PreCandidate { votes, election_at });
+        let candidacy = self.role.candidacy().map(core::mem::take);
+        self.role = Role::PreCandidate(PreCandidate { votes, candidacy, election_at });
         for to in self.other_voters() {
             self.request_pre_vote(to, out);
         }
@@ -158,7 +179,8 @@ impl Raft {
         out: &mut Vec<Output>,
     ) {
         self.note_asker(from, now);
-        let granted = asked_term > self.term && self.is_up_to_date(last) && !self.hears_leader(now);
+        let is_free = self.is_hard_state_durable() && !self.hears_leader(now);
+        let granted = is_free && asked_term > self.term && self.is_up_to_date(last);
         let body = Body::PreVoteResponse { granted };
         if granted {
             out.push(Output::Send { to: from, message: Message { term: asked_term, body } });
@@ -210,13 +232,7 @@ impl Raft {
             if self.voted_for.is_none() {
                 self.vote_for(from);
             }
-            let election_at = self.draw_election_deadline(now);
-            match &mut self.role {
-                Role::Follower(role) => role.election_at = election_at,
-                Role::PreCandidate(role) => role.election_at = election_at,
-                // These roles have voted for themselves.
-                Role::Candidate(_) | Role::Leader(_) => {}
-            }
+            self.restart_election_timer(now);
         }
         self.send_after_hard_state(from, Body::VoteResponse { granted }, out);
     }
@@ -228,8 +244,8 @@ impl Raft {
         now: Micros,
         out: &mut Vec<Output>,
     ) {
-        let Role::Candidate(role) = &mut self.role else { return };
-        role.votes.note(from, granted);
+        let Some(votes) = self.role.candidacy() else { return };
+        votes.note(from, granted);
         self.count_votes(now, out);
     }
 
@@ -245,9 +261,9 @@ impl Raft {
     }
 
     fn count_votes(&mut self, now: Micros, out: &mut Vec<Output>) {
-        let Role::Candidate(role) = &self.role else { return };
-        match self.membership().tally(|node| role.votes.of(node)) {
-            Tally::Won if role.votes.of(self.settings.node) == Some(true) => {
+        let Some(votes) = self.role.candidacy() else { return };
+        match self.log.memberships().newest().1.tally(|node| votes.of(node)) {
+            Tally::Won if votes.of(self.settings.node) == Some(true) => {
                 self.become_leader(now);
             }
             // Elected by the others before our own vote is durable: wait for the disk, since a

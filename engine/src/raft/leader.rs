@@ -73,7 +73,7 @@ impl Raft {
                 return self.become_follower(self.term, None, now, out);
             }
         }
-        if self.step_down_if_not_voter(now, out) {
+        if self.step_down_if_not_voter(now, out) || self.step_down_if_unable_to_read(now, out) {
             return;
         }
         if is_heartbeat_due {
@@ -134,7 +134,7 @@ impl Raft {
     ) {
         let (base, last_index) = (self.log.base().index, self.log.last_index());
         let in_snapshot = self.snapshot.as_ref().map_or(LogIndex::ZERO, |meta| meta.last.index);
-        let election_timeout = self.timeout_for(from);
+        let (timeout, committed) = (self.catch_up_timeout(from), self.commit_index);
         let Some(progress) = self.on_response(from, round, standing, now) else { return };
         let is_outdated = round < progress.trusted_from_round;
         match outcome {
@@ -145,8 +145,11 @@ impl Raft {
             AppendOutcome::Matched { match_index } if match_index <= last_index => {
                 progress.on_matched(match_index, base);
                 progress.is_joining &= match_index < in_snapshot;
-                progress.note_catch_up(last_index, election_timeout, now);
+                progress.note_catch_up(last_index, timeout, now);
                 self.advance_commit();
+                if let Some(at) = self.log.issue_time_of_entries(committed, self.commit_index) {
+                    self.timing.persists.record(now.since(at));
+                }
             }
             AppendOutcome::StaleTerm => {}
             // A match beyond the end of our log: the message is forged or damaged.

@@ -290,6 +290,18 @@ impl Log {
         self.in_flight.front().map(|persist| persist.issued_at)
     }
 
+    /// When the newest persist up to `io` that is still under way was issued.
+    pub(super) fn issue_time(&self, io: IoId) -> Option<Micros> {
+        let covered = self.in_flight.iter().take_while(|persist| persist.io <= io);
+        covered.last().map(|persist| persist.issued_at)
+    }
+
+    /// When a persist under way was issued that ends after the entry `after`, and at `last` at the latest.
+    pub(super) fn issue_time_of_entries(&self, after: LogIndex, last: LogIndex) -> Option<Micros> {
+        let newest = self.in_flight.iter().rfind(|persist| persist.last_index <= last)?;
+        (newest.last_index > after).then_some(newest.issued_at)
+    }
+
     /// The persist that is issued next.
     pub(super) fn next_io(&self) -> IoId {
         IoId(self.last_io.0 + 1)

@@ -137,6 +137,7 @@ pub struct Raft {
     agreed_at: LogIndex,
     /// What keeps this member from leading, besides its disk.
     handicap: HealthFlags,
+    are_reads_stalled: bool,
     /// Whether this member may lead, as of the last turn.
     is_fit: bool,
     /// Whether its disk is short of space.
@@ -163,7 +164,8 @@ pub struct HealthFlags {
     pub is_disk_full: bool,
 }
 
-/// Hashes all state that affects a member's behaviour, except the random generator and what is known of links.
+/// Hashes all state that affects a member's behaviour, except the random generator and what is known of links and
+/// of the disk's speed.
 impl Hash for Raft {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Self { settings, rng: _, term, voted_for, hard_state_io, log, commit_index, .. } = self;
@@ -204,6 +206,7 @@ impl Raft {
             removed_at: None,
             agreed_at: LogIndex::ZERO,
             handicap: HealthFlags::default(),
+            are_reads_stalled: false,
             is_fit: true,
             is_short: false,
             role: Role::Follower(Follower::default()),
@@ -376,7 +379,8 @@ impl Raft {
     /// Runs once per turn of the driver's loop: checks deadlines, sends pending messages, and issues one persist for
     /// all changes.
     pub fn on_turn(&mut self, now: Micros, out: &mut Vec<Output>) {
-        self.is_fit = !self.is_disk_stalled(now) && self.handicap == HealthFlags::default();
+        let is_disk_sound = !self.is_disk_stalled(now) && !self.are_reads_stalled;
+        self.is_fit = is_disk_sound && self.handicap == HealthFlags::default();
         match &self.role {
             Role::Leader(_) => self.lead(now, out),
             Role::Follower(role) if role.election_at > now => self.forward_reads(now, out),
@@ -392,6 +396,9 @@ impl Raft {
 
     /// Everything up to the persist `io` is durable.
     pub fn on_persisted(&mut self, io: IoId, now: Micros, out: &mut Vec<Output>) {
+        if let Some(at) = self.log.issue_time(io) {
+            self.timing.persists.record(now.since(at));
+        }
         self.log.on_persisted(io);
         self.release_withheld(out);
         match &self.role {
@@ -487,10 +494,10 @@ impl Raft {
         }
     }
 
-    /// Whether a persist has been in flight for two election timeouts. A leader with such a stalled disk delays all
-    /// clients.
+    /// Whether a persist has been in flight for two election timeouts more than this disk's usual latency explains.
     fn is_disk_stalled(&self, now: Micros) -> bool {
-        let stalled_after = self.settings.election_timeout + self.settings.election_timeout;
+        let timeout = self.settings.election_timeout;
+        let stalled_after = timeout + timeout + self.disk_allowance();
         self.log.oldest_issue().is_some_and(|at| now.since(at) >= stalled_after)
     }
 }

@@ -113,6 +113,10 @@ impl Raft {
         }
     }
 
+    pub(super) fn is_hard_state_durable(&self) -> bool {
+        self.hard_state_io <= self.log.durable_io()
+    }
+
     fn hard_state(&self) -> HardState {
         HardState { term: self.term, voted_for: self.voted_for, commit: self.commit_index }
     }

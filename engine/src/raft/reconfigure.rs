@@ -153,7 +153,7 @@ impl Raft {
     fn check_caught_up(&self, node: NodeId, now: Micros) -> Result<(), ChangeError> {
         let Role::Leader(role) = &self.role else { return Ok(()) };
         let progress = role.progress(node);
-        let timeout = self.timeout_for(node);
+        let timeout = self.catch_up_timeout(node);
         // A voter with missing records would leave the voters with one copy fewer.
         let is_ready = |p: &Progress| p.is_caught_up(timeout, now) && p.standing.is_complete;
         if progress.is_some_and(is_ready) {

@@ -17,6 +17,17 @@ pub(super) enum Role {
     Leader(Leader),
 }
 
+impl Role {
+    /// The votes that this member has got in the current term, while it may still win.
+    pub(super) fn candidacy(&mut self) -> Option<&mut Votes> {
+        match self {
+            Self::Candidate(role) => Some(&mut role.votes),
+            Self::PreCandidate(role) => role.candidacy.as_mut(),
+            Self::Follower(_) | Self::Leader(_) => None,
+        }
+    }
+}
+
 #[derive(Clone, Hash, Default, Debug)]
 pub(super) struct Follower {
     /// The leader of this term, once it has been heard.
@@ -76,6 +87,8 @@ impl Votes {
 #[derive(Clone, Hash, Debug)]
 pub(super) struct PreCandidate {
     pub(super) votes: Votes,
+    /// The votes of the current term, if this member was its candidate. Late ones may still elect it.
+    pub(super) candidacy: Option<Votes>,
     pub(super) election_at: Micros,
 }
 

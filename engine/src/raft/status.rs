@@ -125,6 +125,11 @@ impl Raft {
         self.handicap = handicap;
     }
 
+    /// Sets whether disk reads hang. Call on every change.
+    pub(crate) fn set_reads_stalled(&mut self, are_stalled: bool) {
+        self.are_reads_stalled = are_stalled;
+    }
+
     /// Evicts durable entries while the cache exceeds its size limit.
     pub fn trim_cache(&mut self) {
         self.log.trim_cache(self.settings.limits.log_cache_bytes_max);

@@ -25,6 +25,13 @@ impl Raft {
         self.settings.election_timeout - self.timing.configured
     }
 
+    /// What slow disks add to the timers that wait for writes. The election timeout is not among them; see `election`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn disk_allowance(&self) -> Micros {
+        self.timing.persists.allowance()
+    }
+
     /// The election timeout and the round trips.
     #[must_use]
     pub fn timeout_status(&self) -> TimeoutStatus {
@@ -68,6 +75,11 @@ impl Raft {
         let round_trip = self.timing.round_trip(node).filter(|_| self.timing.is_adaptive);
         let own = stretched(self.timing.configured, round_trip.unwrap_or_default());
         own.max(self.settings.election_timeout)
+    }
+
+    /// The time within which a member that keeps up has made new entries durable.
+    pub(super) fn catch_up_timeout(&self, node: NodeId) -> Micros {
+        self.timeout_for(node) + self.disk_allowance()
     }
 
     /// How long a leader stays without a quorum. On lossy links all followers are bound to stall at once some time.

@@ -1,7 +1,8 @@
-//! What a member has measured of its links, and the arithmetic from round trips to timeouts.
+//! What a member has measured of its links and its disk, and the arithmetic from round trips to timeouts.
 //!
 //! Pure bookkeeping; sets no timer. Next: `timeout`, which does.
 
+use crate::disk_latency::DiskLatency;
 use crate::ids::NodeId;
 use crate::limits::{ELECTION_TIMEOUT_DEFAULT, ROUND_TRIP_MAX};
 use crate::time::Micros;
@@ -64,6 +65,9 @@ pub(super) struct Timing {
     pub(super) stalled_at: Option<Micros>,
     /// The version of the membership that the timeout in force reflects.
     pub(super) membership_version: u64,
+    /// How long it takes until a persist is durable or, on a leader, committed by the others. A leader is thus measured
+    /// by their disks if those are faster.
+    pub(super) persists: DiskLatency,
 }
 
 impl Timing {
@@ -75,6 +79,7 @@ impl Timing {
             samples: BTreeMap::new(),
             stalled_at: None,
             membership_version: 0,
+            persists: DiskLatency::default(),
         }
     }
 

@@ -5,9 +5,9 @@
 //! knows. Next: `election` for the target's side.
 
 use super::message::Body;
-use super::progress::Progress;
+use super::progress::{Flow, Progress};
 use super::role::{Role, Transfer};
-use super::{Output, Raft, TransferError};
+use super::{HealthFlags, Output, Raft, TransferError};
 use crate::ids::NodeId;
 use crate::probes;
 use crate::time::Micros;
@@ -18,7 +18,8 @@ const PAUSE_TIMEOUTS: u64 = 10;
 
 impl Raft {
     /// Starts a transfer to `to`, or else to the best voter, and returns the target; `None` if that is this member. The
-    /// transfer ends with a new leader, or with [`Output::TransferEnded`] within an election timeout.
+    /// transfer ends with a new leader, or with [`Output::TransferEnded`] within an election timeout, or later on slow
+    /// disks.
     ///
     /// # Errors
     /// The target cannot lead, or there is none.
@@ -38,7 +39,7 @@ impl Raft {
         if to == self.settings.node {
             return Ok(None);
         }
-        let until = now + self.settings.election_timeout;
+        let until = now + self.settings.election_timeout + self.disk_allowance();
         let Role::Leader(role) = &mut self.role else { panic!("only a leader hands over") };
         match role.transfer {
             Some(transfer) if transfer.to == to => return Ok(Some(to)),
@@ -70,7 +71,7 @@ impl Raft {
         able.max_by_key(|(_, progress)| rank(progress)).map(|(node, _)| *node)
     }
 
-    /// Tells the target to campaign once it has everything; gives up after an election timeout.
+    /// Tells the target to campaign once it has everything, or gives up when the time is over.
     pub(super) fn continue_transfer(&mut self, now: Micros, out: &mut Vec<Output>) {
         let last_index = self.log.last_index();
         let again_at = now + self.settings.heartbeat_interval;
@@ -109,9 +110,13 @@ impl Raft {
             (true, true) | (false, false) => is_higher,
         };
         let is_preferred = is_preferred
-            && progress.is_caught_up(self.settings.election_timeout, now)
+            && progress.is_caught_up(self.settings.election_timeout + self.disk_allowance(), now)
             && self.has_committed_in_term();
-        if self.is_fit && !is_preferred {
+        // When all disks become slow at once, the successor may just not have reported it yet.
+        let is_no_better = progress.match_index <= self.log.durable_index()
+            && self.handicap == HealthFlags::default()
+            && !self.are_reads_stalled;
+        if (self.is_fit || is_no_better) && !is_preferred {
             return;
         }
         if self.transfer(Some(to), now, out).is_ok()
@@ -142,6 +147,29 @@ impl Raft {
         }
         self.become_follower(self.term, None, now, out);
         true
+    }
+
+    /// A leader whose reads hang cannot transfer leadership to a follower that needs entries from its disk. So it steps
+    /// down, and leaves the election to the others. Returns whether it did.
+    pub(super) fn step_down_if_unable_to_read(
+        &mut self,
+        now: Micros,
+        out: &mut Vec<Output>,
+    ) -> bool {
+        let Role::Leader(role) = &self.role else { return false };
+        let needs_disk = |it: &Progress| it.is_fetching || matches!(it.flow, Flow::Snapshot(_));
+        let is_stuck = self.are_reads_stalled
+            && self.successor(now).and_then(|to| role.progress(to)).is_some_and(needs_disk)
+            && self.can_others_elect(now);
+        if is_stuck {
+            self.become_follower(self.term, None, now, out);
+        }
+        is_stuck
+    }
+
+    /// Whether a quorum of the other voters is reachable.
+    fn can_others_elect(&self, now: Micros) -> bool {
+        self.quorum_of(false, false, |it| it.is_near(self.settings.election_timeout, now))
     }
 
     /// The leader hands over to this member.

@@ -280,7 +280,8 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     }
     positions.save_at_shutdown(driver.replica.raft().vouched_by());
     edges.flush().await;
-    stop::seal_log(driver.replica.shut_down(), &mut driver.disk, &mut disk_done).await;
+    let allowance = driver.replica.raft().disk_allowance();
+    stop::seal_log(driver.replica.shut_down(), allowance, &mut driver.disk, &mut disk_done).await;
     Ok(())
 }
 

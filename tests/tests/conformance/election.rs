@@ -6,7 +6,8 @@ use engine::raft::{Body, Message, RoleName};
 use engine::time::Micros;
 use tests::group::Group;
 use tests::messages::{
-    append, append_of, position, pre_vote_request, pre_vote_response, vote_request, vote_response,
+    append, append_of, position, pre_vote_request, pre_vote_response, timeout_now, vote_request,
+    vote_response,
 };
 use tests::raft_disk::{RaftDisk, records};
 use tests::single_raft::SingleRaft;
@@ -403,8 +404,8 @@ fn a_vote_for_oneself_after_a_lost_election_does_not_count() {
     let mut solo = SingleRaft::in_role(RoleName::PreCandidate, 3, 1, &[]);
     solo.is_disk_slow = true;
     solo.hear(2, pre_vote_response(2, true));
-    solo.time_out();
-    solo.hear(2, pre_vote_response(3, true));
+    solo.hear(2, append(2, position(0, 0), 0, Vec::new()));
+    solo.hear(2, timeout_now(2));
     solo.hear(2, vote_response(3, true));
     solo.flush(1);
     assert_eq!(solo.standing(), (RoleName::Candidate, 3, Some(1)), "term 2 is durable, not 3");

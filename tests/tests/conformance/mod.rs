@@ -20,6 +20,7 @@ mod pre_vote;
 mod reads;
 mod replication;
 mod safety;
+mod slow_disks;
 mod snapshots;
 mod terms;
 mod transfer;

@@ -43,6 +43,7 @@ mod secured;
 mod senders;
 mod server;
 mod shell;
+mod slow_disks;
 mod support;
 mod text;
 mod threads;

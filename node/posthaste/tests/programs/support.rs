@@ -352,7 +352,12 @@ impl Cluster {
         flags: &[&str],
     ) {
         let script = format!("ulimit -d {} && exec \"$0\" \"$@\"", bytes >> 10);
-        let mut command = command_of(Path::new("sh"), &["-c", &script]);
+        self.start_node_under(node, &["sh", "-c", &script], flags);
+    }
+
+    /// Starts a node through a command that executes its further arguments.
+    pub(crate) fn start_node_under(&mut self, node: NodeId, wrapper: &[&str], flags: &[&str]) {
+        let mut command = command_of(Path::new(wrapper[0]), &wrapper[1..]);
         command.arg(&self.server).args(["start", "--data", &self.data(node)]).args(flags);
         let process = Process::spawn(command);
         process.wait_for_line("log recovered");

@@ -14,10 +14,10 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::timeout;
 
-/// A leader stops after this time even if the transfer has not finished, plus the time that network latency adds to the
-/// election timeout.
+/// A leader stops after this time even if the transfer has not finished, plus the allowances for far links and slow
+/// disks.
 const HANDOVER_TIMEOUT: Micros = Micros::from_secs(1);
-/// How long a stalled disk may delay the shutdown.
+/// How long a stalled disk may delay the shutdown, plus the allowance for a slow one.
 const SEAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The request token of the leadership transfer at shutdown. `clients` never allocates a token this high.
@@ -42,9 +42,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             return;
         }
         log::info!("transferring leadership before shutdown");
-        self.stopping = Some(Stopping {
-            until: now + HANDOVER_TIMEOUT + self.replica.raft().distance_allowance(),
-        });
+        let raft = self.replica.raft();
+        let until = now + HANDOVER_TIMEOUT + raft.distance_allowance() + raft.disk_allowance();
+        self.stopping = Some(Stopping { until });
         self.step(Input::Client { token: HANDOVER_TOKEN, request: Request::Transfer { to: None } });
     }
 
@@ -82,6 +82,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
 
 pub(super) async fn seal_log(
     mut shutdown: Shutdown,
+    allowance: Micros,
     disk: &mut impl DiskPort,
     done: &mut UnboundedReceiver<JobDone>,
 ) {
@@ -92,7 +93,8 @@ pub(super) async fn seal_log(
         }
         shutdown.outcome()
     };
-    if !matches!(timeout(SEAL_TIMEOUT, sealing).await, Ok(Some(true))) {
+    let limit = SEAL_TIMEOUT + Duration::from_micros(allowance.0);
+    if !matches!(timeout(limit, sealing).await, Ok(Some(true))) {
         log::warn!(
             "the log is not sealed, because the disk is full, slow or failing; the next start recovers as after a crash"
         );

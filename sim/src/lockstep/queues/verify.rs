@@ -230,8 +230,8 @@ impl World<'_, QueueTest> {
     fn check_leader_health(&mut self, node: u64) -> CheckResult {
         let (now_us, machine) = (self.now_us, &self.nodes[node_index(node)]);
         let Some(raft) = machine.replica.as_ref().map(Replica::raft) else { return Ok(()) };
-        // Twice the current election timeout, which adapts to the round-trip time.
-        let patience = raft.election_timeout() + raft.election_timeout();
+        // Both adapt: the election timeout to the round-trip time, and the allowance to disks that are always slow.
+        let patience = raft.election_timeout() + raft.election_timeout() + raft.disk_allowance();
         let waits = machine.drive.durable.waits(machine.clock.now(now_us).monotonic);
         // A leader does not wait for the writes of repaired records.
         let is_repairing = || machine.drive.is_struck && !machine.reports_no_damage();
