@@ -182,7 +182,7 @@ step_upgrades() {
     while read -r level; do
         sweep lockstep $((3000000000 + level * 1000000)) 60
         sweep madsim $((3000000000 + level * 1000000)) 20
-    done < <(grep -oP 'level: \K\d+' sim/src/releases.rs)
+    done < <(grep -oP 'level: \K\d+' sim/src/support/releases.rs)
 }
 
 step_schedules() { sweep madsim 20 200 --workload schedules; }

@@ -6,7 +6,7 @@
 //! background writes wait for the client's next request. Never looks into the node: a message is live from its receipt
 //! until the client acknowledges it. Next: `engine::storage` for the cleaning that is measured.
 
-use crate::disk::SimDisk;
+use crate::hardware::disk::SimDisk;
 use engine::api::{Request, Response, Token};
 use engine::host::{self, Host, Session};
 use engine::limits::{LEASE_MILLIS_MAX, Limits, SLACK_BYTES, SNAPSHOT_LOG_BYTES};

@@ -5,7 +5,8 @@
 //! only by runners that see individual requests. Never checks anything. Next: `oracle` for the rules that check a
 //! history.
 
-use crate::request::Request;
+pub(crate) mod request;
+
 use bytes::Bytes;
 use engine::agreement::Agreement;
 use engine::api::CommandError;
@@ -15,6 +16,7 @@ use engine::queue::{Command, Query, Reply, Sent};
 use engine::raft::Membership;
 use engine::record::EntryKind;
 use engine::timekeeping::TimeChange;
+use request::Request;
 
 /// What a client asked for.
 #[derive(Clone, PartialEq, Debug)]

@@ -11,75 +11,53 @@
 //!
 //! # Map
 //!
-//! Read from the top. The last row can be skipped: only the command line imports it.
+//! Each folder imports only those above it. Most public modules are in one of them, and are exported from the root.
 //!
-//! | what | modules |
-//! |---|---|
-//! | parts | [`streams`] of random numbers, the [`disk`], its [`damage`] and the [`damage_budget`] |
-//! | scenario | [`scenario`] and its [`line_parser`]; requests of clients ([`workload`]) and the operator ([`admin`]) |
-//! | worlds | [`lockstep`], `madsim`, `processes` |
-//! | rules | `request`, [`history`], [`oracle`], [`outcome`]; the black-box `contract` |
-//! | many runs | [`sweep`], [`watchdog`], [`coverage`] with its `bounds`, [`clocks`], [`corpus`], the search `explore`, and the command line, [`cli`] |
-//! | explaining a failure | [`trace`], [`report`], [`shrink`], [`determinism`]; for typed machines, `harness` |
-//! | tools to skip | the model [`check`], planted bugs ([`mutants`]), [`bench`](mod@bench) |
+//! | folder | what | public modules |
+//! |---|---|---|
+//! | `support`, `hardware` | random numbers; the disk and its corruption | [`streams`], [`line_parser`], [`disk`], [`damage`] |
+//! | `history`, `scenario`, `trace` | the input of a run, and what it records | [`history`], [`scenario`], [`trace`] |
+//! | `workloads` | what clients, applications and the operator do | [`workload`], [`admin`] |
+//! | `checkers` | the rules, and the verdict | [`oracle`], [`outcome`], [`coverage`], [`clocks`] |
+//! | `sweep` | runs many seeds | [`sweep`] |
+//! | `worlds` | run a scenario, and inject its faults | [`lockstep`], `madsim`, `processes`, [`damage_budget`] |
+//! | `search` | finds and shrinks failures | [`corpus`], [`shrink`], [`determinism`], [`watchdog`], [`mutants`] |
+//! | `report`, `harness` | explain a run; test typed state machines | [`report`] |
+//! | `check`, `bench`, `cli` | the model checker, measurements, and the command line | [`check`], [`bench`](mod@bench), [`cli`] |
 
-pub mod admin;
 pub mod bench;
-mod bounds;
 pub mod check;
+mod checkers;
 pub mod cli;
-pub mod clocks;
 mod compat;
-#[doc(hidden)]
-pub mod contract;
-pub mod corpus;
-pub mod coverage;
-pub mod damage;
-pub mod damage_budget;
-pub mod determinism;
-mod difference;
-pub mod disk;
-mod explore;
-mod fixed_hash;
+#[cfg(test)]
+mod fixtures;
+mod hardware;
 #[doc(hidden)]
 pub mod harness;
 pub mod history;
-mod injector;
-pub mod lockstep;
-pub use lockstep::state_machine;
-#[cfg(feature = "sim")]
-pub mod madsim;
-#[cfg(feature = "sim")]
-pub use madsim::app;
-#[cfg(test)]
-mod fixtures;
-pub mod line_parser;
-pub mod mutants;
-pub mod oracle;
-pub mod outcome;
-#[cfg(all(feature = "processes", not(feature = "sim")))]
-pub mod processes;
-#[cfg(any(feature = "sim", feature = "processes"))]
-mod real_nodes;
-#[doc(hidden)]
-pub mod releases;
 pub mod report;
-mod request;
 pub mod scenario;
-pub mod shrink;
-pub mod streams;
+mod search;
+mod support;
 pub mod sweep;
-mod terminal;
 pub mod trace;
-pub mod watchdog;
-mod wire;
-pub mod workload;
-mod world;
+mod workloads;
+mod worlds;
 
+pub use checkers::{clocks, coverage, oracle, outcome};
 pub use compat::envelope;
-
+pub use hardware::{damage, disk};
+pub use search::{corpus, determinism, mutants, shrink, watchdog};
+pub use support::{line_parser, streams};
+pub use workloads::{admin, workload};
+#[cfg(feature = "sim")]
+pub use worlds::madsim::{self, app};
+#[cfg(all(feature = "processes", not(feature = "sim")))]
+pub use worlds::processes;
+pub use worlds::{damage_budget, lockstep, lockstep::state_machine};
 #[doc(hidden)]
-pub use {damage_budget as atlas, line_parser as words};
+pub use {damage_budget as atlas, line_parser as words, support::releases, workloads::contract};
 
 #[cfg(all(feature = "sim", not(madsim)))]
 compile_error!(

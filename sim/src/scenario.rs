@@ -64,7 +64,7 @@ pub use streams::TcpFaultSettings;
 pub use workload_kind::WorkloadKind;
 pub use world::World;
 
-use crate::streams::MILLION;
+use crate::support::streams::MILLION;
 use engine::ids::{ClusterId, GroupId, NodeId};
 use engine::limits::{self, Limits};
 use engine::raft::Membership;

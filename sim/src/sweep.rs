@@ -3,7 +3,7 @@
 //! Owns the thread pool, sharding across machines, and the seed loop of users' tests. Each seed runs on one thread;
 //! results are reported in seed order. Next: `cli::run` prints them.
 
-use crate::outcome::{Outcome, Verdict};
+use crate::checkers::outcome::{Outcome, Verdict};
 use crate::scenario::Scenario;
 use crate::trace::Trace;
 use std::cell::{Cell, RefCell};

@@ -10,7 +10,7 @@ pub mod step;
 #[doc(hidden)]
 pub use self::format as phrase;
 
-use crate::line_parser::Seconds;
+use crate::support::line_parser::Seconds;
 use core::fmt;
 #[doc(hidden)]
 pub use step::Sign;

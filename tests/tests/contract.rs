@@ -96,7 +96,7 @@ fn the_checker_rejects_level_8() {
 
 #[test]
 fn the_checker_imports_only_the_standard_library() {
-    let folder = std::path::Path::new("../sim/src/contract");
+    let folder = std::path::Path::new("../sim/src/workloads/contract");
     let parts = std::fs::read_dir(folder.join("checker"))
         .expect("a folder")
         .flatten()

@@ -6,7 +6,7 @@
 
 use super::form::{DigestContext, IdPermutations, PermutationDigests};
 use super::member::{Input, Member, MemberConfig, MemberSummary, SentMessage};
-use crate::fixed_hash::DeterministicHash;
+use crate::support::fixed_hash::DeterministicHash;
 use crate::sweep::catch_panic;
 use engine::ids::NodeId;
 use engine::raft::{ChangeRequest, Message};

@@ -3,7 +3,7 @@
 //! Next: `check::run`, which runs the check.
 
 use super::{Bounds, End, Limits, Profile, Progress, Report, Witness, run, seconds};
-use crate::terminal::{print_line, spinner};
+use crate::support::terminal::{print_line, spinner};
 use clap::Args;
 use serde_json::json;
 use std::io::IsTerminal;

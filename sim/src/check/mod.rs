@@ -32,7 +32,7 @@ mod tests;
 pub use profile::{Bounds, Profile};
 pub use properties::Witness;
 
-use crate::terminal::{round_to_hundredths, threads};
+use crate::support::terminal::{round_to_hundredths, threads};
 use model::{RaftGroupModel, SharedSearchState};
 use properties::CoverageFlags;
 use serde_json::{Value, json};

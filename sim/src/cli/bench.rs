@@ -2,10 +2,10 @@
 
 use super::{print_line, progress_bar};
 use crate::bench::{self, DISK_OVERHEAD_BYTES_MAX, Load};
-use crate::lockstep::{self, Run};
-use crate::oracle;
+use crate::checkers::oracle;
 use crate::scenario::Scenario;
 use crate::trace::Trace;
+use crate::worlds::lockstep::{self, Run};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::time::{Duration, Instant};

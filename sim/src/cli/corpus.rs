@@ -1,9 +1,9 @@
 //! `sim corpus`: selects the high-coverage scenarios that multi-seed runs mutate.
 
 use super::{World, print_line, progress_bar, run, threads};
-use crate::corpus::{Corpus, choose, scenario_files};
-use crate::coverage::Coverage;
+use crate::checkers::coverage::Coverage;
 use crate::scenario::Scenario;
+use crate::search::corpus::{Corpus, choose, scenario_files};
 use crate::sweep::{self, Seeds, Shard};
 use clap::Args;
 use std::fs;

@@ -1,13 +1,13 @@
 //! `sim explore`: runs a coverage-guided search on several threads. Next: `explore` for what it tries.
 
 use super::{Workloads, World, shrink};
-use crate::explore::directory::{CorpusDirectory, RunningFile};
-use crate::explore::{Input, Search};
-use crate::outcome::{Outcome, Verdict};
-use crate::shrink::Target;
+use crate::checkers::outcome::{Outcome, Verdict};
+use crate::search::explore::directory::{CorpusDirectory, RunningFile};
+use crate::search::explore::{Input, Search};
+use crate::search::shrink::Target;
+use crate::search::watchdog::Watchdog;
+use crate::support::terminal::{print_line, round_to_hundredths, spinner, threads};
 use crate::sweep::run_guarded;
-use crate::terminal::{print_line, round_to_hundredths, spinner, threads};
-use crate::watchdog::Watchdog;
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};

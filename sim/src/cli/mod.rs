@@ -14,10 +14,10 @@ pub mod run;
 pub mod shrink;
 mod workloads;
 
-use crate::outcome::Outcome;
+use crate::checkers::outcome::Outcome;
 use crate::scenario::Scenario;
-use crate::terminal::{print_line, progress_bar, threads};
-use crate::world::read_scenario;
+use crate::support::terminal::{print_line, progress_bar, threads};
+use crate::worlds::read_scenario;
 use clap::Args;
 use serde_json::json;
 use std::fmt;

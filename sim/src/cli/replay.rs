@@ -1,9 +1,9 @@
 //! `sim replay`: runs a scenario twice, compares the runs, and prints the trace.
 
 use super::{OneRun, print_line, verdict_json};
-use crate::determinism::run_twice_and_compare;
 use crate::report::compact::CompactLogPrinter;
 use crate::scenario::Scenario;
+use crate::search::determinism::run_twice_and_compare;
 use crate::sweep;
 use crate::trace::{LineSink, StepCallback, line_formatting_reader};
 use clap::Args;

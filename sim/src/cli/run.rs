@@ -1,15 +1,15 @@
 //! `sim run`: runs a range of seeds, one seed, or one scenario file.
 
 use super::{ScenarioSource, Workloads, World, print_line, progress_bar, threads, verdict_json};
-use crate::clocks::{ClockErrorHistogram, Clocks};
-use crate::corpus::Corpus;
-use crate::coverage::Coverage;
-use crate::outcome::{Outcome, RunStats};
-#[cfg(all(feature = "processes", not(feature = "sim")))]
-use crate::processes::command;
+use crate::checkers::clocks::{ClockErrorHistogram, Clocks};
+use crate::checkers::coverage::Coverage;
+use crate::checkers::outcome::{Outcome, RunStats};
+use crate::search::corpus::Corpus;
+use crate::search::watchdog::Watchdog;
+use crate::support::terminal::round_to_hundredths;
 use crate::sweep::{self, Seeds, Shard};
-use crate::terminal::round_to_hundredths;
-use crate::watchdog::Watchdog;
+#[cfg(all(feature = "processes", not(feature = "sim")))]
+use crate::worlds::processes::command;
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;

@@ -1,11 +1,11 @@
 //! `sim shrink`: minimises a failing scenario.
 
 use super::{OneRun, ScenarioSource, World, print_line};
-use crate::outcome::Outcome;
+use crate::checkers::outcome::Outcome;
 use crate::scenario::Scenario;
-use crate::shrink::apart::{self, ScenarioSubprocess};
-use crate::shrink::{self, Progress, Search, Target};
-use crate::terminal::spinner;
+use crate::search::shrink::apart::{self, ScenarioSubprocess};
+use crate::search::shrink::{self, Progress, Search, Target};
+use crate::support::terminal::spinner;
 use clap::Args;
 use serde_json::json;
 use std::path::{Path, PathBuf};

@@ -6,7 +6,7 @@
 //! describe request in a browse of zero messages, and a read of topics in a list of zero queues. Envelopes never reach a
 //! node, because the simulator's runners encode and decode requests here.
 
-use crate::request::Request;
+use crate::history::request::Request;
 use engine::hlc::Hlc;
 use engine::ids::{MessageId, Position};
 use engine::queue::{

@@ -3,13 +3,13 @@
 //! The search is bounded by a number of runs, so a seed always gives the same report. Next: `crate::report` for the
 //! page that a named seed gets.
 
-use crate::lockstep::state_machine::case::Case;
-use crate::outcome::{Outcome, Verdict};
+use crate::checkers::outcome::{Outcome, Verdict};
 use crate::report::{self, page::Caption};
 use crate::scenario::{DiskSettings, EngineSettings, EventLoopScheduling, Network};
-use crate::shrink::{Target, thin};
+use crate::search::shrink::{Target, thin};
 use crate::sweep::{self, SEED_VARIABLE};
 use crate::trace::{NodeEventKind, Step, Trace, TraceEventKind};
+use crate::worlds::lockstep::state_machine::case::Case;
 use std::fmt::{self, Write};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};

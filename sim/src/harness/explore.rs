@@ -1,11 +1,11 @@
 //! The coverage-guided search for a typed machine. Next: `explain`, which runs and reports each case.
 
 use super::explain::{Runner, run_and_explain};
-use crate::coverage::Coverage;
-use crate::explore::feedback::Feedback;
-use crate::lockstep::state_machine::case::Case;
-use crate::streams::Stream;
+use crate::checkers::coverage::Coverage;
+use crate::search::explore::feedback::Feedback;
+use crate::support::streams::Stream;
 use crate::sweep;
+use crate::worlds::lockstep::state_machine::case::Case;
 use std::ops::Range;
 use std::sync::Arc;
 

@@ -5,10 +5,10 @@
 mod explain;
 mod explore;
 
-pub use crate::lockstep::state_machine::application::{
+pub use crate::worlds::lockstep::state_machine::application::{
     Application, ClientStep, ReplyFormat, ReplyOf,
 };
-pub use crate::lockstep::state_machine::case::{Case, Round};
-pub use crate::lockstep::state_machine::subject::run_case;
+pub use crate::worlds::lockstep::state_machine::case::{Case, Round};
+pub use crate::worlds::lockstep::state_machine::subject::run_case;
 pub use explain::{Failure, find_and_explain};
 pub use explore::explore;

@@ -7,7 +7,7 @@ pub mod compact;
 pub mod page;
 pub mod recording;
 
-use crate::outcome::{Outcome, Verdict};
+use crate::checkers::outcome::{Outcome, Verdict};
 use crate::scenario::Scenario;
 use crate::sweep;
 use crate::trace::{NodeEventKind, Step, Trace, TraceEventKind};

@@ -4,7 +4,7 @@
 //! it is embedded as JSON with every `<` escaped, and displayed as text.
 
 use super::recording::Recording;
-use crate::outcome::{Outcome, Verdict};
+use crate::checkers::outcome::{Outcome, Verdict};
 use crate::trace::NodeEventKind;
 use serde::Serialize;
 use serde_json::json;

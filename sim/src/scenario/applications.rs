@@ -2,7 +2,7 @@
 
 use super::exclusions::FaultClass;
 use super::{EngineSettings, Fault, Scenario, Workload, WorkloadKind};
-use crate::streams::Stream;
+use crate::support::streams::Stream;
 
 pub(crate) const OUTAGE_MS_MIN: u64 = 7_000;
 /// The time that the applications have to drain their queues after the faults.

@@ -4,9 +4,9 @@
 
 use super::topics::TOPIC_CAPACITY_BOUNDS;
 use super::{Fault, Scenario, ScenarioError, TimedFault, check_range};
-use crate::bounds;
-use crate::damage::Decay;
-use crate::streams::Stream;
+use crate::hardware::damage::Decay;
+use crate::support::bounds;
+use crate::support::streams::Stream;
 use engine::bound::BoundDeclaration;
 use engine::bound::lowered::LoweredBoundsGuard;
 

@@ -5,7 +5,7 @@
 
 use super::exclusions::{Ingredient, reason_to_exclude};
 use super::{Fault, Scenario, TimedFault, WorkloadKind, World, compat};
-use crate::streams::Stream;
+use crate::support::streams::Stream;
 
 impl Scenario {
     /// Generates a random scenario, determined entirely by `seed`.

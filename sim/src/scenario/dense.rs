@@ -7,9 +7,9 @@ use super::draw::{
     draw_injection_points, draw_network, draw_workload,
 };
 use super::{DiskSettings, Fault, LogTimeRemedy, Network, Scenario, TimedFault, Workload};
-use crate::damage::Decay;
-use crate::releases;
-use crate::streams::Stream;
+use crate::hardware::damage::Decay;
+use crate::support::releases;
+use crate::support::streams::Stream;
 use core::ops::Range;
 
 pub(crate) const SEEDS: Range<u64> = 5_000_000_000..6_000_000_000;

@@ -1,7 +1,7 @@
 //! Faults in words, for traces and for shrunk scenarios.
 
 use super::{Fault, IoKind, IsolationTrigger, LeaderFault, LogTimeRemedy};
-use crate::damage::Decay;
+use crate::hardware::damage::Decay;
 use core::fmt;
 
 fn list(nodes: &[u64]) -> String {

@@ -8,7 +8,7 @@ use super::{
     Admin, BuggifyPoint, DiskSettings, EngineSettings, EventLoopScheduling, InjectionPoints,
     LatencyDistribution, Mix, Network, PoorLink, Scenario, TcpFaultSettings, Workload,
 };
-use crate::streams::Stream;
+use crate::support::streams::Stream;
 
 impl Scenario {
     pub(super) fn for_operations(seed: u64) -> Self {

@@ -4,7 +4,7 @@
 //! `injector` for how they are injected.
 
 use super::WorkloadKind;
-use crate::damage::Decay;
+use crate::hardware::damage::Decay;
 use engine::timekeeping::TimeRequest;
 use serde::{Deserialize, Serialize};
 

@@ -5,7 +5,7 @@
 
 use super::physics::has_performance_model;
 use super::{Admin, EngineSettings, Fault, Scenario, TimedFault, Workload};
-use crate::streams::Stream;
+use crate::support::streams::Stream;
 
 /// Longest fault phase, in milliseconds.
 const FAULTS_MS_MAX: u64 = 10_000;

@@ -6,7 +6,7 @@
 use super::draw::convergence_timeout_ms;
 use super::physics::PERFORMANCE_MODEL_SEEDS;
 use super::{EngineSettings, Fault, Scenario};
-use crate::streams::Stream;
+use crate::support::streams::Stream;
 
 const ROUNDS: u64 = 2;
 

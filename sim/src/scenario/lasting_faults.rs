@@ -5,7 +5,7 @@
 
 use super::liveness::RECONNECT_MS;
 use super::{Fault, IoKind, LatencyDistribution, LeaderFault, Network, Scenario};
-use crate::streams::Stream;
+use crate::support::streams::Stream;
 
 /// A duration that outlasts every fault phase.
 const FOR_EVER_MS: u64 = 86_400_000;

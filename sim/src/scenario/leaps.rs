@@ -3,7 +3,7 @@
 //! Next: `oracle::true_spans` for the rules.
 
 use super::{Fault, LogTimeRemedy, Network, Scenario, TimedFault, Workload};
-use crate::streams::Stream;
+use crate::support::streams::Stream;
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;

@@ -6,8 +6,8 @@
 
 use super::topics::TOPIC_SEEDS;
 use super::{Fault, Scenario, TimedFault};
-use crate::releases::Release;
-use crate::streams::Stream;
+use crate::support::releases::Release;
+use crate::support::streams::Stream;
 use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
 use engine::ids::NodeId;
 
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn the_seeds_of_a_release_mix_only_its_level_with_the_newest() {
-        for release in crate::releases::RELEASES {
+        for release in crate::support::releases::RELEASES {
             for scenario in release.upgrade_seeds().take(20).map(Scenario::from_seed) {
                 let levels = [1, 2, 3].map(|life| scenario.level(NodeId(1), life));
                 assert_eq!(levels[0], release.level, "seed {}", scenario.seed);

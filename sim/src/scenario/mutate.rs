@@ -5,7 +5,7 @@
 
 use super::draw::convergence_timeout_ms;
 use super::{Fault, Scenario, TimedFault};
-use crate::streams::Stream;
+use crate::support::streams::Stream;
 
 impl Scenario {
     /// A copy with another seed, and with some settings and faults redrawn.

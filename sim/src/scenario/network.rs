@@ -3,7 +3,7 @@
 //! Owns the latency distributions. Never decides what happens to a message: each runner does that. Next:
 //! `lockstep::network`, `madsim::tcp_faults`.
 
-use crate::streams::Stream;
+use crate::support::streams::Stream;
 use serde::{Deserialize, Serialize};
 
 /// The network's latency and faults during the fault phase. They apply to messages between nodes, and between clients

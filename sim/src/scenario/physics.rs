@@ -37,7 +37,7 @@ impl Link {
 
     /// The time to transmit `bytes` over this link, in microseconds.
     pub(crate) fn transfer_time_us(self, bytes: u64) -> u64 {
-        crate::wire::transfer_time_us(bytes, self.bytes_per_second)
+        crate::support::wire::transfer_time_us(bytes, self.bytes_per_second)
     }
 }
 

@@ -4,8 +4,8 @@
 //! are generated in `draw`. Next: `fault` for what each fault is.
 
 use super::{Fault, IsolationTrigger, LeaderFault, Scenario, TimedFault};
-use crate::damage::Decay;
-use crate::streams::Stream;
+use crate::hardware::damage::Decay;
+use crate::support::streams::Stream;
 
 /// Clock drifts, in parts per million.
 const CLOCK_RATES_PPM: [i64; 6] = [-200_000, -20_000, -500, 500, 20_000, 200_000];

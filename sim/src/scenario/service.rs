@@ -1,7 +1,7 @@
 //! The scenarios of services that embed their nodes. No fault in them needs an operator to replace a node.
 
 use super::{Fault, Scenario};
-use crate::streams::Stream;
+use crate::support::streams::Stream;
 
 const FAULTS_MS: u64 = 8_000;
 

@@ -2,7 +2,7 @@
 //!
 //! Next: `madsim::tcp_faults` for the implementation.
 
-use crate::streams::Stream;
+use crate::support::streams::Stream;
 use serde::{Deserialize, Serialize};
 
 /// TCP faults in the fault phase; none by default. Probabilities are per read, in parts per million.

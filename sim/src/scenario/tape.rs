@@ -79,7 +79,7 @@ pub use operation::TimedDeed;
 pub(crate) use operation::step_text;
 pub use operation::{Operation, OperatorAction, ReadTarget, Stall, TimedAdminAction};
 
-use crate::line_parser::lines;
+use crate::support::line_parser::lines;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex, PoisonError};
 

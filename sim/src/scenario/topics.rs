@@ -1,7 +1,7 @@
 //! Which scenarios use topics and transactions. Next: `workload::topics` for their requests.
 
 use super::Scenario;
-use crate::streams::Stream;
+use crate::support::streams::Stream;
 use core::ops::Range;
 
 /// All of these seeds use topics, on the newest build.

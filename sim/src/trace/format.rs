@@ -4,8 +4,8 @@
 
 use super::operations;
 use super::step::{NodeEventKind, Topic, TraceEventKind};
+use crate::history::request::Request;
 use crate::history::{Action, Outcome};
-use crate::request::Request;
 use crate::scenario::Fault;
 use crate::scenario::tape::{OperatorAction, step_text};
 use engine::api::{Rejection, Response, Shortage};
@@ -425,7 +425,7 @@ pub fn response(response: &Response<Reply>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::workload::mint;
+    use crate::workloads::workload::mint;
     use engine::block::BlockBuilder;
     use engine::hlc::Hlc;
     use engine::ids::{Position, Sequence, SessionId, Term};

@@ -3,7 +3,7 @@
 //! Owns the texts and symbols that the line-by-line trace, the compact log and the HTML report share. Never influences
 //! a run. Next: `lockstep::queues::tracing` for the producer, `report` for the consumers.
 
-use crate::line_parser::Seconds;
+use crate::support::line_parser::Seconds;
 use core::fmt;
 use engine::replica::Replica;
 use engine::state_machine::StateMachine;

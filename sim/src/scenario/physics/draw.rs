@@ -4,13 +4,13 @@
 //! Bandwidth and message sizes are scaled down together, so that runs stay short: 100 kB at 64 kB/s take as long as 1
 //! MiB at 5 Mbit/s. The clients' load stays below the links' bandwidth, so that overload cannot explain a failure.
 
-use crate::bounds;
-use crate::releases::Release;
 use crate::scenario::{
     Admin, DiskSettings, EngineSettings, EventLoopScheduling, Fault, LeaderFault, Mix, Network,
     Scenario, TcpFaultSettings, TimedFault, Workload,
 };
-use crate::streams::Stream;
+use crate::support::bounds;
+use crate::support::releases::Release;
+use crate::support::streams::Stream;
 use std::ops::Range;
 
 /// A range in which every seed simulates link speeds, disk read rates or processing time.

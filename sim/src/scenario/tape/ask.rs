@@ -7,7 +7,7 @@
 use super::spec::RequestSpec;
 use super::task::Task;
 use super::topic_task::TopicTask;
-use crate::line_parser::Words;
+use crate::support::line_parser::Words;
 use core::fmt;
 use core::str::FromStr;
 use engine::ids::MessageId;

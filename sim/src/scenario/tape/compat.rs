@@ -5,7 +5,7 @@ use super::ask::{ClientOperation, Id, MessageToSend};
 use super::spec::RequestSpec;
 use super::task::Task;
 use super::topic_task::TopicTask;
-use crate::line_parser::Words;
+use crate::support::line_parser::Words;
 
 /// The reserved queue number that marks an encoded task. Each [`MessageToSend`] to it holds eight bytes of the task's
 /// text.

@@ -1,7 +1,7 @@
 //! Tape (replay script) lines that say which unsynced writes survive a power failure.
 
-use crate::disk::UnsyncedOutcome;
-use crate::line_parser::Words;
+use crate::hardware::disk::UnsyncedOutcome;
+use crate::support::line_parser::Words;
 use core::fmt;
 use core::str::FromStr;
 

@@ -1,7 +1,7 @@
 //! Tape (replay script) lines that say where disks are damaged.
 
-use crate::damage::{DamageCause, DamageLocation, Decay, FILE_KINDS};
-use crate::line_parser::Words;
+use crate::hardware::damage::{DamageCause, DamageLocation, Decay, FILE_KINDS};
+use crate::support::line_parser::Words;
 use core::fmt;
 use core::str::FromStr;
 

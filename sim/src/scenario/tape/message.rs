@@ -4,7 +4,7 @@
 //! A name says nothing of when or why a message was sent, and so survives changes of the code and of the scenario
 //! around it. Next: `lockstep::network` decides which messages are lost or delayed.
 
-use crate::line_parser::Words;
+use crate::support::line_parser::Words;
 use core::fmt;
 use core::str::FromStr;
 use engine::raft::Body;

@@ -2,7 +2,7 @@
 
 use super::Address;
 use super::ask::ClientOperation;
-use crate::line_parser::{Seconds, Words};
+use crate::support::line_parser::{Seconds, Words};
 use core::fmt;
 use core::str::FromStr;
 use engine::ids::NodeId;

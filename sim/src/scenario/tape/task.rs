@@ -4,7 +4,7 @@
 //! and converts them to requests.
 
 use super::ask::{Id, Limit, parse_millis_after};
-use crate::line_parser::Words;
+use crate::support::line_parser::Words;
 use core::fmt;
 use engine::queue::{Precondition, SendOptions, Settlement};
 

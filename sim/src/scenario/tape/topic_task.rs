@@ -7,7 +7,7 @@ use super::ask::{Limit, parse_millis_after, queue_name};
 use super::task::{
     SendSpec, TaskPrecondition, parse_list, read_settlement, settlement_text, text_if,
 };
-use crate::line_parser::Words;
+use crate::support::line_parser::Words;
 use core::fmt;
 use engine::queue::{Condition, Settlement, Target};
 

@@ -1,0 +1,4 @@
+//! The simulated disk, and the corruption of its files.
+
+pub mod damage;
+pub mod disk;

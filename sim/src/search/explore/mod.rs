@@ -1,0 +1,143 @@
+//! Coverage-guided search: decides which scenario runs next. Runs nothing and reads no clock.
+//!
+//! Each `source` of scenarios gets a fixed share of the time. A dense source draws some afresh, and makes the others by
+//! mutating those that reached rare features (`feedback`). Next: `cli::explore` for the threads and the output.
+
+pub(crate) mod directory;
+pub(crate) mod feedback;
+mod source;
+
+use crate::checkers::coverage::Coverage;
+use crate::checkers::outcome::Outcome;
+use crate::scenario::{Scenario, WorkloadKind, World};
+use crate::support::streams::Stream;
+use feedback::Feedback;
+use source::{Family, SOURCES, event_cost};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// What a run is charged when it begins, in events, so that threads spread over the sources.
+const START_EVENTS: u64 = 500;
+/// The fresh runs of a source before its first mutation. Until then every feature looks rare.
+const WARM_UP_RUNS: u64 = 20;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Input {
+    pub(crate) world: World,
+    pub(crate) scenario: Arc<Scenario>,
+}
+
+struct Source {
+    world: World,
+    family: Family,
+    share: u64,
+    spent: u64,
+    runs: u64,
+    feedback: Feedback<Scenario>,
+}
+
+pub(crate) struct Search {
+    stream: Stream,
+    /// The workloads that the user has chosen, if any.
+    workloads: Vec<WorkloadKind>,
+    /// The scenarios of earlier searches, which run first.
+    backlog: Vec<Input>,
+    sources: Vec<Source>,
+    reached: Vec<Reached>,
+}
+
+struct Reached {
+    world: World,
+    coverage: Coverage,
+    features: BTreeSet<u64>,
+}
+
+impl Search {
+    pub(crate) fn new(
+        seed: u64,
+        worlds: &[World],
+        workloads: &[WorkloadKind],
+        backlog: Vec<Input>,
+    ) -> Self {
+        let sources = SOURCES.iter().filter(|it| worlds.contains(&it.0) && it.1.can_run(workloads));
+        let sources = sources.map(|&(world, family, share)| Source {
+            world,
+            family,
+            share,
+            spent: 0,
+            runs: 0,
+            feedback: Feedback::new(),
+        });
+        let reached = worlds.iter().map(|&world| Reached {
+            world,
+            coverage: Coverage::default(),
+            features: BTreeSet::new(),
+        });
+        Self {
+            stream: Stream::new(seed, "search"),
+            workloads: workloads.to_vec(),
+            backlog,
+            sources: sources.collect(),
+            reached: reached.collect(),
+        }
+    }
+
+    pub(crate) fn backlog_len(&self) -> usize {
+        self.backlog.len()
+    }
+
+    pub(crate) fn next_input(&mut self) -> Input {
+        if let Some(input) = self.backlog.pop() {
+            return input;
+        }
+        let source = self.sources.iter_mut().min_by_key(|it| it.spent / it.share);
+        let (source, stream) =
+            (source.expect("each simulated world has sources"), &mut self.stream);
+        source.spent += START_EVENTS * event_cost(source.world);
+        let parent =
+            (source.runs >= WARM_UP_RUNS && stream.one_in(3)).then(|| source.feedback.pick(stream));
+        let scenario = match parent.flatten() {
+            Some(parent) => parent.mutate(stream),
+            None => source.family.draw(source.world, &self.workloads, stream),
+        };
+        Input { world: source.world, scenario: Arc::new(scenario) }
+    }
+
+    /// Returns whether the run passed and reached something new, and so belongs in the corpus.
+    pub(crate) fn record(&mut self, Input { world, scenario }: &Input, outcome: &Outcome) -> bool {
+        let (family, is_ok) =
+            (Family::of(*world, scenario, &self.workloads), outcome.verdict.is_ok());
+        if let Some(source) =
+            self.sources.iter_mut().find(|it| (it.world, it.family) == (*world, family))
+        {
+            source.spent += outcome.counts.events * event_cost(*world);
+            source.runs += 1;
+            if is_ok && scenario.is_dense() && scenario.tape.is_none() {
+                source.feedback.record(scenario, outcome);
+            }
+        }
+        let Some(reached) = self.reached.iter_mut().find(|it| is_ok && it.world == *world) else {
+            return false;
+        };
+        let known = reached.features.len();
+        reached.coverage.merge(&outcome.coverage);
+        reached.features.extend(outcome.coverage.features());
+        reached.features.len() > known
+    }
+
+    pub(crate) fn feature_count(&self) -> usize {
+        self.reached.iter().map(|it| it.features.len()).sum()
+    }
+
+    /// The probes of the searched worlds, and whether each was reached.
+    pub(crate) fn probes(&self) -> Vec<(String, bool)> {
+        let mut all = Vec::new();
+        for Reached { world, coverage, .. } in &self.reached {
+            all.extend(coverage.bound_probes(world.bounds_to_cover()));
+            if *world == World::Lockstep {
+                all.extend(coverage.lockstep_probes());
+            }
+        }
+        all
+    }
+}

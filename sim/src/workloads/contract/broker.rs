@@ -1,0 +1,179 @@
+//! The way from an application to a cluster.
+
+use super::tick_checker::Entry;
+use crate::history::request;
+use crate::trace::format;
+use engine::queue::{
+    self, Action, Inquiry, LeaseRef, Message, QueueFlow, QueueInfo, RemovalCause, Target,
+    TopicAction, TopicInquiry, TopicOperation, Transaction,
+};
+use std::fmt;
+use std::pin::Pin;
+
+pub(crate) type Task<'a, T = ()> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+pub(crate) trait Broker {
+    /// The time since the run began.
+    fn now_ms(&self) -> u64;
+    /// The true time, in milliseconds since 1970.
+    fn utc_ms(&self) -> u64;
+    fn sleep(&self, millis: u64) -> Task<'_>;
+    /// Makes one attempt.
+    fn call<'a>(&'a self, request: &'a Request) -> Task<'a, Answer>;
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Request {
+    Queue(&'static str, Action),
+    Topic(&'static str, TopicAction),
+    Commit(Transaction),
+    Count(&'static str),
+    Flow(&'static str),
+    /// The ticks and markers in a queue.
+    Entries(&'static str),
+    /// How many ticks a schedule has sent or skipped.
+    Ticks {
+        queue: &'static str,
+        schedule: &'static str,
+    },
+    /// By how many milliseconds an operator has set the clock back.
+    ClockCorrection,
+    /// How many subscriptions of a topic are replaying.
+    Replaying(&'static str),
+    /// Applies a definitions file, as a starting node or as an operator does.
+    Apply {
+        file: &'static str,
+        is_start: bool,
+    },
+}
+
+#[derive(PartialEq, Debug)]
+pub(crate) enum Answer {
+    /// It took effect. The number is an id or a count, if the request has one.
+    Done(u64),
+    /// Items with their leases.
+    Received(Vec<(u64, LeaseRef)>),
+    /// With their timestamps.
+    Entries(Vec<(Entry, u64)>),
+    Counts {
+        entered: u64,
+        held: u64,
+        delayed: u64,
+        dead_lettered: u64,
+    },
+    Flow {
+        entered: u64,
+        held: u64,
+        removed: u64,
+        evicted: u64,
+    },
+    /// No effect, for lack of room.
+    Full,
+    /// No effect, and a retry would have none.
+    Refused,
+    /// No effect so far.
+    Unavailable,
+    /// It may have taken effect, or may still.
+    Unknown,
+}
+
+impl Request {
+    /// The command or query that carries it; `None` if it is not one of the queues.
+    pub(crate) fn for_queues(self) -> Option<request::Request<'static>> {
+        use request::Request::{Inquiry as Read, Operation, Query, Topic, Transaction};
+        Some(match self {
+            Self::Queue(name, action) => Operation(queue::Operation::new(name, action)),
+            Self::Topic(name, action) => Topic(TopicOperation::new(name, action)),
+            Self::Commit(transaction) => Transaction(transaction),
+            Self::Count(name) => Read(Inquiry::Describe { queue: name.into() }),
+            Self::Flow(name) => Read(Inquiry::Flow(Target::Queue(name.into()))),
+            Self::Replaying(name) => {
+                Read(Inquiry::Topics(TopicInquiry::Describe { topic: name.into() }))
+            }
+            Self::Ticks { queue, schedule } => {
+                Read(Inquiry::Schedule { queue: queue.into(), name: schedule.into() })
+            }
+            Self::Entries(name) => {
+                Query(queue::Query::Browse { queue: name.into(), after: None, max: 4_096 })
+            }
+            Self::Apply { .. } | Self::ClockCorrection => return None,
+        })
+    }
+}
+
+impl fmt::Display for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self, self.clone().for_queues()) {
+            (Self::Queue(name, Action::Send(all)), _) => {
+                write!(
+                    f,
+                    "send items {:?} to {name}",
+                    Vec::from_iter(all.iter().map(|it| item_of(&it.0)))
+                )
+            }
+            (_, Some(request)) => f.write_str(&format::request(&request)),
+            (Self::Apply { file, is_start }, _) => {
+                let who = if *is_start { "a starting node" } else { "an operator" };
+                write!(f, "apply {} lines of definitions as {who}", file.lines().count())
+            }
+            _ => f.write_str("read the clock correction"),
+        }
+    }
+}
+
+impl fmt::Display for Answer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Done(0) => f.write_str("ok"),
+            Self::Done(number) => write!(f, "ok, {number}"),
+            Self::Received(all) => {
+                write!(f, "received items {:?}", Vec::from_iter(all.iter().map(|it| it.0)))
+            }
+            Self::Entries(all) => write!(f, "{} messages", all.len()),
+            Self::Counts { held, delayed, .. } => {
+                write!(f, "{held} messages, {delayed} of them delayed")
+            }
+            Self::Flow { entered, removed, .. } => {
+                write!(f, "{entered} messages entered, {removed} removed")
+            }
+            Self::Full => f.write_str("refused: no room"),
+            Self::Refused => f.write_str("refused"),
+            Self::Unavailable => f.write_str("unavailable"),
+            Self::Unknown => f.write_str("outcome unknown"),
+        }
+    }
+}
+
+impl Answer {
+    pub(crate) fn done_if(is_done: bool) -> Self {
+        if is_done { Self::Done(0) } else { Self::Refused }
+    }
+
+    pub(crate) fn of_info(it: &QueueInfo) -> Self {
+        Self::Counts {
+            entered: it.sent_total,
+            held: it.available + it.leased + it.delayed,
+            delayed: it.delayed,
+            dead_lettered: it.dead_lettered_total,
+        }
+    }
+
+    pub(crate) fn of_flow(it: &QueueFlow) -> Self {
+        Self::Flow {
+            entered: it.entered,
+            held: it.held,
+            removed: it.removed.iter().map(|(_, count)| count).sum(),
+            evicted: it
+                .removed
+                .iter()
+                .filter(|it| it.0 == RemovalCause::SizeLimit)
+                .map(|it| it.1)
+                .sum(),
+        }
+    }
+}
+
+/// The number of the item that a message carries.
+pub(crate) fn item_of(message: &Message) -> u64 {
+    String::from_utf8_lossy(&message.body).trim_end().parse().expect("every body is a number")
+}

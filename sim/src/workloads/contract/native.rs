@@ -1,0 +1,172 @@
+//! The client library as a broker, on simulated or real nodes.
+
+use super::broker::{Answer, Broker, Request, Task, item_of};
+use super::schedules::entry_of;
+use crate::support::runtime::time::{Instant, sleep};
+use client::{CallError, Client, Handle, NewMessage, Queue, QueueError, Topic};
+use engine::queue::{Action, Message, Refusal, ScheduleAction, Settled, TopicAction, Transaction};
+use node::definitions::{Definitions, Error, PlanOptions, apply_at_start, plan, record_applied};
+use std::time::Duration;
+
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A connected client.
+#[derive(Debug)]
+pub struct Native {
+    /// All applications share it.
+    pub client: Client,
+    /// The time 0 of the history.
+    pub origin: Instant,
+    /// The same, in milliseconds since 1970.
+    pub origin_utc_ms: u64,
+}
+
+impl Broker for Native {
+    fn now_ms(&self) -> u64 {
+        self.origin.elapsed().as_millis() as u64
+    }
+
+    fn utc_ms(&self) -> u64 {
+        self.origin_utc_ms + self.now_ms()
+    }
+
+    fn sleep(&self, millis: u64) -> Task<'_> {
+        Box::pin(sleep(Duration::from_millis(millis)))
+    }
+
+    fn call<'a>(&'a self, request: &'a Request) -> Task<'a, Answer> {
+        Box::pin(async move {
+            self.perform(request.clone()).await.unwrap_or_else(|error| match error {
+                QueueError::Full(_) => Answer::Full,
+                QueueError::Call(CallError::Unknown(_)) => Answer::Unknown,
+                QueueError::Call(_) | QueueError::TooOld | QueueError::Aborted(Refusal::Busy) => {
+                    Answer::Unavailable
+                }
+                _ => Answer::Refused,
+            })
+        })
+    }
+}
+
+impl Native {
+    async fn perform(&self, request: Request) -> Result<Answer, QueueError> {
+        let client = &self.client;
+        Ok(match request {
+            Request::Queue(name, action) => on_queue(client.queue(name), action).await?,
+            Request::Topic(name, action) => on_topic(client.topic(name), action).await?,
+            Request::Commit(Transaction { settle, put, .. }) => {
+                let all =
+                    settle.into_iter().fold(client.transaction(), |all, (queue, lease, how)| {
+                        all.settle(&queue, Handle(lease), how)
+                    });
+                let all = put.into_iter().fold(all, |all, it| {
+                    match (it.message.to.clone(), it.publish) {
+                        (to, Some(_)) => all.publish_with(&to, new_message(it.message), it.options),
+                        (to, None) => all.send_with(&to, new_message(it.message), it.options),
+                    }
+                });
+                all.commit().await.map(done)?
+            }
+            Request::Count(name) => Answer::of_info(&client.queue(name).describe().await?.info),
+            Request::Flow(name) => Answer::of_flow(&client.queue(name).flow().await?),
+            Request::Entries(name) => {
+                let all = client.queue(name).browse(None, 4_096).await?;
+                Answer::Entries(
+                    all.iter()
+                        .map(|it| (entry_of(&it.message), it.receipt.stamp.millis()))
+                        .collect(),
+                )
+            }
+            Request::Ticks { queue, schedule } => {
+                let it = client.queue(queue).schedule(schedule).describe().await?;
+                Answer::Done(it.sent_total + it.skipped_total)
+            }
+            Request::ClockCorrection => client
+                .timeline_status(None)
+                .await
+                .map_or(Answer::Unavailable, |it| Answer::Done(it.timeline.ahead_millis())),
+            Request::Replaying(name) => {
+                Answer::Done(client.topic(name).describe().await?.info.replaying)
+            }
+            Request::Apply { file, is_start } => {
+                apply(client, file, is_start).await.unwrap_or(Answer::Unknown)
+            }
+        })
+    }
+}
+
+fn done<T>(_: T) -> Answer {
+    Answer::Done(0)
+}
+
+fn new_message(Message { id, from, to, headers, body, .. }: Message) -> NewMessage {
+    NewMessage { id: Some(id), from, to, headers, body }
+}
+
+async fn on_queue(queue: Queue, action: Action) -> Result<Answer, QueueError> {
+    match action {
+        Action::Send(all) => queue
+            .send_many(all.into_iter().map(|(it, options)| (new_message(it), options)).collect())
+            .await
+            .map(done),
+        Action::Receive { max, mode } => {
+            let all = queue.receive(max, mode).await?;
+            Ok(Answer::Received(
+                all.iter()
+                    .map(|it| (item_of(&it.delivery.message), it.delivery.handle.0))
+                    .collect(),
+            ))
+        }
+        Action::Settle(all) => Ok(Answer::done_if(
+            queue.settle(&[(Handle(all[0].0), all[0].1)]).await? == [Settled::Done],
+        )),
+        Action::Create(settings) => queue.create(*settings).await.map(done),
+        Action::Update(settings) => queue.set(*settings).await.map(done),
+        Action::Schedule { name, action } => match (queue.schedule(name), action) {
+            (it, ScheduleAction::Set(settings)) => it.set(*settings).await.map(done),
+            (it, ScheduleAction::Pause) => it.pause().await.map(done),
+            (it, ScheduleAction::Resume) => it.resume().await.map(done),
+            (it, _) => it.delete().await.map(done),
+        },
+        Action::Purge => queue.purge().await.map(done),
+        Action::Delete => queue.delete().await.map(done),
+        Action::StartRedrive { to, per_second } => {
+            Ok(Answer::Done(queue.redrive(to.as_deref(), per_second).await?.id))
+        }
+        Action::CancelRedrive { id } => queue.cancel_redrive(id).await.map(done),
+        Action::RedriveAt { id, position, to } => {
+            queue.redrive_at(id, position, to.as_deref()).await.map(Answer::done_if)
+        }
+        Action::RemoveAt { id, position } => {
+            queue.remove_at(id, position).await.map(Answer::done_if)
+        }
+        other => unreachable!("no application asks {other:?}"),
+    }
+}
+
+async fn on_topic(topic: Topic, action: TopicAction) -> Result<Answer, QueueError> {
+    match action {
+        TopicAction::Create(settings) => topic.create(*settings).await.map(done),
+        TopicAction::Update(settings) => topic.set(*settings).await.map(done),
+        TopicAction::Delete => topic.delete().await.map(done),
+        TopicAction::Subscribe { settings, from } => {
+            Ok(Answer::Done(topic.subscribe_from(*settings, from).await?.id))
+        }
+        TopicAction::Change { id, settings } => topic.change(id, *settings).await.map(done),
+        TopicAction::Unsubscribe { id, .. } => topic.unsubscribe(id).await.map(done),
+        TopicAction::Seek { id, to, .. } => topic.seek(id, to).await.map(done),
+        other => unreachable!("no application asks {other:?}"),
+    }
+}
+
+async fn apply(client: &Client, text: &str, is_start: bool) -> Result<Answer, Error> {
+    let file = Definitions::parse(text.as_bytes()).expect("the applications' files are valid");
+    if is_start {
+        let startup = apply_at_start(client, "file", &file, LEVEL_TIMEOUT, |_| {}).await?;
+        return Ok(if startup.is_unfinished { Answer::Unknown } else { Answer::Done(0) });
+    }
+    for change in plan(client, &file, PlanOptions::default(), LEVEL_TIMEOUT).await?.changes {
+        change.perform(client).await?;
+    }
+    record_applied(client, &file).await.map(done)
+}

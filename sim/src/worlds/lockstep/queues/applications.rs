@@ -1,0 +1,328 @@
+//! The applications of the delivery contract as clients. They are one future, which is polled when a call ends or a
+//! sleep is over.
+//!
+//! Each call has a connection and a session to itself. Sans-IO, like `client`. Next: `actors` for the driver.
+
+use super::client::ClientOutput;
+use crate::checkers::oracle::{Rule, Violation};
+use crate::scenario::Scenario;
+use crate::support::streams::Stream;
+use crate::trace::TraceEventKind;
+use crate::workloads::contract::Workload;
+use crate::workloads::contract::broker::{Answer, Broker, Request, Task, item_of};
+use crate::workloads::contract::schedules::entry_of;
+use crate::worlds::lockstep::clock::EPOCH_US;
+use crate::worlds::lockstep::node::ClientRequest;
+use bytes::Bytes;
+use engine::api::{CommandError, Rejection, Response};
+use engine::block::BlockBuilder;
+use engine::ids::{Sequence, SessionId};
+use engine::queue::{LeaseRef, Message, Outcome, Refusal, Reply, Settled};
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+
+/// The number under which the applications' timer is scheduled, which no client has.
+pub(super) const APPLICATIONS_ID: u64 = u64::MAX - 2;
+/// The first pause before a refused call is retried, in microseconds. It doubles a few times.
+const RETRY_US: u64 = 4_000;
+
+type AnswerSlot = Rc<Cell<Option<Answer>>>;
+
+#[derive(Default)]
+struct Mailbox {
+    now_ms: Cell<u64>,
+    /// The end of the first sleep.
+    wake_ms: Cell<Option<u64>>,
+    /// By how much an operator has set the cluster's clock back.
+    clock_correction_ms: Cell<u64>,
+    requests: RefCell<Vec<(Request, AnswerSlot)>>,
+}
+
+#[derive(Default)]
+struct Connection {
+    /// With the sequence number of its next command.
+    session: Option<(SessionId, Sequence)>,
+    call: Option<Call>,
+}
+
+struct Call {
+    /// Its number in the trace.
+    operation: usize,
+    bytes: Bytes,
+    is_read: bool,
+    slot: AnswerSlot,
+    /// The number and the destination of the request in flight.
+    attempt: Option<(u64, u64)>,
+    attempts: u32,
+    /// When that request times out, or the next one is sent.
+    due_us: u64,
+}
+
+pub(super) struct Applications {
+    mailbox: Rc<Mailbox>,
+    run: Task<'static, Result<(), String>>,
+    pub(super) is_finished: bool,
+    connections: Vec<Connection>,
+    /// The node that is taken for the leader.
+    target: u64,
+    machines: u64,
+    timeout_us: u64,
+    stream: Stream,
+    requests: u64,
+    pub(super) calls: u64,
+    pub(super) answered: u64,
+    /// What each connection has to send.
+    pub(super) outputs: Vec<(u64, ClientOutput)>,
+    /// The calls of each connection that have begun or ended; `None` if the trace has no reader.
+    pub(super) steps: Option<Vec<(u64, TraceEventKind)>>,
+}
+
+impl Applications {
+    pub(super) fn new(scenario: &Scenario, workload: Workload, is_traced: bool) -> Self {
+        let mailbox = Rc::new(Mailbox { wake_ms: Some(0).into(), ..Mailbox::default() });
+        let (broker, judged) = (Rc::clone(&mailbox), scenario.clone());
+        Self {
+            mailbox,
+            run: Box::pin(async move { workload.run(&*broker).await.check_in(&judged) }),
+            is_finished: false,
+            connections: Vec::new(),
+            target: 1,
+            machines: scenario.machines(),
+            timeout_us: scenario.workload.request_timeout_ms * 1_000,
+            stream: Stream::new(scenario.seed, "connections"),
+            requests: 0,
+            calls: 0,
+            answered: 0,
+            outputs: Vec::new(),
+            steps: is_traced.then(Vec::new),
+        }
+    }
+
+    pub(super) fn next_wake_us(&self) -> Option<u64> {
+        let calls = self.connections.iter().filter_map(|it| Some(it.call.as_ref()?.due_us));
+        calls.chain(self.mailbox.wake_ms.get().map(|at_ms| at_ms * 1_000)).min()
+    }
+
+    /// Handles timeouts, lets the applications run, and sends what is due.
+    ///
+    /// # Errors
+    /// They have ended, and their checker has a finding.
+    pub(super) fn wake(&mut self, now_us: u64, clock_correction_ms: u64) -> Result<(), Violation> {
+        (0..self.connections.len()).for_each(|at| self.time_out(at, now_us));
+        self.mailbox.now_ms.set(now_us / 1_000);
+        self.mailbox.wake_ms.set(None);
+        self.mailbox.clock_correction_ms.set(clock_correction_ms);
+        if !self.is_finished
+            && let Poll::Ready(verdict) =
+                self.run.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+        {
+            self.is_finished = true;
+            return verdict.map_err(|what| Violation::new(Rule::Application, now_us, what));
+        }
+        for (request, slot) in self.mailbox.requests.take() {
+            self.begin(request, slot, now_us);
+        }
+        (0..self.connections.len()).for_each(|at| self.send_if_due(at, now_us));
+        Ok(())
+    }
+
+    fn begin(&mut self, request: Request, slot: AnswerSlot, due_us: u64) {
+        let idle = self.connections.iter().position(|it| it.call.is_none());
+        let at = idle.unwrap_or(self.connections.len());
+        self.connections.extend(idle.is_none().then(Connection::default));
+        let operation = self.calls as usize;
+        self.calls += 1;
+        if let Some(steps) = &mut self.steps {
+            steps.push((at as u64, TraceEventKind::Asks { operation, what: request.to_string() }));
+        }
+        let request = request.for_queues().expect("the others are answered at once");
+        let (bytes, is_read) = (request.encode().into(), request.is_read());
+        self.connections[at].call =
+            Some(Call { operation, bytes, is_read, slot, attempt: None, attempts: 0, due_us });
+    }
+
+    fn send_if_due(&mut self, at: usize, now_us: u64) {
+        let Connection { session, call: Some(call) } = &mut self.connections[at] else { return };
+        if call.due_us > now_us {
+            return;
+        }
+        let message = match *session {
+            _ if call.is_read => ClientRequest::Query(call.bytes.clone()),
+            None => ClientRequest::Propose(BlockBuilder::open_session().into()),
+            Some((session, sequence)) => {
+                let mut block = BlockBuilder::commands(session, sequence, sequence);
+                block.push(&call.bytes);
+                ClientRequest::Propose(block.finish().into())
+            }
+        };
+        self.requests += 1;
+        let (request, to) = (self.requests, self.target);
+        (call.attempt, call.due_us) = (Some((request, to)), now_us + self.timeout_us);
+        call.attempts += 1;
+        self.outputs.push((at as u64, ClientOutput::Send { to, request, call: message }));
+    }
+
+    /// A call that times out is repeated in its session, as by the client library, or given up, as by an HTTP client.
+    fn time_out(&mut self, at: usize, now_us: u64) {
+        let Some(call) = self.connections[at].call.as_mut().filter(|it| it.due_us <= now_us) else {
+            return;
+        };
+        let Some((_, from)) = call.attempt.take() else { return };
+        self.outputs.push((at as u64, ClientOutput::Disconnect { from }));
+        self.avoid(from);
+        if self.stream.one_in(2) {
+            self.give_up(at, Answer::Unknown);
+        }
+    }
+
+    fn avoid(&mut self, node: u64) {
+        if self.target == node {
+            self.target = node % self.machines + 1;
+        }
+    }
+
+    /// Abandons the session too, because an earlier copy of the command may still take effect in it.
+    fn give_up(&mut self, at: usize, answer: Answer) {
+        self.connections[at].session = None;
+        self.end(at, answer);
+    }
+
+    fn end(&mut self, at: usize, answer: Answer) {
+        let Call { operation, slot, .. } = self.connections[at].call.take().expect("it has a call");
+        self.answered += u64::from(answer != Answer::Unknown);
+        if let Some(steps) = &mut self.steps {
+            steps.push((at as u64, TraceEventKind::IsTold { operation, what: answer.to_string() }));
+        }
+        slot.set(Some(answer));
+    }
+
+    /// Handles the response to request `number`; [`wake`](Self::wake) has to follow.
+    ///
+    /// # Errors
+    /// The response is not valid for its request.
+    pub(super) fn handle_response(
+        &mut self,
+        now_us: u64,
+        connection: u64,
+        number: u64,
+        response: Response<Reply>,
+    ) -> Result<(), Violation> {
+        let at = connection as usize;
+        let Connection { session, call: Some(call) } = &mut self.connections[at] else {
+            return Ok(());
+        };
+        let Some((_, node)) = call.attempt.take_if(|it| it.0 == number) else { return Ok(()) };
+        call.due_us = now_us + (RETRY_US << call.attempts.min(6));
+        match response {
+            Response::SessionOpened(id) => {
+                (*session, call.due_us) = (Some((id, Sequence(1))), now_us)
+            }
+            Response::Applied { results, bodies, .. } => match &results[..] {
+                [Ok(reply)] => {
+                    *session = session.map(|(id, sequence)| (id, sequence.next()));
+                    self.end(at, decode(reply, &bodies));
+                }
+                [Err(CommandError::SessionExpired)] => self.give_up(at, Answer::Unknown),
+                other => {
+                    let explanation = format!("client {connection} got {other:?} to one command");
+                    return Err(Violation::new(Rule::ExactlyOnce, now_us, explanation));
+                }
+            },
+            Response::Answer { reply, bodies, .. } => self.end(at, decode(&reply, &bodies)),
+            Response::Invalid { reply, .. } => self.give_up(at, decode(&reply, &[])),
+            Response::Rejected(
+                Rejection::NotLeader { leader: Some(leader) }
+                | Rejection::Transferring { to: leader },
+            ) if leader.0 <= self.machines => {
+                self.target = leader.0;
+            }
+            Response::Rejected(Rejection::Full { .. }) => {}
+            Response::Rejected(_)
+            | Response::Unknown { .. }
+            | Response::BodyMissing { is_lost: false, .. } => {
+                self.avoid(node);
+            }
+            other => {
+                let explanation = format!("client {connection} got {other:?}");
+                return Err(Violation::new(Rule::Integrity, now_us, explanation));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Broker for Mailbox {
+    fn now_ms(&self) -> u64 {
+        self.now_ms.get()
+    }
+
+    fn utc_ms(&self) -> u64 {
+        EPOCH_US / 1_000 + self.now_ms()
+    }
+
+    fn sleep(&self, millis: u64) -> Task<'_> {
+        let until = self.now_ms() + millis;
+        Box::pin(poll_fn(move |_| {
+            if until <= self.now_ms() {
+                return Poll::Ready(());
+            }
+            self.wake_ms.update(|first| Some(first.map_or(until, |it| it.min(until))));
+            Poll::Pending
+        }))
+    }
+
+    fn call<'a>(&'a self, request: &'a Request) -> Task<'a, Answer> {
+        let slot = AnswerSlot::default();
+        match request {
+            Request::Apply { .. } => slot.set(Some(Answer::Refused)),
+            Request::ClockCorrection => {
+                slot.set(Some(Answer::Done(self.clock_correction_ms.get())))
+            }
+            _ => self.requests.borrow_mut().push((request.clone(), Rc::clone(&slot))),
+        }
+        Box::pin(poll_fn(move |_| slot.take().map_or(Poll::Pending, Poll::Ready)))
+    }
+}
+
+fn decode(reply: &Reply, bodies: &[Bytes]) -> Answer {
+    let messages = bodies.iter().map(|it| Message::decode(it).expect("a body is a message"));
+    if let Reply::Browsed(all) = reply {
+        return Answer::Entries(
+            messages
+                .zip(all)
+                .map(|(message, it)| (entry_of(&message), it.receipt.stamp.millis()))
+                .collect(),
+        );
+    }
+    // The cluster has not reached its level yet.
+    let Some(outcome) = Outcome::of(reply) else { return Answer::Unavailable };
+    match outcome {
+        Outcome::Refused(Refusal::Busy) => Answer::Unavailable,
+        Outcome::Refused(_) | Outcome::PutRefused { .. } | Outcome::BadValue(_) => Answer::Refused,
+        Outcome::Full(_) => Answer::Full,
+        Outcome::Received { token, handouts, .. } => {
+            let items = messages.map(|it| item_of(&it));
+            Answer::Received(
+                items
+                    .zip(
+                        handouts
+                            .iter()
+                            .map(|it| LeaseRef { position: it.delivered.position, token }),
+                    )
+                    .collect(),
+            )
+        }
+        Outcome::Settled(all) => Answer::done_if(all == [Settled::Done]),
+        Outcome::Described(it) => Answer::of_info(&it.info),
+        Outcome::Flow(it) => Answer::of_flow(&it),
+        Outcome::Topic(it) => Answer::Done(it.info.replaying),
+        Outcome::Schedules(all) => {
+            all.first().map_or(Answer::Refused, |it| Answer::Done(it.sent_total + it.skipped_total))
+        }
+        Outcome::Redrive(it) => Answer::Done(it.id),
+        Outcome::Subscribed { id, .. } => Answer::Done(id),
+        _ => Answer::Done(0),
+    }
+}
