@@ -1,10 +1,13 @@
 //! Logging to standard error, and the handling of panics.
 //!
-//! A full disk, a rotated file or a dead logger must not stop a node, let alone all nodes at once: a line that cannot
+//! A full disk, a rotated file or a dead or hanging logger must not stop a node, let alone all nodes at once: a line that cannot
 //! be written is dropped. A panic, however, ends the process. If it ended only its task, the node would look healthy
 //! and do half its work; a crash is safe, and a supervisor sees it.
 
+mod backlog;
+
 use crate::settings::LogFormat;
+use backlog::Backlog;
 use server::escape::Escaped;
 use std::fmt;
 use std::io::IsTerminal;
@@ -22,6 +25,8 @@ const LOG_TARGETS: [&str; 2] = ["node", "client"];
 /// The code with which Rust programs end after a panic.
 const PANIC_CODE: i32 = 101;
 
+static BACKLOG: Backlog = Backlog::new();
+
 /// Installs the logger and the panic hook.
 pub(super) fn start_log(format: LogFormat) {
     let wanted = std::env::var_os(FILTER_VARIABLE).map(|text| text.to_string_lossy().into_owned());
@@ -32,7 +37,7 @@ pub(super) fn start_log(format: LogFormat) {
     };
     // Reporting a failed write would fail too, and panic.
     let lines = tracing_subscriber::fmt::layer().log_internal_errors(false);
-    let lines = lines.with_writer(std::io::stderr);
+    let lines = lines.with_writer(|| &BACKLOG);
     let log = tracing_subscriber::registry().with(filter);
     match format {
         LogFormat::Human => {
@@ -47,10 +52,26 @@ pub(super) fn start_log(format: LogFormat) {
         }
         LogFormat::Json => log.with(lines.json().flatten_event(true)).init(),
     }
+    let write = || {
+        loop {
+            if let dropped @ 1.. = BACKLOG.write_to(&mut std::io::stderr()) {
+                tracing::warn!(
+                    "dropped {dropped} log lines, because standard error was not read in time"
+                );
+            }
+        }
+    };
+    let writer = std::thread::Builder::new().name("log".to_owned()).stack_size(256 << 10);
+    writer.spawn(write).expect("a node cannot run without threads");
     if let Some(trouble) = trouble {
         tracing::warn!("{trouble}; logging at level info");
     }
     exit_process_on_panic();
+}
+
+/// Waits briefly until all lines have been written.
+pub(super) fn flush_log() {
+    BACKLOG.wait_until_written();
 }
 
 /// Keeps each event on one line, by escaping control characters in its fields.
@@ -93,6 +114,7 @@ fn parse_filter(text: &str) -> Result<Targets, String> {
 fn exit_process_on_panic() {
     let tell = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
+        flush_log();
         tell(panic);
         std::process::exit(PANIC_CODE);
     }));

@@ -121,6 +121,7 @@ pub fn main() -> ExitCode {
         Command::Completions(completions) => completions.run(),
         Command::Man(man) => man.run(),
     };
+    log::flush_log();
     match done.and_then(|code| print::check_stdout_writes().map(|()| code)) {
         Ok(code) => code,
         Err(failure) => {

@@ -9,7 +9,7 @@ use client::Client;
 use engine::ids::NodeId;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
 use std::fs::File;
-use std::io::Read;
+use std::io::{Read, Write};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
@@ -43,10 +43,22 @@ async fn send(client: &Client, bytes: usize) {
 
 #[tokio::test]
 async fn nodes_whose_log_cannot_be_written_elect_a_new_leader_and_serve() {
+    serve_with_log(|| File::options().write(true).open("/dev/full").unwrap().into()).await;
+}
+
+#[tokio::test]
+async fn nodes_whose_log_is_not_read_elect_a_new_leader_and_serve() {
+    let (_reader, mut full) = std::io::pipe().unwrap();
+    rustix::io::ioctl_fionbio(&full, true).unwrap();
+    while full.write(&[0; 4_096]).is_ok() {}
+    rustix::io::ioctl_fionbio(&full, false).unwrap();
+    serve_with_log(|| full.try_clone().unwrap().into()).await;
+}
+
+async fn serve_with_log(log: impl Fn() -> Stdio) {
     let cluster = Cluster::init(3);
     let start = |node| {
-        let full = File::options().write(true).open("/dev/full").unwrap();
-        Node::start(command(&["start", "--data", &cluster.data(NodeId(node))]).stderr(full))
+        Node::start(command(&["start", "--data", &cluster.data(NodeId(node))]).stderr(log()))
     };
     let mut nodes: Vec<Node> = (1..=3).map(start).collect();
     let client = cluster.connect().await;
