@@ -72,7 +72,9 @@ impl AcceptedDownReason {
 fn is_injected(error: &DiskError, disk: &SimDisk) -> bool {
     let is_of = |file: FileName| disk.injuries().contains(&(file, FileDamageKind::Bytes));
     let is_damaged = error.is_damage() && FileName::parse(&error.file).is_some_and(is_of);
-    is_damaged || disk.was_made_to_fail(error)
+    // A corrupt tail is closed by a new segment, which needs space.
+    let is_unrepairable = error.is_full && disk.injuries().iter().any(|(file, _)| is_segment(file));
+    is_damaged || is_unrepairable || disk.was_made_to_fail(error)
 }
 
 /// Whether a segment is intact, but does not continue the log because an earlier segment is damaged.

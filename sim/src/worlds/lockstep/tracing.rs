@@ -72,7 +72,7 @@ fn unreported_transitions(before: &NodeState, after: &NodeState) -> Vec<(NodeEve
         found.push((NodeEventKind::Starts, format!("starts incarnation {}", after.life)));
     }
     if !is_up && !was_up && after.life != before.life {
-        found.push((NodeEventKind::Refuses, "cannot start: its disk is corrupt".to_owned()));
+        found.push((NodeEventKind::Refuses, "cannot start on its faulty disk".to_owned()));
     }
     match (before.role == Role::Paused, after.role == Role::Paused) {
         (false, true) => found.push((NodeEventKind::Pauses, "is paused".to_owned())),

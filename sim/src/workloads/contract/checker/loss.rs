@@ -21,7 +21,7 @@ impl Queue<'_> {
             && !is_discarded
             && !self.may_be_abandoned(self.name)
             && !self.may_expire(send)
-            && !(arrival.is_replayed && send.message.ttl_ms.is_some())
+            && (!arrival.is_replayed || send.message.ttl_ms.is_none())
             && !all.iter().any(|it| self.may_hold_up_its_group(&it.send, send))
             && !self.may_have_failed_for_good(&send.message)
             && !self.may_be_evicted(send, all)
