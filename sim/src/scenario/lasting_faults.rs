@@ -3,7 +3,7 @@
 //! The earlier faults are repaired. Then a minority gets any faults, and all disks may become slow, for longer than the
 //! others may take to make progress. Next: `liveness` for what is required meanwhile.
 
-use super::liveness::RECONNECT_MS;
+use super::liveness::{LOG_CACHE_BYTES_MIN, RECONNECT_MS};
 use super::{Fault, IoKind, LatencyDistribution, LeaderFault, Network, Scenario};
 use crate::support::streams::Stream;
 
@@ -38,9 +38,10 @@ impl Scenario {
 
     pub(super) fn add_lasting_faults(&mut self, stream: &mut Stream) {
         self.bound_latency();
-        // The progress limit allows for no small window or work budget.
+        // The progress limit allows for no small window or work budget, and for no fault that waits for an event.
         self.faults.retain(|timed| {
-            !timed.fault.is_whole_run_setting() && !matches!(timed.fault, Fault::SlowIo { .. })
+            !timed.fault.is_whole_run_setting()
+                && !matches!(timed.fault, Fault::SlowIo { .. } | Fault::Ambush { .. })
         });
         let drawn = core::mem::take(&mut self.engine);
         if stream.one_in(4) {
@@ -49,7 +50,7 @@ impl Scenario {
         }
         stream.maybe_pick(3, &mut self.engine.snapshot_log_bytes, &[8_000, 64_000]);
         if !stream.one_in(4) {
-            self.engine.log_cache_bytes_max = stream.pick(&[0, 1_000, 2_000, 2_000]);
+            self.engine.log_cache_bytes_max = stream.pick(&[0, 1_000]);
         }
         stream.maybe_pick(3, &mut self.engine.segment_bytes_max, &[4_096, 16_384]);
         let repaired_ms = self.faults_ms;
@@ -124,6 +125,10 @@ impl Scenario {
         let mut delay_ms = stream.pick(&SLOW_IO_DELAYS_MS);
         if io == IoKind::Read && stream.one_in(2) {
             delay_ms = FOR_EVER_MS;
+        }
+        if io == IoKind::Read {
+            self.engine.log_cache_bytes_max =
+                self.engine.log_cache_bytes_max.max(LOG_CACHE_BYTES_MIN);
         }
         for node in 1..=self.nodes {
             self.add(at_ms, Fault::SlowIo { node, io, delay_ms, for_ms: FOR_EVER_MS });

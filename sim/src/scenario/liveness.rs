@@ -10,6 +10,8 @@ use std::ops::Range;
 
 /// A disk whose operations take longer than this counts as hanging.
 const SLOW_IO_MS_MAX: u64 = 2_000;
+/// With a smaller cache, each new entry is read from disk for each node, so slow reads multiply the latency of writes.
+pub(super) const LOG_CACHE_BYTES_MIN: usize = 2_000;
 /// The time that nodes and clients need to notice a dead connection, and to reconnect.
 pub(super) const RECONNECT_MS: u64 = 12_000;
 /// After a restart, a node may have to hear all voters before it helps to elect a leader; see
@@ -61,7 +63,6 @@ struct Conditions<'a> {
     expiring: Vec<(u64, &'a Fault)>,
     /// Whether a fault has struck whose effect is not followed here.
     is_unknown: bool,
-    is_ambushed: bool,
     /// When a fault other than of reads last ended, or was repaired.
     changed_ms: u64,
 }
@@ -104,6 +105,9 @@ impl Scenario {
     /// Whether the latency of messages and disks has a bound, and the membership is fixed.
     fn has_bounded_latency(&self) -> bool {
         let network = &self.network;
+        let is_slow_read = |fault: &Fault| {
+            matches!(fault, Fault::SlowIo { io: IoKind::Read, delay_ms: ..=SLOW_IO_MS_MAX, .. })
+        };
         (network.loss_ppm, network.straggler_ppm, self.disk.stall_ppm) == (0, 0, 0)
             && network.shape == LatencyDistribution::Uniform
             && network.latency_us_max / 100 <= self.engine.election_timeout_ms
@@ -111,6 +115,8 @@ impl Scenario {
             && !self.streams.are_rough()
             && !self.performance_model().is_enabled()
             && (self.spares, self.admin.pause_ms) == (0, 0)
+            && (self.engine.log_cache_bytes_max >= LOG_CACHE_BYTES_MIN
+                || !self.faults.iter().any(|it| is_slow_read(&it.fault)))
             && self.tape.is_none()
             && self.workload.request_timeout_ms >= self.request_timeout_ms_min()
     }
@@ -178,8 +184,7 @@ impl<'a> Conditions<'a> {
             Fault::Rejoin { node } => {
                 self.cuts.retain(|(from, to)| ![from, to].contains(&&Endpoint::Node(node)));
             }
-            Fault::Heal => (self.cuts, self.is_ambushed) = Default::default(),
-            Fault::Ambush { .. } => self.is_ambushed = true,
+            Fault::Heal => self.cuts.clear(),
             Fault::Crash { node } | Fault::Kill { node } | Fault::Stop { node } => self.stop(node),
             Fault::CrashAll => (1..=nodes).for_each(|node| self.stop(node)),
             Fault::CrashAtWrite { node, .. } | Fault::DiskError { node } => {
@@ -247,7 +252,7 @@ impl<'a> Conditions<'a> {
                 _ => faulty.extend(fault.nodes()),
             }
         }
-        let is_known = !self.is_unknown && !self.is_ambushed;
+        let is_known = !self.is_unknown;
         let is_complete =
             is_known && faulty.is_empty() && self.cuts.is_empty() && struck_leaders == 0;
         faulty.extend(unreadable);

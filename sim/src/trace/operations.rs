@@ -4,7 +4,7 @@ use super::format::{id, reply};
 use crate::scenario::tape::task::options_text;
 use engine::queue::{
     Action, LeaseRef, Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Reply,
-    ScheduleAction, SeekTo, Settlement, TopicAction, TopicOperation, Transaction,
+    Retention, ScheduleAction, SeekTo, Settlement, TopicAction, TopicOperation, Transaction,
 };
 
 fn settlement(lease: &LeaseRef, how: &Settlement) -> String {
@@ -111,6 +111,16 @@ pub(super) fn format_operation(
 fn settings(settings: &QueueSettings) -> String {
     let flags = [(settings.grouped, " grouped"), (settings.paused, " paused")];
     let mut text: String = flags.iter().filter(|flag| flag.0).map(|flag| flag.1).collect();
+    let Retention { max_age_millis, max_bytes, max_messages, max_deliveries, .. } =
+        settings.retention;
+    text.extend(max_age_millis.map(|millis| format!(" max age {millis} ms")));
+    text.extend(max_bytes.map(|bytes| format!(" max {bytes} bytes")));
+    text.extend(max_messages.map(|count| format!(" max {count} messages")));
+    text.extend(max_deliveries.map(|count| format!(" max {count} deliveries")));
+    text.extend(
+        (settings.copy_delay_millis > 0)
+            .then(|| format!(" copy delay {} ms", settings.copy_delay_millis)),
+    );
     text.extend(settings.unused_millis_max.map(|millis| format!(" unused {millis} ms")));
     text.extend(settings.retention.dead_letter.as_ref().map(|to| format!(" dead letters to {to}")));
     text.extend(settings.share_bytes.map(|bytes| format!(" quota {bytes} bytes")));

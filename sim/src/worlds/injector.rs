@@ -66,7 +66,7 @@ impl Runner {
             (Processes, Fault::CrashAll) => {
                 Approximated("SIGKILL", on_all(|node| Fault::Kill { node }))
             }
-            (_, Fault::CrashAll) => Composite(on_all(|node| Fault::Crash { node })),
+            (Madsim, Fault::CrashAll) => Composite(on_all(|node| Fault::Crash { node })),
             (Processes, &Fault::Crash { node })
             | (Lockstep | StateMachine | Processes, &Fault::Stop { node }) => {
                 Approximated("SIGKILL", vec![(0, Fault::Kill { node })])

@@ -1,8 +1,11 @@
 //! The families of scenarios from which a search draws, and their shares of its time.
 
+use crate::scenario::WorkloadKind::{
+    self, Contract, Generated, Liveness, Operations, Schedules, Tour,
+};
 use crate::scenario::World::{self, Gateway, Lockstep, Madsim};
 use crate::scenario::dense::{self, Focus};
-use crate::scenario::{PERFORMANCE_MODEL_SEEDS, Scenario, WorkloadKind};
+use crate::scenario::{PERFORMANCE_MODEL_SEEDS, Scenario};
 use crate::support::releases;
 use crate::support::streams::Stream;
 
@@ -13,35 +16,35 @@ pub(super) enum Family {
     Ordinary,
     /// Slow links, disks and processors.
     Performance,
-    Contract,
-    /// Schedules alone, which have more clock jumps. In other worlds than madsim, they count as `Contract`.
-    Schedules,
-    Tour,
+    /// This workload alone. `Contract` also stands for every other selection of applications.
+    Workload(WorkloadKind),
 }
 
 /// Each family in each world, with its share in percent.
 pub(super) const SOURCES: &[(World, Family, u64)] = &[
-    (Lockstep, Family::Dense(Focus::Queues), 6),
-    (Lockstep, Family::Dense(Focus::Topics), 6),
+    (Lockstep, Family::Dense(Focus::Queues), 5),
+    (Lockstep, Family::Dense(Focus::Topics), 5),
     (Lockstep, Family::Dense(Focus::Consensus), 8),
-    (Lockstep, Family::Dense(Focus::Storage), 6),
+    (Lockstep, Family::Dense(Focus::Storage), 5),
     (Lockstep, Family::Dense(Focus::Elections), 7),
     (Lockstep, Family::Dense(Focus::Reads), 5),
     (Lockstep, Family::Dense(Focus::LastWrite), 4),
     (Lockstep, Family::Dense(Focus::Time), 4),
     (Lockstep, Family::Ordinary, 5),
     (Lockstep, Family::Performance, 4),
-    (Lockstep, Family::Contract, 12),
+    (Lockstep, Family::Workload(Contract), 4),
+    (Lockstep, Family::Workload(Generated), 9),
+    (Lockstep, Family::Workload(Liveness), 4),
     (Madsim, Family::Dense(Focus::Queues), 2),
     (Madsim, Family::Dense(Focus::Topics), 3),
     (Madsim, Family::Dense(Focus::Consensus), 3),
-    (Madsim, Family::Ordinary, 4),
+    (Madsim, Family::Ordinary, 3),
     (Madsim, Family::Performance, 3),
-    (Madsim, Family::Contract, 2),
-    (Madsim, Family::Schedules, 2),
-    (Gateway, Family::Ordinary, 8),
-    (Gateway, Family::Tour, 3),
-    (Gateway, Family::Contract, 3),
+    (Madsim, Family::Workload(Contract), 2),
+    (Madsim, Family::Workload(Schedules), 2),
+    (Gateway, Family::Ordinary, 7),
+    (Gateway, Family::Workload(Tour), 3),
+    (Gateway, Family::Workload(Contract), 3),
 ];
 
 /// The processor time of an event, relative to the lockstep world. Shares are of these units and not of measured
@@ -57,21 +60,22 @@ pub(super) const fn event_cost(world: World) -> u64 {
 impl Family {
     pub(super) fn can_run(self, workloads: &[WorkloadKind]) -> bool {
         workloads.iter().all(|workload| match self {
-            Self::Contract => workload.is_application(),
-            Self::Schedules => false,
-            Self::Tour => *workload == WorkloadKind::Tour,
-            _ => *workload == WorkloadKind::Operations,
+            Self::Workload(Contract) => workload.is_application(),
+            Self::Workload(own) => (own, *workload) == (Tour, Tour),
+            _ => *workload == Operations,
         })
     }
 
     pub(super) fn of(world: World, scenario: &Scenario, chosen: &[WorkloadKind]) -> Self {
-        if world == Madsim && chosen.is_empty() && scenario.workloads() == [WorkloadKind::Schedules]
-        {
-            Self::Schedules
-        } else if scenario.has_applications() {
-            Self::Contract
-        } else if scenario.runs(WorkloadKind::Tour) {
-            Self::Tour
+        let workloads = scenario.workloads();
+        if workloads != [Operations] {
+            let own = Self::Workload(workloads[0]);
+            let has_share = SOURCES.iter().any(|it| (it.0, it.1) == (world, own));
+            if has_share && workloads.len() == 1 && own.can_run(chosen) {
+                own
+            } else {
+                Self::Workload(Contract)
+            }
         } else if scenario.is_dense() {
             Self::Dense(Focus::of(scenario.seed))
         } else if PERFORMANCE_MODEL_SEEDS.contains(&scenario.seed) {
@@ -87,11 +91,6 @@ impl Family {
         chosen: &[WorkloadKind],
         stream: &mut Stream,
     ) -> Scenario {
-        let mut draw_with = |own| {
-            let seed = stream.between(0, PERFORMANCE_MODEL_SEEDS.start - 1);
-            let workloads = if chosen.is_empty() { &[own] } else { chosen };
-            world.draw_with(seed, workloads).expect("only worlds that run them are searched")
-        };
         match self {
             Self::Dense(focus) => {
                 let mut scenario = world.draw(focus.draw_seed(stream));
@@ -101,9 +100,11 @@ impl Family {
                 }
                 scenario
             }
-            Self::Schedules => draw_with(WorkloadKind::Schedules),
-            Self::Contract => draw_with(WorkloadKind::Contract),
-            Self::Tour => draw_with(WorkloadKind::Tour),
+            Self::Workload(own) => {
+                let seed = stream.between(0, PERFORMANCE_MODEL_SEEDS.start - 1);
+                let workloads = if chosen.is_empty() { &[own] } else { chosen };
+                world.draw_with(seed, workloads).expect("only worlds that run them are searched")
+            }
             Self::Ordinary | Self::Performance => loop {
                 let seeds = match self {
                     Self::Performance => PERFORMANCE_MODEL_SEEDS,

@@ -43,6 +43,7 @@ impl<T: SimulationTest> World<'_, T> {
                 self.node(node).drive.slow_io.add(io, delay_ms, until_us);
             }
             Fault::Crash { node } => self.crash(node, true),
+            Fault::CrashAll => (1..=machines).for_each(|node| self.crash(node, true)),
             Fault::Kill { node } => self.crash(node, false),
             Fault::Restart { node } => T::start_node(self, node)?,
             Fault::Resume { node } => self.resume(node),

@@ -290,7 +290,9 @@ impl SimulationTest for QueueTest {
     }
 
     fn end_turn(world: &mut World<Self>, node: u64) -> CheckResult {
-        if world.node(node).driver.idle_turns > SPIN_TURNS_MAX {
+        // At its lowest work budget, log truncation takes a turn for each entry.
+        let turns_max = u64::from(SPIN_TURNS_MAX) + world.committed.log().last_index().0;
+        if u64::from(world.node(node).driver.idle_turns) > turns_max {
             let explanation = format!("node {node} turns without end and does nothing");
             return world.fail(Rule::Progress, explanation);
         }
