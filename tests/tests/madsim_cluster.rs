@@ -144,7 +144,7 @@ fn readers_that_stand_still_or_never_read_hold_up_nobody_else() {
     let waits = Arc::new(AtomicUsize::new(0));
     let counted = waits.clone();
     let trace = Trace::readable(Box::new(move |line| {
-        counted.fetch_add(usize::from(line.contains("nobody reads")), Ordering::Relaxed);
+        counted.fetch_add(usize::from(line.contains("TCP window is full")), Ordering::Relaxed);
     }));
     let run = |scenario: &Scenario| run_traced(scenario, trace);
     let run = run_well(&scenario, World::Madsim, run, |run| &run.outcome.verdict);

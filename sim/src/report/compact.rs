@@ -233,7 +233,7 @@ fn term_and_commit(state: &NodeState) -> String {
 fn legend() -> Vec<String> {
     let signs =
         NodeEventKind::ALL.map(NodeEventKind::meaning).map(|(sign, what)| format!("{sign} {what}"));
-    let lines = ["┃ leads", "│ follows", "┆ wants to lead", ". stands still"].map(str::to_owned);
+    let lines = ["┃ leader", "│ follower", "┆ candidate", ". paused"].map(str::to_owned);
     let others = ["* something else", "... things that went well"].map(str::to_owned);
     let mut legend = vec![String::new()];
     for meaning in signs.into_iter().chain(lines).chain(others) {

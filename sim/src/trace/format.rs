@@ -8,6 +8,7 @@ use crate::history::request::Request;
 use crate::history::{Action, Outcome};
 use crate::scenario::Fault;
 use crate::scenario::tape::{OperatorAction, step_text};
+use engine::access::AccessChange;
 use engine::api::{Rejection, Response, Shortage};
 use engine::block::{Block, BlockKind};
 use engine::engine::RoleName;
@@ -82,12 +83,18 @@ pub fn event(event: &Event, has_led: bool) -> TraceEventKind {
 fn describe_disk_space(shortage: Option<&Shortage>) -> String {
     shortage.map_or_else(
         || "has free disk space again".to_owned(),
-        |why| format!("is out of disk space: {why:?}"),
+        |it| {
+            format!(
+                "rejects sends: {} of {} voters are low on disk space",
+                it.short.len(),
+                it.voters
+            )
+        },
     )
 }
 
 /// Formats a membership: its voters, preceded by the outgoing ones in a joint configuration, and its learners.
-fn members(membership: &Membership) -> String {
+pub(crate) fn members(membership: &Membership) -> String {
     let list = |nodes: &mut dyn Iterator<Item = u64>| {
         nodes.map(|node| format!("n{node}")).collect::<Vec<_>>().join(" ")
     };
@@ -315,6 +322,26 @@ fn command(command: &Command) -> String {
     }
 }
 
+/// Describes a change of the users.
+pub(crate) fn access_change(change: &AccessChange) -> String {
+    match change {
+        AccessChange::Add { name, .. } => format!("add user {name}"),
+        AccessChange::SetRights { name, .. } => format!("set the permissions of user {name}"),
+        AccessChange::Renew { name, .. } => format!("renew the token of user {name}"),
+        AccessChange::Remove { name } => format!("remove user {name}"),
+        other => format!("{other:?}"),
+    }
+}
+
+/// Describes the outcome of the operator's discarding a torn write.
+pub(crate) fn discarded_torn_write(result: &Result<bool, impl std::fmt::Display>) -> String {
+    match result {
+        Ok(true) => "the operator discards a torn write at the end of the log".to_owned(),
+        Ok(false) => "the operator finds no torn write to discard".to_owned(),
+        Err(error) => format!("the operator cannot discard a torn write: {error}"),
+    }
+}
+
 /// Describes a read.
 #[must_use]
 pub fn query(query: &Query) -> String {
@@ -387,7 +414,7 @@ pub fn reply(reply: &Reply) -> String {
         Reply::Moved { bodies, .. } => {
             format!("{} message bodies, some relocated by compaction", bodies.len())
         }
-        Reply::Invalid(why) => format!("invalid: {why:?}"),
+        Reply::Invalid(why) => format!("invalid: {why}"),
     }
 }
 

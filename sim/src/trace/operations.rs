@@ -136,7 +136,7 @@ fn settings(settings: &QueueSettings) -> String {
 
 pub(super) fn outcome(outcome: &Outcome) -> String {
     match *outcome {
-        Outcome::Refused(refusal) => format!("refused: {refusal:?}"),
+        Outcome::Refused(refusal) => format!("refused: {refusal}"),
         Outcome::Full(ref full) => format!("refused: {full}"),
         Outcome::Sent(ref all) => reply(&Reply::SentMany(all.iter().map(|it| it.sent).collect())),
         Outcome::Received { token, until, ref handouts } => {
@@ -160,7 +160,7 @@ pub(super) fn outcome(outcome: &Outcome) -> String {
             format!("committed {}; {copies} copies", reply(&sent))
         }
         Outcome::PutRefused { ordinal, refusal } => {
-            format!("message {ordinal} refused: {refusal:?}")
+            format!("message {ordinal} refused: {refusal}")
         }
         Outcome::Subscribed { id, .. } => format!("subscription {id}"),
         Outcome::Topic(ref it) => {

@@ -1,6 +1,7 @@
 //! Writes the changes of the nodes' states to the readable trace. Next: `crate::trace` for the steps.
 
 use super::node::Node;
+use super::queues::USERS_CLIENT_ID;
 use super::world::{SimulationTest, World};
 use crate::scenario::tape::Address;
 use crate::trace::{NodeEventKind, NodeState, Party, Role, Step, TraceEventKind};
@@ -10,6 +11,7 @@ impl From<Address> for Party {
     fn from(address: Address) -> Self {
         match address {
             Address::Node(node) => Self::Node(node),
+            Address::Client(USERS_CLIENT_ID) => Self::Program("user".to_owned()),
             Address::Client(client) => Self::Client(client),
             Address::Operator => Self::Operator,
         }

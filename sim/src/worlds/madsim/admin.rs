@@ -8,7 +8,7 @@ use super::world::{SharedWorld, kind};
 use crate::history::ChangeAnswer;
 use crate::scenario::Scenario;
 use crate::support::streams::Stream;
-use crate::trace::Party;
+use crate::trace::{Party, format};
 use crate::workloads::admin::{Operator, OperatorAction};
 use crate::worlds::real_nodes::pause::pause_us;
 use client::{CallError, Client, Options};
@@ -122,7 +122,7 @@ impl Admin {
             world.hash_event(kind::CALL, u64::MAX, [0, 0]);
             world.trace_text(
                 Party::Operator,
-                format_args!("request: {}", crate::trace::format::operator_action(&deed)),
+                format_args!("request: {}", format::operator_action(&deed)),
             );
             world.now_us()
         };
@@ -133,7 +133,18 @@ impl Admin {
         let mut world = self.shared.lock();
         let at_us = world.now_us();
         world.hash_event(kind::ANSWER, u64::MAX, [u64::from(result.is_ok()), 0]);
-        world.trace_text(Party::Operator, format_args!("response: {result:?}"));
+        let response = match &result {
+            Ok(Some(changed)) => {
+                format!(
+                    "configuration of entry {}: {}",
+                    changed.index,
+                    format::members(&changed.membership)
+                )
+            }
+            Ok(None) => "leadership transferred".to_owned(),
+            Err(error) => format!("failed: {error}"),
+        };
+        world.trace_text(Party::Operator, format_args!("response: {response}"));
         if let Some(changed) = result? {
             let (index, membership) = (changed.index, changed.membership);
             world.changes.push(ChangeAnswer { asked_us, at_us, index, membership });

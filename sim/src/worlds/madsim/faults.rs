@@ -321,7 +321,7 @@ impl Faults {
                     self.with_machine(node, |it| Store::discard_torn_write(&mut it.disk));
                 self.shared.lock().trace_text(
                     Party::Node(node),
-                    format_args!("has its torn write discarded: {discarded:?}"),
+                    format_args!("{}", crate::trace::format::discarded_torn_write(&discarded)),
                 );
                 self.restart(node);
             }

@@ -102,7 +102,7 @@ async fn wait_for_send_window(port: MachineHandle, caller: SocketAddr, wanted: u
         // No wake-up is missed after the unlock, because there is only one thread.
         let read = read.notified();
         if !std::mem::replace(&mut is_held, true) {
-            port.trace_connection("takes nothing more: nobody reads");
+            port.trace_connection("blocks: its TCP window is full");
         }
         read.await;
     }

@@ -196,7 +196,7 @@ impl Pipe {
             return Ok(());
         }
         if self.settings.flip(&mut self.flips, bytes) {
-            self.port.trace_connection("brings wrong bits");
+            self.port.trace_connection("delivers corrupt data");
         }
         let TcpFaultSettings { reset_ppm, stall_ppm, stall_us_max, half_open_ppm, .. } =
             self.settings;
@@ -205,7 +205,7 @@ impl Pipe {
             return Err(io::ErrorKind::ConnectionReset.into());
         }
         if self.stream.chance(stall_ppm) {
-            self.port.trace_connection("stands still");
+            self.port.trace_connection("stalls");
             // The proxy reads nothing during the stall, so the writing node blocks once its send window is full.
             sleep(Duration::from_micros(self.stream.between(0, stall_us_max))).await;
         }

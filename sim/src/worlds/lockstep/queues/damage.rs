@@ -180,7 +180,10 @@ impl World<'_, QueueTest> {
             if replica.raft().leader().is_none() && replica.raft().awaited_voters().any(is_lost) {
                 self.crash(node, false);
                 let discarded = Store::discard_torn_write(&mut self.node(node).drive.disk);
-                self.trace_text(node, format_args!("has its torn write discarded: {discarded:?}"));
+                self.trace_text(
+                    node,
+                    format_args!("{}", crate::trace::format::discarded_torn_write(&discarded)),
+                );
                 QueueTest::start_node(self, node)?;
             }
         }

@@ -59,7 +59,8 @@ use judge::ModelOracle;
 use peers::Payload;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use tracing::LastTraced;
-use users::{AccessControlActors, USERS_CLIENT_ID};
+use users::AccessControlActors;
+pub(super) use users::USERS_CLIENT_ID;
 use wires::{ConnectionId, FrameInTransit, Wires};
 
 /// A node counts as busy-looping after this many consecutive event-loop iterations without input or effect. Writing a

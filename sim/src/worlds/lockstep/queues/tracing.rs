@@ -5,13 +5,14 @@
 
 use super::QueueTest;
 use super::peers::Payload;
-use crate::envelope;
+use crate::history::request::Request;
 use crate::history::{OperationId, Outcome};
 use crate::scenario::tape::Address;
 use crate::trace::{NodeState, Party, Topic, TraceEventKind, format};
 use crate::worlds::lockstep::network::ArrivalDelays;
 use crate::worlds::lockstep::node::ClientRequest;
 use crate::worlds::lockstep::world::World;
+use engine::queue::{Inquiry, Query};
 
 /// The state last reported to the trace.
 #[derive(Default, Debug)]
@@ -93,7 +94,10 @@ impl World<'_, QueueTest> {
         for operation in begun {
             let one = &self.own.history.operations[operation];
             let (client, what) = (one.client, format::action(&one.action));
-            self.trace_with_role(Party::Client(client), TraceEventKind::Asks { operation, what });
+            self.trace_with_role(
+                Address::Client(client).into(),
+                TraceEventKind::Asks { operation, what },
+            );
             told.unanswered.push(operation);
         }
         told.unanswered.retain(|operation| {
@@ -103,7 +107,7 @@ impl World<'_, QueueTest> {
             }
             let (client, what) = (one.client, format::outcome(&one.outcome));
             self.trace_with_role(
-                Party::Client(client),
+                Address::Client(client).into(),
                 TraceEventKind::IsTold { operation: *operation, what },
             );
             false
@@ -119,7 +123,7 @@ fn format_call(call: &ClientRequest) -> String {
         ClientRequest::QueryStale(query) => format!("{} (stale read)", format_query(query)),
         ClientRequest::Deed(deed) => format::operator_action(deed),
         ClientRequest::OfUser(id, block) => format!("{}, as user {id}", format::block(block)),
-        ClientRequest::Access(change) => format!("{change:?}"),
+        ClientRequest::Access(change) => format::access_change(change),
         ClientRequest::Watch { query, timeout_us } => {
             format!("{}, long poll {} ms", format_query(query), timeout_us / 1_000)
         }
@@ -127,6 +131,9 @@ fn format_call(call: &ClientRequest) -> String {
 }
 
 fn format_query(query: &[u8]) -> String {
-    let query = envelope::decode_query(query);
-    query.map_or_else(|_| "a malformed query".to_owned(), |query| format::query(&query))
+    match (Inquiry::decode(query), Query::decode(query)) {
+        (Some(inquiry), _) => format::request(&Request::Inquiry(inquiry)),
+        (None, Ok(query)) => format::query(&query),
+        (None, Err(_)) => "a malformed query".to_owned(),
+    }
 }

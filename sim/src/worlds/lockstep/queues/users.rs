@@ -19,7 +19,7 @@ use engine::ids::{MessageId, Sequence, SessionId, UserId};
 use engine::queue::{Command, Reply};
 
 /// The client number that the user and the administrator share, which no ordinary client has.
-pub(super) const USERS_CLIENT_ID: u64 = u64::MAX - 1;
+pub(in crate::worlds::lockstep) const USERS_CLIENT_ID: u64 = u64::MAX - 1;
 /// An unanswered request is retried after this many microseconds.
 const REQUEST_TIMEOUT_US: u64 = 300_000;
 /// The longest pause between requests, microseconds.

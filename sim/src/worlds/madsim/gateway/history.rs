@@ -315,27 +315,104 @@ pub(super) struct History {
     pub(super) probes: Vec<ReadinessProbe>,
 }
 
+fn comma_separated(items: impl IntoIterator<Item = impl ToString>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+impl fmt::Display for SendEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.delay_s {
+            0 => self.content.fmt(f),
+            delay_s => write!(f, "{} (delay {delay_s} s)", self.content),
+        }
+    }
+}
+
+impl fmt::Display for Settlement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Delete => f.write_str("delete"),
+            Self::ChangeVisibility { timeout_s } => {
+                write!(f, "set a visibility timeout of {timeout_s} s for")
+            }
+            Self::Nack { delay_s } => write!(f, "nack, with a delay of {delay_s} s,"),
+        }
+    }
+}
+
+impl fmt::Display for TopicAction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Create => f.write_str("create the topic"),
+            Self::Subscribe { customer: None } => f.write_str("subscribe"),
+            Self::Subscribe { customer: Some(customer) } => {
+                write!(f, "subscribe, with a filter for customer {customer}")
+            }
+            Self::SetFilter { customer, .. } => write!(f, "set the filter to customer {customer}"),
+            Self::Publish(contents) => write!(f, "publish messages {}", comma_separated(contents)),
+        }
+    }
+}
+
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Send(entries) => {
-                f.write_str("Send")?;
-                entries.iter().try_for_each(|it| write!(f, " {} (in {} s)", it.content, it.delay_s))
-            }
+            Self::Send(entries) => write!(f, "send messages {}", comma_separated(entries)),
+            Self::Receive { max, visibility_s, wait_s } => write!(
+                f,
+                "receive up to {max} messages, visibility timeout {visibility_s} s, long poll {wait_s} s"
+            ),
             Self::Settle(settlement, deliveries) => {
-                write!(f, "{settlement:?}")?;
-                deliveries.iter().try_for_each(|delivery| write!(f, " {delivery}"))
+                write!(f, "{settlement} messages {}", comma_separated(deliveries))
             }
-            other => write!(f, "{other:?}"),
+            Self::Purge => f.write_str("purge"),
+            Self::DeleteQueue => f.write_str("delete the queue"),
+            Self::CreateQueue => f.write_str("create the queue"),
+            Self::SetAttribute(bytes) => write!(f, "set MaximumMessageSize to {bytes}"),
+            Self::Describe => f.write_str("describe the queue"),
+            Self::Topic(action) => action.fmt(f),
         }
     }
 }
 
 impl fmt::Display for Reply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self::Received(deliveries) = self else { return write!(f, "{self:?}") };
-        f.write_str("Received")?;
-        deliveries.iter().try_for_each(|delivery| write!(f, " {delivery}"))
+        match self {
+            Self::Sent(ids) => write!(f, "sent, with the ids {}", comma_separated(ids)),
+            Self::Received(deliveries) if deliveries.is_empty() => f.write_str("no messages"),
+            Self::Received(deliveries) => {
+                write!(f, "received messages {}", comma_separated(deliveries))
+            }
+            Self::Settled(results) => {
+                write!(
+                    f,
+                    "{} of {} succeeded",
+                    results.iter().filter(|ok| **ok).count(),
+                    results.len()
+                )
+            }
+            Self::Described(QueueDescription { available, in_flight, delayed, .. }) => {
+                write!(f, "{available} available, {in_flight} in flight, {delayed} delayed")
+            }
+            Self::Subscribed(arn) => write!(f, "subscribed as {arn}"),
+            Self::Done => f.write_str("done"),
+            Self::NoQueue => f.write_str("the queue does not exist"),
+            Self::Refused => f.write_str("refused: the invocation id was used before"),
+        }
+    }
+}
+
+impl fmt::Display for Attempt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (node, took_us) = (self.node, self.ended_us - self.began_us);
+        match self.end {
+            AttemptResult::Answered { status, .. } => {
+                write!(f, "n{node} responds with HTTP {status}")?
+            }
+            AttemptResult::GaveUp => write!(f, "the request to n{node} times out")?,
+            AttemptResult::Broken => write!(f, "the connection to n{node} fails")?,
+        }
+        write!(f, " after {took_us} µs")
     }
 }
 

@@ -116,8 +116,14 @@ impl Sdk {
         let mut call =
             Call { number, queue, action, invocation, attempts: Vec::new(), reply: None };
         self.trace(|| {
-            let (queue, action, dialect) = (queue.name(), &call.action, self.habits.dialect);
-            let what = format!("{queue}: {action} in {dialect:?}, {invocation:?}");
+            let api = match self.habits.dialect {
+                HttpApi::Sqs(Protocol::Json) => "SQS JSON protocol",
+                HttpApi::Sqs(Protocol::Query) => "SQS query protocol",
+                HttpApi::Plain => "HTTP API",
+            };
+            let id =
+                invocation.map(|it| format!(", invocation id {:x}", it.id)).unwrap_or_default();
+            let what = format!("queue {}: {} ({api}{id})", queue.name(), call.action);
             TraceEventKind::Asks { operation: number, what }
         });
         for tried in 0..self.habits.attempts_max {
@@ -283,7 +289,9 @@ impl Sdk {
         let failure = response.filter(|response| is_transient(response.status));
         self.trace(|| {
             let said = failure.map_or("", |response| response.body.trim());
-            TraceEventKind::Words(format!("call {}: {attempt:?} {said}", call.number))
+            TraceEventKind::Words(
+                format!("call {}: {attempt} {said}", call.number).trim_end().to_owned(),
+            )
         });
         if response.is_none() || failure.is_some() {
             let conditions = self.context.fault_summary();
