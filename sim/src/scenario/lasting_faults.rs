@@ -3,9 +3,11 @@
 //! The earlier faults are repaired. Then a minority gets any faults, and all disks may become slow, for longer than the
 //! others may take to make progress. Next: `liveness` for what is required meanwhile.
 
+use super::exclusions::FaultClass;
 use super::liveness::{LOG_CACHE_BYTES_MIN, RECONNECT_MS};
-use super::{Fault, IoKind, LatencyDistribution, LeaderFault, Network, Scenario};
+use super::{Fault, IoKind, LatencyDistribution, LeaderFault, Network, Scenario, TimedFault};
 use crate::support::streams::Stream;
+use std::collections::BTreeSet;
 
 /// A duration that outlasts every fault phase.
 const FOR_EVER_MS: u64 = 86_400_000;
@@ -53,10 +55,11 @@ impl Scenario {
             self.engine.log_cache_bytes_max = stream.pick(&[0, 1_000]);
         }
         stream.maybe_pick(3, &mut self.engine.segment_bytes_max, &[4_096, 16_384]);
+        let minority = self.confine_corruption((self.nodes - 1) / 2);
         let repaired_ms = self.faults_ms;
         self.add_repairs(repaired_ms);
 
-        let (mut at_ms, minority) = (repaired_ms + 9_000, (self.nodes - 1) / 2);
+        let mut at_ms = repaired_ms + 9_000;
         let faulty_nodes = match stream.below(6) {
             0 | 1 => stream.between(minority.min(1), minority),
             // A new cluster needs all its nodes to reach its feature level, which slow disks may delay.
@@ -94,6 +97,22 @@ impl Scenario {
             ..Network::default()
         };
         (self.streams, self.disk.stall_ppm) = Default::default();
+    }
+
+    /// A node with corruption counts as faulty for good, so at most `minority` nodes keep theirs. Returns how many others
+    /// may still fail.
+    fn confine_corruption(&mut self, minority: u64) -> u64 {
+        let mut corrupt = BTreeSet::new();
+        self.faults.retain(|TimedFault { fault, .. }| {
+            if fault.class() != Some(FaultClass::Corruption) {
+                return true;
+            }
+            if (corrupt.len() as u64) < minority {
+                corrupt.extend(fault.nodes());
+            }
+            fault.nodes().iter().all(|node| corrupt.contains(node))
+        });
+        minority.saturating_sub(corrupt.len() as u64)
     }
 
     fn add_repairs(&mut self, at_ms: u64) {

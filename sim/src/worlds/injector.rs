@@ -142,7 +142,11 @@ mod tests {
         let faults = faults
             .filter(|it| !it.is_whole_run_setting() && it.nodes().iter().all(|node| *node <= 3));
         faults
-            .chain([Fault::Stop { node: 1 }, Fault::Rejoin { node: 1 }])
+            .chain([
+                Fault::Stop { node: 1 },
+                Fault::Rejoin { node: 1 },
+                Fault::Chain { nodes: vec![1, 2, 3] },
+            ])
             .map(|it| (it.name(), it))
             .collect()
     }

@@ -511,7 +511,9 @@ fn a_late_flush_of_an_earlier_term_does_not_acknowledge_a_new_entry() {
     solo.hear(3, append(3, position(2, 2), 2, records(3, &[3])));
     assert_eq!(solo.log(), [1, 2, 3]);
     let old = solo.unsynced.len();
-    solo.campaign(3);
+    // Only a leadership transfer starts an election before the term is durable.
+    solo.hear(3, tests::messages::timeout_now(3));
+    solo.hear(2, tests::messages::vote_response(4, true));
     // The first flush is of the two entries of term 2, which are gone.
     solo.flush(1);
     assert_eq!((solo.raft.durable_index(), solo.commit()), (LogIndex(2), 2));
