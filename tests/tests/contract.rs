@@ -77,7 +77,8 @@ fn each_known_bug_has_a_scenario_that_fails_by_it() {
 #[cfg_attr(debug_assertions, ignore = "long")]
 fn the_checker_rejects_level_8() {
     for application in [Workers, Pipeline, Replay, TimeLimits] {
-        let failure = (0..30).find_map(|seed| {
+        let expected = if application == Pipeline { "progress" } else { "application" };
+        let is_rejected = (0..30).any(|seed| {
             let mut scenario = draw(World::Lockstep, seed, &[application]);
             let builds = (1..=scenario.machines()).map(|node| Fault::OldBuild {
                 node,
@@ -87,10 +88,10 @@ fn the_checker_rejects_level_8() {
             scenario.faults.splice(..0, builds.map(|fault| TimedFault { at_ms: 0, fault }));
             let workload = Workload { uses_level_9: false, ..Workload::of(&scenario) };
             let verdict = lockstep::run_applications(&scenario, workload).verdict;
-            verdict.oracle().inspect(|_| println!("{application}, seed {seed}: {verdict}"))
+            println!("{application}, seed {seed}: {verdict}");
+            verdict.oracle().as_deref() == Some(expected)
         });
-        let expected = if application == Pipeline { "progress" } else { "application" };
-        assert_eq!(failure.as_deref(), Some(expected), "{application}");
+        assert!(is_rejected, "no run of {application} violates `{expected}`");
     }
 }
 

@@ -133,8 +133,8 @@ fn what_a_running_node_cannot_read_it_gets_from_the_others() {
         let lines = lines(&scenario);
         let said =
             |what| lines.iter().rposition(|line| line.contains(" n2 ") && line.contains(what));
-        let lost = said("is damaged").expect("it reads its log all the time");
-        assert!(said("entries again") > Some(lost), "seed {seed}: it is whole again");
+        let lost = said("finds entry").expect("it reads its log all the time");
+        assert!(said("repair complete") > Some(lost), "seed {seed}: it is whole again");
     }
 }
 

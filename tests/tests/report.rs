@@ -91,7 +91,7 @@ fn a_page_tells_the_broken_rule_and_what_nodes_did_before() {
         format!("\"rule\":\"{}\"", violation.rule),
         format!("\"focus_us\":{}", violation.at_us),
         "{\"fault\":\"power off all nodes\"}".to_owned(),
-        "{\"turn\":[\"leads\",\"is elected in term 1\"]}".to_owned(),
+        "{\"turn\":[\"leads\",\"becomes leader in term 1\"]}".to_owned(),
         "\"sends\":".to_owned(),
         "\"state\":".to_owned(),
     ] {

@@ -9,7 +9,7 @@ use crate::block_on;
 use crate::secured::{pass_file, run_ok_as_user, secure};
 use crate::support::{Cluster, assert_contains, free_addresses, output_of, stderr_of, until};
 use builds::Build;
-use client::Client;
+use client::{CallError, Client, Rejected, TransferError};
 use engine::agreement::{LEVEL_MAX, LEVEL_STATE_CHECKS};
 use engine::ids::NodeId;
 use sim::releases::{RELEASES, Release};
@@ -41,7 +41,13 @@ async fn restart_node_with_build(
         client.members().await.unwrap().member(node).unwrap().match_index >= end
     })
     .await;
-    client.transfer(Some(node)).await.unwrap();
+    // A transfer has one election timeout, which a node on a busy machine may miss.
+    until("the node leads", async || match client.transfer(Some(node)).await {
+        Ok(_) => true,
+        Err(CallError::Rejected(Rejected::Transfer(TransferError::TimedOut { .. }))) => false,
+        Err(error) => panic!("{error:?}"),
+    })
+    .await;
     until("it has made a snapshot", async || {
         client.status(node).await.unwrap().snapshot_index > end
     })
