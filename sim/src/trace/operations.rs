@@ -4,7 +4,8 @@ use super::format::{id, reply};
 use crate::scenario::tape::task::options_text;
 use engine::queue::{
     Action, LeaseRef, Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Reply,
-    Retention, ScheduleAction, SeekTo, Settlement, TopicAction, TopicOperation, Transaction,
+    Retention, ScheduleAction, SeekTo, Settled, Settlement, TopicAction, TopicOperation,
+    Transaction,
 };
 
 fn settlement(lease: &LeaseRef, how: &Settlement) -> String {
@@ -32,7 +33,7 @@ pub(super) fn format_transaction(Transaction { settle, put, .. }: &Transaction) 
 pub(super) fn format_topic_operation(
     TopicOperation { topic, action, .. }: &TopicOperation,
 ) -> String {
-    let retains = |does| if does { ", retaining" } else { "" };
+    let retains = |does| if does { ", with retention of messages" } else { "" };
     let what = match action {
         TopicAction::Create(it) => format!("create{}", retains(it.retains())),
         TopicAction::Update(it) => format!("update{}", retains(it.retains())),
@@ -104,32 +105,38 @@ pub(super) fn format_operation(
         Precondition::Revision(revision) => {
             format!("queue {queue}: {what}, if at revision {revision}")
         }
-        _ => format!("queue {queue}: {what}, if it exists"),
+        _ => format!("queue {queue}: {what} (precondition: the queue exists)"),
     }
 }
 
 fn settings(settings: &QueueSettings) -> String {
-    let flags = [(settings.grouped, " grouped"), (settings.paused, " paused")];
+    let flags = [(settings.grouped, ", grouped"), (settings.paused, ", paused")];
     let mut text: String = flags.iter().filter(|flag| flag.0).map(|flag| flag.1).collect();
     let Retention { max_age_millis, max_bytes, max_messages, max_deliveries, .. } =
         settings.retention;
-    text.extend(max_age_millis.map(|millis| format!(" max age {millis} ms")));
-    text.extend(max_bytes.map(|bytes| format!(" max {bytes} bytes")));
-    text.extend(max_messages.map(|count| format!(" max {count} messages")));
-    text.extend(max_deliveries.map(|count| format!(" max {count} deliveries")));
+    text.extend(max_age_millis.map(|millis| format!(", max age {millis} ms")));
+    text.extend(max_bytes.map(|bytes| format!(", max {bytes} bytes")));
+    text.extend(max_messages.map(|count| format!(", max {count} messages")));
+    text.extend(max_deliveries.map(|count| format!(", max {count} deliveries")));
     text.extend(
         (settings.copy_delay_millis > 0)
-            .then(|| format!(" copy delay {} ms", settings.copy_delay_millis)),
+            .then(|| format!(", copy delay {} ms", settings.copy_delay_millis)),
     );
-    text.extend(settings.unused_millis_max.map(|millis| format!(" unused {millis} ms")));
-    text.extend(settings.retention.dead_letter.as_ref().map(|to| format!(" dead letters to {to}")));
-    text.extend(settings.share_bytes.map(|bytes| format!(" quota {bytes} bytes")));
     text.extend(
-        settings.backoff.map(|it| format!(" back-off {} to {} ms", it.first_millis, it.max_millis)),
+        settings.unused_millis_max.map(|millis| format!(", deleted if unused for {millis} ms")),
     );
-    text.extend(settings.expired_to.as_ref().map(|to| format!(" expired to {to}")));
     text.extend(
-        settings.abandon_after_millis.map(|millis| format!(" abandoned after {millis} ms")),
+        settings.retention.dead_letter.as_ref().map(|to| format!(", dead letters to {to}")),
+    );
+    text.extend(settings.share_bytes.map(|bytes| format!(", quota {bytes} bytes")));
+    text.extend(
+        settings
+            .backoff
+            .map(|it| format!(", back-off {} to {} ms", it.first_millis, it.max_millis)),
+    );
+    text.extend(settings.expired_to.as_ref().map(|to| format!(", expired messages to {to}")));
+    text.extend(
+        settings.abandon_after_millis.map(|millis| format!(", abandoned after {millis} ms")),
     );
     text
 }
@@ -143,7 +150,11 @@ pub(super) fn outcome(outcome: &Outcome) -> String {
             let deliveries = handouts.iter().map(|handout| handout.delivered).collect();
             reply(&Reply::Received { token, until, deliveries })
         }
-        Outcome::Settled(ref all) => format!("settled {all:?}"),
+        Outcome::Settled(ref all) => {
+            let done = all.iter().filter(|it| **it == Settled::Done).count();
+            let expired = all.iter().filter(|it| **it == Settled::Expired).count();
+            format!("settled {done} of {} messages; {expired} leases had expired", all.len())
+        }
         Outcome::Removed(count) => format!("removed {count} messages"),
         Outcome::Redrive(ref it) => {
             format!("redrive {} of {} messages, {:?}", it.id, it.total, it.state)

@@ -418,7 +418,7 @@ impl fmt::Display for Attempt {
 
 impl fmt::Display for Delivery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({}, delivery {})", self.content, self.id, self.receive_count)
+        write!(f, "{} (id {}, delivery {})", self.content, self.id, self.receive_count)
     }
 }
 
