@@ -383,8 +383,9 @@ impl<'a> User<'a> {
             return (0, 0);
         };
         self.record(queue, span, Fact::Counted { held, delayed, dead_lettered });
-        if let Answer::Flow { entered, held, removed, evicted } =
-            self.call(Request::Flow(queue)).await.answer
+        if self.uses_level_9
+            && let Answer::Flow { entered, held, removed, evicted } =
+                self.call(Request::Flow(queue)).await.answer
         {
             self.record(queue, span, Fact::Balanced { entered, held, removed, evicted });
         }
