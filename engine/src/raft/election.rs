@@ -8,15 +8,11 @@
 //! - and grants no pre-vote. So a term ends only once a quorum has persisted its votes, and sent them.
 //! - A candidate that times out goes on counting votes during its next pre-vote.
 //!
-//! A candidate is silent until its own vote is durable, so on slow disks a rival would nearly always split the vote. A
-//! member therefore waits for the first one to which it grants a pre-vote in a term, for a few of its own disk latencies.
-//!
 //! Next: `promises` for when a vote is durable and how a damaged member votes, `leader` for what the winner does.
 
 use super::message::{Body, Message};
 use super::quorum::Tally;
 use super::role::{Candidate, PreCandidate, Role, Votes};
-use super::timing::PreVoteGrant;
 use super::{Output, Raft, Settings};
 use crate::ids::{LogIndex, LogPosition, NodeId, Term};
 use crate::time::Micros;
@@ -27,28 +23,14 @@ impl Raft {
     #[cold]
     pub(super) fn on_election_timeout(&mut self, now: Micros, out: &mut Vec<Output>) {
         self.report_log_end(out);
-        let is_free = self.is_hard_state_durable() && self.awaited_candidate(now).is_none();
+        let is_durable = self.is_hard_state_durable();
         // A candidate must persist its vote at once; with a stalled disk it would only disrupt the others.
-        if self.may_campaign() && is_free && !self.is_disk_stalled(now) {
+        if self.may_campaign() && is_durable && !self.is_disk_stalled(now) {
             self.become_pre_candidate(now, out);
-        } else if self.may_campaign() && !is_free && self.role.candidacy().is_some() {
+        } else if self.may_campaign() && !is_durable && self.role.candidacy().is_some() {
             self.restart_election_timer(now);
         } else {
             self.become_follower(self.term, None, now, out);
-        }
-    }
-
-    /// The member that got this one's first pre-vote in this term, while it may still be persisting its candidacy.
-    fn awaited_candidate(&self, now: Micros) -> Option<NodeId> {
-        let PreVoteGrant { in_term, to, until } = self.timing.pre_vote?;
-        (in_term == self.term && now < until).then_some(to)
-    }
-
-    /// Only the first grant of a term counts, so that a member that cannot win delays the others just once.
-    fn await_candidate(&mut self, to: NodeId, now: Micros) {
-        if self.timing.pre_vote.is_none_or(|it| it.in_term != self.term) {
-            let until = now + Micros(self.disk_allowance().0 / 2);
-            self.timing.pre_vote = Some(PreVoteGrant { in_term: self.term, to, until });
         }
     }
 
@@ -197,12 +179,10 @@ impl Raft {
         out: &mut Vec<Output>,
     ) {
         self.note_asker(from, now);
-        let awaits_other = self.awaited_candidate(now).is_some_and(|it| it != from);
-        let is_free = self.is_hard_state_durable() && !self.hears_leader(now) && !awaits_other;
+        let is_free = self.is_hard_state_durable() && !self.hears_leader(now);
         let granted = is_free && asked_term > self.term && self.is_up_to_date(last);
         let body = Body::PreVoteResponse { granted };
         if granted {
-            self.await_candidate(from, now);
             out.push(Output::Send { to: from, message: Message { term: asked_term, body } });
         } else {
             // Refuse in our own term, so that a lagging member learns it and retries in a higher one. This unblocks

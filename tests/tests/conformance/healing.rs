@@ -363,13 +363,7 @@ fn whatever_happens_nobody_on_the_newest_directory_is_taken_for_an_older_copy() 
             if group.member(node).is_down {
                 group.restart(node);
             }
-            // The random steps delay persists, and a member with a slow disk may wait for a pre-candidate.
-            let waits_ms =
-                [1, 2, 3].map(|node| group.member(node).raft.disk_allowance().as_millis() / 2);
-            group.run_among(
-                &[1, 2, 3],
-                VOUCHED_BROADCAST_MS + waits_ms.into_iter().fold(0, u64::max),
-            );
+            group.run_among(&[1, 2, 3], VOUCHED_BROADCAST_MS);
             assert_eq!(older_than(&group), [None; 3], "seed {seed}");
             let ends = [1, 2, 3].map(|node| group.member(node).raft.last_index());
             assert_eq!(ends, [ends[0]; 3], "seed {seed}");

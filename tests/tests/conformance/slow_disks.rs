@@ -69,24 +69,6 @@ fn a_voter_helps_to_end_no_term_before_its_vote_is_sent() {
 }
 
 #[test]
-fn a_voter_gives_the_first_pre_candidate_of_a_term_time_to_persist_its_candidacy() {
-    let mut solo = SingleRaft::with_log(3, 1, &[1]);
-    solo.is_disk_slow = true;
-    solo.hear(2, vote_request(2, position(1, 1)));
-    solo.wait(400);
-    solo.flush(1);
-    let grants = |solo: &mut SingleRaft, to| {
-        solo.take_sent();
-        solo.ask(to, pre_vote_request(3, position(1, 1))) == [(to, pre_vote_response(3, true))]
-    };
-    assert_eq!([3, 2, 3].map(|to| grants(&mut solo, to)), [true, false, true]);
-    solo.wait(1_990);
-    assert_eq!((solo.raft.role(), grants(&mut solo, 2)), (RoleName::Follower, false));
-    solo.wait(10);
-    assert_eq!([2, 3].map(|to| grants(&mut solo, to)), [true, true], "it waits only once");
-}
-
-#[test]
 fn a_disk_that_is_always_slow_stalls_only_after_ten_times_its_usual_latency() {
     let mut solo = leader_on_slow_disk(false);
     solo.propose();
