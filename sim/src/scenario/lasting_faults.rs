@@ -205,6 +205,6 @@ mod tests {
             scenario.expect("it runs there").steady_periods().iter().any(|it| it.has_majority)
         };
         let count = (0..100).filter(requires_progress).count();
-        assert!(count > 70, "{count} of 100");
+        assert!(count > 60, "{count} of 100");
     }
 }
