@@ -18,9 +18,9 @@ mod damage;
 mod divergence;
 mod holders;
 mod links;
-mod log_positions;
 mod losses;
 mod memory;
+mod metadata_saver;
 mod opener;
 mod opening;
 mod place;
@@ -223,8 +223,12 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let mut reports = Vec::with_capacity(inputs_max);
     let mut timer = pin!(sleep_until(Instant::now()));
     let mut is_asked_to_stop = false;
-    let mut positions =
-        log_positions::PositionSaver::new(driver.dialling.claims.clone(), driver.now.monotonic);
+    let DialerContext { claims, identity, .. } = &driver.dialling;
+    let mut metadata = metadata_saver::MetadataSaver::new(
+        claims.clone(),
+        identity.address.clone(),
+        driver.now.monotonic,
+    );
     driver.run_turn()?;
     edges.wake_writers();
     while !driver.is_stopped() {
@@ -276,9 +280,14 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
             }
             return Err(error);
         }
-        positions.save_if_due(driver.now.monotonic, driver.replica.raft().vouched_by());
+        metadata.save_if_due(
+            driver.now.monotonic,
+            &driver.dialling.identity.address,
+            driver.replica.raft().vouched_by(),
+        );
     }
-    positions.save_at_shutdown(driver.replica.raft().vouched_by());
+    metadata
+        .save_at_shutdown(&driver.dialling.identity.address, driver.replica.raft().vouched_by());
     edges.flush().await;
     let allowance = driver.replica.raft().disk_allowance();
     stop::seal_log(driver.replica.shut_down(), allowance, &mut driver.disk, &mut disk_done).await;

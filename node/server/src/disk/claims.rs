@@ -40,7 +40,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::Path;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 pub use files::ClaimError;
 #[doc(hidden)]
@@ -88,12 +88,18 @@ fn or_default_with_warning<T: Default>(read: Result<T, ClaimError>) -> T {
     read.inspect_err(|error| log::warn!("{error}")).unwrap_or_default()
 }
 
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("nothing panics while it holds this lock")
+}
+
 /// The random id (claim) of this node's data directory, and the first directory id that each peer presented.
 #[derive(Debug, Default)]
 pub struct DirectoryIdRegistry {
     /// This node's directory and its id; `None` in a simulation, where no directory is ever recreated.
     own: Option<(Claim, NodeDirectory)>,
     known: Mutex<BTreeMap<NodeId, Claim>>,
+    /// Held while a new peer is recorded, so that `known` is not locked during a write. True once the node has stopped.
+    is_closed: Mutex<bool>,
     given: GivenAddresses,
 }
 
@@ -124,7 +130,7 @@ impl DirectoryIdRegistry {
         // The file of the peers' directory ids may be lost without harm: other nodes store them too, and each peer is
         // recorded again when it connects.
         let known = Mutex::new(or_default_with_warning(home.read_peer_directory_ids()));
-        Ok(Self { own: Some((claim, home)), known, given: GivenAddresses::default() })
+        Ok(Self { own: Some((claim, home)), known, ..Self::default() })
     }
 
     /// Determines and persists the node's address: the `given` one, or else the last recorded one. `others` are
@@ -163,6 +169,7 @@ impl DirectoryIdRegistry {
         if let Err(error) = home.write_address(address) {
             log::warn!("{error}; start this node with --address {address} from now on");
         }
+        log::info!("this node's address in the cluster has changed to {address}");
     }
 
     /// How far each member's log has reached, as saved by [`save_log_positions`](Self::save_log_positions).
@@ -223,8 +230,35 @@ impl DirectoryIdRegistry {
     /// The directory ids for a handshake with `callee`: this node's own, and the one that it expects `callee` to have.
     pub(crate) fn directory_ids_for(&self, callee: NodeId) -> Option<DirectoryIds> {
         let (caller, _) = self.own.as_ref()?;
-        let known = self.known.lock().expect("nothing panics while it holds this lock");
-        Some(DirectoryIds { caller: *caller, callee: known.get(&callee).copied() })
+        Some(DirectoryIds { caller: *caller, callee: self.known_id(callee) })
+    }
+
+    fn known_id(&self, peer: NodeId) -> Option<Claim> {
+        lock(&self.known).get(&peer).copied()
+    }
+
+    /// Like [`meet`](Self::meet), but waits for the disk on another thread.
+    pub(crate) async fn verify_peer(
+        self: &Arc<Self>,
+        caller: NodeId,
+        said: Option<DirectoryIds>,
+    ) -> Result<(), DirectoryMismatch> {
+        if !self.is_on_disk() || self.known_id(caller).is_some() {
+            return self.meet(caller, said);
+        }
+        let registry = self.clone();
+        #[allow(deprecated, reason = "madsim forbids it, and a simulated node has no files")]
+        let meeting = tokio::task::spawn_blocking(move || registry.meet(caller, said));
+        match meeting.await {
+            Ok(verdict) => verdict,
+            // The runtime is shutting down.
+            Err(_) => std::future::pending().await,
+        }
+    }
+
+    /// Waits for the write of [`verify_peer`](Self::verify_peer), and prevents further ones.
+    pub(crate) fn close(&self) {
+        *lock(&self.is_closed) = true;
     }
 
     /// Verifies the directory ids that a connecting peer sent. On first contact this blocks on the disk: the caller's
@@ -239,22 +273,30 @@ impl DirectoryIdRegistry {
         if said.callee.is_some_and(|expected| expected != *own) {
             return Err(DirectoryMismatch::Callee);
         }
-        let mut known = self.known.lock().expect("nothing panics while it holds this lock");
+        let compare =
+            |before| (before == said.caller).then_some(()).ok_or(DirectoryMismatch::Caller);
+        if let Some(before) = self.known_id(caller) {
+            return compare(before);
+        }
+        let is_closed = lock(&self.is_closed);
+        let mut known = lock(&self.known).clone();
         if let Some(before) = known.get(&caller) {
-            return if *before == said.caller { Ok(()) } else { Err(DirectoryMismatch::Caller) };
+            return compare(*before);
+        }
+        if *is_closed {
+            return Ok(());
         }
         if known.len() >= KNOWN_PEERS_MAX {
             known.pop_first();
         }
         known.insert(caller, said.caller);
-        let written = home.write(PEER_DIRECTORY_IDS, &encode(&*known));
-        if written.is_err() {
+        match home.write(PEER_DIRECTORY_IDS, &encode(&known)) {
+            Ok(()) => *lock(&self.known) = known,
             // A full disk must not partition the cluster. The write is retried at the peer's next connection.
-            known.remove(&caller);
-        }
-        drop(known);
-        if let Err(error) = written {
-            log::warn!("cannot save the directory id of node {caller}: {error}");
+            Err(error) => {
+                drop(is_closed);
+                log::warn!("cannot save the directory id of node {caller}: {error}");
+            }
         }
         Ok(())
     }

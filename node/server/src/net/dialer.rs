@@ -65,13 +65,9 @@ pub(crate) struct DialerContext {
 }
 
 impl DialerContext {
-    /// Adopts and persists the address that new dialers advertise for this node.
+    /// Adopts the address that new dialers advertise for this node. The driver saves it.
     pub(crate) fn adopt_address(&mut self, address: &str) {
-        if self.identity.address != address {
-            self.claims.persist_address(address);
-            log::info!("this node's address in the cluster has changed to {address}");
-            self.identity.address = address.to_owned();
-        }
+        address.clone_into(&mut self.identity.address);
     }
 
     /// Dials a peer until the returned task is dropped.

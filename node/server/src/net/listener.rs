@@ -8,7 +8,7 @@ mod admitted;
 mod requests;
 
 use crate::config::NodeConfig;
-use crate::disk::claims::{DirectoryIdRegistry, DirectoryMismatch};
+use crate::disk::claims::DirectoryMismatch;
 use crate::error::NodeError;
 use crate::log;
 use crate::log_limit::LogLimit;
@@ -224,8 +224,14 @@ impl Shared {
             Err(denial) => return self.deny(&mut wire, address, &denial).await.map(|()| None),
         };
         let DialerContext { identity, claims, levels, machine, .. } = &self.node;
-        let admitted = check_client_reads_names(&machine.name, &hello)
-            .and_then(|()| admit(identity, claims, levels, &hello, acquaintance));
+        let mut admitted = check_client_reads_names(&machine.name, &hello)
+            .and_then(|()| admit(identity, levels, &hello));
+        if let Ok((_, CallerKind::Peer { from, .. })) = admitted
+            && let Err(who) = claims.verify_peer(from, acquaintance).await
+        {
+            let node = if who == DirectoryMismatch::Caller { from } else { identity.node };
+            admitted = Err(Refusal::Forgetful { node });
+        }
         let (protocol, admission) = match admitted {
             Ok(admitted) => admitted,
             Err(refusal) => {
@@ -322,10 +328,8 @@ fn check_client_reads_names(machine: &MachineName, hello: &Hello) -> Result<(), 
 /// this node's log may lag, and a removed peer must learn of its removal.
 fn admit(
     identity: &Identity,
-    claims: &DirectoryIdRegistry,
     levels: &ProtocolLevels,
     hello: &Hello,
-    acquaintance: Option<DirectoryIds>,
 ) -> Result<(u16, CallerKind), Refusal> {
     let right_cluster = |wanted| {
         let here = identity.cluster;
@@ -347,10 +351,6 @@ fn admit(
             if !is_other || *from == NodeId::ZERO || address.len() > PEER_ADDRESS_BYTES_MAX {
                 return Err(Refusal::NotAMember { caller: *from, cluster: *cluster });
             }
-            claims.meet(*from, acquaintance).map_err(|who| match who {
-                DirectoryMismatch::Caller => Refusal::Forgetful { node: *from },
-                DirectoryMismatch::Callee => Refusal::Forgetful { node: identity.node },
-            })?;
             Ok((protocol, CallerKind::Peer { from: *from, address: address.clone() }))
         }
     }
@@ -383,14 +383,7 @@ mod tests {
     }
 
     fn refusal_of(caller: Caller) -> Option<Refusal> {
-        admit(
-            &identity(),
-            &DirectoryIdRegistry::default(),
-            &ProtocolLevels::default(),
-            &Hello::new(caller),
-            None,
-        )
-        .err()
+        admit(&identity(), &ProtocolLevels::default(), &Hello::new(caller)).err()
     }
 
     fn peer(cluster: ClusterId, from: u64, to: u64) -> Caller {
@@ -448,13 +441,7 @@ mod tests {
         hello.protocol_min = wire::PROTOCOL_MAX + 1;
         hello.protocol_max = wire::PROTOCOL_MAX + 2;
         let expected = Refusal::Protocol { min: wire::PROTOCOL_MIN, max: wire::PROTOCOL_MAX };
-        let admitted = admit(
-            &identity(),
-            &DirectoryIdRegistry::default(),
-            &ProtocolLevels::default(),
-            &hello,
-            None,
-        );
+        let admitted = admit(&identity(), &ProtocolLevels::default(), &hello);
         assert_eq!(admitted.err(), Some(expected));
     }
 }

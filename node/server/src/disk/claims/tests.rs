@@ -207,3 +207,20 @@ fn a_full_peer_table_keeps_the_newest_directory_id() {
     assert_eq!(claims.meet(CALLER, directory_ids(7, None)), Ok(()));
     assert_eq!(claims.meet(CALLER, directory_ids(8, None)), Err(DirectoryMismatch::Caller));
 }
+
+#[cfg(not(feature = "sim"))]
+#[tokio::test]
+async fn a_hanging_write_holds_up_only_the_handshake_of_the_new_peer() {
+    use std::time::Duration;
+    let home = directory_with_known_peer();
+    let claims = Arc::new(open(home.path()).unwrap());
+    // Opening a FIFO for writing blocks until it has a reader.
+    let fifo = home.path().join(format!("{}.tmp", PEER_DIRECTORY_IDS.name));
+    assert!(std::process::Command::new("mkfifo").arg(&fifo).status().unwrap().success());
+    let mut new_peer = std::pin::pin!(claims.verify_peer(NodeId(3), directory_ids(9, None)));
+    assert!(tokio::time::timeout(Duration::from_millis(50), &mut new_peer).await.is_err());
+    assert_eq!(claims.verify_peer(CALLER, directory_ids(7, None)).await, Ok(()));
+    assert_eq!(claims.directory_ids_for(NodeId(3)).unwrap().callee, None);
+    fs::read(&fifo).unwrap();
+    assert_eq!(new_peer.await, Ok(()));
+}
