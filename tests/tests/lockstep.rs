@@ -9,7 +9,7 @@ use sim::history::{Action, History, Outcome};
 use sim::lockstep::{Run, record, run_scenario, run_traced};
 use sim::oracle::{self, Rule, Violation, search};
 use sim::outcome::Verdict;
-use sim::scenario::{Fault, Mix, Scenario, TimedFault, Workload};
+use sim::scenario::{Fault, IoKind, Mix, Scenario, TimedFault, Workload};
 use sim::shrink::{self, Progress, Search, Target};
 use sim::sweep::run_guarded;
 use sim::trace::Trace;
@@ -63,6 +63,18 @@ fn what_little_is_left_of_old_entries_is_moved_while_everything_breaks() {
     };
     let moves: Vec<usize> = (0..16).map(moves).collect();
     assert!(moves.iter().filter(|moves| **moves > 0).count() >= 5, "{moves:?}");
+}
+
+/// A term and a vote take two fsyncs of a second. Rivals that split the vote would need many terms.
+#[test]
+fn slow_disks_elect_a_leader_in_the_first_term() {
+    for seed in 0..tests::runs(20).into() {
+        let slow = |node| Fault::SlowIo { node, io: IoKind::Sync, delay_ms: 1_000, for_ms: 60_000 };
+        let mut scenario = calm(seed, (1..=3).map(|node| (0, slow(node))).collect());
+        (scenario.faults_ms, scenario.workload.clients) = (40_000, 0);
+        let term = run_lockstep(&scenario).log.entries().last().expect("a leader appends").term;
+        assert_eq!(term.0, 1, "seed {seed}");
+    }
 }
 
 /// Scenarios that once failed, as `sim show SEED` prints them: see

@@ -8,29 +8,60 @@
 //! - and grants no pre-vote. So a term ends only once a quorum has persisted its votes, and sent them.
 //! - A candidate that times out goes on counting votes during its next pre-vote.
 //!
+//! A candidate is silent until its own vote is durable, so on slow disks a rival would nearly always split the vote. A
+//! member therefore waits for the first one to which it grants a pre-vote in a term, for a few of its own disk latencies.
+//! A candidate waits as long for its votes, and grants none meanwhile.
+//!
 //! Next: `promises` for when a vote is durable and how a damaged member votes, `leader` for what the winner does.
 
 use super::message::{Body, Message};
 use super::quorum::Tally;
 use super::role::{Candidate, PreCandidate, Role, Votes};
+use super::timing::PreVoteGrant;
 use super::{Output, Raft, Settings};
 use crate::ids::{LogIndex, LogPosition, NodeId, Term};
 use crate::time::Micros;
 use alloc::vec::Vec;
+
+/// The longest wait for a candidate. After a restart, a single stall passes for the usual latency of the disk.
+const CANDIDATE_WAIT_MAX: Micros = Micros::from_secs(6);
 
 impl Raft {
     /// The election timeout passed without a message from a leader and without a won election.
     #[cold]
     pub(super) fn on_election_timeout(&mut self, now: Micros, out: &mut Vec<Output>) {
         self.report_log_end(out);
-        let is_durable = self.is_hard_state_durable();
+        let is_free = self.is_hard_state_durable() && self.awaited_candidate(now).is_none();
         // A candidate must persist its vote at once; with a stalled disk it would only disrupt the others.
-        if self.may_campaign() && is_durable && !self.is_disk_stalled(now) {
+        if self.may_campaign() && is_free && !self.is_disk_stalled(now) {
+            crate::probes::Probe("a member campaigns while its demotion or removal is uncommitted")
+                .hit_if(!self.membership().is_voter(self.settings.node));
             self.become_pre_candidate(now, out);
-        } else if self.may_campaign() && !is_durable && self.role.candidacy().is_some() {
+        } else if self.may_campaign() && !is_free && self.role.candidacy().is_some() {
             self.restart_election_timer(now);
         } else {
             self.become_follower(self.term, None, now, out);
+        }
+    }
+
+    /// The member that got this one's first pre-vote in this term, or this one as a candidate, while its election may
+    /// still wait for a disk.
+    fn awaited_candidate(&self, now: Micros) -> Option<NodeId> {
+        let PreVoteGrant { in_term, to, until } = self.timing.pre_vote?;
+        (in_term == self.term && now < until).then_some(to)
+    }
+
+    /// Only the first grant of a term counts, so that a member that cannot win delays the others just once.
+    fn await_candidate(&mut self, to: NodeId, now: Micros) {
+        let until = now + Micros(self.disk_allowance().0 / 2).min(CANDIDATE_WAIT_MAX);
+        if until > now && self.timing.pre_vote.is_none_or(|it| it.in_term != self.term) {
+            self.timing.pre_vote = Some(PreVoteGrant { in_term: self.term, to, until });
+        }
+    }
+
+    fn stop_awaiting(&mut self, candidate: NodeId, now: Micros) {
+        if let Some(grant) = self.timing.pre_vote.as_mut().filter(|it| it.to == candidate) {
+            grant.until = grant.until.min(now);
         }
     }
 
@@ -56,6 +87,7 @@ impl Raft {
         let Settings { node: me, heartbeat_interval, election_timeout, .. } = self.settings;
         let turn = heartbeat_interval.max(self.distance());
         self.doubt_leader(node);
+        self.stop_awaiting(node, now);
         let before_me = self.membership().voters().filter(|it| *it != node && *it < me).count();
         let Role::Follower(role) = &mut self.role else { return };
         let Some(heard_at) = role.leader_heard_at.filter(|_| role.leader == Some(node)) else {
@@ -179,10 +211,14 @@ impl Raft {
         out: &mut Vec<Output>,
     ) {
         self.note_asker(from, now);
-        let is_free = self.is_hard_state_durable() && !self.hears_leader(now);
+        // One that asks again has lost its pre-vote, and may never win one.
+        self.stop_awaiting(from, now);
+        let awaits_other = self.awaited_candidate(now).is_some();
+        let is_free = self.is_hard_state_durable() && !self.hears_leader(now) && !awaits_other;
         let granted = is_free && asked_term > self.term && self.is_up_to_date(last);
         let body = Body::PreVoteResponse { granted };
         if granted {
+            self.await_candidate(from, now);
             out.push(Output::Send { to: from, message: Message { term: asked_term, body } });
         } else {
             // Refuse in our own term, so that a lagging member learns it and retries in a higher one. This unblocks
@@ -212,8 +248,11 @@ impl Raft {
         let Role::PreCandidate(role) = &self.role else { return };
         match self.membership().tally(|node| role.votes.of(node)) {
             Tally::Won => self.become_candidate(false, now, out),
-            Tally::Lost => self.become_follower(self.term, None, now, out),
-            Tally::Open => {}
+            // A refusal may overtake a late vote of the same member.
+            Tally::Lost if role.candidacy.is_none() => {
+                self.become_follower(self.term, None, now, out)
+            }
+            Tally::Lost | Tally::Open => {}
         }
     }
 
@@ -256,6 +295,7 @@ impl Raft {
         let Role::Candidate(role) = &mut self.role else { return };
         if role.own_vote_io <= durable_io {
             role.votes.note(me, true);
+            self.await_candidate(me, now);
             self.count_votes(now, out);
         }
     }

@@ -3,7 +3,7 @@
 //! Pure bookkeeping; sets no timer. Next: `timeout`, which does.
 
 use crate::disk_latency::DiskLatency;
-use crate::ids::NodeId;
+use crate::ids::{NodeId, Term};
 use crate::limits::{ELECTION_TIMEOUT_DEFAULT, ROUND_TRIP_MAX};
 use crate::time::Micros;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -68,6 +68,15 @@ pub(super) struct Timing {
     /// How long it takes until a persist is durable or, on a leader, committed by the others. A leader is thus measured
     /// by their disks if those are faster.
     pub(super) persists: DiskLatency,
+    pub(super) pre_vote: Option<PreVoteGrant>,
+}
+
+/// The first pre-vote that a member granted in a term, if its disk is slow.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PreVoteGrant {
+    pub(super) in_term: Term,
+    pub(super) to: NodeId,
+    pub(super) until: Micros,
 }
 
 impl Timing {
@@ -80,6 +89,7 @@ impl Timing {
             stalled_at: None,
             membership_version: 0,
             persists: DiskLatency::default(),
+            pre_vote: None,
         }
     }
 

@@ -363,7 +363,9 @@ fn whatever_happens_nobody_on_the_newest_directory_is_taken_for_an_older_copy() 
             if group.member(node).is_down {
                 group.restart(node);
             }
-            group.run_among(&[1, 2, 3], VOUCHED_BROADCAST_MS);
+            // After slow writes, a member may wait for a candidate that has lost.
+            let waits = [1, 2, 3].map(|it| group.member(it).raft.disk_allowance().as_millis() / 2);
+            group.run_among(&[1, 2, 3], waits.into_iter().fold(0, u64::max) + VOUCHED_BROADCAST_MS);
             assert_eq!(older_than(&group), [None; 3], "seed {seed}");
             let ends = [1, 2, 3].map(|node| group.member(node).raft.last_index());
             assert_eq!(ends, [ends[0]; 3], "seed {seed}");

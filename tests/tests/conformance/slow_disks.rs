@@ -1,5 +1,6 @@
 //! Elections and leadership on disks whose persists take longer than the election timeout, which §5.6 rules out.
 
+use engine::ids::NodeId;
 use engine::raft::{Body, RoleName};
 use tests::messages::{
     matched, position, pre_vote_request, pre_vote_response, vote_request, vote_response,
@@ -66,6 +67,44 @@ fn a_voter_helps_to_end_no_term_before_its_vote_is_sent() {
     solo.flush(1);
     assert_eq!(solo.take_sent(), [(2, vote_response(2, true)), (3, pre_vote_response(2, false))]);
     assert_eq!(solo.ask(3, pre_vote_request(3, position(1, 1))), [(3, pre_vote_response(3, true))]);
+}
+
+fn after_a_slow_vote() -> SingleRaft {
+    let mut solo = SingleRaft::with_log(3, 1, &[1]);
+    solo.is_disk_slow = true;
+    solo.hear(2, vote_request(2, position(1, 1)));
+    solo.wait(400);
+    solo.flush(1);
+    solo
+}
+
+fn grants(solo: &mut SingleRaft, to: u64) -> bool {
+    solo.take_sent();
+    solo.ask(to, pre_vote_request(3, position(1, 1))) == [(to, pre_vote_response(3, true))]
+}
+
+#[test]
+fn a_voter_gives_the_first_pre_candidate_of_a_term_time_to_persist_its_candidacy() {
+    let mut solo = after_a_slow_vote();
+    assert_eq!([3, 2].map(|to| grants(&mut solo, to)), [true, false]);
+    solo.wait(1_990);
+    assert_eq!((solo.raft.role(), grants(&mut solo, 2)), (RoleName::Follower, false));
+    solo.wait(10);
+    assert_eq!([2, 3].map(|to| grants(&mut solo, to)), [true, true], "it waits only once");
+}
+
+#[test]
+fn a_voter_does_not_wait_for_a_pre_candidate_that_asks_again() {
+    let mut solo = after_a_slow_vote();
+    assert_eq!([3, 2, 3, 2].map(|to| grants(&mut solo, to)), [true, false, true, true]);
+}
+
+#[test]
+fn a_voter_does_not_wait_for_a_pre_candidate_that_has_disconnected() {
+    let mut solo = after_a_slow_vote();
+    assert_eq!([3, 2].map(|to| grants(&mut solo, to)), [true, false]);
+    solo.raft.on_disconnected(NodeId(3), solo.now);
+    assert!(grants(&mut solo, 2));
 }
 
 #[test]
