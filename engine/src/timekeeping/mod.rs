@@ -25,6 +25,7 @@ pub(crate) use trust::{TOLERANCE, is_exact};
 pub(crate) use wait::ClusterTimeWait;
 
 use crate::ids::NodeId;
+use crate::probes::Probe;
 use crate::time::{Micros, Now};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -45,6 +46,8 @@ const ASK_AGAIN_AFTER: Micros = Micros::from_millis(50);
 const ASK_AGAIN_MAX: Micros = Micros::from_millis(400);
 /// A member's claims expire after this time.
 const MEMBER_AGE_MAX: Micros = Micros::from_secs(10);
+/// Up to this distance between an accurate wall clock and a lone time server, a member claims the span of both.
+const SMALL_DISPUTE: Micros = Micros::from_secs(2);
 /// Cluster time is recomputed at this interval, and aged in between.
 const AGREE_EVERY: Micros = Micros::from_millis(50);
 
@@ -208,10 +211,27 @@ impl Timekeeper {
     /// The servers' claim or the wall clock's, and whether it is the servers'.
     fn better_claim(&self, now: Now, of_servers: Option<Claim>) -> (Claim, bool) {
         let wall = self.servers.widen_near_leap(Claim::around(now.wall, now.wall_error));
-        match of_servers {
-            // The claim of silent servers widens with age, until the wall clock is more accurate.
-            Some(claim) if claim.error() <= wall.error() => (claim, true),
-            _ => (wall, false),
+        let Some(claim) = of_servers else { return (wall, false) };
+        // The claim of silent servers widens with age, until the wall clock is more accurate.
+        if claim.error() <= wall.error() {
+            return (claim, true);
+        }
+        if claim.meet(&wall).is_some() || !is_exact(&claim, now) {
+            return (wall, false);
+        }
+        // The wall clock may be less accurate than it is said to be, as after a leap second that it has missed.
+        if self.servers.are_most_against(&wall, self.steady(now), &self.rate()) {
+            Probe("time servers outvote a wall clock that claims to be more accurate").hit();
+            (claim, true)
+        } else if trust::gap(&claim, &wall) <= SMALL_DISPUTE {
+            Probe("a wall clock and a time server that contradict each other are both allowed for")
+                .hit();
+            (
+                Claim::between(claim.earliest.min(wall.earliest), claim.latest.max(wall.latest)),
+                false,
+            )
+        } else {
+            (wall, false)
         }
     }
 

@@ -215,6 +215,12 @@ impl Servers {
         if is_leaping { widened(&wall) } else { wall }
     }
 
+    /// Whether there are several servers, and most of them contradict `other`.
+    pub(super) fn are_most_against(&self, other: &Claim, steady: Micros, rate: &Rate) -> bool {
+        let claims = self.servers.iter().filter_map(|server| server.claim(steady, rate));
+        claims.filter(|claim| claim.meet(other).is_none()).count() > (self.len() / 2).max(1)
+    }
+
     /// The combined claim of all servers.
     pub(super) fn claim(&self, steady: Micros, rate: &Rate) -> Option<Claim> {
         self.survey(steady, rate).0
