@@ -59,6 +59,10 @@ fn step_printer(scenario: &Scenario, is_compact: bool) -> StepCallback {
         is_read = is_read && writeln!(out, "{line}").is_ok();
     });
     if !is_compact {
+        eprintln!(
+            "roles: F follower, P pre-candidate, C candidate, L leader, Z paused, - down; \
+             position 7.42 is byte 42 of entry 7; message 1/5 is the fifth of client 1"
+        );
         return line_formatting_reader(lines);
     }
     let mut compact = CompactLogPrinter::new(scenario.machines(), lines);

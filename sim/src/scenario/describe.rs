@@ -80,8 +80,12 @@ impl fmt::Display for Fault {
             Self::Mute { node } => write!(f, "drop messages from n{node} to other nodes"),
             Self::HideFromClients { node } => write!(f, "partition n{node} from the clients"),
             Self::Ambush { ref moments, blink } => {
-                let events = Vec::from_iter(moments.iter().map(trigger)).join(", then ");
-                write!(f, "on the next {events}: isolate the leader{}", if blink { ", restart the followers" } else { "" })
+                let events = Vec::from_iter(moments.iter().map(trigger)).join(", ");
+                let action = if blink { "isolate the leader, restart the followers" } else { "isolate the leader" };
+                match moments.len() {
+                    1 => write!(f, "on the next {events}: {action}"),
+                    _ => write!(f, "{action} at each of these events, in order: {events}"),
+                }
             }
             Self::Heal => write!(f, "heal all partitions"),
             Self::Crash { node } => write!(f, "power off n{node}"),

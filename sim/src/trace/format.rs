@@ -13,7 +13,7 @@ use engine::api::{Rejection, Response, Shortage};
 use engine::block::{Block, BlockKind};
 use engine::engine::RoleName;
 use engine::ids::{LogIndex, MessageId};
-use engine::queue::{Command, Inquiry, Query, ReceiveMode, Reply, Sent, TopicInquiry};
+use engine::queue::{Command, Query, ReceiveMode, Reply, Sent};
 use engine::raft::{AppendOutcome, Body, ChangeRequest, LogPosition, Membership, Message};
 use engine::replica::Event;
 
@@ -276,20 +276,7 @@ pub(crate) fn request(request: &Request<'_>) -> String {
         Request::Transaction(it) => operations::format_transaction(it),
         Request::Topic(it) => operations::format_topic_operation(it),
         Request::Query(it) => basic_query(it),
-        Request::Inquiry(Inquiry::Describe { queue } | Inquiry::DescribeInDetail { queue }) => {
-            format!("describe queue {queue}")
-        }
-        Request::Inquiry(Inquiry::Flow(target)) => {
-            format!("read the counters of {}", target.name())
-        }
-        Request::Inquiry(Inquiry::Schedule { queue, name }) => {
-            format!("describe schedule {name} of {queue}")
-        }
-        Request::Inquiry(Inquiry::Topics(TopicInquiry::Describe { topic })) => {
-            format!("describe topic {topic}")
-        }
-        Request::Inquiry(Inquiry::Topics(it)) => format!("read {it:?}"),
-        Request::Inquiry(it) => format!("read {it:?}"),
+        Request::Inquiry(it) => operations::format_inquiry(it),
     };
     // The name of a reorder buffer has NUL bytes, for which tools would take the trace as binary.
     text.replace('\0', "\\0")

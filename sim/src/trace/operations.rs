@@ -3,19 +3,65 @@
 use super::format::{id, reply};
 use crate::scenario::tape::task::options_text;
 use engine::queue::{
-    Action, LeaseRef, Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Reply,
-    Retention, ScheduleAction, SeekTo, Settled, Settlement, TopicAction, TopicOperation,
-    Transaction,
+    Action, Inquiry, LeaseRef, Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Reply,
+    Retention, ScheduleAction, SeekTo, Settled, Settlement, TopicAction, TopicInquiry,
+    TopicOperation, Transaction,
 };
 
 fn settlement(lease: &LeaseRef, how: &Settlement) -> String {
-    let verb = match how {
-        Settlement::Release { delay_millis } => format!("nack with a delay of {delay_millis} ms"),
-        Settlement::Extend { lease_millis } => format!("extend to {lease_millis} ms"),
-        Settlement::Hide { millis } => format!("hide for {millis} ms"),
-        other => format!("{other:?}").to_lowercase(),
-    };
-    format!("{verb} the message at position {} (lease {})", lease.position, lease.token)
+    let message = format!("the message at position {} (lease {})", lease.position, lease.token);
+    match how {
+        Settlement::Release { delay_millis } => format!("nack {message}, delay {delay_millis} ms"),
+        Settlement::Extend { lease_millis } => {
+            format!("extend the lease of {message} to {lease_millis} ms")
+        }
+        Settlement::Hide { millis } => format!("hide {message} for {millis} ms"),
+        other => format!("{} {message}", format!("{other:?}").to_lowercase()),
+    }
+}
+
+fn seek_target(to: &SeekTo) -> String {
+    match to {
+        SeekTo::Start => "the oldest retained message".to_owned(),
+        SeekTo::UnixMillis(millis) => format!("Unix time {millis} ms"),
+        SeekTo::MillisAgo(millis) => format!("{millis} ms ago"),
+        SeekTo::Position(position) => format!("position {position}"),
+        _ => "now".to_owned(),
+    }
+}
+
+pub(super) fn format_inquiry(inquiry: &Inquiry) -> String {
+    match inquiry {
+        Inquiry::Describe { queue } | Inquiry::DescribeInDetail { queue } => {
+            format!("describe queue {queue}")
+        }
+        Inquiry::Leases { queue, positions } => {
+            format!("read {} leases of {queue}", positions.len())
+        }
+        Inquiry::Failures { queue, ids } => {
+            format!("read the failures of {} messages in {queue}", ids.len())
+        }
+        Inquiry::Details { queue, messages } => {
+            format!("read the details of {} messages in {queue}", messages.len())
+        }
+        Inquiry::Flow(target) => format!("read the counters of {}", target.name()),
+        Inquiry::Order { queue } => format!("read the ordering settings of {queue}"),
+        Inquiry::Routing { topic } => format!("read the routing of topic {topic}"),
+        Inquiry::Schedule { queue, name } => format!("describe schedule {name} of {queue}"),
+        Inquiry::Schedules { .. } => "list schedules".to_owned(),
+        Inquiry::Topics(TopicInquiry::Describe { topic }) => format!("describe topic {topic}"),
+        Inquiry::Topics(TopicInquiry::List { max, .. }) => format!("list up to {max} topics"),
+        Inquiry::Topics(TopicInquiry::Subscriptions { max, .. }) => {
+            format!("list up to {max} subscriptions")
+        }
+        Inquiry::Topics(TopicInquiry::Filters { topic, .. }) => {
+            format!("list the filter policies of topic {topic}")
+        }
+        Inquiry::Topics(TopicInquiry::Browse { topic, max, .. }) => {
+            format!("browse up to {max} messages in topic {topic}")
+        }
+        other => format!("read {other:?}").to_lowercase(),
+    }
 }
 
 pub(super) fn format_transaction(Transaction { settle, put, .. }: &Transaction) -> String {
@@ -40,14 +86,20 @@ pub(super) fn format_topic_operation(
         TopicAction::Subscribe { settings, from } => {
             let mut what = format!("subscribe {}", settings.target.name());
             what.extend(settings.pattern.as_ref().map(|pattern| format!(" to {pattern}")));
-            what.extend((*from != SeekTo::Now).then(|| format!(" from {from:?}")));
+            what.extend((*from != SeekTo::Now).then(|| format!(" from {}", seek_target(from))));
             what
         }
         TopicAction::Change { id, .. } => format!("change subscription {id}"),
         TopicAction::Unsubscribe { id, .. } => format!("remove subscription {id}"),
         TopicAction::Seek { id, to, purge, .. } => {
-            format!("{}seek subscription {id} to {to:?}", if *purge { "purge, and " } else { "" })
+            format!(
+                "{}seek subscription {id} to {}",
+                if *purge { "purge, and " } else { "" },
+                seek_target(to)
+            )
         }
+        TopicAction::Isolate(true) => "skip full subscribers".to_owned(),
+        TopicAction::Isolate(false) => "refuse publishes while a subscriber is full".to_owned(),
         other => format!("{other:?}").to_lowercase(),
     };
     format!("topic {topic}: {what}")
@@ -83,8 +135,13 @@ pub(super) fn format_operation(
         Action::Reject { leases, reason } => {
             format!("reject {} messages, with a reason of {} bytes", leases.len(), reason.len())
         }
-        Action::RedriveMessage { id: message, to } => {
-            format!("redrive {} to {}", id(*message), to.as_deref().unwrap_or("its source queue"))
+        Action::RemoveAt { id: message, .. } => format!("delete message {}", id(*message)),
+        Action::RedriveMessage { id: message, to } | Action::RedriveAt { id: message, to, .. } => {
+            format!(
+                "redrive message {} to {}",
+                id(*message),
+                to.as_deref().unwrap_or("its source queue")
+            )
         }
         Action::Create(it) => format!("create{}", settings(it)),
         Action::Update(it) => format!("update{}", settings(it)),
@@ -135,9 +192,7 @@ fn settings(settings: &QueueSettings) -> String {
             .map(|it| format!(", back-off {} to {} ms", it.first_millis, it.max_millis)),
     );
     text.extend(settings.expired_to.as_ref().map(|to| format!(", expired messages to {to}")));
-    text.extend(
-        settings.abandon_after_millis.map(|millis| format!(", abandoned after {millis} ms")),
-    );
+    text.extend(settings.abandon_after_millis.map(|millis| format!(", idle timeout {millis} ms")));
     text
 }
 
@@ -157,7 +212,8 @@ pub(super) fn outcome(outcome: &Outcome) -> String {
         }
         Outcome::Removed(count) => format!("removed {count} messages"),
         Outcome::Redrive(ref it) => {
-            format!("redrive {} of {} messages, {:?}", it.id, it.total, it.state)
+            format!("redrive #{} is {:?}, for {} messages", it.id, it.state, it.total)
+                .to_lowercase()
         }
         Outcome::Described(ref it) => format!(
             "{} available, revision {}{}",

@@ -125,7 +125,7 @@ impl fmt::Display for Answer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done(0) => f.write_str("ok"),
-            Self::Done(number) => write!(f, "ok, {number}"),
+            Self::Done(number) => write!(f, "ok, returns {number}"),
             Self::Received(all) => {
                 write!(f, "received items {:?}", Vec::from_iter(all.iter().map(|it| it.0)))
             }

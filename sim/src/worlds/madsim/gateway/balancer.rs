@@ -53,7 +53,10 @@ fn record(context: &Context, probe: ReadinessProbe) {
     if was_ready != probe.is_ready {
         let words = if probe.is_ready { "ready" } else { "not ready" };
         let node = Party::Node(probe.node);
-        context.shared.lock().trace_text(node, format_args!("is {words} for the balancer"));
+        context
+            .shared
+            .lock()
+            .trace_text(node, format_args!("is {words}, by the health check of the load balancer"));
     }
 }
 

@@ -110,10 +110,16 @@ impl Content {
     }
 }
 
+impl Content {
+    pub(super) fn deduplication_id(&self) -> String {
+        format!("{}-{}-{}", self.body, self.customer, self.group.unwrap_or_default())
+    }
+}
+
 impl fmt::Display for Content {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.body, self.customer)?;
-        self.group.map_or(Ok(()), |group| write!(f, "-{group}"))
+        write!(f, "#{} for customer {}", self.body, self.customer)?;
+        self.group.map_or(Ok(()), |group| write!(f, " in group {group}"))
     }
 }
 

@@ -58,7 +58,7 @@ fn message(SendEntry { content, delay_s }: &SendEntry, id: Option<String>) -> Va
         "headers": [["customer", content.customer.to_string()]],
         "delay": (*delay_s > 0).then(|| format!("{delay_s}s")),
         "group": content.group.map(|group| group.to_string()),
-        "key": content.group.map(|_| content.to_string()),
+        "key": content.group.map(|_| content.deduplication_id()),
     })
 }
 

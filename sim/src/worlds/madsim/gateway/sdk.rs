@@ -139,7 +139,7 @@ impl Sdk {
             }
         }
         let reply = call.reply.clone();
-        let what = || reply.as_ref().map_or("nobody knows".to_owned(), Reply::to_string);
+        let what = || reply.as_ref().map_or("outcome unknown".to_owned(), Reply::to_string);
         self.trace(|| TraceEventKind::IsTold { operation: number, what: what() });
         self.context.lock().history.calls.push(call);
         reply

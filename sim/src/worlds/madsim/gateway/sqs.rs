@@ -112,7 +112,7 @@ fn message(SendEntry { content, delay_s }: &SendEntry) -> Value {
         json!({"MessageBody": content.text(), "MessageAttributes": {"customer": customer}});
     if let Some(group) = content.group {
         message["MessageGroupId"] = group.to_string().into();
-        message["MessageDeduplicationId"] = content.to_string().into();
+        message["MessageDeduplicationId"] = content.deduplication_id().into();
     } else {
         message["DelaySeconds"] = (*delay_s).into();
     }
