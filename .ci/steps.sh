@@ -9,6 +9,7 @@ optimised=(--config .cargo/optimised.toml)
 # Real nodes have to keep up with their timeouts under load. These tests use little of `sim` and `embed`.
 real_build=(
     "${optimised[@]}" --config profile.dev.package.sim.opt-level=0 --config profile.dev.package.embed.opt-level=0
+    --config profile.dev.package.simulator.opt-level=0
     -p client -p server -p gateway -p embed -p node -p posthaste
 )
 # The tests that the gate runs with I/O threads, which nodes have by default only from four cores on.
@@ -157,6 +158,8 @@ step_sweeps() {
     sweep gateway 100 30
     sweep lockstep 100 80 --workload contract
     sweep lockstep 100 30 --workload liveness
+    sweep madsim 0 20 --workload map
+    sweep madsim 0 20 --workload locks
     sweep gateway 0 20 --workload tour
     "$programs/sim" explore --seed 0 --jobs 1 --runs 400 --no-shrink --corpus "$scratch/corpus"
 }
@@ -190,8 +193,9 @@ step_schedules() { sweep madsim 20 200 --workload schedules; }
 step_embedded() { FAULTS=100 real_tests --test embed -- processes:: --show-output; }
 
 step_typed-machines() {
-    simulated_tests "${optimised[@]}" --test embed -- --skip=services::
-    SEEDS=300 simulated_tests "${optimised[@]}" --test embed -- services:: --show-output
+    simulated_tests "${optimised[@]}" --test embed
+    sweep madsim 20 280 --workload map
+    sweep madsim 20 280 --workload locks
 }
 
 # The simulator's long unit tests. Optimising them would take longer than running them.
@@ -243,8 +247,8 @@ step_platforms() { tests/platforms; }
 # The minimum supported Rust version, for all but the command line.
 step_msrv() {
     local check=(.ci/toolchain "$(grep -oP '^rust-version = "\K[0-9.]+' Cargo.toml).0" -- check --locked)
-    "${check[@]}" -p node -p sim -p posthaste --no-default-features --features posthaste/simulator,sim/processes,node/mimalloc
-    "${check[@]}" -p node -p sim -p posthaste --no-default-features --features posthaste/simulator,sim
+    "${check[@]}" -p node -p simulator -p posthaste --no-default-features --features posthaste/simulator,simulator/processes,node/mimalloc
+    "${check[@]}" -p node -p simulator -p posthaste --no-default-features --features posthaste/simulator,sim
 }
 
 step_allocator-link() { tests/allocators link; }

@@ -1,5 +1,7 @@
 //! Code probes: named rare branches. The simulator's search keeps the scenarios that reach them, and reports those that
-//! none has reached. Without the feature `lowered-bounds` they compile to nothing. Next: `sim::coverage::probes`.
+//! none has reached. Without the feature `lowered-bounds` they compile to nothing.
+//!
+//! A probe that only a regression scenario has to reach is written inline, and is in no list. Next: `sim::coverage::probes`.
 
 /// A situation that some simulated run should reach.
 #[derive(Clone, Copy, Debug)]
@@ -22,13 +24,14 @@ impl Probe {
 }
 
 macro_rules! probes {
-    ($($name:ident: $text:literal,)*) => {
-        $(pub(crate) const $name: Probe = Probe($text);)*
-        pub const ALL: &[Probe] = &[$($name),*];
+    ($list:ident: $($name:ident: $text:literal,)*) => {
+        $(pub const $name: Probe = Probe($text);)*
+        pub const $list: &[Probe] = &[$($name),*];
     };
 }
 
 probes! {
+    OF_ENGINE:
     LOG_TRUNCATED: "a follower truncates a conflicting log",
     MATCH_LOST: "a follower has lost entries that it matched",
     OLD_TERM_ON_QUORUM: "an entry of an earlier term is on a quorum, and not committed",
@@ -44,4 +47,14 @@ probes! {
     SNAPSHOT_SKIPPED: "recovery finds a snapshot that the log does not continue",
     BODIES_RELOCATED: "compaction relocates message bodies",
     APPLIED_FROM_DISK: "entries are read from disk to be applied",
+}
+
+probes! {
+    OF_LIBRARIES:
+    BATCH_GROWN: "a client's batch grows under a backlog",
+    LOCK_CONTENDED: "a lock is refused because another holds it",
+    LEASE_EXPIRED: "a lease of a map expires",
+    HOLDER_FENCED: "a map refuses a lease that has ended",
+    WATCH_COMPACTED: "a watch has missed changes that were compacted",
+    WATCH_SURVIVES_COMPACTION: "a watch resumes from before a compaction",
 }

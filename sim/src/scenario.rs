@@ -10,6 +10,7 @@ pub(crate) mod applications;
 mod bounds;
 pub(crate) mod compat;
 mod compose;
+mod continuation;
 mod cost;
 pub(crate) mod cuts;
 pub(crate) mod dense;
@@ -30,7 +31,6 @@ mod network;
 mod physics;
 mod plan;
 mod point;
-#[cfg(feature = "sim")]
 mod service;
 mod streams;
 pub mod tape;
@@ -39,6 +39,7 @@ mod workload_kind;
 mod world;
 
 #[doc(hidden)]
+pub(crate) use continuation::BranchPoint;
 pub use fault::LeaderFault as Blow;
 #[doc(hidden)]
 pub use fault::Moment;

@@ -171,17 +171,42 @@ pub fn read_scenarios(directory: &str) -> Vec<(PathBuf, Scenario)> {
     files.into_iter().map(|file| (file.clone(), read(&file).expect("a scenario"))).collect()
 }
 
+/// How many further seeds a regression scenario gets, if a change of timing has made its own miss its probe.
+const REGRESSION_SEEDS_MAX: u64 = 30;
+
 /// Runs every scenario in `directory`, and returns their number.
 ///
 /// # Panics
-/// If a scenario fails. The message has the commands that replay and shrink it.
+/// If a scenario fails, with the commands that replay and shrink it, or if it does not show that it reaches its bug.
 pub fn run_regressions(directory: &str, world: World, run: fn(&Scenario) -> Outcome) -> usize {
-    let files = read_scenarios(directory);
+    let (files, mut missed) = (read_scenarios(directory), Vec::new());
     for (file, scenario) in &files {
-        let verdict = run_guarded(scenario, run).verdict;
+        let text = std::fs::read_to_string(file).expect("a readable file");
+        let probes = Vec::from_iter(text.lines().filter_map(|it| it.strip_prefix("# Reaches: ")));
         let file = file.display().to_string();
-        assert!(verdict.is_ok(), "{file}: {verdict}\n{}", reproduction_commands(&file, world));
+        assert!(
+            !probes.is_empty() || text.contains("# Mutant: "),
+            "{file} needs a line `# Reaches: PROBE` or `# Mutant: NAME`"
+        );
+        let reaches = |seed| {
+            let Outcome { verdict, coverage, .. } =
+                run_guarded(&Scenario { seed, ..scenario.clone() }, run);
+            let commands = reproduction_commands(&file, world);
+            let is_excused = seed != scenario.seed && verdict.known_bug().is_some();
+            assert!(
+                verdict.is_ok() || is_excused,
+                "{file} with `seed = {seed}`: {verdict}\n{commands}"
+            );
+            probes.iter().all(|probe| coverage.has_hit(probe))
+        };
+        if !(scenario.seed..=scenario.seed + REGRESSION_SEEDS_MAX).any(reaches) {
+            missed.push(format!("{file}: {probes:?}"));
+        }
     }
+    assert!(
+        missed.is_empty(),
+        "these no longer reach their probes; take replacements from the corpus of `sim explore`: {missed:#?}"
+    );
     files.len()
 }
 

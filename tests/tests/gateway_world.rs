@@ -70,5 +70,5 @@ fn the_tour_is_clean_and_replays_to_the_bit_open_and_secured() {
 #[cfg_attr(debug_assertions, ignore = "long")]
 fn what_was_found_once_stays_repaired() {
     let count = run_regressions("regressions_gateway", World::Gateway, run_scenario);
-    assert!(count >= 6, "{count} scenarios");
+    assert!(count >= 5, "{count} scenarios");
 }

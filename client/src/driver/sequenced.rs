@@ -19,6 +19,7 @@ use engine::ids::SessionId;
 use engine::limits;
 use engine::limits::bounds::gateway::ANSWER_BYTES_TARGET;
 use engine::limits::bounds::network::{BLOCK_BYTES_TARGET, BLOCK_ITEMS_MAX, BLOCKS_IN_FLIGHT_MAX};
+use engine::probes::BATCH_GROWN;
 use engine::queue::{Action, Command, Invalid, Outcome, Refusal, Reply};
 use engine::wire::client::{Call, ClientFrame};
 use engine::wire::operator::AdminRequest;
@@ -109,6 +110,8 @@ impl Driver {
             if is_full {
                 break;
             }
+            BATCH_GROWN
+                .hit_if(extra_bytes > 0 && !builder.is_empty() && bytes > BLOCK_BYTES_TARGET.get());
             let Some(call) = self.waiting.pop_front() else { break };
             let CommandCall { payload, caller, reply_items, bytes_max } = call;
             large.extend(

@@ -74,6 +74,12 @@ pub fn reached_limit_names() -> BTreeSet<&'static str> {
     })
 }
 
+/// How many names [`reached_limit_names`] would return.
+#[must_use]
+pub fn reached_count() -> usize {
+    RUN.with_borrow(|run| run.as_ref().map_or(0, |run| run.reached.len()))
+}
+
 #[inline]
 pub(super) fn is_simulator() -> bool {
     IS_SIMULATOR.load(Ordering::Relaxed)

@@ -72,6 +72,7 @@ impl<S: StateMachine> Engine<S> {
             Request::Propose(_)
                 if self.raft.is_leader() && self.is_waiting_for_cluster_time(now) =>
             {
+                crate::probes::Probe("a leader refuses a command until its log time is set").hit();
                 return Err(Rejection::NotLeader { leader: None });
             }
             Request::Propose(_) | Request::Change(_) => self.check_may_append()?,

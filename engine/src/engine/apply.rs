@@ -130,6 +130,11 @@ impl<S: StateMachine> Engine<S> {
         self.applied_index < self.raft.commit_index()
     }
 
+    /// The entry that is applied in part, if any.
+    pub(super) fn partly_applied_entry(&self) -> Option<&Record> {
+        self.applying.paused.as_ref().map(|(record, _)| record)
+    }
+
     /// Whether the entry after the applied index is applied in part.
     pub(crate) fn is_entry_partly_applied(&self) -> bool {
         self.applying.paused.is_some()

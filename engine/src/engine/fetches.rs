@@ -428,6 +428,8 @@ impl<S: StateMachine> Engine<S> {
             let Some(PendingResponse { token, .. }) = self.bodies.remove_response(answer) else {
                 continue;
             };
+            probes::Probe("a message is removed while a read waits for the repair of its body")
+                .hit_if(!is_lost);
             let response = Response::BodyMissing { entry, is_lost };
             effects.push(Effect::Respond { token, response });
         }

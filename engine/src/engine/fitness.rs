@@ -84,6 +84,10 @@ impl HealthMonitor {
         if is_slow || went.0 > most.0 + most.0 / 100 {
             // A second deviation in the opposite direction may only be cluster time jumping back, so it does not count.
             let is_certain = self.bad_windows > u32::from(self.was_slow != is_slow);
+            crate::probes::Probe(
+                "cluster time deviates from the monotonic clock for a single window",
+            )
+            .hit_if(!is_certain);
             (self.bad_windows, self.was_slow) = (if is_certain { 2 } else { 1 }, is_slow);
         } else if went >= CLOCK_RECOVERY_WINDOW {
             self.bad_windows = 0;

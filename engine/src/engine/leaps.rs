@@ -100,6 +100,8 @@ impl<S: StateMachine> Engine<S> {
         self.leaps.has_observed = true;
         if !self.cluster_supports_timekeeping() {
             // At this level such a stamp sets log time back, so a former leader's time is no better than any other's.
+            crate::probes::Probe("a former leader follows a peer's timestamp without timekeeping")
+                .hit_if(self.leaps.has_served);
             self.leaps.has_served = false;
             self.leaps.is_provisional = true;
         }
@@ -181,6 +183,9 @@ impl<S: StateMachine> Engine<S> {
 
     #[cold]
     fn set_log_time_as_leader(&mut self, now: Now) {
+        let is_guess = !self.leaps.has_observed && self.time.cluster_time(now).is_none();
+        crate::probes::Probe("a restarted node leads with only the timestamp on its disk")
+            .hit_if(is_guess && self.cluster_supports_timekeeping());
         if self.leaps.wait.is_recent(now.monotonic) {
             self.time.hurry(now);
         }
@@ -192,9 +197,17 @@ impl<S: StateMachine> Engine<S> {
             true => self.log_time_jump_target(now),
             false => Some(if self.leaps.has_observed { log } else { log.max(now.wall) }),
         };
+        let wait = &self.leaps.wait;
+        crate::probes::Probe("a leader keeps waiting for cluster time because answers are lost")
+            .hit_if(target.is_none() && !wait.is_recent(now.monotonic) && !wait.is_over());
         let Some(target) = target else { return };
+        let is_ahead = self.log_time_error(now).is_some_and(|error| error > 0);
+        crate::probes::Probe("a leader appends a step for a provisional log time that is ahead")
+            .hit_if(self.leaps.is_settled && is_ahead && self.cluster_supports_timeline());
         // If commands were already timestamped, correct a small error gradually: a jump would cut their leases short.
         let is_late = self.leaps.has_served && !self.is_large_time_jump(now, target);
+        crate::probes::Probe("a leader steps a provisional log time forward")
+            .hit_if(self.leaps.is_settled && !is_late && target > log);
         self.set_log_time(now, if is_late { log } else { target });
         if self.cluster_supports_timeline() {
             let step = TimeChange::Step { ahead_millis: self.leaps.timeline.ahead_millis() };
@@ -258,8 +271,13 @@ impl<S: StateMachine> Engine<S> {
     /// Corrects the error of log time by changing its offset from UTC. If the offset would become negative, sets it to
     /// 0 and steps log time forward by the rest.
     fn step_log_time(&mut self, now: Now) -> Result<TimeChange, AskError> {
+        let cached = self.log_time_error(now);
         // The operator may have corrected a clock since the last turn.
         self.time.refresh(now);
+        let is_near = |old: i64, new: i64| old.abs_diff(new) <= TOLERANCE.0;
+        crate::probes::Probe("an operator's step finds the cached cluster time wrong").hit_if(
+            cached.is_some_and(|old| self.log_time_error(now).is_none_or(|new| !is_near(old, new))),
+        );
         let error = self.log_time_error(now).ok_or(AskError::TimeUnknown)?;
         let ahead = self.utc_offset().0.cast_signed().saturating_add(error);
         self.set_log_time(now, self.log_time(now) + Micros(ahead.min(0).unsigned_abs()));

@@ -459,6 +459,13 @@ impl<S: StateMachine> Engine<S> {
         let is_working = self.is_entry_partly_applied()
             || self.machine.detached().is_some() && self.snapshots.is_preparing;
         let commit = if is_working { applied } else { self.raft.commit_index() };
+        if let Some(entry) = self.partly_applied_entry().filter(|_| self.raft.is_leader()) {
+            let age = self.log_time(now).since(Micros::from_millis(entry.hlc().millis()));
+            crate::probes::Probe(
+                "a leader is still applying an entry two election timeouts after its timestamp",
+            )
+            .hit_if(age >= self.twice_election_timeout());
+        }
         let cluster = self.time.cluster_time(now).map(|time| time.claim);
         let handicap = self.fitness.check_health(
             now,

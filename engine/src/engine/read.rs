@@ -340,7 +340,11 @@ impl<S: StateMachine> Engine<S> {
         until: Micros,
     ) -> ServeResult<S> {
         match self.machine.watch(query) {
-            WatchOutcome::Ready | WatchOutcome::Invalid => Err(Response::Ready),
+            WatchOutcome::Ready | WatchOutcome::Invalid => {
+                crate::probes::Probe("a watch is ready while the leader is at its watch limit")
+                    .hit_if(self.watch_pool_usage().is_full());
+                Err(Response::Ready)
+            }
             WatchOutcome::Wait(key) => {
                 if let Err(rejection) = self.check_watch_limits() {
                     return Err(match until <= now.monotonic {

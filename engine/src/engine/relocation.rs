@@ -281,6 +281,9 @@ impl<S: StateMachine> Engine<S> {
         let copy_bytes = live.iter().map(|(_, body)| ITEM_HEADER_BYTES + body.len()).sum::<usize>();
         if size_of_val(&PAYLOAD_VERSION) + copy_bytes < record.payload().len() {
             live.into_iter().for_each(|(from, body)| self.relocation.queue_body(from, body));
+        } else {
+            probes::Probe("relocation skips an entry whose copy would be no smaller")
+                .hit_if(!live.is_empty());
         }
     }
 

@@ -27,6 +27,8 @@ pub(super) struct RepairCount {
     shortened: Option<(LogIndex, LogIndex)>,
     /// Whether recovery may have shortened the log: it cut off a torn write, or found damage.
     was_cut: bool,
+    /// Whether the log lacked a write at startup that an operator had discarded.
+    lacks_discarded_write: bool,
     /// If a snapshot is damaged: the repair is complete only once there is a snapshot newer than this index.
     outdated: Option<LogIndex>,
 }
@@ -66,7 +68,8 @@ impl<S: StateMachine> Engine<S> {
         lacks_discarded_write: bool,
     ) {
         self.raft.note_possibly_acknowledged(end);
-        self.repair.count.was_cut |= self.raft.has_uncertain_tail() || lacks_discarded_write;
+        self.repair.count.was_cut |= self.raft.has_uncertain_tail();
+        self.repair.count.lacks_discarded_write = lacks_discarded_write;
     }
 
     /// Handles a damaged snapshot file by requesting a new snapshot at once.
@@ -86,9 +89,11 @@ impl<S: StateMachine> Engine<S> {
         effects: &mut Effects<S>,
     ) {
         let (node, last_index) = (self.raft.node(), self.raft.last_index());
-        if !self.repair.count.was_cut {
+        if !self.repair.count.was_cut && !self.repair.count.lacks_discarded_write {
             return self.fail(stale_directory_error(node, last_index, acknowledged), effects);
         }
+        crate::probes::Probe("a node learns that it acknowledged a discarded write")
+            .hit_if(!self.repair.count.was_cut);
         self.raft.heal_up_to(acknowledged);
         self.repair.count.shortened = Some((last_index, acknowledged.index));
         self.repair.count.mark_pending();

@@ -230,7 +230,11 @@ impl Progress {
                 self.flow = Flow::Replicate(Window::default());
             }
             // The follower has advanced, but not yet to the base of our log.
-            Flow::Snapshot(_) => self.next_index = self.next_index.max(self.match_index.next()),
+            Flow::Snapshot(_) => {
+                crate::probes::Probe("a follower that is sent a snapshot matches its next index")
+                    .hit_if(self.match_index >= self.next_index);
+                self.next_index = self.next_index.max(self.match_index.next());
+            }
         }
     }
 

@@ -175,6 +175,8 @@ impl Raft {
     /// wait for entries that never arrive.
     pub(super) fn on_read_request(&mut self, from: NodeId, id: u64) {
         if !self.membership().contains(from) {
+            crate::probes::Probe("a removed member asks the leader for a read index")
+                .hit_if(self.is_leader());
             return;
         }
         let Role::Leader(role) = &mut self.role else { return };

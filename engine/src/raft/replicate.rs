@@ -145,6 +145,8 @@ impl Raft {
     #[cold]
     fn begin_snapshot(&mut self, to: NodeId, now: Micros) {
         let meta = self.snapshot.clone().expect("a snapshot covers purged entries");
+        probes::Probe("a leader's log begins after the base of the snapshot that it sends")
+            .hit_if(self.log.base().index > meta.base.index);
         // Damage may have moved the log's base since the snapshot was taken.
         let mut meta = meta.with_base(self.log.base());
         if self.needs_state(to) && self.agreed_at > self.log.base().index {

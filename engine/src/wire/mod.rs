@@ -128,6 +128,8 @@ pub fn take_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, WireError> {
     // Verify the lengths before waiting for the tail: with a corrupt length, later frames would be mistaken for part of
     // this one.
     if head_found != head_checksum(head_len, tail_len, head_bytes) {
+        crate::probes::Probe("a frame fails its checksum before its tail has arrived")
+            .hit_if(buffer.len() < FRAME_HEADER_BYTES + head + tail);
         return Err(WireError::Checksum);
     }
     if buffer.len() < FRAME_HEADER_BYTES + head + tail {

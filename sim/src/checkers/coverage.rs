@@ -15,12 +15,13 @@ pub(crate) use strains::SlowEvent;
 
 use crate::checkers::clocks::Clocks;
 use crate::history::History;
+use crate::scenario::BranchPoint;
 use crate::support::bounds;
 use core::fmt;
 use engine::bound::BoundDeclaration;
 use engine::engine::RoleName;
 use engine::raft::{AppendOutcome, Body, Message, Raft};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The kind of a message, split by the values that affect the receiver's decision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -279,6 +280,8 @@ pub struct Coverage {
     strains: u64,
     pub(crate) pairs: pairs::FeaturePairs,
     clocks: Clocks,
+    /// Of a single lockstep run: where it first reached its protocol states and probes, by feature.
+    pub(crate) moments: BTreeMap<u64, BranchPoint>,
 }
 
 impl Coverage {
@@ -378,7 +381,7 @@ impl Coverage {
     }
 
     /// A text report with one line for each protocol state: reached, missed, or impossible and why. Lines for operation
-    /// outcomes and limits follow.
+    /// outcomes, limits and the probes that were hit follow.
     #[must_use]
     pub fn report(&self) -> String {
         let mut report = format!("{} of {} states reached\n", self.len(), Self::possible());
@@ -399,6 +402,9 @@ impl Coverage {
         for name in bounds::all().map(|bound| bound.name) {
             let word = if self.bounds.contains(name) { "hit" } else { "not hit" };
             report.push_str(&format!("{word:<10} {name}\n"));
+        }
+        for name in self.bounds.iter().filter(|name| bounds::all().all(|it| it.name != **name)) {
+            report.push_str(&format!("{:<10} {name}\n", "probe"));
         }
         report
     }

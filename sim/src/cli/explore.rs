@@ -52,6 +52,9 @@ pub struct Arguments {
     /// Go on after a failure, and report the first one of each rule in each world.
     #[arg(long)]
     keep_going: bool,
+    /// Let a third of the dense runs continue from rare states. This has shown no gain so far.
+    #[arg(long)]
+    feedback: bool,
     /// Do not shrink the failures.
     #[arg(long)]
     no_shrink: bool,
@@ -136,7 +139,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     );
 
     let (search, began, bar) = (
-        Search::new(seed, &worlds, &arguments.workloads.chosen, backlog),
+        Search::new(seed, &worlds, &arguments.workloads.chosen, backlog, arguments.feedback),
         Instant::now(),
         spinner("{spinner} {msg}"),
     );
@@ -209,8 +212,8 @@ impl Progress<'_> {
     }
 
     fn record(&mut self, input: &Input, outcome: Outcome) -> Result<(), String> {
-        if self.search.record(input, &outcome) {
-            self.corpus.keep(input)?;
+        if let Some(probes) = self.search.record(input, &outcome) {
+            self.corpus.keep(input, &probes)?;
             self.kept += 1;
         }
         let (world, verdict) = (input.world, outcome.verdict);

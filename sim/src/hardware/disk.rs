@@ -114,6 +114,8 @@ impl Undo {
     /// If this is a write and `later` is a durable truncation, shortens the write to the new end of the file.
     fn clip_to_truncation(&mut self, later: &Self) {
         if let (Self::Write { offset, len, .. }, Self::Truncate { len: end, .. }) = (self, later) {
+            engine::probes::Probe("a durable truncation shortens a write whose sync failed")
+                .hit_if(*offset < *end && *end < *offset + *len);
             *len = end.saturating_sub(*offset).min(*len);
         }
     }

@@ -86,6 +86,7 @@ impl World {
             (Self::Gateway, WorkloadKind::Operations) => Scenario::for_http_operations(seed),
             (_, WorkloadKind::Operations) => Scenario::for_operations(seed),
             (_, WorkloadKind::Tour) => Scenario::for_tour(seed),
+            (_, it) if it.is_embedded() => Scenario::for_embedded_workload(seed),
             _ => Scenario::for_applications(seed, &workloads),
         };
         scenario.with_workloads(&workloads)

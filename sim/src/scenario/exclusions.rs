@@ -10,6 +10,8 @@ pub(super) enum Ingredient {
     Workload(WorkloadKind),
     /// Stands for each workload that is an application.
     Applications,
+    /// Stands for each workload of embedded nodes.
+    Embedded,
     Faults(FaultClass),
 }
 
@@ -30,8 +32,8 @@ pub(super) enum FaultClass {
 /// Each row excludes one ingredient with each of some others.
 const EXCLUSIONS: &[(Ingredient, &[Ingredient], &str)] = {
     use FaultClass::*;
-    use Ingredient::{Applications, Faults, Workload, World as In};
-    use WorkloadKind::{Definitions, Liveness, Operations, Pipeline, Tour};
+    use Ingredient::{Applications, Embedded, Faults, Workload, World as In};
+    use WorkloadKind::{Definitions, Liveness, Locks, Map, Operations, Pipeline, Tour};
     &[
         (
             Workload(Operations),
@@ -79,6 +81,22 @@ const EXCLUSIONS: &[(Ingredient, &[Ingredient], &str)] = {
         ),
         (Applications, &[Faults(Upgrades)], "the delivery contract holds from feature level 9 on"),
         (
+            Embedded,
+            &[In(World::Lockstep), In(World::Gateway), In(World::Processes)],
+            "they start whole embedded nodes, which have no gateway; the tests of `embed` run them on real processes",
+        ),
+        (
+            Embedded,
+            &[Workload(Operations), Workload(Tour), Applications],
+            "their nodes replicate a map, and no queues",
+        ),
+        (Workload(Map), &[Workload(Locks)], "its checker has to know every revision of the map"),
+        (
+            Embedded,
+            &[Faults(Corruption), Faults(Membership), Faults(PerformanceModel)],
+            "the simulator sees only the ports of an embedded node, so it cannot count its copies and its work, or replace it",
+        ),
+        (
             In(World::Processes),
             &[Applications, Workload(Tour)],
             "its clients are those of `operations`; the tests of `posthaste` run applications on real nodes",
@@ -113,6 +131,7 @@ impl Ingredient {
     fn includes(self, other: Self) -> bool {
         self == other
             || matches!((self, other), (Self::Applications, Self::Workload(it)) if it.is_application())
+            || matches!((self, other), (Self::Embedded, Self::Workload(it)) if it.is_embedded())
     }
 }
 
@@ -122,6 +141,7 @@ impl fmt::Display for Ingredient {
             Self::World(world) => write!(f, "the {} world", world.name()),
             Self::Workload(workload) => write!(f, "`{workload}`"),
             Self::Applications => f.write_str("applications"),
+            Self::Embedded => f.write_str("`map` and `locks`"),
             Self::Faults(class) => f.write_str(match class {
                 FaultClass::Partitions => "partitions",
                 FaultClass::Crashes => "crashes",
@@ -245,17 +265,19 @@ mod tests {
 
     #[test]
     fn exactly_the_listed_pairs_are_never_generated() {
-        use WorkloadKind::{Contract, Operations, Tour};
+        use WorkloadKind::{Contract, Locks, Map, Operations, Tour};
         let mut runs = Vec::new();
         for world in [World::Lockstep, World::Madsim, World::Gateway] {
-            for (seed, workload) in (0..900).zip([Operations, Tour, Contract].into_iter().cycle()) {
+            for (seed, workload) in
+                (0..1_500).zip([Operations, Tour, Contract, Map, Locks].into_iter().cycle())
+            {
                 runs.extend(
-                    world.draw_with(seed / 3, &[workload]).map(|it| ingredients(world, &it)),
+                    world.draw_with(seed / 5, &[workload]).map(|it| ingredients(world, &it)),
                 );
             }
         }
         let all = distinct(runs.iter().flatten().copied());
-        assert_eq!(all.len(), 3 + 11 + 10, "worlds, workloads and classes of faults: {all:?}");
+        assert_eq!(all.len(), 3 + 13 + 10, "worlds, workloads and classes of faults: {all:?}");
         let mut wrong = Vec::new();
         for (at, &one) in all.iter().enumerate() {
             for &other in &all[at + 1..] {

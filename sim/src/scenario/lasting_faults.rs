@@ -79,7 +79,11 @@ impl Scenario {
             at_ms += stream.between(0, 1_000);
         }
         if stream.one_in(2) {
-            self.add_short_fault(at_ms, stream);
+            self.add_short_fault(
+                at_ms,
+                faulty_nodes > 0 || minority < (self.nodes - 1) / 2,
+                stream,
+            );
         }
         self.workload.request_timeout_ms = self.request_timeout_ms_min();
         self.faults_ms = at_ms + 2_000 + self.progress_limit_ms() * 9 / 8;
@@ -181,10 +185,13 @@ impl Scenario {
         self.add(at_ms, fault);
     }
 
-    /// Forces an election under the lasting faults.
-    fn add_short_fault(&mut self, at_ms: u64, stream: &mut Stream) {
+    /// Forces an election under the lasting faults. Beside a faulty node it is mostly a pause, because nothing is required
+    /// of a restarted node that cannot hear all voters.
+    fn add_short_fault(&mut self, at_ms: u64, has_faulty_node: bool, stream: &mut Stream) {
         let (node, for_ms) = (stream.between(1, self.nodes), stream.between(1, 1_500));
-        if stream.one_in(4) {
+        if has_faulty_node && !stream.one_in(4) {
+            self.add(at_ms, Fault::StrikeLeader { blow: LeaderFault::Pause, for_ms });
+        } else if stream.one_in(4) {
             self.add(at_ms, Fault::Stop { node });
             self.add(at_ms + for_ms, Fault::Restart { node });
         } else {
@@ -205,6 +212,7 @@ mod tests {
             scenario.expect("it runs there").steady_periods().iter().any(|it| it.has_majority)
         };
         let count = (0..100).filter(requires_progress).count();
+        // Among the others, reads hang on all nodes, or a node restarts beside a faulty one.
         assert!(count > 60, "{count} of 100");
     }
 }

@@ -77,6 +77,8 @@ impl PerformanceModel {
             && remaining_us < 5_000_000
             && idle.count() >= RECURRING_TICKS_MIN
         {
+            engine::probes::Probe("recurring timers keep a far link busy until the end of a run")
+                .hit_if(link.round_trip_us > 0);
             link.round_trip_us = 0;
         }
     }

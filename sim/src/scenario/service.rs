@@ -1,6 +1,7 @@
 //! The scenarios of services that embed their nodes. No fault in them needs an operator to replace a node.
 
 use super::{Fault, Scenario};
+use crate::support::releases;
 use crate::support::streams::Stream;
 
 const FAULTS_MS: u64 = 8_000;
@@ -35,15 +36,29 @@ impl Scenario {
         scenario
     }
 
-    /// Restarts each node once, and returns when.
-    pub(crate) fn add_service_upgrades(&mut self) -> Vec<u64> {
+    pub(super) fn for_embedded_workload(seed: u64) -> Self {
+        let mut scenario = Self::for_service(seed).with_slow_io();
+        if seed % 2 == 1 {
+            scenario.add_service_upgrades();
+        }
+        scenario
+    }
+
+    /// Starts each node with the previous release, and restarts it with the newest build.
+    pub(crate) fn add_service_upgrades(&mut self) {
         let mut stream = Stream::new(self.seed, "service upgrades");
-        let upgrades_ms: Vec<_> =
-            (0..self.nodes).map(|_| stream.between(1, self.faults_ms / 2)).collect();
-        for (node, at_ms) in (1..).zip(&upgrades_ms) {
-            self.add_restart(node, *at_ms, at_ms + stream.skewed(1, 500));
+        let level = releases::below_newest_level().last().expect("there are releases").level;
+        for node in 1..=self.nodes {
+            let at_ms = stream.between(1, self.faults_ms / 2);
+            self.add(0, Fault::OldBuild { node, level, starts: 1 });
+            self.add_restart(node, at_ms, at_ms + stream.skewed(1, 500));
         }
         self.faults.sort_by_key(|it| it.at_ms);
-        upgrades_ms
+    }
+
+    /// The feature level of a service's node in an incarnation, if it runs an older release then.
+    #[cfg(feature = "sim")]
+    pub(crate) fn old_service_level(&self, node: u64, life: u64) -> Option<u16> {
+        self.old_builds().find(|it| it.0 == node && life <= it.2).map(|it| it.1)
     }
 }

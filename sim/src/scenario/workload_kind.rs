@@ -4,7 +4,7 @@ use clap::ValueEnum;
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
-/// What the clients of a run do. All but `Operations` and `Tour` are *applications*, which the delivery contract judges.
+/// What the clients of a run do. Those from `Contract` to `Liveness` are *applications*, which the delivery contract judges.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -33,11 +33,19 @@ pub enum WorkloadKind {
     Schedules,
     /// Producers and consumers that have to make progress while faults last.
     Liveness,
+    /// Embedded nodes and clients that read, write and watch a replicated map.
+    Map,
+    /// Embedded nodes that compete for a lock in a replicated map.
+    Locks,
 }
 
 impl WorkloadKind {
     pub(crate) const fn is_application(self) -> bool {
-        !matches!(self, Self::Operations | Self::Tour)
+        !matches!(self, Self::Operations | Self::Tour) && !self.is_embedded()
+    }
+
+    pub(crate) const fn is_embedded(self) -> bool {
+        matches!(self, Self::Map | Self::Locks)
     }
 }
 

@@ -99,6 +99,14 @@ impl World {
     }
 }
 
+/// Whether this program can run the workloads of embedded nodes.
+pub(crate) fn has_embedded_runner() -> bool {
+    #[cfg(feature = "sim")]
+    return madsim::EMBEDDED_RUNNER.get().is_some();
+    #[cfg(not(feature = "sim"))]
+    false
+}
+
 pub(crate) fn read_scenario(file: &Path, world: World) -> Result<Scenario, String> {
     let name = file.display();
     let text =

@@ -65,8 +65,13 @@ impl DeadLetterIndex {
         key: MessageKey,
     ) -> impl Iterator<Item = Slot> {
         let candidates = self.0.candidates(key.hash()).copied();
-        candidates
-            .filter(move |&it| dedup_key_in_queue(messages, queues, it, messages[it].queue) == key)
+        candidates.filter(move |&it| {
+            let has_key_in = |queue| dedup_key_in_queue(messages, queues, it, queue) == key;
+            let is_match = has_key_in(messages[it].queue);
+            crate::probes::Probe("a lookup by id meets another message with the same hash tag")
+                .hit_if(!is_match);
+            is_match
+        })
     }
 
     pub(crate) fn contains(&self, messages: &Messages, queues: &Catalog, slot: Slot) -> bool {

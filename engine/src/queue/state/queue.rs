@@ -338,6 +338,10 @@ impl Queue {
         self.last = slot;
         let is_due = core::mem::take(&mut self.is_index_due);
         if is_due || self.sent_total.is_multiple_of(BROWSE_INDEX_STRIDE) {
+            crate::probes::Probe(
+                "a new message replaces a removed last message in the browse index",
+            )
+            .hit_if(!self.sent_total.is_multiple_of(BROWSE_INDEX_STRIDE));
             self.add_to_index(messages, slot);
         }
         self.sent_total += 1;

@@ -312,6 +312,8 @@ impl Messages {
         let is_new = core::mem::replace(&mut self.live_latest, index) != index && is_new_record;
         let ended = &mut self.changes.ended;
         let at = if is_new { None } else { ended.iter().rposition(|ended| *ended == index) };
+        crate::probes::Probe("an entry's record is freed between two of its sends")
+            .hit_if(is_new_record && at.is_some());
         match at {
             Some(at) => drop(ended.swap_remove(at)),
             None => self.changes.begun.push(index),

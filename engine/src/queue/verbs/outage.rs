@@ -83,7 +83,11 @@ impl State {
         let mut count = 0;
         while count < max && self.has_suspended_expiry_next(queue, now) {
             match self.suspended_age(queue) {
-                Some(key) => self.queues[queue].suspend_aging(key),
+                Some(key) => {
+                    crate::probes::Probe("a message's age restarts while its expiry is suspended")
+                        .hit();
+                    self.queues[queue].suspend_aging(key);
+                }
                 None => self.queues[queue].urgency.suspend_first(),
             }
             count += 1;

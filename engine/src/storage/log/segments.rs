@@ -77,6 +77,10 @@ impl Segments {
     /// The first segment from `number` on that has an index on disk, and the size of that index. An index is only
     /// certain to exist once the first flush of the next segment is durable.
     pub(crate) fn next_index(&self, number: u64) -> Option<(u64, u64)> {
+        let next =
+            (self.first..).zip(&self.closed).find(|it| it.0 >= number && it.1.index_bytes > 0);
+        crate::probes::Probe("the scrubber skips an index that may not be on disk yet")
+            .hit_if(next.is_some_and(|it| it.0 >= self.durable));
         let with_index = (self.first..self.durable).zip(&self.closed);
         let mut found = with_index.map(|(number, closed)| (number, closed.index_bytes));
         found.find(|(at, bytes)| *at >= number && *bytes > 0)

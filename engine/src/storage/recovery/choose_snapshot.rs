@@ -127,6 +127,8 @@ impl Candidates {
         if !is_usable && !is_overtaken && log.last_flush().is_none() {
             return Err(refusal(log, damaged.first(), all.is_empty().then_some(first_segment)));
         }
+        probes::Probe("recovery starts from a snapshot although no flush is left")
+            .hit_if(!is_usable && log.last_flush().is_none());
         let (snapshot, saved) = if is_usable { chosen.unzip() } else { newest.unzip() };
         let used = saved.map(|saved: Saved| saved.index);
         let others = all.iter().map(|(index, _)| *index);
@@ -222,6 +224,8 @@ fn after(base: LogPosition, log: &RebuiltLog) -> (LogPosition, Vec<(LogIndex, Te
     let found = log.term_at(base.index);
     let is_committed = found.is_none() && log.commit() >= base.index;
     let known = found.or_else(|| log.term_at(base.index.next()));
+    probes::Probe("the log continues in the term of a snapshot's missing last record")
+        .hit_if(found.is_none() && known == Some(base.term));
     if known != Some(base.term) && !is_committed {
         return alone(base);
     }

@@ -228,6 +228,8 @@ impl<'a> Replay<'a> {
     fn judge_end(&mut self, side_files: SideFiles, had_gap: bool) -> Result<(), StorageError> {
         let is_given_up = !had_gap && self.ends_with_replacement();
         let is_refused = !side_files.has_vote || (self.chain.may_miss_flushes && !is_given_up);
+        probes::Probe("the first flush of a replacement segment is torn")
+            .hit_if(!is_refused && self.chain.may_miss_flushes && self.torn_bytes > 0);
         self.accept_damaged_end();
         if is_refused {
             let Damaged { file, offset, damage } =

@@ -10,6 +10,7 @@ use crate::codec::fingerprint::{Fingerprint, chain};
 use crate::codec::opaque::Opaque;
 use crate::error::MapError;
 use crate::machine::Data;
+use engine::probes::{WATCH_COMPACTED, WATCH_SURVIVES_COMPACTION};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeBounds;
@@ -129,8 +130,10 @@ impl<K: Data + Ord> History<K, Opaque> {
         if after < self.compacted {
             let mut known = last_changes().chain(watched.clone().map(|it| it.previous));
             if after < self.forgotten || known.any(|it| after < it && it <= self.compacted) {
+                WATCH_COMPACTED.hit();
                 return Err(MapError::Compacted { after, compacted: self.compacted });
             }
+            WATCH_SURVIVES_COMPACTION.hit();
         }
         let (mut page, mut bytes) = (Vec::<Change<K, Opaque>>::new(), 0);
         for record in watched {

@@ -14,6 +14,7 @@ use crate::codec::{self, REPLY_BYTES_MAX, STATE_DEPTH_MAX};
 use crate::error::MapError;
 use crate::machine::Data;
 use engine::hlc::Hlc;
+use engine::probes::{HOLDER_FENCED, LEASE_EXPIRED, LOCK_CONTENDED};
 use engine::state_machine::CommandContext;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,6 +112,7 @@ impl<K: Data + Ord> Store<K, Opaque> {
                 MapReply::Removed(false)
             }
             MapCommand::Lock { key, .. } if self.entries.contains_key(&key) => {
+                LOCK_CONTENDED.hit();
                 self.query(MapQuery::Get { key })
             }
             MapCommand::Insert { key, value, ttl_millis }
@@ -252,6 +254,7 @@ impl<K: Data + Ord> Store<K, Opaque> {
         lease
             .filter(|it| !it.is_lock || it.keys.contains(&it.name))
             .ok_or(MapError::LeaseEnded { number: id.number })
+            .inspect_err(|_| HOLDER_FENCED.hit())
     }
 
     /// A lease's number is a revision of its own.
@@ -291,6 +294,7 @@ impl<K: Data + Ord> Store<K, Opaque> {
         while let Some((_, number)) =
             self.lease_deadlines.first().filter(|(at, _)| *at <= now.millis())
         {
+            LEASE_EXPIRED.hit();
             self.revoke(*number);
         }
     }

@@ -11,6 +11,8 @@ mod hosts;
 #[cfg(not(feature = "sim"))]
 mod isolation;
 #[cfg(not(feature = "sim"))]
+mod map;
+#[cfg(not(feature = "sim"))]
 mod nodes;
 #[cfg(not(feature = "sim"))]
 mod operating;
@@ -19,9 +21,6 @@ mod safety;
 #[cfg(not(feature = "sim"))]
 mod serde_types;
 // The simulator is the same with both runtimes, and its seeds need to run once.
-mod history;
-#[cfg(not(feature = "sim"))]
-mod map;
 #[cfg(feature = "sim")]
 mod planted;
 #[cfg(not(feature = "sim"))]
@@ -33,7 +32,6 @@ mod simulated;
 #[path = "../../examples/disk_store/store.rs"]
 mod store;
 mod values;
-mod workload;
 
 use embed::{CommandContext, Machine};
 use engine::access::User;

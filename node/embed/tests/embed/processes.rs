@@ -1,12 +1,12 @@
 //! Embedded nodes in three real processes that are killed, paused, and told to hand over leadership.
 
-use crate::history::History;
 use crate::hosts::{Hosts, until};
-use crate::workload::{Map, keep_watching, keep_writing, scan};
 use client::{Client, Options};
 use embed::{Handle, Replicable, ReplicatedMap, replicate};
 use rustix::process::{Pid, Signal, kill_process};
 use sim::streams::Stream;
+use simulator::embedded::clients::{Map, keep_watching, keep_writing, scan};
+use simulator::embedded::history::History;
 use std::collections::{BTreeMap, BTreeSet};
 use std::env::{current_exe, var};
 use std::fs::{self, File};

@@ -1,7 +1,8 @@
 //! Coverage as the search sees it: named probes that it has to reach, and features that steer it.
 
-use super::Coverage;
-use engine::bound::BoundDeclaration;
+use super::{Coverage, State};
+use crate::scenario::BranchPoint;
+use engine::bound::{BoundDeclaration, lowered};
 use engine::probes::Probe;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -24,15 +25,48 @@ const OF_MODEL: &[Probe] = &[
     SUBSCRIBER_ISOLATED,
 ];
 
+/// The features below this are outcomes and slow events.
+const FIRST_STATE_FEATURE: u64 = 128;
+
 impl Coverage {
-    pub(crate) fn has_hit(&self, probe: &str) -> bool {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_hit(&self, probe: &str) -> bool {
         self.bounds.contains(probe)
+    }
+
+    /// The probes and bounds that were reached here, and not in `other`.
+    pub(crate) fn hits_beyond<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'static str> {
+        self.bounds.difference(&other.bounds).copied()
+    }
+
+    pub(crate) fn add_state_at(&mut self, state: State, moment: BranchPoint) {
+        if !self.has(state) {
+            self.add(state);
+            self.moments.insert(FIRST_STATE_FEATURE + state.ordinal() as u64, moment);
+        }
+    }
+
+    /// Adds the probes and bounds that the run on this thread has reached since the last call.
+    pub(crate) fn add_hits_at(&mut self, moment: BranchPoint) {
+        if lowered::reached_count() > self.bounds.len() {
+            for name in lowered::reached_limit_names() {
+                if self.bounds.insert(name) {
+                    self.moments.insert(xxh3_64(name.as_bytes()), moment);
+                }
+            }
+        }
+    }
+
+    /// The probes of the client and of embedded nodes, and whether each was reached.
+    pub(crate) fn library_probes(&self) -> impl Iterator<Item = (String, bool)> {
+        engine::probes::OF_LIBRARIES.iter().map(|it| (it.0.to_owned(), self.has_hit(it.0)))
     }
 
     /// The probes that the lockstep world has besides its bounds, and whether each was reached.
     pub(crate) fn lockstep_probes(&self) -> impl Iterator<Item = (String, bool)> {
         let of_code =
-            engine::probes::ALL.iter().chain(OF_MODEL).map(|it| (it.0, self.has_hit(it.0)));
+            engine::probes::OF_ENGINE.iter().chain(OF_MODEL).map(|it| (it.0, self.has_hit(it.0)));
         let all =
             of_code.chain(self.outcomes()).chain(self.topic_outcomes()).chain(self.slow_events());
         all.map(|(name, is_hit)| (name.to_owned(), is_hit)).chain(self.pairs.named())

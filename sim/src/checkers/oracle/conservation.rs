@@ -113,6 +113,8 @@ impl Ledger {
                     LedgerEntry { state: State::Delayed, offered: None, offered_before_delay, ..it }
                 }
                 (MessageChange::BackedOff, Some(it)) => {
+                    engine::probes::Probe("a backoff replaces the delay of a nack")
+                        .hit_if(it.offered.is_none() && it.offered_before_delay.is_some());
                     let offered = it.offered.or(it.offered_before_delay);
                     LedgerEntry { state: State::Delayed, offered, ..it }
                 }
@@ -264,6 +266,9 @@ impl Ledger {
         let has_ended =
             [departure.expires, abandoned].into_iter().flatten().any(|at| at <= self.now);
         if has_ended && account.state != State::Leased {
+            let is_abandoned = abandoned.is_some_and(|at| at <= self.now);
+            engine::probes::Probe("an abandoned queue drops a message from its reorder buffer")
+                .hit_if(is_abandoned && departure.queue.starts_with(REORDER_PREFIX));
             return Ok(());
         }
         if account.state != State::Available {

@@ -41,6 +41,8 @@ pub(crate) fn check_is_reported(
             let what = format!("{file} of node {node} {mistake}");
             return Err(Violation::new(Rule::Recovery, at_us, what));
         }
+        engine::probes::Probe("a second corruption of a file undoes the first")
+            .hit_if(!accounts_for(&report, file));
     }
     Ok(())
 }

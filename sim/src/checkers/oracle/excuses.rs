@@ -74,6 +74,8 @@ fn is_injected(error: &DiskError, disk: &SimDisk) -> bool {
     let is_damaged = error.is_damage() && FileName::parse(&error.file).is_some_and(is_of);
     // A corrupt tail is closed by a new segment, which needs space.
     let is_unrepairable = error.is_full && disk.injuries().iter().any(|(file, _)| is_segment(file));
+    engine::probes::Probe("a node with a corrupt segment cannot start on a full disk")
+        .hit_if(is_unrepairable && !is_damaged && !disk.was_made_to_fail(error));
     is_damaged || is_unrepairable || disk.was_made_to_fail(error)
 }
 

@@ -28,15 +28,17 @@ pub(super) fn check(
             && (sending.options.group.is_some() || sending.options.delay_millis == 0)
             && !by_sent_at.contains(queue)
             && redriven_us.get(queue).is_none_or(|us| delivery.span.replied_us < *us)
-            && !removals.iter().any(|&(from, removal)| {
-                from == queue && !removal.precedes(sending.span) && !delivery.span.precedes(removal)
-            })
         {
-            get_or_insert_list(
-                &mut groups,
-                (queue, &sending.options.group, sending.options.priority),
-            )
-            .insert(position, ordinal);
+            let may_be_late = removals.iter().any(|&(from, removal)| {
+                from == queue && !removal.precedes(sending.span) && !delivery.span.precedes(removal)
+            });
+            let key = (queue, &sending.options.group, sending.options.priority);
+            let firsts = get_or_insert_list(&mut groups, key);
+            if !may_be_late {
+                firsts.insert(position, ordinal);
+            }
+            engine::probes::Probe("an expired message comes back after a later one was delivered")
+                .hit_if(may_be_late && firsts.keys().next_back() > Some(&position));
         }
     }
     for ((queue, group, _), firsts) in groups {

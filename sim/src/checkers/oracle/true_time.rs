@@ -131,6 +131,8 @@ impl TrueTime {
         // Near a leap second an interval is a second wider. That hides a wrong wall clock until the leap, when the
         // interval that other members have kept turns out to be wrong. A clock that misses the leap is not wrong.
         let is_wall_right = report.wall.allows(truth) || report.wall.allows(truth + LEAP_SECOND);
+        engine::probes::Probe("the margin for a leap second hides a wrong wall clock")
+            .hit_if(is_steady_sound && is_right && !report.is_known && !is_wall_right);
         if !is_steady_sound || !is_right || !report.is_known && !is_wall_right {
             self.wrong_us.insert(node, at_us);
         }
@@ -211,16 +213,21 @@ impl TrueTime {
         let allowed_us =
             self.ahead_us.max(appended.ahead_us) + repeated_us + LOG_TIME_LEAD_TOLERANCE_US;
         let error_us = replica.cluster_time(moment.now).map_or(0, |time| time.claim.error().0);
+        let own_lead_us = appended.ahead_us.saturating_sub(self.ahead_us);
         for record in new.filter(|record| record.term() == appended.term) {
             self.spans.check_stamped_entry(moment, replica, record, was_settled)?;
             self.ahead_us = (record.hlc().millis() * 1_000).saturating_sub(moment.truth.0);
             (self.epoch_us, appended.ahead_us) = (epoch_us, self.ahead_us);
+            let is_further = self.ahead_us + own_lead_us > allowed_us + 2 * error_us;
+            engine::probes::Probe("a leader's timestamp is further ahead than a deposed leader's")
+                .hit_if(is_further && spoke_of_time && !is_excused && ahead_millis == 0);
             // Skip the check if `ahead_millis` is nonzero: log time is then deliberately ahead of true time.
-            if spoke_of_time
-                && !is_excused
-                && ahead_millis == 0
-                && self.ahead_us > allowed_us + 2 * error_us
-            {
+            let is_checked = spoke_of_time && !is_excused && ahead_millis == 0;
+            engine::probes::Probe(
+                "a leap second between two timestamps explains the lead of log time",
+            )
+            .hit_if(is_checked && self.ahead_us + repeated_us > allowed_us + 2 * error_us);
+            if is_checked && self.ahead_us > allowed_us + 2 * error_us {
                 let explanation = format!(
                     "entry {} is stamped {} us ahead of true time, and an earlier one {allowed_us} us at most",
                     record.index(),

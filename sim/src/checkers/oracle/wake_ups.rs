@@ -108,9 +108,11 @@ impl WakeUps {
         let Some(watch) = self.watches.remove(&token) else { return Ok(()) };
         if matches!(response, Response::Ready) {
             let younger = self.watches.values_mut().filter(|other| other.number > watch.number);
-            younger
-                .filter(|other| other.queue == watch.queue)
-                .for_each(|other| other.woken_before += 1);
+            for other in younger.filter(|other| other.queue == watch.queue) {
+                engine::probes::Probe("a watch is woken ahead of others as its client disconnects")
+                    .hit_if(watch.is_gone);
+                other.woken_before += 1;
+            }
         }
         let is_late = matches!(response, Response::TimedOut) && watch.is_settled;
         if !is_late || watch.available <= watch.woken_before {

@@ -38,23 +38,26 @@ impl CorpusDirectory {
         Ok(inputs)
     }
 
-    pub(crate) fn keep(&self, input: &Input) -> Result<PathBuf, String> {
-        self.write(input.world.name(), input)
+    /// `probes` are those that the run was the first to reach.
+    pub(crate) fn keep(&self, input: &Input, probes: &[&str]) -> Result<PathBuf, String> {
+        let lines = probes.iter().map(|it| format!("# Reaches: {it}\n"));
+        self.write(input.world.name(), input, &String::from_iter(lines))
     }
 
     pub(crate) fn keep_failure(&self, input: &Input) -> Result<PathBuf, String> {
-        self.write("failures", input)
+        self.write("failures", input, "")
     }
 
     pub(crate) fn keep_known_bug(&self, input: &Input) -> Result<PathBuf, String> {
-        self.write("known-bugs", input)
+        self.write("known-bugs", input, "")
     }
 
-    fn write(&self, folder: &str, input: &Input) -> Result<PathBuf, String> {
+    fn write(&self, folder: &str, input: &Input, comment: &str) -> Result<PathBuf, String> {
         let (folder, text) = (self.0.join(folder), text_of(input));
         let file = folder.join(format!("{:016x}.toml", xxh3_64(text.as_bytes())));
         let unfinished = file.with_extension(std::process::id().to_string());
-        let written = fs::create_dir_all(&folder).and_then(|()| fs::write(&unfinished, text));
+        let written =
+            fs::create_dir_all(&folder).and_then(|()| fs::write(&unfinished, text + comment));
         written
             .and_then(|()| fs::rename(&unfinished, &file))
             .map_err(cannot("write", &file))

@@ -1,7 +1,7 @@
 //! Coverage-guided search: decides which scenario runs next. Runs nothing and reads no clock.
 //!
-//! Each `source` of scenarios gets a fixed share of the time. A dense source draws some afresh, and makes the others by
-//! mutating those that reached rare features (`feedback`). Next: `cli::explore` for the threads and the output.
+//! Each `source` of scenarios gets a fixed share of the time. With feedback, a dense source makes a third of its runs by
+//! continuing or mutating those that reached rare features. Next: `cli::explore` for the threads and the output.
 
 pub(crate) mod directory;
 pub(crate) mod feedback;
@@ -44,6 +44,7 @@ pub(crate) struct Search {
     backlog: Vec<Input>,
     sources: Vec<Source>,
     reached: Vec<Reached>,
+    uses_feedback: bool,
 }
 
 struct Reached {
@@ -58,6 +59,7 @@ impl Search {
         worlds: &[World],
         workloads: &[WorkloadKind],
         backlog: Vec<Input>,
+        uses_feedback: bool,
     ) -> Self {
         let sources = SOURCES.iter().filter(|it| worlds.contains(&it.0) && it.1.can_run(workloads));
         let sources = sources.map(|&(world, family, share)| Source {
@@ -79,6 +81,7 @@ impl Search {
             backlog,
             sources: sources.collect(),
             reached: reached.collect(),
+            uses_feedback,
         }
     }
 
@@ -94,35 +97,40 @@ impl Search {
         let (source, stream) =
             (source.expect("each simulated world has sources"), &mut self.stream);
         source.spent += START_EVENTS * event_cost(source.world);
-        let parent =
-            (source.runs >= WARM_UP_RUNS && stream.one_in(3)).then(|| source.feedback.pick(stream));
-        let scenario = match parent.flatten() {
-            Some(parent) => parent.mutate(stream),
+        let has_parent = self.uses_feedback && source.runs >= WARM_UP_RUNS && stream.one_in(3);
+        let scenario = match has_parent.then(|| source.feedback.pick_with_moment(stream)).flatten()
+        {
+            Some((parent, moment)) => moment
+                .and_then(|it| parent.continue_from(it, stream))
+                .unwrap_or_else(|| parent.mutate(stream)),
             None => source.family.draw(source.world, &self.workloads, stream),
         };
         Input { world: source.world, scenario: Arc::new(scenario) }
     }
 
-    /// Returns whether the run passed and reached something new, and so belongs in the corpus.
-    pub(crate) fn record(&mut self, Input { world, scenario }: &Input, outcome: &Outcome) -> bool {
+    /// If the run passed and reached something new, and so belongs in the corpus: the new probes among that.
+    pub(crate) fn record(
+        &mut self,
+        Input { world, scenario }: &Input,
+        outcome: &Outcome,
+    ) -> Option<Vec<&'static str>> {
         let (family, is_ok) =
             (Family::of(*world, scenario, &self.workloads), outcome.verdict.is_ok());
         if let Some(source) =
             self.sources.iter_mut().find(|it| (it.world, it.family) == (*world, family))
         {
-            source.spent += outcome.counts.events * event_cost(*world);
+            source.spent += family.cost(*world, &outcome.counts);
             source.runs += 1;
             if is_ok && scenario.is_dense() && scenario.tape.is_none() {
                 source.feedback.record(scenario, outcome);
             }
         }
-        let Some(reached) = self.reached.iter_mut().find(|it| is_ok && it.world == *world) else {
-            return false;
-        };
+        let reached = self.reached.iter_mut().find(|it| is_ok && it.world == *world)?;
         let known = reached.features.len();
+        let probes = outcome.coverage.hits_beyond(&reached.coverage).collect();
         reached.coverage.merge(&outcome.coverage);
         reached.features.extend(outcome.coverage.features());
-        reached.features.len() > known
+        (reached.features.len() > known).then_some(probes)
     }
 
     pub(crate) fn feature_count(&self) -> usize {
@@ -134,10 +142,38 @@ impl Search {
         let mut all = Vec::new();
         for Reached { world, coverage, .. } in &self.reached {
             all.extend(coverage.bound_probes(world.bounds_to_cover()));
-            if *world == World::Lockstep {
-                all.extend(coverage.lockstep_probes());
+            match world {
+                World::Lockstep => all.extend(coverage.lockstep_probes()),
+                World::Madsim => all.extend(coverage.library_probes()),
+                _ => {}
             }
         }
         all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::dense::Focus;
+    use crate::worlds::lockstep::run_scenario;
+
+    #[test]
+    fn a_continuation_reaches_the_states_of_its_parent_and_then_takes_another_course() {
+        let stream = &mut Stream::new(1, "test");
+        let parent = Scenario::from_seed(Focus::Consensus.draw_seed(stream));
+        let first = run_scenario(&parent);
+        let moments = first.coverage.moments.iter();
+        let (feature, moment) = moments
+            .filter(|(_, it)| it.at_us < parent.healed_us() / 2)
+            .max_by_key(|(_, it)| it.at_us)
+            .expect("it reaches some states");
+        let second = run_scenario(&parent.continue_from(*moment, stream).expect("it is early"));
+        assert_eq!(second.coverage.moments.get(feature), Some(moment));
+        assert!(
+            second.verdict.is_ok() && second.trace_hash != first.trace_hash,
+            "{}",
+            second.verdict
+        );
     }
 }

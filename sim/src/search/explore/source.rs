@@ -1,13 +1,15 @@
 //! The families of scenarios from which a search draws, and their shares of its time.
 
+use crate::checkers::outcome::RunStats;
 use crate::scenario::WorkloadKind::{
-    self, Contract, Generated, Liveness, Operations, Schedules, Tour,
+    self, Contract, Generated, Liveness, Locks, Map, Operations, Schedules, Tour,
 };
 use crate::scenario::World::{self, Gateway, Lockstep, Madsim};
 use crate::scenario::dense::{self, Focus};
 use crate::scenario::{PERFORMANCE_MODEL_SEEDS, Scenario};
 use crate::support::releases;
 use crate::support::streams::Stream;
+use crate::worlds::has_embedded_runner;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Family {
@@ -30,8 +32,8 @@ pub(super) const SOURCES: &[(World, Family, u64)] = &[
     (Lockstep, Family::Dense(Focus::Reads), 5),
     (Lockstep, Family::Dense(Focus::LastWrite), 4),
     (Lockstep, Family::Dense(Focus::Time), 4),
-    (Lockstep, Family::Ordinary, 5),
-    (Lockstep, Family::Performance, 4),
+    (Lockstep, Family::Ordinary, 4),
+    (Lockstep, Family::Performance, 3),
     (Lockstep, Family::Workload(Contract), 4),
     (Lockstep, Family::Workload(Generated), 9),
     (Lockstep, Family::Workload(Liveness), 4),
@@ -42,7 +44,9 @@ pub(super) const SOURCES: &[(World, Family, u64)] = &[
     (Madsim, Family::Performance, 3),
     (Madsim, Family::Workload(Contract), 2),
     (Madsim, Family::Workload(Schedules), 2),
-    (Gateway, Family::Ordinary, 7),
+    (Madsim, Family::Workload(Map), 2),
+    (Madsim, Family::Workload(Locks), 1),
+    (Gateway, Family::Ordinary, 6),
     (Gateway, Family::Workload(Tour), 3),
     (Gateway, Family::Workload(Contract), 3),
 ];
@@ -58,10 +62,22 @@ pub(super) const fn event_cost(world: World) -> u64 {
 }
 
 impl Family {
+    /// The processor time of a run, in lockstep events.
+    pub(super) const fn cost(self, world: World, counts: &RunStats) -> u64 {
+        match self {
+            // The simulator sees few events of an embedded node.
+            Self::Workload(own) if own.is_embedded() => counts.simulated_us / 700,
+            _ => counts.events * event_cost(world),
+        }
+    }
+
     pub(super) fn can_run(self, workloads: &[WorkloadKind]) -> bool {
+        if matches!(self, Self::Workload(own) if own.is_embedded()) && !has_embedded_runner() {
+            return false;
+        }
         workloads.iter().all(|workload| match self {
             Self::Workload(Contract) => workload.is_application(),
-            Self::Workload(own) => (own, *workload) == (Tour, Tour),
+            Self::Workload(own) => own == *workload && !own.is_application(),
             _ => *workload == Operations,
         })
     }

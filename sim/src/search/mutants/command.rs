@@ -54,12 +54,15 @@ pub struct Arguments {
     /// Runs of one search, at most; with --sweep, 1,000 by default.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     seeds_max: Option<u64>,
-    /// The time limit of one search: by default 20m, or 2m with --sample.
+    /// The processor time of one search: by default 20m, or 2m with --sample.
     #[arg(long = "for", value_name = "TIME", value_parser = humantime::parse_duration)]
     duration: Option<Duration>,
     /// Search with consecutive seeds, as `sim run --seeds` does, and not with `sim explore`.
     #[arg(long, conflicts_with_all = ["duration", "sample"])]
     sweep: bool,
+    /// Search with `sim explore --feedback`, for a comparison.
+    #[arg(long, conflicts_with = "sweep")]
+    feedback: bool,
     /// Score this many random mutants of cargo-mutants, with one search each, and not the patches.
     #[arg(long, value_name = "N", conflicts_with_all = ["short", "build"], value_parser = clap::value_parser!(u16).range(1..=1_000))]
     sample: Option<u16>,
@@ -97,13 +100,14 @@ impl Arguments {
         let worlds = worlds
             .take(if self.sample.is_some() { usize::MAX } else { 1 })
             .map(|it| format!("--world={it}"));
-        // Only a survivor uses all of its time, and survivors are expected only in a sample.
-        let default = Duration::from_secs(60 * if self.sample.is_some() { 2 } else { 20 });
-        let limits = [
-            format!("--for={}ms", self.duration.unwrap_or(default).as_millis()),
-            format!("--runs={}", self.search_budget().seeds_max),
-        ];
-        worlds.chain(limits).collect()
+        let limits = ["--for=1y".to_owned(), format!("--runs={}", self.search_budget().seeds_max)];
+        worlds.chain(limits).chain(self.feedback.then(|| "--feedback".to_owned())).collect()
+    }
+
+    /// Only a survivor uses all of it, and survivors are expected only in a sample.
+    fn cpu_s_max(&self) -> u64 {
+        let default = 60 * if self.sample.is_some() { 2 } else { 20 };
+        self.duration.map_or(default, |it| it.as_secs().max(1))
     }
 
     fn select_mutants(&self, mutants: Vec<Mutant>) -> Result<Vec<Mutant>, String> {
@@ -248,15 +252,17 @@ fn build_sample(
         .flat_map(|it| &it.candidates)
         .map(|(it, files)| (it.name.clone(), files.clone()));
     let (mut schemata, mut jobs) = (Schemata::new(scratch, all.collect()), Vec::new());
+    schemata.control(BuildTarget::SimWithMadsim)?;
     for stratum in &strata {
         let named = stratum
             .candidates
             .iter()
             .filter(|it| arguments.only.is_empty() || arguments.only.contains(&it.0.name));
-        let built = named.map(|it| Job::build(&mut schemata, &it.0, BuildTarget::SimWithMadsim));
-        let viable =
-            built.filter(|it| !matches!(it, Ok(Job { program: Err(Error::Build { .. }), .. })));
-        jobs.extend(viable.take(stratum.quota).collect::<Result<Vec<_>, _>>()?);
+        // The others do not compile, or would each take a build of several minutes.
+        let switched = Vec::from_iter(named.filter(|it| schemata.is_switched(&it.0.name)));
+        for (mutant, _) in switched.into_iter().take(stratum.quota) {
+            jobs.push(Job::build(&mut schemata, mutant, BuildTarget::SimWithMadsim)?);
+        }
     }
     Ok(jobs)
 }
@@ -314,6 +320,11 @@ fn search_mutant(
     let Job { mutant, program, control, is_switched } = job;
     let (program, finder, limits) = (program?, &mutant.finder, arguments.search_budget());
     for (name, regression) in regressions.iter().filter(|it| it.0 == mutant.name) {
+        if regression.world != finder.name() {
+            let what =
+                format!("{name} is not found in this scenario's world; name a probe instead");
+            return Err(Error::Program { what, output: regression.subject.clone() });
+        }
         if !regression.fails_in(&program)? {
             let what = format!(
                 "a regression scenario no longer finds {name}; shrink a new failure to replace it"
@@ -324,7 +335,7 @@ fn search_mutant(
     let (mut trials, mut witnesses, mut control_failed) = (Vec::new(), BTreeMap::new(), Vec::new());
     for start in (0..if finder.has_seeds() { limits.starts } else { 1 }).map(hunt::first_seed) {
         let (mut trial, witness) = if finder.has_seeds() && !arguments.sweep {
-            hunt::explore(&program, start, &arguments.explore_flags(finder))?
+            hunt::explore(&program, start, &arguments.explore_flags(finder), arguments.cpu_s_max())?
         } else {
             let trial =
                 hunt::search(&program, finder, mutant.first_seed() + start, limits.seeds_max)?;

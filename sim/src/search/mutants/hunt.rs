@@ -241,6 +241,7 @@ pub(super) fn explore(
     program: &Path,
     start: u64,
     flags: &[String],
+    cpu_s_max: u64,
 ) -> Result<(Trial, Option<Witness>), Error> {
     let corpus = format!("{}.corpus-{start}", program.display());
     // It need not exist.
@@ -251,8 +252,7 @@ pub(super) fn explore(
     arguments.extend(
         ["--jobs=1", "--no-shrink", "--json"].into_iter().chain(flags.iter().map(String::as_str)),
     );
-    // The search limits its own time.
-    let child = FinishedProcess::run(program, &arguments, u32::MAX.into())?;
+    let child = FinishedProcess::run(program, &arguments, cpu_s_max)?;
     let Some(summary) = child.json().next_back() else {
         let oracle =
             child.classify_early_exit(format!("{} did not end its search", program.display()))?;

@@ -8,12 +8,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-const AREAS: [(&str, &str); 5] = [
+/// A file belongs to the first area that contains it.
+const AREAS: [(&str, &str); 8] = [
     ("raft", "engine/src/raft"),
     ("storage", "engine/src/storage"),
     ("queues", "engine/src/queue"),
+    ("engine", "engine/src"),
     ("client", "client/src"),
+    ("server", "node/server/src"),
     ("gateway", "node/gateway/src"),
+    ("embed", "node/embed/src"),
 ];
 
 /// An item of `cargo mutants --list --json`.
@@ -45,7 +49,7 @@ impl Place {
     }
 }
 
-/// Mutants of which the first `quota` that compile are scored.
+/// Mutants of which the first `quota` that compile and can be switched are scored.
 pub(super) struct Stratum {
     pub(super) quota: usize,
     pub(super) candidates: Vec<(Mutant, Sources)>,
@@ -59,10 +63,10 @@ pub(super) fn draw(
 ) -> Result<Vec<Stratum>, Error> {
     let mut listed = list(workspace)?;
     listed.sort_by_cached_key(|it| xxh3_64_with_seed(it.name.as_bytes(), seed));
-    let stratum = |(at, (area, folder)): (usize, (&str, &str))| {
+    let stratum = |(at, (area, _)): (usize, (&str, &str))| {
         let quota = (count + AREAS.len() - 1 - at) / AREAS.len();
         // Many mutants do not compile.
-        let drawn = listed.iter().filter(|it| it.file.starts_with(folder)).take(3 * quota + 5);
+        let drawn = listed.iter().filter(|it| it.area() == Some(area)).take(3 * quota + 5);
         let candidates = (1..)
             .zip(drawn)
             .map(|(number, it)| it.to_mutant(format!("{area}-{number:02}"), scratch));
@@ -82,6 +86,10 @@ fn list(workspace: &Path) -> Result<Vec<Listed>, Error> {
 }
 
 impl Listed {
+    fn area(&self) -> Option<&'static str> {
+        AREAS.into_iter().find(|(_, folder)| self.file.starts_with(folder)).map(|(area, _)| area)
+    }
+
     fn to_mutant(&self, name: String, scratch: &Scratch) -> (Mutant, Sources) {
         let mut text = scratch.source(&self.file).to_owned();
         text.replace_range(
@@ -90,8 +98,8 @@ impl Listed {
         );
         let finder = match &self.file {
             file if file.starts_with("engine") => DetectionMethod::Lockstep,
-            file if file.starts_with("client") => DetectionMethod::Madsim,
-            _ => DetectionMethod::Gateway,
+            file if file.starts_with("node/gateway") => DetectionMethod::Gateway,
+            _ => DetectionMethod::Madsim,
         };
         let (stands_for, seen_by) = Default::default();
         let mutant = Mutant {

@@ -201,17 +201,9 @@ impl Scratch {
         let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         match product {
             // Without the default feature `processes`, the node and client crates need not be built.
-            BuildTarget::Sim => cargo.args([
-                "build",
-                "-p",
-                "sim",
-                "--bin",
-                "sim",
-                "--no-default-features",
-                "--features=mimalloc",
-            ]),
+            BuildTarget::Sim => cargo.args(["build", "-p", "simulator", "--no-default-features"]),
             BuildTarget::SimWithMadsim => {
-                cargo.args(["build", "-p", "sim", "--bin", "sim", "--features=sim,mimalloc"])
+                cargo.args(["build", "-p", "simulator", "--features=sim"])
             }
             BuildTarget::Test(suite) => match suite.split_once('/') {
                 Some((package, _)) => cargo.args(["test", "-p", package, "--no-run", "--lib"]),

@@ -28,7 +28,11 @@ pub(super) fn run<'a>(workload: WorkloadKind, user: &'a User<'_>, batch: u32) ->
         WorkloadKind::Definitions => Box::pin(definitions(user)),
         WorkloadKind::Schedules => Box::pin(super::schedules::run(user)),
         WorkloadKind::Liveness => Box::pin(canary(user)),
-        WorkloadKind::Operations | WorkloadKind::Tour | WorkloadKind::Contract => {
+        WorkloadKind::Operations
+        | WorkloadKind::Tour
+        | WorkloadKind::Contract
+        | WorkloadKind::Map
+        | WorkloadKind::Locks => {
             unreachable!("`{workload}` is no application")
         }
     }

@@ -72,6 +72,9 @@ impl ObservedMachine<'_> {
     fn facts(&self, needs: &StateToPreserve) -> MachineFacts {
         let (is_whole, has_all) = if self.was_corrupted {
             let repaired = RecoveredReplica::durable(self.disk, self.config.clone());
+            let last = repaired.as_ref().map(|it| it.replica.raft().last_index());
+            engine::probes::Probe("a corrupted log looks intact but has lost its end")
+                .hit_if(last.is_some_and(|last| last < self.durable_index_max));
             // A log that has lost its end looks intact, until a leader tells its node, which then stops.
             let repaired =
                 repaired.filter(|it| it.replica.raft().last_index() >= self.durable_index_max);
@@ -115,6 +118,11 @@ impl<'a> Survey<'a> {
             claimed: victim.log.last,
             term: victim.log.term,
         };
+        let is_ahead = needs.term > term || needs.claimed.index > index;
+        engine::probes::Probe(
+            "a fault targets a node that lacks records and is ahead of the committed log",
+        )
+        .hit_if(victim.was_corrupted && victim.log.lacks_records && is_ahead);
         let (node, is_campaigning) = (victim.config.node, victim.is_campaigning);
         let own = MachineFacts { node, is_whole: false, has_all: false, is_campaigning };
         let machines = others.iter().map(|it| it.facts(&needs)).chain([own]).collect();
@@ -123,6 +131,12 @@ impl<'a> Survey<'a> {
 
     /// Whether the manual promises that the victim keeps its vote, and notices what `how` destroys.
     pub(crate) fn must_remember(&self, how: Decay) -> bool {
+        if self.victim.ignores_syncs && how != Decay::File {
+            engine::probes::Probe(
+                "a disk that ignores fsync is spared because no quorum has its entries",
+            )
+            .hit_if(self.allows(true).is_ok() && self.allows(false).is_err());
+        }
         let injured = || self.victim.disk.injuries().iter().map(|(file, _)| *file);
         !self.victim.ignores_syncs
             && match how {

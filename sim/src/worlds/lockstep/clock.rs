@@ -119,6 +119,8 @@ impl Clock {
 
     /// Whether the steady clock's drift has been within tolerance since the last call.
     pub(crate) fn sample_steadiness(&self) -> bool {
+        engine::probes::Probe("an oscillator fault begins and ends between two turns")
+            .hit_if(self.has_drifted.get() && self.is_steady_drift_in_tolerance());
         !self.has_drifted.take() && self.is_steady_drift_in_tolerance()
     }
 

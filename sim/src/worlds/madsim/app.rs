@@ -67,7 +67,6 @@ pub struct Simulation {
     scenario: Scenario,
     programs: Vec<(String, Program)>,
     service: Option<Service>,
-    upgrades_ms: Vec<u64>,
     limit: Duration,
     pub(super) has_gateways: bool,
     pub(super) is_secured: bool,
@@ -98,17 +97,24 @@ impl Simulation {
         F: Fn(Host) -> R + Send + Sync + 'static,
         R: Future<Output = Result<(), ServiceError>> + 'static,
     {
-        Self {
-            service: Some(Arc::new(move |host| Box::pin(service(host)))),
-            ..Self::of(Scenario::for_service(seed))
-        }
+        Self::service_in(Scenario::for_service(seed), service)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn service_in<F, R>(scenario: Scenario, service: F) -> Self
+    where
+        F: Fn(Host) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<(), ServiceError>> + 'static,
+    {
+        Self { service: Some(Arc::new(move |host| Box::pin(service(host)))), ..Self::of(scenario) }
     }
 
     /// Begins a [`service`](Self::service) at the previous released feature level, and restarts each host with the
     /// newest during the faults. [`Host::is_upgraded`] lets the service choose its own types likewise.
     #[must_use]
     pub fn rolling_upgrade(mut self) -> Self {
-        self.upgrades_ms = self.scenario.add_service_upgrades();
+        self.scenario.add_service_upgrades();
         self
     }
 
@@ -119,7 +125,6 @@ impl Simulation {
             scenario,
             programs: Vec::new(),
             service: None,
-            upgrades_ms: Vec::new(),
             limit: TIME_LIMIT_DEFAULT,
             has_gateways: false,
             is_secured: false,
@@ -191,8 +196,7 @@ impl Simulation {
     where
         R: Future<Output = Result<(), E>> + Send + 'static,
     {
-        let Self { scenario, programs, service, upgrades_ms, limit, has_gateways, is_secured } =
-            self;
+        let Self { scenario, programs, service, limit, has_gateways, is_secured } = self;
         let shared = SharedWorld::new(scenario.clone(), trace);
         shared.lock().has_gateways = has_gateways;
         if is_secured {
@@ -200,7 +204,7 @@ impl Simulation {
         }
         let cluster = Cluster::new(&shared);
         let nodes = match &service {
-            Some(service) => service::start_all(&shared, &cluster, service, &upgrades_ms),
+            Some(service) => service::start_all(&shared, &cluster, service),
             None => process::start_all(&shared),
         };
         let admin = Admin::start(&shared);

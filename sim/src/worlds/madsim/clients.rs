@@ -199,7 +199,7 @@ impl RecordingCaller {
             CallResult::Answered(reply) => format::reply(reply),
             CallResult::Read { read, .. } => format::reply(&read.value),
             CallResult::NoEffect(why) => format!("has no effect: {why}"),
-            CallResult::Unknown => "nobody knows".to_owned(),
+            CallResult::Unknown => "outcome unknown".to_owned(),
         };
         world.trace_step(Party::Client(self.client), || TraceEventKind::IsTold {
             operation,

@@ -41,7 +41,12 @@ use crate::scenario::Scenario;
 use crate::sweep;
 use crate::trace::Trace;
 use ::madsim::runtime::Runtime;
+use std::sync::OnceLock;
 use std::time::Duration;
+
+/// Runs the workloads of embedded nodes. The program `sim` sets it, because the crate `embed` depends on this one.
+#[doc(hidden)]
+pub static EMBEDDED_RUNNER: OnceLock<fn(&Scenario, Trace) -> Outcome> = OnceLock::new();
 
 /// The results of a run.
 #[derive(Debug)]
@@ -69,12 +74,14 @@ pub fn run_scenario(scenario: &Scenario) -> Outcome {
 /// As [`run_scenario`].
 #[must_use]
 pub fn run_traced(scenario: &Scenario, trace: Trace) -> Run {
+    let without_history =
+        |outcome| Run { outcome, history: History::default(), log: CommittedLog::default() };
     if scenario.has_applications() {
-        return Run {
-            outcome: contract::run(scenario, None, trace),
-            history: History::default(),
-            log: CommittedLog::default(),
-        };
+        return without_history(contract::run(scenario, None, trace));
+    }
+    if scenario.workloads()[0].is_embedded() {
+        let run = EMBEDDED_RUNNER.get().expect("`map` and `locks` run only in the program `sim`");
+        return without_history(run(scenario, trace));
     }
     simulate(scenario.clone(), |scenario| course::run(scenario, trace))
         .unwrap_or_else(|message| panic!("{message}"))

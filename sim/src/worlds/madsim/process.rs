@@ -150,6 +150,8 @@ fn check_exit(
         Err(NodeError::Disk { reason }) if machine.has_broken_disk || machine.is_struck => {
             // The same failure twice means that restarts do not help: the node must be replaced.
             let stopped_before = machine.last_failure.as_ref() == Some(&reason);
+            engine::probes::Probe("a real node on a faulty disk stops twice for the same reason")
+                .hit_if(stopped_before);
             machine.last_failure = Some(reason.clone());
             machine.end_incarnation(match stopped_before {
                 true => ProcessState::Refuses(AcceptedDownReason::StopsAgain),

@@ -7,7 +7,6 @@ use super::machine::ProcessState;
 use super::world::{MachineHandle, SharedWorld, kind};
 use super::{tcp_faults, time_servers};
 use crate::checkers::oracle::Rule;
-use crate::support::releases;
 use crate::support::streams::Stream;
 use crate::trace::NodeEventKind;
 use crate::worlds::real_nodes::{lock, node_index};
@@ -49,7 +48,8 @@ struct Process {
     machine: MachineHandle,
     config: NodeConfig,
     seed: u64,
-    is_upgraded: bool,
+    /// The feature level, while the host runs an older release.
+    old_level: Option<u16>,
     /// Has no permits, and is closed at the request to stop.
     stop: Semaphore,
     store: Store,
@@ -77,7 +77,7 @@ impl Host {
     /// False if this process should run the older build of a rolling upgrade.
     #[must_use]
     pub fn is_upgraded(&self) -> bool {
-        self.0.is_upgraded
+        self.0.old_level.is_none()
     }
 
     /// Completes when the process is asked to stop, as by SIGTERM. It is killed three seconds later.
@@ -108,10 +108,7 @@ impl Host {
             (world.scenario.streams.window_bytes > 0).then(|| Arc::new(machine.clone()) as _);
         options.threads = self.stream("threads").pick(&[0, 0, 2]);
         options.time_servers = time_servers::server_addresses(world.time_servers.len());
-        if !self.is_upgraded() {
-            let older = releases::below_newest_level();
-            options.level_max = older.last().expect("there are releases").level;
-        }
+        options.level_max = self.0.old_level.unwrap_or(options.level_max);
         (config.clone(), ports, options)
     }
 
@@ -135,33 +132,19 @@ impl Host {
     }
 }
 
-/// Starts the service on each node's host. `upgrades_ms` says from when on each starts the newer build.
-pub(super) fn start_all(
-    shared: &SharedWorld,
-    cluster: &Cluster,
-    service: &Service,
-    upgrades_ms: &[u64],
-) -> Vec<HostId> {
+/// Starts the service on each node's host.
+pub(super) fn start_all(shared: &SharedWorld, cluster: &Cluster, service: &Service) -> Vec<HostId> {
     let nodes = shared.lock().scenario.machines();
     let start = |node| {
         let (machine, store) = (MachineHandle { shared: shared.clone(), node }, Store::default());
         let (cluster, service) = (cluster.clone(), service.clone());
-        let upgrade_ms = upgrades_ms.get(node_index(node)).copied().unwrap_or(0);
-        let process = move || {
-            run(machine.clone(), cluster.clone(), store.clone(), upgrade_ms, service.clone())
-        };
+        let process = move || run(machine.clone(), cluster.clone(), store.clone(), service.clone());
         Subnet::Nodes.spawn_host(node, &format!("n{node}"), process).id()
     };
     (1..=nodes).map(start).collect()
 }
 
-async fn run(
-    machine: MachineHandle,
-    cluster: Cluster,
-    store: Store,
-    upgrade_ms: u64,
-    service: Service,
-) {
+async fn run(machine: MachineHandle, cluster: Cluster, store: Store, service: Service) {
     let (shared, node) = (machine.shared.clone(), machine.node);
     let (process, asked_to_stop) = {
         let world = &mut *shared.lock();
@@ -175,8 +158,8 @@ async fn run(
             config.listen = address_behind_proxy(node);
             madsim_tokio::spawn(tcp_faults::run_fault_proxy(machine.clone(), life));
         }
-        let (is_upgraded, stop) = (now_us >= upgrade_ms * 1_000, Semaphore::new(0));
-        let process = Process { cluster, machine, config, seed, is_upgraded, stop, store };
+        let (old_level, stop) = (world.scenario.old_service_level(node, life), Semaphore::new(0));
+        let process = Process { cluster, machine, config, seed, old_level, stop, store };
         (Arc::new(process), world.machine(node).shutdown())
     };
     PROCESSES.with_borrow_mut(|all| all.insert(madsim::plugin::node(), Arc::downgrade(&process)));

@@ -188,6 +188,7 @@ impl<C: Caller> WorkloadClient<C> {
 
     async fn remove_quota(&self, client: &Client, name: &str) {
         let Some(mut settings) = self.settings_of(client, name).await else { return };
+        engine::probes::Probe("a slow final drain removes the quota of a queue").hit();
         let (mut quota, mut options) = (QueueSettings::default(), CallOptions::default());
         (quota.share_bytes, settings.share_bytes) = (Some(1), None);
         options.resets = quota.non_default_settings_mask();

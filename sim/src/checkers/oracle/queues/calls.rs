@@ -54,9 +54,11 @@ impl QueueModel {
         if let Some(call) = &call
             && let Some(&(until, result)) = self.calls.done.get(call)
             && self.dedup_expiry_time() < until
-            && self.pools.calls.contains(call)
         {
-            return Outcome::Refused(Refusal::Repeated { result });
+            if self.pools.calls.contains(call) {
+                return Outcome::Refused(Refusal::Repeated { result });
+            }
+            engine::probes::Probe("a freed call is repeated after expiry time is set back").hit();
         }
         let at = self.place_next;
         let outcome = perform(self);
@@ -192,8 +194,11 @@ impl QueueModel {
         let (end, token, positions) = self.calls.receives.get(call)?.clone();
         let is_held = |position: &Position| {
             let holder = self.message(queue, *position).map(|message| message.holder);
+            let Some(HoldState::Receiver { token: current, until }) = holder else { return false };
+            engine::probes::Probe("a retried receive finds its lease expired and not yet released")
+                .hit_if(current == token && until <= self.now);
             // Check the expiry time too: each log entry releases only a limited number of expired leases.
-            matches!(holder, Some(HoldState::Receiver { token: current, until }) if current == token && until > self.now)
+            current == token && until > self.now
         };
         if end <= self.now || self.queues[queue].settings.paused || !positions.iter().all(is_held) {
             return None;

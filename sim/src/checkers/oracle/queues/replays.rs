@@ -136,6 +136,9 @@ impl QueueModel {
     /// Continues the replay whose turn it is.
     pub(super) fn continue_replay(&mut self) {
         if self.replays().next().is_some() {
+            let fed = self.replays().filter_map(|it| self.queue_for_copies(&it.settings));
+            engine::probes::Probe("a replay's queue loses returned messages in the same entry")
+                .hit_if(fed.map(|it| &self.queues[it]).any(|it| it.returned > it.counts.available));
             // A replay's room is judged by what the queues hold after this entry's drops and moves.
             self.cap_requeued_message_counts();
         }
@@ -179,6 +182,7 @@ impl QueueModel {
         self.topics.count_copy(id, queue.is_some());
         copy.receipt.position = copy.origin.expect("a retained message is a copy").position;
         self.topics.replays.entry(id).or_default().owed.remove(&copy.receipt.position);
+        engine::probes::Probe("a replayed copy has no queue to go to").hit_if(queue.is_none());
         // A copy that is missed uses up a place too.
         let place = self.place_next;
         self.place_next.offset += 1;

@@ -152,6 +152,8 @@ impl Elections {
     fn check_election_deadline(&self, at_us: u64) -> Result<(), Violation> {
         let limit_us = self.patience_us * (2 + self.split_votes.min(SPLIT_VOTES_MAX)) / 2;
         if at_us - self.since_us <= limit_us {
+            engine::probes::Probe("split votes prolong an election beyond the usual time limit")
+                .hit_if(at_us - self.since_us > self.patience_us);
             return Ok(());
         }
         let up = (1..).zip(&self.members).filter(|(_, member)| member.is_up);

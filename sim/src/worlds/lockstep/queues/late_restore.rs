@@ -82,6 +82,10 @@ impl World<'_, QueueTest> {
                 Err(BackupFailure::Absent(index))
                     if applied < replica.applied_index() && !needed.contains(&index) =>
                 {
+                    engine::probes::Probe(
+                        "a copy of the leader's disk lacks a body that an unapplied entry releases",
+                    )
+                    .hit();
                     return Ok(());
                 }
                 Err(why) => {

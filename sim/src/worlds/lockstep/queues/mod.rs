@@ -291,6 +291,8 @@ impl SimulationTest for QueueTest {
     }
 
     fn end_turn(world: &mut World<Self>, node: u64) -> CheckResult {
+        engine::probes::Probe("a node with a long log takes very many turns without input")
+            .hit_if(world.node(node).driver.idle_turns > SPIN_TURNS_MAX);
         // At its lowest work budget, log truncation takes a turn for each entry.
         let turns_max = u64::from(SPIN_TURNS_MAX) + world.committed.log().last_index().0;
         if u64::from(world.node(node).driver.idle_turns) > turns_max {
@@ -298,6 +300,7 @@ impl SimulationTest for QueueTest {
             return world.fail(Rule::Progress, explanation);
         }
         world.send_time_messages(node);
+        world.own.coverage.add_hits_at(crate::scenario::BranchPoint { at_us: world.now_us, node });
         Ok(())
     }
 

@@ -217,7 +217,9 @@ impl World<'_, QueueTest> {
         // A disk that loses acknowledged data can cause otherwise impossible states.
         let may_have_forgotten = hears.drive.has_ever_failed() || speaks.drive.has_ever_failed();
         if !may_have_forgotten || state.is_impossible().is_none() {
-            self.own.coverage.add(state);
+            self.own
+                .coverage
+                .add_state_at(state, crate::scenario::BranchPoint { at_us: self.now_us, node });
         }
     }
 
@@ -236,6 +238,11 @@ impl World<'_, QueueTest> {
                 self.own.sent_lately.pop_front();
             }
             self.own.sent_lately.push_back((from, to, payload.clone()));
+        }
+        if payload.kind() == Kind::Snapshot && self.now_us < self.scenario.healed_us() {
+            let model = self.scenario.performance_model();
+            engine::probes::Probe("a snapshot is sent under a performance model without links")
+                .hit_if(model.is_enabled() && !model.has_links());
         }
         let arrivals = self.links.draw_arrival_delays(self.now_us, from, to, payload.kind());
         let arrivals = self.add_link_delay((from, to), Some(&payload), arrivals);

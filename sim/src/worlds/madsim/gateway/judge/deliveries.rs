@@ -51,6 +51,8 @@ fn check_receive_count(
     // By the delivery contract, a lease that began before an outage and runs out does not count towards the limit.
     let outages = model.conditions.outages_us.iter().filter(|at_us| **at_us <= seen.until_us);
     let excused = outages.filter(|at_us| model.deliveries_max(message, **at_us) > 0).count() as u64;
+    engine::probes::Probe("an outage excuses a delivery beyond the limit")
+        .hit_if(queue == TestQueue::Redriven && count > limit && count <= limit + excused);
     let what = if let Some(other) =
         message.deliveries_from(queue).filter(is_other).find(is_not_lower)
     {

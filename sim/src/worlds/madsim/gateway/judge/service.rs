@@ -78,6 +78,9 @@ pub(in super::super) fn check_served(
     let limit_us = conditions.slowness_us
         + conditions.time_known_us.saturating_sub(began_us)
         + if out > 0 { SHUTDOWN_RESPONSE_US_MAX } else { RESPONSE_US_MAX };
+    let usual_us = limit_us - conditions.time_known_us.saturating_sub(began_us);
+    engine::probes::Probe("a response is late while a leader may wait for a faulty time server")
+        .hit_if(is_promised && usual_us < limit_us && is_unserved(call, attempt, usual_us));
     if !is_promised || !is_unserved(call, attempt, limit_us) {
         return Ok(());
     }

@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// With mimalloc, the history checkers (oracles) are a sixth faster than with the system allocator.
-#[cfg(feature = "mimalloc")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -26,7 +25,7 @@ struct Arguments {
 enum Command {
     /// Run many seeds, one seed, or a scenario file. Fails if any run does.
     Run(run::Arguments),
-    /// Search for bugs on all processors: keep and mutate the scenarios that reach something new, and shrink what fails.
+    /// Search for bugs on all processors: keep the scenarios that reach something new, and shrink what fails.
     Explore(explore::Arguments),
     /// Run one seed or scenario file twice, compare the runs, and print what happened line by line.
     Replay(replay::Arguments),
@@ -68,6 +67,8 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    #[cfg(feature = "sim")]
+    sim::madsim::EMBEDDED_RUNNER.get_or_init(|| simulator::embedded::run);
     let arguments = Arguments::parse();
     let result = match arguments.command {
         Command::Run(arguments) => run::run(arguments),

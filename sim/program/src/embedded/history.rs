@@ -4,22 +4,22 @@
 use porcupine_rs::{CheckResult, Model, Operation, check_operations_timeout};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// The value and revision of each key. No value is written twice.
-pub(crate) type Entries = BTreeMap<u8, (u64, u64)>;
+pub type Entries = BTreeMap<u8, (u64, u64)>;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Write {
+pub struct Write {
     /// The revisions that keys must have.
-    pub(crate) when: Vec<(u8, Option<u64>)>,
+    pub when: Vec<(u8, Option<u64>)>,
     /// New values and removals, of different keys. The first is a value.
-    pub(crate) then: Vec<(u8, Option<u64>)>,
+    pub then: Vec<(u8, Option<u64>)>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Call {
+pub enum Call {
     Get(u8, Option<(u64, u64)>),
     Scan(Entries, u64),
     /// With its revision, or `None` if a condition has failed.
@@ -85,17 +85,17 @@ impl Model for Map {
 
 /// One batch of a watch: it claims to have all changes to `keys` after one revision and up to another.
 #[derive(Clone, Debug)]
-pub(crate) struct Watched {
-    pub(crate) keys: Range<u8>,
-    pub(crate) before: Entries,
-    pub(crate) after: u64,
-    pub(crate) up_to: u64,
+pub struct Watched {
+    pub keys: Range<u8>,
+    pub before: Entries,
+    pub after: u64,
+    pub up_to: u64,
     /// Revision, key and value.
-    pub(crate) changes: Vec<(u64, u8, Option<u64>)>,
+    pub changes: Vec<(u64, u8, Option<u64>)>,
 }
 
 impl Watched {
-    pub(crate) fn entries_at(&self, revision: u64) -> Entries {
+    pub fn entries_at(&self, revision: u64) -> Entries {
         let mut entries = self.before.clone();
         let changes = self.changes.iter().filter(|it| it.0 <= revision);
         changes.for_each(|(revision, key, value)| set(&mut entries, *key, *value, *revision));
@@ -137,42 +137,44 @@ struct Log {
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct History(Arc<Mutex<Log>>);
+pub struct History(Arc<Mutex<Log>>);
 
 impl History {
+    fn log(&self) -> MutexGuard<'_, Log> {
+        self.0.lock().expect("nothing panics while it holds this lock")
+    }
+
     /// A logical time that never repeats.
-    pub(crate) fn now(&self) -> i64 {
-        let mut log = self.0.lock().unwrap();
+    pub fn now(&self) -> i64 {
+        let mut log = self.log();
         log.clock += 1;
         log.clock
     }
 
     /// Records a write before it is sent, since its process may be killed.
-    pub(crate) fn begin(&self, called_at: i64, write: &Write) {
-        self.0
-            .lock()
-            .unwrap()
+    pub fn begin(&self, called_at: i64, write: &Write) {
+        self.log()
             .calls
             .insert(called_at, (Call::Unanswered(write.clone(), Arc::default()), i64::MAX));
     }
 
-    pub(crate) fn cancel(&self, called_at: i64) {
-        self.0.lock().unwrap().calls.remove(&called_at);
+    pub fn cancel(&self, called_at: i64) {
+        self.log().calls.remove(&called_at);
     }
 
-    pub(crate) fn answer(&self, called_at: i64, call: Call) {
+    pub fn answer(&self, called_at: i64, call: Call) {
         let now = self.now();
-        self.0.lock().unwrap().calls.insert(called_at, (call, now));
+        self.log().calls.insert(called_at, (call, now));
     }
 
-    pub(crate) fn watch(&self, batch: Watched) {
-        self.0.lock().unwrap().watched.push(batch);
+    pub fn watch(&self, batch: Watched) {
+        self.log().watched.push(batch);
     }
 
     /// Returns the numbers of calls and of watched changes.
-    pub(crate) fn check(&self) -> Result<(usize, usize), String> {
+    pub fn check(&self) -> Result<(usize, usize), String> {
         self.answer(self.now(), Call::End);
-        let Log { calls, watched, .. } = std::mem::take(&mut *self.0.lock().unwrap());
+        let Log { calls, watched, .. } = std::mem::take(&mut *self.log());
         let mut free: BTreeSet<u64> = (1..=calls.len() as u64).collect();
         for (call, _) in calls.values() {
             if let Some(batch) = watched.iter().find(|batch| !batch.agrees_with(call)) {
@@ -198,35 +200,5 @@ impl History {
                 Err(format!("porcupine's verdict on {} calls is {verdict:?}", operations.len()))
             }
         }
-    }
-}
-
-fn with_two_writes() -> History {
-    let history = History::default();
-    for value in 1..=2 {
-        history.answer(
-            history.now(),
-            Call::Write(Write { when: vec![], then: vec![(0, Some(value))] }, Some(value)),
-        );
-    }
-    history
-}
-
-#[test]
-fn a_stale_read_is_rejected() {
-    for value in 1..=2 {
-        let history = with_two_writes();
-        history.answer(history.now(), Call::Get(0, Some((value, value))));
-        assert_eq!(history.check().is_ok(), value == 2);
-    }
-}
-
-#[test]
-fn a_watch_that_skips_repeats_or_reorders_a_change_is_rejected() {
-    for revisions in [&[1, 2][..], &[2], &[1, 1, 2], &[2, 1]] {
-        let (history, changes) =
-            (with_two_writes(), revisions.iter().map(|it| (*it, 0, Some(*it))).collect());
-        history.watch(Watched { keys: 0..1, before: Entries::new(), after: 0, up_to: 2, changes });
-        assert_eq!(history.check().is_ok(), revisions == [1, 2]);
     }
 }

@@ -1,6 +1,9 @@
 //! The `sim` program, run as its users run it. `tests/readme` also builds and runs a mutant.
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
+#[cfg(feature = "sim")]
+mod embedded;
+
 use serde_json::Value;
 use std::fs;
 use std::process::{Command, Output};
@@ -72,6 +75,19 @@ fn a_search_repeats_from_its_seed_and_its_corpus_carries_its_coverage_to_another
     let (_, again) = explore(&merged, &["--merge", &first, "--runs", &found["kept"].to_string()]);
     let (_, resumed) = explore(&merged, &["--runs", &again["kept"].to_string()]);
     assert_eq!([&again["features"], &resumed["features"]], [&found["features"]; 2]);
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
+fn a_stored_scenario_names_the_probes_that_it_was_the_first_to_reach() {
+    let corpus = empty_corpus("probes");
+    let file = "../../tests/tests/regressions/a-backoff-replaces-a-delay.toml";
+    let text = fs::read_to_string(file).unwrap();
+    let line = text.lines().find(|it| it.starts_with("# Reaches: ")).unwrap();
+    fs::write(format!("{corpus}/lockstep/a.toml"), text.replace(line, "")).unwrap();
+    assert_eq!(explore(&corpus, &["--runs=1"]).0, Some(0));
+    let mut files = fs::read_dir(format!("{corpus}/lockstep")).unwrap();
+    assert!(files.any(|it| fs::read_to_string(it.unwrap().path()).unwrap().contains(line)));
 }
 
 #[test]
@@ -152,7 +168,7 @@ fn workloads_are_chosen_by_name_and_shown_in_the_scenario() {
 
 #[test]
 fn a_known_bug_fails_its_scenario_and_is_only_reported_by_a_search() {
-    let (corpus, file) = (empty_corpus("known"), "../tests/tests/known_bugs/unsent.toml");
+    let (corpus, file) = (empty_corpus("known"), "../../tests/tests/known_bugs/unsent.toml");
     assert_eq!(sim(&["run", file]).status.code(), Some(1));
     fs::copy(file, format!("{corpus}/lockstep/a.toml")).unwrap();
     let (code, found) = explore(&corpus, &["--runs=1"]);

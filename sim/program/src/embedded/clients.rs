@@ -1,6 +1,6 @@
 //! Clients of a map that record what they see, on simulated and on real nodes.
 
-use crate::history::{Call, Entries, History, Watched, Write};
+use super::history::{Call, Entries, History, Watched, Write};
 use client::ReadFrom;
 use embed::{
     Condition, Data, Entry, Error, Handle, MapError, Operation, ReplicatedMap, Transaction,
@@ -11,21 +11,21 @@ use tokio::time::{sleep, timeout};
 
 const KEYS: u64 = 6;
 
-pub(crate) trait Value: Data + Sync + From<u64> + Into<u64> {}
+pub trait Value: Data + Sync + From<u64> + Into<u64> {}
 
 impl<V: Data + Sync + From<u64> + Into<u64>> Value for V {}
 
-pub(crate) type Map<V> = ReplicatedMap<u8, V>;
+pub type Map<V> = ReplicatedMap<u8, V>;
 
-pub(crate) fn plain<V: Value>(entry: Entry<V>) -> (u64, u64) {
+pub fn plain<V: Value>(entry: Entry<V>) -> (u64, u64) {
     (entry.value.into(), entry.revision)
 }
 
-pub(crate) async fn pause(stream: &mut Stream, millis_max: u64) {
+pub async fn pause(stream: &mut Stream, millis_max: u64) {
     sleep(Duration::from_millis(stream.between(1, millis_max))).await;
 }
 
-pub(crate) async fn scan<V: Value>(
+pub async fn scan<V: Value>(
     map: &Handle<Map<V>>,
     history: &History,
 ) -> Result<(Entries, u64), Error> {
@@ -38,7 +38,7 @@ pub(crate) async fn scan<V: Value>(
 }
 
 /// Reads a key, and then writes it in one of three ways.
-pub(crate) async fn read_and_write<V: Value>(
+pub async fn read_and_write<V: Value>(
     map: &Handle<Map<V>>,
     from: ReadFrom,
     history: &History,
@@ -78,11 +78,7 @@ pub(crate) async fn read_and_write<V: Value>(
     Ok(())
 }
 
-pub(crate) async fn keep_writing<V: Value>(
-    map: Handle<Map<V>>,
-    history: History,
-    mut stream: Stream,
-) {
+pub async fn keep_writing<V: Value>(map: Handle<Map<V>>, history: History, mut stream: Stream) {
     loop {
         let from = stream.pick(&[ReadFrom::Leader, ReadFrom::Anywhere]);
         drop(read_and_write(&map, from, &history, &mut stream).await);
@@ -91,11 +87,7 @@ pub(crate) async fn keep_writing<V: Value>(
 }
 
 /// Mirrors a range of keys. It cancels its waits, resumes with new streams, and scans again after a compaction.
-pub(crate) async fn keep_watching<V: Value>(
-    map: Handle<Map<V>>,
-    history: History,
-    mut stream: Stream,
-) {
+pub async fn keep_watching<V: Value>(map: Handle<Map<V>>, history: History, mut stream: Stream) {
     loop {
         pause(&mut stream, 100).await;
         let Ok((mut before, mut after)) = scan(&map, &history).await else { continue };
