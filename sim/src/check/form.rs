@@ -331,6 +331,8 @@ impl<'a> DebugParser<'a> {
                 b"bytes" => name == b"Record",
                 // Ignore catch-up state: it affects only the promotion of learners, which the model check never makes.
                 b"catch_up" => true,
+                // Ignore measured disk latencies: they act only through the allowance, and microseconds add nothing to it.
+                b"samples" => name == b"DiskLatency",
                 // Ignore membership version counters: a leader has the latest version after every event-loop iteration.
                 b"version" | b"membership_version" => true,
                 _ => is_random_state,

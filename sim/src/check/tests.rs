@@ -64,6 +64,8 @@ fn every_number_in_a_member_affects_its_digest() {
     // The random state affects no behaviour, and a record's bytes only repeat its fields.
     let mut left_out = ranges_between(&text, "Xoshiro256PlusPlus", "}");
     left_out.extend(ranges_between(&text, "bytes: b", "\" }"));
+    // Latencies of microseconds change no timer.
+    left_out.extend(ranges_between(&text, "DiskLatency", "]"));
     // These fields matter only if the membership changes.
     left_out.extend(ranges_between(&text, "version: ", ","));
     left_out.extend(ranges_between(&text, "catch_up: ", "}"));
