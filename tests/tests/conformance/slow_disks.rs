@@ -58,6 +58,15 @@ fn a_late_vote_elects_a_candidate_until_it_leaves_the_term() {
 }
 
 #[test]
+fn a_late_vote_elects_a_candidate_whose_next_pre_vote_is_lost() {
+    let mut solo = SingleRaft::in_role(RoleName::Candidate, 3, 2, &[]);
+    solo.time_out();
+    (2..=3).for_each(|voter| solo.hear(voter, pre_vote_response(2, false)));
+    solo.hear(2, vote_response(2, true));
+    assert_eq!(solo.standing(), (RoleName::Leader, 2, Some(1)));
+}
+
+#[test]
 fn a_voter_helps_to_end_no_term_before_its_vote_is_sent() {
     let mut solo = SingleRaft::with_log(3, 1, &[1]);
     solo.is_disk_slow = true;
