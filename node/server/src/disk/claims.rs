@@ -100,6 +100,8 @@ pub struct DirectoryIdRegistry {
     known: Mutex<BTreeMap<NodeId, Claim>>,
     /// Held while a new peer is recorded, so that `known` is not locked during a write. True once the node has stopped.
     is_closed: Mutex<bool>,
+    /// Handshakes queue here, so that a hanging disk holds one thread, however often new peers retry.
+    write_queue: Arc<tokio::sync::Mutex<()>>,
     given: GivenAddresses,
 }
 
@@ -246,9 +248,12 @@ impl DirectoryIdRegistry {
         if !self.is_on_disk() || self.known_id(caller).is_some() {
             return self.meet(caller, said);
         }
-        let registry = self.clone();
+        let (registry, turn) = (self.clone(), self.write_queue.clone().lock_owned().await);
         #[allow(deprecated, reason = "madsim forbids it, and a simulated node has no files")]
-        let meeting = tokio::task::spawn_blocking(move || registry.meet(caller, said));
+        let meeting = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            registry.meet(caller, said)
+        });
         match meeting.await {
             Ok(verdict) => verdict,
             // The runtime is shutting down.

@@ -226,11 +226,16 @@ impl Shared {
         let DialerContext { identity, claims, levels, machine, .. } = &self.node;
         let mut admitted = check_client_reads_names(&machine.name, &hello)
             .and_then(|()| admit(identity, levels, &hello));
-        if let Ok((_, CallerKind::Peer { from, .. })) = admitted
-            && let Err(who) = claims.verify_peer(from, acquaintance).await
-        {
-            let node = if who == DirectoryMismatch::Caller { from } else { identity.node };
-            admitted = Err(Refusal::Forgetful { node });
+        if let Ok((_, CallerKind::Peer { from, .. })) = admitted {
+            let verdict = tokio::select! {
+                biased;
+                verdict = claims.verify_peer(from, acquaintance) => verdict,
+                () = slot.wait_until_evicted() => return Ok(None),
+            };
+            if let Err(who) = verdict {
+                let node = if who == DirectoryMismatch::Caller { from } else { identity.node };
+                admitted = Err(Refusal::Forgetful { node });
+            }
         }
         let (protocol, admission) = match admitted {
             Ok(admitted) => admitted,

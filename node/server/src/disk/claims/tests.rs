@@ -209,18 +209,27 @@ fn a_full_peer_table_keeps_the_newest_directory_id() {
 }
 
 #[cfg(not(feature = "sim"))]
-#[tokio::test]
-async fn a_hanging_write_holds_up_only_the_handshake_of_the_new_peer() {
+#[test]
+fn a_hanging_write_holds_up_only_the_handshakes_of_new_peers_and_one_thread() {
     use std::time::Duration;
+    use tokio::time::timeout;
     let home = directory_with_known_peer();
     let claims = Arc::new(open(home.path()).unwrap());
     // Opening a FIFO for writing blocks until it has a reader.
     let fifo = home.path().join(format!("{}.tmp", PEER_DIRECTORY_IDS.name));
     assert!(std::process::Command::new("mkfifo").arg(&fifo).status().unwrap().success());
-    let mut new_peer = std::pin::pin!(claims.verify_peer(NodeId(3), directory_ids(9, None)));
-    assert!(tokio::time::timeout(Duration::from_millis(50), &mut new_peer).await.is_err());
-    assert_eq!(claims.verify_peer(CALLER, directory_ids(7, None)).await, Ok(()));
-    assert_eq!(claims.directory_ids_for(NodeId(3)).unwrap().callee, None);
-    fs::read(&fifo).unwrap();
-    assert_eq!(new_peer.await, Ok(()));
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_time().max_blocking_threads(2).build().unwrap().block_on(async {
+        let new_peer = || claims.verify_peer(NodeId(3), directory_ids(9, None));
+        for _retry in 0..3 {
+            assert!(timeout(Duration::from_millis(20), new_peer()).await.is_err());
+        }
+        assert_eq!(claims.verify_peer(CALLER, directory_ids(7, None)).await, Ok(()));
+        assert_eq!(claims.directory_ids_for(NodeId(3)).unwrap().callee, None);
+        let other_work = timeout(Duration::from_secs(10), tokio::task::spawn_blocking(|| ())).await;
+        let _reader = File::open(&fifo).unwrap();
+        fs::remove_file(&fifo).unwrap();
+        assert!(other_work.is_ok(), "the retries hold all blocking threads");
+        assert_eq!(new_peer().await, Ok(()));
+    });
 }
