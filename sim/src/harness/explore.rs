@@ -6,6 +6,7 @@ use crate::search::explore::feedback::Feedback;
 use crate::support::streams::Stream;
 use crate::sweep;
 use crate::worlds::lockstep::state_machine::case::Case;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -26,15 +27,32 @@ pub fn explore(
         return run_and_explain(&lineage, true, case_of, run).map(drop).map_err(|it| it.report);
     }
     let (mut feedback, mut reached) = (Feedback::<Vec<u64>>::new(), Coverage::default());
+    // For each named state, how often it was reached or picked, and the last case that reached it. In `feedback` they
+    // are a few among hundreds of the engine's features.
+    let mut named: BTreeMap<&str, (u64, Vec<u64>)> = BTreeMap::new();
     for seed in seeds.clone() {
         let stream = &mut Stream::new(seed, "search");
-        let parent = (!stream.one_in(3)).then(|| feedback.pick(stream)).flatten();
+        let parent = match (stream.below(3), named.values_mut().min_by_key(|(uses, _)| *uses)) {
+            (0, _) => None,
+            (1, Some((uses, rarest))) => {
+                *uses += 1;
+                Some(&*rarest)
+            }
+            _ => feedback.pick(stream),
+        };
         let mut lineage =
             parent.filter(|it| it.len() <= MUTATIONS_MAX).cloned().unwrap_or_default();
         lineage.push(seed);
         let outcome =
             run_and_explain(&lineage, seed == seeds.start, case_of, run).map_err(|it| it.report)?;
         reached.merge(&outcome.coverage);
+        for name in probes.iter().filter(|it| outcome.coverage.has_hit(it)) {
+            let (uses, case) = named.entry(name).or_default();
+            *uses += 1;
+            if lineage.len() <= MUTATIONS_MAX {
+                case.clone_from(&lineage);
+            }
+        }
         feedback.record(&Arc::new(lineage), &outcome);
     }
     match &Vec::from_iter(probes.iter().filter(|it| !reached.has_hit(it)))[..] {

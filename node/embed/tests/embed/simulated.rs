@@ -106,9 +106,16 @@ fn rare_sums() -> (embed::Simulation<Sum<1>>, Rc<Cell<u32>>) {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "long")]
 fn a_search_returns_to_a_named_state_more_often_than_seeds_do() {
+    // Both begin with a seed that reaches the state, because a search needs luck for that too.
+    let reaches_three = |seed: &u64| {
+        let (simulation, count) = rare_sums();
+        simulation.seeds(*seed..seed + 1);
+        count.get() > 0
+    };
+    let first = (0..1_000).find(reaches_three).unwrap();
     let [(swept, by_seeds), (explored, by_search)] = [rare_sums(), rare_sums()];
-    swept.seeds(0..100);
-    explored.explore(0..100);
+    swept.seeds(first..first + 100);
+    explored.explore(first..first + 100);
     assert!(by_search.get() > 2 * by_seeds.get(), "{by_search:?} against {by_seeds:?}");
 }
 
