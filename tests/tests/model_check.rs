@@ -26,7 +26,12 @@ fn two_members_keep_every_promise_in_every_order_of_events() {
 fn three_members_elect_one_leader_whatever_a_crash_interrupts() {
     let bounds = Bounds { in_flight: 1, duplicates: 0, ..Profile::Elections.bounds() };
     let expected = [Witness::Committed, Witness::Deposed, Witness::TailLost];
-    assert!(exhaust(bounds, &expected).states > 10_000);
+    let states = exhaust(bounds, &expected).states;
+    assert!(states > 10_000);
+    assert!(
+        states < 40_000,
+        "{states} states: leave new fields that affect no behaviour out of `check::form`"
+    );
 }
 
 #[test]

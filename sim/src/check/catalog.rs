@@ -5,7 +5,7 @@
 //! Next: `model` for the states that are made of these numbers.
 
 use super::form::{DigestContext, IdPermutations, PermutationDigests};
-use super::member::{Input, Member, MemberConfig, MemberSummary, SentMessage};
+use super::member::{DiskImage, Evidence, Input, Member, MemberConfig, MemberSummary, SentMessage};
 use crate::support::fixed_hash::DeterministicHash;
 use crate::sweep::catch_panic;
 use engine::ids::NodeId;
@@ -116,6 +116,10 @@ pub(super) enum Event {
     Flush(u8),
     /// The member crashes, and this many pending writes survive; see [`Input::Crash`].
     Crash(u8),
+    /// See [`Input::Tear`].
+    Tear,
+    /// See [`Input::Corrupt`].
+    Corrupt { kept: u8, evidence: Evidence },
 }
 
 /// The memoised result of applying an event to one Raft member.
@@ -183,7 +187,8 @@ impl Catalog {
 
     fn canonical_digests_without_disk(&self, member: &Member) -> PermutationDigests {
         let under_way: Vec<_> = member.unsynced.iter().map(|p| (p.io, &p.records)).collect();
-        self.digest_context(member).digest(&(&member.raft, &member.image.log, under_way))
+        let DiskImage { log, vouched, uncertain, hard_state: _ } = &member.image;
+        self.digest_context(member).digest(&(&member.raft, log, vouched, uncertain, under_way))
     }
 
     fn digest_context(&self, member: &Member) -> DigestContext<'_> {
@@ -233,6 +238,10 @@ impl Catalog {
             Event::Change(number) => Input::Change(self.menu[usize::from(number)].clone()),
             Event::Flush(count) => Input::Flush(usize::from(count)),
             Event::Crash(kept) => Input::Crash(usize::from(kept)),
+            Event::Tear => Input::Tear,
+            Event::Corrupt { kept, evidence } => {
+                Input::Corrupt { kept: usize::from(kept), evidence }
+            }
         }
     }
 
@@ -351,7 +360,12 @@ impl Catalog {
                 let at = menu.iter().position(|digests| digests.unpermuted_digest() == digest)?;
                 Event::Change(u8::try_from(at).expect("menus are short"))
             }
-            Event::TimeOut | Event::Propose | Event::Flush(_) | Event::Crash(_) => event,
+            Event::TimeOut
+            | Event::Propose
+            | Event::Flush(_)
+            | Event::Crash(_)
+            | Event::Tear
+            | Event::Corrupt { .. } => event,
         };
         Some((member, event))
     }

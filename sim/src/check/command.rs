@@ -2,7 +2,8 @@
 //!
 //! Next: `check::run`, which runs the check.
 
-use super::{Bounds, End, Limits, Profile, Progress, Report, Witness, run, seconds};
+use super::profile::AnyProfile;
+use super::{Bounds, End, Limits, Progress, Report, Witness, run_within, seconds};
 use crate::support::terminal::{print_line, spinner};
 use clap::Args;
 use serde_json::json;
@@ -14,7 +15,7 @@ use std::time::{Duration, Instant};
 pub struct Arguments {
     /// Which bounds to start from; all profiles, one after another, if not given.
     #[arg(long, value_enum)]
-    profile: Option<Profile>,
+    profile: Option<AnyProfile>,
     /// Search at most this many steps deep. Bounds that are not given are widened, so that depth ends the check.
     #[arg(long, value_name = "N")]
     depth: Option<usize>,
@@ -40,6 +41,9 @@ pub struct Arguments {
     /// Most crashes in total.
     #[arg(long, value_name = "N")]
     crashes: Option<u8>,
+    /// Most torn writes and corruptions in total, each with a restart.
+    #[arg(long, value_name = "N")]
+    corruptions: Option<u8>,
     /// Requests to change the membership.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=4))]
     changes: Option<u8>,
@@ -61,7 +65,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn bounds(&self, profile: Profile) -> Bounds {
+    fn bounds(&self, profile: AnyProfile) -> Bounds {
         let base = profile.bounds();
         let base = if self.depth.is_some() { base.widened() } else { base };
         Bounds {
@@ -91,13 +95,17 @@ pub fn check(arguments: &Arguments) -> bool {
     let began = Instant::now();
     let profiles = match &arguments.profile {
         Some(profile) => std::slice::from_ref(profile),
-        None => &Profile::ALL[..],
+        None => &AnyProfile::ALL[..],
     };
     let mut reports = Vec::new();
     for profile in profiles {
         let bounds = arguments.bounds(*profile);
-        print_line(&format!("{}: {}", profile.name(), bounds.to_json()));
-        let report = run(bounds, arguments.limits(), progress_reporter());
+        let mut recovery = profile.recovery_bounds();
+        recovery.corruptions = arguments.corruptions.unwrap_or(recovery.corruptions);
+        let mut shown = bounds.to_json();
+        shown["corruptions"] = recovery.corruptions.into();
+        print_line(&format!("{}: {shown}", profile.name()));
+        let report = run_within(bounds, recovery, arguments.limits(), progress_reporter());
         print_report(profile.name(), &report);
         let is_clean = report.violations.is_empty();
         reports.push((*profile, report));

@@ -4,7 +4,7 @@
 
 use super::Violation;
 use super::catalog::Event;
-use super::member::Voters;
+use super::member::{Evidence, Voters};
 use super::model::{Action, RaftGroupModel};
 use super::state::State;
 use engine::raft::Message;
@@ -85,6 +85,15 @@ fn describe_event(group: &RaftGroupModel, action: &Action) -> String {
         }
         Event::Flush(count) => format!("has flushed {count}"),
         Event::Crash(kept) => format!("crashes and recovers, with {kept} unsynced kept"),
+        Event::Tear => "crashes and recovers, with a torn write".to_owned(),
+        Event::Corrupt { kept, evidence } => {
+            let place = match evidence {
+                Evidence::Durable => "an earlier write",
+                Evidence::LastWrite => "the last write",
+                Evidence::LastWriteWithoutHeader => "the last write, whose header is lost",
+            };
+            format!("restarts with corrupt entries from {} on, in {place}", kept + 1)
+        }
     }
 }
 

@@ -6,7 +6,7 @@
 
 use super::form::CLOCK_START;
 use engine::hlc::Hlc;
-use engine::ids::{ClusterId, GroupId, LogIndex, NodeId, Term};
+use engine::ids::{ClusterId, GroupId, LogIndex, LogPosition, NodeId, Term};
 use engine::limits::Limits;
 use engine::raft::{Body, ChangeRequest, Membership, Message, Output, Planned, Raft, Settings};
 use engine::record::{ChecksumSeed, EntryKind, Record, RecordBuilder};
@@ -21,12 +21,48 @@ pub(super) const ENTRIES_MAX: usize = 12;
 pub(super) struct DiskImage {
     pub(super) hard_state: HardState,
     pub(super) log: Vec<Record>,
+    /// Where the log ended before corruption, until it gets there again.
+    pub(super) vouched: LogPosition,
+    /// How far the last writes that recovery has removed may have reached.
+    pub(super) uncertain: LogPosition,
+}
+
+/// What recovery can tell about entries that it has lost.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) enum Evidence {
+    /// A later write shows that they were durable.
+    Durable,
+    /// They were in the last write, whose header says where it ends.
+    LastWrite,
+    /// They were in the last write, and only its term is known.
+    LastWriteWithoutHeader,
+}
+
+impl Evidence {
+    pub(super) const ALL: [Self; 3] =
+        [Self::Durable, Self::LastWrite, Self::LastWriteWithoutHeader];
+}
+
+fn end_of(log: &[Record]) -> LogPosition {
+    log.last().map(|it| LogPosition { term: it.term(), index: it.index() }).unwrap_or_default()
 }
 
 impl DiskImage {
     fn apply_write(&mut self, persist: &Persist) {
         self.hard_state = persist.hard_state;
         replace_tail(&mut self.log, &persist.records);
+        if end_of(&self.log) >= self.vouched {
+            self.vouched = LogPosition::default();
+        }
+    }
+
+    fn note_loss(&mut self, end: LogPosition, evidence: Evidence) {
+        let end_of_term = LogPosition { term: self.hard_state.term, index: LogIndex(u64::MAX) };
+        match evidence {
+            Evidence::Durable => self.vouched = self.vouched.max(end),
+            Evidence::LastWrite => self.uncertain = self.uncertain.max(end),
+            Evidence::LastWriteWithoutHeader => self.uncertain = self.uncertain.max(end_of_term),
+        }
     }
 
     fn recovered_state(&self) -> Recovered {
@@ -47,6 +83,7 @@ impl DiskImage {
             term_runs,
             last_index: LogIndex(self.log.len() as u64),
             last_stamp: self.log.last().map_or(Hlc::ZERO, Record::hlc),
+            vouched: self.vouched,
             ..Recovered::default()
         }
     }
@@ -77,6 +114,10 @@ pub(super) enum Input {
     /// The power fails, and this many of the oldest unsynced writes survive. The member restarts at once: being down is
     /// indistinguishable from being unreachable.
     Crash(usize),
+    /// The same with no survivor, and the oldest unsynced write is torn.
+    Tear,
+    /// The same with no survivor, and all but the first `kept` entries on the disk are corrupt.
+    Corrupt { kept: usize, evidence: Evidence },
 }
 
 /// An outgoing message.
@@ -151,8 +192,10 @@ impl Member {
     }
 
     fn start(node: u64, setup: MemberConfig, image: DiskImage) -> Self {
+        let mut raft = Raft::new(settings(node, setup), &image.recovered_state(), CLOCK_START);
+        raft.note_possibly_acknowledged(image.uncertain);
         Self {
-            raft: Raft::new(settings(node, setup), &image.recovered_state(), CLOCK_START),
+            raft,
             image,
             unsynced: Vec::new(),
             issued_at: Vec::new(),
@@ -183,10 +226,8 @@ impl Member {
                 }
             }
             Input::Flush(count) => member.flush(*count, &mut out),
-            Input::Crash(kept) => {
-                let mut image = member.image.clone();
-                member.unsynced.iter().take(*kept).for_each(|persist| image.apply_write(persist));
-                *member = Self::start(member.raft.node().0, setup, image);
+            Input::Crash(_) | Input::Tear | Input::Corrupt { .. } => {
+                *member = Self::start(member.raft.node().0, setup, member.image_after(input));
                 return outcome;
             }
         }
@@ -198,6 +239,23 @@ impl Member {
         }
         outcome.member.raft.check_invariants();
         outcome
+    }
+
+    /// What recovery finds on the disk after `fault`.
+    fn image_after(&self, fault: &Input) -> DiskImage {
+        let mut image = self.image.clone();
+        match *fault {
+            Input::Crash(kept) => {
+                self.unsynced.iter().take(kept).for_each(|persist| image.apply_write(persist))
+            }
+            Input::Tear => image.note_loss(end_of(&self.unsynced[0].records), Evidence::LastWrite),
+            Input::Corrupt { kept, evidence } => {
+                image.note_loss(end_of(&image.log), evidence);
+                image.log.truncate(kept);
+            }
+            _ => {}
+        }
+        image
     }
 
     fn flush(&mut self, count: usize, out: &mut Vec<Output>) {
@@ -224,6 +282,10 @@ impl Member {
 impl Outcome {
     /// Runs the processing that the engine's event loop does after every input (a turn), and handles its outputs.
     fn run_turn(&mut self, mut out: Vec<Output>) {
+        // These may start a write, which this turn has to issue.
+        let forgotten =
+            Vec::from_iter(out.extract_if(.., |it| matches!(it, Output::Forgotten { .. })));
+        forgotten.into_iter().for_each(|output| self.handle_output(output));
         let member = &mut self.member;
         if member.raft.wants_first_entry() {
             member.append(EntryKind::Noop, &[]);
@@ -266,7 +328,13 @@ impl Outcome {
             }
             Output::Truncated { .. } => self.is_truncated = true,
             Output::SnapshotTooLarge { .. } => unreachable!("no snapshot is sent here"),
-            Output::Forgotten { .. } => unreachable!("no disk is replaced here"),
+            Output::Forgotten { acknowledged } => {
+                assert!(
+                    self.member.image.uncertain >= acknowledged,
+                    "a member takes its disk for a stale copy"
+                );
+                self.member.raft.heal_up_to(acknowledged);
+            }
             Output::ReadsReady { .. } | Output::ReadsFailed { .. } | Output::TransferEnded(_) => {}
             Output::ReadSnapshot { .. } | Output::WantSnapshot { .. } | Output::Install(_) => {
                 unreachable!("nothing is purged here, so that nobody needs a snapshot")
@@ -337,6 +405,10 @@ pub(super) struct MemberSummary {
     pub(super) log: LogTerms,
     /// The log on the disk.
     pub(super) disk: LogTerms,
+    /// How far the entries that the disk has lost may have reached.
+    pub(super) lost_end: LogPosition,
+    /// Whether the oldest unsynced write has entries.
+    pub(super) may_tear: bool,
     /// The current term as stored durably on the member's disk.
     pub(super) disk_term: u8,
     pub(super) unsynced: u8,
@@ -360,6 +432,8 @@ impl MemberSummary {
             last_index: narrow_to_u8(raft.last_index().0),
             log: (1..=raft.last_index().0).map(term_at).collect(),
             disk: member.image.log.iter().map(Record::term).collect(),
+            lost_end: member.image.vouched.max(member.image.uncertain),
+            may_tear: member.unsynced.first().is_some_and(|it| !it.records.is_empty()),
             disk_term: narrow_to_u8(member.image.hard_state.term.0),
             unsynced: narrow_to_u8(member.unsynced.len() as u64),
             voters: Voters::from_membership(raft.membership()),

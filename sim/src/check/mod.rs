@@ -1,4 +1,4 @@
-//! Exhaustive check of small groups: every order of every delivery, loss, timeout, flush and crash,
+//! Exhaustive check of small groups: every order of every delivery, loss, timeout, flush, crash and corruption,
 //! within [`Bounds`], with the engine itself as the model.
 //!
 //! A state consists of the members (each the real `Raft`, its disk and its unsynced writes), the messages in flight,
@@ -10,8 +10,8 @@
 //! Deviates from the real cluster where safety is unaffected or the simulations cover it: there are no commands and no
 //! state machine, entries for a follower are read back at once, and a crashed member restarts at once (being down looks
 //! like being slow). For symmetry, a departing leader may ask any other voter to campaign. Also left to the
-//! simulations: snapshots, reads, joins and promotions, requested leadership transfers, damaged and stalled disks, and
-//! repair.
+//! simulations: snapshots, reads, joins and promotions, requested leadership transfers, and stalled disks. A corrupt
+//! disk is modelled by what recovery reports, without the store's code.
 //!
 //! A standalone tool: it uses none of the simulator's runners, scenarios or oracles, and only the command line imports
 //! it.
@@ -34,6 +34,7 @@ pub use properties::Witness;
 
 use crate::support::terminal::{round_to_hundredths, threads};
 use model::{RaftGroupModel, SharedSearchState};
+use profile::RecoveryBounds;
 use properties::CoverageFlags;
 use serde_json::{Value, json};
 use stateright::{Checker, HasDiscoveries, Model};
@@ -178,9 +179,18 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 
 /// Visits every state within `bounds`, or as many as `limits` allow, and calls `on_progress` periodically.
 #[must_use]
-pub fn run(bounds: Bounds, limits: Limits, mut on_progress: impl FnMut(Progress)) -> Report {
+pub fn run(bounds: Bounds, limits: Limits, on_progress: impl FnMut(Progress)) -> Report {
+    run_within(bounds, RecoveryBounds::default(), limits, on_progress)
+}
+
+fn run_within(
+    bounds: Bounds,
+    recovery: RecoveryBounds,
+    limits: Limits,
+    mut on_progress: impl FnMut(Progress),
+) -> Report {
     let began = Instant::now();
-    let group = RaftGroupModel::new(bounds, false);
+    let group = RaftGroupModel { recovery, ..RaftGroupModel::new(bounds, false) };
     let shared = Arc::clone(&group.shared);
     let mut builder = group.checker().threads(limits.threads.max(1));
     builder = builder.finish_when(HasDiscoveries::AnyFailures);

@@ -9,7 +9,8 @@
 use super::Bounds;
 use super::catalog::{Catalog, Event, MemberEntry, MemoisedStep, MessageEntry};
 use super::form::MEMBERS_MAX;
-use super::member::{Member, MemberConfig, MemberSummary};
+use super::member::{Evidence, Member, MemberConfig, MemberSummary};
+use super::profile::RecoveryBounds;
 use super::properties::{self, CoverageFlags, Witness};
 use super::state::{History, IN_FLIGHT_MAX, Network, State, TERMS_MAX, ViolatedProperty};
 use engine::ids::NodeId;
@@ -32,6 +33,7 @@ pub(super) struct SharedSearchState {
 /// The model of one Raft group, limited by `bounds`.
 pub(super) struct RaftGroupModel {
     pub(super) bounds: Bounds,
+    pub(super) recovery: RecoveryBounds,
     pub(super) shared: Arc<SharedSearchState>,
 }
 
@@ -91,7 +93,7 @@ impl RaftGroupModel {
             visited: AtomicUsize::new(0),
             is_stopped: AtomicBool::new(false),
         };
-        Self { bounds, shared: Arc::new(shared) }
+        Self { bounds, recovery: RecoveryBounds::default(), shared: Arc::new(shared) }
     }
 
     /// The state of a new group, before any election.
@@ -107,6 +109,7 @@ impl RaftGroupModel {
             network: Network::default(),
             history: History::default(),
             crashes_left: self.bounds.crashes,
+            corruptions_left: self.recovery.corruptions,
             duplicates_left: self.bounds.duplicates,
             proposals_left: self.bounds.proposals,
             changes_left: self.bounds.changes,
@@ -218,6 +221,22 @@ impl RaftGroupModel {
             .chain(crashes.map(Event::Crash))
     }
 
+    /// The torn writes and corruptions that are possible at a member. A last write may be corrupt only while another
+    /// member has its last entry, because recovery cannot tell it from a torn one.
+    fn possible_disk_faults(&self, state: &State, at: usize) -> Vec<Event> {
+        if state.corruptions_left == 0 {
+            return Vec::new();
+        }
+        let summaries = self.summaries(state);
+        let disk = summaries[at].disk.as_slice();
+        let copies = summaries.iter().filter(|it| it.disk.as_slice().starts_with(disk)).count();
+        let kinds = Evidence::ALL.into_iter().filter(|it| *it == Evidence::Durable || copies > 1);
+        let corruptions = kinds.flat_map(|evidence| {
+            (0..disk.len() as u8).map(move |kept| Event::Corrupt { kept, evidence })
+        });
+        corruptions.chain(summaries[at].may_tear.then_some(Event::Tear)).collect()
+    }
+
     /// Adds the transitions for an event: one for each subset of the resulting messages that may be delivered.
     fn add_actions(
         &self,
@@ -271,7 +290,12 @@ impl RaftGroupModel {
                 let is_late = !after.log.as_slice().starts_with(after.disk.as_slice());
                 witnesses.mark_reached_if(is_late, Witness::LateCompletion);
             }
-            Event::Deliver(_) | Event::TimeOut | Event::Propose | Event::Change(_) => {}
+            Event::Deliver(_)
+            | Event::TimeOut
+            | Event::Propose
+            | Event::Change(_)
+            | Event::Tear
+            | Event::Corrupt { .. } => {}
         }
         let leaders = || self.summaries(next).iter().filter(|s| s.is_leader).count();
         witnesses.mark_reached_if(after.is_leader && leaders() > 1, Witness::TwoLeaders);
@@ -303,12 +327,16 @@ impl Model for RaftGroupModel {
         }
         // Count the state here: the checker calls this once per state, after checking the properties.
         self.shared.visited.fetch_add(1, Ordering::Relaxed);
-        if state.broken.is_some() {
+        let is_elected = |it: &&MemberSummary| it.is_leader && it.term > self.bounds.feuds;
+        if state.broken.is_some()
+            || self.recovery.ends_at_election && self.summaries(state).iter().any(is_elected)
+        {
             return;
         }
         for at in 0..self.bounds.members {
             let summary = &self.member_entry(state.members[usize::from(at)]).summary;
-            for event in self.possible_local_events(state, summary) {
+            let faults = self.possible_disk_faults(state, usize::from(at));
+            for event in self.possible_local_events(state, summary).chain(faults) {
                 self.add_actions(state, at, event, false, actions);
             }
         }
@@ -338,6 +366,7 @@ impl Model for RaftGroupModel {
             Event::Propose => next.proposals_left -= 1,
             Event::Change(_) => next.changes_left -= 1,
             Event::Crash(_) => next.crashes_left -= 1,
+            Event::Tear | Event::Corrupt { .. } => next.corruptions_left -= 1,
             Event::TimeOut | Event::Flush(_) => {}
         }
         for (bit, message) in step.sent.iter().enumerate() {

@@ -3,6 +3,8 @@
 //! Bounds that cover everything at once are too large for any machine, so each profile explores one kind of failure.
 //! Next: `command`, which takes them from the command line.
 
+use clap::ValueEnum;
+use clap::builder::PossibleValue;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -58,7 +60,7 @@ impl Bounds {
 }
 
 /// Bounds by name.
-#[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Profile {
     /// Two campaigns for one term, with crashes before and after votes are durable.
     Elections,
@@ -130,6 +132,76 @@ impl Profile {
                 duplicates: 1,
                 ..small
             },
+        }
+    }
+}
+
+/// More bounds, which cannot be fields of [`Bounds`] because released programs construct that.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct RecoveryBounds {
+    /// The total number of torn writes and corruptions.
+    pub(super) corruptions: u8,
+    /// Whether an execution ends as soon as it has elected a leader.
+    pub(super) ends_at_election: bool,
+}
+
+/// A [`Profile`], or one that has corruption. Released programs may match on all variants of `Profile`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum AnyProfile {
+    Intact(Profile),
+    Recovery,
+}
+
+impl AnyProfile {
+    pub(super) const ALL: [Self; Profile::ALL.len() + 1] = {
+        let (mut all, mut at) = ([Self::Recovery; Profile::ALL.len() + 1], 0);
+        while at < Profile::ALL.len() {
+            all[at] = Self::Intact(Profile::ALL[at]);
+            at += 1;
+        }
+        all
+    };
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Intact(profile) => profile.name(),
+            Self::Recovery => "recovery",
+        }
+    }
+
+    pub(super) const fn bounds(self) -> Bounds {
+        match self {
+            Self::Intact(profile) => profile.bounds(),
+            Self::Recovery => Bounds {
+                feuds: 1,
+                crashes: 0,
+                unsynced: 0,
+                window: 2,
+                ..Profile::Replication.bounds()
+            },
+        }
+    }
+
+    pub(super) fn recovery_bounds(self) -> RecoveryBounds {
+        match self {
+            Self::Intact(_) => RecoveryBounds::default(),
+            Self::Recovery => RecoveryBounds { corruptions: 1, ends_at_election: true },
+        }
+    }
+}
+
+impl ValueEnum for AnyProfile {
+    fn value_variants<'a>() -> &'a [Self] {
+        &Self::ALL
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        match self {
+            Self::Intact(profile) => profile.to_possible_value(),
+            Self::Recovery => Some(
+                PossibleValue::new(self.name())
+                    .help("Elections after a member has lost entries to corruption"),
+            ),
         }
     }
 }

@@ -4,9 +4,10 @@
 //!
 //! Next: `model`, whose states these are about.
 
-use super::member::{LogTerms, MemberSummary};
+use super::member::MemberSummary;
 use super::model::RaftGroupModel;
 use super::state::{State, ViolatedProperty};
+use engine::ids::{LogIndex, LogPosition, Term};
 use stateright::Property;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -57,12 +58,15 @@ fn leader_completeness(group: &RaftGroupModel, state: &State) -> bool {
     })
 }
 
-/// Every committed entry is durable on a quorum of the voters that made the latest commit.
+/// Every committed entry is durable on a quorum of the voters that made the latest commit. A member that
+/// has lost it counts while its disk shows that it may have had it.
 fn nothing_lost(group: &RaftGroupModel, state: &State) -> bool {
     let summaries = group.summaries(state);
     state.history.committed.as_slice().iter().enumerate().all(|(at, term)| {
-        let has_it = |disk: &LogTerms| disk.as_slice().get(at) == Some(term);
-        let holders = summaries.iter().zip(1..).filter(|(summary, _)| has_it(&summary.disk));
+        let entry = LogPosition { term: Term((*term).into()), index: LogIndex(at as u64 + 1) };
+        let has_it =
+            |it: &MemberSummary| it.disk.as_slice().get(at) == Some(term) || it.lost_end >= entry;
+        let holders = summaries.iter().zip(1..).filter(|(summary, _)| has_it(summary));
         state.history.committed_by.have_quorum(holders.map(|(_, node)| 1 << node).sum())
     })
 }

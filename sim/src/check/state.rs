@@ -107,6 +107,7 @@ pub(super) struct State {
     pub(super) network: Network,
     pub(super) history: History,
     pub(super) crashes_left: u8,
+    pub(super) corruptions_left: u8,
     pub(super) duplicates_left: u8,
     pub(super) proposals_left: u8,
     pub(super) changes_left: u8,
@@ -122,7 +123,7 @@ impl State {
         let oldest = members.clone().map(|entry| entry.summary.disk_term).min();
         self.history.forget_leaders_before(oldest.unwrap_or(0));
         // Once the crash budget is used up, the hard state on disk is never read again, so the fingerprint omits it.
-        let is_disk_read = self.crashes_left > 0;
+        let is_disk_read = self.crashes_left > 0 || self.corruptions_left > 0;
         let mut digests = [None; MEMBERS_MAX];
         for (slot, entry) in digests.iter_mut().zip(members) {
             *slot = Some(if is_disk_read { &entry.digests } else { &entry.digests_without_disk });
@@ -156,8 +157,13 @@ impl State {
 
     /// The digest of the fields that are independent of node ids.
     fn digest_without_node_ids(&self) -> u64 {
-        let budgets =
-            [self.crashes_left, self.duplicates_left, self.proposals_left, self.changes_left];
+        let budgets = [
+            self.crashes_left,
+            self.corruptions_left,
+            self.duplicates_left,
+            self.proposals_left,
+            self.changes_left,
+        ];
         let broken = self.broken.map_or(0, |broken| broken as u8 + 1);
         let (committed, committed_in) =
             (self.history.committed.as_slice(), self.history.committed_in.as_slice());

@@ -163,3 +163,19 @@ fn states_with_equal_fingerprints_have_equal_successors() {
     }
     assert!(merged > 10_000, "only {merged} states were taken for others");
 }
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
+fn two_members_stay_safe_after_any_torn_write_or_corruption() {
+    let bounds = Bounds { members: 2, terms: 2, crashes: 0, proposals: 0, ..SMALL_BOUNDS };
+    let [intact, corrupt] = [0, 1].map(|corruptions| {
+        run_within(
+            bounds,
+            RecoveryBounds { corruptions, ends_at_election: false },
+            Limits::default(),
+            |_| {},
+        )
+    });
+    assert_eq!((corrupt.end, &corrupt.violations[..]), (End::Exhausted, &[][..]));
+    assert!(corrupt.states > 2 * intact.states, "{corrupt:?}");
+}
