@@ -226,6 +226,20 @@ step_mutants() {
         "$programs/sim" mutants --short --json
 }
 
+# A few runs are behaviours of the specification, and that of a mutant is not.
+step_specification() {
+    local tools=sim/spec/node_modules/.bin mutant status=0
+    npm ci --prefix sim/spec --ignore-scripts --no-audit --no-fund --loglevel=error
+    "$tools/tsc" --project sim/spec
+    "$tools/quint" test --backend typescript --max-samples 1 sim/spec/scenarios.qnt | tee "$scratch/scenarios"
+    grep -qE '[1-9][0-9]* passing' "$scratch/scenarios"
+    "$tools/quint" run --backend typescript --seed 1 --max-samples 3 --max-steps 100 --invariant safety --verbosity 1 sim/spec/environment.qnt
+    expect 'it["traces"] == 12 and it["rejected"] == []' sim/spec/validate.js --sim "$programs/sim" 1..4 5000000000..5000000009
+    mutant=$("$programs/sim" mutants --build commit-counts-the-leaders-undurable-entry | tail -n 1)
+    sim/spec/validate.js --sim "$mutant" --until-failure 5000000000..5000000009 >"$scratch/rejected" || status=$?
+    [ "$status" -eq 1 ] && grep 'is rejected by' "$scratch/rejected"
+}
+
 step_manual() { with_tool mdbook mdbook=0.5.2 docs/build; }
 
 step_workflow() { with_tool actionlint actionlint=1.7.12 actionlint -verbose; }

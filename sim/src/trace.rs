@@ -5,13 +5,16 @@
 
 pub mod format;
 mod operations;
+pub(crate) mod raft;
 pub mod step;
 
 #[doc(hidden)]
 pub use self::format as phrase;
 
+use crate::scenario::Scenario;
 use crate::support::line_parser::Seconds;
 use core::fmt;
+use raft::{NodeTracer, RaftTrace};
 #[doc(hidden)]
 pub use step::Sign;
 #[doc(hidden)]
@@ -73,6 +76,7 @@ pub struct Trace {
     events: u64,
     reader: Option<StepCallback>,
     marks: Option<MarkSink>,
+    raft: Option<RaftTrace>,
 }
 
 impl fmt::Debug for Trace {
@@ -91,7 +95,7 @@ impl Trace {
     /// A trace that only hashes events and produces no output.
     #[must_use]
     pub fn hash_only() -> Self {
-        Self { hash: Xxh3::new(), events: 0, reader: None, marks: None }
+        Self { hash: Xxh3::new(), events: 0, reader: None, marks: None, raft: None }
     }
 
     /// A trace that passes each step to the callback `reader`.
@@ -104,6 +108,15 @@ impl Trace {
     #[must_use]
     pub fn readable(lines: LineSink) -> Self {
         Self::read_by(line_formatting_reader(lines))
+    }
+
+    /// A trace that passes the steps of the specification to `lines`, in the lockstep world.
+    pub(crate) fn of_raft(scenario: &Scenario, lines: LineSink) -> Self {
+        Self { raft: Some(RaftTrace::new(scenario, lines)), ..Self::hash_only() }
+    }
+
+    pub(crate) fn node_tracer(&self) -> Option<NodeTracer> {
+        self.raft.clone().map(NodeTracer::new)
     }
 
     /// Also passes every hashed event to `marks`.

@@ -155,6 +155,12 @@ impl Raft {
         self.promises.withheld.insert(at, Withheld { until, to, message });
     }
 
+    /// The messages that wait for a persist, with their receivers.
+    #[doc(hidden)]
+    pub fn withheld_messages(&self) -> impl Iterator<Item = (NodeId, &Message)> {
+        self.promises.withheld.iter().map(|it| (it.to, &it.message))
+    }
+
     /// Sends the messages whose persist has become durable.
     #[inline]
     pub(super) fn release_withheld(&mut self, out: &mut Vec<Output>) {

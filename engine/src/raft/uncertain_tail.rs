@@ -33,6 +33,13 @@ impl Raft {
         self.uncertain_tail.end.is_some()
     }
 
+    /// The furthest that such a write may have reached.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn uncertain_end(&self) -> Option<LogPosition> {
+        self.uncertain_tail.end
+    }
+
     /// The voters that may have the only copy of the uncertain tail: those not heard yet, or else those with the best
     /// log. The latter never campaign if corruption has destroyed the entries that they report.
     pub fn awaited_voters(&self) -> impl Iterator<Item = NodeId> {

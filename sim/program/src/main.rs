@@ -3,7 +3,7 @@
 //! Owns the list of commands. Next: `sim::cli` for what each does.
 
 use clap::{Parser, Subcommand};
-use sim::cli::{Workloads, World, bench, corpus, explore, replay, report, run, shrink};
+use sim::cli::{Workloads, World, bench, corpus, explore, raft_trace, replay, report, run, shrink};
 use sim::corpus::Corpus;
 use sim::{check, mutants};
 use std::path::{Path, PathBuf};
@@ -31,6 +31,8 @@ enum Command {
     Replay(replay::Arguments),
     /// Run one seed or scenario file and write a page that shows what happened, for any browser.
     Report(report::Arguments),
+    /// Run one seed or scenario file and print its Raft steps as JSON, for `sim/spec/validate`.
+    RaftTrace(raft_trace::Arguments),
     /// Shrink a failing seed or scenario file to a few events that still break the same rule.
     Shrink(shrink::Arguments),
     /// Run the candidates of `shrink`, one per line of standard input.
@@ -40,8 +42,8 @@ enum Command {
         #[arg(long, value_enum)]
         world: World,
     },
-    /// Visit every state of small groups: every order of deliveries, losses, timeouts, flushes and
-    /// crashes within bounds. Fails if a promise is broken in any, and prints how.
+    /// Visit every state of small groups: every order of deliveries, losses, timeouts, flushes, crashes and
+    /// corruptions within bounds. Fails if a promise is broken in any, and prints how.
     Check(check::command::Arguments),
     /// Mutation testing: plant bugs into a copy of this workspace, one at a time, and measure how soon each is
     /// found. Fails if a bug is not found or its patch no longer applies.
@@ -75,6 +77,7 @@ fn main() -> ExitCode {
         Command::Explore(arguments) => explore::run(&arguments),
         Command::Replay(arguments) => replay::run(&arguments),
         Command::Report(arguments) => report::run(&arguments),
+        Command::RaftTrace(arguments) => raft_trace::run(&arguments),
         Command::Shrink(arguments) => shrink::run(&arguments),
         Command::Candidates { world } => shrink::serve(world),
         Command::Check(arguments) => Ok(check::command::check(&arguments)),

@@ -8,6 +8,8 @@ pub mod bench;
 pub mod corpus;
 #[doc(hidden)]
 pub mod explore;
+#[doc(hidden)]
+pub mod raft_trace;
 pub mod replay;
 pub mod report;
 pub mod run;

@@ -19,6 +19,20 @@ fn a_seed_replays_alike_in_two_processes() {
     assert_eq!(first.stdout, second.stdout);
 }
 
+/// `.ci/run full` validates such traces with Quint.
+#[test]
+fn a_raft_trace_has_the_steps_of_an_election_and_of_a_commit_in_order() {
+    let output = sim(&["raft-trace", "5000000002"]);
+    assert!(output.status.success(), "{output:?}");
+    let calls = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
+    let mut actions = calls.map(|call| call.unwrap()[0].take());
+    for expected in
+        ["initWith", "recover", "winPreVote", "flush", "becomeLeader", "propose", "advanceCommit"]
+    {
+        assert!(actions.any(|it| it == expected), "no {expected}");
+    }
+}
+
 #[test]
 fn a_mutant_that_no_simulator_can_show_is_refused_before_anything_is_built() {
     for (name, reason) in [

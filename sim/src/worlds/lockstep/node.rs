@@ -17,6 +17,7 @@ use crate::scenario::tape::Recorder;
 use crate::scenario::{BuggifyPoint, CLUSTER, Fault, GROUP, InjectionPoints, Scenario};
 use crate::support::streams::Stream;
 use crate::trace::Role;
+use crate::trace::raft::NodeTracer;
 use crate::workloads::admin::OperatorAction;
 use bytes::Bytes;
 use engine::access::{AccessChange, Denied, Who};
@@ -233,6 +234,7 @@ pub(super) struct Node<S: StateMachine = Queues> {
     pub(super) points_met: u64,
     /// The scenario's seed.
     pub(super) seed: u64,
+    pub(super) tracer: Option<NodeTracer>,
     outputs: Vec<Output<S::Reply>>,
     next_token: u64,
     /// How often the replica's invariants were checked, across all restarts.
@@ -271,6 +273,7 @@ impl<S: StateMachine> Node<S> {
             points: scenario.turns.points.clone(),
             points_met: 0,
             seed: scenario.seed,
+            tracer: None,
             outputs: Vec::new(),
             next_token: 1,
             checks: 0,
@@ -298,6 +301,7 @@ impl<S: StateMachine> Node<S> {
         let machine = machine(&config.limits);
         match Replica::open(config, machine, self.clock.now(now_us), &mut self.drive.disk) {
             Ok(mut replica) => {
+                self.tracer.iter_mut().for_each(|it| it.on_started(replica.raft()));
                 corruption::check_start(
                     now_us,
                     self.id,
@@ -433,7 +437,10 @@ impl<S: StateMachine> Node<S> {
         let held = self.defer_inputs(&mut arrivals);
         self.driver.busy_until_us = now_us + self.turn_slow_us;
         let Some(replica) = &mut self.replica else { return };
-        let mut handle = |input| replica.handle(now, input, &mut self.outputs);
+        let mut handle = |input| match &mut self.tracer {
+            Some(tracer) => tracer.handle(replica, now, input, &mut self.outputs),
+            None => replica.handle(now, input, &mut self.outputs),
+        };
         let packet = |from, message: PeerMessage| Input::Packet { from, packet: message.into() };
         handle(Input::SteadyClock(self.clock.steady_time_at(now_us)));
         for arrival in arrivals.drain(..) {

@@ -138,7 +138,11 @@ pub(super) struct World<'s, T: SimulationTest> {
 impl<'s, T: SimulationTest> World<'s, T> {
     /// The simulation of a scenario at time 0, with nothing running yet.
     pub(super) fn new(scenario: &'s Scenario, own: T, trace: Trace, recorder: &Recorder) -> Self {
-        let nodes = (1..=scenario.machines()).map(|id| Node::new(scenario, NodeId(id), recorder));
+        let nodes = (1..=scenario.machines()).map(|id| {
+            let mut node = Node::new(scenario, NodeId(id), recorder);
+            node.tracer = trace.node_tracer();
+            node
+        });
         Self {
             scenario,
             physics: scenario.performance_model(),

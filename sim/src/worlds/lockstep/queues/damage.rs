@@ -3,6 +3,7 @@
 use super::QueueTest;
 use crate::checkers::oracle::corruption;
 use crate::hardware::damage::{DamageCause, Decay};
+use crate::trace::raft::NodeTracer;
 use crate::worlds::damage_budget::{
     self, LastWriteDamage, ObservedLog, ObservedMachine, RecoveredReplica, Survey,
 };
@@ -117,6 +118,7 @@ impl World<'_, QueueTest> {
         let verdict = survey.allows(must_remember);
         if verdict.is_ok() && !must_remember {
             self.own.votes.forgive(NodeId(node));
+            self.node(node).tracer.iter_mut().for_each(NodeTracer::allow_forgetting);
         }
         self.record_damage_verdict(node, &verdict)
     }
@@ -182,6 +184,7 @@ impl World<'_, QueueTest> {
                 engine::probes::Probe("a torn write awaits a voter whose log is destroyed")
                     .hit_if(!replica.raft().awaited_voters().any(refuses));
                 self.crash(node, false);
+                self.node(node).tracer.iter_mut().for_each(NodeTracer::allow_forgetting);
                 let discarded = Store::discard_torn_write(&mut self.node(node).drive.disk);
                 self.trace_text(
                     node,
