@@ -11,6 +11,7 @@ mod bounds;
 pub(crate) mod compat;
 mod compose;
 mod continuation;
+pub(crate) mod corruption;
 mod cost;
 pub(crate) mod cuts;
 pub(crate) mod dense;

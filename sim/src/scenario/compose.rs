@@ -3,6 +3,7 @@
 //! Next: `draw` for the settings and faults, `applications` for what applications need of them, and `exclusions` for the
 //! pairs that are left out.
 
+use super::corruption::CORRUPTION_SEEDS;
 use super::exclusions::{Ingredient, reason_to_exclude};
 use super::{Fault, Scenario, TimedFault, WorkloadKind, World, compat};
 use crate::support::streams::Stream;
@@ -81,7 +82,7 @@ impl World {
 
     fn compose(self, seed: u64, chosen: &[WorkloadKind]) -> Scenario {
         let workloads = self.resolve_workloads(seed, chosen);
-        let scenario = match (self, workloads[0]) {
+        let mut scenario = match (self, workloads[0]) {
             (Self::Processes, _) => Scenario::without_performance_model(seed),
             (Self::Gateway, WorkloadKind::Operations) => Scenario::for_http_operations(seed),
             (_, WorkloadKind::Operations) => Scenario::for_operations(seed),
@@ -89,6 +90,11 @@ impl World {
             (_, it) if it.is_embedded() => Scenario::for_embedded_workload(seed),
             _ => Scenario::for_applications(seed, &workloads),
         };
+        let can_corrupt =
+            |it: &WorkloadKind| *it == WorkloadKind::Operations || it.is_application();
+        if CORRUPTION_SEEDS.contains(&seed) && workloads.iter().all(can_corrupt) {
+            scenario.add_corruption_rounds(self, &workloads);
+        }
         scenario.with_workloads(&workloads)
     }
 

@@ -15,6 +15,9 @@ impl Scenario {
         if super::dense::SEEDS.contains(&seed) {
             return Self::dense(seed);
         }
+        if super::corruption::CORRUPTION_SEEDS.contains(&seed) {
+            return Self::for_corruption(seed);
+        }
         Self::for_last_write(seed)
             .unwrap_or_else(|| Self::without_performance_model(seed).with_performance_model())
             .with_topics()

@@ -107,11 +107,6 @@ const EXCLUSIONS: &[(Ingredient, &[Ingredient], &str)] = {
             "the gateway of an older release is not modelled",
         ),
         (
-            Faults(Corruption),
-            &[Faults(Membership)],
-            "intact copies are counted among a fixed set of members",
-        ),
-        (
             Faults(PerformanceModel),
             &[Faults(Upgrades)],
             "the first release cannot cope with slow links",
@@ -276,6 +271,8 @@ mod tests {
                 );
             }
         }
+        let corrupted = crate::scenario::corruption::CORRUPTION_SEEDS.take(20);
+        runs.extend(corrupted.map(|it| ingredients(World::Lockstep, &Scenario::from_seed(it))));
         let all = distinct(runs.iter().flatten().copied());
         assert_eq!(all.len(), 3 + 13 + 10, "worlds, workloads and classes of faults: {all:?}");
         let mut wrong = Vec::new();

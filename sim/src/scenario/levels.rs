@@ -34,6 +34,7 @@ impl Scenario {
             || TOPIC_SEEDS.contains(&self.seed)
             || !self.runs(super::WorkloadKind::Operations)
             || self.is_dense()
+            || super::corruption::CORRUPTION_SEEDS.contains(&self.seed)
             || self.old_builds().next().is_some()
         {
             return VersionMix::New;

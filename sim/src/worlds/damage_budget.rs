@@ -1,20 +1,21 @@
 //! The damage budget: limits injected disk damage to what a correct cluster can recover from.
 //!
-//! Owns the limit on disk damage: every committed entry, and every entry that the victim (the node to be damaged)
-//! acknowledged, must be durable and intact on a quorum of the other voters. If nodes promise to notice that kind of
-//! damage, only one member of that quorum needs all those entries. No replicated log survives more damage than this
-//! (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018, §3.2).
-//! Next: `survey` for the facts, [`crate::damage`] for the damage.
+//! Corruption that nodes promise to notice may hit any of them at any time, while each entry keeps one intact copy
+//! (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018, §3.2). Other damage, and any
+//! beside older builds, has to leave a quorum of intact nodes; that rule is [`may_damage`].
+//! Next: `survey` for the decision, `copies` for what is intact, [`crate::damage`] for the damage.
 
 mod compat;
+mod copies;
 mod last_write;
 mod survey;
 
 #[doc(hidden)]
 pub use compat::RaftHardState as Promises;
 pub use compat::RaftHardState;
+pub(crate) use copies::CorruptionLedger;
 pub(crate) use last_write::LastWriteDamage;
-pub(crate) use survey::{ObservedLog, ObservedMachine, Survey};
+pub(crate) use survey::{ObservedLog, ObservedMachine, Permit, Survey, is_lasting_voter};
 
 use crate::hardware::disk::{SimDisk, UnsyncedOutcome};
 use engine::engine::Config;

@@ -5,6 +5,7 @@ use crate::scenario::WorkloadKind::{
     self, Contract, Generated, Liveness, Locks, Map, Operations, Schedules, Tour,
 };
 use crate::scenario::World::{self, Gateway, Lockstep, Madsim};
+use crate::scenario::corruption::CORRUPTION_SEEDS;
 use crate::scenario::dense::{self, Focus};
 use crate::scenario::{PERFORMANCE_MODEL_SEEDS, Scenario};
 use crate::support::releases;
@@ -18,6 +19,8 @@ pub(super) enum Family {
     Ordinary,
     /// Slow links, disks and processors.
     Performance,
+    /// Corruption on any number of nodes.
+    Corruption,
     /// This workload alone. `Contract` also stands for every other selection of applications.
     Workload(WorkloadKind),
 }
@@ -26,27 +29,29 @@ pub(super) enum Family {
 pub(super) const SOURCES: &[(World, Family, u64)] = &[
     (Lockstep, Family::Dense(Focus::Queues), 5),
     (Lockstep, Family::Dense(Focus::Topics), 5),
-    (Lockstep, Family::Dense(Focus::Consensus), 8),
+    (Lockstep, Family::Dense(Focus::Consensus), 7),
     (Lockstep, Family::Dense(Focus::Storage), 5),
-    (Lockstep, Family::Dense(Focus::Elections), 7),
+    (Lockstep, Family::Dense(Focus::Elections), 6),
     (Lockstep, Family::Dense(Focus::Reads), 5),
     (Lockstep, Family::Dense(Focus::LastWrite), 4),
     (Lockstep, Family::Dense(Focus::Time), 4),
     (Lockstep, Family::Ordinary, 4),
     (Lockstep, Family::Performance, 3),
+    (Lockstep, Family::Corruption, 3),
     (Lockstep, Family::Workload(Contract), 4),
-    (Lockstep, Family::Workload(Generated), 9),
+    (Lockstep, Family::Workload(Generated), 8),
     (Lockstep, Family::Workload(Liveness), 4),
     (Madsim, Family::Dense(Focus::Queues), 2),
     (Madsim, Family::Dense(Focus::Topics), 3),
     (Madsim, Family::Dense(Focus::Consensus), 3),
     (Madsim, Family::Ordinary, 3),
     (Madsim, Family::Performance, 3),
+    (Madsim, Family::Corruption, 1),
     (Madsim, Family::Workload(Contract), 2),
     (Madsim, Family::Workload(Schedules), 2),
     (Madsim, Family::Workload(Map), 2),
     (Madsim, Family::Workload(Locks), 1),
-    (Gateway, Family::Ordinary, 6),
+    (Gateway, Family::Ordinary, 5),
     (Gateway, Family::Workload(Tour), 3),
     (Gateway, Family::Workload(Contract), 3),
 ];
@@ -96,6 +101,8 @@ impl Family {
             Self::Dense(Focus::of(scenario.seed))
         } else if PERFORMANCE_MODEL_SEEDS.contains(&scenario.seed) {
             Self::Performance
+        } else if CORRUPTION_SEEDS.contains(&scenario.seed) {
+            Self::Corruption
         } else {
             Self::Ordinary
         }
@@ -121,9 +128,10 @@ impl Family {
                 let workloads = if chosen.is_empty() { &[own] } else { chosen };
                 world.draw_with(seed, workloads).expect("only worlds that run them are searched")
             }
-            Self::Ordinary | Self::Performance => loop {
+            Self::Ordinary | Self::Performance | Self::Corruption => loop {
                 let seeds = match self {
                     Self::Performance => PERFORMANCE_MODEL_SEEDS,
+                    Self::Corruption => CORRUPTION_SEEDS,
                     _ if world != Gateway && stream.one_in(10) => {
                         stream.pick(releases::below_newest_level()).upgrade_seeds()
                     }

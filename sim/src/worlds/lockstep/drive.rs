@@ -254,6 +254,16 @@ impl Drive {
         Some(what)
     }
 
+    /// The disk as [`corrupt_durable_bytes`](Self::corrupt_durable_bytes) would leave it.
+    pub(super) fn preview_corruption(&self, how: Decay) -> SimDisk {
+        let (mut disk, mut stream) = (self.disk.clone(), self.stream.clone());
+        if let Some(damage) = self.aim.pick_target(&mut disk, DamageCause::Decay(how), &mut stream)
+        {
+            damage.spot.decay(&mut disk, how);
+        }
+        disk
+    }
+
     /// Replaces the disk with an empty one.
     pub(super) fn wipe_disk(&mut self) {
         self.disk.vanish();

@@ -13,6 +13,7 @@ use crate::checkers::oracle::log_time::LogTimeRateChecker;
 use crate::checkers::oracle::progress::NodeState;
 use crate::checkers::oracle::wake_ups::WakeUps;
 use crate::checkers::oracle::{Rule, Violation, corruption};
+use crate::scenario::corruption::CORRUPTION_SEEDS;
 use crate::scenario::tape::Recorder;
 use crate::scenario::{BuggifyPoint, CLUSTER, Fault, GROUP, InjectionPoints, Scenario};
 use crate::support::streams::Stream;
@@ -27,7 +28,7 @@ use engine::engine::RoleName;
 use engine::ids::{LogIndex, NodeId, Term, UserId};
 use engine::limits::Limits;
 use engine::queue::Queues;
-use engine::raft::{Membership, Message};
+use engine::raft::{LogPosition, Membership, Message};
 use engine::replica::driver::{Input, LinkEvent, Output, Packet, Setup};
 use engine::replica::{Effect, Replica};
 use engine::state_machine::StateMachine;
@@ -301,7 +302,6 @@ impl<S: StateMachine> Node<S> {
         let machine = machine(&config.limits);
         match Replica::open(config, machine, self.clock.now(now_us), &mut self.drive.disk) {
             Ok(mut replica) => {
-                self.tracer.iter_mut().for_each(|it| it.on_started(replica.raft()));
                 corruption::check_start(
                     now_us,
                     self.id,
@@ -311,7 +311,9 @@ impl<S: StateMachine> Node<S> {
                 let mut setup = Box::<Setup>::default();
                 setup.level_max = self.level;
                 setup.is_timeout_adaptive = Some(scenario.has_adaptive_timeout());
+                setup.log_positions = self.saved_positions();
                 replica.handle(self.clock.now(now_us), Input::Start(setup), &mut self.outputs);
+                self.tracer.iter_mut().for_each(|it| it.on_started(replica.raft()));
                 self.role = (RoleName::Follower, replica.raft().term());
                 let membership = Arc::new(replica.raft().membership().clone());
                 self.seen.memberships = [membership.clone(), membership];
@@ -349,6 +351,13 @@ impl<S: StateMachine> Node<S> {
         self.role.0 = RoleName::Follower;
         let OracleState { memberships, pace, .. } = std::mem::take(&mut self.seen);
         self.seen = OracleState { memberships, pace, ..OracleState::default() };
+    }
+
+    /// The members' positions that a stopped node has saved. A server saves them at intervals, so they may be as new as
+    /// its stop, or absent. Only the scenarios that truncate logs beside them have the former.
+    pub(super) fn saved_positions(&self) -> BTreeMap<NodeId, LogPosition> {
+        let stopped = self.remains.as_ref().filter(|_| CORRUPTION_SEEDS.contains(&self.seed));
+        stopped.map(|it| it.raft().vouched_by().clone()).unwrap_or_default()
     }
 
     /// Tells the durability oracle that a log record is being written. Records at or below the log's base index (the

@@ -8,7 +8,9 @@ use crate::checkers::oracle::corruption;
 use crate::hardware::damage::{self, Decay};
 use crate::hardware::disk::UnsyncedOutcome;
 use crate::trace::Party;
-use crate::worlds::damage_budget::{LastWriteDamage, ObservedMachine, RecoveredReplica, Survey};
+use crate::worlds::damage_budget::{
+    LastWriteDamage, ObservedMachine, Permit, RecoveredReplica, Survey,
+};
 use crate::worlds::real_nodes::node_index;
 use engine::agreement::LEVEL_MAX;
 use engine::engine::Config;
@@ -27,17 +29,26 @@ impl World {
         if (self.has_gateways || self.scenario.has_applications()) && self.agreed < LEVEL_MAX {
             return false;
         }
-        let survey = self.survey(node);
-        let must_remember = survey.must_remember(how);
-        if let Err(refusal) = survey.allows(must_remember) {
-            self.trace_text(Party::Node(node), format_args!("corruption skipped: {refusal}"));
-            return false;
+        let Machine { disk, stream, .. } = self.machine(node);
+        let mut damaged = disk.clone();
+        damage::decay(&mut damaged, how, &mut stream.clone());
+        self.record_damage_verdict(node, self.survey(node).permit(how, &damaged))
+    }
+
+    fn record_damage_verdict(&mut self, node: u64, verdict: Result<Permit, String>) -> bool {
+        match &verdict {
+            Ok(permit) => {
+                self.machine(node).is_struck = true;
+                self.corruption.clone_from(&permit.ledger);
+                if permit.may_forget {
+                    self.votes.forgive(NodeId(node));
+                }
+            }
+            Err(reason) => {
+                self.trace_text(Party::Node(node), format_args!("corruption skipped: {reason}"));
+            }
         }
-        self.machine(node).is_struck = true;
-        if !must_remember {
-            self.votes.forgive(NodeId(node));
-        }
-        true
+        verdict.is_ok()
     }
 
     /// Whether a fault has damaged the disk, and the damage is not repaired yet.
@@ -51,10 +62,9 @@ impl World {
         let is_stopped = !self.machine(node).is_alive();
         let damage =
             LastWriteDamage::locate(&mut self.machine(node).disk, node, byte, blanks_sector);
-        if let Some(damage) =
-            damage.filter(|it| is_stopped && self.survey(node).allows_last_write(it))
+        if let Some(damage) = damage.filter(|_| is_stopped)
+            && self.record_damage_verdict(node, self.survey(node).permit_last_write(&damage))
         {
-            self.machine(node).is_struck = true;
             self.inject_corruption(node, |machine| Some(damage.apply(&mut machine.disk)));
         }
     }
@@ -88,8 +98,11 @@ impl World {
             was_corrupted: machine.is_struck,
             ignores_syncs: machine.is_lying || self.scenario.disk.lying_sync,
             is_campaigning: machine.log.term > led,
+            is_leaving: false,
+            level: self.agreed,
+            saved_position: None,
         });
-        Survey::new(NodeId(victim), &self.committed, machines)
+        Survey::new(NodeId(victim), &self.committed, &self.corruption, machines)
     }
 
     fn config(&self, machine: &Machine) -> Config {

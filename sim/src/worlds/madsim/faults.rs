@@ -311,11 +311,14 @@ impl Faults {
         let logs = Vec::from_iter(nodes.clone().map(|node| self.with_machine(node, |it| it.log)));
         for node in nodes {
             let awaited = self.with_machine(node, |it| std::mem::take(&mut it.awaited_voters));
-            if awaited.iter().any(|voter| {
-                self.with_machine(voter.0, |it| {
-                    it.refuses_damaged_disk() || it.log.is_beyond_repair(&logs)
+            let is_forbidden = self.shared.lock().corruption.forbids_operator();
+            if !is_forbidden
+                && awaited.iter().any(|voter| {
+                    self.with_machine(voter.0, |it| {
+                        it.refuses_damaged_disk() || it.log.is_beyond_repair(&logs)
+                    })
                 })
-            }) {
+            {
                 self.kill(node);
                 let discarded =
                     self.with_machine(node, |it| Store::discard_torn_write(&mut it.disk));

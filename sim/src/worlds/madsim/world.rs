@@ -21,6 +21,7 @@ use crate::history::ChangeAnswer;
 use crate::scenario::{Fault, PerformanceModel, Scenario};
 use crate::support::streams::Stream;
 use crate::trace::{NodeEventKind, Party, Step, Trace, TraceEventKind};
+use crate::worlds::damage_budget::CorruptionLedger;
 use crate::worlds::lockstep::clock::EPOCH_US;
 use crate::worlds::lockstep::time_servers::TimeServers;
 use crate::worlds::real_nodes::{lock, node_index};
@@ -66,6 +67,7 @@ pub(super) struct World {
     pub(super) last_leader: Option<(Term, u64)>,
     pub(super) digests: Digests,
     pub(super) votes: Votes,
+    pub(super) corruption: CorruptionLedger,
     pub(super) snapshots: Snapshots,
     pub(super) true_time: TrueTime,
     pub(super) timeliness: TimelinessOracle,
@@ -113,6 +115,7 @@ impl SharedWorld {
             last_leader: None,
             digests: Digests::default(),
             votes: Votes::default(),
+            corruption: CorruptionLedger::default(),
             snapshots: Snapshots::default(),
             true_time: TrueTime::default(),
             calls: Vec::new(),

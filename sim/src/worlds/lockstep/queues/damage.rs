@@ -5,7 +5,8 @@ use crate::checkers::oracle::corruption;
 use crate::hardware::damage::{DamageCause, Decay};
 use crate::trace::raft::NodeTracer;
 use crate::worlds::damage_budget::{
-    self, LastWriteDamage, ObservedLog, ObservedMachine, RecoveredReplica, Survey,
+    LastWriteDamage, ObservedLog, ObservedMachine, Permit, RecoveredReplica, Survey,
+    is_lasting_voter,
 };
 use crate::worlds::lockstep::drive::Drive;
 use crate::worlds::lockstep::node::{DownReason, Node, address, node_index};
@@ -13,7 +14,7 @@ use crate::worlds::lockstep::world::{CheckResult, SimulationTest, World};
 use engine::agreement::LEVEL_MAX;
 use engine::engine::{Config, RoleName};
 use engine::ids::NodeId;
-use engine::raft::LogPosition;
+use engine::raft::{LogPosition, Step};
 use engine::storage::Store;
 
 /// How many consecutive write jobs a misdirected-write fault may try to hit before it is dropped.
@@ -41,12 +42,10 @@ impl World<'_, QueueTest> {
         let machine = self.node(node);
         let is_stopped = machine.replica.is_none();
         let damage = LastWriteDamage::locate(&mut machine.drive.disk, node, byte, blanks_sector);
-        let Some(damage) =
-            damage.filter(|it| is_stopped && self.survey(node).allows_last_write(it))
-        else {
+        let Some(damage) = damage.filter(|_| is_stopped) else { return Ok(()) };
+        if !self.record_damage_verdict(node, self.survey(node).permit_last_write(&damage)) {
             return Ok(());
-        };
-        self.record_damage_verdict(node, &Ok(()));
+        }
         self.inject_corruption(node, |drive| Some(damage.apply(&mut drive.disk)))
     }
 
@@ -113,29 +112,26 @@ impl World<'_, QueueTest> {
             );
             return false;
         }
-        let survey = self.survey(node);
-        let must_remember = survey.must_remember(how);
-        let verdict = survey.allows(must_remember);
-        if verdict.is_ok() && !must_remember {
+        let damaged = self.node(node).drive.preview_corruption(how);
+        self.record_damage_verdict(node, self.survey(node).permit(how, &damaged))
+    }
+
+    fn record_damage_verdict(&mut self, node: u64, verdict: Result<Permit, String>) -> bool {
+        let Permit { ledger, may_forget } = match verdict {
+            Ok(permit) => permit,
+            Err(reason) => {
+                self.trace_text(node, format_args!("corruption skipped: {reason}"));
+                return false;
+            }
+        };
+        if may_forget {
             self.own.votes.forgive(NodeId(node));
             self.node(node).tracer.iter_mut().for_each(NodeTracer::allow_forgetting);
         }
-        self.record_damage_verdict(node, &verdict)
-    }
-
-    fn record_damage_verdict(
-        &mut self,
-        node: u64,
-        verdict: &Result<(), damage_budget::Refusal>,
-    ) -> bool {
-        match verdict {
-            Ok(()) => {
-                self.own.damaged += 1;
-                self.node(node).drive.is_struck = true;
-            }
-            Err(refusal) => self.trace_text(node, format_args!("corruption skipped: {refusal}")),
-        }
-        verdict.is_ok()
+        self.own.corruption = ledger;
+        self.own.damaged += 1;
+        self.node(node).drive.is_struck = true;
+        true
     }
 
     fn survey(&self, victim: u64) -> Survey<'_> {
@@ -155,9 +151,37 @@ impl World<'_, QueueTest> {
                     machine.role.0,
                     RoleName::PreCandidate | RoleName::Candidate
                 ),
+                is_leaving: self.is_leaving(machine.id),
+                level: self.scenario.level(machine.id, machine.life + 1).min(machine.level),
+                saved_position: machine.saved_positions().get(&machine.id).copied(),
             }
         });
-        Survey::new(NodeId(victim), &self.committed, machines)
+        Survey::new(NodeId(victim), &self.committed, &self.own.corruption, machines)
+    }
+
+    fn is_leaving(&self, node: NodeId) -> bool {
+        let committed_at = self.committed.memberships().newest().0;
+        let mut logs = self.nodes.iter().filter_map(Node::latest_replica).map(|it| it.raft());
+        logs.any(|it| {
+            it.membership_index() > committed_at && !is_lasting_voter(it.membership(), node)
+        })
+    }
+
+    /// Whether a membership change leaves an intact copy of everything among the voters.
+    pub(super) fn permits_change(&mut self, steps: &[Step]) -> bool {
+        if self.own.damaged == 0 {
+            return true;
+        }
+        for step in steps {
+            if let Step::Demote(NodeId(node)) | Step::Remove(NodeId(node)) = *step
+                && node <= self.scenario.machines()
+                && let Err(reason) = self.survey(node).permit_departure()
+            {
+                self.trace_text(node, format_args!("membership change skipped: {reason}"));
+                return false;
+            }
+        }
+        true
     }
 
     fn config(&self, machine: &Node) -> Config {
@@ -172,6 +196,9 @@ impl World<'_, QueueTest> {
 
     /// Does what the manual tells an operator whose cluster waits for a node that is lost for good.
     pub(super) fn discard_torn_writes(&mut self) -> CheckResult {
+        if self.own.corruption.forbids_operator() {
+            return Ok(());
+        }
         for node in 1..=self.scenario.machines() {
             let Some(replica) = &self.nodes[node_index(node)].replica else { continue };
             let is_lost = |voter: NodeId| {

@@ -40,6 +40,7 @@ use crate::support::fixed_hash::DeterministicHash;
 use crate::support::streams::Stream;
 use crate::trace::Trace;
 use crate::workloads::contract::Workload;
+use crate::worlds::damage_budget::CorruptionLedger;
 use crate::worlds::injector::Runner;
 use actors::OPERATOR_CLIENT_ID;
 use admin::Admin;
@@ -113,6 +114,7 @@ struct QueueTest {
     frame: BytesMut,
     /// The number of disk damage faults that were found survivable, and so were not skipped.
     damaged: u64,
+    corruption: CorruptionLedger,
     /// The extra latency of disk jobs from the replay tape; `None` if it is chosen randomly.
     stalls: Option<BTreeMap<[u64; 3], u64>>,
     recorder: Recorder,
@@ -155,6 +157,7 @@ pub(super) fn run(
         wires: Wires::new(),
         frame: BytesMut::new(),
         damaged: 0,
+        corruption: CorruptionLedger::default(),
         stalls: scenario.tape.as_ref().map(stalls),
         recorder: recorder.clone(),
         judge: ModelOracle::new(&scenario.engine),

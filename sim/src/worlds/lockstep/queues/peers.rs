@@ -7,7 +7,7 @@ use super::users::USERS_CLIENT_ID;
 use super::{QueueTest, QueueTestEvent};
 use crate::checkers::coverage::State;
 use crate::checkers::oracle::{Rule, Violation};
-use crate::scenario::tape::{Address, Kind};
+use crate::scenario::tape::{Address, Kind, OperatorAction};
 use crate::scenario::{GROUP, IsolationTrigger};
 use crate::worlds::lockstep::node::{ClientRequest, Node, NodeInput, node_index};
 use crate::worlds::lockstep::world::{CheckResult, World, kind};
@@ -16,7 +16,7 @@ use engine::agreement::LEVEL_MIN;
 use engine::api::Response;
 use engine::ids::NodeId;
 use engine::queue::Reply;
-use engine::raft::{AppendOutcome, Body, Message};
+use engine::raft::{AppendOutcome, Body, ChangeRequest, Message};
 use engine::timekeeping::{PACKET_BYTES, TimeEffect};
 use engine::wire::{peer, take_frame};
 
@@ -73,6 +73,10 @@ impl World<'_, QueueTest> {
             Payload::PeerBytes(_, bytes) => {
                 self.on_message(NodeId(from), to, self.decode(bytes)?)?
             }
+            Payload::Call(
+                _,
+                ClientRequest::Deed(OperatorAction::Change(ChangeRequest::Change(it))),
+            ) if !self.permits_change(&it.steps) => {}
             Payload::Call(number, call) => {
                 self.add_to_trace_hash(kind::TRACE_KIND_CALL, to, [from, number]);
                 self.queue_input(to, NodeInput::Call(from, number, call));
