@@ -45,6 +45,9 @@ probes! {
     SEGMENT_MISSING: "recovery misses a segment between two others",
     SEGMENT_DISCARDED: "recovery discards a last segment in which nothing is intact",
     SNAPSHOT_SKIPPED: "recovery finds a snapshot that the log does not continue",
+    LOG_REPAIRED: "a corrupt log is repaired without a leader",
+    LOG_ADOPTED: "an intact node takes over entries from corrupt ones",
+    STRANDED_READ: "entries behind a hole are read for a repair",
     BODIES_RELOCATED: "compaction relocates message bodies",
     APPLIED_FROM_DISK: "entries are read from disk to be applied",
 }

@@ -59,7 +59,8 @@ impl ChecksumSeed {
 /// The type of a log entry, which determines the format of its payload.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum EntryKind {
-    /// The first entry of a leader's term (§5.4.2): commits what came before; no payload.
+    /// The first entry of a leader's term (§5.4.2): commits what came before. Builds of level 10 put the term of the
+    /// previous entry into its payload, as eight little-endian bytes, which older ones ignore.
     Noop = 1,
     /// The payload is a sequence of blocks, each a client's batch of commands; see `block`.
     Commands = 2,

@@ -4,11 +4,13 @@
 //! alone, with [`Input::Turn`] after each batch of inputs.
 //!
 //! Never has more than one write job in flight: writes queued meanwhile share the next job (group commit). A write to
-//! a full disk is retried (`space`), and unreadable data is repaired (`reads`). Any other failure is fatal.
+//! a full disk is retried (`space`), and unreadable data is repaired (`reads`, `log_repair`). Any other failure is
+//! fatal.
 //! Next: `engine` and `storage` for the two halves.
 
 mod compat;
 pub mod driver;
+mod log_repair;
 mod packet;
 mod reads;
 mod shutdown;
@@ -37,6 +39,7 @@ use crate::work::{BYTES_PER_UNIT, WorkAmount};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use log_repair::LogRepair;
 use reads::PendingRead;
 use space::SpaceMonitor;
 
@@ -150,6 +153,7 @@ pub struct Replica<S: StateMachine> {
     /// The corruption that recovery found when the store was opened.
     damaged_at_start: Vec<Damaged>,
     damaged_since: u64,
+    log_repair: LogRepair,
     room: SpaceMonitor,
     data_bytes_max: u64,
     /// When to append an empty flush, which lets recovery tell damage in the last flush from a torn write. Any other
@@ -204,6 +208,7 @@ impl<S: StateMachine> Replica<S> {
         engine.enable_snapshot_streaming();
         engine.note_possibly_acknowledged(
             store.possibly_acknowledged(),
+            store.reconfigured,
             store.lacks_discarded_write(),
         );
         if !engine.resume_from_checkpoint()?
@@ -224,6 +229,7 @@ impl<S: StateMachine> Replica<S> {
             torn_bytes: recovered.torn_bytes,
             damaged_at_start: recovered.damaged,
             damaged_since: 0,
+            log_repair: LogRepair::default(),
             room,
             data_bytes_max,
             scratch: Vec::new(),
@@ -258,6 +264,7 @@ impl<S: StateMachine> Replica<S> {
                 self.begin_scrub(now, effects);
                 self.continue_missing_entry_check();
                 self.step_engine(now, engine::Input::Turn, effects);
+                self.continue_log_repair(now, effects);
                 self.store.pin_snapshots(self.engine.snapshots_in_transfer());
                 // Start the disk write only at the end of the turn, so that all of the turn's inputs share it (group
                 // commit).
@@ -545,7 +552,13 @@ impl<S: StateMachine> Replica<S> {
         let mut scratch = core::mem::take(&mut self.scratch);
         for effect in scratch.drain(..) {
             match effect {
-                engine::Effect::Persist(persist) => self.store.persist(persist),
+                engine::Effect::Persist(persist) => {
+                    let is_reset = persist.reset.is_some();
+                    self.store.persist(persist);
+                    if is_reset {
+                        self.store.archive_stranded(self.engine.raft().outline());
+                    }
+                }
                 engine::Effect::SaveSnapshot(snapshot) => self.store.save_snapshot(*snapshot),
                 engine::Effect::ReadSnapshot(read) => self.begin_snapshot_read(read, effects),
                 engine::Effect::Purge { first, keep, release } => {
@@ -635,7 +648,8 @@ impl<S: StateMachine> Replica<S> {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Micros> {
         let engine = self.engine.next_deadline()?;
-        let others = [self.room.next_deadline(), self.seal_at, self.scrub_at];
+        let others =
+            [self.room.next_deadline(), self.seal_at, self.scrub_at, self.log_repair.due_at];
         Some(others.into_iter().flatten().fold(engine, Micros::min))
     }
 
@@ -652,7 +666,8 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Restores the last log position that each member had acknowledged, as saved from [`Raft::vouched_by`] when this
-    /// member stopped.
+    /// member stopped. Call it before the first input. If its own log ends before its position, it does not vote for a
+    /// candidate that lacks that entry.
     pub fn remember_vouched(&mut self, by: BTreeMap<NodeId, LogPosition>) {
         self.engine.merge_reported_positions(by);
     }

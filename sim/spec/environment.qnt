@@ -35,12 +35,18 @@ module environment {
     all { node.writes != [], restart(n, { ...node.disk, uncertain: node.writes[0].possibleEnd() }, 0) }
   }
 
+  /// The disk without the entries after `kept`. A change of voters is also marked outside the log.
+  pure def cut(disk: Stable, kept: Index): Stable = {
+    pure val lost = if (disk.lastChange().index > kept) disk.lastChange() else START
+    { ...disk, log: disk.log.upTo(kept), reconfigured: later(lost, disk.reconfigured) }
+  }
+
   /// Entries after `kept` are corrupt, and a later write shows that they were durable.
   action corrupt(n: NodeId, kept: Index): bool = {
     val disk = nodes.get(n).disk
     all {
       kept < disk.log.lastIndex(),
-      restart(n, { ...disk, log: disk.log.upTo(kept), vouched: later(disk.log.last(), disk.vouched) }, 0),
+      restart(n, { ...disk.cut(kept), vouched: later(disk.log.last(), disk.vouched) }, 0),
     }
   }
 
@@ -50,9 +56,7 @@ module environment {
     all {
       kept < disk.log.lastIndex(),
       disk.log.voters().exists(other => other != n and nodes.get(other).hasDurably(disk.log.last())),
-      // Without this, the invariants do not hold: see `aWriteWithTwoChangesOfVotersIsNotProtectedTest`.
-      disk.log[kept].config == disk.log.config(),
-      restart(n, { ...disk, log: disk.log.upTo(kept), uncertain: later(disk.log.last(), disk.uncertain) }, 0),
+      restart(n, { ...disk.cut(kept), uncertain: later(disk.log.last(), disk.uncertain) }, 0),
     }
   }
 
@@ -79,6 +83,7 @@ module environment {
       any { acknowledge(n, dst, { index: a, round: node.round }), advanceCommit(n, a) },
       any { receiveRead(n, a), answerRead(n, dst, a, b) },
       any { crash(n), tearWrite(n), corrupt(n, a), corruptLastWrite(n, a), leaveUncertainTerm(n) },
+      any { repair(dst, node.log.upTo(a)), all { node.log.lastIndex() > 0, learnVoters(dst, node.log.last()) } },
     }
   }
 }

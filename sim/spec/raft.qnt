@@ -75,7 +75,8 @@ module raft {
 
   /// What a node writes to its disk. If the log ends before entries that the node has acknowledged, `vouched` is where
   /// those ended. `uncertain` is the end of a write that recovery removed, and that may have been acknowledged.
-  type Stable = { term: Term, vote: NodeId, log: Log, vouched: Position, uncertain: Position }
+  /// `reconfigured` is at or after the last change of voters among the lost entries.
+  type Stable = { term: Term, vote: NodeId, log: Log, vouched: Position, uncertain: Position, reconfigured: Position }
 
   type Role = Follower | Candidate | Leader
 
@@ -83,12 +84,13 @@ module raft {
   type Read = { round: int, index: Index, committed: Index }
 
   type Node = {
-    term: Term, vote: NodeId, log: Log, vouched: Position, uncertain: Position,
+    term: Term, vote: NodeId, log: Log, vouched: Position, uncertain: Position, reconfigured: Position,
     disk: Stable,
     writes: List[Stable],         // Not durable yet, oldest first.
     outbox: Set[Message],
     commit: Index,                // After a snapshot, this may be beyond the log.
     reports: NodeId -> Position,  // Where other logs end; see `isElectable`.
+    learned: Set[NodeId],         // The voters in another log, while `reconfigured` is missing.
     // The rest is valid for one term.
     role: Role,
     preVotes: Set[NodeId],
@@ -99,30 +101,36 @@ module raft {
     reads: int -> Read,
   }
 
-  /// What has happened, for the invariants. `committed` also stands for the contents of snapshots.
-  type History = { leaders: Set[(Term, NodeId)], committed: Log, commits: Term -> Position, hasStaleRead: bool }
+  /// What has happened, for the invariants. `committed` also stands for the contents of snapshots, and `logs`, the log of
+  /// each term's leader, for the intact copies of its entries.
+  type History = {
+    leaders: Set[(Term, NodeId)], logs: Term -> Log, committed: Log, commits: Term -> Position, hasStaleRead: bool,
+  }
 
   var nodes: NodeId -> Node
   /// A message stays here, so it may arrive late, repeatedly or never.
   var network: Set[Message]
   var history: History
 
-  pure def stable(node: Node): Stable =
-    { term: node.term, vote: node.vote, log: node.log, vouched: node.vouched, uncertain: node.uncertain }
+  pure def stable(node: Node): Stable = {
+    term: node.term, vote: node.vote, log: node.log, vouched: node.vouched, uncertain: node.uncertain,
+    reconfigured: node.reconfigured,
+  }
 
   pure def started(disk: Stable, commit: Index, ids: Set[NodeId]): Node = {
     term: disk.term, vote: disk.vote, log: disk.log, vouched: disk.vouched, uncertain: disk.uncertain,
-    disk: disk, writes: [], outbox: Set(), commit: commit, reports: Map(),
+    reconfigured: disk.reconfigured, disk: disk, writes: [], outbox: Set(), commit: commit, reports: Map(), learned: Set(),
     role: Follower, preVotes: Set(), votes: Set(), matched: min(commit, disk.log.lastIndex()), round: 0,
     acks: ids.mapBy(_ => { index: 0, round: 0 }), reads: Map(),
   }
 
   action initWith(ids: Set[NodeId], founders: Set[NodeId]): bool = {
     pure val log = [{ term: 0, config: { incoming: founders, outgoing: Set(), since: 0 } }]
+    pure val disk = { term: 0, vote: NOBODY, log: log, vouched: START, uncertain: START, reconfigured: START }
     all {
-      nodes' = ids.mapBy(_ => started({ term: 0, vote: NOBODY, log: log, vouched: START, uncertain: START }, 0, ids)),
+      nodes' = ids.mapBy(_ => started(disk, 0, ids)),
       network' = Set(),
-      history' = { leaders: Set(), committed: log, commits: Map(), hasStaleRead: false },
+      history' = { leaders: Set(), logs: Map(), committed: log, commits: Map(), hasStaleRead: false },
     }
   }
 
@@ -177,15 +185,24 @@ module raft {
   /// How far a log has to reach to contain all that this node has certainly acknowledged.
   pure def vouchedEnd(node: Node): Position = later(node.log.last(), node.vouched)
 
+  /// Empty if a change of voters is lost, and no other log has made up for that. A snapshot names the voters too.
+  pure def knownVoters(node: Node): Set[NodeId] =
+    if (node.reconfigured != START and node.learned != Set()) node.learned
+    else if (node.reconfigured.index <= node.commit) node.log.voters()
+    else Set()
+
   /// Whether node `n` may help to elect a log that ends at `end`, its own included.
   ///
   /// A node that has lost entries votes as if it still had them (PAR §3.4). For an uncertain write that would block all
   /// elections if it is torn on a majority. So once all other voters have reported, their best log is enough.
   pure def isElectable(n: NodeId, node: Node, end: Position): bool = and {
     end.reaches(node.vouchedEnd()),
-    end.reaches(node.uncertain) or node.log.voters().exclude(Set(n)).forall(voter =>
-      node.reports.keys().contains(voter) and end.reaches(node.reports.get(voter))
-    ),
+    end.reaches(node.uncertain) or and {
+      node.knownVoters() != Set(),
+      node.knownVoters().exclude(Set(n)).forall(voter =>
+        node.reports.keys().contains(voter) and end.reaches(node.reports.get(voter))
+      ),
+    },
   }
 
   pure def inTerm(node: Node, term: Term): Node = {
@@ -285,7 +302,10 @@ module raft {
   /// A log makes up for lost entries as soon as it reaches their end.
   pure def withLog(node: Node, log: Log): Node = {
     pure def unlessReached(end: Position): Position = if (log.last().reaches(end)) START else end
-    { ...node, log: log, vouched: unlessReached(node.vouched), uncertain: unlessReached(node.uncertain) }.persist()
+    {
+      ...node, log: log, vouched: unlessReached(node.vouched), uncertain: unlessReached(node.uncertain),
+      reconfigured: unlessReached(node.reconfigured),
+    }.persist()
   }
 
   pure def mayChangeVoters(node: Node, incoming: Set[NodeId], outgoing: Set[NodeId]): bool = {
@@ -311,10 +331,11 @@ module raft {
     val old = node.log.config()
     val isChange = incoming != old.incoming or outgoing != old.outgoing
     val new = if (isChange) { incoming: incoming, outgoing: outgoing, since: node.log.length() } else old
+    val log = node.log.append({ term: node.term, config: new })
     all {
       node.role == Leader,
       isChange implies node.mayChangeVoters(incoming, outgoing),
-      update(n, node.withLog(node.log.append({ term: node.term, config: new }))),
+      record(n, node.withLog(log), { ...history, logs: history.logs.put(node.term, log) }),
     }
   }
 
@@ -438,7 +459,10 @@ module raft {
   /// How far a log has to reach to contain all that may have been acknowledged in this state.
   pure def possibleEnd(state: Stable): Position = state.log.last().later(state.vouched).later(state.uncertain)
 
-  /// Recovery may lose any entries, but it keeps term and vote, and it knows how far the lost entries reached.
+  pure def lastChange(state: Stable): Position = state.log.at(state.log.config().since)
+
+  /// Recovery may lose any entries, but it keeps term and vote. It knows how far the lost entries reached, and whether
+  /// they changed the voters.
   ///
   /// The invariants hold only for the faults in environment.qnt, which limit when a write may become `uncertain`.
   action restart(n: NodeId, found: Stable, commit: Index): bool = {
@@ -448,12 +472,39 @@ module raft {
     all {
       found.term > node.disk.term or (found.term == node.disk.term and node.disk.vote.in(Set(NOBODY, found.vote))),
       states.select(state => found.possibleEnd().reaches(state.possibleEnd())) != [],
+      states.select(state =>
+        state.lastChange().index <= commit or later(found.log.last(), found.reconfigured).reaches(state.lastChange())
+      ) != [],
       // Its entries come from its own log, or from a snapshot.
       states.select(state => state.log.has(found.log.last())) != [] or history.committed.has(found.log.last()),
       found.log.last().term <= found.term,
       commit <= history.committed.lastIndex() and history.committed.has(found.log.at(known)),
       update(n, started(found, commit, nodes.keys())),
     }
+  }
+
+  /// Without a leader, a node continues its log with entries from any disks (PAR §3.4). It acknowledges none of them.
+  action repair(n: NodeId, log: Log): bool = {
+    val node = nodes.get(n)
+    def isPrefixIn(term: Term): bool = and {
+      history.logs.keys().contains(term),
+      history.logs.get(term).has(log.last()),
+      history.logs.get(term).upTo(log.lastIndex()) == log,
+    }
+    all {
+      node.role != Leader and log.last().term <= node.term,
+      not(node.log.has(log.last())),
+      isPrefixIn(log.last().term),
+      // It replaces entries only as the leader of its term would.
+      log.has(node.log.last()) or isPrefixIn(node.term),
+      update(n, { ...node, role: Follower }.withLog(log)),
+    }
+  }
+
+  /// Another node, whose log ends at `end`, names its voters.
+  action learnVoters(n: NodeId, end: Position): bool = all {
+    end.reaches(nodes.get(n).reconfigured),
+    update(n, { ...nodes.get(n), learned: history.logs.get(end.term).upTo(end.index).voters() }),
   }
 
   /// A report counts only from a term after that of the uncertain write. Before, its sender could still receive it.

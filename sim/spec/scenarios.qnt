@@ -43,7 +43,7 @@ module scenarios {
   /// The node's log ends at `kept`, and what followed was in a last write that is torn or corrupt.
   action loseLastWrite(n: NodeId, kept: Index): bool = {
     val node = nodes.get(n)
-    restart(n, { ...node.disk, log: node.log.upTo(kept), uncertain: node.log.last() }, 0)
+    restart(n, { ...node.disk.cut(kept), uncertain: node.log.last() }, 0)
   }
 
   run aVoteWaitsForTheDiskTest =
@@ -88,13 +88,21 @@ module scenarios {
       .then(report(2, 1)).then(report(3, 1)).then(report(1, 2)).then(report(3, 2))
       .then(elect(1, [2])).expect(safety)
 
-  /// A known bug. Node 3 asks the voters that its log names, but its lost write had made nodes 4 and 5 voters.
-  run aWriteWithTwoChangesOfVotersIsNotProtectedTest =
+  run aLogThatIsRepairedWithoutALeaderCanBeElectedTest =
+    oneCommit.then(corrupt(2, 0)).then(repair(2, nodes.get(1).log)).then(elect(2, [3])).expect(safety)
+
+  /// Node 2 would give up the committed entry 2 for that of an earlier leader.
+  run aRepairFromAnEarlierTermReplacesNothingTest =
+    oneCommit.then(write(1)).then(elect(2, [3])).then(write(2)).then(commitOn(2, [3]))
+      .then(repair(2, nodes.get(1).log).fail())
+
+  /// Node 3 has heard the voters that its log names, but its lost write had made nodes 4 and 5 voters.
+  run anUncertainWriteIsKeptWhileAChangeOfVotersIsMissingTest =
     initWith(1.to(5), THREE).then(elect(1, [2, 3])).then(write(1)).then(commitOn(1, [2, 3]))
       .then(propose(1, 1.to(5), THREE)).then(commitOn(1, [2, 4]))
       .then(propose(1, 1.to(5), Set())).then(commitOn(1, [2, 4, 5]))
       .then(elect(4, [5, 3])).then(write(4)).then(commitOn(4, [5, 3]))
       .then(loseLastWrite(3, 1)).then(leaveUncertainTerm(3))
       .then(adoptTerm(1, 3)).then(adoptTerm(2, 3)).then(report(1, 3)).then(report(2, 3))
-      .then(elect(1, [2, 3])).expect(not(leaderCompleteness))
+      .then(becomeCandidate(1)).then(requestVote(1, 3)).then(send(1)).then(receive(network.getOnlyElement()).fail())
 }

@@ -34,14 +34,18 @@ module trace {
     if (count > 0) sync(n, count) else all { isFlushed(node.disk), stutter }
   }
 
+  action repairAfter(n: NodeId, kept: Index, entries: List[Entry]): bool =
+    repair(n, nodes.get(n).log.upTo(kept).concat(entries))
+
   /// What recovery has found: a log of the committed entries up to `base`, and then `entries`.
   type Recovered = {
-    term: Term, vote: NodeId, base: Position, entries: List[Entry], vouched: Position, uncertain: Position, commit: Index,
+    term: Term, vote: NodeId, base: Position, entries: List[Entry], vouched: Position, uncertain: Position,
+    reconfigured: Position, commit: Index,
   }
 
   def toStable(found: Recovered): Stable = {
     term: found.term, vote: found.vote, log: history.committed.upTo(found.base.index).concat(found.entries),
-    vouched: found.vouched, uncertain: found.uncertain,
+    vouched: found.vouched, uncertain: found.uncertain, reconfigured: found.reconfigured,
   }
 
   action recover(n: NodeId, found: Recovered): bool =

@@ -78,6 +78,15 @@ impl<S: StateMachine> Engine<S> {
         };
     }
 
+    /// The nodes that have reported their level since this one started.
+    pub(super) fn known_peers(&self) -> impl Iterator<Item = NodeId> {
+        self.agreeing.levels.keys().copied()
+    }
+
+    pub(crate) fn peer_level(&self, node: NodeId) -> u16 {
+        self.agreeing.levels.get(&node).copied().unwrap_or(LEVEL_MIN)
+    }
+
     pub(crate) fn own_level(&self) -> u16 {
         self.agreeing.own_level.unwrap_or(LEVEL_MIN)
     }

@@ -11,7 +11,7 @@
 //! | short turns | `turn` |
 //! | operators' requests | `change` (members and leader), `agreement` (levels and settings), `backups` |
 //! | a short log | `snapshots` with `pace`, `install`, `kept_log`, `referenced`, `reclaim`, `relocation` |
-//! | missing entries | `repair`, `repair_server`, `repair_count` |
+//! | missing entries | `repair`, `repair_server`, `repair_count`, `log_repair` |
 //! | clocks, disks and links | `stamping`, `leaps`, `fitness`, `space`, `links` |
 //! | memory | `memory` |
 //! | equal states | `state_checks` |
@@ -37,6 +37,7 @@ mod kept_log;
 mod leader_commands;
 mod leaps;
 mod links;
+mod log_repair;
 mod lookahead;
 mod memory;
 mod pace;
@@ -335,6 +336,9 @@ impl<S: StateMachine> Engine<S> {
             // All messages other than repair messages go to Raft, which matches on them exhaustively.
             _ => {
                 self.raft.on_message(from, message, now.monotonic, &mut self.outputs);
+                if let Some(entry) = self.raft.conflicting_entry() {
+                    return self.on_committed_entry_conflict(from, entry, effects);
+                }
                 self.forward_received_snapshot_chunks(effects);
                 self.process_raft_outputs(now, effects);
             }
@@ -578,7 +582,10 @@ impl<S: StateMachine> Engine<S> {
     fn append_noop_if_due(&mut self, now: Now) {
         if self.raft.wants_first_entry() || self.has_stalled(now) {
             self.bodies.note_outage();
-            self.append(now, RecordBuilder::default(), EntryKind::Noop);
+            let previous = self.previous_term_to_record();
+            self.append_entry_with_payload(now, EntryKind::Noop, |payload| {
+                payload.extend(previous.iter().flat_map(|term| term.0.to_le_bytes()));
+            });
         }
     }
 
@@ -690,6 +697,7 @@ impl<S: StateMachine> Engine<S> {
 
     pub(crate) fn merge_reported_positions(&mut self, by: BTreeMap<NodeId, LogPosition>) {
         self.raft.note_vouched(by);
+        self.heal_up_to_saved_position();
     }
 
     /// Read-only access to the state machine.

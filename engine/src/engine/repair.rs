@@ -138,6 +138,16 @@ impl Repair {
         self.missing.iter_from(index.next()).next().is_some()
     }
 
+    /// The first missing entry from `from` on that is neither lost nor being written, while the disk keeps up.
+    pub(super) fn next_wanted(&self, from: LogIndex) -> Option<LogIndex> {
+        if self.missing_count() == 0 || !self.has_write_capacity() {
+            return None;
+        }
+        self.missing
+            .iter_from(from)
+            .find(|it| !self.is_lost(*it) && !self.archiving.contains_key(it))
+    }
+
     pub(super) fn is_lost(&self, index: LogIndex) -> bool {
         self.lost.contains(&index)
     }
@@ -407,6 +417,18 @@ impl<S: StateMachine> Engine<S> {
                 absence.applied = absence.applied.max(applied);
             }
         }
+        if !self.archive_missing_records(records, effects) && is_answer && !is_news {
+            self.repair.turn += 1;
+            self.repair.rests_until = now + REPAIR_BACKOFF;
+        }
+    }
+
+    /// Stores those of `records` that are missing and committed. Returns whether there were any.
+    pub(super) fn archive_missing_records(
+        &mut self,
+        records: Vec<Record>,
+        effects: &mut Effects<S>,
+    ) -> bool {
         let mut taken = Vec::new();
         for record in records {
             if self.is_missing_committed_record(&record)
@@ -419,13 +441,12 @@ impl<S: StateMachine> Engine<S> {
                 taken.push(record);
             }
         }
-        if !taken.is_empty() {
-            taken.sort_unstable_by_key(Record::index);
-            effects.push(Effect::Archive { records: taken });
-        } else if is_answer && !is_news {
-            self.repair.turn += 1;
-            self.repair.rests_until = now + REPAIR_BACKOFF;
+        if taken.is_empty() {
+            return false;
         }
+        taken.sort_unstable_by_key(Record::index);
+        effects.push(Effect::Archive { records: taken });
+        true
     }
 
     /// The term of an entry, if the log or the newest snapshot's metadata covers its index.

@@ -65,11 +65,40 @@ impl<S: StateMachine> Engine<S> {
     pub(crate) fn note_possibly_acknowledged(
         &mut self,
         end: LogPosition,
+        reconfigured: LogPosition,
         lacks_discarded_write: bool,
     ) {
         self.raft.note_possibly_acknowledged(end);
+        self.raft.note_reconfiguration(reconfigured);
         self.repair.count.was_cut |= self.raft.has_uncertain_tail();
         self.repair.count.lacks_discarded_write = lacks_discarded_write;
+    }
+
+    /// Starts a repair if the log ends before this node's saved position, unless an operator has given up that end.
+    pub(super) fn heal_up_to_saved_position(&mut self) {
+        let count = &mut self.repair.count;
+        if !count.lacks_discarded_write && self.raft.heal_up_to_saved_position() {
+            count.shortened = Some((self.raft.last_index(), self.raft.vouched().index));
+            (count.was_cut, count.is_awaited) = (true, true);
+        }
+    }
+
+    #[cold]
+    pub(super) fn on_committed_entry_conflict(
+        &mut self,
+        leader: NodeId,
+        entry: LogPosition,
+        effects: &mut Effects<S>,
+    ) {
+        let (node, committed) = (self.raft.node(), self.raft.known_committed());
+        let LogPosition { term, index } = entry;
+        let reason = format!(
+            "committed entries conflict with the leader's log: node {node} has committed up to entry {committed}, but \
+             node {leader} has a different entry {index}, of term {term}. The other nodes have lost acknowledged data, \
+             and this may be the only copy, so keep this data directory. `recover-from-lost-quorum` makes a separate \
+             cluster from it"
+        );
+        self.fail_without_disk_fault(reason, effects);
     }
 
     /// Handles a damaged snapshot file by requesting a new snapshot at once.
@@ -135,7 +164,7 @@ fn stale_directory_error(
 ) -> String {
     format!(
         "stale data directory on node {node}: its log ends at entry {last}, but it has acknowledged entry {index} of \
-         term {term}; move the directory away, remove node {node} from the cluster, and rejoin with an empty \
-         directory"
+         term {term}; remove node {node} from the cluster, and rejoin with an empty directory. Keep this one until \
+         you have verified that the cluster has all its data"
     )
 }

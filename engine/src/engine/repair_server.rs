@@ -73,6 +73,10 @@ impl<S: StateMachine> Engine<S> {
             if index > self.raft.commit_index() || is_full {
                 break;
             }
+            // The record may be stranded behind a hole, so it is not absent.
+            if self.raft.is_healing() && index > self.raft.last_index() {
+                break;
+            }
             if self.repair.is_missing(index) {
                 serving.mark_absent(index);
             } else if let Some(record) = self.record_in_memory(index) {

@@ -22,6 +22,9 @@ impl Raft {
         mut records: Vec<Record>,
         out: &mut Vec<Output>,
     ) {
+        if !self.agrees_with_committed(previous, &records) {
+            return;
+        }
         if let Some(at_least) = self.promises.damaged_to() {
             let outcome = AppendOutcome::WantsSnapshot { at_least };
             return self.respond_to_append(from, outcome, out);
@@ -73,7 +76,7 @@ impl Raft {
     }
 
     /// Appends the new records, and returns whether there were any.
-    fn take_records(
+    pub(super) fn take_records(
         &mut self,
         previous: LogPosition,
         records: Vec<Record>,
@@ -154,7 +157,7 @@ impl Raft {
 }
 
 /// An append that no correct leader sends. It is dropped as if the network had lost it.
-struct Implausible;
+pub(super) struct Implausible;
 
 /// Checks that the records are consecutive, that their terms neither decrease nor exceed the leader's, and that they
 /// match the snapshot's terms where it reaches beyond the log.

@@ -27,7 +27,7 @@ impl Raft {
         chunk: &Bytes,
         out: &mut Vec<Output>,
     ) {
-        if !meta.is_sound() {
+        if !meta.is_sound() || !self.agrees_with_snapshot(meta) {
             return;
         }
         if matches!(self.receiving.sink, Sink::Memory(_)) && meta.bytes > limits::SNAPSHOT_BYTES_MAX

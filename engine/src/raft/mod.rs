@@ -8,15 +8,19 @@
 //! Read `role` for the states, then `election`, `follower` with `install`, and `leader` with `replicate`, `reads`,
 //! `reconfigure` and `transfer`; `log`, `membership_history`, `progress` and `quorum` are their bookkeeping.
 //! `promises` has what a member must never forget, and what waits for the disk. `timeout` and `liveness` fit the
-//! timers to far and slow links. `uncertain_tail` has the elections after a torn write.
+//! timers to far and slow links. `uncertain_tail` has the elections after a torn write, and `log_repair` with
+//! `log_outline` the repair of a log without a leader.
 
 mod compact;
+mod conflict;
 mod election;
 mod follower;
 mod install;
 mod leader;
 mod liveness;
 mod log;
+mod log_outline;
+mod log_repair;
 mod membership;
 mod membership_history;
 mod message;
@@ -41,6 +45,7 @@ mod uncertain_tail;
 
 pub use crate::ids::LogPosition;
 pub(crate) use compact::Joiner;
+pub(crate) use log_outline::LogOutline;
 pub use membership::{Change, ChangeError, ChangeRequest, Claim, Leave, Member, Membership, Step};
 pub use message::{AppendOutcome, Body, Message, Standing};
 pub use output::{Output, TransferError};
@@ -52,6 +57,7 @@ pub(crate) use snapshot::SnapshotWrite;
 pub use snapshot::{Reset, Snapshot, SnapshotMeta};
 pub use space::Shortage;
 pub use timing::TimeoutStatus;
+pub(crate) use uncertain_tail::VotersAt;
 
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits::Limits;
@@ -131,6 +137,8 @@ pub struct Raft {
     receiving: Receiving,
     promises: Promises,
     uncertain_tail: UncertainTail,
+    /// See `conflict`.
+    conflicting_entry: Option<LogPosition>,
     /// The entry that removed this member, as reported by another.
     removed_at: Option<LogIndex>,
     /// The entry since which the members agree on settings; 0 if they do not yet.
@@ -203,6 +211,7 @@ impl Raft {
             receiving: Receiving::default(),
             promises: Promises::recovered(recovered.vouched),
             uncertain_tail: UncertainTail::default(),
+            conflicting_entry: None,
             removed_at: None,
             agreed_at: LogIndex::ZERO,
             handicap: HealthFlags::default(),

@@ -18,7 +18,7 @@
 //! does not campaign, and votes for no candidate whose log ends earlier. It thus votes as it would have with its log
 //! intact (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018). Once healed it has, by
 //! log matching, every entry that it helped to commit; an uncommitted tail is superseded by the first entry of a later
-//! leader.
+//! leader. Without a leader, members heal from each other; see `log_repair`.
 //!
 //! A member may also need a snapshot, because no other has an entry that it lacks. That is independent of healing:
 //! both can hold at once, and they end at different times.
@@ -28,7 +28,8 @@
 //! A member on an older copy of its data directory has unknowingly forgotten promises. So all remember, for each
 //! member, the last committed entry known to have been on its disk: committed entries are never truncated, whereas a
 //! later leader may replace others. The leader broadcasts these positions, so each later leader knows them from the
-//! start. They are kept in memory; a driver may save them, so that they survive a stop of the whole group.
+//! start. They are kept in memory; a driver may save them, so that they survive a stop of the whole group. A
+//! member whose log then ends before its own saved position heals.
 //!
 //! Next: `progress` for how a leader notices such a follower, `node::claims` for a directory that was made anew.
 
@@ -222,6 +223,20 @@ impl Raft {
         self.promises.damaged_to = Some(self.log.last_index().max(restored));
     }
 
+    /// Before the first input: starts healing if the log ends before this member's saved position. Returns whether it
+    /// does.
+    pub(crate) fn heal_up_to_saved_position(&mut self) -> bool {
+        let saved = self.promises.vouched_by(self.settings.node).copied();
+        let Some(saved) = saved.filter(|it| *it > self.vouched_position()) else { return false };
+        crate::probes::Probe("a log ends before its node's saved position").hit();
+        self.promises.vouched = saved;
+        if saved.term > self.term {
+            self.enter_term(saved.term);
+            self.heal_up_to(saved);
+        }
+        true
+    }
+
     /// Starts healing up to an acknowledged entry that is missing because the log's end was damaged. A vote may have
     /// been forgotten too, so this member grants no new vote in this term.
     pub fn heal_up_to(&mut self, acknowledged: LogPosition) {
@@ -271,6 +286,10 @@ impl Raft {
         by: BTreeMap<NodeId, LogPosition>,
         out: &mut Vec<Output>,
     ) {
+        // A leader whose log is shorter than the committed entries here sends none of its own.
+        if !self.agrees_with(by.values().copied()) {
+            return;
+        }
         if let Some(own) = by.get(&self.settings.node) {
             self.on_older_copy(from, *own, out);
         }
@@ -284,7 +303,9 @@ impl Raft {
             *known = position.max(*known);
         }
         let membership = &self.log.memberships().newest().1;
-        self.promises.vouched_by.retain(|node, _| membership.contains(*node));
+        self.promises
+            .vouched_by
+            .retain(|node, _| *node == self.settings.node || membership.contains(*node));
     }
 
     /// The leader reports that this member once had an entry. If the log lacks it and is not known to be damaged, the

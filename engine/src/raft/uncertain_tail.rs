@@ -3,7 +3,8 @@
 //! A torn write was never acknowledged, and a corrupt one may have been committed (Alagappan et al., "Protocol-Aware
 //! Recovery for Consensus-Based Storage", FAST 2018, §3.3.3). So the member votes as if it still had the write. A power
 //! loss can tear the same write everywhere, and then no candidate has it. So once all other voters have said where their
-//! logs end, the member settles for the best of those logs: if an intact copy exists, that log has it.
+//! logs end, the member settles for the best of those logs: if an intact copy exists, that log has it. If it may also
+//! have lost a change of the voters, it first has to learn from a later log whom to ask.
 //!
 //! A pre-vote request states where its sender's log ends. It counts only from a term after that of the write, since the
 //! sender could otherwise still receive the write. Members that may not campaign hold a pre-vote when they are asked, and
@@ -12,6 +13,7 @@
 mod state;
 
 pub(super) use state::UncertainTail;
+pub(crate) use state::VotersAt;
 
 use crate::probes;
 use alloc::vec::Vec;
@@ -25,6 +27,51 @@ impl Raft {
     /// Before the first input: this member may have acknowledged entries up to `end`, even if its log ends earlier.
     pub fn note_possibly_acknowledged(&mut self, end: LogPosition) {
         self.uncertain_tail.end = (end > self.vouched_position()).then_some(end);
+    }
+
+    /// Before the first input: the last durable write that may have changed the voters ended at `end`.
+    pub(crate) fn note_reconfiguration(&mut self, end: LogPosition) {
+        self.uncertain_tail.reconfigured = end.min(self.vouched());
+        self.note_growth();
+    }
+
+    /// The end of that write, while the log lacks it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lost_reconfiguration(&self) -> Option<LogPosition> {
+        let snapshot = self.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
+        Some(self.uncertain_tail.reconfigured).filter(|end| *end > snapshot)
+    }
+
+    pub(crate) fn own_voters(&self) -> VotersAt {
+        let snapshot = self.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
+        VotersAt {
+            last: self.log.last().max(snapshot),
+            voters: self.membership().voters().collect(),
+        }
+    }
+
+    pub(crate) fn note_peer_voters(&mut self, voters: VotersAt) {
+        if self.lost_reconfiguration().is_some_and(|end| voters.last >= end)
+            && Some(voters.last) > self.voters_learned_at()
+        {
+            self.uncertain_tail.peer_voters = Some(voters);
+        }
+    }
+
+    /// The end of the other log from which this member knows the voters.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn voters_learned_at(&self) -> Option<LogPosition> {
+        self.uncertain_tail.peer_voters.as_ref().map(|it| it.last)
+    }
+
+    /// The other voters, as far as they are known.
+    fn voters_to_ask(&self) -> impl Iterator<Item = NodeId> {
+        let learned = self.uncertain_tail.peer_voters.as_ref();
+        let own = self.membership().voters().filter(move |_| learned.is_none());
+        let voters = own.chain(learned.into_iter().flat_map(|it| it.voters.iter().copied()));
+        voters.filter(|node| *node != self.settings.node)
     }
 
     /// Whether the log lacks a write that this member may have acknowledged.
@@ -52,17 +99,16 @@ impl Raft {
 
     /// The voters that must be heard before this member helps to elect a leader without its uncertain tail.
     fn unheard_voters(&self) -> impl Iterator<Item = NodeId> {
-        let is_unheard = |node: &NodeId| {
-            *node != self.settings.node && !self.uncertain_tail.reported.contains_key(node)
-        };
-        self.membership().voters().filter(move |node| self.has_uncertain_tail() && is_unheard(node))
+        let is_unheard = |node: &NodeId| !self.uncertain_tail.reported.contains_key(node);
+        self.voters_to_ask().filter(move |node| self.has_uncertain_tail() && is_unheard(node))
     }
 
     /// Whether a log that ends at `last` has all of the uncertain tail that can be saved.
     pub(super) fn covers_uncertain_tail(&self, last: LogPosition) -> bool {
         let UncertainTail { end, reported, .. } = &self.uncertain_tail;
         end.is_none_or(|end| last >= end)
-            || self.unheard_voters().next().is_none()
+            || (self.lost_reconfiguration().is_none() || self.voters_learned_at().is_some())
+                && self.unheard_voters().next().is_none()
                 && reported.values().all(|other| last >= *other)
     }
 
@@ -77,7 +123,7 @@ impl Raft {
     ) {
         let Some(end) = self.uncertain_tail.end else { return };
         let must_leave_term = if let Body::PreVoteRequest { last } = message.body {
-            if message.term > end.term.next() && self.membership().is_voter(from) {
+            if message.term > end.term.next() && self.voters_to_ask().any(|it| it == from) {
                 self.uncertain_tail.reported.insert(from, last);
             }
             last < end && !self.hears_leader(now)
@@ -108,7 +154,7 @@ impl Raft {
     pub(super) fn report_log_end(&mut self, out: &mut Vec<Output>) {
         let mut nodes = core::mem::take(&mut self.uncertain_tail.askers);
         if self.has_uncertain_tail() && !self.may_campaign() {
-            nodes.extend(self.other_voters());
+            nodes.extend(self.voters_to_ask());
         }
         nodes.sort_unstable();
         nodes.dedup();

@@ -13,7 +13,7 @@ pub use super::packet::Packet;
 
 use super::{Effect, Event, Input as RaftInput, Replica};
 use crate::access::Who;
-use crate::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_MAX};
+use crate::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_LOG_REPAIR, LEVEL_MAX};
 use crate::api::{Ask, AskError, Request, Response, Token};
 use crate::engine::ResponseBudget;
 use crate::ids::NodeId;
@@ -202,6 +202,7 @@ impl<S: StateMachine> Replica<S> {
         let node = self.raft().node();
         self.remember_vouched(setup.log_positions);
         self.note_level(node, setup.level_max);
+        self.log_repair.is_enabled = setup.level_max >= LEVEL_LOG_REPAIR;
         self.set_time_servers(setup.time_servers);
         if setup.compares_states {
             self.enable_state_checks();
@@ -229,6 +230,7 @@ impl<S: StateMachine> Replica<S> {
             PeerMessage::Time(message) => self.on_time_message(now, from, &message),
             PeerMessage::Memory(bytes) => self.note_memory(from, bytes),
             PeerMessage::Digest(digest) => self.on_state_digest(from, digest, effects),
+            PeerMessage::LogRepair(message) => self.on_log_repair(now, from, message, effects),
         }
     }
 
@@ -236,6 +238,9 @@ impl<S: StateMachine> Replica<S> {
         // A digest that shows this member to have diverged must leave before the fatal event stops the driver.
         if let Some(digest) = self.take_state_digest() {
             outputs.insert(0, Output::Broadcast(self.packet(PeerMessage::Digest(digest))));
+        }
+        for (to, message) in core::mem::take(&mut self.log_repair.outbox) {
+            outputs.push(Output::Send { to, packet: self.packet(PeerMessage::LogRepair(message)) });
         }
         outputs.extend(self.take_time_effects().into_iter().map(|effect| match effect {
             TimeEffect::Send { to, message } => {

@@ -6,12 +6,15 @@
 
 use super::{Effect, Effects, Event, Replica};
 use crate::engine::{self, Fetch, FetchStrategy, SnapshotRead};
-use crate::ids::LogIndex;
+use crate::ids::{LogIndex, NodeId};
 use crate::limits::bounds;
+use crate::raft::LogOutline;
 use crate::record::Record;
 use crate::state_machine::StateMachine;
 use crate::storage::disk::{DiskError, DiskOp, FileName};
-use crate::storage::{CleaningPlan, Damage, Damaged, ExcerptPlan, ReadPlan, ScrubPlan, Scrubbed};
+use crate::storage::{
+    CleaningPlan, Damage, Damaged, ExcerptPlan, Origin, ReadPlan, ScrubPlan, Scrubbed,
+};
 use crate::time::{Micros, Now};
 use alloc::string::ToString;
 use alloc::vec;
@@ -32,6 +35,17 @@ pub(super) enum PendingRead {
     Snapshot(SnapshotRead),
     Cleaning(CleaningPlan),
     Scrub(ScrubPlan),
+    LogRepair(RepairRead),
+}
+
+/// A read for the node `to`, which repairs `log`.
+#[derive(Debug)]
+pub(super) struct RepairRead {
+    pub(super) to: NodeId,
+    pub(super) log: LogOutline,
+    pub(super) plan: ReadPlan,
+    pub(super) origin: Origin,
+    pub(super) is_stranded: bool,
 }
 
 impl PendingRead {
@@ -42,6 +56,7 @@ impl PendingRead {
             Self::Snapshot(read) => FileName::Snapshot(read.index),
             Self::Cleaning(plan) => plan.file(),
             Self::Scrub(plan) => plan.file(),
+            Self::LogRepair(read) => read.plan.file(),
         }
     }
 }
@@ -170,6 +185,9 @@ impl<S: StateMachine> Replica<S> {
                 let found = self.store.take_scrubbed(&plan, &reads, is_outdated);
                 self.report_damage(found, effects);
             }
+            (PendingRead::LogRepair(read), reads) => {
+                self.on_repair_read(now, read, &reads.unwrap_or_default(), effects);
+            }
             (PendingRead::Cleaning(plan), reads) => {
                 let damaged = self.store.take_cleaned(&plan, &reads.unwrap_or_default());
                 self.on_damaged(&damaged, effects);
@@ -196,6 +214,7 @@ impl<S: StateMachine> Replica<S> {
                 let found = self.store.take_unscrubbed(&plan);
                 self.report_damage(found, effects);
             }
+            PendingRead::LogRepair(read) => self.on_repair_read(now, read, &[], effects),
             PendingRead::Cleaning(plan) => {
                 let damaged = self.store.take_uncleaned(&plan);
                 self.on_damaged(&damaged, effects);
@@ -247,7 +266,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Reports these records as damaged, so that they are repaired.
-    fn on_damaged(&mut self, indices: &[LogIndex], effects: &mut Effects<S>) {
+    pub(super) fn on_damaged(&mut self, indices: &[LogIndex], effects: &mut Effects<S>) {
         for index in indices {
             self.report_damage(Scrubbed::Record(*index), effects);
         }

@@ -177,7 +177,7 @@ pub struct JobDone {
 }
 
 impl Job {
-    pub(super) fn read(id: JobId, ops: impl IntoIterator<Item = DiskOp>) -> Self {
+    pub(crate) fn read(id: JobId, ops: impl IntoIterator<Item = DiskOp>) -> Self {
         Self { id, lane: Lane::Read, ops: ops.into_iter().collect() }
     }
 

@@ -488,6 +488,11 @@ impl FlushHeader {
             && is_in_range(&self.previous)
     }
 
+    /// Whether the flush overwrites entries of an earlier one.
+    pub(super) fn replaces_entries(&self) -> bool {
+        self.entries.count > 0 && self.entries.first < self.previous.end()
+    }
+
     /// The header's bytes at `place` of `owner`'s log.
     #[must_use]
     pub fn encode(&self, owner: &Owner, place: Place) -> [u8; FLUSH_HEADER_BYTES] {

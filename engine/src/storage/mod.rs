@@ -27,6 +27,7 @@
 //! | `snapshots` | the snapshot files |
 //! | `scrub` | the search for damage while the node runs |
 //! | `directory`, `recovery` | making a directory, and opening it |
+//! | `stranded` | the intact records that corruption has cut off from the log |
 //! | `offline` | inspection and rescue of a stopped node's directory |
 //! | [`mod@format`], `filler`, [`scan`], `read`, `excerpts` | the bytes, and their checks |
 //!
@@ -51,6 +52,7 @@ pub mod scan;
 mod scrub;
 mod snapshots;
 mod store;
+mod stranded;
 
 pub use crate::backup::{RestoreFileError, restore, restored_node};
 pub use crate::damage::{Damage, Damaged, SnapshotDamage};
@@ -68,3 +70,4 @@ pub use read::ReadPlan;
 pub(crate) use recovery::Load;
 pub use scrub::{ScrubPlan, Scrubbed};
 pub use store::{Store, Written};
+pub(crate) use stranded::{Origin, Stranded};

@@ -52,7 +52,7 @@ impl ReadPlan {
         fits
     }
 
-    pub(super) fn op(&self) -> DiskOp {
+    pub(crate) fn op(&self) -> DiskOp {
         let offset = self.slots[0].offset();
         let len = usize::try_from(self.last_slot().end() - offset).expect("bounded by a segment");
         DiskOp::Read { file: self.file(), offset, len }

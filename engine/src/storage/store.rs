@@ -15,9 +15,10 @@ use super::read::ReadPlan;
 use super::recovery::{Load, Opened, recover};
 use super::scrub::{Scrub, ScrubPlan, Scrubbed, Stored};
 use super::snapshots::Snapshots;
+use super::stranded::Stranded;
 use crate::ids::{ClusterId, GroupId, LogIndex, LogPosition, NodeId};
 use crate::limits::Limits;
-use crate::raft::{IoId, Persist, Recovered, Snapshot, SnapshotWrite};
+use crate::raft::{IoId, LogOutline, Persist, Recovered, Snapshot, SnapshotWrite};
 use crate::record::{ChecksumSeed, Record};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -37,6 +38,9 @@ pub struct Store {
     archive: Archive,
     snapshots: Snapshots,
     scrub: Scrub,
+    pub(crate) stranded: Stranded,
+    /// The end of the last write before this start that may have changed the voters.
+    pub(crate) reconfigured: LogPosition,
     under_way: Option<UnderWay>,
 }
 
@@ -83,6 +87,8 @@ impl Store {
             archive: Archive::new(Places::default(), limits),
             snapshots: Snapshots::new(limits.snapshot_chunk_bytes_max, None, Vec::new()),
             scrub: Scrub::default(),
+            stranded: Stranded::default(),
+            reconfigured: LogPosition::default(),
             under_way: None,
         }
     }
@@ -109,7 +115,10 @@ impl Store {
         node: NodeId,
         limits: &Limits,
     ) -> Result<(Self, Recovered), StorageError> {
-        Self::open_loading(disk, &Owner::new(cluster, group, node), limits, Load::Whole)
+        let owner = Owner::new(cluster, group, node);
+        let (store, recovered) = Self::open_loading(disk, &owner, limits, Load::Whole)?;
+        // Only a replica reads stranded records, and releases them.
+        Ok((Self { stranded: Stranded::default(), ..store }, recovered))
     }
 
     /// Like [`open`](Self::open); `load` says how much of the snapshot is kept in memory.
@@ -119,9 +128,13 @@ impl Store {
         limits: &Limits,
         load: Load,
     ) -> Result<(Self, Recovered), StorageError> {
-        let Opened { log, archive, snapshots, recovered } = recover(disk, owner, limits, load)?;
+        let Opened { log, archive, snapshots, stranded, reconfigured, recovered } =
+            recover(disk, owner, limits, load)?;
         let scrub = Scrub::knowing(&recovered.damaged);
-        Ok((Self { log, archive, snapshots, scrub, under_way: None }, recovered))
+        Ok((
+            Self { log, archive, snapshots, scrub, stranded, reconfigured, under_way: None },
+            recovered,
+        ))
     }
 
     /// Queues a change. Its records replace all entries from the first record's index on, and cannot be read back until
@@ -136,6 +149,11 @@ impl Store {
             self.archive.take_committed(&self.log, reset.base.index.next());
         }
         self.log.persist(persist);
+    }
+
+    /// After a reset: archives the stranded records of the `committed` log that precede the new log.
+    pub(crate) fn archive_stranded(&mut self, committed: LogOutline) {
+        self.stranded.archive(committed, self.first_index().previous(), self.archive.places_mut());
     }
 
     /// Queues a snapshot. It is written in pieces between flushes, and becomes durable after every persist queued
@@ -206,6 +224,7 @@ impl Store {
     fn delete_oldest(&mut self, ops: &mut Vec<DiskOp>) -> bool {
         let may_go = self.log.can_spare_oldest()
             && self.archive.places().first_segment() != Some(self.log.segments().first());
+        let may_go = may_go && !self.stranded.needs_segment(self.log.segments().first());
         if may_go {
             self.log.delete_oldest(ops);
         }

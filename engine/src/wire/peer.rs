@@ -8,7 +8,9 @@ use super::{Frame, TailCheck, WireError, decode, write_frame, write_frame_start}
 use crate::divergence::StateDigest;
 use crate::ids::{GroupId, LogIndex, NodeId, Term};
 use crate::limits;
-use crate::raft::{AppendOutcome, Body, LogPosition, Message, SnapshotMeta, Standing};
+use crate::raft::{
+    AppendOutcome, Body, LogOutline, LogPosition, Message, SnapshotMeta, Standing, VotersAt,
+};
 use crate::record::{ChecksumSeed, Record};
 use crate::timekeeping::TimeMessage;
 use alloc::borrow::ToOwned;
@@ -40,7 +42,7 @@ struct PeerHead {
 
 /// A [`Body`] without its records or snapshot chunk, which travel in the frame's tail. It is a separate type because
 /// the order of its variants and fields defines the wire format. `Time` exists since level 3, `Memory` and `Digest` since
-/// level 8; they ignore the head's term.
+/// level 8, and those of log repair since level 10; they ignore the head's term.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 enum PeerBody {
     PreVoteRequest { last: LogPosition },
@@ -62,6 +64,8 @@ enum PeerBody {
     Time(TimeMessage),
     Memory { bytes: u64 },
     Digest(StateDigest),
+    LogRepairRequest { log: LogOutline, first: LogIndex, count: u32 },
+    LogRepairResponse { log: LogOutline, records: u32, voters: VotersAt },
 }
 
 // The name of [`PeerMessage`] in earlier releases, kept for compatibility.
@@ -80,6 +84,38 @@ pub enum PeerMessage {
     Memory(u64),
     /// A digest of the sender's state.
     Digest(StateDigest),
+    #[doc(hidden)]
+    LogRepair(LogRepairMessage),
+}
+
+/// See `replica::log_repair`.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LogRepairMessage {
+    /// The log that is being repaired, as far as the sender knows it.
+    pub(crate) log: LogOutline,
+    pub(crate) body: LogRepairBody,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum LogRepairBody {
+    /// Asks for up to `count` entries of the log.
+    Request { first: LogIndex, count: u32 },
+    /// The requested entries, up to the first that the sender lacks, and the voters in its own log.
+    Response(Vec<Record>, VotersAt),
+}
+
+impl core::fmt::Display for LogRepairMessage {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        let LogPosition { term, index } = self.log.last();
+        match &self.body {
+            LogRepairBody::Request { first, .. } => write!(f, "repair request from entry {first}"),
+            LogRepairBody::Response(it, _) => {
+                write!(f, "repair response with {} entries", it.len())
+            }
+        }?;
+        write!(f, ", for the log up to entry {index} of term {term}")
+    }
 }
 
 /// Appends any message as a frame.
@@ -89,6 +125,35 @@ pub fn write_peer_message(out: &mut BytesMut, group: GroupId, message: &PeerMess
         PeerMessage::Time(message) => write_time(out, group, message),
         PeerMessage::Memory(bytes) => write_memory_report(out, group, *bytes),
         PeerMessage::Digest(digest) => write_state_digest(out, group, *digest),
+        PeerMessage::LogRepair(message) => write_log_repair(out, group, message),
+    }
+}
+
+fn write_log_repair(out: &mut BytesMut, group: GroupId, message: &LogRepairMessage) {
+    let (log, mut tail) = (message.log.clone(), Vec::new());
+    let body = match message.body {
+        LogRepairBody::Request { first, count } => PeerBody::LogRepairRequest { log, first, count },
+        LogRepairBody::Response(ref records, ref voters) => {
+            tail.extend(records.iter().map(|record| record.bytes().clone()));
+            let records = u32::try_from(records.len()).expect("bounded by the request");
+            PeerBody::LogRepairResponse { log, records, voters: voters.clone() }
+        }
+    };
+    write_frame(out, &PeerHead { group, term: Term::ZERO, body }, &tail, TailCheck::Records);
+}
+
+fn checked_log_repair(
+    log: LogOutline,
+    body: LogRepairBody,
+    rest: &[u8],
+) -> Result<PeerMessage, WireError> {
+    const WHAT: &str = "a log repair message";
+    match rest.len() {
+        0 if log.is_sound() => Ok(PeerMessage::LogRepair(LogRepairMessage { log, body })),
+        0 => {
+            Err(WireError::Decode { what: WHAT, reason: "its list of terms is invalid".to_owned() })
+        }
+        extra => Err(WireError::Trailing { what: WHAT, extra }),
     }
 }
 
@@ -187,7 +252,10 @@ pub fn read_message(
 ) -> Result<Message, WireError> {
     match read_peer_message(seed, group, frame)? {
         PeerMessage::Raft(message) => Ok(message),
-        PeerMessage::Time(_) | PeerMessage::Memory(_) | PeerMessage::Digest(_) => {
+        PeerMessage::Time(_)
+        | PeerMessage::Memory(_)
+        | PeerMessage::Digest(_)
+        | PeerMessage::LogRepair(_) => {
             let reason = "not a Raft message".to_owned();
             Err(WireError::Decode { what: "a Raft message", reason })
         }
@@ -248,6 +316,17 @@ pub fn read_peer_message(
         PeerBody::Time(message) => return Ok(PeerMessage::Time(message)),
         PeerBody::Memory { bytes } => return Ok(PeerMessage::Memory(bytes)),
         PeerBody::Digest(digest) => return Ok(PeerMessage::Digest(digest)),
+        PeerBody::LogRepairRequest { log, first, count } => {
+            return checked_log_repair(log, LogRepairBody::Request { first, count }, &tail);
+        }
+        PeerBody::LogRepairResponse { log, records: count, voters } => {
+            if voters.voters.len() > limits::MEMBERS_MAX {
+                return Err(tail_error(alloc::format!("too many voters: {}", voters.voters.len())));
+            }
+            let records = take_records(seed, count, limits::APPEND_RECORDS_MAX, &mut tail)
+                .map_err(tail_error)?;
+            return checked_log_repair(log, LogRepairBody::Response(records, voters), &tail);
+        }
     };
     if !tail.is_empty() {
         return Err(tail_error(alloc::format!("{} bytes after the last record", tail.len())));

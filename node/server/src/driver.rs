@@ -510,7 +510,12 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     fn perform(&mut self, output: Output<ReplyOf<S>>) -> Result<(), NodeError> {
         match Effect::try_from(output) {
             Ok(effect) => return self.perform_observed(effect),
-            Err(Output::Send { to, packet }) => self.peers.send_if_connected(to, &packet.message),
+            Err(Output::Send { to, packet }) => {
+                if matches!(packet.message, PeerMessage::LogRepair(_)) {
+                    self.peers.keep_dialling(self.now.monotonic, to);
+                }
+                self.peers.send_if_connected(to, &packet.message);
+            }
             Err(Output::Broadcast(packet)) => {
                 self.peers.broadcast(&packet.message);
                 self.log_state_checks();

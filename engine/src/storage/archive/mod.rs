@@ -46,6 +46,10 @@ impl Archive {
         &self.places
     }
 
+    pub(super) fn places_mut(&mut self) -> &mut Places {
+        &mut self.places
+    }
+
     pub(super) fn damaged(&self) -> u64 {
         self.damaged
     }

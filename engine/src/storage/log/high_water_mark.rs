@@ -18,6 +18,7 @@ use crate::storage::StorageError;
 use crate::storage::disk::{Disk, DiskOp, FileName};
 use crate::storage::format::Owner;
 use crate::storage::prefix::{Prefix, u64_at};
+use alloc::vec::Vec;
 
 const MARK_BYTES: usize = 32;
 const MARK: Prefix = Prefix(*b"PHW", 1);
@@ -55,12 +56,16 @@ impl HighWaterMark {
     }
 
     pub(crate) fn write_ops(self, owner: &Owner) -> [DiskOp; 2] {
+        DiskOp::write_synced(FileName::Vote, VOTE_BYTES as u64, self.encode(owner))
+    }
+
+    pub(super) fn encode(self, owner: &Owner) -> Vec<u8> {
         let mut bytes = [0; MARK_BYTES];
         bytes[16..24].copy_from_slice(&self.position.term.0.to_le_bytes());
         bytes[24..].copy_from_slice(&self.position.index.0.to_le_bytes());
         bytes[12] = self.is_sealed.into();
         bytes[13] = self.is_discarded.into();
         MARK.write(&mut bytes, |rest| owner.checksum(rest));
-        DiskOp::write_synced(FileName::Vote, VOTE_BYTES as u64, bytes.to_vec())
+        bytes.to_vec()
     }
 }

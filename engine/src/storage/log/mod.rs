@@ -8,6 +8,7 @@ mod entries;
 mod flush;
 mod high_water_mark;
 mod index;
+mod reconfiguration_mark;
 mod segments;
 
 mod vote;
@@ -16,6 +17,7 @@ mod writer;
 pub(crate) use entries::{Entries, Slot};
 pub(crate) use high_water_mark::HighWaterMark;
 pub(crate) use index::{Contradiction, Index, IndexDraft};
+pub(crate) use reconfiguration_mark::ReconfigurationMark;
 pub(crate) use segments::Segments;
 pub(crate) use vote::Vote;
 pub(crate) use writer::LogEnd;

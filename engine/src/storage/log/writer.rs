@@ -3,15 +3,15 @@
 //! Owns what each flush header takes over from the previous one, the index and filler of the open segment, and the vote
 //! file. Never decides what is written or when: `log` does. Next: `flush` for one flush, `vote` for the vote file.
 
-use super::HighWaterMark;
 use super::entries::{Entries, Slot};
 use super::flush::Draft;
 use super::index::IndexDraft;
 use super::segments::Segments;
 use super::vote::Vote;
+use super::{HighWaterMark, ReconfigurationMark};
 use crate::ids::LogIndex;
 use crate::raft::{HardState, LogPosition, Persist, Reset};
-use crate::record::Record;
+use crate::record::{EntryKind, Record};
 use crate::storage::disk::{DiskOp, FileName};
 use crate::storage::filler;
 use crate::storage::format::{EntrySpan, FlushHeader, Owner, ResetMark, SegmentHeader};
@@ -51,11 +51,13 @@ pub(super) struct Writer {
     filled_to: u64,
     /// The offset up to which filler may be written.
     fill_limit: u64,
+    /// Whether the flush that is being drafted has a membership entry or a reset.
+    reconfigures: bool,
 }
 
 impl Writer {
     pub(super) fn at(end: LogEnd) -> Self {
-        Self { end, slots: Vec::new(), filled_to: 0, fill_limit: 0 }
+        Self { end, slots: Vec::new(), filled_to: 0, fill_limit: 0, reconfigures: false }
     }
 
     /// Allows filler in the first `bytes` of a segment.
@@ -74,6 +76,7 @@ impl Writer {
                 self.slots.pop();
             }
             self.end.last = LogPosition { term: record.term(), index };
+            self.reconfigures |= record.kind() == EntryKind::Membership;
             let slot = self.push_record(draft, record, false);
             self.slots.push((index, slot));
         }
@@ -132,6 +135,9 @@ impl Writer {
         segments.grow(header.flush_bytes());
         end.next_sequence += 1;
         end.span = entries;
+        if core::mem::take(&mut self.reconfigures) || header.replaces_entries() {
+            ops.extend(ReconfigurationMark::of(&header).write_ops(owner, end.recovered_mark));
+        }
     }
 
     /// Moves the slots of the flush, which is durable now, to `entries`; but not those from `replaced` on.
@@ -153,6 +159,7 @@ impl Writer {
         // The snapshot may cover entries that the log has not reached yet.
         let position = snapshots.position(reset.snapshot);
         self.end.vouched = self.end.vouched.max(position.expect("a reset waits for its snapshot"));
+        self.reconfigures = true;
         ResetMark { snapshot: reset.snapshot, base_term: reset.base.term }
     }
 

@@ -13,7 +13,7 @@ use crate::storage::disk::{Disk, DiskError, FileName};
 use crate::storage::error::StorageError;
 use crate::storage::format::{FlushHeader, Owner, SEGMENT_FIRST};
 use crate::storage::identity::Identity;
-use crate::storage::log::{HighWaterMark, Index, Vote};
+use crate::storage::log::{HighWaterMark, Index, ReconfigurationMark, Vote};
 use crate::storage::recovery::{Load, read_snapshot};
 use crate::storage::scan::{Expected, Found, Scan, ScannedFlush, ScannedRecord};
 use crate::storage::store::Store;
@@ -127,7 +127,10 @@ impl Inspection {
         let Some(owner) = owner else { return Ok(inspection) };
         if files.bytes(FileName::Vote).is_some()
             && let Some(vote) = inspection.unless_refused(Vote::read(&mut disk, &owner))?
-            && vote.and(HighWaterMark::read(&mut disk, &owner)?).is_none()
+            && vote
+                .and(HighWaterMark::read(&mut disk, &owner)?)
+                .and(ReconfigurationMark::read(&mut disk, &owner)?)
+                .is_none()
         {
             inspection.damaged.push(Vote::DAMAGED);
         }

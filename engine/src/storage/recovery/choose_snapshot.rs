@@ -47,6 +47,8 @@ pub(super) struct Chosen {
     pub(super) last_index: LogIndex,
     /// Snapshots that are damaged.
     pub(super) damaged: Vec<Damaged>,
+    /// Why a node without peers must not start.
+    pub(super) refusal: Option<StorageError>,
 }
 
 /// The snapshots of a directory, with the newest intact one loaded.
@@ -124,9 +126,8 @@ impl Candidates {
         let is_usable = chosen.is_some() || is_whole_without(log);
         let is_overtaken = first_segment > SEGMENT_FIRST
             && newest.as_ref().is_some_and(|(_, saved)| saved.index >= log.entries().first());
-        if !is_usable && !is_overtaken && log.last_flush().is_none() {
-            return Err(refusal(log, damaged.first(), all.is_empty().then_some(first_segment)));
-        }
+        let refusal = (!is_usable && !is_overtaken && log.last_flush().is_none())
+            .then(|| refusal(log, damaged.first(), all.is_empty().then_some(first_segment)));
         probes::Probe("recovery starts from a snapshot although no flush is left")
             .hit_if(!is_usable && log.last_flush().is_none());
         let (snapshot, saved) = if is_usable { chosen.unzip() } else { newest.unzip() };
@@ -139,7 +140,7 @@ impl Candidates {
         } else {
             alone(meta.map_or(LogPosition::default(), |meta| meta.last))
         };
-        Ok(Chosen { snapshot, saved, others, base, term_runs, last_index, damaged })
+        Ok(Chosen { snapshot, saved, others, base, term_runs, last_index, damaged, refusal })
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Owns the order of operations that makes each step safe to interrupt. Never truncates durable data: at damaged
 //! records the log is shortened only in memory, and the files stay as they are until later flushes supersede them.
-//! Next: `replay` for the log's segments, `choose_snapshot` for its snapshot, `tail` for its end.
+//! Next: `replay` for the log's segments, `choose_snapshot` for its snapshot, `tail` and `marks` for its end.
 //!
 //! A segment is read and verified if it holds log entries after the newest intact snapshot, because entries missing
 //! there limit whom the node may vote for. For all other segments only the index is read.
@@ -13,17 +13,19 @@
 //! | a bad flush at the end of the last segment, and no valid one after it | torn by a power loss, or corrupt | raises the high-water mark, cuts the flush off, starts |
 //! | a last segment without a valid header, not longer than one, and not the first | torn: the power failed while the segment was created | recreates it, starts |
 //! | a bad flush with a valid one after it or in an earlier segment; a bad header of a segment; a segment missing between others | damaged: these bytes were durable | starts without the entries in it, and gets them from other members |
+//! | a log that ends before the term or a mark in `vote` | damaged: its end is gone | starts, and votes as if it had that end |
 //! | a last segment that resets the log and has no whole flush | the power failed while a leader's snapshot was installed | continues with the old log and its snapshot |
 //! | a snapshot that the log does not continue | the same, a little earlier | leaves the snapshot alone; it is deleted with the next one |
 //! | a damaged or renamed snapshot, and an older one that the log continues, or a log from its first entry | nothing is lost | starts from the older one |
 //! | a damaged or missing snapshot, and no other usable one | the state before the log is missing | starts with another whole snapshot alone, or with nothing, and is sent what it lacks |
 //! | nothing intact in a last segment that is longer than its header, or no flush in any segment | the log's end is gone, with its term and vote | starts with what is left and with what `vote` says; without a whole `vote` it refuses, as it could vote twice |
-//! | no valid flush after damage in an earlier segment | the log's end is gone, and how far this node had vouched for entries | refuses to start |
+//! | no valid flush after damage in an earlier segment | the log's end is gone, and how far this node had vouched for entries | the same, but a cluster's only member refuses |
 //! | a damaged or missing `vote` | the log holds term and vote too | writes the file again, starts |
 //! | a membership entry or a version that this build cannot read | the data of a newer build | refuses to start |
 //! | no identity, or that of another cluster, group or node | the wrong directory | refuses to start |
 
 mod choose_snapshot;
+mod marks;
 mod rebuilt_log;
 mod replay;
 mod snapshot_file;
@@ -36,18 +38,21 @@ use super::directory::{Files, perform_unless_full, read_identity};
 use super::disk::{Disk, DiskOp, FileName};
 use super::error::StorageError;
 use super::format::{FlushHeader, Owner};
-use super::log::{HighWaterMark, Log, LogEnd, Vote};
+use super::identity::Identity;
+use super::log::{HighWaterMark, Log, LogEnd, ReconfigurationMark, Vote};
 use super::scan::RemovedTail;
 use super::snapshots::Snapshots;
+use super::stranded::Stranded;
 use crate::damage::{Damage, Damaged};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits::Limits;
-use crate::raft::{HardState, LogPosition, Recovered};
+use crate::raft::{HardState, LogOutline, LogPosition, Recovered};
 use crate::record::Record;
 use alloc::vec;
 use choose_snapshot::{Candidates, Chosen};
-use rebuilt_log::Kept;
+use marks::{has_lost_flushes, newest_reconfiguration, raised_mark, save_mark};
+use rebuilt_log::{Kept, RebuiltLog};
 use replay::{Replay, Replayed, SideFiles};
 
 /// The parts of a store, and what Raft and the engine start with.
@@ -55,6 +60,8 @@ pub(super) struct Opened {
     pub(super) log: Log,
     pub(super) archive: Archive,
     pub(super) snapshots: Snapshots,
+    pub(super) stranded: Stranded,
+    pub(super) reconfigured: LogPosition,
     pub(super) recovered: Recovered,
 }
 
@@ -65,7 +72,8 @@ pub(super) fn recover(
     limits: &Limits,
     load: Load,
 ) -> Result<Opened, StorageError> {
-    owner.require_own(FileName::Identity, read_identity(disk)?.whose())?;
+    let identity = read_identity(disk)?;
+    owner.require_own(FileName::Identity, identity.whose())?;
     let files = Files::list(disk)?;
     let first_segment = *files.log_segments()?.start();
     let has_vote = files.bytes(FileName::Vote).is_some();
@@ -73,11 +81,20 @@ pub(super) fn recover(
     let candidates = Candidates::read(disk, owner, &files, load)?;
     let replay = read_log(disk, owner, &files, &candidates, vote.is_some())?;
     let chosen = candidates.choose(disk, owner, replay.log(), first_segment)?;
+    let found_mark =
+        if has_vote { HighWaterMark::read(disk, owner)? } else { Some(HighWaterMark::default()) };
+    let found_change =
+        if has_vote { ReconfigurationMark::read(disk, owner)? } else { Some(Default::default()) };
+    let change = newest_reconfiguration(found_change, replay.log());
+    if let Some(refusal) = replay.refusal().or_else(|| chosen.refusal.clone())
+        && (vote.is_none() || !may_have_peers(&identity, replay.log(), &chosen, change))
+    {
+        return Err(refusal);
+    }
     for file in files.spares() {
         disk.perform(&DiskOp::Delete { file })?;
     }
-    let found_mark =
-        if has_vote { HighWaterMark::read(disk, owner)? } else { Some(HighWaterMark::default()) };
+    let lacks_flushes = has_lost_flushes(found_mark, &replay, vote);
     let mark = raised_mark(found_mark, &replay, vote);
     // The bad bytes are the only other evidence, so they are removed later. On a full disk that makes room for the mark.
     let is_mark_saved = found_mark == Some(mark) && replay.removed_tail() == RemovedTail::Unwritten
@@ -93,8 +110,13 @@ pub(super) fn recover(
     }
 
     let is_sealed = log.last_flush().is_none();
-    let FlushHeader { hard_state: flushed, vouched, .. } = log.last_flush().unwrap_or_default();
-    let kept = log.keep(chosen.base.index, chosen.last_index);
+    let FlushHeader { hard_state: flushed, vouched, sequence, .. } =
+        log.last_flush().unwrap_or_default();
+    let has_lost_change = change.sequence > sequence && change.position > vouched;
+    let vouched = if has_lost_change { change.position } else { vouched };
+    let mut kept = log.keep(chosen.base.index, chosen.last_index);
+    kept.stranded.read_term_changes(disk, owner.record_seed())?;
+    archive_stranded(&chosen, &mut kept);
     let last_stamp = last_stamp(disk, owner, &chosen, &kept)?;
     let last_term = chosen.term_runs.last().map_or(Term::ZERO, |(_, term)| *term);
     let last = LogPosition { term: last_term, index: chosen.last_index };
@@ -104,12 +126,16 @@ pub(super) fn recover(
     let promised = vote.map_or(flushed, |vote| vote.joined_to(flushed));
     let hard_state = not_before(promised, known.term, owner.node);
     let vote_written = renew_vote(disk, owner, vote, Vote::of(&hard_state))?;
+    if found_change != Some(change) {
+        perform_unless_full(disk, &change.write_ops(owner, mark))?;
+    }
 
     // Only a later leader can have shortened the log since it was sealed.
     let is_short = |it: HighWaterMark| {
         it.is_sealed && it.position > vouched.max(known) && flushed.term <= it.position.term
     };
-    if damaged.is_empty() && found_mark.is_some_and(is_short) {
+    if damaged.is_empty() && (found_mark.is_some_and(is_short) || has_lost_change || lacks_flushes)
+    {
         let (file, offset) = (FileName::Segment(segments.last()), segments.tail_bytes());
         damaged.push(Damaged {
             file,
@@ -117,7 +143,8 @@ pub(super) fn recover(
             damage: Damage::FlushShort { sequence: next_sequence },
         });
     }
-    damaged.extend((has_vote && vote.and(found_mark).is_none()).then_some(Vote::DAMAGED));
+    let is_vote_damaged = has_vote && vote.and(found_mark).and(found_change).is_none();
+    damaged.extend(is_vote_damaged.then_some(Vote::DAMAGED));
     damaged.extend(chosen.damaged);
     let recovered = Recovered {
         hard_state,
@@ -145,39 +172,28 @@ pub(super) fn recover(
     let mut log = Log::resume(*owner, limits, kept.entries, segments, end, is_sealed);
     log.want_flush(Vote::of(&hard_state) != Vote::of(&flushed));
     let snapshots = Snapshots::new(limits.snapshot_chunk_bytes_max, chosen.saved, chosen.others);
-    Ok(Opened { log, archive: Archive::new(kept.archive, limits), snapshots, recovered })
+    let (archive, stranded) = (Archive::new(kept.archive, limits), kept.stranded);
+    Ok(Opened { log, archive, snapshots, stranded, reconfigured: change.position, recovered })
 }
 
-/// A high-water mark that covers what recovery is about to remove. `found` is `None` if the old one is corrupt.
-fn raised_mark(
-    found: Option<HighWaterMark>,
-    replay: &Replay<'_>,
-    vote: Option<Vote>,
-) -> HighWaterMark {
-    // Nothing is acknowledged in a term before the vote file has that term.
-    let flushed = replay.log().last_flush().unwrap_or_default().hard_state;
-    let term = vote.map_or(flushed, |vote| vote.joined_to(flushed)).term;
-    let removed = match replay.removed_tail() {
-        RemovedTail::Unwritten => LogPosition::default(),
-        RemovedTail::UpTo(end) if found.is_some() => end,
-        RemovedTail::UpTo(_) | RemovedTail::Unknown if term == Term::ZERO => LogPosition::default(),
-        RemovedTail::UpTo(_) | RemovedTail::Unknown => LogPosition::end_of_term(term),
-    };
-    found
-        .filter(|it| {
-            it.position >= removed && (!it.is_discarded || removed == LogPosition::default())
-        })
-        .unwrap_or(HighWaterMark { position: removed, ..HighWaterMark::default() })
+/// Whether the newest known membership has other nodes, or a later one may be lost.
+fn may_have_peers(
+    identity: &Identity,
+    log: &RebuiltLog,
+    chosen: &Chosen,
+    change: ReconfigurationMark,
+) -> bool {
+    let in_snapshot = chosen.snapshot.as_ref().map(|it| &it.meta.membership.1);
+    let members = log.membership().or(in_snapshot).map(|it| it.members().len());
+    members.unwrap_or(identity.members.len()) != 1 || change.position.index > chosen.last_index
 }
 
-/// Returns false if the disk is full.
-fn save_mark(
-    disk: &mut impl Disk,
-    owner: &Owner,
-    mark: HighWaterMark,
-) -> Result<bool, StorageError> {
-    let [write, sync] = mark.write_ops(owner);
-    perform_unless_full(disk, &[write, sync, DiskOp::SyncDirectory])
+fn archive_stranded(chosen: &Chosen, kept: &mut Kept) {
+    let Some(snapshot) = &chosen.snapshot else { return };
+    let mut committed = LogOutline::default();
+    committed.insert_runs(&snapshot.meta.term_runs, snapshot.meta.last.index);
+    committed.note_committed(snapshot.meta.last.index);
+    kept.stranded.archive(committed, chosen.base.index, &mut kept.archive);
 }
 
 /// Reads the log, using indices for the segments that the newest snapshot covers. Falls back to a full scan if that

@@ -5,15 +5,16 @@
 
 use crate::damage::Damage;
 use crate::hlc::Hlc;
-use crate::ids::{LogIndex, Term};
+use crate::ids::{LogIndex, LogPosition, Term};
 use crate::limits::bounds;
-use crate::raft::Membership;
+use crate::raft::{LogOutline, Membership};
 use crate::storage::archive::Places;
 use crate::storage::disk::FileName;
 use crate::storage::error::StorageError;
 use crate::storage::format::{EntrySpan, FlushHeader, ResetMark};
-use crate::storage::log::{Entries, Slot};
+use crate::storage::log::{Entries, ReconfigurationMark, Slot};
 use crate::storage::scan::{ScannedFlush, ScannedRecord};
+use crate::storage::stranded::{Origin, Stranded};
 use alloc::vec::Vec;
 
 pub(super) struct RebuiltLog {
@@ -29,12 +30,19 @@ pub(super) struct RebuiltLog {
     /// The mark of the log's last reset.
     reset: Option<ResetMark>,
     last_flush: Option<FlushHeader>,
+    /// Unlike `term_runs`, claims nothing about a hole between two terms.
+    outline: LogOutline,
+    stranded: Stranded,
+    reconfiguration: ReconfigurationMark,
+    /// Whether the next flush is the first after a reset.
+    is_reset_unflushed: bool,
 }
 
 /// The part of a [`RebuiltLog`] that the node starts with.
 pub(super) struct Kept {
     pub(super) entries: Entries,
     pub(super) archive: Places,
+    pub(super) stranded: Stranded,
     pub(super) memberships: Vec<(LogIndex, Membership)>,
     pub(super) last_stamp: Option<Hlc>,
 }
@@ -49,6 +57,10 @@ impl RebuiltLog {
             last_stamp: None,
             reset: None,
             last_flush: None,
+            outline: LogOutline::default(),
+            stranded: Stranded::default(),
+            reconfiguration: ReconfigurationMark::default(),
+            is_reset_unflushed: false,
         }
     }
 
@@ -66,6 +78,14 @@ impl RebuiltLog {
 
     pub(super) fn last_flush(&self) -> Option<FlushHeader> {
         self.last_flush
+    }
+
+    pub(super) fn reconfiguration(&self) -> ReconfigurationMark {
+        self.reconfiguration
+    }
+
+    pub(super) fn membership(&self) -> Option<&Membership> {
+        self.memberships.last().map(|(_, membership)| membership)
     }
 
     pub(super) fn commit(&self) -> LogIndex {
@@ -91,24 +111,40 @@ impl RebuiltLog {
     pub(super) fn keep(mut self, base: LogIndex, last: LogIndex) -> Kept {
         let last_stamp = self.last_stamp.filter(|_| last == self.last_index());
         self.memberships.retain(|(index, _)| *index > base && *index <= last);
-        let Self { mut entries, mut archive, memberships, .. } = self;
+        self.strand_from(last.next());
+        let Self { mut entries, mut archive, memberships, mut stranded, .. } = self;
         archive.take_committed(&entries, base, base.next());
-        // The log ends before the first missing record, until the leader resends it.
+        // The log ends before the first missing record, until that is repaired.
         entries.truncate(last.next());
         entries.forget_until(base.next());
         // Within the log's range, keep only the copies that fill a hole.
         let is_filled = |(index, slot): &(LogIndex, Slot)| entries.slot(*index) == Some(*slot);
         let filled: Vec<(LogIndex, Slot)> = archive.iter().filter(is_filled).collect();
+        for index in archive.indices_from(entries.end()) {
+            stranded.insert(index, archive.slot(index).expect("it is listed"), Origin::Archive);
+        }
         archive.retain(entries.first(), LogIndex(u64::MAX), |_| false);
         for (index, slot) in filled {
             entries.make_hole(index);
             archive.insert(index, slot);
         }
-        Kept { entries, archive, memberships, last_stamp }
+        Kept { entries, archive, stranded, memberships, last_stamp }
+    }
+
+    /// Remembers the entries from `from` on, which are about to leave the log.
+    fn strand_from(&mut self, from: LogIndex) {
+        for index in (from.max(self.entries.first()).0..self.entries.end().0).map(LogIndex) {
+            if let Some((slot, term)) = self.entries.slot(index).zip(self.outline.term_at(index)) {
+                self.stranded.insert(index, slot, Origin::Log(term));
+            }
+        }
+        self.stranded.add_outline(self.outline.clone());
     }
 
     /// Restarts the log at `first`. Earlier committed entries stay valid and move to the archive.
     pub(super) fn restart(&mut self, first: LogIndex, reset: Option<ResetMark>) {
+        self.strand_from(first.min(self.commit().next()));
+        (self.outline, self.is_reset_unflushed) = (LogOutline::default(), reset.is_some());
         let given_up = core::mem::replace(&mut self.entries, Entries::beginning_at(first));
         self.archive.take_committed(&given_up, self.commit(), first);
         self.reset = reset;
@@ -128,6 +164,10 @@ impl RebuiltLog {
         let first = first.map_or(header.entries.first, |first| first.index);
         if first > self.entries.end() {
             // An earlier recovery found records missing up to here, and continued from a snapshot that covers them.
+            self.restart(first, None);
+        }
+        if first < self.entries.first() && self.reset.is_some() {
+            // An earlier recovery could not use the snapshot of the reset, and continued from an older one.
             self.restart(first, None);
         }
         if flush.damage.is_some() {
@@ -151,7 +191,20 @@ impl RebuiltLog {
             self.end_with_holes(header.entries);
         }
         self.last_flush = Some(*header);
+        self.take_header(flush);
         Ok(())
+    }
+
+    fn take_header(&mut self, flush: &ScannedFlush) {
+        let FlushHeader { entries, hard_state, .. } = flush.header;
+        self.outline.note_committed(hard_state.commit.min(entries.end().previous()));
+        let is_change = |it: &ScannedRecord| !it.is_archived && flush.membership_in(it).is_some();
+        if core::mem::take(&mut self.is_reset_unflushed)
+            || flush.header.replaces_entries()
+            || !flush.memberships.is_empty() && flush.records.iter().any(is_change)
+        {
+            self.reconfiguration = ReconfigurationMark::of(&flush.header);
+        }
     }
 
     /// Ends the log with `span`, whose entries become holes.
@@ -172,6 +225,8 @@ impl RebuiltLog {
 
     pub(super) fn truncate(&mut self, from: LogIndex) {
         if from < self.entries.end() {
+            self.strand_from(from);
+            self.outline.truncate_after(LogIndex(from.0.saturating_sub(1)));
             self.last_stamp = None;
         }
         self.entries.truncate(from);
@@ -208,6 +263,7 @@ impl RebuiltLog {
         if is_before_first {
             // The segments with the earlier entries were deleted, and this record replaces all entries read so far.
             self.entries = Entries::beginning_at(index);
+            self.outline = LogOutline::default();
         }
         if index > self.entries.end() {
             let file = FileName::Segment(segment);
@@ -216,6 +272,7 @@ impl RebuiltLog {
         }
         self.entries.put(index, Slot::new(segment, record.offset, record.len));
         self.last_stamp = Some(record.hlc);
+        self.outline.insert(LogPosition { term, index });
         Ok(())
     }
 
@@ -247,6 +304,7 @@ impl RebuiltLog {
         if !fits || !self.entries.fill(index, slot) {
             return Ok(());
         }
+        self.outline.insert(LogPosition { term, index });
         if before != Some(term) {
             match self.term_runs.get_mut(at) {
                 Some((first, next)) if *next == term => *first = index,

@@ -33,10 +33,10 @@ pub(super) struct SideFiles {
 }
 
 impl SideFiles {
-    /// Whether recovery can continue without its last segment. If that is also the `first` one, a snapshot must cover
-    /// any deleted earlier segments.
+    /// Whether anything is left without the last segment. If that is also the `first` one, a snapshot must cover any
+    /// deleted earlier segments.
     fn may_lose(self, segment: u64, first: u64) -> bool {
-        self.has_vote && (segment > first || first == SEGMENT_FIRST || self.snapshot.is_some())
+        segment > first || first == SEGMENT_FIRST || self.snapshot.is_some()
     }
 }
 
@@ -80,6 +80,10 @@ pub(super) struct Replay<'a> {
     segments: Segments,
     tail: Tail,
     removed_tail: RemovedTail,
+    /// Whether flushes are missing after the last intact one.
+    ends_with_gap: bool,
+    /// Whether the node may start only if other members can replace what is missing.
+    needs_peers: bool,
     torn_bytes: u64,
     /// The index of the tail, as far as that was read.
     index: IndexDraft,
@@ -136,11 +140,12 @@ impl<'a> Replay<'a> {
                 segment: number,
                 sequence: replay.chain.knows_next_sequence.then_some(replay.chain.next_sequence),
                 is_last: number == segment_last,
-                may_be_lost: side_files.may_lose(number, first),
+                may_be_lost: side_files.has_vote,
             };
             let scan = Scan::begin(disk, owner, expected, len)?;
             if scan.is_lost() {
                 replay.discard_segment(number, side_files.snapshot);
+                replay.needs_peers |= !side_files.may_lose(number, first);
                 continue;
             }
             replay.torn_bytes += replay.take_segment(number, scan)?;
@@ -164,6 +169,16 @@ impl<'a> Replay<'a> {
 
     pub(super) fn removed_tail(&self) -> RemovedTail {
         self.removed_tail
+    }
+
+    pub(super) fn ends_with_gap(&self) -> bool {
+        self.ends_with_gap
+    }
+
+    /// Why a node without peers must not start.
+    pub(super) fn refusal(&self) -> Option<StorageError> {
+        let &Damaged { file, offset, damage } = self.damaged.last().filter(|_| self.needs_peers)?;
+        Some(StorageError::Damaged { file, offset, damage })
     }
 
     pub(super) fn has_used_indices(&self) -> bool {
@@ -216,6 +231,8 @@ impl<'a> Replay<'a> {
             segments: Segments::one(first, LogIndex(1), 0),
             tail: Tail { segment: first - 1, ..Tail::default() },
             removed_tail: RemovedTail::Unwritten,
+            ends_with_gap: false,
+            needs_peers: false,
             torn_bytes: 0,
             index: IndexDraft::begin(LogIndex(1), 1),
             indices: Indices::default(),
@@ -224,19 +241,19 @@ impl<'a> Replay<'a> {
     }
 
     /// Handles damage at the log's end, where no later flush shows what is missing. Recovery continues only with an
-    /// intact vote file, and only if the damage is confined to a last segment that is replaced, now or earlier.
+    /// intact vote file. It also needs peers, unless the damage is confined to a last segment that is replaced, now or
+    /// earlier.
     fn judge_end(&mut self, side_files: SideFiles, had_gap: bool) -> Result<(), StorageError> {
         let is_given_up = !had_gap && self.ends_with_replacement();
         let is_refused = !side_files.has_vote || (self.chain.may_miss_flushes && !is_given_up);
         probes::Probe("the first flush of a replacement segment is torn")
             .hit_if(!is_refused && self.chain.may_miss_flushes && self.torn_bytes > 0);
+        self.needs_peers |= is_refused;
+        self.ends_with_gap = self.chain.may_miss_flushes;
+        // No flush may follow the corrupt bytes in their own segment.
+        self.tail.is_damaged |= is_refused && self.tail.segment < self.segment_last;
         self.accept_damaged_end();
-        if is_refused {
-            let Damaged { file, offset, damage } =
-                *self.damaged.last().expect("damage was recorded");
-            return Err(StorageError::Damaged { file, offset, damage });
-        }
-        Ok(())
+        self.refusal().filter(|_| !side_files.has_vote).map_or(Ok(()), Err)
     }
 
     fn note_damage(&mut self, segment: u64, offset: u64, damage: Damage) {

@@ -264,6 +264,14 @@ impl Peers {
         }
     }
 
+    /// Starts or prolongs the dialling of a non-member.
+    pub(crate) fn keep_dialling(&mut self, now: Micros, to: NodeId) {
+        match self.peers.get_mut(&to) {
+            Some(peer) => peer.until = peer.until.map(|_| now + NON_MEMBER_GRACE),
+            None => self.dial_non_member(now, to),
+        }
+    }
+
     /// Sends a message that is not worth a new connection.
     pub(crate) fn send_if_connected(&self, to: NodeId, message: &PeerMessage) {
         if let Some(peer) = self.peers.get(&to).filter(|peer| peer.is_connected) {
@@ -328,7 +336,7 @@ impl Peers {
         if let Some(rival) = peer.rival.take().filter(|rival| rival != at && is_advertised) {
             log::warn!(
                 "node {to} runs TWICE: at {at}, and as another process at {rival}, which is not contacted. Stop the \
-                 one that runs on a copy of the data directory, and delete the copy"
+                 one that runs on a copy of the data directory, and keep the copy until the cluster is verified"
             );
         }
         self.address_book.on_dial_succeeded(now, to, &reached);

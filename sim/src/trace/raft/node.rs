@@ -28,6 +28,7 @@ struct View {
     snapshot: LogPosition,
     vouched: LogPosition,
     uncertain: Option<LogPosition>,
+    voters_learned_at: Option<LogPosition>,
 }
 
 impl View {
@@ -43,6 +44,7 @@ impl View {
             snapshot: raft.snapshot().map(|meta| meta.last).unwrap_or_default(),
             vouched: raft.vouched(),
             uncertain: raft.uncertain_end(),
+            voters_learned_at: raft.voters_learned_at(),
         }
     }
 }
@@ -97,6 +99,7 @@ impl NodeTracer {
             "entries": shared.configs.entries(entries),
             "vouched": position(vouched.unwrap_or_default()),
             "uncertain": position(view.uncertain.unwrap_or_default()),
+            "reconfigured": position(raft.lost_reconfiguration().unwrap_or_default()),
             "commit": view.commit.0,
         });
         let action = if self.may_forget { "recoverUnchecked" } else { "recover" };
@@ -175,6 +178,8 @@ impl NodeTracer {
         if let Some((from, message)) = received {
             step.receive_term(message, received_as.as_ref());
             step.receive_read(*from, message);
+        } else {
+            step.repair_log();
         }
         received_as.iter().for_each(|it| step.receive(it, wants_snapshot));
         step.change_role(received_as.as_ref());
@@ -239,6 +244,25 @@ impl Step<'_> {
                 json!(["leaveUncertainTerm", n])
             });
         }
+    }
+
+    /// Without a Raft message, only a repair changes the log of a follower.
+    fn repair_log(&mut self) {
+        let (n, before, after) = (self.n, self.before, self.after);
+        if let Some(end) =
+            after.voters_learned_at.filter(|it| Some(*it) != before.voters_learned_at)
+        {
+            self.calls.push(json!(["learnVoters", n, position(end)]));
+        }
+        if self.has_led() || after.last == before.last {
+            return;
+        }
+        if after.term > before.term {
+            self.calls.push(json!(["adoptTerm", n, after.term.0]));
+        }
+        let kept = before.commit.min(before.last.index);
+        let entries = (kept.0 + 1..=after.last.index.0).map(|it| entry_at(self.raft, LogIndex(it)));
+        self.calls.push(json!(["repairAfter", n, kept.0, self.configs.entries(entries)]));
     }
 
     fn receive_read(&mut self, from: NodeId, message: &Message) {

@@ -36,7 +36,7 @@ use engine::storage::Identity;
 use engine::storage::disk::JobDone;
 use engine::time::{Micros, Now};
 use engine::timekeeping::{PACKET_BYTES, TimeEffect, TimeMessage, TimeRequest};
-use engine::wire::peer::PeerMessage;
+use engine::wire::peer::{LogRepairMessage, PeerMessage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -106,6 +106,8 @@ pub(super) enum NodeInput {
     Peer(NodeId, Message),
     /// A timekeeping message from another node.
     Time(NodeId, TimeMessage),
+    /// A message of another node's log repair.
+    LogRepair(NodeId, PeerMessage),
     /// The digest of another node's state.
     Digest(NodeId, StateDigest),
     /// A time server's reply, with the server's index.
@@ -154,6 +156,7 @@ pub(super) struct Driver {
     pub(super) idle_turns: u32,
     /// The outputs of the last turn that are no [`Effect`].
     pub(super) time_effects: Vec<TimeEffect>,
+    pub(super) log_repairs: Vec<(NodeId, LogRepairMessage)>,
     pub(super) digest: Option<StateDigest>,
     arrivals: Vec<NodeInput>,
     /// For each unanswered request, by the token given to the replica: the client's number and its request number.
@@ -174,6 +177,10 @@ impl Driver {
                 to,
                 packet: Packet { message: PeerMessage::Time(message), .. },
             }) => self.time_effects.push(TimeEffect::Send { to, message }),
+            Err(Output::Send {
+                to,
+                packet: Packet { message: PeerMessage::LogRepair(message), .. },
+            }) => self.log_repairs.push((to, message)),
             Err(Output::TimeRequest { server, datagram }) => {
                 self.time_effects.push(TimeEffect::AskServer { server, packet: datagram })
             }
@@ -458,6 +465,7 @@ impl<S: StateMachine> Node<S> {
                     handle(Input::TimeResponse { server, datagram: datagram.into() })
                 }
                 NodeInput::Time(from, message) => handle(packet(from, PeerMessage::Time(message))),
+                NodeInput::LogRepair(from, message) => handle(packet(from, message)),
                 NodeInput::Digest(from, digest) => {
                     handle(packet(from, PeerMessage::Digest(digest)))
                 }

@@ -234,7 +234,7 @@ impl World<'_, QueueTest> {
     /// stay hidden: a lost write looks as if it was never issued until another write follows it.
     pub(super) fn recheck_damaged(&mut self) -> CheckResult<Vec<String>> {
         let mut found = Vec::new();
-        for node in 1..=self.scenario.machines() {
+        for node in Vec::from_iter(self.members().map(|machine| machine.id.0)) {
             let machine = &self.nodes[node_index(node)];
             // `is_damaged` opens a copy of the disk and loads only its snapshot, so entries freed after that snapshot
             // look missing. So once the node has restarted and reread its disk, trust its own status instead.

@@ -82,6 +82,8 @@ enum QueueTestEvent {
     PartHeard(FrameInTransit),
     /// A timekeeping message from another node arrives.
     Time { from: u64, to: u64, message: TimeMessage },
+    /// An encoded message of a log repair arrives.
+    LogRepair { from: u64, to: u64, frame: BytesMut },
     /// A time server's reply arrives.
     ServerTime { node: u64, life: u64, server: usize, packet: [u8; PACKET_BYTES] },
     /// An event-triggered fault partitions the leader off; if `blink` is set, its followers also lose power briefly.
@@ -236,6 +238,7 @@ impl SimulationTest for QueueTest {
                     world.queue_input(to, NodeInput::Time(NodeId(from), message));
                 }
             }
+            QueueTestEvent::LogRepair { from, to, frame } => world.on_log_repair(from, to, frame),
             QueueTestEvent::ServerTime { node, life, server, packet } => {
                 world.add_to_trace_hash(kind::TIME_MESSAGE, node, [server as u64, 1]);
                 if world.node(node).life == life {
@@ -303,6 +306,7 @@ impl SimulationTest for QueueTest {
             return world.fail(Rule::Progress, explanation);
         }
         world.send_time_messages(node);
+        world.send_log_repairs(node);
         world.own.coverage.add_hits_at(crate::scenario::BranchPoint { at_us: world.now_us, node });
         Ok(())
     }

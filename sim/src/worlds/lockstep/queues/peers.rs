@@ -12,7 +12,7 @@ use crate::scenario::{GROUP, IsolationTrigger};
 use crate::worlds::lockstep::node::{ClientRequest, Node, NodeInput, node_index};
 use crate::worlds::lockstep::world::{CheckResult, World, kind};
 use bytes::{Bytes, BytesMut};
-use engine::agreement::LEVEL_MIN;
+use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
 use engine::api::Response;
 use engine::ids::NodeId;
 use engine::queue::Reply;
@@ -107,6 +107,35 @@ impl World<'_, QueueTest> {
                 }
                 _ => {}
             }
+        }
+    }
+
+    /// These are lost, delayed and duplicated like the messages of the ordinary repair.
+    pub(super) fn send_log_repairs(&mut self, from: u64) {
+        for (NodeId(to), message) in std::mem::take(&mut self.node(from).driver.log_repairs) {
+            if to > self.scenario.machines() {
+                continue;
+            }
+            self.node(from).driver.idle_turns = 0;
+            self.trace_text(from, format_args!("to node {to}: {message}"));
+            let mut frame = BytesMut::new();
+            peer::write_peer_message(&mut frame, GROUP, &peer::PeerMessage::LogRepair(message));
+            let ends = (Address::Node(from), Address::Node(to));
+            let kind = Kind::of(&Body::RecordsRequest { indices: Vec::new() });
+            let arrivals = self.links.draw_arrival_delays(self.now_us, ends.0, ends.1, kind);
+            let arrivals = self.add_link_delay(ends, None, arrivals);
+            self.deliver(arrivals, QueueTestEvent::LogRepair { from, to, frame });
+        }
+    }
+
+    pub(super) fn on_log_repair(&mut self, from: u64, to: u64, mut bytes: BytesMut) {
+        self.add_to_trace_hash(kind::TRACE_KIND_PEER, from << 8 | to, [0, bytes.len() as u64]);
+        let frame = take_frame(&mut bytes).ok().flatten().expect("a node has written it");
+        let message = peer::read_peer_message(self.record_seed, GROUP, &frame);
+        // A node that was rolled back meanwhile has new connections.
+        if self.node(to).level == LEVEL_MAX && self.handshake(NodeId(from), to) {
+            let message = message.expect("a node has written it");
+            self.queue_input(to, NodeInput::LogRepair(NodeId(from), message));
         }
     }
 

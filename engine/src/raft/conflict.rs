@@ -1,0 +1,46 @@
+//! Notices a leader whose log contradicts entries that this member knows to be committed.
+//!
+//! §5.4 rules that out, so a quorum has lost entries without knowing, and this member may have the only copy. It
+//! ignores the leader's entries, and the engine stops it.
+
+use super::{Raft, SnapshotMeta};
+use crate::ids::{LogIndex, LogPosition};
+use crate::record::Record;
+
+impl Raft {
+    /// An entry of the leader's log that contradicts the committed ones, once there has been one.
+    pub(crate) fn conflicting_entry(&self) -> Option<LogPosition> {
+        self.conflicting_entry
+    }
+
+    /// After a restart the commit index lags, and this member's saved position may be ahead of it.
+    pub(crate) fn known_committed(&self) -> LogIndex {
+        let saved = self.promises.vouched_by(self.settings.node);
+        let saved = saved.filter(|it| it.index > self.commit_index && self.log.matches(**it));
+        saved.map_or(self.commit_index, |it| it.index).min(self.log.last_index())
+    }
+
+    pub(super) fn agrees_with_committed(
+        &mut self,
+        previous: LogPosition,
+        records: &[Record],
+    ) -> bool {
+        let entries = records.iter().map(|it| LogPosition { term: it.term(), index: it.index() });
+        previous == self.log.last() || self.agrees_with([previous].into_iter().chain(entries))
+    }
+
+    pub(super) fn agrees_with_snapshot(&mut self, meta: &SnapshotMeta) -> bool {
+        let firsts = meta.term_runs.iter().map(|&(index, term)| LogPosition { term, index });
+        self.agrees_with(firsts.chain([meta.last]))
+    }
+
+    pub(super) fn agrees_with(&mut self, entries: impl Iterator<Item = LogPosition>) -> bool {
+        let committed = self.known_committed();
+        let conflict = entries.filter(|it| it.index <= committed).find(|it| {
+            // Purged entries have at most the term of the base.
+            self.log.term_at(it.index).map_or(it.term > self.log.base().term, |own| own != it.term)
+        });
+        self.conflicting_entry = self.conflicting_entry.or(conflict);
+        conflict.is_none()
+    }
+}
