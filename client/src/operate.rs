@@ -13,7 +13,7 @@ use engine::divergence::StateChecks;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, NodeId};
 use engine::queue::Receipt;
-use engine::raft::TimeoutStatus;
+use engine::raft::{ElectionStatus, TimeoutStatus};
 use engine::state_machine::unstable::MachineHealth;
 use engine::time::Micros;
 use engine::timekeeping::{TimeRequest, TimeStatus, TimelineStatus};
@@ -196,6 +196,14 @@ impl Client {
     pub async fn machine_health(&self, node: NodeId) -> Result<MachineHealth, OperateError> {
         match self.admin_query(AdminRequest::MachineHealth, Some(node)).await? {
             AdminResponse::MachineHealth(health) => Ok(health),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
+    #[doc(hidden)]
+    pub async fn election_status(&self, node: NodeId) -> Result<ElectionStatus, OperateError> {
+        match self.admin_query(AdminRequest::Election, Some(node)).await? {
+            AdminResponse::Election(status) => Ok(status),
             other => Err(OperateError::unexpected(&other)),
         }
     }

@@ -26,6 +26,11 @@ impl DiskLatency {
         self.allowance = Micros(usual.0 / LATENCY_STEP.0 * LATENCY_STEP.0 * ALLOWANCE_FACTOR);
     }
 
+    /// The usual latency, rounded down.
+    pub(crate) fn usual(&self) -> Micros {
+        Micros(self.allowance.0 / ALLOWANCE_FACTOR)
+    }
+
     /// What a timer that waits for such jobs adds to its timeout.
     pub(crate) fn allowance(&self) -> Micros {
         self.allowance

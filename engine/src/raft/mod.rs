@@ -56,6 +56,8 @@ pub use reconfigure::Planned;
 pub(crate) use snapshot::SnapshotWrite;
 pub use snapshot::{Reset, Snapshot, SnapshotMeta};
 pub use space::Shortage;
+#[doc(hidden)]
+pub use status::ElectionStatus;
 pub use timing::TimeoutStatus;
 pub(crate) use uncertain_tail::VotersAt;
 

@@ -8,7 +8,25 @@ use super::{HealthFlags, Raft, RoleName, SnapshotMeta};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, LogPosition, NodeId, Term};
 use crate::record::Record;
+use crate::time::Micros;
 use alloc::vec::Vec;
+use bincode::{Decode, Encode};
+
+/// What keeps a member from leading or voting. It knows this without a leader.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct ElectionStatus {
+    /// The first entry that the member has acknowledged and lost.
+    pub missing_entry: Option<LogIndex>,
+    /// The voters that may have the only copy of its torn last write.
+    pub awaited_voters: Vec<NodeId>,
+    /// Whether a write or a read takes far longer than usual.
+    pub is_disk_stalled: bool,
+    /// Whether writes fail for lack of space.
+    pub is_disk_full: bool,
+    /// The usual latency of a write to the log.
+    pub disk_latency: Micros,
+}
 
 /// Accessors.
 impl Raft {
@@ -118,6 +136,26 @@ impl Raft {
     #[must_use]
     pub fn is_fit(&self) -> bool {
         self.is_fit
+    }
+
+    /// Whether a write or a read takes far longer than usual.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_stalled_disk(&self, now: Micros) -> bool {
+        !self.handicap.is_disk_full && (self.are_reads_stalled || self.is_disk_stalled(now))
+    }
+
+    /// What keeps this member from leading or voting.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn election_status(&self, now: Micros) -> ElectionStatus {
+        ElectionStatus {
+            missing_entry: self.is_healing().then(|| self.last_index().next()),
+            awaited_voters: self.awaited_voters().collect(),
+            is_disk_stalled: self.has_stalled_disk(now),
+            is_disk_full: self.handicap.is_disk_full,
+            disk_latency: self.timing.persists.usual(),
+        }
     }
 
     /// Sets the reasons outside Raft why this member should not lead. Call on every change.

@@ -13,7 +13,7 @@ use crate::api::{Ask, AskError};
 use crate::divergence::StateChecks;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
-use crate::raft::TimeoutStatus;
+use crate::raft::{ElectionStatus, TimeoutStatus};
 use crate::state_machine::unstable::MachineHealth;
 use crate::timekeeping::{ClusterTime, TimeStatus, TimelineStatus};
 use crate::usage::Usage;
@@ -57,6 +57,7 @@ pub const PROTOCOL_WITH_STATE_CHECKS: u16 = 8;
 /// The first protocol version with the request for a queue's receivers.
 pub const PROTOCOL_WITH_RECEIVERS: u16 = 8;
 const PROTOCOL_WITH_MACHINE_HEALTH: u16 = 9;
+const PROTOCOL_WITH_ELECTION_STATUS: u16 = 10;
 
 const ADMIN_REQUEST_TAG: u8 = 2;
 const ADMIN_RESPONSE_TAG: u8 = 4;
@@ -122,6 +123,8 @@ pub enum AdminRequest {
     Receivers(String),
     #[doc(hidden)]
     MachineHealth,
+    #[doc(hidden)]
+    Election,
 }
 
 impl AdminRequest {
@@ -147,6 +150,7 @@ impl AdminRequest {
             Self::StateChecks => PROTOCOL_WITH_STATE_CHECKS,
             Self::Receivers(_) => PROTOCOL_WITH_RECEIVERS,
             Self::MachineHealth => PROTOCOL_WITH_MACHINE_HEALTH,
+            Self::Election => PROTOCOL_WITH_ELECTION_STATUS,
         }
     }
 }
@@ -198,6 +202,8 @@ pub enum AdminResponse {
     Receivers(Receivers),
     #[doc(hidden)]
     MachineHealth(MachineHealth),
+    #[doc(hidden)]
+    Election(ElectionStatus),
 }
 
 /// The client that received a message and so holds its lease.

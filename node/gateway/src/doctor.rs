@@ -2,13 +2,15 @@
 //!
 //! Queries the cluster as an ordinary client. A check that cannot run is a finding too; see `unanswered`.
 
+mod election;
 mod losses;
 mod unanswered;
 
+pub(crate) use election::no_leader_finding;
+pub(crate) use unanswered::no_answer_finding;
 pub use unanswered::query_failed_finding;
 #[doc(hidden)]
 pub use unanswered::query_failed_finding as unseen;
-pub(crate) use unanswered::{no_answer_finding, no_leader_finding};
 
 use Urgency::{Later, Now, Soon};
 use client::tls::HandshakeFailure;
@@ -17,7 +19,7 @@ use engine::agreement::AgreementStatus;
 use engine::divergence::StateChecks;
 use engine::ids::{LogIndex, NodeId};
 use engine::queue::AppliedDefinitions;
-use engine::raft::TimeoutStatus;
+use engine::raft::{ElectionStatus, TimeoutStatus};
 use engine::state_machine::unstable::MachineHealth;
 use engine::timekeeping::{TimeStatus, TimelineStatus};
 use engine::usage::{LimitReached, Pool, PoolUse, Usage};
@@ -97,6 +99,8 @@ pub(crate) struct NodeReport {
     /// What the node knows from comparing states; `None` from an older build.
     checks: Option<StateChecks>,
     machine: MachineHealth,
+    /// What keeps the node from leading or voting; `None` from an older build.
+    election: Option<ElectionStatus>,
     /// Whether other machines can reach the node's address.
     is_exposed: bool,
 }
@@ -124,14 +128,15 @@ impl Examination {
         for Node { node, address, .. } in client.nodes().nodes {
             let client = client.clone();
             asked.push(tokio::spawn(async move {
-                let (status, security, url, timeout, timeline, checks, machine) = tokio::join!(
+                let (status, security, url, timeout, timeline, checks, machine, election) = tokio::join!(
                     client.status(node),
                     client.security(node),
                     client.http_url(node),
                     client.timeout_status(node),
                     client.timeline_status(Some(node)),
                     client.state_checks(node),
-                    client.machine_health(node)
+                    client.machine_health(node),
+                    client.election_status(node)
                 );
                 let is_exposed = is_reachable_from_other_machines(&address).await;
                 NodeReport {
@@ -145,6 +150,7 @@ impl Examination {
                     timeline: timeline.ok(),
                     checks: checks.ok(),
                     machine: machine.unwrap_or_default(),
+election: election.ok(),
                     is_exposed,
                 }
             }));
@@ -175,8 +181,13 @@ impl Examination {
 
     /// The problems that the nodes' answers show. Certificate expiry is checked against `now_millis` (Unix time).
     pub fn of_answers(&self, now_millis: u64) -> Vec<Finding> {
-        let mut found =
-            Vec::from_iter(self.nodes.iter().flat_map(|it| &it.status).flat_map(node_findings));
+        let mut found = Vec::from_iter(
+            self.nodes
+                .iter()
+                .flat_map(|it| &it.status)
+                .flat_map(|it| node_findings(it, self.members.is_ok())),
+        );
+        found.extend(self.nodes.iter().filter_map(NodeReport::disk_finding));
         let security = Vec::from_iter(self.nodes.iter().map(|it| (it.node, it.security.clone())));
         let exposed_at = |node| {
             let known = self.nodes.iter().find(|known| known.node == node && known.is_exposed);
@@ -189,6 +200,7 @@ impl Examination {
                 .filter_map(|it| election_timeout_finding(it.node, it.timeout.as_ref()?)),
         );
         found.extend(self.members.iter().flat_map(|it| membership_findings(it, self.is_embedded)));
+        found.extend(self.out_of_touch_findings());
         found.extend(self.state_machine_findings());
         let timelines = self.nodes.iter().filter_map(|it| Some((it.node, it.timeline.as_ref()?)));
         let timelines = Vec::from_iter(timelines);
@@ -204,6 +216,17 @@ impl Examination {
         found
     }
 
+    /// The members that answer this client but not their leader, unless their disk explains that.
+    fn out_of_touch_findings(&self) -> impl Iterator<Item = Finding> {
+        let silent = self.members.iter().flat_map(|it| &it.list).filter(|it| !it.is_in_touch());
+        let reports =
+            silent.filter_map(|member| self.nodes.iter().find(|it| it.node == member.node));
+        reports.filter(|it| it.status.is_ok() && it.disk_finding().is_none()).map(|it| {
+            let what = format!("node {} runs, but does not answer the leader", it.node);
+            Soon.new_finding(what, "check its disk, and the network between the two")
+        })
+    }
+
     /// The members that any node has seen to differ from a majority, each with the entry after which it did.
     fn diverged(&self) -> Vec<(NodeId, LogIndex)> {
         let all =
@@ -215,7 +238,8 @@ impl Examination {
         let named = self.diverged().into_iter().map(|(node, index)| {
             Now.new_finding(
                 format!("the state of node {node} has diverged: after entry {index} it differed from that of a majority"),
-                format!("`posthaste members remove {node}`, check its memory, and let it join with an empty directory"),
+                format!("`posthaste members remove {node}`, check its memory, and let it join with an empty directory; \
+                         keep the old one until the cluster is verified"),
             )
         });
         let disputed = self.nodes.iter().flat_map(|it| &it.checks).find_map(|it| it.disputed_at).map(|index| {
@@ -242,7 +266,7 @@ impl Examination {
     }
 }
 
-fn node_findings(status: &NodeStatus) -> Vec<Finding> {
+fn node_findings(status: &NodeStatus, has_leader: bool) -> Vec<Finding> {
     let (node, room, wear) = (status.node, &status.room, &status.wear);
     let mut found = Vec::new();
     if let Some(shortage) = &room.shortage {
@@ -259,14 +283,17 @@ fn node_findings(status: &NodeStatus) -> Vec<Finding> {
         found.push(Now.new_finding(
             format!("data lost: {} log entries that contain messages are missing on all nodes", status.lost),
             "`posthaste browse QUEUE` reports the unreadable messages; to recover them from a backup, see \
-             `posthasted restore --help`",
+             `posthasted restore --help`; to go on without them, see `posthasted salvage --help`",
         ));
     }
     let damaged = wear.damaged_at_start + wear.damaged_since;
     if damaged > 0 {
         found.push(Soon.new_finding(
             format!("node {node} has found disk corruption in {damaged} places since it started"),
-            format!("move the node to another disk: `posthaste members replace {node} HOST:PORT`"),
+            if has_leader {
+format!("move the node to another disk: `posthaste members replace {node} HOST:PORT`; keep its directory until \
+                     the cluster is verified")
+} else { "check the disk, and keep the directory: it may have the only copy of other entries".to_owned() },
         ));
     }
     found

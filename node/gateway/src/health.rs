@@ -6,7 +6,7 @@ use crate::exchange::{Response, respond};
 use crate::lifecycle::{DefinitionsState, LeaderReachability, Lifecycle, Phase};
 use crate::view::NodeView;
 use hyper::StatusCode;
-use server::monitor::{LEADER_UNREACHABLE, NODE_LOOP_TIMEOUT, check_readiness};
+use server::monitor::{LEADER_UNREACHABLE, NODE_LOOP_TIMEOUT, check_replica};
 use tokio::time::timeout;
 
 /// The liveness probe. If it fails, a restart may help.
@@ -27,7 +27,7 @@ pub(crate) async fn readiness(node: &NodeView, gateway: &Lifecycle) -> Response 
         return not_ready("the node is starting; see its log");
     }
     let leader_commit = node.leader_commit();
-    let judged = node.inspect(move |_, replica| check_readiness(&replica.status(), leader_commit));
+    let judged = node.inspect(move |now, replica| check_replica(now, replica, leader_commit));
     match timeout(NODE_LOOP_TIMEOUT, judged).await {
         _ if gateway.phase() > Phase::Serving => not_ready("the node is stopping"),
         Err(_) => {

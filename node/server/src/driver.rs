@@ -333,6 +333,7 @@ struct Driver<D, C, S: Service> {
     losses: losses::LossLog,
     /// When to say next that an election waits for voters.
     awaited_voters_warning_at: Micros,
+    stalled_disk_warning_at: Micros,
     http_url: Option<String>,
 }
 
@@ -432,6 +433,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             memory: MemoryReportState::default(),
             losses: losses::LossLog::default(),
             awaited_voters_warning_at: now.monotonic + damage::AWAITED_VOTERS_PATIENCE,
+            stalled_disk_warning_at: now.monotonic,
             http_url: None,
         })
     }
@@ -737,6 +739,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.log_machine_health();
         self.log_losses();
         self.warn_of_awaited_voters();
+        self.warn_of_stalled_disk();
         self.warn_of_time_problems();
         let view = self.peers.view(self.now.monotonic, &self.replica.status());
         self.service.on_view(&view);
@@ -777,8 +780,8 @@ fn describe(membership: &Membership) -> String {
 
 fn log_removal(node: NodeId, index: LogIndex) {
     log::warn!(
-        "node {node} WAS REMOVED from the cluster, by entry {index}. Stop it; its data directory may be deleted. To \
-         bring this machine back, give it an empty directory and {}",
+        "node {node} WAS REMOVED from the cluster, by entry {index}. Stop it, and keep its data directory until the \
+         cluster is verified. To bring this machine back, give it an empty directory and {}",
         join_instruction("")
     );
 }

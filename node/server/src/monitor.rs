@@ -21,6 +21,8 @@ use tokio::time::timeout;
 const LAG_ENTRIES_MAX: u64 = 1_000;
 /// How long a probe waits for the node's event loop to respond.
 pub const NODE_LOOP_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const DISK_STALLED: &str =
+    "the node's disk is stalled: a write or read does not finish; check the disk";
 /// Why a node is not ready that hears its leader, and cannot reach it.
 pub const LEADER_UNREACHABLE: &str =
     "the node gets no answer from the leader; can it connect to the other members?";
@@ -158,7 +160,7 @@ impl Monitored {
         self.phase.set(if leads { Phase::Leading(raft.term()) } else { Phase::Following });
         for _ in 0..PROBES_MAX {
             let Ok(answer) = self.probes.try_recv() else { return };
-            let readiness = match check_readiness(&replica.status(), self.leader_commit) {
+            let readiness = match check_replica(now, replica, self.leader_commit) {
                 _ if replica.machine_health().is_stalled => Err(MACHINE_STALLED.to_owned()),
                 Ok(_) if !self.is_leader_link_up => Err(LEADER_UNREACHABLE.to_owned()),
                 other => other.map(drop),
@@ -179,6 +181,24 @@ pub fn leader_commit_in(input: &Input) -> Option<LogIndex> {
         return None;
     };
     Some(*commit)
+}
+
+/// As [`check_readiness`], with the causes that a status does not have.
+pub fn check_replica(
+    now: Now,
+    replica: &Replica<impl StateMachine>,
+    leader_commit: LogIndex,
+) -> Result<&'static str, String> {
+    let (raft, status) = (replica.raft(), replica.status());
+    check_readiness(&status, leader_commit).map_err(|why| match status.leader {
+        _ if status.is_removed => why,
+        _ if raft.has_stalled_disk(now.monotonic) => DISK_STALLED.to_owned(),
+        None if raft.is_healing() || raft.has_uncertain_tail() => {
+            "the node knows no leader, and its log is torn or corrupt; run `posthaste doctor`"
+                .to_owned()
+        }
+        Some(_) | None => why,
+    })
 }
 
 /// Returns a remark to append to "ready", or as an error the reason why the node is not ready. `leader_commit` is the

@@ -55,7 +55,7 @@ pub(super) fn dead_letter_findings(census: &QueueStatsSample) -> Vec<Finding> {
 pub(super) fn cluster_findings(examination: &Examination, now_millis: u64) -> Vec<Finding> {
     let silent = examination.nodes.iter().filter(|it| it.status.is_err());
     silent
-        .map(|it| doctor::no_answer_finding(it.node, &it.address))
+        .map(|it| doctor::no_answer_finding(it.node, &it.address, examination.members.is_ok()))
         .chain(examination.of_answers(now_millis))
         .collect()
 }
@@ -98,14 +98,15 @@ pub(super) fn build_console_state(
 fn findings(timeline: &Timeline, view: &ClusterView, observed: &HealthChecks) -> Vec<DatedFinding> {
     let mut all = Vec::new();
     if view.leader.is_none() {
-        all.push((doctor::no_leader_finding(), timeline.leader_since()));
+        let explained = observed.examination.as_ref().and_then(Examination::of_missing_leader);
+        all.push((explained.unwrap_or_else(doctor::no_leader_finding), timeline.leader_since()));
     }
     for it in view.nodes.iter().filter(|it| is_unreachable(view, it.node)) {
         let since = timeline.unchanged_since(|view| is_unreachable(view, it.node));
-        all.push((doctor::no_answer_finding(it.node, &it.address), since));
+        all.push((doctor::no_answer_finding(it.node, &it.address, view.leader.is_some()), since));
     }
     for (finding, since) in observed.of_cluster.0.iter().chain(&observed.of_queues.0).flatten() {
-        if all.iter().all(|(known, _)| known != finding) {
+        if all.iter().all(|(known, _)| known.what != finding.what) {
             all.push((finding.clone(), *since));
         }
     }

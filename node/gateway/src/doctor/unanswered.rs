@@ -2,7 +2,7 @@
 //! and cannot be talked to, a missing leader, a missing right, or an old build.
 
 use super::Urgency::{Later, Now, Soon};
-use super::{Examination, Finding, NodeReport};
+use super::{Examination, Finding, NodeReport, no_leader_finding};
 use client::tls::HandshakeFailure;
 use client::{AskError, CallError, OperateError, QueueError, Rejected};
 use engine::ids::NodeId;
@@ -54,8 +54,9 @@ impl Examination {
             finding.remedy =
                 "fix the nodes listed here, so that a majority can communicate; after a torn write all voters may be \
                  needed, and the nodes' logs name them".to_owned();
+            return Some(finding);
         }
-        Some(finding)
+        self.of_missing_leader().or(Some(finding))
     }
 
     fn of_silent_node(&self, report: &NodeReport) -> Option<Finding> {
@@ -71,8 +72,11 @@ impl Examination {
         if error.denied().is_some() {
             return None;
         }
-        let mut finding = no_answer_finding(node, &report.address).with_cause(error);
-        if self.is_embedded {
+        let mut finding =
+            no_answer_finding(node, &report.address, self.members.is_ok()).with_cause(error);
+        if self.is_embedded && self.members.is_err() {
+            finding.remedy = "start its program".to_owned();
+        } else if self.is_embedded {
             finding.remedy = format!(
                 "start its program; if its disk is lost, `posthaste members remove {node}`, and let it join"
             );
@@ -146,19 +150,14 @@ impl Cause {
     }
 }
 
-pub(crate) fn no_answer_finding(node: NodeId, address: &str) -> Finding {
-    Soon.new_finding(
-        format!("node {node} does not answer at {address}"),
-        format!(
-            "start it: `posthasted start --data DIR`; if it runs, see its log and the network; if its disk is lost, \
-             `posthaste members replace {node} HOST:PORT`"
-        ),
-    )
-}
-
-pub(crate) fn no_leader_finding() -> Finding {
-    let what = "there is no leader, so no messages are accepted or delivered".to_owned();
-    Now.new_finding(what, "start more nodes, so that a majority can communicate")
+pub(crate) fn no_answer_finding(node: NodeId, address: &str, has_leader: bool) -> Finding {
+    let mut remedy =
+        "start it: `posthasted start --data DIR`; if it runs, see its log and the network"
+            .to_owned();
+    if has_leader {
+        remedy += &format!("; if its disk is lost, `posthaste members replace {node} HOST:PORT`");
+    }
+    Soon.new_finding(format!("node {node} does not answer at {address}"), remedy)
 }
 
 /// The finding for a query that failed for an unknown cause. [`Examination::of_failed_query`] tells causes apart.

@@ -248,6 +248,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             | AdminRequest::Timeout
             | AdminRequest::StateChecks
             | AdminRequest::MachineHealth
+            | AdminRequest::Election
             | AdminRequest::Usage => self.replica.check(who, User::check_observe),
             _ => Ok(()),
         };

@@ -142,6 +142,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             AdminRequest::Timeout => AdminResponse::Timeout(self.replica.raft().timeout_status()),
             AdminRequest::Usage => AdminResponse::Usage(Box::new(self.replica.usage())),
             AdminRequest::StateChecks => AdminResponse::StateChecks(self.replica.state_checks()),
+            AdminRequest::Election => {
+                AdminResponse::Election(self.replica.raft().election_status(self.now.monotonic))
+            }
             AdminRequest::MachineHealth => {
                 AdminResponse::MachineHealth(self.replica.machine_health())
             }

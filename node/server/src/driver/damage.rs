@@ -6,6 +6,7 @@
 use super::Driver;
 use crate::driver::service::Service;
 use crate::log;
+use crate::monitor::DISK_STALLED;
 use crate::ports::{ClockPort, DiskPort};
 use crate::text::program::program;
 use engine::api::DamageStats;
@@ -18,15 +19,37 @@ const DAMAGE_LINES_MAX: usize = 20;
 
 /// The time after a start within which the other voters are expected to be heard.
 pub(super) const AWAITED_VOTERS_PATIENCE: Micros = Micros::from_secs(3);
+/// How often a lasting problem is logged.
+const WARNING_INTERVAL: Micros = Micros::from_secs(30);
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
+    pub(super) fn warn_of_stalled_disk(&mut self) {
+        let (raft, now) = (self.replica.raft(), self.now.monotonic);
+        if !raft.is_fit() && now >= self.stalled_disk_warning_at && raft.has_stalled_disk(now) {
+            self.stalled_disk_warning_at = now + WARNING_INTERVAL;
+            log::warn!("{DISK_STALLED}");
+        }
+    }
+
     pub(super) fn warn_of_awaited_voters(&mut self) {
         let (raft, now) = (self.replica.raft(), self.now.monotonic);
         let awaited: Vec<String> = raft.awaited_voters().map(|node| node.to_string()).collect();
-        if awaited.is_empty() || raft.leader().is_some() || now < self.awaited_voters_warning_at {
+        let is_intact = awaited.is_empty() && !raft.is_healing();
+        if is_intact || raft.leader().is_some() || now < self.awaited_voters_warning_at {
             return;
         }
-        self.awaited_voters_warning_at = now + Micros::from_secs(30);
+        self.awaited_voters_warning_at = now + WARNING_INTERVAL;
+        if raft.is_healing() {
+            log::error!(
+                "there is no leader, and this node cannot lead: entry {} is corrupt or missing. Keep this data \
+                 directory, and start all members. If none has an intact copy, see `{} salvage --help`",
+                raft.last_index().next(),
+                program()
+            );
+        }
+        if awaited.is_empty() {
+            return;
+        }
         log::error!(
             "no leader can be elected safely: this node's last write is torn or corrupt, and node {} may have the only \
              copy. Start that node. If it is lost for good, or its own log is corrupt, stop this one and run \
