@@ -61,7 +61,9 @@ pub enum BackupError {
         node: NodeId,
     },
     /// The member lacks a log record that the backup needs.
-    #[error("log entry {index} is currently missing on node {node}; retry, or use another node")]
+    #[error(
+        "log entry {index} is corrupt or missing on node {node}; use another node, or retry once it is repaired"
+    )]
     Absent {
         /// The member that was serving the backup.
         node: NodeId,

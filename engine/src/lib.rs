@@ -39,6 +39,8 @@ pub mod raft;
 pub mod record;
 pub mod replica;
 mod restorer;
+#[doc(hidden)]
+pub mod salvage;
 pub mod session;
 mod snapshot_state;
 pub mod state_machine;

@@ -194,6 +194,15 @@ impl Record {
         Ok(Some(RECORD_HEADER_BYTES + payload_len))
     }
 
+    /// Like [`peek_len`](Self::peek_len), but only if the header's fixed fields are valid and `bytes` are that long.
+    pub(crate) fn plausible_len(bytes: &[u8]) -> Option<usize> {
+        let &[RECORD_VERSION | pages::VERSION, kind, 0, 0] = bytes.get(12..16)? else {
+            return None;
+        };
+        EntryKind::from_byte(kind)?;
+        Self::peek_len(bytes).ok()?.filter(|len| *len <= bytes.len())
+    }
+
     /// The index and term of the record at the start of `bytes`, according to its unverified header; `None` if the
     /// header is incomplete.
     #[must_use]

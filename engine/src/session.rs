@@ -284,6 +284,11 @@ impl<R: Clone> Sessions<R> {
         }
     }
 
+    /// An empty table whose ids begin `skipped` after the last of this one.
+    pub(crate) fn empty_after(&self, skipped: u64) -> Self {
+        Self { id_last: SessionId(self.id_last.0 + skipped), ..Self::new(&Limits::default()) }
+    }
+
     /// Applies new limits. If there are now too many sessions, the least recently active expire.
     pub fn limit(&mut self, settings: &ReplicatedSettings) {
         self.idle_millis_max = settings.dedup_window_millis;

@@ -4,7 +4,7 @@
 //! snapshot sees the state meanwhile.
 //!
 //! Next: `turn` has the work budgets, `session` decides whether a command takes effect, `fetches` sends what replies
-//! refer to.
+//! refer to. `salvage::replay` applies entries too, and must follow any change here.
 
 use super::lookahead::Lookahead;
 use super::{Effect, Effects, Engine, Event, apply_leader_command};

@@ -46,7 +46,7 @@ mod read;
 mod read_stalls;
 mod reclaim;
 mod referenced;
-mod relocation;
+pub(crate) mod relocation;
 mod repair;
 mod repair_count;
 mod repair_server;

@@ -114,11 +114,11 @@ impl RelocationPass {
 }
 
 /// One relocated body, as parsed from the payload of a relocation entry.
-struct RelocatedBody<'a> {
-    from: Position,
+pub(crate) struct RelocatedBody<'a> {
+    pub(crate) from: Position,
     /// Bytes from the start of the payload.
-    offset: u32,
-    body: &'a [u8],
+    pub(crate) offset: u32,
+    pub(crate) body: &'a [u8],
 }
 
 /// Applies the payload of a relocation entry; `None` if it is malformed.
@@ -134,7 +134,7 @@ pub fn relocate_bodies(
 }
 
 /// The bodies in a relocation payload, in order; `None` if it is malformed.
-fn parse_relocated_bodies(payload: &[u8]) -> Option<Vec<RelocatedBody<'_>>> {
+pub(crate) fn parse_relocated_bodies(payload: &[u8]) -> Option<Vec<RelocatedBody<'_>>> {
     let mut reader = Reader(payload);
     if reader.array()? != [PAYLOAD_VERSION] {
         return None;

@@ -2,6 +2,7 @@
 
 mod inquiries;
 pub(super) mod leases;
+pub(super) mod salvage;
 mod ticks;
 
 use super::compat::v1::{Command, Query, Reply};

@@ -45,6 +45,9 @@ pub use compat::v1::{Command, Query, Reply};
 pub use machine::Queues;
 #[doc(hidden)]
 pub use machine::leases::QueueLeases;
+pub(crate) use machine::salvage::SalvagedQueues;
+#[doc(hidden)]
+pub use machine::salvage::{LostMessage, QueueLosses};
 pub use protocol::accounting::{
     Loss, LossCause, MessageDetails, QueueFlow, RemovalCause, TopicRouting,
 };

@@ -25,6 +25,10 @@ impl fmt::Display for Whose {
     }
 }
 
+/// The way out if a file cannot be restored. The directory may have the only copy of other entries.
+const REJOIN_OR_SALVAGE: &str = "Otherwise keep this directory until the cluster is verified: if the other nodes have a \
+     leader, rejoin under a new node id with another directory; if not, see `posthasted salvage --help`";
+
 /// Why a data directory cannot be made, opened or read.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum StorageError {
@@ -45,7 +49,7 @@ pub enum StorageError {
     )]
     NoIdentity,
     /// The identity file does not decode.
-    #[error("the identity file is corrupt; restore it from a copy, or rejoin under a new node id")]
+    #[error("the identity file is corrupt; restore it from a copy. {REJOIN_OR_SALVAGE}")]
     IdentityDamaged,
     /// The directory belongs to another cluster, group or node.
     #[error("{file} belongs to {found}, not to {expected}; start the node with its own directory")]
@@ -72,7 +76,7 @@ pub enum StorageError {
     },
     /// A segment's file does not exist.
     #[error(
-        "{file} is missing, so acknowledged log entries may be lost; restore the file, or rejoin under a new node id"
+        "{file} is missing, so acknowledged log entries may be lost; restore the file. {REJOIN_OR_SALVAGE}"
     )]
     MissingSegment {
         /// The file that should be there.
@@ -91,7 +95,7 @@ pub enum StorageError {
     /// The snapshot that covers the entries before the log is damaged, and no other is usable.
     #[error(
         "{file} is corrupt: {damage}; no other snapshot covers the log up to entry {base}; restore the file from a \
-         copy, or rejoin under a new node id"
+         copy. {REJOIN_OR_SALVAGE}"
     )]
     SnapshotDamaged {
         /// The damaged snapshot.
@@ -103,8 +107,7 @@ pub enum StorageError {
     },
     /// No snapshot covers the entries before the log.
     #[error(
-        "snapshot missing: the log begins after entry {base}; restore the newest .snap file, or rejoin under a new \
-         node id"
+        "snapshot missing: the log begins after entry {base}; restore the newest .snap file. {REJOIN_OR_SALVAGE}"
     )]
     MissingSnapshot {
         /// The last entry that is missing from the log.
@@ -113,7 +116,7 @@ pub enum StorageError {
     /// Durable bytes are damaged. This is not a torn tail, so nothing is truncated.
     #[error(
         "{file} is corrupt at byte {offset}: {damage}; the data had been flushed, so the log was not truncated; \
-         restore the file from a copy, or rejoin under a new node id"
+         restore the file from a copy. {REJOIN_OR_SALVAGE}"
     )]
     Damaged {
         /// The damaged file.

@@ -62,6 +62,8 @@ pub use error::{StorageError, Whose};
 pub(crate) use excerpts::{ExcerptPlan, Pages};
 pub use identity::{FoundersError, Identity};
 pub(crate) use offline::LogWriter;
+#[doc(hidden)]
+pub use offline::Survey;
 pub use offline::{
     Findings, Inspection, ListedRecord, Rescue, RescueError, SegmentFindings, SnapshotFindings,
     Standing, Start, list_records, read_agreement,

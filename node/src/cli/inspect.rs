@@ -2,8 +2,9 @@
 //!
 //! Owns the text and JSON output. Never writes to the directory. Next: `engine::storage::Inspection`, which reads it.
 
+use super::verify::further_problems;
 use super::{BOLD_STYLE, Failure};
-use crate::claims::{self, ClaimError};
+use crate::claims;
 use crate::disk::Directory;
 use engine::agreement::Agreement;
 use engine::ids::LogIndex;
@@ -11,6 +12,7 @@ use engine::raft::LogPosition;
 use engine::record::EntryKind;
 use engine::storage::{Inspection, ListedRecord, Standing, Start, list_records, read_agreement};
 use serde_json::{Value, json};
+use server::program::program;
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -58,22 +60,19 @@ impl Inspect {
         }
         let mut inspection = Inspection::of(&mut disk)
             .map_err(|error| format!("cannot inspect {}: {error}", self.data().display()))?;
-        // The directory id (claim) files cannot be verified without the node's identity.
-        let identity = inspection.identity.as_ref().ok();
-        let claims =
-            identity.map_or_else(Vec::new, |identity| claims::inspect(self.data(), identity));
+        let problems = further_problems(self.data(), &mut disk, &inspection);
         if let Ok(identity) = &mut inspection.identity {
             identity.address = claims::address_of(self.data(), identity);
         }
         let agreement = read_agreement(&mut disk).ok();
         if self.json {
-            let mut value = to_json(&inspection, &claims);
+            let mut value = to_json(&inspection, &problems);
             value["level"] = json!(agreement.map(|agreement| agreement.level));
             say!("{value:#}");
         } else {
-            self.report(&inspection, agreement, &claims);
+            self.report(&inspection, agreement, &problems);
         }
-        let is_bad = self.verify && (inspection.is_damaged() || !claims.is_empty());
+        let is_bad = self.verify && (inspection.is_damaged() || !problems.is_empty());
         Ok(if is_bad { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     }
 
@@ -90,7 +89,7 @@ impl Inspect {
         Ok(out.flush()?)
     }
 
-    fn report(&self, inspection: &Inspection, agreement: Option<Agreement>, claims: &[ClaimError]) {
+    fn report(&self, inspection: &Inspection, agreement: Option<Agreement>, problems: &[String]) {
         say!("{BOLD_STYLE}{}{BOLD_STYLE:#}", self.data().display());
         match &inspection.identity {
             Ok(identity) => {
@@ -137,7 +136,7 @@ impl Inspect {
         for error in &inspection.unreadable {
             say!("  {BOLD_STYLE}unreadable{BOLD_STYLE:#}    {error}");
         }
-        for error in claims {
+        for error in problems {
             say!("  {BOLD_STYLE}unreadable{BOLD_STYLE:#}    {error}");
         }
         if inspection.segments.iter().any(|segment| segment.torn_bytes > 0) {
@@ -145,8 +144,15 @@ impl Inspect {
                 "  The last write is torn or corrupt. The node fetches it from any other that has it. Unless the node \
                  crashed or lost power, check the disk."
             );
-        } else if !inspection.is_damaged() && claims.is_empty() {
+        } else if !inspection.is_damaged() && problems.is_empty() {
             say!("  No corruption found.");
+        }
+        if inspection.is_damaged() || !problems.is_empty() {
+            say!(
+                "  Keep this directory until the cluster is verified. If no other member has an intact copy, see \
+                 `{} salvage --help`.",
+                program()
+            );
         }
     }
 }
@@ -253,7 +259,7 @@ fn count_with_noun(number: u64, noun: &str) -> String {
     format!("{number} {}", if number == 1 { noun } else { &plural })
 }
 
-fn to_json(inspection: &Inspection, claims: &[ClaimError]) -> Value {
+fn to_json(inspection: &Inspection, problems: &[String]) -> Value {
     let text = |error: &engine::storage::StorageError| error.to_string();
     let identity = match &inspection.identity {
         Ok(identity) => json!({
@@ -299,7 +305,7 @@ fn to_json(inspection: &Inspection, claims: &[ClaimError]) -> Value {
         json!({ "file": it.file.to_string(), "offset": it.offset, "damage": it.damage.to_string() })
     });
     let unreadable = inspection.unreadable.iter().map(text);
-    let unreadable = unreadable.chain(claims.iter().map(ToString::to_string));
+    let unreadable = unreadable.chain(problems.iter().cloned());
     json!({
         "identity": identity,
         "start": start,
@@ -307,6 +313,6 @@ fn to_json(inspection: &Inspection, claims: &[ClaimError]) -> Value {
         "snapshots": snapshots.collect::<Vec<_>>(),
         "damaged": damaged.collect::<Vec<_>>(),
         "unreadable": unreadable.collect::<Vec<_>>(),
-        "is_damaged": inspection.is_damaged() || !claims.is_empty(),
+        "is_damaged": inspection.is_damaged() || !problems.is_empty(),
     })
 }

@@ -20,15 +20,18 @@ mod init;
 mod inspect;
 mod join;
 mod log;
+mod new_cluster;
 mod pages;
 mod pass;
 mod recover;
 mod restore;
+mod salvage;
 mod secret;
 mod secure;
 mod signals;
 mod single;
 mod start;
+mod verify;
 
 use anstyle::{AnsiColor, Style};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -81,6 +84,7 @@ enum Command {
     Inspect(inspect::Inspect),
     DiscardTornWrite(discard_torn_write::DiscardTornWrite),
     RecoverFromLostQuorum(recover::Recover),
+    Salvage(salvage::SalvageArgs),
     Restore(restore::Restore),
     Secret(secret::NewSecret),
     Secure(secure::SecureArgs),
@@ -109,6 +113,7 @@ pub fn main() -> ExitCode {
         Command::Start(start) => start.run(),
         Command::Single(single) => single.run(),
         Command::RecoverFromLostQuorum(recover) => recover.run(),
+        Command::Salvage(salvage) => salvage.run(),
         Command::Inspect(inspect) => inspect.run(),
         Command::DiscardTornWrite(discard) => discard.run(),
         Command::Bench(bench) => bench.run(),

@@ -3,7 +3,7 @@
 //! The whole file is checked before anything is written. Next: `engine::storage::restore`, which writes.
 
 use super::addresses::parse_address;
-use super::recover::check_is_empty;
+use super::new_cluster::check_is_empty;
 use super::secure::{SecretArgs, print_credentials_file_hint, set_up_security};
 use super::{BOLD_STYLE, Failure};
 use crate::security::Secret;

@@ -200,7 +200,7 @@ impl State {
     }
 
     #[inline]
-    fn finish_step(&mut self) {
+    pub(crate) fn finish_step(&mut self) {
         self.accounts.update(&mut self.queues, &self.send_keys);
         self.queues.free_tombstones(&self.messages.work);
     }

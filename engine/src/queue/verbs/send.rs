@@ -153,7 +153,7 @@ impl State {
     }
 
     /// Stores a message unless it is a duplicate by id.
-    fn store_unless_duplicate(
+    pub(crate) fn store_unless_duplicate(
         &mut self,
         context: CommandContext,
         sent: SentMessageView<'_>,

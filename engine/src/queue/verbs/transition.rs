@@ -137,7 +137,7 @@ impl State {
     }
 
     /// Removes a message that is in a queue, whatever its state.
-    pub(super) fn remove(&mut self, slot: Slot, cause: RemovalCause) {
+    pub(crate) fn remove(&mut self, slot: Slot, cause: RemovalCause) {
         self.prepare_state_change(slot);
         self.remove_hidden(slot, cause);
     }

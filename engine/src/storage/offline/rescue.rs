@@ -178,13 +178,8 @@ impl<'a, D: Disk> Rescue<'a, D> {
         mut tell: impl FnMut(LogIndex),
     ) -> Result<(), RescueError> {
         assert_ne!(identity.cluster, self.findings.identity.cluster, "the cluster id must be new");
-        let (snapshot, last) = (self.findings.snapshot, self.findings.last.index);
-        if snapshot > last {
-            return Err(RescueError::Unfinished { snapshot, last });
-        }
-        if self.recovered.vouched > LogPosition::default() {
-            return Err(RescueError::Damaged { last, vouched: self.recovered.vouched.index });
-        }
+        self.check_complete()?;
+        let last = self.findings.last.index;
         let mut copy = LogWriter::begin(target, identity, self.findings.hard_state)?;
         match &self.recovered.snapshot {
             // Where the old log does not begin with the first entry, the new one begins with the snapshot.
@@ -204,6 +199,19 @@ impl<'a, D: Disk> Rescue<'a, D> {
         let term = self.findings.hard_state.term.max(self.findings.last.term);
         let last = LogPosition { term, index: last };
         copy.finish(self.recovered.snapshot.clone(), last, self.findings.last_stamp)?;
+        Ok(())
+    }
+
+    /// Checks that the log reaches its snapshot and all that the node has acknowledged.
+    #[doc(hidden)]
+    pub fn check_complete(&self) -> Result<(), RescueError> {
+        let (snapshot, last) = (self.findings.snapshot, self.findings.last.index);
+        if snapshot > last {
+            return Err(RescueError::Unfinished { snapshot, last });
+        }
+        if self.recovered.vouched > LogPosition::default() {
+            return Err(RescueError::Damaged { last, vouched: self.recovered.vouched.index });
+        }
         Ok(())
     }
 

@@ -85,16 +85,31 @@ async fn write_to_stdout(client: &Client, args: &BackupArgs, printer: Printer) -
         };
         match pull(client, node, write, printer).await {
             Ok(_) => return Ok(out.flush()?),
-            Err(error) => troubles.push(format!("node {node}: {error}")),
+            Err(error) => troubles.push((node, error)),
         }
         if written > 0 {
             let what = format!(
                 "the backup is incomplete: {written} bytes were written to standard output"
             );
-            return Err(Failure::Backup(format!("{what}; {}", troubles.join("; "))));
+            return Err(Failure::Backup(format!("{what}; {}", causes_and_remedy(&troubles))));
         }
     }
-    Err(Failure::Backup(format!("the backup failed on all members; {}", troubles.join("; "))))
+    Err(Failure::Backup(format!(
+        "the backup failed on all members; {}",
+        causes_and_remedy(&troubles)
+    )))
+}
+
+fn causes_and_remedy(failures: &[(NodeId, BackupError)]) -> String {
+    let causes =
+        String::from_iter(failures.iter().map(|(node, error)| format!("node {node}: {error}; ")));
+    if !failures.iter().any(|(_, error)| matches!(error, BackupError::Absent { .. })) {
+        return format!("{causes}see `posthaste members`, and try again");
+    }
+    format!(
+        "{causes}if all members run and none has an intact copy, it cannot be repaired: stop the nodes, keep their \
+         directories, and save the rest with `posthasted salvage --from DIR --data NEWDIR`"
+    )
 }
 
 /// The members to try, in order: connected ones first, and among them the leader last, since it is the busiest.
@@ -126,19 +141,18 @@ async fn download_from_any_node(
             }
             Err(BackupError::Write(error)) => return Err(unwritable(error)),
             Err(error) => {
-                let error = error.to_string();
                 printer.print_note(
-                    &json!({"node": node.0, "failed": error}),
+                    &json!({"node": node.0, "failed": error.to_string()}),
                     &format!("not from {node}: {error}"),
                 );
-                troubles.push(format!("node {node}: {error}"));
+                troubles.push((node, error));
             }
         }
     }
     let file = args.file.display();
     let what = format!(
-        "the backup failed on all members, and {file} was not written; {}; see `posthaste members`, and try again",
-        troubles.join("; ")
+        "the backup failed on all members, and {file} was not written; {}",
+        causes_and_remedy(&troubles)
     );
     Err(Failure::Backup(what))
 }

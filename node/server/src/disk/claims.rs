@@ -42,6 +42,8 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+#[doc(hidden)]
+pub use diverged::divergence_of;
 pub use files::ClaimError;
 #[doc(hidden)]
 pub use machine::{OtherMachine, custom_machine_of, set_machine};
@@ -81,6 +83,25 @@ pub fn inspect(data: &Path, identity: &Identity) -> Vec<ClaimError> {
 pub fn address_of(data: &Path, identity: &Identity) -> String {
     let moved = NodeDirectory::for_directory(data, identity).read_address().ok().flatten();
     moved.unwrap_or_else(|| identity.address.clone())
+}
+
+/// The last committed entry that this directory's node is recorded to have stored; 0 without a record.
+#[doc(hidden)]
+#[must_use]
+pub fn acknowledged_position(data: &Path, identity: &Identity) -> LogPosition {
+    let all = NodeDirectory::for_directory(data, identity).read_member_log_positions();
+    all.unwrap_or_default().remove(&identity.node).unwrap_or_default()
+}
+
+/// The default limits, with the replicated settings of this directory's first start.
+#[doc(hidden)]
+#[must_use]
+pub fn initial_limits(data: &Path, identity: &Identity) -> Limits {
+    let mut limits = Limits::default();
+    if let Ok(Some(settings)) = NodeDirectory::for_directory(data, identity).read_settings() {
+        settings.apply(&mut limits);
+    }
+    limits
 }
 
 /// The content of an optional file, or the default if it could not be read; the error is only logged.

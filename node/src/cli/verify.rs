@@ -1,0 +1,71 @@
+//! The checks of `node inspect` beyond the checksums of the log: what a start or a later read would notice.
+
+use super::{Failure, salvage};
+use crate::disk::Directory;
+use crate::security::Secret;
+use engine::backup::State;
+use engine::ids::LogIndex;
+use engine::storage::disk::FileName;
+use engine::storage::{Identity, Inspection, Rescue};
+use server::claims;
+use std::path::Path;
+
+/// Describes each problem that `inspection` does not have.
+pub(super) fn further_problems(
+    data: &Path,
+    disk: &mut Directory,
+    inspection: &Inspection,
+) -> Vec<String> {
+    // The checksums of the metadata files depend on the identity.
+    let Ok(identity) = &inspection.identity else { return Vec::new() };
+    let mut problems =
+        Vec::from_iter(claims::inspect(data, identity).iter().map(ToString::to_string));
+    problems.extend(claims::divergence_of(data, identity));
+    problems.extend(Secret::of(data).err().map(|error| error.to_string()));
+    let Ok(start) = &inspection.start else { return problems };
+    problems.extend(shortened_log(
+        data,
+        identity,
+        start.last_index.max(start.snapshot),
+        start.vouched.index,
+    ));
+    if start.snapshot > LogIndex::ZERO && claims::custom_machine_of(data, identity).is_none() {
+        problems.extend(check_state(data, disk).err().map(|error| error.to_string()));
+    }
+    problems
+}
+
+/// Describes a log that ends at `last`, before the position in its own last flush or in the file `vouched`.
+pub(super) fn shortened_log(
+    data: &Path,
+    identity: &Identity,
+    last: LogIndex,
+    in_log: LogIndex,
+) -> Option<String> {
+    let acknowledged = claims::acknowledged_position(data, identity).index.max(in_log);
+    (acknowledged > last).then(|| {
+        format!("the intact log ends at entry {last}, but this node had acknowledged entry {acknowledged}")
+    })
+}
+
+/// Restores the snapshot, and looks for the bodies that it refers to.
+fn check_state(data: &Path, disk: &mut Directory) -> Result<(), Failure> {
+    let mut rescue = Rescue::open(disk)?;
+    let Some(snapshot) = rescue.snapshot() else { return Ok(()) };
+    let file = FileName::Snapshot(snapshot.meta.last.index);
+    let state = State::restore(&snapshot.meta, &snapshot.bytes);
+    let live = state.map_err(|error| format!("{file} cannot be restored: {error}"))?.live_entries();
+    if rescue.keep_only(&live).is_empty() {
+        return Ok(());
+    }
+    drop(rescue);
+    // Only the log after the snapshot tells whether these messages were consumed since.
+    match salvage::replay(data, vec![salvage::survey(data, disk)?])?.report().losses.missing_bodies
+    {
+        0 => Ok(()),
+        count => Err(format!(
+            "the bodies of {count} message(s) that {file} refers to are corrupt or missing"
+        )
+        .into()),
+    }
+}
