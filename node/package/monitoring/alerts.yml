@@ -138,7 +138,8 @@ groups:
           summary: "The nodes of {{ $labels.job }} have different states, and one may have given wrong answers."
           description: >-
             `posthaste doctor` names the node. Test its machine's memory, remove it with `posthaste members remove`, and
-            let it join with an empty directory; see docs/guide/failures.md#state-divergence.
+            let it join with an empty directory. Keep the old one until the cluster is verified; see
+            docs/guide/failures.md#state-divergence.
 
       - alert: PosthasteTimeLeapt
         expr: max by (job) (posthaste_is_holding_back_drops) == 1

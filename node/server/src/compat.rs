@@ -36,8 +36,8 @@ pub(crate) fn stop_error_text(reason: &str) -> String {
     match reason.strip_prefix(SOUND_DISK) {
         Some(reason) => format!("the node has stopped: {reason}"),
         None => format!(
-            "the node stopped because its disk failed: {reason}; whatever was acknowledged is on a majority of the \
-             nodes. Check the disk, then start the node again"
+            "the node stopped because its disk failed: {reason}. Keep its data directory, which may have the only \
+             copy of some messages. Check the disk, then start the node again"
         ),
     }
 }

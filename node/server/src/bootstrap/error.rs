@@ -80,7 +80,8 @@ pub enum SetupError {
     /// The directory has a node's id, but not its identity.
     #[error(
         "incomplete data directory: {file} exists, but the identity file is missing. Restore the whole directory; if \
-         it is lost, empty it and start again for instructions on rejoining"
+         that is impossible, move it aside and keep it until the cluster is verified. Then start again for \
+         instructions on rejoining, or see `posthasted salvage --help` if no other node has the data"
     )]
     IdentityLost {
         /// The file with the directory's id.
@@ -88,7 +89,7 @@ pub enum SetupError {
     },
     /// A new directory has the id of a peer's earlier one.
     #[error(
-        "{path} has a record of another data directory for node {node}; start with an empty directory"
+        "{path} has a record of another data directory for node {node}; move it aside, and start with an empty directory"
     )]
     StalePeer {
         /// The path of the directory.

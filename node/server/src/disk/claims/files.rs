@@ -72,7 +72,8 @@ pub(super) struct MetadataFile {
 pub(super) const OWN_DIRECTORY_ID: MetadataFile = MetadataFile {
     name: "claim",
     magic: *b"PHC",
-    remedy: "restore it from a copy, or join with an empty directory",
+    remedy: "restore it from a copy, or join with another directory and keep this one until the cluster is verified; \
+             for a single node, see `posthasted salvage --help`",
 };
 /// The file with the directory ids (claims) of other nodes.
 pub(super) const PEER_DIRECTORY_IDS: MetadataFile =
