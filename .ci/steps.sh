@@ -202,7 +202,7 @@ step_typed-machines() {
 step_sim-unit-tests() { simulated_tests --lib -- --ignored; }
 
 step_durability() {
-    local tests=(last_write:: slow_disks::)
+    local tests=(intact_copies:: last_write:: slow_disks::)
     if unshare -rm true; then tests+=(disk_reserve::); else not_checked "a full tmpfs: there are no mount namespaces"; fi
     real_tests --test programs -- --ignored "${tests[@]}"
 }

@@ -35,6 +35,7 @@ fn the_commands_of_the_pages_for_operators_do_what_they_say() {
         ("queues", include_str!("../../../../docs/guide/queues.md")),
         ("topics", include_str!("../../../../docs/guide/topics.md")),
         ("schedules", include_str!("../../../../docs/guide/schedules.md")),
+        ("salvage", include_str!("../../../../docs/guide/salvage.md")),
         ("failures", include_str!("../../../../docs/guide/failures.md")),
         ("backup", include_str!("../../../../docs/guide/backup.md")),
         ("definitions", include_str!("../../../../docs/guide/definitions.md")),

@@ -6,7 +6,7 @@ use engine::ids::NodeId;
 
 /// Runs the doctor until it prints `what`, as a busy machine may cause other findings for a moment. Returns the exit
 /// code, and a line `urgency: finding -> remedy` for each finding.
-async fn doctor_until(flags: &[&str], what: impl Fn(&str) -> bool) -> (i32, String) {
+pub(crate) async fn doctor_until(flags: &[&str], what: impl Fn(&str) -> bool) -> (i32, String) {
     let mut last = (0, String::new());
     until("the doctor has the expected findings", async || {
         let output = posthaste(&[&["doctor", "--json"], flags].concat());

@@ -2,6 +2,7 @@
 
 use super::support::*;
 use super::{QUEUE, receive_all};
+use crate::advice::{bodies, drain, finding, follow, send_each};
 use crate::support::{send_all, wait_for_feature_level};
 use client::NewMessage;
 use engine::ids::{MessageId, NodeId};
@@ -117,4 +118,20 @@ async fn a_node_names_the_voter_that_it_waits_for_and_an_operator_can_end_the_wa
         .send(NewMessage::default(), Default::default())
         .await
         .unwrap();
+}
+
+#[tokio::test]
+async fn the_doctor_names_the_torn_write_and_the_awaited_voter_and_its_remedy_ends_the_wait() {
+    let Stopped { mut cluster, nodes: [behind, victim, keeper], .. } =
+        stop_and_corrupt(false, Corruption::BlankEnd, false).await;
+    [behind, victim].into_iter().for_each(|node| cluster.start_node(node, &[]));
+    let (advice, all) = finding(&cluster, &format!("last write of node {victim} is torn")).await;
+    assert_contains(&advice, &format!("node {keeper} may have the only copy"));
+    assert!(!all.contains("members replace") && !all.contains("start more nodes"), "{all}");
+    cluster.process(victim).terminate();
+    stdout_of_success(&follow(&advice, "discard-torn-write", &[("DIR", &cluster.data(victim))]));
+    cluster.start_node(victim, &[]);
+    let client = cluster.connect().await;
+    send_each(&client, 0..1).await;
+    assert_eq!(drain(&client, QUEUE).await, bodies(0..1));
 }

@@ -1,5 +1,6 @@
 //! Tests recovery from permanent quorum loss: a surviving node's data directory becomes a single-node cluster.
 
+use crate::advice::{bodies, confirm_and_start, drain, finding, follow, send_each, wait_for_all};
 use crate::support::{
     Cluster, Process, assert_contains, connect_to, created_cluster_id, posthaste, run, stderr_of,
     stderr_of_failure, stdout_of_success,
@@ -12,7 +13,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// Every file of a data directory but the lock.
-fn files_of(data: &str) -> BTreeMap<String, Vec<u8>> {
+pub(crate) fn files_of(data: &str) -> BTreeMap<String, Vec<u8>> {
     let entries = std::fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path());
     let files = entries.filter(|path| path.file_name().unwrap() != "lock");
     files.map(|path| (path.display().to_string(), std::fs::read(&path).unwrap())).collect()
@@ -108,4 +109,20 @@ async fn quorum_recovery_ignores_damaged_consumed_bodies_and_reports_unconsumed_
     // Without its index the segment is scanned, and the damaged entry never enters the archive.
     std::fs::remove_file(segment.with_extension("idx")).unwrap();
     assert_contains(&stdout_of_success(&rescue(9)), "Bodies are missing here: 1 of the entries");
+}
+
+#[tokio::test]
+async fn the_doctor_leads_to_a_recovery_when_three_nodes_of_five_are_dead() {
+    let (mut cluster, client) = Cluster::with_client(5, &[]).await;
+    send_each(&client, 0..10).await;
+    wait_for_all(&cluster, &client).await;
+    (3..=5).for_each(|node| cluster.kill(NodeId(node)));
+    let (advice, all) = finding(&cluster, "only 2 of 5 voters").await;
+    assert!(!all.contains("members replace"), "{all}");
+    cluster.kill_all();
+    let (from, new, name) =
+        (cluster.data(NodeId(1)), cluster.file("new"), "recover-from-lost-quorum");
+    let report = stdout_of_success(&follow(&advice, name, &[("DIR", &from), ("NEWDIR", &new)]));
+    let (_node, client) = confirm_and_start(&report, name).await;
+    assert_eq!(drain(&client, QUEUE).await, bodies(0..10));
 }

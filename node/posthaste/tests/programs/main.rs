@@ -5,6 +5,7 @@
 #![cfg(not(feature = "sim"))]
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
+mod advice;
 mod allocator;
 mod backup;
 mod bench;
@@ -25,6 +26,7 @@ mod embedded;
 mod fake_cluster;
 mod full;
 mod https;
+mod intact_copies;
 mod interactive;
 mod interfaces;
 mod last_write;
@@ -39,6 +41,7 @@ mod ownership;
 mod pipeline;
 mod processes;
 mod reference;
+mod salvage;
 mod secured;
 mod senders;
 mod server;

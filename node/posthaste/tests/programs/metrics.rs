@@ -286,7 +286,7 @@ fn accepting_plain_text_selects_the_prometheus_format_with_help_for_every_sample
 }
 
 /// Polls until the body starts with `words`, and returns the head.
-fn wait_for_body_prefix(address: &str, path: &str, words: &str) -> String {
+pub(crate) fn wait_for_body_prefix(address: &str, path: &str, words: &str) -> String {
     let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
         let (head, body) = get(address, path);

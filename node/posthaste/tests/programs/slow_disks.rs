@@ -1,7 +1,11 @@
 //! Nodes whose system calls `strace` delays. The `durability` step of CI runs these tests.
 
-use crate::Sends;
-use crate::support::{Cluster, wait_for_feature_level, wait_for_view};
+use crate::advice::{bodies, drain, finding, send_each};
+use crate::metrics::wait_for_body_prefix;
+use crate::support::{
+    Cluster, Process, assert_contains, free_addresses, wait_for_feature_level, wait_for_view,
+};
+use crate::{QUEUE, Sends};
 use engine::ids::NodeId;
 use std::time::Instant;
 
@@ -66,4 +70,51 @@ async fn leaders_are_replaced_with_fsyncs_of_300_ms() {
 #[ignore = "needs strace"]
 async fn leaders_are_replaced_with_fsyncs_of_a_second() {
     leaders_are_replaced(1_000).await;
+}
+
+/// Delays the fsyncs of a running node until the result is dropped.
+fn delay_fsyncs(cluster: &mut Cluster, node: NodeId, millis: u64) -> Process {
+    let mut strace = std::process::Command::new("strace");
+    strace.args(["-f", "-o", "/dev/null", "--trace=fsync,fdatasync"]);
+    strace.arg(format!("--inject=fsync,fdatasync:delay_exit={millis}ms"));
+    strace.arg(format!("--attach={}", cluster.process(node).id()));
+    let strace = Process::spawn(strace);
+    strace.wait_for_line("attached");
+    strace
+}
+
+#[tokio::test]
+#[ignore = "needs strace"]
+async fn the_doctor_the_readiness_probe_and_the_log_name_the_hanging_disk_of_a_former_leader() {
+    let (mut cluster, metrics) = (Cluster::init(3), free_addresses(3));
+    (1..).zip(&metrics).for_each(|(node, at)| cluster.start_node(NodeId(node), &["--metrics", at]));
+    let client = cluster.connect().await;
+    wait_for_feature_level(&client).await;
+    let leader = cluster.leader(&client).await;
+    let (hang, probe) =
+        (delay_fsyncs(&mut cluster, leader, 100_000), &metrics[leader.0 as usize - 1]);
+    send_each(&client, 0..1).await;
+    wait_for_view(&client, |view| view.leader.is_some_and(|it| it != leader)).await;
+    finding(&cluster, &format!("soon: the disk of node {leader} is stalled")).await;
+    wait_for_body_prefix(probe, "/readyz", "not ready: the node's disk is stalled");
+    cluster.process(leader).wait_for_line("disk is stalled");
+    drop(hang);
+    wait_for_body_prefix(probe, "/readyz", "ready");
+    assert_eq!(drain(&client, QUEUE).await, bodies(0..1));
+}
+
+#[tokio::test]
+#[ignore = "needs strace"]
+async fn the_doctor_names_the_disks_that_hold_up_an_election_while_all_nodes_run() {
+    let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
+    send_each(&client, 0..1).await;
+    let delays =
+        [0, 1].map(|step| delay_fsyncs(&mut cluster, NodeId((leader.0 + step) % 3 + 1), 20_000));
+    cluster.kill(leader);
+    cluster.start_node(leader, &[]);
+    let (advice, all) = finding(&cluster, "the election waits for the disk").await;
+    assert_contains(&advice, "now: there is no leader");
+    assert!(!all.contains("start more nodes") && !all.contains("members replace"), "{all}");
+    drop(delays);
+    assert_eq!(drain(&client, QUEUE).await, bodies(0..1));
 }
