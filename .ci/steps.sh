@@ -154,6 +154,7 @@ step_long-tests() {
 # The world of processes runs among the real tests.
 step_sweeps() {
     sweep lockstep 0 200
+    sweep lockstep 7000000000 150
     sweep madsim 100 30
     sweep gateway 100 30
     sweep lockstep 100 80 --workload contract
@@ -186,6 +187,12 @@ step_upgrades() {
         sweep lockstep $((3000000000 + level * 1000000)) 60
         sweep madsim $((3000000000 + level * 1000000)) 20
     done < <(grep -oP 'level: \K\d+' sim/src/support/releases.rs)
+}
+
+step_corruption() {
+    sweep lockstep 7000000150 850
+    sweep madsim 7000000000 60
+    sweep lockstep 7000000000 40 --workload contract
 }
 
 step_schedules() { sweep madsim 20 200 --workload schedules; }
@@ -234,7 +241,8 @@ step_specification() {
     "$tools/quint" test --backend typescript --max-samples 1 sim/spec/scenarios.qnt | tee "$scratch/scenarios"
     grep -qE '[1-9][0-9]* passing' "$scratch/scenarios"
     "$tools/quint" run --backend typescript --seed 1 --max-samples 3 --max-steps 100 --invariant safety --verbosity 1 sim/spec/environment.qnt
-    expect 'it["traces"] == 12 and it["rejected"] == []' sim/spec/validate.js --sim "$programs/sim" 1..4 5000000000..5000000009
+    expect 'it["traces"] == 20 and it["rejected"] == [] and it["actions"]["repairAfter"] > 0' \
+        sim/spec/validate.js --sim "$programs/sim" 1..4 5000000000..5000000009 7000000000..7000000008
     mutant=$("$programs/sim" mutants --build commit-counts-the-leaders-undurable-entry | tail -n 1)
     sim/spec/validate.js --sim "$mutant" --until-failure 5000000000..5000000009 >"$scratch/rejected" || status=$?
     [ "$status" -eq 1 ] && grep 'is rejected by' "$scratch/rejected"

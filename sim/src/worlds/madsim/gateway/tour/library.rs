@@ -355,6 +355,7 @@ async fn inspecting(
     check("machine_health", false, client.machine_health(node).await?.is_stalled)?;
     check("http_url", None, client.http_url(node).await?)?;
     client.timeout_status(node).await?;
+    client.election_status(node).await?;
     check_without_faults("time", true, client.time().await?.cluster.is_some())?;
     client.receivers(name).await?;
     if is_secured {
