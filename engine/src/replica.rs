@@ -247,6 +247,11 @@ impl<S: StateMachine> Replica<S> {
         self.meter_input_work(input.payload_bytes());
         match input {
             Input::Peer { from, message } => {
+                if let Body::Snapshot { meta, .. } = &message.body
+                    && meta.is_sound()
+                {
+                    self.store.note_committed(self.engine.raft().durable_prefix_of(meta));
+                }
                 self.step_engine(now, engine::Input::Peer { from, message }, effects);
             }
             Input::Client { token, request } => {

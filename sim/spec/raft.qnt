@@ -475,8 +475,12 @@ module raft {
       states.select(state =>
         state.lastChange().index <= commit or later(found.log.last(), found.reconfigured).reaches(state.lastChange())
       ) != [],
-      // Its entries come from its own log, or from a snapshot.
-      states.select(state => state.log.has(found.log.last())) != [] or history.committed.has(found.log.last()),
+      // Its entries come from its own log or from a snapshot. Older ones reappear if the write that replaced them is lost.
+      or {
+        states.select(state => state.log.has(found.log.last())) != [],
+        history.committed.has(found.log.last()),
+        found.possibleEnd() != found.log.last() and history.logs.get(found.log.last().term).has(found.log.last()),
+      },
       found.log.last().term <= found.term,
       commit <= history.committed.lastIndex() and history.committed.has(found.log.at(known)),
       update(n, started(found, commit, nodes.keys())),

@@ -7,6 +7,7 @@ use crate::raft::{LogOutline, VotersAt};
 use crate::record::Record;
 use crate::state_machine::StateMachine;
 use crate::time::Now;
+use alloc::collections::BTreeSet;
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -63,9 +64,11 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// The nodes that may have entries: the members, and those that a shortened log does not name yet.
-    pub(crate) fn log_repair_sources(&self) -> Vec<NodeId> {
+    pub(crate) fn log_repair_sources(&self, stranded: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
         let membership = self.raft.membership();
-        let unknown = self.known_peers().filter(|node| !membership.was_given_out(*node));
+        let unknown = BTreeSet::from_iter(
+            self.known_peers().chain(stranded).filter(|node| !membership.was_given_out(*node)),
+        );
         let others = membership.members().iter().map(|it| it.node).chain(unknown);
         let me = self.raft.node();
         [me].into_iter().chain(others.filter(|node| *node != me)).collect()

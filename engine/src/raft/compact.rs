@@ -8,7 +8,7 @@ use super::role::Role;
 use super::sending::Sending;
 use super::snapshot::{Snapshot, SnapshotMeta};
 use crate::hlc::Hlc;
-use crate::ids::LogIndex;
+use crate::ids::{LogIndex, LogPosition, Term};
 use crate::time::Micros;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -16,6 +16,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// Nothing is kept for a follower that has been silent for this long.
 const JOINER_PATIENCE: Micros = Micros::from_secs(60);
+
+/// The most terms that a snapshot lists up to its base.
+const EARLIER_TERMS_MAX: usize = 64;
 
 /// What a follower needs until it has caught up.
 #[derive(Clone, Copy, Debug)]
@@ -63,11 +66,22 @@ impl Raft {
             last: self.position(last),
             stamp,
             base,
-            term_runs: self.log.term_runs_between(base.index, last),
+            term_runs: self.term_history(base, last),
             membership: self.log.memberships().at(last).clone(),
             bytes: 0,
             checksum: 0,
         }
+    }
+
+    /// The term runs from `base` to `last`, after those of the previous snapshot. The earlier ones show which stranded
+    /// records are committed.
+    fn term_history(&self, base: LogPosition, last: LogIndex) -> Vec<(LogIndex, Term)> {
+        let runs = self.log.term_runs_between(base.index, last);
+        let Some(previous) = self.snapshot.as_ref().filter(|it| it.last == base) else {
+            return runs;
+        };
+        let earlier = previous.term_runs.iter().copied().rev().take(EARLIER_TERMS_MAX).rev();
+        earlier.chain(runs.into_iter().filter(|(_, term)| *term > base.term)).collect()
     }
 
     /// A local snapshot is durable: purges the log up to the previous snapshot, and returns its new first index.

@@ -204,7 +204,7 @@ impl Log {
         let base = from.base;
         self.base = base;
         let runs = from.term_runs.iter().take_while(|(first, _)| *first <= base.index);
-        self.term_runs = runs.copied().collect();
+        self.term_runs = Vec::from_iter(runs.last().copied());
         self.memberships.reset(snapshot);
         self.reset = Some(Box::new(Reset { snapshot: snapshot.last.index, base }));
         self.last_index = base.index;

@@ -5,7 +5,7 @@
 //! the argument of §5.4.3 holds unchanged. Next: `replica::log_repair`, which finds the entries.
 
 use super::log_outline::LogOutline;
-use super::{Output, Raft, RoleName, TERM_MAX};
+use super::{Output, Raft, RoleName, SnapshotMeta, TERM_MAX};
 use crate::ids::{LogIndex, LogPosition};
 use crate::probes;
 use crate::record::Record;
@@ -15,14 +15,16 @@ use alloc::vec::Vec;
 impl Raft {
     /// The outline of the log, and of the snapshot where the log does not reach.
     pub(crate) fn outline(&self) -> LogOutline {
-        let mut outline = LogOutline::default();
+        let mut outline = self.snapshot.as_ref().map(SnapshotMeta::outline).unwrap_or_default();
         let (base, last) = (self.log.base().index, self.log.last_index());
         outline.insert_runs(&self.log.term_runs_between(base, last), last);
-        if let Some(meta) = &self.snapshot {
-            outline.insert_runs(&meta.term_runs, meta.last.index);
-        }
         outline.note_committed(self.commit_index);
         outline
+    }
+
+    /// How far the durable log is known to be a part of that snapshot, and so committed.
+    pub(crate) fn durable_prefix_of(&self, meta: &SnapshotMeta) -> LogIndex {
+        self.outline().common_prefix(&meta.outline()).min(self.log.durable_index())
     }
 
     /// The first entry of `target` that the log may lack, if this member is free to follow that log.

@@ -13,6 +13,7 @@
 //!
 //! Next: `compact` for how a snapshot is made, `install` for how it is installed, `replicate` for how it is sent.
 
+use super::log_outline::LogOutline;
 use super::membership::Membership;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, LogPosition, Term, term_in_runs};
@@ -30,7 +31,7 @@ pub struct SnapshotMeta {
     pub stamp: Hlc,
     /// The log is needed from the entry after this one on; at or before `last`.
     pub base: LogPosition,
-    /// First index and term of each run of entries with equal terms, covering `base` to `last`.
+    /// First index and term of each run of entries with equal terms, covering at least `base` to `last`.
     pub term_runs: Vec<(LogIndex, Term)>,
     /// The membership at `last`, and the entry that made it (0: the founding one).
     pub membership: (LogIndex, Membership),
@@ -48,6 +49,14 @@ impl SnapshotMeta {
             return None;
         }
         Some(term_in_runs(&self.term_runs, index))
+    }
+
+    /// The outline of the committed log that the snapshot stands for.
+    pub(crate) fn outline(&self) -> LogOutline {
+        let mut outline = LogOutline::default();
+        outline.insert_runs(&self.term_runs, self.last.index);
+        outline.note_committed(self.last.index);
+        outline
     }
 
     /// Moves the base forward to `base`, if that is later and within the snapshot.

@@ -30,7 +30,8 @@ impl Raft {
     }
 
     /// Before the first input: the last durable write that may have changed the voters ended at `end`.
-    pub(crate) fn note_reconfiguration(&mut self, end: LogPosition) {
+    #[doc(hidden)]
+    pub fn note_reconfiguration(&mut self, end: LogPosition) {
         self.uncertain_tail.reconfigured = end.min(self.vouched());
         self.note_growth();
     }

@@ -11,7 +11,7 @@ mod server;
 use super::{Effect, Effects, Replica};
 use crate::agreement::LEVEL_LOG_REPAIR;
 use crate::ids::{LogIndex, LogPosition, NodeId};
-use crate::raft::{Body, LogOutline, Message};
+use crate::raft::{Body, LogOutline, Member, Message};
 use crate::record::Record;
 use crate::state_machine::StateMachine;
 use crate::storage::Stranded;
@@ -103,8 +103,20 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// The members according to the entries behind a hole. The log may not name them, and they may not know this node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stranded_members(&self) -> &[Member] {
+        self.store.stranded.membership.as_ref().map_or(&[], |(_, it)| it.members())
+    }
+
     fn begin_pass(&mut self) {
-        let (repair, sources) = (&mut self.log_repair, self.engine.log_repair_sources());
+        let sources =
+            self.engine.log_repair_sources(self.stranded_members().iter().map(|it| it.node));
+        crate::probes::Probe("a node knows its peers only from stranded entries").hit_if(
+            self.raft().membership().members().is_empty() && !self.stranded_members().is_empty(),
+        );
+        let repair = &mut self.log_repair;
         let is_stalled = repair.has_progressed || repair.repaired == self.engine.repaired();
         let goals = [Goal::OwnLog, Goal::PeerLog].into_iter();
         let goals = goals.chain(is_stalled.then_some(Goal::MissingRecord));

@@ -151,6 +151,11 @@ impl Store {
         self.log.persist(persist);
     }
 
+    /// Lets a reset archive the entries up to `index`, which the last persist did not know to be committed.
+    pub(crate) fn note_committed(&mut self, index: LogIndex) {
+        self.log.note_committed(index);
+    }
+
     /// After a reset: archives the stranded records of the `committed` log that precede the new log.
     pub(crate) fn archive_stranded(&mut self, committed: LogOutline) {
         self.stranded.archive(committed, self.first_index().previous(), self.archive.places_mut());
@@ -223,8 +228,8 @@ impl Store {
     /// Deletes the oldest segment if nothing in it is needed. Returns whether it did.
     fn delete_oldest(&mut self, ops: &mut Vec<DiskOp>) -> bool {
         let may_go = self.log.can_spare_oldest()
+            && !self.stranded.needs_segment(self.log.segments().first())
             && self.archive.places().first_segment() != Some(self.log.segments().first());
-        let may_go = may_go && !self.stranded.needs_segment(self.log.segments().first());
         if may_go {
             self.log.delete_oldest(ops);
         }

@@ -8,7 +8,7 @@ use super::disk::{Disk, DiskError};
 use super::log::Slot;
 use super::read::ReadPlan;
 use crate::ids::{LogIndex, LogPosition, Term};
-use crate::raft::LogOutline;
+use crate::raft::{LogOutline, Membership};
 use crate::record::{ChecksumSeed, EntryKind, RECORD_HEADER_BYTES, Record};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -28,6 +28,8 @@ pub(crate) struct Stranded {
     records: BTreeMap<LogIndex, (Slot, Origin)>,
     /// The log before each truncation that the segments still show, and the known changes of term.
     outlines: Vec<LogOutline>,
+    /// The newest membership in any of those logs.
+    pub(crate) membership: Option<(LogIndex, Membership)>,
 }
 
 impl Stranded {
@@ -97,6 +99,7 @@ impl Stranded {
         self.records.retain(|&index, &mut (slot, origin)| {
             let is_covered = index <= base && origin.fits(&committed, index);
             if is_covered && archive.slot(index).is_none() {
+                crate::probes::Probe("a stranded record is archived").hit();
                 archive.insert(index, slot);
             }
             !is_covered

@@ -386,6 +386,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         );
         service.on_open(&status);
         let mut peers = Peers::new(config, dialling.claims.configured_addresses(), now.monotonic);
+        for member in replica.stranded_members() {
+            peers.remember_non_member(now.monotonic, member.node, member.address.clone());
+        }
         peers.on_membership(now.monotonic, &status.membership);
         let (node, membership) = (status.node, &status.membership);
         if status.is_removed {

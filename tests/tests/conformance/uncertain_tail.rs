@@ -70,3 +70,16 @@ fn a_member_that_may_not_campaign_tells_an_asker_how_far_its_log_reached() {
     solo.wait(300);
     assert_eq!(solo.take_sent(), [(3, pre_vote_request(4, position(2, 3)))]);
 }
+
+#[test]
+fn a_member_that_has_lost_a_change_of_voters_does_not_rely_on_the_old_ones() {
+    for (changed_at, does_vote) in [(1, true), (3, false)] {
+        let mut disk = RaftDisk::with_log(2, &[2, 2, 2]);
+        disk.rot(LogIndex(2));
+        let mut solo = SingleRaft::on_disk(settings(1, 3, 1), disk);
+        solo.raft.note_possibly_acknowledged(position(2, 5));
+        solo.raft.note_reconfiguration(position(2, changed_at));
+        (2..=3).for_each(|node| solo.hear(node, pre_vote_request(4, position(2, 3))));
+        assert_eq!(votes_for_log_up_to(&mut solo, 3), does_vote);
+    }
+}

@@ -35,7 +35,7 @@ fn no_flipped_bit_and_no_blank_end_is_forgotten() {
 #[test]
 fn a_power_loss_during_recovery_forgets_nothing() {
     let mut writer = written_log(SEGMENT_BYTES_LARGE);
-    writer.append_durably(6, 5, &[200]);
+    writer.append_durably(5, 5, &[200]);
     let disk = blank_from(&writer, writer.disk.size(writer.tail()) - 128);
     assert_eq!(possibly_acknowledged(&mut disk.clone()), writer.latest.last());
     interrupt(
@@ -45,6 +45,35 @@ fn a_power_loss_during_recovery_forgets_nothing() {
             assert!(possibly_acknowledged(&mut left) >= writer.latest.last(), "operation {at:?}");
         },
     );
+}
+
+#[test]
+fn a_log_that_is_cut_before_its_last_term_is_reported_and_remembered() {
+    let mut writer = written_log(SEGMENT_BYTES_LARGE);
+    let len = writer.disk.size(writer.tail());
+    (5..8).for_each(|index| writer.append_durably(6, index, &[200]));
+    writer.disk.truncate_at_rest(writer.tail(), len);
+    assert!(Inspection::of(&mut writer.disk).unwrap().is_damaged());
+    assert!(possibly_acknowledged(&mut writer.disk) >= writer.latest.last());
+}
+
+#[test]
+fn a_lost_change_of_voters_is_known_to_have_been_durable() {
+    let mut writer = written_log(SEGMENT_BYTES_LARGE);
+    let len = writer.disk.size(writer.tail());
+    let voters = Membership::new(vec![NODE, NodeId(9)]);
+    let change = record_of(EntryKind::Membership, 5, 5, &voters.encode());
+    let (io, hard_state) = (IoId(writer.next_io), writer.latest.hard_state);
+    writer.store.persist(Persist { io, hard_state, reset: None, records: vec![change.clone()] });
+    let old_vote_file = writer.disk.bytes_of(FileName::Vote);
+    write_and_crash(&mut writer.store, &mut writer.disk);
+    // If the power failed before the mark was written, the next start writes it.
+    let mut interrupted = writer.disk.with(FileName::Vote, old_vote_file);
+    open(&mut interrupted, SEGMENT_BYTES_LARGE).unwrap();
+    for mut disk in [writer.disk.clone(), interrupted] {
+        disk.truncate_at_rest(writer.tail(), len);
+        assert_eq!(open(&mut disk, SEGMENT_BYTES_LARGE).unwrap().1.vouched, position_of(&change));
+    }
 }
 
 #[test]

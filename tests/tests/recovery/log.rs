@@ -230,12 +230,14 @@ fn a_sealed_flush_that_rots_is_a_hole_and_no_torn_tail() {
 
 #[test]
 fn an_inspection_finds_every_flipped_bit_that_is_no_torn_tail_and_changes_nothing() {
-    let writer = written_log(SEGMENT_BYTES_SMALL);
+    let mut writer = written_log(SEGMENT_BYTES_SMALL);
+    // The vote file shows that a flush with a new term is not torn.
+    writer.append_durably(5, 5, &[16]);
     let clean = Inspection::of(&mut writer.disk.clone()).unwrap();
     assert!(!clean.is_damaged(), "{clean:?}");
     let flushes: u64 = clean.segments.iter().map(|segment| segment.flushes).sum();
     assert_eq!(flushes, writer.places.len() as u64);
-    assert_eq!(clean.start.unwrap().last_index, LogIndex(4));
+    assert_eq!(clean.start.unwrap().last_index, LogIndex(5));
     let files = writer.disk.segments().chain([FileName::Identity]);
     for file in files {
         for (offset, bit) in (0..writer.disk.size(file)).flat_map(|at| [(at, 0), (at, 6)]) {

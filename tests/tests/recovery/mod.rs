@@ -180,7 +180,7 @@ impl Writer {
             self.disk.perform(op).expect("the disk works");
             let is_synced = at + 1 == job.ops.len();
             after_op(&self.disk, durable + usize::from(is_synced), durable + 1);
-            if let DiskOp::Write { file, offset, .. } = op
+            if let DiskOp::Write { file: file @ FileName::Segment(_), offset, .. } = op
                 && *offset > 0
             {
                 self.places.push((*file, *offset));

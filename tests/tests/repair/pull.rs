@@ -145,3 +145,20 @@ fn a_request_that_was_lost_is_repeated_though_long_messages_never_pause() {
     }
     assert_eq!(cluster.status(3).missing, 0);
 }
+
+/// A flush cannot record that its own entries are committed.
+#[test]
+fn a_snapshot_does_not_discard_the_only_intact_copy_at_the_end_of_the_old_log() {
+    let mut cluster = Cluster::new(1);
+    cluster.hand_over(1);
+    cluster.send(1..=3);
+    let end = cluster.status(1).last_index;
+    cluster.run_until("it has the message", |cluster| cluster.status(3).durable_index == end);
+    cluster.cut_off(3);
+    cluster.send(4..=60);
+    cluster.run_until("the log is purged", |cluster| cluster.status(1).first_index.0 > end.0 + 20);
+    assert!((1..=2).all(|node| cluster.rot(node, 3) > 0));
+    cluster.nodes.cut_off.clear();
+    cluster.run_until("it lacks nothing", |cluster| cluster.is_complete(3));
+    cluster.take_all(1..=60);
+}

@@ -56,7 +56,7 @@ pub(super) struct Log {
     is_sealed: bool,
     /// Whether to write a flush even if it is empty.
     wants_flush: bool,
-    /// The commit index of the last persist.
+    /// The commit index of the last persist, or a later one.
     commit: LogIndex,
     /// The log's last index with everything that is queued.
     last_index: LogIndex,
@@ -139,6 +139,10 @@ impl Log {
 
     pub(super) fn commit(&self) -> LogIndex {
         self.commit
+    }
+
+    pub(super) fn note_committed(&mut self, index: LogIndex) {
+        self.commit = self.commit.max(index);
     }
 
     pub(super) fn last_io(&self) -> IoId {

@@ -47,7 +47,7 @@ use crate::damage::{Damage, Damaged};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits::Limits;
-use crate::raft::{HardState, LogOutline, LogPosition, Recovered};
+use crate::raft::{HardState, LogPosition, Recovered};
 use crate::record::Record;
 use alloc::vec;
 use choose_snapshot::{Candidates, Chosen};
@@ -75,7 +75,7 @@ pub(super) fn recover(
     let identity = read_identity(disk)?;
     owner.require_own(FileName::Identity, identity.whose())?;
     let files = Files::list(disk)?;
-    let first_segment = *files.log_segments()?.start();
+    let (first_segment, last_segment) = files.log_segments()?.into_inner();
     let has_vote = files.bytes(FileName::Vote).is_some();
     let vote = if has_vote { Vote::read(disk, owner)? } else { None };
     let candidates = Candidates::read(disk, owner, &files, load)?;
@@ -116,7 +116,9 @@ pub(super) fn recover(
     let vouched = if has_lost_change { change.position } else { vouched };
     let mut kept = log.keep(chosen.base.index, chosen.last_index);
     kept.stranded.read_term_changes(disk, owner.record_seed())?;
-    archive_stranded(&chosen, &mut kept);
+    if let Some(snapshot) = &chosen.snapshot {
+        kept.stranded.archive(snapshot.meta.outline(), chosen.base.index, &mut kept.archive);
+    }
     let last_stamp = last_stamp(disk, owner, &chosen, &kept)?;
     let last_term = chosen.term_runs.last().map_or(Term::ZERO, |(_, term)| *term);
     let last = LogPosition { term: last_term, index: chosen.last_index };
@@ -136,7 +138,10 @@ pub(super) fn recover(
     };
     if damaged.is_empty() && (found_mark.is_some_and(is_short) || has_lost_change || lacks_flushes)
     {
-        let (file, offset) = (FileName::Segment(segments.last()), segments.tail_bytes());
+        crate::probes::Probe("lost flushes are reported in a segment without a header")
+            .hit_if(last_segment != segments.last());
+        let file = FileName::Segment(last_segment);
+        let offset = if last_segment == segments.last() { segments.tail_bytes() } else { 0 };
         damaged.push(Damaged {
             file,
             offset,
@@ -186,14 +191,6 @@ fn may_have_peers(
     let in_snapshot = chosen.snapshot.as_ref().map(|it| &it.meta.membership.1);
     let members = log.membership().or(in_snapshot).map(|it| it.members().len());
     members.unwrap_or(identity.members.len()) != 1 || change.position.index > chosen.last_index
-}
-
-fn archive_stranded(chosen: &Chosen, kept: &mut Kept) {
-    let Some(snapshot) = &chosen.snapshot else { return };
-    let mut committed = LogOutline::default();
-    committed.insert_runs(&snapshot.meta.term_runs, snapshot.meta.last.index);
-    committed.note_committed(snapshot.meta.last.index);
-    kept.stranded.archive(committed, chosen.base.index, &mut kept.archive);
 }
 
 /// Reads the log, using indices for the segments that the newest snapshot covers. Falls back to a full scan if that

@@ -110,8 +110,8 @@ impl RebuiltLog {
     /// Keeps the entries after `base` up to `last`, and archives the earlier ones.
     pub(super) fn keep(mut self, base: LogIndex, last: LogIndex) -> Kept {
         let last_stamp = self.last_stamp.filter(|_| last == self.last_index());
-        self.memberships.retain(|(index, _)| *index > base && *index <= last);
         self.strand_from(last.next());
+        self.memberships.retain(|(index, _)| *index > base && *index <= last);
         let Self { mut entries, mut archive, memberships, mut stranded, .. } = self;
         archive.take_committed(&entries, base, base.next());
         // The log ends before the first missing record, until that is repaired.
@@ -139,6 +139,8 @@ impl RebuiltLog {
             }
         }
         self.stranded.add_outline(self.outline.clone());
+        let newest = self.stranded.membership.iter().chain(self.memberships.last());
+        self.stranded.membership = newest.max_by_key(|(index, _)| *index).cloned();
     }
 
     /// Restarts the log at `first`. Earlier committed entries stay valid and move to the archive.

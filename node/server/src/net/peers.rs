@@ -183,7 +183,7 @@ impl Peers {
         }
     }
 
-    fn remember_non_member(&mut self, now: Micros, node: NodeId, address: String) {
+    pub(crate) fn remember_non_member(&mut self, now: Micros, node: NodeId, address: String) {
         self.strangers.insert(node, NonMember { address, seen_at: now });
         if bounds::STRANGERS_MAX.is_exceeded_by(self.strangers.len()) {
             let oldest = self.strangers.iter().min_by_key(|(_, stranger)| stranger.seen_at);

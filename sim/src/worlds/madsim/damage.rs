@@ -99,7 +99,7 @@ impl World {
             ignores_syncs: machine.is_lying || self.scenario.disk.lying_sync,
             is_campaigning: machine.log.term > led,
             is_leaving: false,
-            level: self.agreed,
+            level: self.agreed.max(self.scenario.level(machine.id, 1)),
             saved_position: None,
         });
         Survey::new(NodeId(victim), &self.committed, &self.corruption, machines)
