@@ -216,7 +216,7 @@ test("the page tells of a hand-over, a killed leader, the next one, a lost quoru
   assert.equal(await orphan.getByRole("link", { name: `Open node ${own.node}` }).getAttribute("href"), page.url());
 
   process.kill(second.pid, "SIGKILL");
-  await says(page, "#sentence", /^There is no leader.*start more nodes/i);
+  await says(page, "#sentence", /^There is no leader.*only 1 of 3 voters.*recover-from-lost-quorum/i);
   await page.reload();
   await lists(page, ".preview, #settings button, #create:visible", ["still here"]);
   await page.getByLabel("Search messages").fill("here");

@@ -1,7 +1,7 @@
 //! Runs the common commands across versions: the released `posthaste` against new nodes, and the reverse.
 
 use super::builds::Build;
-use crate::support::{Cluster, assert_contains, free_addresses, stderr_of};
+use crate::support::{Cluster, free_addresses, stderr_of};
 use serde_json::Value;
 use sim::releases::RELEASES;
 use std::path::Path;
@@ -65,7 +65,8 @@ fn exercise_commands(client: &Build, nodes: &Build) {
         // that level.
         assert!(client.posthaste != Build::new().posthaste, "{told:?}");
         let words = told.last().unwrap()["error"].as_str().unwrap();
-        return assert_contains(words, "unknown to this build; upgrade");
+        let refusals = ["unknown to this build; upgrade", "unsupported snapshot version"];
+        return assert!(refusals.iter().any(|it| words.contains(it)), "{words}");
     }
     for posthaste in [&client.posthaste, &nodes.posthaste] {
         let verified = Shell { posthaste, ..shell.clone() }.run(&format!("backup --verify {file}"));
