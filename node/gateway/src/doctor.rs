@@ -150,7 +150,7 @@ impl Examination {
                     timeline: timeline.ok(),
                     checks: checks.ok(),
                     machine: machine.unwrap_or_default(),
-election: election.ok(),
+                    election: election.ok(),
                     is_exposed,
                 }
             }));
@@ -288,12 +288,18 @@ fn node_findings(status: &NodeStatus, has_leader: bool) -> Vec<Finding> {
     }
     let damaged = wear.damaged_at_start + wear.damaged_since;
     if damaged > 0 {
+        let remedy = if has_leader {
+            format!(
+                "move the node to another disk: `posthaste members replace {node} HOST:PORT`; keep its directory until \
+                 the cluster is verified"
+            )
+        } else {
+            "check the disk, and keep the directory: it may have the only copy of other entries"
+                .to_owned()
+        };
         found.push(Soon.new_finding(
             format!("node {node} has found disk corruption in {damaged} places since it started"),
-            if has_leader {
-format!("move the node to another disk: `posthaste members replace {node} HOST:PORT`; keep its directory until \
-                     the cluster is verified")
-} else { "check the disk, and keep the directory: it may have the only copy of other entries".to_owned() },
+            remedy,
         ));
     }
     found
