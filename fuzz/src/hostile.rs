@@ -140,6 +140,10 @@ pub fn run(bytes: &[u8]) {
             Action::Write => _ = complete(&mut host, Lane::Write, 0),
             Action::Read => _ = complete(&mut host, Lane::Read, 0),
         }
+        // A node stops on purpose when its leader contradicts committed entries.
+        if host.replica.failure().is_some_and(|it| it.starts_with("committed entries conflict")) {
+            return;
+        }
         assert_running(&host);
     }
 }

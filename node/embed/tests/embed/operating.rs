@@ -54,6 +54,10 @@ async fn slow_commands_queries_and_snapshots_cost_no_election() {
     let snail = &nodes[0];
     snail.client().members().await.unwrap();
     let term = async || snail.client().status(snail.id()).await.unwrap().term;
+    // The other two may have elected a leader without this node.
+    while term().await.0 == 0 {
+        tokio::task::yield_now().await;
+    }
     let before = term().await;
     assert_eq!((snail.command(()).await, snail.query(()).await), (Ok(7), Ok(7)));
     snail.backup(hosts.home.path().join("backup")).await.unwrap();
