@@ -17,7 +17,7 @@
 //! | 7 | operations on queues: delays, groups, keys, late settlement, settings, deletion, redrive |
 //! | 8 | calls that are safe to repeat or to arrive late; returned deliveries; the sources of dead letters; watches can be taken back; a bound on the state, shares, and transient ids; holds after a leap of time; page checksums in long records; the name and version of a custom state machine; members compare their states |
 //! | 9 | the delivery contract; schedules, delivery dates and rejections; topics that isolate their subscribers; permissions on keys |
-//! | 10 | members repair their logs from each other without a leader |
+//! | 10 | members repair their logs from each other without a leader; dropped messages are kept |
 //!
 //! Owns the values. Next: `crate::engine::agreement` for when the level is raised, `wire::operator` for the related
 //! requests.
@@ -81,6 +81,8 @@ pub const LEVEL_STATE_CHECKS: u16 = 8;
 pub const LEVEL_DELIVERY_CONTRACT: u16 = 9;
 /// The level from which users have permissions on keys.
 pub(crate) const LEVEL_KEY_PERMISSIONS: u16 = 9;
+/// The first cluster level at which dropped messages are kept; see docs/guide/dropped.md.
+pub const LEVEL_DROPPED_MESSAGES: u16 = 10;
 /// Two builds of this level repair their logs from each other, whatever the cluster has agreed on.
 pub(crate) const LEVEL_LOG_REPAIR: u16 = 10;
 

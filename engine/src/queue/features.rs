@@ -1,8 +1,8 @@
 //! The queue features that each cluster level enables. Other modules check these flags instead of comparing levels.
 
 use crate::agreement::{
-    LEVEL_DELIVERY_CONTRACT, LEVEL_IDEMPOTENT_CALLS, LEVEL_LEFTOVER_REORDER_BUFFERS,
-    LEVEL_OPERATIONS, LEVEL_WITH_TIME_EXCHANGE,
+    LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS,
+    LEVEL_LEFTOVER_REORDER_BUFFERS, LEVEL_OPERATIONS, LEVEL_WITH_TIME_EXCHANGE,
 };
 
 /// The queue features that are enabled. Restoring a snapshot sets all but `reordering`, which is set only
@@ -16,6 +16,8 @@ pub(crate) struct Features {
     pub(crate) calls: bool,
     /// Level 9: the rules and counters of the delivery contract.
     pub(crate) contract: bool,
+    /// Level 10: dropped messages are kept, and stored messages evict nothing.
+    pub(crate) dropped: bool,
 }
 
 /// When a queue is linked to its reorder buffer, the hidden queue that sorts its messages by send time.
@@ -42,7 +44,8 @@ impl Features {
         let operations = self.operations || level >= LEVEL_OPERATIONS;
         let calls = self.calls || level >= LEVEL_IDEMPOTENT_CALLS;
         let contract = self.contract || level >= LEVEL_DELIVERY_CONTRACT;
-        Self { reordering, operations, calls, contract }
+        let dropped = self.dropped || level >= LEVEL_DROPPED_MESSAGES;
+        Self { reordering, operations, calls, contract, dropped }
     }
 
     /// Whether a request that was introduced at `level` can be applied.
@@ -52,7 +55,8 @@ impl Features {
             ..LEVEL_OPERATIONS => true,
             LEVEL_OPERATIONS => self.operations,
             LEVEL_IDEMPOTENT_CALLS => self.calls,
-            LEVEL_DELIVERY_CONTRACT.. => self.contract,
+            LEVEL_DELIVERY_CONTRACT => self.contract,
+            LEVEL_DROPPED_MESSAGES.. => self.dropped,
         }
     }
 }
