@@ -35,8 +35,8 @@ impl Raft {
     }
 
     pub(super) fn agrees_with(&mut self, entries: impl Iterator<Item = LogPosition>) -> bool {
-        let committed = self.known_committed();
-        let conflict = entries.filter(|it| it.index <= committed).find(|it| {
+        let committed = LogIndex(1)..=self.known_committed();
+        let conflict = entries.filter(|it| committed.contains(&it.index)).find(|it| {
             // Purged entries have at most the term of the base.
             self.log.term_at(it.index).map_or(it.term > self.log.base().term, |own| own != it.term)
         });

@@ -8,32 +8,29 @@ use crate::storage::directory::perform_unless_full;
 use crate::storage::disk::{Disk, DiskOp};
 use crate::storage::error::StorageError;
 use crate::storage::format::Owner;
-use crate::storage::log::{HighWaterMark, ReconfigurationMark, Vote};
+use crate::storage::log::{HighWaterMark, ReconfigurationMark};
 use crate::storage::scan::RemovedTail;
 
-/// Whether a later segment, or a later term in the vote file, shows that flushes followed the last intact one. That
-/// evidence stays until the next flush, so it does not count once an operator has given them up.
+/// Whether a later segment, or a later `term` in the vote file or the snapshot, shows that flushes followed the last
+/// intact one. That evidence stays until the next flush, so it does not count once an operator has given them up.
 pub(super) fn has_lost_flushes(
     found: Option<HighWaterMark>,
     replay: &Replay<'_>,
-    vote: Option<Vote>,
+    term: Term,
 ) -> bool {
     let flushed = replay.log().last_flush().unwrap_or_default().hard_state;
-    let term = vote.map_or(flushed, |vote| vote.joined_to(flushed)).term;
     (replay.ends_with_gap() || term > flushed.term)
         && !found.is_some_and(|it| it.is_discarded && it.position >= LogPosition::end_of_term(term))
 }
 
 /// A high-water mark that covers what recovery is about to remove. `found` is `None` if the old one is corrupt.
+/// Nothing was acknowledged after `term`, since the vote file has each term first.
 pub(super) fn raised_mark(
     found: Option<HighWaterMark>,
     replay: &Replay<'_>,
-    vote: Option<Vote>,
+    term: Term,
 ) -> HighWaterMark {
-    // Nothing is acknowledged in a term before the vote file has that term.
-    let flushed = replay.log().last_flush().unwrap_or_default().hard_state;
-    let term = vote.map_or(flushed, |vote| vote.joined_to(flushed)).term;
-    let tail = if has_lost_flushes(found, replay, vote) {
+    let tail = if has_lost_flushes(found, replay, term) {
         RemovedTail::Unknown
     } else {
         replay.removed_tail()

@@ -94,8 +94,15 @@ pub(super) fn recover(
     for file in files.spares() {
         disk.perform(&DiskOp::Delete { file })?;
     }
-    let lacks_flushes = has_lost_flushes(found_mark, &replay, vote);
-    let mark = raised_mark(found_mark, &replay, vote);
+    let FlushHeader { hard_state: flushed, vouched, sequence, .. } =
+        replay.log().last_flush().unwrap_or_default();
+    let last_term = chosen.term_runs.last().map_or(Term::ZERO, |(_, term)| *term);
+    let last = LogPosition { term: last_term, index: chosen.last_index };
+    let known = chosen.snapshot.as_ref().map_or(last, |snapshot| last.max(snapshot.meta.last));
+    let promised = vote.map_or(flushed, |vote| vote.joined_to(flushed));
+    let hard_state = not_before(promised, known.term, owner.node);
+    let lacks_flushes = has_lost_flushes(found_mark, &replay, hard_state.term);
+    let mark = raised_mark(found_mark, &replay, hard_state.term);
     // The bad bytes are the only other evidence, so they are removed later. On a full disk that makes room for the mark.
     let is_mark_saved = found_mark == Some(mark) && replay.removed_tail() == RemovedTail::Unwritten
         || save_mark(disk, owner, mark)?;
@@ -110,8 +117,6 @@ pub(super) fn recover(
     }
 
     let is_sealed = log.last_flush().is_none();
-    let FlushHeader { hard_state: flushed, vouched, sequence, .. } =
-        log.last_flush().unwrap_or_default();
     let has_lost_change = change.sequence > sequence && change.position > vouched;
     let vouched = if has_lost_change { change.position } else { vouched };
     let mut kept = log.keep(chosen.base.index, chosen.last_index);
@@ -120,13 +125,8 @@ pub(super) fn recover(
         kept.stranded.archive(snapshot.meta.outline(), chosen.base.index, &mut kept.archive);
     }
     let last_stamp = last_stamp(disk, owner, &chosen, &kept)?;
-    let last_term = chosen.term_runs.last().map_or(Term::ZERO, |(_, term)| *term);
-    let last = LogPosition { term: last_term, index: chosen.last_index };
-    let known = chosen.snapshot.as_ref().map_or(last, |snapshot| last.max(snapshot.meta.last));
     let vouched_beyond = |end| if vouched > end { vouched } else { LogPosition::default() };
 
-    let promised = vote.map_or(flushed, |vote| vote.joined_to(flushed));
-    let hard_state = not_before(promised, known.term, owner.node);
     let vote_written = renew_vote(disk, owner, vote, Vote::of(&hard_state))?;
     if found_change != Some(change) {
         perform_unless_full(disk, &change.write_ops(owner, mark))?;
