@@ -23,6 +23,8 @@ pub mod weight {
     pub const GROUPED_MESSAGE_EXTRA_BYTES: u64 = 160;
     /// The accounted size of an id that is kept for deduplication after its message has left the queue.
     pub const DEDUP_ID_BYTES: u64 = 40;
+    /// The accounted size of a dropped message, in the budget for those.
+    pub const DROPPED_MESSAGE_BYTES: u64 = 256;
     /// The accounted size of a deduplication key.
     pub const DEDUP_KEY_BYTES: u64 = 352;
     /// The additional accounted size of a key whose text is kept, not counting its bytes. Since level 9.
@@ -88,6 +90,10 @@ pub enum Pool {
     Requests,
     /// The accounted size of leases and delays, in bytes. Limited only while the state is far beyond its own limit.
     Leases,
+    /// The messages of a queue that [rejects](crate::queue::Overflow::Reject) sends at its size limit.
+    QueueMessages,
+    /// The encoded size of those messages.
+    QueueBytes,
 }
 
 impl Pool {
@@ -106,6 +112,8 @@ impl Pool {
             Self::Watches => "watches",
             Self::Requests => "requests",
             Self::Leases => "lease_bytes",
+            Self::QueueMessages => "queue_messages",
+            Self::QueueBytes => "queue_bytes",
         }
     }
 
@@ -135,6 +143,8 @@ impl Pool {
             Self::Leases => {
                 "acknowledge the messages that consumers hold, or wait until leases and delays end"
             }
+            Self::QueueMessages => "receive its messages, or raise its limit (--max-messages)",
+            Self::QueueBytes => "receive its messages, or raise its limit (--max-bytes)",
             Self::Watches => "reduce the number of waiting consumers",
             Self::Requests => {
                 "reduce the number of concurrent calls, or raise waiting_requests_max"
@@ -154,6 +164,8 @@ impl Pool {
             Self::Watches => "waiting consumers",
             Self::Requests => "waiting requests",
             Self::Leases => "bytes of leases and delays",
+            Self::QueueMessages => "messages",
+            Self::QueueBytes => "bytes of messages",
         }
     }
 }
@@ -269,7 +281,10 @@ impl fmt::Display for LimitReached {
         let usage = self.usage;
         let full = if usage.is_full() { "full" } else { "nearly full" };
         match (&self.queue, usage.pool) {
-            (Some(queue), Pool::Share | Pool::QueueKeys) => {
+            (
+                Some(queue),
+                Pool::Share | Pool::QueueKeys | Pool::QueueMessages | Pool::QueueBytes,
+            ) => {
                 write!(f, "{} `{}` is {full}: it has {usage}", queue.kind(), queue.name)
             }
             (Some(queue @ QueueUsage { name, bytes, .. }), _) => write!(

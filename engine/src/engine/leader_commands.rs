@@ -1,6 +1,7 @@
 //! Commands that the leader appends for its state machine, such as the ticks of schedules.
 //!
-//! Each is a control entry, and only one is in flight. They wait whenever a client's send would.
+//! Each is a control entry, and only one is in flight. They wait whenever a client's send would, except
+//! that one which frees disk space does not wait for that.
 
 use super::Engine;
 use super::apply::ApplyError;
@@ -40,14 +41,24 @@ impl<S: StateMachine> Engine<S> {
     /// When the next command is due on the monotonic clock; `None` while this member cannot append one.
     #[inline]
     pub(super) fn leader_command_deadline(&self, now: Now) -> Option<Micros> {
-        let due = self.machine.leader_commands()?.next_command_due()?;
+        let trims = self.trim_target().is_some();
+        let due =
+            if trims { None } else { Some(self.machine.leader_commands()?.next_command_due()?) };
         let (term, index) = self.last_leader_command;
         let may_append = self.check_may_append().is_ok()
             && (term != self.raft.term() || index <= self.applied_index)
             && self.raft.term_at(self.applied_index) == Some(self.raft.term())
             && !self.is_waiting_for_cluster_time(now)
-            && !self.is_quorum_low_on_space();
-        may_append.then(|| self.monotonic_time_after(due, now))
+            && (trims || !self.is_quorum_low_on_space());
+        may_append.then(|| due.map_or(now.monotonic, |due| self.monotonic_time_after(due, now)))
+    }
+
+    /// The size to which dispensable data has to shrink: a quarter below its budget, so that such commands are rare.
+    #[inline]
+    fn trim_target(&self) -> Option<u64> {
+        let bytes = self.machine.leader_commands()?.dispensable_bytes();
+        let max = (bytes > 0).then(|| self.dispensable_bytes_max())?;
+        (bytes > max).then_some(max - max / 4)
     }
 
     #[inline]
@@ -57,10 +68,10 @@ impl<S: StateMachine> Engine<S> {
         }
         let (mut payload, log_time) =
             (PREFIX.to_vec(), Hlc::from_millis(self.log_time(now).as_millis()));
-        self.machine
-            .leader_commands()
-            .into_iter()
-            .for_each(|it| it.write_command(log_time, &mut payload));
+        self.machine.leader_commands().into_iter().for_each(|it| match self.trim_target() {
+            Some(bytes_max) => it.write_trim_command(bytes_max, &mut payload),
+            None => it.write_command(log_time, &mut payload),
+        });
         self.append_timestamp_error_bound(now);
         let index =
             self.append_entry_with_payload(now, CONTROL_ENTRY_KIND, |it| it.append(&mut payload));

@@ -161,6 +161,17 @@ impl<S: StateMachine> Engine<S> {
         Ok(Event::Space { shortage: self.space.shortage.clone() })
     }
 
+    /// How many bytes of dispensable data the disks have room for. The minimum fits into the reserve.
+    pub(super) fn dispensable_bytes_max(&self) -> u64 {
+        let free = self.space.own.map_or(u64::MAX, |it| it.free_bytes);
+        let spare = if self.is_quorum_low_on_space() {
+            0
+        } else {
+            free.saturating_sub(self.reserve_bytes().saturating_mul(2))
+        };
+        (spare / 8).max(self.limits.reserve_bytes / 16).max(64 << 10)
+    }
+
     pub(super) fn is_quorum_low_on_space(&self) -> bool {
         self.space.shortage.is_some() || matches!(self.space.opinion, Some((true, _)))
     }

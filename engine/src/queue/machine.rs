@@ -8,6 +8,7 @@ mod ticks;
 use super::compat::v1::{Command, Query, Reply};
 use super::compat::{self, carrier, reorder, v1_codec};
 use super::protocol::calendar::{TimeZoneData, bundled_time_zone};
+use super::protocol::dropped::{DroppedStatus, KeepDropped};
 use super::protocol::inquiry::Inquiry;
 use super::protocol::invalid::{BadValue, Invalid};
 use super::protocol::outcome::{Outcome, Refusal};
@@ -156,6 +157,13 @@ impl Queues {
         self.state.losses.recent()
     }
 
+    /// The dropped messages of the cluster; `None` below cluster level 10.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn dropped_status(&self) -> Option<DroppedStatus> {
+        self.state.features.dropped.then(|| self.state.dropped_status())
+    }
+
     /// Whether a part of the latest definitions file could not be applied.
     #[doc(hidden)]
     #[must_use]
@@ -236,7 +244,14 @@ impl Queues {
                 AcrossQueues::Definitions(_)
                 | AcrossQueues::Topic(TopicOperation { action: TopicAction::Isolate(_), .. }),
             ) if !self.state.features.contract => return Reply::Invalid(Invalid::Undecodable),
+            _ if !self.state.features.dropped && KeepDropped::decode(command).is_some() => {
+                return Reply::Invalid(Invalid::Undecodable);
+            }
             Err(reply) => return reply,
+            Ok(AcrossQueues::KeepDropped(KeepDropped(millis))) => {
+                self.state.dropped.ledger.keep_millis = Some(millis);
+                Ok(Outcome::Done)
+            }
             Ok(AcrossQueues::Definitions(record)) => {
                 self.state.definitions.add(record);
                 Ok(Outcome::Done)
@@ -266,10 +281,14 @@ enum AcrossQueues<'a> {
     Transaction(TransactionView<'a>),
     Topic(TopicOperation),
     Definitions(DefinitionsRecord),
+    KeepDropped(KeepDropped),
 }
 
 /// Decodes and checks such a command. The error is the reply that says what is wrong.
 fn decode_across_queues(command: &[u8], body_bytes_max: u32) -> Result<AcrossQueues<'_>, Reply> {
+    if let Some(it) = KeepDropped::decode(command) {
+        return it.check().map(|()| AcrossQueues::KeepDropped(it)).map_err(Reply::Invalid);
+    }
     let checked = match TransactionView::decode(command) {
         Some(it) => it.check(body_bytes_max).map(|()| AcrossQueues::Transaction(it)),
         None => match DefinitionsRecord::decode(command) {

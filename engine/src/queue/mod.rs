@@ -89,6 +89,12 @@ pub use protocol::views::{HeadersView, MessageView};
 pub use verbs::read::Summary;
 
 // Aliases for the names that earlier releases exported.
+pub use protocol::dropped::{
+    DropCause, DroppedFilter, DroppedInfo, DroppedProgress, DroppedStatus, DroppedTotals,
+};
+#[doc(hidden)]
+pub use protocol::dropped::{DroppedPage, KeepDropped, TrimDropped};
+pub use protocol::settings::Overflow;
 #[doc(hidden)]
 pub use {
     DeliveryInfo as Handout, LeaseRef as Held, reorder_buffer_list_cursor as before_waiting_rooms,

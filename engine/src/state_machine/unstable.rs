@@ -72,6 +72,12 @@ pub trait LeaderCommands {
     /// Encodes that command. It may depend on data that only this member has.
     fn write_command(&self, log_time: Hlc, out: &mut Vec<u8>);
 
+    /// The bytes on disk that the machine keeps only while there is room.
+    fn dispensable_bytes(&self) -> u64;
+
+    /// Encodes the command that reduces them to `bytes_max`.
+    fn write_trim_command(&self, bytes_max: u64, out: &mut Vec<u8>);
+
     /// Applies a command. Other entries may have changed the state since it was written.
     ///
     /// # Errors

@@ -30,6 +30,7 @@ pub(crate) fn response_to_reply(response: Response, is_detailed: bool) -> Reply 
         Response::Removed(count) => Outcome::Removed(count),
         Response::Redrive(redrive) => Outcome::Redrive(*redrive),
         Response::Done => Outcome::Done,
+        Response::Dropped(progress) => Outcome::DroppedProgress(progress),
         Response::Found(_) => unreachable!("no operation removes messages by id"),
     };
     outcome.wrap_in_reply()
@@ -110,6 +111,12 @@ impl Outcome {
         if let Self::Received { handouts, .. } = self {
             let delivered = handouts.iter().map(|handout| handout.delivered);
             bodies.extend(delivered.map(|it| BodyRef { position: it.position, len: it.len }));
+        } else if let Self::Dropped(page) = self {
+            bodies.extend(
+                page.messages
+                    .iter()
+                    .map(|it| BodyRef { position: it.receipt.position, len: it.len }),
+            );
         }
         let mut reply = Vec::with_capacity(self.usual_encoded_bytes());
         reply.push(OUTCOME_TAG);

@@ -131,7 +131,9 @@ pub(crate) fn reply(response: Response) -> Reply {
         Response::Found(all) => Reply::Deleted(all),
         Response::Removed(count) => Reply::Purged(count),
         Response::Done => Reply::Configured,
-        Response::Redrive(_) => unreachable!("the first release has no redrive"),
+        Response::Redrive(_) | Response::Dropped(_) => {
+            unreachable!("the first release has no redrive")
+        }
     }
 }
 

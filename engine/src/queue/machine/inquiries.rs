@@ -57,6 +57,14 @@ impl Queues {
                 )
             }
             Inquiry::Definitions => Outcome::Definitions(state.definitions.clone().into()),
+            _ if !state.features.dropped => return Ok(Reply::Invalid(Invalid::Undecodable)),
+            Inquiry::Dropped { queue, filter, max } => {
+                let (page, relocated) = state.list_dropped(queue, **filter, *max);
+                return Ok(Outcome::Dropped(page.into())
+                    .wrap_in_reply()
+                    .with_relocated_bodies(&relocated));
+            }
+            Inquiry::DroppedStatus => Outcome::DroppedStatus(state.dropped_status().into()),
         };
         Ok(outcome.wrap_in_reply())
     }

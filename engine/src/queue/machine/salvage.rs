@@ -328,12 +328,11 @@ impl SalvagedQueues {
 
     fn id(&self, slot: Slot) -> MessageId {
         let (messages, queues) = (&self.machine.state.messages, &self.machine.state.queues);
-        let mask = if messages[slot].is_dead_letter() {
-            messages.dead_letter_original_queue(slot).map(|it| queues[it].mask)
-        } else {
-            let is_plain = queues.id_scope().predates_per_queue_ids(messages.position(slot).index);
-            (!is_plain).then(|| queues.id_scope().mask_for_queue(self.queue_name(slot)))
-        };
+        if messages[slot].is_dead_letter() {
+            return self.machine.state.id_of_dead_letter(slot);
+        }
+        let is_plain = queues.id_scope().predates_per_queue_ids(messages.position(slot).index);
+        let mask = (!is_plain).then(|| queues.id_scope().mask_for_queue(self.queue_name(slot)));
         mask.unwrap_or(MessageIdMask::IDENTITY).id(messages.key(slot))
     }
 

@@ -1,8 +1,10 @@
-//! The leader's commands, with which schedules advance. Next: `verbs::ticks`.
+//! The leader's commands, with which schedules advance and dropped messages yield disk space.
+//! Next: `verbs::ticks`.
 
 use crate::hlc::Hlc;
 use crate::queue::machine::Queues;
 use crate::queue::protocol::calendar::TimeZoneData;
+use crate::queue::protocol::dropped::TrimDropped;
 use crate::queue::protocol::{operation_codec, tick};
 use crate::state_machine::unstable::LeaderCommands;
 use crate::state_machine::{CommandContext, RestoreError, StateMachine};
@@ -29,11 +31,24 @@ impl LeaderCommands for Queues {
         self.state.write_due_steps(log_time.max(self.state.now), self.time_zones, out);
     }
 
+    #[inline]
+    fn dispensable_bytes(&self) -> u64 {
+        self.state.dropped.ledger.disk_bytes_target.unwrap_or(self.state.dropped.disk_bytes)
+    }
+
+    fn write_trim_command(&self, bytes_max: u64, out: &mut Vec<u8>) {
+        TrimDropped(bytes_max).encode_into(out);
+    }
+
     fn apply_command(
         &mut self,
         context: CommandContext,
         command: &[u8],
     ) -> Result<(), RestoreError> {
+        if let Some(TrimDropped(bytes_max)) = TrimDropped::decode(command) {
+            self.state.trim_dropped(bytes_max);
+            return Ok(());
+        }
         for (offset, step) in tick::decode(command)? {
             let context = CommandContext { offset: context.offset + offset as u32, ..context };
             self.state.apply_step(context, &step, operation_codec::decode(step.operation).as_ref());

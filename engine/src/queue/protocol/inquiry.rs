@@ -1,8 +1,10 @@
 //! Inquiries: the reads that go with operations. Next: `outcome` for the replies.
 
+use super::dropped::DroppedFilter;
 use super::topic::TopicInquiry;
 use crate::ids::{MessageId, Position};
 use crate::queue::protocol::topic::Target;
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
@@ -65,4 +67,11 @@ pub enum Inquiry {
     /// Gives `Outcome::OrderWindow`. Allowed for users who may describe the queue.
     #[doc(hidden)]
     Order { queue: String },
+    /// Gives `Outcome::Dropped` with at most `max` messages, and at most 256. Allowed for users who may browse the queue,
+    /// which need not exist. Since level 10, like all below.
+    #[doc(hidden)]
+    Dropped { queue: String, filter: Box<DroppedFilter>, max: u32 },
+    /// Gives `Outcome::DroppedStatus`. Allowed for observers.
+    #[doc(hidden)]
+    DroppedStatus,
 }

@@ -6,6 +6,7 @@
 pub(crate) mod accounting;
 pub(crate) mod calendar;
 pub(crate) mod definitions;
+pub(crate) mod dropped;
 pub(crate) mod failure;
 pub(crate) mod inquiry;
 pub(crate) mod invalid;

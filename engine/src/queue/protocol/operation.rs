@@ -3,6 +3,7 @@
 //! Unlike [`Command`](crate::queue::Command) and [`Reply`](crate::queue::Reply), these types can grow. This module
 //! defines the requests. Next: `outcome` for the replies, `operation_codec` for the bytes, `verbs` for what each does.
 
+use super::dropped::DroppedFilter;
 use super::message::{LeaseRef, Message, ReceiveMode};
 use super::schedule::ScheduleAction;
 use super::settings::QueueSettings;
@@ -174,6 +175,18 @@ pub enum Action {
     /// Changes the queue's schedule of this name. Gives `Outcome::Done`.
     #[doc(hidden)]
     Schedule { name: String, action: ScheduleAction },
+    /// Moves a bounded number of dropped messages back to an existing queue. Gives `Outcome::DroppedProgress`. Since
+    /// level 10, like all below.
+    #[doc(hidden)]
+    RestoreDropped {
+        filter: Box<DroppedFilter>,
+        /// One byte of any value for each message to restore, 1 to 4,096. A message's place in its queue is a position
+        /// within the command that brought it.
+        places: Vec<u8>,
+    },
+    /// Like `RestoreDropped`, but destroys them. The queue need not exist.
+    #[doc(hidden)]
+    DiscardDropped(Box<DroppedFilter>),
 }
 
 impl Action {

@@ -18,7 +18,9 @@ use super::request::{
     CallParameters, LeaseSettlements, MessageWithOptions, Request, RequestKind, SendMessages,
 };
 use super::settings::Setting;
-use crate::agreement::{LEVEL_DELIVERY_CONTRACT, LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
+use crate::agreement::{
+    LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS,
+};
 use crate::encoding::{self, reader::Reader};
 use crate::ids::LogIndex;
 use crate::state_machine::read_value;
@@ -294,11 +296,14 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
     let (queue, terms): (_, EncodedCallParameters) = encoding::decode("an operation", rest).ok()?;
     let has_tags = matches!(terms, EncodedCallParameters::WithOptions(..));
     let (precondition, options) = terms.into_precondition_and_options(&mut action)?;
-    let level = required_cluster_level(&action).max(if has_tags {
-        LEVEL_IDEMPOTENT_CALLS
-    } else {
-        LEVEL_OPERATIONS
-    });
+    let level =
+        required_cluster_level(&action).max(if options.resets & Setting::SINCE_LEVEL_10 != 0 {
+            LEVEL_DROPPED_MESSAGES
+        } else if has_tags {
+            LEVEL_IDEMPOTENT_CALLS
+        } else {
+            LEVEL_OPERATIONS
+        });
     let verb = match action {
         // Sends that begin with `SEND_PREFIX` were handled above, so this one has a non-canonical variant tag.
         Action::Send(_) => return None,
@@ -315,6 +320,10 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
         Action::StartRedrive { to, per_second } => RequestKind::StartRedrive { to, per_second },
         Action::CancelRedrive { id } => RequestKind::CancelRedrive { id },
         Action::Touch => RequestKind::Touch,
+        Action::RestoreDropped { filter, places } => {
+            RequestKind::RestoreDropped { filter, max: places.len() }
+        }
+        Action::DiscardDropped(filter) => RequestKind::DiscardDropped(filter),
         Action::Nack { leases, delay_millis, reason } => {
             RequestKind::Fail { leases, settlement: Settlement::Release { delay_millis }, reason }
         }
@@ -370,6 +379,12 @@ fn required_cluster_level(action: &Action) -> u16 {
         | Action::RemoveAt { .. }
         | Action::Reject { .. }
         | Action::Schedule { .. } => LEVEL_DELIVERY_CONTRACT,
+        Action::RestoreDropped { .. } | Action::DiscardDropped(_) => LEVEL_DROPPED_MESSAGES,
+        Action::Create(it) | Action::Update(it)
+            if it.non_default_settings_mask() & Setting::SINCE_LEVEL_10 != 0 =>
+        {
+            LEVEL_DROPPED_MESSAGES
+        }
         _ => LEVEL_OPERATIONS,
     }
 }

@@ -1,5 +1,6 @@
 //! The responses to operations and to inquiries (read-only requests).
 
+use super::dropped::{DroppedPage, DroppedProgress, DroppedStatus};
 use super::failure::Failure;
 use super::invalid::BadValue;
 use super::message::{Delivered, Sent};
@@ -98,6 +99,13 @@ pub enum Outcome {
     /// In milliseconds; `None` for log order.
     #[doc(hidden)]
     OrderWindow(Option<u64>),
+    /// Since level 10, like all below.
+    #[doc(hidden)]
+    Dropped(Box<DroppedPage>),
+    #[doc(hidden)]
+    DroppedProgress(Box<DroppedProgress>),
+    #[doc(hidden)]
+    DroppedStatus(Box<DroppedStatus>),
 }
 
 /// Extra information that follows an [`Outcome`] if the client has asked for it.
@@ -281,9 +289,10 @@ pub enum Refusal {
     /// The queue has no available message with this id.
     #[error("no available message has this id; it may be removed, leased or delayed")]
     NoMessage,
-    /// The destination of a move is at its size limit or its quota. Since level 9, like all below.
+    /// The destination is at its size limit or its quota, or too small for the message. Since level 9, like all below.
     #[error(
-        "the destination is at its size limit or memory quota; receive from it, or raise the limit"
+        "the destination is at its size limit or memory quota, or too small for the message; receive from it, or raise \
+         the limit"
     )]
     NoRoom,
     /// A transaction's message would be discarded as a duplicate of a message that the transaction acknowledges.

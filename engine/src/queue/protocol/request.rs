@@ -4,6 +4,7 @@
 //! Differences in behaviour between the encodings are represented as fields.
 //! Next: `operation_codec` and `compat::v1` decode requests, `verbs` applies them.
 
+use super::dropped::DroppedFilter;
 use super::invalid::{
     Invalid, check_at_most, check_count, check_duration, check_lease, check_millis,
     check_queue_name,
@@ -75,6 +76,11 @@ pub(crate) enum RequestKind<'a> {
         id: u64,
     },
     Touch,
+    RestoreDropped {
+        filter: Box<DroppedFilter>,
+        max: usize,
+    },
+    DiscardDropped(Box<DroppedFilter>),
     Schedule {
         name: String,
         action: ScheduleAction,
@@ -185,6 +191,7 @@ impl RequestKind<'_> {
             Self::RedriveMessage { to, .. } => {
                 to.iter().try_for_each(|to| check_queue_name(to.as_bytes()))
             }
+            Self::RestoreDropped { max, .. } => check_messages(*max),
             Self::Remove(ids) => check_messages(ids.count),
             Self::Configure(retention) => check_retention(queue, retention),
             Self::Create(settings) | Self::Update(settings) => settings.check(queue),
@@ -199,7 +206,8 @@ impl RequestKind<'_> {
             | Self::Delete
             | Self::CancelRedrive { .. }
             | Self::RemoveAt { .. }
-            | Self::Touch => Ok(()),
+            | Self::Touch
+            | Self::DiscardDropped(_) => Ok(()),
         }
     }
 }

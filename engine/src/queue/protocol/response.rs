@@ -1,6 +1,7 @@
 //! The common representation of the answers to commands of all releases. Next: `compat` encodes a response in the
 //! format of the release that its request came from.
 
+use super::dropped::DroppedProgress;
 use super::message::{Browsed, Delivered};
 use super::outcome::{Accepted, Redrive, Refusal, Settled};
 use super::topic::Origin;
@@ -27,6 +28,7 @@ pub(crate) enum Response {
     Found(Vec<bool>),
     Removed(u64),
     Redrive(Box<Redrive>),
+    Dropped(Box<DroppedProgress>),
     Done,
 }
 

@@ -16,8 +16,8 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 /// The limits of a queue. Age, byte and message limits apply to available messages: the excess is dropped, oldest
-/// first. A leased or delayed message is neither counted nor dropped until it returns to its old place. The ids of
-/// dropped messages are remembered.
+/// first. A leased or delayed message is neither counted nor dropped until it returns to its old place, and since
+/// level 10 its return evicts nothing. The ids of dropped messages are remembered.
 ///
 /// A message that returns after its last allowed delivery (by a nack with any delay, or because its lease expired)
 /// moves to the end of the dead-letter queue. It keeps its id and receipt; for that queue's limits, its deliveries and
@@ -95,10 +95,29 @@ pub struct QueueSettings {
     /// The queue that gets what the age limit or a time to live removes, as a dead letter. It is created when needed.
     pub expired_to: Option<String>,
     /// The queue is deleted, with its messages and subscriptions, once nobody has received from it, waited at it or
-    /// settled for this long: 1 ms to 100 years. The timer restarts while it is paused, or has leases or a schedule.
+    /// settled for this long: 1 ms to 100 years. The timer restarts while it has leases, or is in use as for
+    /// [`unused_millis_max`](Self::unused_millis_max). While it has messages that are not due yet, it only drops the
+    /// available ones.
     pub abandon_after_millis: Option<u64>,
     /// Delays a message that comes back because its lease ran out, or by a nack that names no delay.
     pub backoff: Option<Backoff>,
+    /// How long dropped messages can be restored, up to 100 years: 0 keeps none, and `None` is the cluster's default.
+    /// Since level 10, like all below.
+    pub keep_dropped_millis: Option<u64>,
+    /// What a new message does at [`Retention::max_messages`] or [`Retention::max_bytes`].
+    pub overflow: Overflow,
+}
+
+/// What happens when a message is sent to a queue that is at its size limit.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub enum Overflow {
+    /// The oldest available messages are dropped.
+    #[default]
+    DropOldest,
+    /// The send is rejected, and nothing is dropped. Leased messages count too, and the last accepted batch may exceed
+    /// the limit.
+    Reject,
 }
 
 macro_rules! tagged_settings {
@@ -157,6 +176,13 @@ tagged_settings! {
     2: ExpiredTo(expired_to: Option<String>),
     3: AbandonAfter(abandon_after_millis: Option<u64>),
     4: Backoff(backoff: Option<Backoff>),
+    5: KeepDropped(keep_dropped_millis: Option<u64>),
+    6: Overflow(overflow: Overflow),
+}
+
+impl Setting {
+    /// The bits of the tags that need level 10.
+    pub(crate) const SINCE_LEVEL_10: u32 = Self::ALL >> 5 << 5;
 }
 
 impl QueueSettings {
@@ -170,6 +196,7 @@ impl QueueSettings {
         }
         check_millis(self.copy_delay_millis, 0, limits::DELAY_MILLIS_MAX)?;
         self.backoff.map_or(Ok(()), Backoff::check)?;
+        check_millis(self.keep_dropped_millis.unwrap_or(0), 0, limits::RETENTION_MILLIS_MAX)?;
         self.expired_to.iter().try_for_each(|name| check_queue_name(name.as_bytes()))?;
         if self.expired_to.as_deref() == Some(queue) {
             return Err(Invalid::OwnDeadLetters);

@@ -44,6 +44,9 @@ impl State {
             hashed.update_encoded(&self.schedules.counters);
             self.schedules.iter().for_each(|it| hashed.update_encoded(it));
         }
+        if self.features.dropped {
+            hashed.update_encoded(&self.dropped.ledger);
+        }
         let ids = self.queues_in_snapshot();
         hashed.update_u64s([ids.len() as u64]);
         for queue in ids {
@@ -64,6 +67,9 @@ impl State {
             }
             if self.features.contract {
                 hashed.update_encoded(&(queue.removals, queue.routing));
+            }
+            if self.features.dropped {
+                hashed.update_encoded(&(queue.namespace() as u8, queue.tolerated));
             }
             if let Some(topic) = &queue.topic {
                 hashed.update_encoded(&(topic.counters, topic.subscribers.len()));
@@ -107,6 +113,7 @@ impl State {
             let arrival = self.messages.enqueued_at(slot).0;
             let deliveries = self.messages.deliveries(slot).into();
             hashed.update_u64s([index.0, offset.into(), arrival, deliveries]);
+            self.messages.drop_cause(slot).iter().for_each(|it| hashed.update_encoded(it));
             if let Some(sent_to) = self.messages.dead_letter_original_queue(slot) {
                 hashed.update_u64s([self.queues[sent_to].key]);
             }

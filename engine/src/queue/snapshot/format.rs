@@ -57,6 +57,10 @@
 //! and topic ends with its `Removals` and its `TopicRouting`, each key with its text, each subscription with its
 //! `Replay`, and each `Extension` with what is `Pending`. `OptionalMessageFields` are longer.
 //!
+//! Version 9 is written from level 10 on. After the number of schedules it has the `Ledger` of dropped messages. A
+//! queue begins with its `Namespace`, so dropped queues follow the topics, and ends with its tolerated `Volume`. A dead
+//! letter ends with the cause of its last drop.
+//!
 //! Numbers without a size are bincode's varints. A queue has the count of messages that have left it, how many of those
 //! were dropped and dead-lettered, and its limits (0 or an empty name for none). Queues are ordered and numbered by
 //! name. Messages are in log order. Below level 8 those with remembered ids therefore come last.
@@ -77,6 +81,8 @@ pub(crate) const VERSION_WITH_OPERATIONS: u8 = 6;
 pub(crate) const VERSION_WITH_IDEMPOTENT_CALLS: u8 = 7;
 /// The format version from level 9 on.
 pub(crate) const VERSION_WITH_DELIVERY_CONTRACT: u8 = 8;
+/// The format version from level 10 on.
+pub(crate) const VERSION_WITH_DROPPED_MESSAGES: u8 = 9;
 
 /// The lowest two bits of the flags hold the message's state, encoded by `MessageState::bits`.
 pub(crate) const STATE_MASK: u8 = 0b11;

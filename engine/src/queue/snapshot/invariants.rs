@@ -27,7 +27,8 @@ impl State {
             let derived = queue.meta.is_grouped().then(|| self.rebuild_groups(queue));
             assert!(queue.groups.as_deref() == derived.as_ref(), "groups_have_their_messages");
         }
-        assert!(in_queues == self.message_count, "counts_agree");
+        self.dropped.check_invariants(self.queues.iter(), &self.messages);
+        assert!(in_queues == self.message_count + self.dropped.count, "counts_agree");
         // Each leased or delayed message was found to have a record in `leases`, so if the counts are equal, `leases`
         // has no extra records.
         assert!(held == self.leases.len() as u64, "held_is_leased_or_delayed");
@@ -112,7 +113,9 @@ impl State {
             assert!(before < position, "ids_forgotten_in_log_order");
             before = position;
             remembered += 1;
-            gone += u64::from(self.queued_message(slot).is_none());
+            gone += u64::from(
+                self.queued_message(slot).is_none_or(|it| self.queues[it.queue].is_dropped_queue()),
+            );
         }
         let slots = self.messages.used_slot_count();
         assert!(slots == self.dedup.len() + copies, "each_slot_is_found_by_its_id");
@@ -161,7 +164,9 @@ impl State {
                 .into_iter()
                 .chain(letter.sent_to())
                 .for_each(|id| references[id.index()] += 1);
-            if letter.sent_to().is_some() {
+            if letter.sent_to().is_some()
+                && !self.queues[self.messages[slot].queue].is_dropped_queue()
+            {
                 indexed += 1;
                 let is_found = self.dead_letters.contains(&self.messages, &self.queues, slot);
                 assert!(is_found, "letters_are_found_by_their_ids");

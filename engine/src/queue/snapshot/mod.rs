@@ -5,6 +5,7 @@ mod format;
 mod invariants;
 mod previous_message;
 mod read;
+mod read_dropped;
 mod read_topics;
 mod restore;
 mod runs;

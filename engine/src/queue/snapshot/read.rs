@@ -9,6 +9,7 @@ use super::format::{
     VERSION_WITH_PER_QUEUE_IDS, attempts_shift,
 };
 use super::previous_message::PreviousMessage;
+use super::read_dropped::read_ledger;
 use super::read_topics;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};
@@ -17,9 +18,12 @@ use crate::queue::compat::reorder::queue_of_buffer;
 use crate::queue::protocol::accounting::TopicRouting;
 use crate::queue::protocol::message::Receipt;
 use crate::queue::protocol::settings::{Retention, Setting};
-use crate::queue::snapshot::format::VERSION_WITH_DELIVERY_CONTRACT;
+use crate::queue::snapshot::format::{
+    VERSION_WITH_DELIVERY_CONTRACT, VERSION_WITH_DROPPED_MESSAGES,
+};
 use crate::queue::state::State;
-use crate::queue::state::meta::{QueueHistory, QueueMeta};
+use crate::queue::state::meta::{Namespace, QueueHistory, QueueMeta};
+use crate::queue::state::queue::Volume;
 use crate::queue::state::removals::Removals;
 use crate::queue::state::schedules::Schedule;
 use crate::queue::state::subscribers::TopicCounters;
@@ -57,7 +61,8 @@ pub(super) struct HeaderCounts {
 /// A queue's header fields as read from a snapshot, without its messages.
 pub(super) struct RestoredQueue<'a> {
     name: &'a str,
-    is_topic: bool,
+    namespace: Namespace,
+    tolerated: Volume,
     counters: Option<TopicCounters>,
     /// The number of messages that have left the queue.
     gone: u64,
@@ -78,7 +83,7 @@ impl State {
     ) -> Result<HeaderCounts, RestoreError> {
         *self = self.empty_with_same_limits(IdScope::default());
         let [version] = reader.array("its version")?;
-        if !(VERSION..=VERSION_WITH_DELIVERY_CONTRACT).contains(&version) {
+        if !(VERSION..=VERSION_WITH_DROPPED_MESSAGES).contains(&version) {
             return Err(RestoreError::Version { version });
         }
         if version >= VERSION_WITH_PER_QUEUE_IDS {
@@ -116,6 +121,9 @@ impl State {
             counts.schedules =
                 reader.number(limits::SCHEDULES_MAX as u64, "the number of schedules")?;
         }
+        if version >= VERSION_WITH_DROPPED_MESSAGES {
+            (self.features.dropped, self.dropped.ledger) = (true, read_ledger(reader)?);
+        }
         self.token_last = LeaseToken(reader.number(COUNTER_MAX, "the last token")?);
         counts.sends_since_forgetting = reader.number(COUNTER_MAX, "the latest sends")?;
         counts.queues = reader.number(u64::from(u32::MAX), "the number of queues")?;
@@ -135,11 +143,19 @@ impl State {
         reader.check(is_valid && self.schedules.insert(it), "a schedule is invalid or duplicated")
     }
 
+    fn read_namespace(&self, reader: &mut SnapshotReader<'_>) -> Result<Namespace, RestoreError> {
+        let max = 1 + u64::from(self.features.dropped);
+        let number =
+            if self.features.calls { reader.number(max, "whether it is a topic")? } else { 0 };
+        Ok([Namespace::Queues, Namespace::Topics, Namespace::DroppedQueues][number as usize])
+    }
+
     pub(super) fn read_queue<'a>(
         &self,
         reader: &mut SnapshotReader<'a>,
     ) -> Result<RestoredQueue<'a>, RestoreError> {
-        let is_topic = self.features.calls && reader.value("whether it is a topic")?;
+        let namespace = self.read_namespace(reader)?;
+        let is_topic = namespace == Namespace::Topics;
         let name = reader.text("a queue's name")?;
         let name_bytes_max =
             if is_topic { limits::TOPIC_NAME_BYTES_MAX } else { limits::NAME_BYTES_MAX };
@@ -150,7 +166,7 @@ impl State {
             .id_count()
             .checked_sub(1)
             .map(|last| &self.queues[QueueId(last as u32)])
-            .is_none_or(|last| (last.is_topic(), &*last.name) < (is_topic, name));
+            .is_none_or(|last| (last.namespace(), &*last.name) < (namespace, name));
         reader.check(is_next, "queues are not sorted by name")?;
         let gone = reader.number(COUNTER_MAX, "a queue's total")?;
         let dropped = reader.number(gone, "what a queue dropped")?;
@@ -198,9 +214,15 @@ impl State {
                 (Removals::from_totals(gone, dead_lettered, acknowledged), TopicRouting::default())
             }
         };
+        let tolerated = if self.features.dropped {
+            reader.value("a queue's excess")?
+        } else {
+            Volume::default()
+        };
         Ok(RestoredQueue {
             name,
-            is_topic,
+            namespace,
+            tolerated,
             counters,
             gone,
             dropped,
@@ -216,9 +238,10 @@ impl State {
     /// Adds a queue from the snapshot, and returns its retention limits for the caller to set later, because the
     /// dead-letter queue that they name may not be restored yet.
     pub(super) fn add_restored_queue(&mut self, head: RestoredQueue<'_>) -> Retention {
-        let id = match head.is_topic {
-            true => self.queues.find_or_add_topic(head.name),
-            false => self.find_or_create(head.name),
+        let id = match head.namespace {
+            Namespace::Topics => self.queues.find_or_add_topic(head.name),
+            Namespace::DroppedQueues => self.queues.find_or_add_dropped_queue(head.name),
+            Namespace::Queues => self.find_or_create(head.name),
         };
         if let Some(read) = head.meta {
             self.queues.change_meta(id, |meta| *meta = read);
@@ -229,6 +252,7 @@ impl State {
         (queue.dropped_total, queue.dead_lettered_total) = (head.dropped, head.dead_lettered);
         queue.history = head.history.unwrap_or_default();
         (queue.removals, queue.routing) = (head.removals, head.routing);
+        queue.tolerated = head.tolerated;
         head.counters.into_iter().for_each(|counters| queue.topic_mut().counters = counters);
         let abandoned_at = queue.history.abandoned_at;
         self.queues.set_abandon_timer(id, abandoned_at);
@@ -255,6 +279,9 @@ impl State {
         queue: QueueId,
     ) -> Result<(), RestoreError> {
         reader.check(self.queues[queue].is_valid_tombstone(), "a deleted queue still has state")?;
+        if self.queues[queue].is_dropped_queue() {
+            self.finish_dropped_queue(reader, queue)?;
+        }
         self.schedule_drop(queue);
         let is_own = self.send_keys.restore_scope(self.queues[queue].meta.key_scope, queue);
         reader.check(is_own, "two queues share a deduplication scope")?;
@@ -328,7 +355,8 @@ impl State {
             0 => None,
             _ => Some(self.read_dead_letter(reader, last, extension.role)?),
         };
-        let has_failed = letter.is_some_and(|letter| letter.source().is_some());
+        let has_failed =
+            letter.is_some_and(|letter| letter.source().is_some() || letter.dropped.is_some());
         reader
             .check(has_failed || extension.cause.is_none(), "a dead letter has no source queue")?;
         let slot = match extension.role {
@@ -398,7 +426,7 @@ impl State {
                 before => self.messages[before].next = slot,
             }
         }
-        self.message_count += 1;
+        self.count_restored_message(reader, slot)?;
         self.read_lease_or_delay(reader, slot, flags, last)
     }
 
@@ -527,7 +555,12 @@ impl State {
                 reader.number(self.queues.id_count() as u64, "where a dead letter failed")?;
             source = (ordinal as u32).checked_sub(1).map(QueueId);
         }
-        Ok(DeadLetter::new(place, deliveries, stamp, sent_to).with_source_queue(source))
+        let mut letter =
+            DeadLetter::new(place, deliveries, stamp, sent_to).with_source_queue(source);
+        if self.features.dropped {
+            letter.dropped = reader.value("why a message was dropped")?;
+        }
+        Ok(letter)
     }
 }
 

@@ -168,7 +168,11 @@ impl IncrementalRestore {
             Stage::Ids(first) => {
                 let count = (new.messages.used_slot_count() as u32 - first)
                     .min(PREFETCH_MAX.min(steps_max) as u32);
-                let is_new = new.dedup.insert_restored_ids(&new.messages, first..first + count);
+                let is_new = new.dedup.insert_restored_ids(
+                    &new.messages,
+                    &new.dropped,
+                    first..first + count,
+                );
                 reader.check(is_new, "duplicate message id")?;
                 self.stage = if count > 0 {
                     Stage::Ids(first + count)

@@ -12,10 +12,13 @@ use crate::ids::{LeaseToken, LogIndex, Position};
 use crate::queue::features::Features;
 use crate::queue::protocol::message::Receipt;
 use crate::queue::protocol::settings::Retention;
-use crate::queue::snapshot::format::VERSION_WITH_DELIVERY_CONTRACT;
+use crate::queue::snapshot::format::{
+    VERSION_WITH_DELIVERY_CONTRACT, VERSION_WITH_DROPPED_MESSAGES,
+};
 use crate::queue::state::State;
 use crate::queue::state::calls::QueueDeletionTable;
 use crate::queue::state::catalog::QueueHeader;
+use crate::queue::state::meta::SortKey;
 use crate::queue::state::schedules::Schedule;
 use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable, Expiry};
 use crate::queue::store::extension::CopyOf;
@@ -69,7 +72,7 @@ fn put_if_changed(flag: u8, value: u32, last: &mut u32, flags: &mut u8, out: &mu
 impl QueueHeader {
     fn write(&self, features: Features, out: &mut Vec<u8>) {
         if features.calls {
-            encoding::encode_into(&self.is_topic, out);
+            out.push(self.namespace as u8);
         }
         encoding::encode_into(&&*self.name, out);
         [self.gone, self.dropped, self.dead_lettered]
@@ -90,6 +93,9 @@ impl QueueHeader {
         self.topic.iter().for_each(|(counters, _)| encoding::encode_into(counters, out));
         if features.contract {
             encoding::encode_into(&(self.removals, self.routing), out);
+        }
+        if features.dropped {
+            encoding::encode_into(&self.tolerated, out);
         }
     }
 }
@@ -140,13 +146,13 @@ pub(crate) struct SnapshotWriter {
     subscriptions: u64,
     /// The schedules that are still to be written.
     schedules: Vec<Arc<Schedule>>,
-    /// The encoded fields that level 9 adds to the header.
+    /// The encoded fields that levels 9 and 10 add to the header.
     contract_fields: Option<Vec<u8>>,
     /// The publications that are written as gone; see `State::publications_of_purged_copies`.
     purged_publications: BTreeSet<Slot>,
     headers: Vec<QueueHeader>,
     /// The queues, and then the topics, that are not in `by_name` yet.
-    sorting: BTreeMap<(bool, Arc<str>), QueueId>,
+    sorting: BTreeMap<SortKey, QueueId>,
     /// The ids of the queues in the order of their names.
     by_name: Vec<QueueId>,
     /// Each queue's index in name order. The snapshot uses it instead of the queue id, which may differ between
@@ -197,7 +203,10 @@ impl SnapshotWriter {
             features: state.features,
             token_last: state.token_last,
             sends_since_forgetting: state.dedup.sends_since_forgetting,
-            used: state.message_count + state.retained_removed_id_count() + publications,
+            used: state.message_count
+                + state.dropped.unremembered
+                + state.retained_removed_id_count()
+                + publications,
             headers: Vec::with_capacity(state.queues.id_count()),
             sorting: BTreeMap::new(),
             by_name: Vec::new(),
@@ -209,7 +218,12 @@ impl SnapshotWriter {
             schedules: state.schedules.iter().cloned().collect(),
             contract_fields: state.features.contract.then(|| {
                 let schedules = (state.schedules.counters, state.schedules.iter().len() as u64);
-                encoding::encode(&(state.outage, &state.losses, &state.definitions, schedules))
+                let mut fields =
+                    encoding::encode(&(state.outage, &state.losses, &state.definitions, schedules));
+                if state.features.dropped {
+                    encoding::encode_into(&state.dropped.ledger, &mut fields);
+                }
+                fields
             }),
             purged_publications,
             ordinals: vec![0; state.queues.id_count()],
@@ -243,7 +257,7 @@ impl SnapshotWriter {
                 // A free id has no name.
                 if !header.name.is_empty() {
                     self.sorting.insert(
-                        (header.is_topic, header.name.clone()),
+                        (header.namespace, header.name.clone()),
                         QueueId(self.headers.len() as u32),
                     );
                 }
@@ -296,6 +310,7 @@ impl SnapshotWriter {
             None => out.push(VERSION),
             Some(PerQueueIdParams { secret, since }) => {
                 out.push(match self.features {
+                    Features { dropped: true, .. } => VERSION_WITH_DROPPED_MESSAGES,
                     Features { contract: true, .. } => VERSION_WITH_DELIVERY_CONTRACT,
                     Features { calls: true, .. } => VERSION_WITH_IDEMPOTENT_CALLS,
                     Features { operations: true, .. } => VERSION_WITH_OPERATIONS,
@@ -596,6 +611,9 @@ impl SnapshotWriter {
                     letter.source().map_or(0, |it| u64::from(self.ordinals[it.index()]) + 1),
                     out,
                 );
+            }
+            if self.features.dropped {
+                encoding::encode_into(&letter.dropped, out);
             }
         }
         if let Some(Position { index, offset }) =

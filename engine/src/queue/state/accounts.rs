@@ -87,7 +87,7 @@ fn lease_bytes(queue: &Queue) -> u64 {
 /// The bytes of state that a queue uses, excluding its tags, attributes and deduplication keys.
 #[inline]
 fn base_state_bytes(queue: &Queue) -> u64 {
-    if queue.meta.is_deleted {
+    if queue.meta.is_deleted || queue.is_dropped_queue() {
         return 0;
     }
     weight::QUEUE_OVERHEAD_BYTES
@@ -178,6 +178,7 @@ impl StateSizeAccounting {
         // `returned` estimates how many available messages came back from a lease or delay. Only receives decrement it,
         // so cap it here to account for messages removed in other ways.
         queue.history.returned = queue.history.returned.min(queue.available);
+        queue.cap_tolerated();
         if id.index() >= self.by_id.len() {
             self.by_id.resize_with(id.index() + 1, QueueAccounting::default);
         }
@@ -254,7 +255,7 @@ impl StateSizeAccounting {
             );
             let place = (size_class(account.bytes_including_keys()), queue.sort_key());
             let is_ranked = self.by_size.get(&place) == Some(&id);
-            assert!(is_ranked != queue.meta.is_deleted, "the_largest_queue_is_known");
+            assert!(is_ranked == (bytes > 0), "the_largest_queue_is_known");
             sum += bytes;
             ranked += usize::from(is_ranked);
         }

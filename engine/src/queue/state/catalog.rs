@@ -9,7 +9,7 @@ mod frozen;
 
 pub(crate) use frozen::QueueHeader;
 
-use super::meta::{QueueMeta, Timer};
+use super::meta::{Namespace, QueueMeta, Timer};
 use super::queue::{Queue, QueueKind, watch_key};
 use crate::hlc::Hlc;
 use crate::limits::{self, bounds::FREED_PER_STEP_MAX};
@@ -56,6 +56,9 @@ pub(crate) struct Catalog {
     topics_by_name: BTreeMap<Arc<str>, QueueId>,
     /// The topics that exist.
     topics: BTreeMap<Arc<str>, QueueId>,
+    /// The same two for dropped queues.
+    dropped_by_name: BTreeMap<Arc<str>, QueueId>,
+    dropped: BTreeMap<Arc<str>, QueueId>,
     /// The queue of the latest send, cached so that lookups can try it first. Never a deleted queue, nor a topic.
     last: QueueId,
     free: BTreeSet<QueueId>,
@@ -71,7 +74,7 @@ pub(crate) struct Catalog {
     expiry_destinations: BTreeSet<(String, QueueId)>,
     /// The named destinations of running redrives, each with the queue that the messages come from.
     destinations: BTreeSet<(String, QueueId)>,
-    /// The number of queues that have a byte quota (`quota_bytes`).
+    /// The number of queues that have a memory quota, or reject sends at their size limit.
     shares: u64,
     /// The last serial number issued, as a settings revision or as a redrive id.
     pub(crate) serial_last: u64,
@@ -234,12 +237,25 @@ impl Catalog {
         &self,
         after: Option<QueueId>,
     ) -> impl Iterator<Item = QueueId> {
-        let name = after.map(|id| &*self[id].name);
-        let is_past_queues = after.is_some_and(|id| self[id].is_topic());
-        let queues = self.by_name.range::<str, _>(name_range_after(name));
-        let topics =
-            self.topics_by_name.range::<str, _>(name_range_after(name.filter(|_| is_past_queues)));
-        queues.take_while(move |_| !is_past_queues).chain(topics).map(|(_, id)| *id)
+        let after = after.map(|id| (self[id].namespace(), &*self[id].name));
+        let all = [Namespace::Queues, Namespace::Topics, Namespace::DroppedQueues].into_iter();
+        all.filter(move |it| after.is_none_or(|after| after.0 <= *it)).flat_map(move |namespace| {
+            let name = after.filter(|after| after.0 == namespace).map(|after| after.1);
+            self.names(namespace).range::<str, _>(name_range_after(name)).map(|(_, id)| *id)
+        })
+    }
+
+    fn names(&self, namespace: Namespace) -> &BTreeMap<Arc<str>, QueueId> {
+        match namespace {
+            Namespace::Queues => &self.by_name,
+            Namespace::Topics => &self.topics_by_name,
+            Namespace::DroppedQueues => &self.dropped_by_name,
+        }
+    }
+
+    /// The hidden queue with what the queue of this name has dropped.
+    pub(crate) fn find_dropped_queue(&self, name: &str) -> Option<QueueId> {
+        self.dropped.get(name).copied()
     }
 
     /// The existing queues whose names are greater than `after`, in the order of their names.
@@ -308,6 +324,16 @@ impl Catalog {
         })
     }
 
+    /// Like [`find_or_add_topic`](Self::find_or_add_topic), for a dropped queue.
+    pub(crate) fn find_or_add_dropped_queue(&mut self, name: &str) -> QueueId {
+        self.dropped_by_name.get(name).copied().unwrap_or_else(|| {
+            let id =
+                self.put(Queue::dropped_tombstone(name.into(), self.scope.mask_for_queue(name)));
+            self.dropped_by_name.insert(self[id].name.clone(), id);
+            id
+        })
+    }
+
     fn put(&mut self, queue: Queue) -> QueueId {
         let end = QueueId(u32::try_from(self.list.len()).expect("fewer than 2^32 queues"));
         let id = self.free.pop_first().unwrap_or(end);
@@ -330,6 +356,7 @@ impl Catalog {
             QueueKind::Ordinary => &mut self.listed,
             QueueKind::ReorderBuffer => &mut self.buffers,
             QueueKind::Topic => &mut self.topics,
+            QueueKind::Dropped => &mut self.dropped,
         };
         let Queue { name, kind, meta, groups, topic, .. } = queue;
         let destination = |meta: &QueueMeta| Some((meta.running_redrive()?.to.clone()?, id));
@@ -337,14 +364,14 @@ impl Catalog {
         if let Some(destination) = destination(meta) {
             self.destinations.remove(&destination);
         }
-        self.shares -= u64::from(meta.quota_bytes().is_some());
+        self.shares -= u64::from(meta.may_refuse());
         let expired_to = |meta: &QueueMeta| Some((String::from(meta.expired_to()?), id));
         if let Some(before) = expired_to(meta) {
             self.expiry_destinations.remove(&before);
         }
         change(meta);
         self.expiry_destinations.extend(expired_to(meta));
-        self.shares += u64::from(meta.quota_bytes().is_some());
+        self.shares += u64::from(meta.may_refuse());
         self.destinations.extend(destination(meta));
         if meta.is_deleted != was_deleted {
             match meta.is_deleted {
@@ -389,10 +416,14 @@ impl Catalog {
         if queue.woken > 0 {
             self.woken.retain(|woken| *woken != id);
         }
-        let (references, purged) = (queue.references, queue.purged);
-        let tombstone = if queue.is_topic() { Queue::topic_tombstone } else { Queue::tombstone };
+        let kept = (queue.references, queue.weak_references, queue.purged);
+        let tombstone = match queue.namespace() {
+            Namespace::Queues => Queue::tombstone,
+            Namespace::Topics => Queue::topic_tombstone,
+            Namespace::DroppedQueues => Queue::dropped_tombstone,
+        };
         *queue = tombstone(queue.name.clone(), queue.mask);
-        (queue.references, queue.purged) = (references, purged);
+        (queue.references, queue.weak_references, queue.purged) = kept;
         self.unreferenced.push(id);
     }
 
@@ -548,6 +579,8 @@ impl Catalog {
             if !queue.is_referenced() && queue.meta.is_deleted && self.free.insert(id) {
                 if queue.is_topic() {
                     self.topics_by_name.remove(&queue.name);
+                } else if queue.is_dropped_queue() {
+                    self.dropped_by_name.remove(&queue.name);
                 } else {
                     self.by_name.remove(&queue.name);
                     let found = self.by_key.find_entry(queue.key, |other| *other == id);
@@ -578,6 +611,8 @@ impl Catalog {
         garbage.add(self.buffers);
         garbage.add(self.topics_by_name);
         garbage.add(self.topics);
+        garbage.add(self.dropped_by_name);
+        garbage.add(self.dropped);
         garbage.add(self.abandonments);
         garbage.add(self.destinations);
         garbage.add(self.expiry_destinations);
@@ -590,7 +625,7 @@ impl Catalog {
     /// Checks the names, id masks, timers and references of all queues. `references` counts the dead letters that refer
     /// to each queue.
     pub(crate) fn check_invariants(&self, mut references: Vec<u64>) {
-        let named = self.by_name.len() + self.topics_by_name.len();
+        let named = self.by_name.len() + self.topics_by_name.len() + self.dropped_by_name.len();
         assert!(self.list.len() == named + self.free.len(), "each_queue_has_one_name");
         let has_mask = |queue: &Queue| match queue.is_topic() {
             true => queue.mask == self.scope.mask_for_topic(&queue.name),
@@ -602,9 +637,9 @@ impl Catalog {
         let (mut listed, mut timed) = (0, 0);
         for id in self.ids_by_name_after(None) {
             let queue = &self[id];
-            let found = match queue.is_topic() {
-                true => self.topics_by_name.get(&queue.name).copied(),
-                false => self.find_including_deleted(&queue.name),
+            let found = match queue.namespace() {
+                Namespace::Queues => self.find_including_deleted(&queue.name),
+                other => self.names(other).get(&queue.name).copied(),
             };
             assert!(found == Some(id), "each_queue_has_one_name");
             let timer = queue.history.abandoned_at.map(|at| (at, queue.meta.revision, id));
@@ -629,7 +664,10 @@ impl Catalog {
         assert!(timed == timers, "timers_are_set");
         assert!(listed == self.visible_queue_count(), "counts_agree");
         let existing = self.ids_by_name_after(None).filter(|id| !self[*id].meta.is_deleted);
-        let visible = self.visible_queues_after(None, true).chain(self.topics_after(None));
+        let visible = self
+            .visible_queues_after(None, true)
+            .chain(self.topics_after(None))
+            .chain(self.dropped.values().copied());
         assert!(existing.eq(visible), "each_queue_has_one_name");
     }
 }

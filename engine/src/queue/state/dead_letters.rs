@@ -1,7 +1,7 @@
 //! Finds dead letters by id in their current queue, and counts their references to the queues that they came from.
 //!
 //! A dead letter keeps its dedup key, so that a retried send is still a duplicate. Several in one queue may share an
-//! id. Dead letters sent before message ids were scoped per queue are not in this index.
+//! id. Dead letters sent before message ids were scoped per queue are not in this index, nor are dropped messages.
 //! Next: `verbs::settle` for how a message becomes a dead letter.
 
 use super::catalog::Catalog;
@@ -25,15 +25,26 @@ fn dedup_key_in_queue(
     queues[queue].mask.key_for_id(queues[sent_to].mask.id(messages.key(slot)))
 }
 
+fn referenced_queues(messages: &Messages, slot: Slot) -> impl Iterator<Item = QueueId> {
+    messages.dead_letter_source(slot).into_iter().chain(messages.dead_letter_original_queue(slot))
+}
+
+fn is_indexed(messages: &Messages, queues: &Catalog, slot: Slot, queue: QueueId) -> bool {
+    messages.dead_letter_original_queue(slot).is_some() && !queues[queue].is_dropped_queue()
+}
+
 impl DeadLetterIndex {
     /// Adds a dead letter that has just entered its queue.
     pub(crate) fn insert(&mut self, messages: &Messages, queues: &mut Catalog, slot: Slot) {
-        messages
-            .dead_letter_source(slot)
-            .into_iter()
-            .for_each(|source| queues.increment_ref_count(source));
-        let Some(sent_to) = messages.dead_letter_original_queue(slot) else { return };
-        queues.increment_ref_count(sent_to);
+        let queue = messages[slot].queue;
+        for id in referenced_queues(messages, slot) {
+            let is_weak = id == queue || queues[queue].is_dropped_queue();
+            queues[id].weak_references += u64::from(is_weak);
+            queues.increment_ref_count(id);
+        }
+        if !is_indexed(messages, queues, slot, queue) {
+            return;
+        }
         let hash_of =
             |slot: &Slot| dedup_key_in_queue(messages, queues, *slot, messages[*slot].queue).hash();
         self.0.insert(hash_of(&slot), slot, hash_of);
@@ -47,14 +58,19 @@ impl DeadLetterIndex {
         slot: Slot,
         queue: QueueId,
     ) {
-        messages.dead_letter_source(slot).into_iter().for_each(|source| queues.release(source));
-        let Some(sent_to) = messages.dead_letter_original_queue(slot) else { return };
+        for id in referenced_queues(messages, slot) {
+            let is_weak = id == queue || queues[queue].is_dropped_queue();
+            queues[id].weak_references -= u64::from(is_weak);
+            queues.release(id);
+        }
+        if !is_indexed(messages, queues, slot, queue) {
+            return;
+        }
         let found =
             self.0.find_entry(dedup_key_in_queue(messages, queues, slot, queue).hash(), |other| {
                 *other == slot
             });
         found.expect("each dead letter is in the table").remove();
-        queues.release(sent_to);
     }
 
     /// The dead letters whose id has this key in their own queue, in any order.

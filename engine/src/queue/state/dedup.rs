@@ -3,8 +3,10 @@
 //! Owns the table from keys to messages, and the expiry of ids. An id is known while its message is in a queue, and for
 //! at least the dedup window after its send unless it is transient. Below level 8, if too many ids of removed messages
 //! are remembered, the oldest are forgotten early. Never iterates the table; its hash is the same on every node.
+//! A dropped message stays in the table, through which compaction finds it, but holds its id only for the window.
 //! Next: `store::key` for how keys are derived, `verbs::send` for the caller.
 
+use super::dropped::Dropped;
 use crate::agreement::ReplicatedSettings;
 use crate::hlc::Hlc;
 use crate::limits::PREFETCH_MAX;
@@ -74,9 +76,26 @@ impl Dedup {
         Self::new(self.window_millis, self.gone_max)
     }
 
-    /// The message with this key, whether it is still queued or only its id is remembered.
-    pub(crate) fn find(&self, messages: &Messages, key: MessageKey) -> Option<Slot> {
-        self.table.candidates(key.hash()).copied().find(|it| messages.find_key(*it) == Some(key))
+    /// The messages with this key, queued or only remembered. All but at most one have released it in a drop.
+    pub(crate) fn find_all<'a>(
+        &'a self,
+        messages: &'a Messages,
+        key: MessageKey,
+    ) -> impl Iterator<Item = Slot> {
+        self.table
+            .candidates(key.hash())
+            .copied()
+            .filter(move |it| messages.find_key(*it) == Some(key))
+    }
+
+    /// The message that holds this key.
+    pub(crate) fn find(
+        &self,
+        messages: &Messages,
+        dropped: &Dropped,
+        key: MessageKey,
+    ) -> Option<Slot> {
+        self.find_all(messages, key).find(|it| !dropped.has_released_id(messages, *it))
     }
 
     /// Prefetches into the CPU cache what the lookups of up to [`PREFETCH_MAX`] hashes will read: their buckets, and
@@ -96,8 +115,15 @@ impl Dedup {
     /// The table entry for a key. A caller that inserts must either [`add_to_window`](Self::add_to_window) the key or
     /// [`remove`](Self::remove) it later.
     #[inline]
-    pub(crate) fn entry(&mut self, messages: &Messages, key: MessageKey) -> Entry<'_, Slot> {
-        let is_it = |slot: &Slot| messages.find_key(*slot) == Some(key);
+    pub(crate) fn entry(
+        &mut self,
+        messages: &Messages,
+        dropped: &Dropped,
+        key: MessageKey,
+    ) -> Entry<'_, Slot> {
+        let is_it = |slot: &Slot| {
+            messages.find_key(*slot) == Some(key) && !dropped.has_released_id(messages, *slot)
+        };
         self.table.entry(key.hash(), is_it, hasher(messages))
     }
 
@@ -105,6 +131,7 @@ impl Dedup {
     pub(crate) fn insert_restored_ids(
         &mut self,
         messages: &Messages,
+        dropped: &Dropped,
         numbers: Range<Slot>,
     ) -> bool {
         let key = |slot| messages.key(slot);
@@ -112,7 +139,9 @@ impl Dedup {
         hashes.iter_mut().zip(numbers.clone()).for_each(|(hash, slot)| *hash = key(slot).hash());
         self.table.prefetch(&hashes[..numbers.len()]);
         numbers.into_iter().filter(|slot| messages.copy_of(*slot).is_none()).all(|slot| {
-            let Entry::Vacant(vacant) = self.entry(messages, key(slot)) else { return false };
+            let Entry::Vacant(vacant) = self.entry(messages, dropped, key(slot)) else {
+                return false;
+            };
             vacant.insert(slot);
             true
         })

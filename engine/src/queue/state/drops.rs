@@ -8,8 +8,9 @@ use crate::hlc::Hlc;
 use crate::ids::Position;
 use crate::limits::bounds::DROPS_PER_ENTRY_MAX;
 use crate::queue::store::garbage::Garbage;
-use crate::queue::store::message::QueueId;
+use crate::queue::store::message::{QueueId, Slot};
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 
 /// When the oldest available message of a queue is to be dropped, and its queue position as a tie-breaker.
 pub(crate) type DropDeadline = (Hlc, Position);
@@ -23,11 +24,18 @@ pub(crate) struct DropSchedule {
     pub(crate) budget: u32,
     /// After expiry was suspended: the queues from this id on may be due earlier than they are scheduled.
     pub(crate) outdated_from: Option<usize>,
+    /// The messages of the current command that are larger than their queue's byte limit.
+    pub(crate) oversized: Vec<Slot>,
 }
 
 impl DropSchedule {
     pub(crate) fn new() -> Self {
-        Self { due: BTreeMap::new(), budget: DROPS_PER_ENTRY_MAX.get(), outdated_from: None }
+        Self {
+            due: BTreeMap::new(),
+            budget: DROPS_PER_ENTRY_MAX.get(),
+            outdated_from: None,
+            oversized: Vec::new(),
+        }
     }
 
     pub(crate) fn discard(self, garbage: &mut Garbage) {

@@ -5,7 +5,7 @@ use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position};
 use crate::queue::protocol::failure::Backoff;
 use crate::queue::protocol::outcome::{Redrive, RedriveSkippedMessages, RedriveState};
-use crate::queue::protocol::settings::{QueueSettings, Retention, Setting};
+use crate::queue::protocol::settings::{Overflow, QueueSettings, Retention, Setting};
 use crate::queue::store::message::QueueId;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -14,8 +14,16 @@ use bincode::{Decode, Encode};
 /// A queue's timer: its deadline, a serial number that breaks ties identically on every node, and the queue's id.
 pub(crate) type Timer = (Hlc, u64, QueueId);
 
-/// Orders queues and topics identically on every member: whether it is a topic, and its name.
-pub(crate) type SortKey = (bool, Arc<str>);
+/// Orders queues and topics identically on every member: by namespace, then by name.
+pub(crate) type SortKey = (Namespace, Arc<str>);
+
+/// Where a name in the catalog is unique. Part of the snapshot format.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Namespace {
+    Queues,
+    Topics,
+    DroppedQueues,
+}
 
 /// A queue's timestamps, settings and timers. Part of the snapshot format, and cheap to copy when a snapshot begins.
 #[derive(Clone, PartialEq, Default, Debug, Encode, Decode)]
@@ -46,7 +54,8 @@ pub(crate) struct QueueHistory {
     pub(crate) redriven: LogIndex,
     /// The log index up to which a purge has invalidated the queue's deduplication keys.
     pub(crate) keys_purged: LogIndex,
-    /// The time and log position at which the queue was last resumed after a pause.
+    /// The time and log position at which the queue was last resumed after a pause. In a dropped queue: when
+    /// its retention began anew after a clock jump.
     pub(crate) resumed: (Hlc, Position),
     /// The messages that the queue's recent redrives skipped, newest redrive first.
     pub(crate) skipped: Vec<RedriveSkippedMessages>,
@@ -100,6 +109,19 @@ impl QueueMeta {
 
     pub(crate) fn copy_delay_millis(&self) -> u64 {
         self.settings.as_ref().map_or(0, |settings| settings.copy_delay_millis)
+    }
+
+    pub(crate) fn keep_dropped_millis(&self) -> Option<u64> {
+        self.settings.as_ref()?.keep_dropped_millis
+    }
+
+    pub(crate) fn rejects_overflow(&self) -> bool {
+        self.settings.as_ref().is_some_and(|it| it.overflow == Overflow::Reject)
+    }
+
+    /// Whether the queue has a limit of its own at which sends are refused.
+    pub(crate) fn may_refuse(&self) -> bool {
+        self.quota_bytes().is_some() || self.rejects_overflow()
     }
 
     pub(crate) fn backoff(&self) -> Option<Backoff> {

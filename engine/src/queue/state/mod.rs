@@ -9,6 +9,7 @@ mod cursor;
 pub(crate) mod dead_letters;
 pub(crate) mod dedup;
 pub(crate) mod detached;
+pub(crate) mod dropped;
 pub(crate) mod drops;
 pub(crate) mod groups;
 pub(crate) mod leases;
@@ -27,12 +28,12 @@ mod urgency;
 use super::features::Features;
 use super::store::extension::Sharing;
 use super::store::garbage::Garbage;
-use super::store::key::IdScope;
+use super::store::key::{IdScope, MessageIdMask};
 use super::store::message::{QueueId, QueuedMessage, Slot};
 use super::store::messages::Messages;
 use super::store::slab::StateVersion;
 use crate::hlc::Hlc;
-use crate::ids::{LeaseToken, LogIndex, Position};
+use crate::ids::{LeaseToken, LogIndex, MessageId, Position};
 use crate::queue::protocol::definitions::AppliedDefinitions;
 use crate::timekeeping::Timeline;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -50,6 +51,7 @@ pub(crate) struct State {
     pub(crate) subscriptions: subscriptions::Subscriptions,
     pub(crate) schedules: schedules::Schedules,
     pub(crate) drops: drops::DropSchedule,
+    pub(crate) dropped: dropped::Dropped,
     pub(crate) accounts: accounts::StateSizeAccounting,
     pub(crate) quotas: quotas::Quotas,
     pub(crate) outage: outage::Outage,
@@ -74,6 +76,7 @@ pub(crate) struct State {
     /// `groups`.
     pub(crate) turn_last: u64,
     pub(crate) token_last: LeaseToken,
+    /// The messages in queues and topics, without dropped ones.
     pub(crate) message_count: u64,
     /// The number of publications whose ids are outside the dedup window. It may differ between members, as some may have
     /// only purged copies.
@@ -104,6 +107,7 @@ impl State {
             subscriptions: subscriptions::Subscriptions::default(),
             schedules: schedules::Schedules::default(),
             drops: drops::DropSchedule::new(),
+            dropped: dropped::Dropped::default(),
             accounts: accounts::StateSizeAccounting::default(),
             quotas: quotas::Quotas::NONE,
             outage: outage::Outage::default(),
@@ -144,14 +148,16 @@ impl State {
         self.subscriptions.discard(garbage);
         self.schedules.discard(garbage);
         self.drops.discard(garbage);
+        self.dropped.discard(garbage);
         garbage.append(self.garbage);
         self.queues.discard(garbage)
     }
 
-    /// The number of remembered ids whose messages are in no queue: removed messages, and publications.
+    /// The number of remembered ids whose messages are in no queue: removed and dropped messages, and publications.
     #[inline]
     pub(crate) fn retained_removed_id_count(&self) -> u64 {
-        let unremembered = self.detached.unremembered + self.unremembered_publications;
+        let unremembered =
+            self.detached.unremembered + self.dropped.unremembered + self.unremembered_publications;
         self.messages.used_slot_count() - self.message_count - unremembered
     }
 
@@ -188,6 +194,14 @@ impl State {
     #[inline]
     pub(crate) fn is_in_queue(&self, slot: Slot, queue: Option<QueueId>) -> bool {
         Some(self.messages[slot].queue) == queue && !self.is_detached(slot)
+    }
+
+    /// The id of a message that has moved from another queue.
+    pub(crate) fn id_of_dead_letter(&self, slot: Slot) -> MessageId {
+        let sent_to = self.messages.dead_letter_original_queue(slot);
+        sent_to
+            .map_or(MessageIdMask::IDENTITY, |it| self.queues[it].mask)
+            .id(self.messages.key(slot))
     }
 
     /// The queue that a message was originally sent to; `None` if it was sent before message ids were scoped per queue.

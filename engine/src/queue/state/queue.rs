@@ -6,11 +6,14 @@
 //! Next: `leases` for when messages return, `verbs::settle` for messages from another queue.
 
 mod invariants;
+mod size_limit;
+
+pub(crate) use size_limit::Volume;
 
 use super::cursor::{Cursor, MessageFilter};
 use super::drops::DropDeadline;
 use super::groups::{GroupMemberKey, Groups};
-use super::meta::{QueueHistory, QueueMeta, SortKey, Timer};
+use super::meta::{Namespace, QueueHistory, QueueMeta, SortKey, Timer};
 use super::subscribers::Topic;
 use super::urgency::{KeptIndexes, UrgencyIndex};
 use crate::hlc::Hlc;
@@ -27,6 +30,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use core::ops::Bound;
+use size_limit::is_scheduled;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// One in this many messages is in the browse index.
@@ -61,6 +65,8 @@ pub(crate) enum QueueKind {
     ReorderBuffer,
     /// Its messages are those that it retains.
     Topic,
+    /// Its messages are those that the queue of the same name has dropped.
+    Dropped,
 }
 
 /// A queue's messages that were purged and are not freed yet; see `detached`.
@@ -110,6 +116,10 @@ pub(crate) struct Queue {
     pub(crate) held_bytes: u64,
     pub(crate) leased: u64,
     pub(crate) delayed: u64,
+    /// The delayed messages that this queue has never delivered.
+    pub(crate) scheduled: Volume,
+    /// By how much stored messages have taken the queue beyond its size limits; see `size_limit`.
+    pub(crate) tolerated: Volume,
     /// The number of queued messages whose ids are outside the dedup window.
     pub(crate) unremembered: u64,
     pub(crate) purged: PurgedMessages,
@@ -135,6 +145,8 @@ pub(crate) struct Queue {
     pub(crate) groups: Option<Box<Groups>>,
     /// The number of other queues and dead letters that refer to this queue's id; see `catalog`.
     pub(crate) references: u64,
+    /// Those from its own messages and from dropped ones, which do not put it in use.
+    pub(crate) weak_references: u64,
     pub(crate) meta: QueueMeta,
     pub(crate) history: QueueHistory,
     pub(crate) urgency: UrgencyIndex,
@@ -163,12 +175,28 @@ impl Queue {
         Self { key: !watch_key(&name), kind: QueueKind::Topic, ..Self::tombstone(name, mask) }
     }
 
+    pub(crate) fn dropped_tombstone(name: Arc<str>, mask: MessageIdMask) -> Self {
+        Self { kind: QueueKind::Dropped, ..Self::tombstone(name, mask) }
+    }
+
+    pub(crate) fn is_dropped_queue(&self) -> bool {
+        self.kind == QueueKind::Dropped
+    }
+
+    pub(crate) fn namespace(&self) -> Namespace {
+        match self.kind {
+            QueueKind::Ordinary | QueueKind::ReorderBuffer => Namespace::Queues,
+            QueueKind::Topic => Namespace::Topics,
+            QueueKind::Dropped => Namespace::DroppedQueues,
+        }
+    }
+
     pub(crate) fn is_topic(&self) -> bool {
         self.kind == QueueKind::Topic
     }
 
     pub(crate) fn sort_key(&self) -> SortKey {
-        (self.is_topic(), self.name.clone())
+        (self.namespace(), self.name.clone())
     }
 
     pub(crate) fn topic(&self) -> &Topic {
@@ -238,6 +266,13 @@ impl Queue {
     pub(crate) fn set_retention(&mut self, retention: Retention, dead_letter: Option<QueueId>) {
         let Retention { max_age_millis, max_bytes, max_messages, .. } = retention;
         self.drops_excess = max_age_millis.or(max_bytes).or(max_messages).is_some();
+        let is_lower =
+            |new: Option<u64>, old: Option<u64>| new.zip(old).is_some_and(|it| it.0 < it.1);
+        if is_lower(max_messages, self.retention.max_messages)
+            || is_lower(max_bytes, self.retention.max_bytes)
+        {
+            self.tolerated = Volume::default();
+        }
         self.retention = retention;
         self.dead_letter = dead_letter;
     }
@@ -321,6 +356,9 @@ impl Queue {
                 self.unhide(messages, slot);
                 self.bytes += u64::from(message.len);
             }
+            if is_scheduled(message) {
+                self.scheduled.add(message.len);
+            }
             *self.count_mut(state) += 1;
         }
         self.unremembered += u64::from(!message.is_in_dedup_window());
@@ -374,7 +412,7 @@ impl Queue {
         (self.first, self.last, self.is_index_due) = (NO_SLOT, NO_SLOT, false);
         (self.available, self.leased, self.delayed, self.bytes, self.unremembered) =
             (0, 0, 0, 0, 0);
-        self.held_bytes = 0;
+        (self.held_bytes, self.scheduled) = (0, Volume::default());
         self.sent_total -= kept.len() as u64;
         for &slot in kept {
             messages.work.charge(1);
@@ -434,13 +472,6 @@ impl Queue {
         self.kind == QueueKind::ReorderBuffer
     }
 
-    /// Whether the available messages exceed a limit of count or size.
-    pub(crate) fn is_over_limit(&self) -> bool {
-        let is_over = |max: Option<u64>, has: u64| max.is_some_and(|max| has > max);
-        is_over(self.retention.max_messages, self.available)
-            || is_over(self.retention.max_bytes, self.bytes)
-    }
-
     /// Changes the state of a message that is hidden from receives, and the counters with it.
     #[inline]
     pub(crate) fn set_state(&mut self, message: &mut QueuedMessage, state: MessageState) {
@@ -452,7 +483,13 @@ impl Queue {
         if state == MessageState::Available {
             self.bytes += u64::from(message.len);
         }
+        if is_scheduled(message) {
+            self.scheduled.subtract(message.len);
+        }
         message.set_state(state);
+        if is_scheduled(message) {
+            self.scheduled.add(message.len);
+        }
     }
 
     /// The oldest available message.
@@ -557,6 +594,10 @@ impl Queue {
             MessageState::Available => {
                 self.available -= 1;
                 self.bytes -= u64::from(message.len);
+            }
+            MessageState::Delayed if is_scheduled(message) => {
+                self.delayed -= 1;
+                self.scheduled.subtract(message.len);
             }
             state => *self.count_mut(state) -= 1,
         }

@@ -5,6 +5,7 @@ use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};
 use crate::queue::features::Features;
+use crate::queue::protocol::dropped::DropCause;
 use crate::state_machine::{RestoreError, SnapshotReader};
 use alloc::vec::Vec;
 
@@ -78,7 +79,7 @@ pub(crate) struct QueuedMessage {
 
 /// How a message reached its current queue, if not by its own send: as a dead letter, by a redrive, out of a reorder
 /// buffer, or as a copy from a topic.
-#[derive(Clone, Copy, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Default, Debug)]
 pub(crate) struct DeadLetter {
     /// With `place_offset`, the dead letter's position in its current queue; see `verbs::settle`.
     place_index: LogIndex,
@@ -92,6 +93,8 @@ pub(crate) struct DeadLetter {
     source: QueueId,
     /// The log time at which the message moved to its current queue.
     pub(crate) stamp: Hlc,
+    /// Why the message was last dropped. It stays set after a restore, since the id stays released.
+    pub(crate) dropped: Option<DropCause>,
 }
 
 impl DeadLetter {
@@ -103,7 +106,15 @@ impl DeadLetter {
     ) -> Self {
         let Position { index: place_index, offset: place_offset } = place;
         let sent_to = sent_to.unwrap_or(QueueId::NONE);
-        Self { place_index, place_offset, deliveries, sent_to, source: QueueId::NONE, stamp }
+        Self {
+            place_index,
+            place_offset,
+            deliveries,
+            sent_to,
+            source: QueueId::NONE,
+            stamp,
+            dropped: None,
+        }
     }
 
     pub(crate) fn with_source_queue(self, source: Option<QueueId>) -> Self {
@@ -123,7 +134,7 @@ impl DeadLetter {
     }
 }
 
-const _: () = assert!(size_of::<QueuedMessage>() == 20 && size_of::<DeadLetter>() == 32);
+const _: () = assert!(size_of::<QueuedMessage>() == 20 && size_of::<DeadLetter>() == 40);
 
 const ATTEMPTS_SHIFT: u32 = 6;
 /// The count of attempts saturates here.
@@ -215,8 +226,7 @@ impl QueuedMessage {
     }
 }
 
-/// Optional fields of a message; zero means unset. They are allocated for a whole chunk of messages, at 56 bytes each,
-/// as soon as one message in the chunk needs them.
+/// Optional fields of a message; zero means unset. They take 56 bytes, in a sparse column.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct OptionalMessageFields {
     pub(crate) group: u64,

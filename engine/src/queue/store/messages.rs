@@ -17,17 +17,22 @@
 //! A relocated body costs 8 more bytes, allocated for its whole chunk of 1,024 messages.
 
 mod copies;
+mod frozen;
+
+pub(crate) use frozen::MessageMetadata;
 
 use super::entries::LogEntryInfo;
 use super::extension::{Sharing, Urgency};
 use super::garbage::Garbage;
 use super::key::MessageKey;
 use super::message::{
-    DeadLetter, MessageState, OptionalMessageFields, QueueId, QueuedMessage, Slot,
+    DeadLetter, MessageState, NO_SLOT, OptionalMessageFields, QueueId, QueuedMessage, Slot,
 };
-use super::slab::{CHUNK_LEN, Column, SlotAllocator, StateVersion, chunk_of};
+use super::slab::sparse::{SPARSE_LEN_MAX, SparseColumn};
+use super::slab::{Column, SlotAllocator, StateVersion, chunk_of};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, Term, term_in_runs};
+use crate::queue::protocol::dropped::DropCause;
 use crate::queue::protocol::failure::FailureCause;
 use crate::queue::protocol::message::Receipt;
 use crate::queue::store::extension::Pending;
@@ -37,7 +42,7 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::ops::{Index, IndexMut, Range};
+use core::ops::{Index, IndexMut};
 
 /// A message's key and log position, kept for as long as its id is known.
 #[derive(Clone, Default, Debug)]
@@ -76,9 +81,8 @@ pub(crate) struct Messages {
     known: Column<KeyAndPosition>,
     /// The records of queued messages. Only the latest chunk and chunks with queued messages are allocated.
     queued: Column<QueuedMessage>,
-    /// The metadata of dead letters. A chunk is allocated for its first dead letter, and freed with the matching chunk
-    /// of `known`.
-    dead_letters: Column<DeadLetter>,
+    /// The metadata of dead letters. It can still be read just after the message was marked as removed.
+    dead_letters: SparseColumn<DeadLetter>,
     /// The number of queued messages in each chunk.
     queued_counts: Vec<u16>,
     /// The chunk of the latest message. Kept even when empty: otherwise a mostly empty queue would allocate and free
@@ -88,12 +92,12 @@ pub(crate) struct Messages {
     entries: Column<LogEntryInfo>,
     /// The positions of relocated bodies.
     moved: Column<RelocatedBody>,
-    pub(crate) extras: Column<OptionalMessageFields>,
-    sharing: Column<Sharing>,
+    pub(crate) extras: SparseColumn<OptionalMessageFields>,
+    sharing: SparseColumn<Sharing>,
     subjects: Column<Option<Arc<str>>>,
-    urgencies: Column<Urgency>,
-    causes: Column<Option<FailureCause>>,
-    pending: Column<Option<Arc<Pending>>>,
+    urgencies: SparseColumn<Urgency>,
+    causes: SparseColumn<Option<FailureCause>>,
+    pending: SparseColumn<Option<Arc<Pending>>>,
     /// For each record in `entries`: how many copies of its publications were ever made.
     copies_of_entry: Column<u32>,
     /// The messages whose last lease has ended but can still be settled, by log position.
@@ -166,18 +170,28 @@ impl Messages {
             self.queued_counts.resize(chunk + 1, 0);
         }
         let before = core::mem::replace(&mut self.chunk_latest, chunk);
-        if self.queued_counts[before] == 0 {
-            self.free_queued_chunk(before);
+        if usize::from(self.queued_counts[before]) < SPARSE_LEN_MAX {
+            self.shrink_chunk(before, NO_SLOT);
         }
     }
 
-    fn free_queued_chunk(&mut self, chunk: usize) {
-        self.queued.release(chunk);
-        self.moved.release(chunk);
-        self.extras.release(chunk);
-        self.urgencies.release(chunk);
-        self.causes.release(chunk);
-        self.pending.release(chunk);
+    /// Frees what a chunk with few queued messages does not need. `leaving` is gone, but not unlinked yet.
+    #[cold]
+    fn shrink_chunk(&mut self, chunk: usize, leaving: Slot) {
+        if self.queued_counts[chunk] == 0 {
+            self.queued.release(chunk);
+            self.moved.release(chunk);
+        }
+        let is_used = |slot| {
+            slot == leaving
+                || self.queued.find(slot).is_some_and(|it| it.state() != MessageState::Gone)
+        };
+        self.dead_letters.shrink(chunk, &is_used);
+        self.extras.shrink(chunk, &is_used);
+        self.sharing.shrink(chunk, &is_used);
+        self.urgencies.shrink(chunk, &is_used);
+        self.causes.shrink(chunk, &is_used);
+        self.pending.shrink(chunk, &is_used);
     }
 
     /// Reassigns a message to `queue` as a dead letter. The caller links it there.
@@ -208,6 +222,11 @@ impl Messages {
     /// The queue that a dead letter was sent to; `None` if it was sent before message ids were scoped per queue.
     pub(crate) fn dead_letter_original_queue(&self, slot: Slot) -> Option<QueueId> {
         self.dead_letters[slot].sent_to()
+    }
+
+    /// Why a dead letter was last dropped, if it ever was.
+    pub(crate) fn drop_cause(&self, slot: Slot) -> Option<DropCause> {
+        self.dead_letters[slot].dropped
     }
 
     /// The queue from which a message was last dead-lettered, if that was recorded.
@@ -348,8 +367,10 @@ impl Messages {
         };
         let chunk = chunk_of(slot);
         self.queued_counts[chunk] -= 1;
-        if self.queued_counts[chunk] == 0 && chunk != self.chunk_latest {
-            self.free_queued_chunk(chunk);
+        if [0, SPARSE_LEN_MAX - 1].contains(&self.queued_counts[chunk].into())
+            && chunk != self.chunk_latest
+        {
+            self.shrink_chunk(chunk, slot);
         }
         (before, position)
     }
@@ -579,123 +600,13 @@ impl Messages {
     /// The number of allocated chunks of `queued`.
     #[cfg(test)]
     pub(crate) fn allocated_chunk_count(&self) -> usize {
-        (0..).map_while(|at| self.queued.chunk(at)).map(Iterator::count).sum::<usize>() / CHUNK_LEN
+        (0..).map_while(|at| self.queued.chunk(at)).map(Iterator::count).sum::<usize>()
+            / super::slab::CHUNK_LEN
     }
 
     /// The number of messages that are queued, or whose ids are still within the dedup window.
     pub(crate) fn used_slot_count(&self) -> u64 {
         u64::from(self.numbers.used_slot_count())
-    }
-}
-
-/// A message's metadata, except the fields specific to dead letters and relocated bodies.
-pub(crate) struct MessageMetadata<'a> {
-    pub(crate) slot: Slot,
-    pub(crate) key: MessageKey,
-    pub(crate) receipt: Receipt,
-    /// The message's queue record; `None` if it has left the queues.
-    pub(crate) message: Option<&'a QueuedMessage>,
-    pub(crate) extras: Option<&'a OptionalMessageFields>,
-    /// False if no message of the chunk has an extension.
-    pub(crate) may_be_extended: bool,
-}
-
-/// Read access for snapshots, to the current state or to the state when the snapshot began.
-impl Messages {
-    /// Preserves the current state for reads with [`StateVersion::Freeze`].
-    pub(crate) fn freeze(&mut self) {
-        self.is_frozen = true;
-        self.known.freeze();
-        self.queued.freeze();
-        self.dead_letters.freeze();
-        self.entries.freeze();
-        self.moved.freeze();
-        self.extras.freeze();
-        self.sharing.freeze();
-        self.subjects.freeze();
-        self.urgencies.freeze();
-        self.causes.freeze();
-        self.pending.freeze();
-        self.copies_of_entry.freeze();
-    }
-
-    /// Frees up to `budget` chunks of the frozen state. Returns whether all are freed.
-    pub(crate) fn thaw(&mut self, budget: &mut usize) -> bool {
-        self.is_frozen = false;
-        self.known.unfreeze_incrementally(budget)
-            & self.queued.unfreeze_incrementally(budget)
-            & self.entries.unfreeze_incrementally(budget)
-            & self.dead_letters.unfreeze_incrementally(budget)
-            & self.moved.unfreeze_incrementally(budget)
-            & self.extras.unfreeze_incrementally(budget)
-            & self.sharing.unfreeze_incrementally(budget)
-            & self.subjects.unfreeze_incrementally(budget)
-            & self.urgencies.unfreeze_incrementally(budget)
-            & self.causes.unfreeze_incrementally(budget)
-            & self.pending.unfreeze_incrementally(budget)
-            & self.copies_of_entry.unfreeze_incrementally(budget)
-    }
-
-    /// The record of a queued message in the state version `at`; `None` if it is not in a queue.
-    pub(crate) fn queued_at(&self, at: StateVersion, slot: Slot) -> Option<&QueuedMessage> {
-        self.queued.get_at_version(at, slot).filter(|message| message.state() != MessageState::Gone)
-    }
-
-    /// The log position at which a message was sent.
-    pub(crate) fn position_at(&self, at: StateVersion, slot: Slot) -> Position {
-        let known = self.known.get_at_version(at, slot).expect("the number was in use");
-        self.entry_at(at, known.entry).position(known.offset)
-    }
-
-    /// The position of a queued message's body, if it was relocated.
-    pub(crate) fn relocated_position_at(&self, at: StateVersion, slot: Slot) -> Option<Position> {
-        self.queued.get_at_version(at, slot).filter(|message| message.is_body_relocated())?;
-        let moved = self.moved.get_at_version(at, slot).expect("a moved body has a position");
-        Some(self.entry_at(at, moved.entry).position(moved.offset))
-    }
-
-    /// The messages in these slots, stopping at the end of the first slot's chunk. Chunks are looked up once, and
-    /// entries once for all their neighbouring messages.
-    #[inline]
-    pub(crate) fn metadata_in_chunk(
-        &self,
-        at: StateVersion,
-        numbers: Range<Slot>,
-    ) -> impl Iterator<Item = MessageMetadata<'_>> {
-        let (chunk, first) = (chunk_of(numbers.start), numbers.start as usize % CHUNK_LEN);
-        let known = self.known.chunk_at(at, chunk).expect("the number was in use");
-        let (queued, extras) = (self.queued.chunk_at(at, chunk), self.extras.chunk_at(at, chunk));
-        let may_be_extended = self.sharing.chunk_at(at, chunk).is_some()
-            || self.urgencies.chunk_at(at, chunk).is_some()
-            || self.causes.chunk_at(at, chunk).is_some()
-            || self.pending.chunk_at(at, chunk).is_some();
-        let mut entry_number = known[first].entry;
-        let mut entry = self.entry_at(at, entry_number);
-        numbers.zip(first..CHUNK_LEN).map(
-            #[inline(always)]
-            move |(slot, place)| {
-                let known = &known[place];
-                if known.entry != entry_number {
-                    (entry_number, entry) = (known.entry, self.entry_at(at, known.entry));
-                }
-                MessageMetadata {
-                    slot,
-                    key: known.key,
-                    receipt: self.receipt_of(known, entry),
-                    message: queued
-                        .map(|queued| &queued[place])
-                        .filter(|message| message.state() != MessageState::Gone),
-                    extras: extras
-                        .map(|extras| &extras[place])
-                        .filter(|it| **it != OptionalMessageFields::default()),
-                    may_be_extended,
-                }
-            },
-        )
-    }
-
-    fn entry_at(&self, at: StateVersion, entry: u32) -> &LogEntryInfo {
-        self.entries.get_at_version(at, entry).expect("the entry was in use")
     }
 }
 

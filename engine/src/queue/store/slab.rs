@@ -5,6 +5,8 @@
 //! the snapshot reads the state as of its start, and each step copies only the chunks that it changes.
 //! Next: `messages`, which stores its metadata here; `snapshot`, which reads the copies.
 
+pub(crate) mod sparse;
+
 use super::garbage::{Discardable, Garbage};
 use alloc::boxed::Box;
 use alloc::vec;

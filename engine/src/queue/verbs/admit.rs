@@ -22,7 +22,8 @@ use crate::queue::protocol::request::SendMessages;
 use crate::queue::protocol::settings::{QueueSettings, Retention};
 use crate::queue::protocol::views::SentMessageView;
 use crate::queue::state::State;
-use crate::queue::state::accounts::tags_and_attributes_bytes;
+use crate::queue::state::accounts::{message_bytes, tags_and_attributes_bytes};
+use crate::queue::state::queue::Volume;
 use crate::queue::state::quotas::{RESERVE_FACTOR, limit_minus_reserve};
 use crate::queue::store::message::QueueId;
 use crate::queue::verbs::route::Route;
@@ -45,7 +46,7 @@ const RESERVE_QUEUE_DIVISOR: u64 = 16;
 /// A stored message that is about to enter a queue.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Arrival {
-    /// It is admitted like a send, so a size limit drops the queue's oldest message for it.
+    /// It is admitted like a send, and since level 10 also waits at a size limit.
     DeadLetter,
     /// A part of a redrive or replay. It must neither push out another message nor get producers refused.
     Backlog { bytes: u32 },
@@ -53,7 +54,7 @@ pub(super) enum Arrival {
 
 impl State {
     #[inline]
-    fn state_size_usage(&self, sessions_bytes: u64) -> PoolUse {
+    pub(super) fn state_size_usage(&self, sessions_bytes: u64) -> PoolUse {
         let calls = self.calls.done.weight() + self.calls.receives.weight();
         let records = self.retained_removed_id_count() * weight::DEDUP_ID_BYTES
             + self.send_keys.state_bytes()
@@ -161,7 +162,7 @@ impl State {
     /// Whether a stored message may enter a queue now. An empty queue always has room, so nothing waits for ever.
     pub(super) fn has_room(&self, id: QueueId, arrival: Arrival) -> bool {
         let queue = &self.queues[id];
-        if !self.features.contract || queue.len() == 0 {
+        if !self.features.contract || queue.len() == 0 || self.is_stalled(id) {
             return true;
         }
         let stays_below_quota = |added| {
@@ -170,11 +171,16 @@ impl State {
                 .quota_bytes()
                 .is_none_or(|max| self.accounts.current_bytes_of(&self.queues, id) + added < max)
         };
-        let Arrival::Backlog { bytes } = arrival else { return stays_below_quota(0) };
+        let Arrival::Backlog { bytes } = arrival else {
+            return stays_below_quota(0)
+                && !(self.features.dropped && queue.reached_size_limit().is_some());
+        };
+        let ignored = self.undrainable(id);
         // Leased messages may come back, and available ones weigh more once they are leased.
         let Retention { max_messages, max_bytes, .. } = *queue.retention();
-        max_messages.is_none_or(|max| queue.len() < max)
-            && max_bytes.is_none_or(|max| queue.held_bytes + u64::from(bytes) <= max)
+        max_messages.is_none_or(|max| queue.len() - ignored.count < max)
+            && max_bytes
+                .is_none_or(|max| queue.held_bytes - ignored.bytes + u64::from(bytes) <= max)
             && stays_below_quota(
                 MOVED_WEIGHT_BYTES
                     + weight::GROUPED_MESSAGE_EXTRA_BYTES
@@ -182,22 +188,54 @@ impl State {
             )
     }
 
+    /// The messages for whose room nothing waits, since no consumer can free it.
+    pub(super) fn undrainable(&self, id: QueueId) -> Volume {
+        if self.features.dropped { self.queues[id].undrainable() } else { Volume::default() }
+    }
+
+    /// Whether a queue has nothing for its consumers, and so takes a stored message from a reserve beyond its limits.
+    fn is_stalled(&self, id: QueueId) -> bool {
+        let queue = &self.queues[id];
+        self.features.dropped
+            && queue.available + queue.leased == 0
+            && queue.meta.copy_delay_millis() == 0
+            && queue
+                .meta
+                .quota_bytes()
+                .is_none_or(|max| queue.len() * message_bytes(queue) / RESERVE_FACTOR < max)
+    }
+
+    /// Refuses a late tick at a size limit, since it must evict nothing.
+    pub(super) fn admit_late_tick(&self, name: &str) -> AdmissionResult {
+        let queue =
+            self.queues.find(name).filter(|it| self.features.dropped && !self.is_stalled(*it));
+        queue
+            .and_then(|it| self.queues[it].reached_size_limit())
+            .map_or(Ok(()), |limit| Err(self.refusal(limit, queue)))
+    }
+
     /// Whether a full cluster still takes messages for these queues from a transaction or a replay.
     pub(super) fn has_reserve_for(&self, queues: impl IntoIterator<Item = QueueId>) -> bool {
         let bound = self.quotas.state_bytes;
         let is_short = |id| {
-            self.queues[id].len() == 0
-                || self.accounts.current_bytes_of(&self.queues, id) < bound / RESERVE_QUEUE_DIVISOR
+            let (queue, ignored) = (&self.queues[id], self.undrainable(id).count);
+            let ignored_bytes = ignored * (message_bytes(queue) + weight::LEASE_OR_DELAY_BYTES);
+            queue.len() == ignored
+                || self.accounts.current_bytes_of(&self.queues, id) - ignored_bytes
+                    < bound / RESERVE_QUEUE_DIVISOR
         };
         self.features.contract
             && self.accounts.backlog_bytes() / RESERVE_FACTOR < bound
             && queues.into_iter().all(is_short)
     }
 
-    /// A queue's use of its share, if it has one and that is full.
+    /// A queue's use of its memory quota, or of a size limit that rejects sends, if that is full.
     pub(super) fn full_share(&self, queue: QueueId) -> Option<PoolUse> {
         let [share, _] = self.accounts.queue_limit_usage(&self.queues, &self.send_keys, queue);
-        share.filter(PoolUse::is_full)
+        let queue = &self.queues[queue];
+        share
+            .filter(PoolUse::is_full)
+            .or_else(|| queue.meta.rejects_overflow().then(|| queue.reached_size_limit())?)
     }
 
     /// For decisions at the start of an entry, when the size of the sessions is not known yet.
@@ -279,8 +317,9 @@ impl State {
         {
             return Ok(max);
         }
+        let scheduled = if self.features.dropped { queue.scheduled.count } else { 0 };
         match LEASES_PER_QUEUE_GUARANTEED
-            .saturating_sub(queue.leased + queue.delayed)
+            .saturating_sub(queue.leased + queue.delayed - scheduled)
             .max(queue.history.returned)
         {
             0 => Err(self.refusal(leases, None)),
@@ -309,7 +348,7 @@ impl State {
         KEYS_MAX.note_if(matches!(usage.pool, Pool::Keys | Pool::QueueKeys));
         CALLS_MAX.note_if(matches!(usage.pool, Pool::Calls | Pool::Receives));
         let queue = match usage.pool {
-            Pool::Share | Pool::QueueKeys => {
+            Pool::Share | Pool::QueueKeys | Pool::QueueMessages | Pool::QueueBytes => {
                 queue.map(|queue| self.accounts.queue_usage(&self.queues, queue))
             }
             Pool::State | Pool::Keys => self.accounts.largest_queue_usage(&self.queues),

@@ -6,9 +6,11 @@
 //! dead-letter queues is harmless.
 //!
 //! Since level 9, a dead letter whose destination is at its quota stays in its queue, delayed, until there is room.
+//! Since level 10, it also waits at a size limit.
 
 use crate::ids::LeaseToken;
 use crate::queue::protocol::accounting::RemovalCause;
+use crate::queue::protocol::dropped::DropCause;
 use crate::queue::protocol::failure::FailureCause;
 use crate::queue::protocol::settings::QueueSettings;
 use crate::queue::state::State;
@@ -60,12 +62,11 @@ impl State {
     pub(super) fn dead_letter(&mut self, slot: Slot, cause: FailureCause) {
         let from = self.messages[slot].queue;
         let Some(to) = self.open_dead_letter_queue(from, &cause) else {
-            let removal = match cause {
-                FailureCause::Rejected { .. } => RemovalCause::Rejected,
-                _ => RemovalCause::MaxDeliveries,
+            let rule = match cause {
+                FailureCause::Rejected { .. } => DropCause::Rejected,
+                _ => DropCause::MaxDeliveries,
             };
-            self.remove_hidden(slot, removal);
-            return;
+            return self.drop_hidden(slot, rule, Some(cause));
         };
         let letter = if self.queues[from].is_reorder_buffer() {
             // A message leaving a reorder buffer was never delivered, and now enters the queue that it was sent to.

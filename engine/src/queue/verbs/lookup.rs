@@ -38,7 +38,9 @@ impl State {
 
     fn find_scoped_id(&self, sent: &SentMessageView<'_>) -> Option<Slot> {
         let key = self.queues.id_scope().mask_for_queue(sent.queue_name()).key_for_id(sent.id());
-        self.dedup.find(&self.messages, key).filter(|slot| !self.is_purged_and_id_expired(*slot))
+        self.dedup
+            .find(&self.messages, &self.dropped, key)
+            .filter(|slot| !self.is_purged_and_id_expired(*slot))
     }
 
     /// The position of the message that a send, or a publish to `topic`, would duplicate by key or id. Call it only once
@@ -71,13 +73,14 @@ impl State {
 
     /// The message with this id that was sent to a queue, wherever it is now.
     fn find_sent_to(&self, queue: QueueId, id: MessageId) -> Option<Slot> {
-        self.dedup.find(&self.messages, self.queues[queue].mask.key_for_id(id))
+        self.dedup.find(&self.messages, &self.dropped, self.queues[queue].mask.key_for_id(id))
     }
 
     /// The message with this id that was stored before ids were scoped per queue.
     fn find_by_global_id(&self, id: MessageId) -> Option<Slot> {
-        (self.dedup.plain > 0)
-            .then(|| self.dedup.find(&self.messages, MessageIdMask::IDENTITY.key_for_id(id)))?
+        (self.dedup.plain > 0).then(|| {
+            self.dedup.find(&self.messages, &self.dropped, MessageIdMask::IDENTITY.key_for_id(id))
+        })?
     }
 
     /// The first message with this id in a queue or its reorder buffer, whatever its state.
@@ -113,7 +116,8 @@ impl State {
         let key = self.queues[queue].mask.key_for_id(id);
         let letters = self.dead_letters.find(&self.messages, &self.queues, key);
         let letters = letters.filter(|slot| !self.is_detached(*slot));
-        let others = self.find_by_global_id(id).filter(is_here).into_iter().chain(letters);
+        let plain = self.dedup.find_all(&self.messages, MessageIdMask::IDENTITY.key_for_id(id));
+        let others = plain.filter(is_here).chain(letters);
         own.into_iter()
             .chain(others)
             .filter(is_wanted)
@@ -127,15 +131,18 @@ impl State {
         let queue = self.queues.find_including_deleted(to);
         let stored_at =
             |slot| self.messages.moved_to(slot).unwrap_or_else(|| self.messages.position(slot));
-        let own = queue.and_then(|queue| self.find_sent_to(queue, id));
-        own.into_iter()
-            .chain(self.find_by_global_id(id))
+        let with_mask =
+            |mask: MessageIdMask| self.dedup.find_all(&self.messages, mask.key_for_id(id));
+        let masks = queue
+            .map(|it| self.queues[it].mask)
+            .into_iter()
+            .chain((self.dedup.plain > 0).then_some(MessageIdMask::IDENTITY));
+        masks
+            .flat_map(with_mask)
             .find(|slot| self.queued_message(*slot).is_some() && stored_at(*slot) == position)
             .or_else(|| {
                 // The mask depends on the name alone, and so outlives the topic.
-                let key = self.queues.id_scope().mask_for_topic(to).key_for_id(id);
-                let published = self.dedup.find(&self.messages, key);
-                published.filter(|slot| {
+                with_mask(self.queues.id_scope().mask_for_topic(to)).find(|slot| {
                     self.messages.is_publication(*slot) && stored_at(*slot) == position
                 })
             })

@@ -1,14 +1,11 @@
-//! Creates, updates and deletes queues. Next: `state::catalog` for tombstones, `redrive` for the redrive timer.
+//! Creates, updates and deletes queues. Next: `state::catalog` for tombstones, `idle` for idle timeouts.
 
 use crate::agreement::{Agreement, LEVEL_SETTINGS};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position};
-use crate::limits::bounds::ENDINGS_PER_ENTRY_MAX;
-use crate::queue::protocol::accounting::LossCause;
 use crate::queue::protocol::outcome::Refusal;
 use crate::queue::protocol::response::{RefusalCause, Response};
 use crate::queue::protocol::settings::{QueueSettings, Retention};
-use crate::queue::protocol::topic::Target;
 use crate::queue::state::State;
 use crate::queue::state::calls::QueueDeletionTable;
 use crate::queue::state::meta::QueueMeta;
@@ -17,9 +14,6 @@ use crate::queue::state::removals::Removals;
 use crate::queue::store::key::PerQueueIdParams;
 use crate::queue::store::message::QueueId;
 use alloc::sync::Arc;
-
-/// The minimum interval between checks of an unused queue that still has messages; each check costs a log entry.
-const UNUSED_QUEUE_RECHECK_MILLIS_MIN: u64 = 1_000;
 
 impl State {
     /// Applies the level and settings that the members agreed on in the entry at `index`.
@@ -139,6 +133,9 @@ impl State {
         {
             self.queues.wake_for_keepalive(id);
         }
+        if let Some(dropped) = self.queues.find_dropped_queue(&self.queues[id].name) {
+            self.set_dropped_retention(dropped, settings.keep_dropped_millis);
+        }
         self.set_limits(id, retention, dead_letter);
         self.queues.change_meta(id, |meta| meta.settings = Some(Arc::new(settings)));
         self.bump_revision(id);
@@ -178,94 +175,8 @@ impl State {
         count
     }
 
-    /// Deletes the queues whose inactivity timeout has passed, if they are empty and not needed.
-    pub(super) fn delete_unused_queues(&mut self) {
-        let subscriptions = self.subscriptions.topic_of.len();
-        for checked in 0.. {
-            let count = checked + subscriptions - self.subscriptions.topic_of.len();
-            let first = self.queues.unused_queues_due(self.now).next();
-            let Some((_, queue)) = first.filter(|(due, _)| !self.timeline.holds_back(*due)) else {
-                return;
-            };
-            if ENDINGS_PER_ENTRY_MAX.is_reached_by(count) {
-                return;
-            }
-            self.messages.work.charge_with_limit(1, u64::from(count < ENDINGS_PER_ENTRY_MAX.get()));
-            let millis = self.queues[queue].meta.unused_millis_max().unwrap_or(0);
-            let earliest = self.idle_timeout_end(Hlc::ZERO, millis);
-            if earliest > self.now {
-                self.queues.change_meta(queue, |meta| meta.ends_at = Some(earliest));
-            } else if self.is_empty(queue)
-                && !(self.features.calls && self.must_keep_unused_queue(queue))
-            {
-                self.delete_idle_queue(queue);
-            } else {
-                let ends_at = self.now.after_millis(millis.max(UNUSED_QUEUE_RECHECK_MILLIS_MIN));
-                self.queues.change_meta(queue, |meta| meta.ends_at = Some(ends_at));
-            }
-        }
-    }
-
-    /// Deletes the queues that no receiver has used for their `abandon_after`, whatever they hold.
-    pub(super) fn delete_abandoned_queues(&mut self) {
-        let subscriptions = self.subscriptions.topic_of.len();
-        for checked in 0.. {
-            let is_due =
-                |(at, _): &(Hlc, QueueId)| *at <= self.now && !self.timeline.holds_back(*at);
-            let Some((_, id)) = self.queues.first_abandon_timer().filter(is_due) else { return };
-            if ENDINGS_PER_ENTRY_MAX
-                .is_reached_by(checked + subscriptions - self.subscriptions.topic_of.len())
-            {
-                return;
-            }
-            self.messages.work.charge_with_limit(1, 1);
-            let queue = &self.queues[id];
-            let millis = queue.meta.abandon_after_millis().expect("it has a timer");
-            let earliest = self.idle_timeout_end(queue.history.received_at, millis);
-            if earliest > self.now {
-                self.queues.set_abandon_timer(id, Some(earliest));
-            } else if queue.meta.is_paused() || queue.leased > 0 || self.has_schedule(&queue.name) {
-                let at = self.now.after_millis(millis.max(UNUSED_QUEUE_RECHECK_MILLIS_MIN));
-                self.queues.set_abandon_timer(id, Some(at));
-            } else {
-                self.delete_idle_queue(id);
-            }
-        }
-    }
-
-    /// The earliest end of an idle timeout, given the last use (zero if unknown), jumps of log time and outages.
-    fn idle_timeout_end(&self, used: Hlc, millis: u64) -> Hlc {
-        let from = Some(used.max(self.timeline.ages_from())).filter(|from| *from != Hlc::ZERO);
-        from.map_or(Hlc::ZERO, |from| from.after_millis(millis)).max(self.outage.grace_end(millis))
-    }
-
-    fn delete_idle_queue(&mut self, id: QueueId) {
-        let is_subscribed =
-            self.subscriptions.leading_to(&Target::Queue((*self.queues[id].name).into())).is_some();
-        let count = self.delete_queue(id);
-        if count > 0 || is_subscribed {
-            self.record_loss(id, LossCause::IdleQueue, count);
-        }
-    }
-
-    /// Whether an unused queue must be kept: it is paused, or may get ticks, dead letters, redriven messages or fallback
-    /// copies. If it were deleted, those would have no destination, or would recreate it without its settings.
-    fn must_keep_unused_queue(&self, id: QueueId) -> bool {
-        let buffer = self.queues.find_buffer(id);
-        let by_its_buffer =
-            u64::from(buffer.is_some_and(|it| self.queues[it].dead_letter == Some(id)));
-        let queue = &self.queues[id];
-        queue.meta.is_paused()
-            || queue.references > by_its_buffer
-            || self.queues.is_redrive_destination(id)
-            || self.has_schedule(&queue.name)
-            || self.features.contract
-                && (self.queues.is_expiry_destination(id)
-                    || self.subscriptions.is_fallback(&queue.name))
-    }
-
     /// Whether neither a queue nor its reorder buffer has a message.
-    fn is_empty(&self, queue: QueueId) -> bool {
+    pub(super) fn is_empty(&self, queue: QueueId) -> bool {
         self.queues.queue_and_reorder_buffer(queue).all(|queue| self.queues[queue].len() == 0)
     }
 }

@@ -8,6 +8,8 @@ mod accounting;
 mod admit;
 mod age;
 mod dead_letter;
+mod dropped;
+mod idle;
 mod lookup;
 mod manage;
 mod outage;
@@ -128,7 +130,14 @@ impl State {
                 Response::Done
             }
             RequestKind::Remove(ids) => Response::Found(self.remove_by_id(queue, ids.iter())),
+            RequestKind::RestoreDropped { filter, max } => {
+                Response::Dropped(self.restore_dropped(existing?, **filter, *max).into())
+            }
+            RequestKind::DiscardDropped(filter) => {
+                Response::Dropped(self.discard_dropped(name, **filter).into())
+            }
             RequestKind::Purge => {
+                self.purge_dropped(name, options.as_of);
                 Response::Removed(queue.map_or(0, |queue| self.purge(queue, options.as_of)))
             }
             RequestKind::Configure(retention) => self.configure(name, retention)?,
@@ -151,6 +160,7 @@ impl State {
             RequestKind::Delete => {
                 self.losses.forget(&self.queues[existing?].name, false);
                 self.delete_schedules_of(name);
+                self.purge_dropped(name, None);
                 Response::Removed(self.delete_queue(existing?))
             }
             RequestKind::StartRedrive { to, per_second } => {
@@ -193,6 +203,9 @@ impl State {
     /// The bookkeeping that runs after every request.
     #[inline]
     pub(crate) fn finish_request(&mut self) {
+        if !self.drops.oversized.is_empty() {
+            self.drop_oversized();
+        }
         if self.pausing != CommandPauseState::Paused {
             self.drop_excess(MayMove::No);
         }
@@ -201,6 +214,9 @@ impl State {
 
     #[inline]
     pub(crate) fn finish_step(&mut self) {
+        if !self.dropped.changed.is_empty() {
+            self.recount_dropped();
+        }
         self.accounts.update(&mut self.queues, &self.send_keys);
         self.queues.free_tombstones(&self.messages.work);
     }

@@ -46,7 +46,7 @@ impl State {
 
     /// The publication with this id, or what is remembered of it.
     pub(super) fn find_publication(&self, topic: QueueId, id: MessageId) -> Option<Slot> {
-        self.dedup.find(&self.messages, self.queues[topic].mask.key_for_id(id))
+        self.dedup.find(&self.messages, &self.dropped, self.queues[topic].mask.key_for_id(id))
     }
 
     fn publish_unless_duplicate(
@@ -58,7 +58,7 @@ impl State {
     ) -> Sent {
         let (sent, options) = (&put.sending.sent, &put.sending.options);
         let key = self.queues[topic].mask.key_for_id(sent.id());
-        let vacant = match self.dedup.entry(&self.messages, key) {
+        let vacant = match self.dedup.entry(&self.messages, &self.dropped, key) {
             Entry::Vacant(vacant) => vacant,
             Entry::Occupied(known) => {
                 return Sent { receipt: self.messages.receipt(*known.get()), duplicate: true };
@@ -78,9 +78,12 @@ impl State {
         };
         let receipt = self.messages.receipt(publication);
         for to in &route.matches {
-            match to.is_deferred {
-                true => self.queues[to.topic].topic_mut().replay_mut(to.subscription).owed += 1,
-                false => self.copy_or_miss(&original, *to, receipt.position),
+            if to.is_deferred {
+                self.queues[to.topic].topic_mut().replay_mut(to.subscription).owed += 1;
+                to.queue.into_iter().for_each(|queue| self.note_future_arrival(queue, sent.len));
+            } else if let Some((queue, slot)) = self.copy_or_miss(&original, *to, receipt.position)
+            {
+                self.note_new_message(queue, slot);
             }
         }
         let is_archive = |topic: &QueueId| self.queues[*topic].topic().subscribers.is_empty();
@@ -97,13 +100,19 @@ impl State {
     }
 
     /// Appends a copy with this place to the queue of a match, or counts it as missed.
-    pub(super) fn copy_or_miss(&mut self, original: &Original, to: Match, place: Position) {
+    pub(super) fn copy_or_miss(
+        &mut self,
+        original: &Original,
+        to: Match,
+        place: Position,
+    ) -> Option<(QueueId, Slot)> {
         let Match { topic, subscription, wrapped, queue, is_fallback, .. } = to;
         let of = CopyOf { publication: original.publication, subscription, wrapped };
         let Some((queue, slot)) =
             queue.and_then(|it| Some((it, self.new_copy(original, of, it, place)?)))
         else {
-            return self.count_misses(topic, subscription, 1);
+            self.count_misses(topic, subscription, 1);
+            return None;
         };
         self.queues[topic].topic_mut().count_copy(subscription);
         if is_fallback {
@@ -113,6 +122,7 @@ impl State {
             .due
             .unwrap_or_else(|| self.now.after_millis(self.queues[queue].meta.copy_delay_millis()));
         self.append_copy(queue, slot, due);
+        Some((queue, slot))
     }
 
     fn retain(&mut self, original: &Original, subject: &[u8], route: &Route) {

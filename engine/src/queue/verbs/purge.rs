@@ -45,7 +45,7 @@ impl State {
 
     /// Purges the messages before the queue position `end`. A message that thereby becomes the first of its group has
     /// its age restarted, and such groups become ready in the order of their last purged messages.
-    fn purge_before(&mut self, queue: QueueId, end: Position) -> u64 {
+    pub(super) fn purge_before(&mut self, queue: QueueId, end: Position) -> u64 {
         let is_early = |slot: &Slot| self.messages.queue_position(*slot) < end;
         if !self.queues[queue].first().is_some_and(|first| is_early(&first)) {
             return 0;
@@ -112,7 +112,12 @@ impl State {
         };
         detached.unremembered += unremembered - queue.unremembered;
         detached.append(messages, first, last);
-        self.message_count -= count;
+        if queue.is_dropped_queue() {
+            self.dropped.unremembered -= unremembered - queue.unremembered;
+            self.dropped.mark_changed(id);
+        } else {
+            self.message_count -= count;
+        }
         self.count_removals(id, RemovalCause::Purged, count);
         self.queues.mark_changed(id);
         self.free_detached(FREED_PER_STEP_MAX.cap(usize::try_from(count).unwrap_or(usize::MAX)));
@@ -157,7 +162,7 @@ impl State {
         for mask in
             [self.queues.id_scope().mask_for_queue(sent.queue_name()), MessageIdMask::IDENTITY]
         {
-            let known = self.dedup.find(&self.messages, mask.key_for_id(sent.id()));
+            let known = self.dedup.find(&self.messages, &self.dropped, mask.key_for_id(sent.id()));
             if let Some(slot) = known.filter(|slot| self.is_purged_and_id_expired(*slot)) {
                 self.free_message(slot);
             }
@@ -196,9 +201,12 @@ impl State {
         found.len() < ration && !may_keep_queue
     }
 
-    /// Whether an unused queue that is due for deletion at `log_time` is still referenced by a queue or dead letter.
+    /// Whether an unused queue that is due for deletion at `log_time` is still referenced by a queue or dead letter,
+    /// or an abandoned one may be.
     fn is_expired_unused_queue_referenced(&self, log_time: Hlc) -> bool {
         let mut due = self.queues.unused_queues_due(log_time).take(ENDINGS_PER_ENTRY_MAX.get());
         due.any(|(_, queue)| self.queues[queue].references > 0)
+            || self.features.dropped
+                && self.queues.first_abandon_timer().is_some_and(|it| it.0 <= log_time)
     }
 }

@@ -7,6 +7,7 @@ use crate::hlc::Hlc;
 use crate::ids::{MessageId, Position};
 use crate::limits::bounds::{MOVES_PER_ENTRY_MAX, REDRIVES_MAX};
 use crate::queue::protocol::accounting::RemovalCause;
+use crate::queue::protocol::failure::FailureCause;
 use crate::queue::protocol::outcome::{Redrive, RedriveSkippedMessages, RedriveState, Refusal};
 use crate::queue::state::State;
 use crate::queue::state::queue::{Queue, QueueKind};
@@ -82,14 +83,13 @@ impl State {
         {
             return Err(Refusal::NoRoom);
         }
-        self.move_and_reset_deliveries(slot, to, self.original_queue(slot));
+        self.move_and_reset_deliveries(slot, to, None);
         Ok(())
     }
 
     /// Whether a queue's size limit would drop the message even if it were alone there.
     fn is_too_large_for(&self, queue: QueueId, slot: Slot) -> bool {
-        let max = self.queues[queue].retention().max_bytes;
-        self.features.contract && max.is_some_and(|max| u64::from(self.messages[slot].len) > max)
+        self.features.contract && self.queues[queue].is_too_small_for(self.messages[slot].len)
     }
 
     /// The queue in which a message last failed, or else the one that it was sent to.
@@ -118,7 +118,7 @@ impl State {
                 break RedriveState::Running;
             }
             budget -= 1;
-            let (sent_to, source) = (self.original_queue(slot), self.redrive_origin(slot));
+            let source = self.redrive_origin(slot);
             let to = self.valid_destination(queue, named.unwrap_or(source));
             if let Some(to) = to.filter(|to| !self.is_too_large_for(*to, slot)) {
                 if !self.has_room(to, Arrival::Backlog { bytes: self.messages[slot].len }) {
@@ -129,7 +129,7 @@ impl State {
                     };
                     break RedriveState::Running;
                 }
-                self.move_and_reset_deliveries(slot, to, sent_to);
+                self.move_and_reset_deliveries(slot, to, None);
                 redrive.moved += 1;
             } else if self.features.calls && (named.is_none() || to.is_some()) {
                 self.record_skipped_message(queue, redrive.id, slot, to.or(source));
@@ -151,7 +151,13 @@ impl State {
     }
 
     /// Moves an available message to the queue `to`, and resets its delivery count to 0.
-    fn move_and_reset_deliveries(&mut self, slot: Slot, to: QueueId, sent_to: Option<QueueId>) {
+    pub(super) fn move_and_reset_deliveries(
+        &mut self,
+        slot: Slot,
+        to: QueueId,
+        failure: Option<FailureCause>,
+    ) {
+        let sent_to = self.original_queue(slot);
         self.prepare_state_change(slot);
         self.messages.change_extras(slot, |extras| extras.first_delivered = Hlc::ZERO);
         let source = self
@@ -160,7 +166,7 @@ impl State {
             .and_then(|letter| letter.source());
         let letter =
             DeadLetter::new(self.place_next, 0, self.now, sent_to).with_source_queue(source);
-        self.move_hidden_message(slot, to, letter, None, RemovalCause::Redriven);
+        self.move_hidden_message(slot, to, letter, failure, RemovalCause::Redriven);
     }
 
     /// Records that a redrive skips a message, because its `source` queue was deleted or is too small, or it has none.

@@ -45,6 +45,8 @@ impl State {
             | RequestKind::Purge
             | RequestKind::Configure(_)
             | RequestKind::Touch
+            | RequestKind::RestoreDropped { .. }
+            | RequestKind::DiscardDropped(_)
             | RequestKind::Fail { .. }
             | RequestKind::RedriveMessage { .. }
             | RequestKind::CancelRedrive { .. } => LogIndex::ZERO,
@@ -62,6 +64,7 @@ impl State {
         let result = match response {
             Response::Removed(count) => *count,
             Response::Redrive(redrive) => redrive.id,
+            Response::Dropped(progress) => progress.count,
             Response::Settled(all) if !all.contains(&Settled::Done) => return,
             Response::Settled(_) | Response::Done => 0,
             Response::SentOne(_)

@@ -17,7 +17,7 @@ use crate::queue::protocol::topic::{SeekTo, SubscriptionSettings, is_copy};
 use crate::queue::state::State;
 use crate::queue::state::subscribers::{Subscriber, TryingWork};
 use crate::queue::store::extension::Pending;
-use crate::queue::store::message::{NO_SLOT, QueueId, Slot};
+use crate::queue::store::message::{MessageState, NO_SLOT, QueueId, Slot};
 use crate::queue::verbs::admit::Arrival;
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -128,9 +128,9 @@ impl State {
             let Some(to) = self.replay_match(*id).queue else {
                 return self.features.contract || !self.is_state_full_without_sessions();
             };
-            !REPLAY_BACKLOG_TARGET
-                .is_reached_by(self.queues[to].available + self.queues[to].delayed)
-                && self.has_room_for_replay(to, bytes)
+            !REPLAY_BACKLOG_TARGET.is_reached_by(
+                self.queues[to].available + self.queues[to].delayed - self.undrainable(to).count,
+            ) && self.has_room_for_replay(to, bytes)
         };
         all.range((Bound::Excluded(last), Bound::Unbounded))
             .chain(all.range(..=last))
@@ -138,7 +138,8 @@ impl State {
             .find(has_room)
     }
 
-    fn has_room_for_replay(&self, to: QueueId, bytes: u32) -> bool {
+    /// Whether a queue and the cluster have room for a message that adds to the state.
+    pub(super) fn has_room_for_replay(&self, to: QueueId, bytes: u32) -> bool {
         (!self.is_state_full_without_sessions() || self.has_reserve_for([to]))
             && (self.features.contract || self.full_share(to).is_none())
             && self.has_room(to, Arrival::Backlog { bytes })
@@ -186,7 +187,13 @@ impl State {
     }
 
     fn replay_message(&mut self, to: Match, slot: Slot, claim: Claim) {
-        self.copy_or_miss(&self.original_of_retained(to.topic, slot), to, self.place_next);
+        let copy =
+            self.copy_or_miss(&self.original_of_retained(to.topic, slot), to, self.place_next);
+        if let Some((queue, copy)) = copy
+            && self.messages[copy].state() == MessageState::Available
+        {
+            self.note_stored_arrival(queue, self.messages[copy].len);
+        }
         self.place_next.offset += 1;
         let replay = self.queues[to.topic].topic_mut().replay_mut(to.subscription);
         replay.owed = replay.owed.saturating_sub(u64::from(claim == Claim::Owed));

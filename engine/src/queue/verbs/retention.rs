@@ -11,14 +11,14 @@
 use crate::hlc::Hlc;
 use crate::ids::Position;
 use crate::limits::bounds::{CORRECTED_PER_STEP_MAX, DROPS_PER_ENTRY_MAX};
-use crate::queue::protocol::accounting::RemovalCause;
+use crate::queue::protocol::dropped::DropCause;
 use crate::queue::protocol::failure::FailureCause;
 use crate::queue::protocol::settings::Retention;
 use crate::queue::state::State;
 use crate::queue::state::drops::DropDeadline;
 use crate::queue::state::queue::Queue;
 use crate::queue::store::extension::Urgency;
-use crate::queue::store::message::{QueueId, Slot};
+use crate::queue::store::message::{MessageState, QueueId, Slot};
 use alloc::vec::Vec;
 
 /// Whether a drop may put a dead letter or a copy into another queue now. These need places, which exist only at the
@@ -162,6 +162,41 @@ impl State {
         left > 0 && !CORRECTED_PER_STEP_MAX.is_reached_by(stale.len())
     }
 
+    /// Keeps a stored message that has just become available from evicting another.
+    pub(super) fn note_stored_arrival(&mut self, queue: QueueId, len: u32) {
+        if self.features.dropped {
+            self.queues[queue].tolerate(len);
+        }
+    }
+
+    /// Applies the size limits to a new message. One that is too large is dropped alone, at the end of its command.
+    #[inline]
+    pub(super) fn note_new_message(&mut self, queue: QueueId, slot: Slot) {
+        if self.queues[queue].has_retention_limit() && self.features.dropped {
+            let message = &self.messages[slot];
+            if message.state() != MessageState::Available {
+                self.note_future_arrival(queue, message.len);
+            } else if self.queues[queue].is_too_small_for(message.len) {
+                self.drops.oversized.push(slot);
+            }
+        }
+    }
+
+    /// A new message that will be tolerated when it is due evicts a tolerated one now. Otherwise a queue without a
+    /// consumer would grow without bound.
+    pub(super) fn note_future_arrival(&mut self, queue: QueueId, len: u32) {
+        self.queues[queue].tolerated.subtract(len);
+        self.schedule_drop(queue);
+    }
+
+    #[cold]
+    pub(super) fn drop_oversized(&mut self) {
+        for slot in core::mem::take(&mut self.drops.oversized) {
+            self.messages.work.add_allowance(1);
+            self.drop_message(slot, DropCause::SizeLimit);
+        }
+    }
+
     /// Drops messages that exceed their queue's retention limits, up to the maximum per log entry.
     #[inline]
     pub(super) fn drop_excess(&mut self, may_move: MayMove) {
@@ -220,11 +255,11 @@ impl State {
             self.drops.budget = self.drops.budget.saturating_sub(work as u32);
         }
         let cause = match expired {
-            Some(_) => RemovalCause::TimeToLive,
-            None if self.queues[queue].is_over_limit() => RemovalCause::SizeLimit,
-            None => RemovalCause::MaxAge,
+            Some(_) => DropCause::TimeToLive,
+            None if self.queues[queue].is_over_limit() => DropCause::SizeLimit,
+            None => DropCause::MaxAge,
         };
-        self.remove(slot, cause);
+        self.drop_message(slot, cause);
     }
 
     /// Checks that every queue is scheduled no later than its next drop.

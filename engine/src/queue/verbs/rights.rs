@@ -12,6 +12,7 @@ use crate::queue::compat::reorder::public_name;
 use crate::queue::compat::v1::Query;
 use crate::queue::compat::{self, noop};
 use crate::queue::protocol::definitions::DefinitionsRecord;
+use crate::queue::protocol::dropped::KeepDropped;
 use crate::queue::protocol::inquiry::Inquiry;
 use crate::queue::protocol::request::RequestKind;
 use crate::queue::protocol::topic::{Target, TopicInquiry};
@@ -23,6 +24,7 @@ pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
     let Some(request) = compat::decode(command, limits::BODY_BYTES_MAX) else {
         return match DefinitionsRecord::decode(command) {
             Some(_) => user.check_administer(),
+            None if KeepDropped::decode(command).is_some() => user.check_administer(),
             None => topics::check_command(user, command),
         };
     };
@@ -50,6 +52,8 @@ pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
         RequestKind::Remove(_)
         | RequestKind::RemoveAt { .. }
         | RequestKind::Purge
+        | RequestKind::RestoreDropped { .. }
+        | RequestKind::DiscardDropped(_)
         | RequestKind::Delete
         | RequestKind::CancelRedrive { .. } => None,
         RequestKind::Configure(retention) => retention.dead_letter.as_deref(),
@@ -96,7 +100,11 @@ fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
         Inquiry::Schedules { queue: Some(queue), .. } | Inquiry::Schedule { queue, .. } => {
             (queue, Right::Browse, &[Right::Manage][..])
         }
-        Inquiry::Losses | Inquiry::Definitions | Inquiry::Schedules { queue: None, .. } => {
+        Inquiry::Dropped { queue, .. } => (queue, Right::Browse, &[][..]),
+        Inquiry::Losses
+        | Inquiry::DroppedStatus
+        | Inquiry::Definitions
+        | Inquiry::Schedules { queue: None, .. } => {
             return user.check_observe();
         }
         Inquiry::Topics(inquiry) => return topics::check_inquiry(user, inquiry),
@@ -212,6 +220,11 @@ mod tests {
                 (Some(Right::Manage), redrive_one("a2")),
                 (None, redrive_one("b")),
                 (Some(Right::Manage), Action::Purge),
+                (Some(Right::Manage), Action::DiscardDropped(Default::default())),
+                (
+                    Some(Right::Manage),
+                    Action::RestoreDropped { filter: Default::default(), places: vec![0] },
+                ),
                 (Some(Right::Manage), Action::Delete),
                 (Some(Right::Manage), Action::Create(Default::default())),
                 (Some(Right::Manage), redrive("a2")),
@@ -242,6 +255,10 @@ mod tests {
                 is_own && matches!(right, Right::Browse | Right::Manage)
             );
             assert!(!may(schedules(None)));
+            assert!(!may(Inquiry::DroppedStatus));
+            let dropped =
+                Inquiry::Dropped { queue: queue.into(), filter: Default::default(), max: 1 };
+            assert_eq!(may(dropped), is_own && right == Right::Browse);
             let failures = Inquiry::Failures { queue: queue.into(), ids: Vec::new() };
             assert_eq!(may(failures), is_own && matches!(right, Right::Receive | Right::Browse));
         }

@@ -173,7 +173,7 @@ impl State {
         let key = queue
             .map_or(MessageIdMask::IDENTITY, |queue| self.queues[queue].mask)
             .key_for_id(sent.id());
-        let vacant = match self.dedup.entry(&self.messages, key) {
+        let vacant = match self.dedup.entry(&self.messages, &self.dropped, key) {
             Entry::Vacant(vacant) => vacant,
             Entry::Occupied(known) => {
                 return Sent { receipt: self.messages.receipt(*known.get()), duplicate: true };
@@ -221,10 +221,11 @@ impl State {
         if let Some(options) = options.filter(|options| options.delay_millis > 0) {
             self.append_delayed(queue, slot, sent.len, self.now.after_millis(options.delay_millis));
         } else if let Some(buffer) = self.active_reorder_buffer(queue) {
-            self.append_to_buffer(buffer, slot, sent);
+            return self.append_to_buffer(buffer, slot, sent);
         } else {
             self.append(queue, slot, sent.len);
         }
+        self.note_new_message(queue, slot);
     }
 
     /// Finds or creates the queue of a send; `name` is UTF-8.

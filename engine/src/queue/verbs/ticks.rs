@@ -118,6 +118,9 @@ impl State {
         }
         if let Some((tick, request)) = plan.send.zip(send) {
             schedule.cursor = Some(Cursor::At(tick));
+            if tick.utc.after_millis(RETRY_MILLIS_MIN) <= self.timeline.utc(self.now) {
+                self.admit_late_tick(request.queue).map_err(TickError::Full)?;
+            }
             self.execute(context, request).map_err(|refused| match refused {
                 RefusalCause::Full(full) => TickError::Full(full),
                 RefusalCause::ByQueue(_) => TickError::Grouping,

@@ -67,6 +67,9 @@ impl State {
         if budget > 0 {
             self.forget_ids(self.retry_time(), budget);
         }
+        if self.dropped.count > 0 {
+            self.discard_due_dropped();
+        }
     }
 
     /// Forgets up to `budget` expired or excess ids.
@@ -84,7 +87,9 @@ impl State {
             } else if self.is_detached(slot) {
                 self.detached.unremembered += 1;
             } else {
-                self.queues[self.messages[slot].queue].unremembered += 1;
+                let queue = &mut self.queues[self.messages[slot].queue];
+                queue.unremembered += 1;
+                self.dropped.unremembered += u64::from(queue.is_dropped_queue());
             }
         }
         FORGET_PER_ADVANCE_MIN.note_if(true);
@@ -102,7 +107,8 @@ impl State {
             [ids, self.send_keys.cleanup_deadline(), done, self.calls.receives.cleanup_deadline()];
         let forgetting = forgetting.into_iter().flatten().min().filter(|_| self.features.calls);
         let replay = self.next_replay().map(|_| Hlc::ZERO);
-        [hold, excess, self.queues.next_deadline(&self.timeline), forgetting, replay]
+        let discard = if self.dropped.count > 0 { self.next_discard_deadline() } else { None };
+        [hold, excess, discard, self.queues.next_deadline(&self.timeline), forgetting, replay]
             .into_iter()
             .flatten()
             .min()
@@ -140,7 +146,9 @@ impl State {
     /// Whether the queue has a message that arrived before `stamp` and an age limit or times to live, or an inactivity
     /// timer that started before `stamp`.
     fn has_expiry_started_before(&self, queue: &Queue, stamp: Hlc) -> bool {
-        let may_expire = queue.retention().max_age_millis.is_some() || queue.urgency.has_ttl();
+        let may_expire = queue.retention().max_age_millis.is_some()
+            || queue.urgency.has_ttl()
+            || queue.is_dropped_queue();
         let first = queue.first().filter(|_| may_expire);
         let unused = queue.meta.ends_at.zip(queue.meta.unused_millis_max());
         let abandoned = queue.history.abandoned_at.zip(queue.meta.abandon_after_millis());

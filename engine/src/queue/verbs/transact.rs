@@ -10,6 +10,7 @@ use crate::queue::protocol::outcome::Published;
 use crate::queue::protocol::outcome::{Outcome, Refusal};
 use crate::queue::protocol::response::RefusalCause;
 use crate::queue::protocol::transaction::{PutView, TransactionView};
+use crate::queue::state::queue::Queue;
 use crate::queue::state::{CommandPauseState, State};
 use crate::queue::store::message::Slot;
 use crate::queue::verbs::admit::Credit;
@@ -57,8 +58,12 @@ impl State {
             Err((_, refusal @ Refusal::TooMuchWork { .. })) => return Err(refusal.into()),
             Err((ordinal, refusal)) => return Ok(Outcome::PutRefused { ordinal, refusal }),
         };
-        if let Some(ordinal) = self.find_duplicate_of_input(&acknowledged, put, &routes) {
-            return Ok(Outcome::PutRefused { ordinal, refusal: Refusal::DuplicateOfInput });
+        let leaves = |at: &usize| {
+            removes(at) || self.features.dropped && settle[*at].2 == Settlement::Reject
+        };
+        let inputs = Vec::from_iter((0..settled.len()).filter(leaves).map(|at| settled[at]));
+        if let Some((ordinal, refusal)) = self.find_lost_output(&inputs, put, &routes) {
+            return Ok(Outcome::PutRefused { ordinal, refusal });
         }
         let admitted = match work > 0 && ENTRY_WORK_MAX.is_exceeded_by(self.entry_work + work) {
             true => Err(Refusal::Busy.into()),
@@ -115,6 +120,35 @@ impl State {
                 Ok(_) | Err(_) => Err(Refusal::LeaseLost { ordinal }),
             });
         each.collect()
+    }
+
+    /// A message that would not outlast the transaction, although its `inputs` leave their queues.
+    fn find_lost_output(
+        &self,
+        inputs: &[Slot],
+        puts: &[PutView<'_>],
+        routes: &[Routing],
+    ) -> Option<(u32, Refusal)> {
+        if let Some(ordinal) = self.find_duplicate_of_input(inputs, puts, routes) {
+            return Some((ordinal, Refusal::DuplicateOfInput));
+        }
+        inputs.first().filter(|_| self.features.dropped)?;
+        let at = puts.iter().zip(routes).position(|(put, route)| {
+            let is_too_small = |queue: &Queue| queue.is_too_small_for(put.sending.sent.len);
+            match route {
+                Some(route) => self.is_lost_in_all_queues(route, is_too_small),
+                None => self.queues.find(put.to()).is_some_and(|it| is_too_small(&self.queues[it])),
+            }
+        });
+        Some((at? as u32, Refusal::NoRoom))
+    }
+
+    /// Whether a publish reaches queues, and all would drop it. An isolated subscriber never holds up a publisher.
+    fn is_lost_in_all_queues(&self, route: &Route, drops: impl Fn(&Queue) -> bool) -> bool {
+        self.features.dropped
+            && !self.queues[route.topic].routing.isolates_subscribers
+            && route.queues().next().is_some()
+            && route.queues().all(|it| drops(&self.queues[it]))
     }
 
     /// The first message that would be discarded as a duplicate of an acknowledged one, so that both would be gone.
@@ -178,7 +212,16 @@ impl State {
             return Err(Refusal::NeedsChoice);
         }
         self.check_deliverable(None, put.sending.options.expires_before_due())?;
-        self.route(topic, put, &choice.chosen, work).map(Some)
+        let (route, options) =
+            (self.route(topic, put, &choice.chosen, work)?, &put.sending.options);
+        if let Some(ttl) = options.ttl_millis.filter(|_| options.delay_millis == 0)
+            && self.is_lost_in_all_queues(&route, |it| {
+                ttl <= it.meta.copy_delay_millis() && it.meta.expired_to().is_none()
+            })
+        {
+            return Err(Refusal::ExpiresBeforeDue);
+        }
+        Ok(Some(route))
     }
 
     fn put(&mut self, context: CommandContext, put: &PutView<'_>, routing: &Routing) -> Published {

@@ -6,6 +6,7 @@
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 use crate::queue::protocol::accounting::RemovalCause;
+use crate::queue::protocol::dropped::DropCause;
 use crate::queue::protocol::failure::FailureCause;
 use crate::queue::state::State;
 use crate::queue::store::extension::{CopyOf, Urgency};
@@ -100,6 +101,7 @@ impl State {
         }
         self.set_state(slot, MessageState::Available);
         self.queues[queue].unhide(&self.messages, slot);
+        self.note_stored_arrival(queue, self.messages[slot].len);
         self.on_message_available(queue);
     }
 
@@ -112,9 +114,30 @@ impl State {
         cause: Option<FailureCause>,
         removal: RemovalCause,
     ) {
+        let QueuedMessage { queue: from, len, .. } = self.messages[slot];
+        self.place_next.offset += 1;
+        self.relink_hidden_message(slot, to, letter, cause, removal);
+        // What leaves a reorder buffer is a new message to its queue.
+        if !self.queues[from].is_reorder_buffer() || self.queues[to].is_too_small_for(len) {
+            self.note_stored_arrival(to, len);
+        }
+        self.update_group(to, slot);
+        self.on_message_available(to);
+    }
+
+    /// The part of a move that also applies to a dropped queue, which delivers nothing.
+    pub(super) fn relink_hidden_message(
+        &mut self,
+        slot: Slot,
+        to: QueueId,
+        mut letter: DeadLetter,
+        cause: Option<FailureCause>,
+        removal: RemovalCause,
+    ) {
         self.count_removals(self.messages[slot].queue, removal, 1);
         self.leave_indexes(slot);
         self.messages.reset_for_move(slot);
+        self.messages.set_pending(slot, None);
         let message = self.messages[slot].clone();
         if let Some(Urgency { priority, .. }) = self.messages.urgency(slot)
             && !self.queues[message.queue].is_reorder_buffer()
@@ -124,20 +147,39 @@ impl State {
         self.queues[message.queue].unlink(&mut self.messages, slot, &message);
         self.queues.mark_changed(message.queue);
         self.queues.mark_changed(to);
-        self.place_next.offset += 1;
         if message.is_dead_letter() {
+            letter.dropped = letter.dropped.or(self.messages.drop_cause(slot));
             self.dead_letters.remove(&self.messages, &mut self.queues, slot, message.queue);
         }
         self.messages.become_dead_letter(slot, to, letter);
         self.messages.set_failure_cause(slot, cause);
         self.dead_letters.insert(&self.messages, &mut self.queues, slot);
         self.queues[to].push_dead_letter(&mut self.messages, slot);
-        self.update_group(to, slot);
-        self.on_message_available(to);
+    }
+
+    /// Drops a message that is in a queue, whatever its state.
+    pub(super) fn drop_message(&mut self, slot: Slot, cause: DropCause) {
+        self.prepare_state_change(slot);
+        self.drop_hidden(slot, cause, None);
+    }
+
+    /// The only way for a rule to remove a message.
+    pub(super) fn drop_hidden(
+        &mut self,
+        slot: Slot,
+        cause: DropCause,
+        failure: Option<FailureCause>,
+    ) {
+        if !self.keep_dropped(slot, cause, failure) {
+            self.destroy(slot, cause.as_removal());
+        }
     }
 
     /// Removes a message that is in a queue, whatever its state.
     pub(crate) fn remove(&mut self, slot: Slot, cause: RemovalCause) {
+        if self.queues[self.messages[slot].queue].is_dropped_queue() {
+            self.uncount_dropped(slot);
+        }
         self.prepare_state_change(slot);
         self.remove_hidden(slot, cause);
     }
@@ -150,6 +192,12 @@ impl State {
         slot: Slot,
         cause: RemovalCause,
     ) -> (QueuedMessage, Position) {
+        assert!(cause.as_loss().is_none(), "only_consumers_and_commands_destroy");
+        self.destroy(slot, cause)
+    }
+
+    #[inline(always)]
+    fn destroy(&mut self, slot: Slot, cause: RemovalCause) -> (QueuedMessage, Position) {
         self.leave_indexes(slot);
         let (message, position) = self.messages.mark_removed(slot);
         self.queues[message.queue].unlink(&mut self.messages, slot, &message);
@@ -167,6 +215,9 @@ impl State {
         if message.is_dead_letter() {
             self.dead_letters.remove(&self.messages, &mut self.queues, slot, message.queue);
             if let Some(CopyOf { publication, .. }) = self.messages.copy_of(slot) {
+                if self.messages.drop_cause(slot).is_some() {
+                    self.dropped.forget_copy(publication);
+                }
                 if self.messages.remove_copy(slot, publication) {
                     self.remove_publication(publication);
                 }

@@ -3,8 +3,8 @@
 use crate::queue::features::Features;
 use crate::queue::protocol::accounting::TopicRouting;
 use crate::queue::protocol::settings::Retention;
-use crate::queue::state::meta::{QueueHistory, QueueMeta};
-use crate::queue::state::queue::Queue;
+use crate::queue::state::meta::{Namespace, QueueHistory, QueueMeta};
+use crate::queue::state::queue::{Queue, Volume};
 use crate::queue::state::removals::Removals;
 use crate::queue::state::subscribers::{Subscriber, TopicCounters};
 use crate::queue::store::message::{NO_SLOT, Slot};
@@ -16,7 +16,7 @@ use core::ops::Range;
 #[derive(Debug)]
 pub(crate) struct QueueHeader {
     pub(crate) name: Arc<str>,
-    pub(crate) is_topic: bool,
+    pub(crate) namespace: Namespace,
     /// The counters and subscriptions of a topic that exists.
     pub(crate) topic: Option<(TopicCounters, Arc<BTreeMap<u64, Subscriber>>)>,
     pub(crate) meta: QueueMeta,
@@ -32,13 +32,14 @@ pub(crate) struct QueueHeader {
     pub(crate) retention: Retention,
     pub(crate) removals: Removals,
     pub(crate) routing: TopicRouting,
+    pub(crate) tolerated: Volume,
 }
 
 impl QueueHeader {
     pub(crate) fn from_queue(queue: &Queue, features: Features) -> Self {
         Self {
             name: queue.name.clone(),
-            is_topic: queue.is_topic(),
+            namespace: queue.namespace(),
             topic: queue.topic.as_ref().map(|topic| (topic.counters, topic.subscribers.clone())),
             meta: queue.meta.clone(),
             history: features.calls.then(|| queue.history.clone()),
@@ -51,6 +52,7 @@ impl QueueHeader {
             retention: queue.retention().clone(),
             removals: queue.removals,
             routing: queue.routing,
+            tolerated: queue.tolerated,
         }
     }
 }

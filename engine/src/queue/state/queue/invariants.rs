@@ -63,6 +63,10 @@ impl Queue {
         assert!(returned.next().is_none(), "returned_is_available_before_the_cursor");
         assert!(counts == [self.available, self.leased, self.delayed], "counts_agree");
         assert!(bytes == self.bytes, "counts_agree");
+        let mut scheduled = super::Volume::default();
+        let all = self.messages_after(messages, None).map(|it| &messages[it]);
+        all.filter(|it| super::is_scheduled(it)).for_each(|it| scheduled.add(it.len));
+        assert!(scheduled == self.scheduled, "counts_agree");
         let sizes = self.messages_after(messages, None).map(|it| u64::from(messages[it].len));
         assert!(sizes.sum::<u64>() == self.held_bytes, "counts_agree");
         assert!(self.sent_total == self.len() + self.removals.total(), "each_removal_has_a_cause");

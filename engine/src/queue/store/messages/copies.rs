@@ -67,7 +67,7 @@ impl Messages {
         message.set_in_dedup_window(false);
         self.mark_queued(slot, message);
         self.become_dead_letter(slot, queue, letter);
-        *self.copy_count_mut(of.publication) += 1;
+        self.add_to_copy_count(of.publication, 1);
         self.sharing.put(slot, Sharing::Copy(of));
         slot
     }
@@ -79,9 +79,7 @@ impl Messages {
             self.subjects.put(slot, None);
         }
         self.remove(slot);
-        let copies = self.copy_count_mut(publication);
-        *copies -= 1;
-        *copies == 0
+        self.add_to_copy_count(publication, -1) == 0
     }
 
     /// Marks a publication without copies as gone. Returns whether its id is within the dedup window.
@@ -91,11 +89,13 @@ impl Messages {
         self.mark_removed(slot).0.is_in_dedup_window()
     }
 
-    fn copy_count_mut(&mut self, publication: Slot) -> &mut u32 {
-        match &mut self.sharing[publication] {
-            Sharing::Publication { copies } => copies,
-            Sharing::None | Sharing::Copy(_) => unreachable!("a copy refers to a publication"),
-        }
+    fn add_to_copy_count(&mut self, publication: Slot, change: i32) -> u32 {
+        let Sharing::Publication { copies } = self.sharing[publication] else {
+            unreachable!("a copy refers to a publication")
+        };
+        let copies = copies.checked_add_signed(change).expect("copies are counted");
+        self.sharing.put(publication, Sharing::Publication { copies });
+        copies
     }
 
     #[inline]

@@ -1,0 +1,153 @@
+//! Dropped messages: whatever a rule removes from a queue is kept for a while, within a budget. Since level 10.
+//!
+//! They are invisible to everything that concerns live messages: they have places of their own, count towards no
+//! limit, and release their ids as removed messages do. Next: `requests` for list, restore and discard;
+//! `state::dropped` for the accounts.
+
+mod requests;
+
+use crate::hlc::Hlc;
+use crate::ids::Position;
+use crate::limits::bounds::DROPS_PER_ENTRY_MAX;
+use crate::probes::Probe;
+use crate::queue::protocol::accounting::RemovalCause;
+use crate::queue::protocol::dropped::DropCause;
+use crate::queue::protocol::failure::FailureCause;
+use crate::queue::protocol::settings::QueueSettings;
+use crate::queue::state::State;
+use crate::queue::state::queue::QueueKind;
+use crate::queue::store::message::{DeadLetter, QueueId, Slot};
+use crate::queue::store::slab::StateVersion;
+use alloc::sync::Arc;
+
+/// Past any payload, and before the places of the next entry's dead letters.
+const PLACE_OFFSET_FIRST: u32 = 1 << 30;
+/// The budget of memory lies between these fractions of the state limit.
+const MEMORY_DIVISORS: (u64, u64) = (64, 8);
+
+impl State {
+    /// Moves a hidden message to its queue's dropped queue. Returns false if that keeps none.
+    pub(super) fn keep_dropped(
+        &mut self,
+        slot: Slot,
+        cause: DropCause,
+        failure: Option<FailureCause>,
+    ) -> bool {
+        let from = &self.queues[self.messages[slot].queue];
+        if !self.features.dropped || from.kind != QueueKind::Ordinary {
+            return false;
+        }
+        let (name, keep_millis) = (from.name.clone(), from.meta.keep_dropped_millis());
+        if keep_millis.unwrap_or(self.dropped.default_keep_millis()) == 0 {
+            self.dropped.ledger.totals.expired += 1;
+            return false;
+        }
+        let to = self.queues.find_or_add_dropped_queue(&name);
+        self.create_from_tombstone(to);
+        self.set_dropped_retention(to, keep_millis);
+
+        let ledger = &mut self.dropped.ledger;
+        let next = Position { offset: ledger.place_last.offset + 1, ..ledger.place_last };
+        let place = next.max(Position { index: self.index, offset: PLACE_OFFSET_FIRST });
+        (ledger.place_last, ledger.added) = (place, ledger.added + 1);
+
+        let before = self.messages.dead_letter_at(StateVersion::Now, slot);
+        if let Some(copy) = self.messages.copy_of(slot)
+            && self.messages.drop_cause(slot).is_none()
+        {
+            *self.dropped.copies.entry(copy.publication).or_default() += 1;
+        }
+        let mut letter = DeadLetter::new(
+            place,
+            self.messages.deliveries(slot),
+            self.now,
+            self.original_queue(slot),
+        )
+        .with_source_queue(before.and_then(|it| it.source()));
+        letter.dropped = Some(cause);
+        let failure = failure.or_else(|| self.messages.failure_cause(slot).cloned());
+        self.relink_hidden_message(slot, to, letter, failure, cause.as_removal());
+        self.message_count -= 1;
+        self.dropped.unremembered += u64::from(!self.messages[slot].is_in_dedup_window());
+        true
+    }
+
+    /// A dropped queue has a copy of this setting, since it may outlive its queue.
+    pub(super) fn set_dropped_retention(&mut self, id: QueueId, keep_dropped_millis: Option<u64>) {
+        self.dropped.mark_changed(id);
+        if self.queues[id].meta.keep_dropped_millis() != keep_dropped_millis {
+            let settings = QueueSettings { keep_dropped_millis, ..QueueSettings::default() };
+            self.queues.change_meta(id, |meta| meta.settings = Some(Arc::new(settings)));
+        }
+    }
+
+    /// Counts a dropped message as live again, just before it is moved or removed as one.
+    pub(super) fn uncount_dropped(&mut self, slot: Slot) {
+        self.message_count += 1;
+        self.dropped.unremembered -= u64::from(!self.messages[slot].is_in_dedup_window());
+        self.dropped.mark_changed(self.messages[slot].queue);
+    }
+
+    /// Updates the accounts, and deletes the dropped queues that have become empty.
+    #[cold]
+    pub(super) fn recount_dropped(&mut self) {
+        while let Some(id) = self.dropped.changed.pop() {
+            self.dropped.recount(id, &self.queues[id], &self.messages);
+            if self.queues[id].len() == 0 {
+                self.queues.delete(id);
+            }
+        }
+        self.dropped.ledger.disk_bytes_target.take_if(|target| self.dropped.disk_bytes <= *target);
+    }
+
+    pub(crate) fn trim_dropped(&mut self, disk_bytes_max: u64) {
+        self.dropped.ledger.disk_bytes_target = Some(disk_bytes_max);
+        self.recount_dropped();
+    }
+
+    fn dropped_memory_bytes_max(&self) -> u64 {
+        let live = self.state_size_usage(0);
+        live.max
+            .saturating_sub(live.used)
+            .clamp(live.max / MEMORY_DIVISORS.0, live.max / MEMORY_DIVISORS.1)
+    }
+
+    fn next_dropped_expiry(&self) -> Option<(Hlc, QueueId)> {
+        self.dropped.next_expiry().filter(|(at, _)| !self.timeline.holds_back(*at))
+    }
+
+    #[inline(never)]
+    pub(super) fn next_discard_deadline(&self) -> Option<Hlc> {
+        let eviction = self.dropped.next_to_evict(self.dropped_memory_bytes_max());
+        eviction.map(|_| Hlc::ZERO).or_else(|| Some(self.next_dropped_expiry()?.0))
+    }
+
+    /// Discards a bounded number of the messages that are past their retention or over a budget.
+    #[inline(never)]
+    pub(super) fn discard_due_dropped(&mut self) {
+        let memory_bytes_max = self.dropped_memory_bytes_max();
+        let added = core::mem::take(&mut self.dropped.ledger.added);
+        for _ in 0..u64::from(DROPS_PER_ENTRY_MAX.get()) + added {
+            let expired =
+                self.next_dropped_expiry().filter(|(at, _)| *at <= self.now).map(|it| it.1);
+            let Some(id) = expired.or_else(|| self.dropped.next_to_evict(memory_bytes_max)) else {
+                break;
+            };
+            self.messages.work.charge_with_limit(1, 1);
+            if expired.is_some() && self.queues[id].history.resumed.0 < self.timeline.ages_from() {
+                self.queues[id].history.resumed.0 = self.timeline.ages_from();
+                self.dropped.mark_changed(id);
+            } else {
+                Probe("a dropped message is evicted for a budget").hit_if(expired.is_none());
+                let totals = &mut self.dropped.ledger.totals;
+                *if expired.is_some() { &mut totals.expired } else { &mut totals.evicted } += 1;
+                self.remove(
+                    self.queues[id].first().expect("it is not empty"),
+                    RemovalCause::Deleted,
+                );
+            }
+            self.recount_dropped();
+        }
+        self.finish_step();
+    }
+}
