@@ -103,7 +103,10 @@ pub use engine::queue::{
     TopicSettings,
 };
 #[doc(hidden)]
-pub use engine::queue::{CallId, Held};
+pub use engine::queue::{CallId, DroppedPage, Held};
+pub use engine::queue::{
+    DropCause, DroppedFilter, DroppedInfo, DroppedProgress, DroppedStatus, DroppedTotals, Overflow,
+};
 pub use engine::queue::{Loss, LossCause, MessageDetails, QueueFlow, RemovalCause, TopicRouting};
 pub use engine::queue::{SCHEDULE_HEADER, ScheduleInfo, ScheduleSettings, TICK_HEADER, TickError};
 pub use engine::raft::{
@@ -129,6 +132,7 @@ pub use message::{Delivery, Handle, HandleError, NewMessage, Order, ReceiveOptio
 pub use operate::OperateError;
 pub use options::{Cluster, Node, Options};
 pub use pass::{Pass, PassError};
+pub use queue::{DroppedList, DroppedMessage};
 pub use queue::{NackOptions, Queue, QueueError, Receive, Received, Schedule, Settle};
 pub use reader::Reader;
 pub use topic::{Subscribed, Topic};

@@ -3,6 +3,7 @@
 //! Every call here is one [`Operation`] or [`Inquiry`], and needs cluster feature level 7. Next: `send`, `receive` and
 //! `settle` for messages, and `everyday` for the calls that work at every level.
 
+mod dropped;
 mod everyday;
 mod failures;
 mod receive;
@@ -11,6 +12,7 @@ mod send;
 mod settle;
 
 pub use crate::error::QueueError;
+pub use dropped::{DroppedList, DroppedMessage};
 pub use failures::NackOptions;
 pub use receive::{Receive, Received};
 pub use schedule::Schedule;

@@ -121,7 +121,10 @@ impl Client {
 }
 
 impl Client {
-    async fn query_leader(&self, inquiry: Inquiry) -> Result<ReplyWithBodies, QueueError> {
+    pub(crate) async fn query_leader(
+        &self,
+        inquiry: Inquiry,
+    ) -> Result<ReplyWithBodies, QueueError> {
         self.check_has_queues()?;
         let query = inquiry.encode().into();
         let read = self.send_sessionless_request(|caller| IdempotentRequest::Query {
