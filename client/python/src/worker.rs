@@ -95,7 +95,13 @@ impl Shared {
     }
 
     fn log(&self, event: &WorkEvent) {
-        if matches!(event, WorkEvent::LeaseLost { .. } | WorkEvent::CallFailed(_)) {
+        if matches!(
+            event,
+            WorkEvent::LeaseLost { .. }
+                | WorkEvent::CallFailed(_)
+                | WorkEvent::Throttled { .. }
+                | WorkEvent::Recovered
+        ) {
             self.post(|events| {
                 events.warnings.push(event.to_string());
                 events.warnings.truncate(WARNINGS_MAX);

@@ -3,6 +3,7 @@
 use crate::queue::QueueError;
 use engine::ids::MessageId;
 use std::fmt;
+use std::time::Duration;
 
 /// Something that happened in a worker; see [`WorkOptions::on_event`](crate::WorkOptions::on_event). It prints as a line
 /// for a log.
@@ -47,6 +48,16 @@ pub enum WorkEvent {
     },
     /// A call to the cluster has failed.
     CallFailed(QueueError),
+    /// All recent jobs have failed, so the worker receives one message per interval until a job succeeds.
+    #[non_exhaustive]
+    Throttled {
+        /// How many different messages have failed in a row.
+        failures: usize,
+        /// The interval doubles up to this.
+        interval_max: Duration,
+    },
+    /// A job of a throttled worker has succeeded, and the worker is back at full speed.
+    Recovered,
 }
 
 impl fmt::Display for WorkEvent {
@@ -66,6 +77,14 @@ impl fmt::Display for WorkEvent {
                 "message {id}, attempt {attempt}, has lost its lease; if this recurs, choose a longer lease"
             ),
             Self::CallFailed(error) => write!(f, "a call to the cluster has failed: {error}"),
+            Self::Throttled { failures, interval_max } => write!(
+                f,
+                "{failures} messages in a row have failed, so the worker slows down to one every {interval_max:?} \
+                 until a job succeeds; check what its jobs depend on"
+            ),
+            Self::Recovered => {
+                f.write_str("a job has succeeded, so the worker is back at full speed")
+            }
         }
     }
 }

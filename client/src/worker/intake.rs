@@ -10,6 +10,7 @@ use super::job::{Job, SettleGuard};
 use super::leases::Leases;
 use super::options::WorkOptions;
 use super::settler::{Held, Request, Unsettled};
+use super::throttle::Throttle;
 use crate::api::millis;
 use crate::error::{CallError, Rejected};
 use crate::message::{Delivery, ReceiveOptions};
@@ -63,6 +64,7 @@ pub(super) struct Intake<'a> {
     queue: &'a Queue,
     options: &'a Arc<WorkOptions>,
     leases: &'a Leases,
+    throttle: &'a Throttle<'a>,
     slots: Arc<Semaphore>,
     /// Bounded by the slots, like `settler`. Closed when the worker stops.
     jobs: mpsc::UnboundedSender<Result<Job, QueueError>>,
@@ -75,12 +77,13 @@ impl<'a> Intake<'a> {
         queue: &'a Queue,
         options: &'a Arc<WorkOptions>,
         leases: &'a Leases,
+        throttle: &'a Throttle<'a>,
         jobs: mpsc::UnboundedSender<Result<Job, QueueError>>,
         settler: mpsc::UnboundedSender<Request>,
     ) -> Self {
         let slots = Arc::new(Semaphore::new(options.concurrency));
         let unanswered = UnansweredReceives::default();
-        Self { queue, options, leases, slots, jobs, settler, unanswered }
+        Self { queue, options, leases, throttle, slots, jobs, settler, unanswered }
     }
 
     /// Runs until the worker stops. A round is never cut short, so that its messages can be given back.
@@ -125,9 +128,10 @@ impl<'a> Intake<'a> {
         }
     }
 
-    /// Waits for a free slot, and takes up to `max`.
+    /// Waits for a free slot and for the throttle, and takes up to `max`.
     async fn free_slots(&self, max: usize) -> Vec<OwnedSemaphorePermit> {
         let first = Arc::clone(&self.slots).acquire_owned().await.expect("never closed");
+        let max = max.min(self.throttle.admit().await);
         let more = std::iter::from_fn(|| Arc::clone(&self.slots).try_acquire_owned().ok());
         std::iter::once(first).chain(more).take(max).collect()
     }
@@ -161,6 +165,7 @@ impl<'a> Intake<'a> {
     }
 
     fn hand_over(&self, delivery: Delivery, slot: OwnedSemaphorePermit, asked_at: Instant) {
+        self.throttle.on_delivery();
         let lease = self.leases.insert(delivery.handle, self.options.lease, asked_at);
         let held = Held { id: delivery.message.id, attempt: delivery.attempt, lease, _slot: slot };
         let guard = SettleGuard::new(held, self.settler.clone(), Arc::clone(self.options));

@@ -15,6 +15,7 @@ mod options;
 mod run;
 mod settler;
 mod stream;
+mod throttle;
 mod trace;
 
 pub use error::WorkError;

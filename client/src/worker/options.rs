@@ -63,6 +63,8 @@ impl WorkOptions {
 
     /// Delays a failed message by `first`, doubled for each earlier attempt up to `max` (at most 12 h), and shortened by
     /// up to half. By default the queue's back-off applies, or 1 s to 5 min if the queue has none.
+    ///
+    /// `max` also caps the interval of a [throttled](WorkEvent::Throttled) worker.
     pub fn backoff(self, first: Duration, max: Duration) -> Self {
         Self { backoff: Some(RetryDelays { first, max }), ..self }
     }
@@ -121,6 +123,8 @@ impl WorkOptions {
             WorkEvent::Failed { .. }
             | WorkEvent::Rejected { .. }
             | WorkEvent::LeaseLost { .. }
+            | WorkEvent::Throttled { .. }
+            | WorkEvent::Recovered
             | WorkEvent::CallFailed(_) => {
                 tracing::warn!(target: "client::worker", "{event}");
             }

@@ -8,6 +8,7 @@ use super::calls::{RETRY_PAUSE, is_transient, start};
 use super::event::WorkEvent;
 use super::leases::{Lease, Leases};
 use super::options::WorkOptions;
+use super::throttle::Throttle;
 use crate::message::Handle;
 use crate::queue::{NackOptions, Queue, QueueError};
 use engine::ids::MessageId;
@@ -70,14 +71,27 @@ pub(super) struct Settler<'a> {
     queue: &'a Queue,
     options: &'a WorkOptions,
     leases: &'a Leases,
+    throttle: &'a Throttle<'a>,
     /// Whether the queue has a back-off, and when that was read.
     has_queue_backoff: Option<(bool, Instant)>,
     unsettled: Unsettled,
 }
 
 impl<'a> Settler<'a> {
-    pub(super) fn new(queue: &'a Queue, options: &'a WorkOptions, leases: &'a Leases) -> Self {
-        Self { queue, options, leases, has_queue_backoff: None, unsettled: Unsettled::default() }
+    pub(super) fn new(
+        queue: &'a Queue,
+        options: &'a WorkOptions,
+        leases: &'a Leases,
+        throttle: &'a Throttle<'a>,
+    ) -> Self {
+        Self {
+            queue,
+            options,
+            leases,
+            throttle,
+            has_queue_backoff: None,
+            unsettled: Unsettled::default(),
+        }
     }
 
     /// Runs until the intake and all jobs are gone, and returns what it has given up on.
@@ -217,6 +231,12 @@ impl<'a> Settler<'a> {
                 }
                 self.unsettled = Unsettled { count: self.unsettled.count + 1, cause: Some(error) };
             }
+        }
+        match request.verdict {
+            Verdict::Ack => self.throttle.on_success(),
+            Verdict::Nack { delay: None, .. } => self.throttle.on_failure(id),
+            // A job that chooses a delay or a rejection has judged its message.
+            Verdict::Nack { .. } | Verdict::Reject { .. } | Verdict::Return | Verdict::Expire => {}
         }
         self.leases.remove(request.held.lease.handle);
         None

@@ -6,6 +6,7 @@ use super::job::Job;
 use super::leases::Leases;
 use super::options::WorkOptions;
 use super::settler::Settler;
+use super::throttle::Throttle;
 use crate::error::{CallError, Rejected};
 use crate::queue::{Queue, QueueError};
 use futures_core::Stream;
@@ -93,8 +94,9 @@ async fn serve(
     let (leases, (settler, requests)) = (Leases::default(), mpsc::unbounded_channel());
     let stream = jobs.downgrade();
     let is_stopping = || stream.upgrade().is_none_or(|jobs| jobs.is_closed());
-    let receiving = Intake::new(&queue, &options, &leases, jobs, settler).run();
-    let settling = Settler::new(&queue, &options, &leases).run(requests, is_stopping);
+    let throttle = Throttle::new(&options);
+    let receiving = Intake::new(&queue, &options, &leases, &throttle, jobs, settler).run();
+    let settling = Settler::new(&queue, &options, &leases, &throttle).run(requests, is_stopping);
     let (receives, settlements) = tokio::select! {
         biased;
         never = leases.keep_extending(&queue, &options) => match never {},

@@ -1,5 +1,6 @@
 //! `posthaste work`: the library's worker, with a program as its handler. Next: `program`, which runs it.
 
+mod health;
 mod pipes;
 mod process;
 mod program;
@@ -20,7 +21,7 @@ use results::{Results, parse_name};
 use serde_json::json;
 use std::ffi::OsString;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -110,7 +111,13 @@ pub(super) async fn work(shared: &GlobalArgs, args: WorkArgs, printer: Printer) 
     let client = shared.connect(Options::default()).await?;
     let target = args.result_queue.map(Target::Queue).or(args.result_topic.map(Target::Topic));
     let results = target.map(|target| {
-        Arc::new(Results { client: client.clone(), source: args.queue.clone(), target, printer })
+        Arc::new(Results {
+            client: client.clone(),
+            source: args.queue.clone(),
+            target,
+            printer,
+            empty_warning: Once::new(),
+        })
     });
     let mut outcome =
         run(client.queue(&args.queue), options, &program, results, args.grace, printer).await;
@@ -210,6 +217,10 @@ fn print_event(printer: Printer, event: &WorkEvent) {
         WorkEvent::CallFailed(error) => {
             json!({"event": "call_failed", "reason": error.to_string()})
         }
+        WorkEvent::Throttled { failures, .. } => {
+            json!({"event": "throttled", "failures": failures})
+        }
+        WorkEvent::Recovered => json!({"event": "recovered"}),
         _ => return,
     };
     printer.print_note(&value, &event.to_string());

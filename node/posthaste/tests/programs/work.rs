@@ -2,6 +2,7 @@
 //!
 //! `WORK_JOBS=10000` sets the number of jobs that are done through killed nodes.
 
+mod blame;
 mod output;
 
 use crate::secured::{as_user, pass_file, run_ok_as_user, start_secured};

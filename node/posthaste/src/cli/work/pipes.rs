@@ -1,13 +1,43 @@
-//! Reads what a job's program writes: its result, and the end of its standard error.
+//! The pipes of a job's program: its input, its result, and the end of its standard error.
 
 use engine::limits::{BODY_BYTES_MAX, REASON_BYTES_MAX};
-use std::io::{self, Write};
-use std::os::fd::AsFd;
-use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::process::{ChildStderr, ChildStdout};
+use std::io::{self, PipeReader, Write};
+use std::os::fd::{AsFd, OwnedFd};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::process::{ChildStderr, ChildStdin, ChildStdout};
 use tokio::sync::watch;
 
 const CHUNK_BYTES: usize = 16 << 10;
+
+/// A program's standard input. The worker keeps the reading end too, to see whether the program has read anything.
+pub(super) struct JobInput {
+    reader: PipeReader,
+    writer: Option<ChildStdin>,
+    written: usize,
+}
+
+impl JobInput {
+    /// Also returns the program's end.
+    pub(super) fn new() -> io::Result<(Self, PipeReader)> {
+        let (reader, writer) = io::pipe()?;
+        let writer = Some(ChildStdin::from_std(OwnedFd::from(writer).into())?);
+        Ok((Self { reader: reader.try_clone()?, writer, written: 0 }, reader))
+    }
+
+    /// Writes the body and closes the pipe. May never complete, since a program need not read its input.
+    pub(super) async fn feed(&mut self, body: &[u8]) {
+        let Some(mut writer) = self.writer.take() else { return };
+        while self.written < body.len()
+            && let Ok(count @ 1..) = writer.write(&body[self.written..]).await
+        {
+            self.written += count;
+        }
+    }
+
+    pub(super) fn is_unread(&self) -> bool {
+        rustix::io::ioctl_fionread(&self.reader) == Ok(self.written as u64)
+    }
+}
 
 /// A pipe that is read until the job has ended. Its own end may never come, since a daemon can inherit it.
 pub(super) struct JobPipe<R> {

@@ -26,15 +26,15 @@ impl ProcessGroup {
         let _sent = [Signal::TERM, Signal::CONT].map(|signal| kill_process_group(self.0, signal));
     }
 
-    /// Gives the processes time to exit, such as a `tee` that still writes the program's log, and kills the rest.
-    pub(super) async fn finish(self, leader: &mut Child) {
+    /// Gives the processes time to exit, such as a `tee` that still writes the program's log. Returns whether all did.
+    pub(super) async fn wait_for_exit(&self, leader: &mut Child) -> bool {
         let exited = async {
             let _status = leader.wait().await;
             while test_kill_process_group(self.0).is_ok() {
                 sleep(EXIT_POLL_INTERVAL).await;
             }
         };
-        let _in_time = timeout(TERMINATION_TIMEOUT, exited).await;
+        timeout(TERMINATION_TIMEOUT, exited).await.is_ok()
     }
 
     /// Completes when the system has suspended the leader, as it does with one that reads from the terminal.

@@ -1,7 +1,8 @@
 //! The program of `posthaste work`: how it is found, what it is given, and whose fault its failure is.
 
-use super::pipes::{JobPipe, with_stderr};
-use super::process::ProcessGroup;
+use super::health::{has_crlf_shebang, stdout_error};
+use super::pipes::{JobInput, JobPipe, with_stderr};
+use super::process::{ProcessGroup, TERMINATION_TIMEOUT};
 use super::results::Results;
 use crate::cli::outlet::is_any_output_closed;
 use crate::cli::output::Printer;
@@ -12,14 +13,12 @@ use rustix::process::Signal;
 use std::ffi::{OsStr, OsString};
 use std::future::pending;
 use std::io;
-use std::io::Read;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
-use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -31,6 +30,8 @@ const VARIABLE_BYTES_MAX: usize = 64 << 10;
 const START_RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A service manager signals the worker and its programs together, and either may notice first.
 const SIGNAL_SKEW: Duration = Duration::from_millis(100);
+/// The same for a program that shows no sign of a signal, but may have trapped one. Every failure waits this long.
+const TRAPPED_SIGNAL_SKEW: Duration = Duration::from_millis(20);
 const OUTPUT_CLOSED: &str = "the reader of the worker's output has exited";
 const STOPPED: &str = "the worker was stopped";
 
@@ -55,7 +56,9 @@ pub(super) struct Program {
     fault: OnceLock<String>,
     is_stopping: watch::Sender<bool>,
     failures: AtomicU64,
+    has_succeeded: AtomicBool,
     shortage_warning: Once,
+    leftover_warning: Once,
 }
 
 impl Program {
@@ -79,7 +82,9 @@ impl Program {
             fault: OnceLock::new(),
             is_stopping: watch::Sender::new(false),
             failures: AtomicU64::new(0),
+            has_succeeded: AtomicBool::new(false),
             shortage_warning: Once::new(),
+            leftover_warning: Once::new(),
         })
     }
 
@@ -108,26 +113,37 @@ impl Program {
         results: Option<Arc<Results>>,
     ) -> JobEnd {
         let stdout = if results.is_some() { Stdio::piped } else { Stdio::inherit };
-        let mut child = match self.start(&delivery, stdout).await {
-            Ok(child) => child,
+        let (mut child, input) = match self.start(&delivery, stdout).await {
+            Ok(started) => started,
             Err(end) => return end,
         };
         let has_ended = watch::Sender::new(false);
         let stdout = child.stdout.take().map(|pipe| JobPipe::new(pipe, has_ended.subscribe()));
         let stderr = JobPipe::new(child.stderr.take().expect("piped"), has_ended.subscribe());
+        let is_collecting = AtomicBool::new(stdout.is_some());
         let running = async {
-            let end = self.supervise(child, &delivery).await;
+            let end = self.supervise(child, input, &delivery, &is_collecting).await;
             has_ended.send_replace(true);
             end
         };
-        let collecting = async { Some(stdout?.collect().await) };
+        let collecting = async {
+            let output = stdout?.collect().await;
+            is_collecting.store(false, Ordering::Relaxed);
+            Some(output)
+        };
         let (end, output, stderr) = tokio::join!(running, collecting, stderr.forward());
         let Some(stderr) = stderr else { return self.give_up(OUTPUT_CLOSED.to_owned()) };
+        let end = match end {
+            JobEnd::Failed(_) | JobEnd::Rejected(_) => {
+                self.excuse(results.is_none()).await.unwrap_or(end)
+            }
+            _ => end,
+        };
         let end = match (end, output.zip(results)) {
             (JobEnd::Succeeded | JobEnd::Failed(_), Some((Err(problem), _))) => {
                 JobEnd::Failed(problem)
             }
-            (JobEnd::Succeeded, Some((Ok(output), results))) if !output.is_empty() => {
+            (JobEnd::Succeeded, Some((Ok(output), results))) => {
                 results.commit(&delivery, output).await.unwrap_or_else(|fault| self.give_up(fault))
             }
             (JobEnd::Failed(reason), _) => JobEnd::Failed(with_stderr(reason, &stderr)),
@@ -142,35 +158,57 @@ impl Program {
     }
 
     /// Feeds the program, and waits until its process group has exited or was killed.
-    async fn supervise(&self, mut child: Child, delivery: &Delivery) -> JobEnd {
-        let (group, mut input) = (ProcessGroup::of(&child), child.stdin.take().expect("piped"));
-        let feed = async {
-            // A program need not read its input.
-            let _read = input.write_all(&delivery.message.body).await;
-            drop(input);
+    async fn supervise(
+        &self,
+        mut child: Child,
+        mut input: JobInput,
+        delivery: &Delivery,
+        is_collecting: &AtomicBool,
+    ) -> JobEnd {
+        let (group, name) = (ProcessGroup::of(&child), self.name.display());
+        let warn_if_suspended = async {
             group.suspended().await;
-            let name = self.name.display();
             self.printer.print_warnings([format!("`{name}` is suspended, probably for reading from the terminal; jobs cannot be interactive")]);
+        };
+        let feed = async {
+            tokio::join!(input.feed(&delivery.message.body), warn_if_suspended);
             pending().await
         };
         let end = tokio::select! {
             biased;
-            status = child.wait() => self.judge(status).await,
+            status = child.wait() => self.judge(status, &input, delivery).await,
             end = self.deadline() => {
                 group.terminate();
                 end
             }
             never = feed => never,
         };
-        group.finish(&mut child).await;
+        if group.wait_for_exit(&mut child).await || !matches!(end, JobEnd::Succeeded) {
+            return end;
+        }
+        let killed = format!(
+            "`{name}` left processes behind, which were killed after {TERMINATION_TIMEOUT:?}"
+        );
+        if is_collecting.load(Ordering::Relaxed) {
+            return JobEnd::Failed(killed + ", so its output may be incomplete");
+        }
+        self.leftover_warning
+            .call_once(|| self.printer.print_warnings([killed + "; let it wait for them"]));
         end
     }
 
-    async fn start(&self, delivery: &Delivery, stdout: fn() -> Stdio) -> Result<Child, JobEnd> {
+    async fn start(
+        &self,
+        delivery: &Delivery,
+        stdout: fn() -> Stdio,
+    ) -> Result<(Child, JobInput), JobEnd> {
+        let spawn = |(input, stdin)| {
+            let mut command = self.command(delivery);
+            Ok((command.stdin(stdin).stdout(stdout()).stderr(Stdio::piped()).spawn()?, input))
+        };
         while !*self.is_stopping.borrow() {
-            let error = match self.command(delivery).stdout(stdout()).stderr(Stdio::piped()).spawn()
-            {
-                Ok(child) => return Ok(child),
+            let error = match JobInput::new().and_then(spawn) {
+                Ok(started) => return Ok(started),
                 Err(error) => error,
             };
             let text = format!("cannot start `{}`: {error}", self.name.display());
@@ -200,33 +238,65 @@ impl Program {
         })
     }
 
-    /// A failure counts against the message only if the worker's own trouble does not explain it.
-    async fn judge(&self, status: io::Result<ExitStatus>) -> JobEnd {
+    /// What an exit status means.
+    async fn judge(
+        &self,
+        status: io::Result<ExitStatus>,
+        input: &JobInput,
+        delivery: &Delivery,
+    ) -> JobEnd {
         let name = self.name.display();
         let status = match status {
-            Ok(status) if status.success() => return JobEnd::Succeeded,
             Ok(status) => status,
             Err(error) => return self.give_up(format!("cannot wait for `{name}`: {error}")),
         };
         // A shell reports the signal that killed its command as 128 and the signal's number.
         let signal = status.signal().or(status.code().map(|code| code - 128)).unwrap_or(0);
-        if is_any_output_closed() {
-            self.give_up(OUTPUT_CLOSED.to_owned())
-        } else if has_crlf_shebang(&self.path) && status.code() == Some(127) {
-            self.give_up(format!(
-                "cannot start `{name}`: its first line ends in CRLF, and must end in LF"
-            ))
-        } else if [Signal::TERM, Signal::INT].map(Signal::as_raw).contains(&signal)
-            && timeout(SIGNAL_SKEW, self.stopping()).await.is_ok()
-        {
-            JobEnd::Interrupted(STOPPED.to_owned())
-        } else if let Some(code) = status.code() {
-            let end =
-                if self.reject_codes.contains(&code) { JobEnd::Rejected } else { JobEnd::Failed };
-            end(format!("`{name}` exited with code {code}"))
-        } else {
-            JobEnd::Failed(format!("`{name}` was killed by signal {signal}"))
+        if [Signal::TERM, Signal::INT].map(Signal::as_raw).contains(&signal) {
+            let _is_stopping = timeout(SIGNAL_SKEW, self.stopping()).await;
         }
+        let exited = |code| format!("`{name}` exited with code {code}");
+        match status.code() {
+            Some(0) => {
+                self.has_succeeded.store(true, Ordering::Relaxed);
+                JobEnd::Succeeded
+            }
+            Some(127) if has_crlf_shebang(&self.path) => self.give_up(format!(
+                "cannot start `{name}`: its first line ends in CRLF, and must end in LF"
+            )),
+            Some(code) if self.reject_codes.contains(&code) => JobEnd::Rejected(exited(code)),
+            // The codes of shells, `env` and the dynamic linker for what they cannot run or find.
+            Some(code @ (126 | 127)) if !self.may_have_chosen_command(input, delivery) => self.give_up(format!(
+                "cannot start `{name}`: an interpreter, command or library is missing or not executable (exit \
+                 code {code})"
+            )),
+            Some(code) => JobEnd::Failed(exited(code)),
+            None => JobEnd::Failed(format!("`{name}` was killed by signal {signal}")),
+        }
+    }
+
+    /// Whether the message may have chosen what the program ran. A program reads headers or an empty body without a
+    /// trace, so those are suspected only once it is known to work.
+    fn may_have_chosen_command(
+        &self,
+        input: &JobInput,
+        Delivery { message, .. }: &Delivery,
+    ) -> bool {
+        let leaves_no_trace = !message.headers.is_empty() || message.body.is_empty();
+        !input.is_unread() || leaves_no_trace && self.has_succeeded.load(Ordering::Relaxed)
+    }
+
+    /// However a job has failed, that counts against its message only if the worker is healthy and not stopping.
+    /// Otherwise returns how the job ends instead.
+    async fn excuse(&self, inherits_stdout: bool) -> Option<JobEnd> {
+        if is_any_output_closed() {
+            return Some(self.give_up(OUTPUT_CLOSED.to_owned()));
+        }
+        if inherits_stdout && let Some(error) = stdout_error().await {
+            return Some(self.give_up(format!("cannot write to the worker's output: {error}")));
+        }
+        timeout(TRAPPED_SIGNAL_SKEW, self.stopping()).await.ok()?;
+        Some(JobEnd::Interrupted(STOPPED.to_owned()))
     }
 
     fn give_up(&self, fault: String) -> JobEnd {
@@ -238,7 +308,7 @@ impl Program {
     fn command(&self, delivery: &Delivery) -> Command {
         let mut command = Command::new(&self.path);
         // In its own group the program does not get the terminal's Ctrl-C, so that it can finish.
-        command.arg0(&self.name).args(&self.arguments).stdin(Stdio::piped()).process_group(0);
+        command.arg0(&self.name).args(&self.arguments).process_group(0);
         // The program may have left its group.
         command.kill_on_drop(true);
         for (name, value) in variables(&self.queue, delivery) {
@@ -249,14 +319,6 @@ impl Program {
         }
         command
     }
-}
-
-/// With `#!/usr/bin/env` such a script starts, and `env` then fails to find the interpreter.
-fn has_crlf_shebang(path: &Path) -> bool {
-    let mut start = Vec::new();
-    let _read = std::fs::File::open(path).and_then(|file| file.take(256).read_to_end(&mut start));
-    start.starts_with(b"#!")
-        && start.split(|byte| *byte == b'\n').next().is_some_and(|line| line.ends_with(b"\r"))
 }
 
 fn variables(queue: &str, delivery: &Delivery) -> [(&'static str, Option<String>); 10] {

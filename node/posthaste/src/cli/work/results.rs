@@ -2,6 +2,7 @@
 
 use crate::cli::output::Printer;
 use client::{Client, Delivery, ErrorKind, JobEnd, NewMessage, QueueError, Settlement, Target};
+use std::sync::Once;
 use std::time::Duration;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -19,12 +20,23 @@ pub(super) struct Results {
     pub(super) source: String,
     pub(super) target: Target,
     pub(super) printer: Printer,
+    pub(super) empty_warning: Once,
 }
 
 impl Results {
     /// Retries until the job is cancelled, which is safe because only one transaction can acknowledge the input. An
     /// error means that no other job could commit either.
     pub(super) async fn commit(&self, input: &Delivery, output: Vec<u8>) -> Result<JobEnd, String> {
+        if output.is_empty() {
+            self.empty_warning.call_once(|| {
+                let (id, target) = (input.message.id, self.target.name());
+                self.printer.print_warnings([format!(
+                    "the program printed nothing for message {id}, so nothing is sent to `{target}`; this warning \
+                     is not repeated"
+                )]);
+            });
+            return Ok(JobEnd::Succeeded);
+        }
         let mut result = NewMessage::default().body(output);
         let is_of_trace = |name: &str| {
             ["traceparent", "tracestate"].iter().any(|it| it.eq_ignore_ascii_case(name))

@@ -146,3 +146,23 @@ async fn a_closed_standard_error_stops_the_worker_and_costs_no_delivery() {
     let status = work(&cluster, "--until-empty", &["sh"]).stderr(writer).status().unwrap();
     assert_eq!((status.code(), waiting_and_leased(&queue).await), (Some(6), (2, 0)));
 }
+
+#[tokio::test]
+async fn output_whose_writer_is_killed_fails_the_job() {
+    let scripts = ["(echo half; sleep 600; echo rest) &", "sleep 600 > /dev/null & printf all"];
+    let (cluster, client, queue) = node_with_jobs(&scripts).await;
+    deliver_only_once(&queue).await;
+    let flags = "--until-empty --concurrency 2 --result-queue results";
+    let output = output_of(work(&cluster, flags, &["sh"]));
+    assert_eq!(results(&client).await, [b"all"]);
+    assert_contains(&reasons(&client).await.concat(), "output may be incomplete");
+    assert_contains(&stderr_of(&output), "left processes behind");
+}
+
+#[tokio::test]
+async fn empty_output_gets_one_warning() {
+    let (cluster, _client, queue) = node_with_jobs(&[""; 2]).await;
+    let output = output_of(work(&cluster, "--until-empty --result-queue results", &["cat"]));
+    assert_eq!(stderr_of(&output).matches("nothing is sent to `results`").count(), 1);
+    assert_eq!(waiting_and_leased(&queue).await, (0, 0));
+}
