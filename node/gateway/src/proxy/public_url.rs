@@ -1,5 +1,6 @@
 //! The URL under which callers reach the listener.
 
+use crate::routes::is_first_segment;
 use hyper::Uri;
 use std::fmt;
 use std::str::FromStr;
@@ -7,10 +8,6 @@ use std::str::FromStr;
 /// The maximum length of the public URL: enough for any DNS name and port, but bounded because every queue URL contains
 /// it.
 const BYTES_MAX: usize = 512;
-/// The first segments of the listener's own routes. A public URL's path must not begin with one: it would be unclear
-/// whether a proxy has already stripped it from a request.
-const RESERVED_PATH_SEGMENTS: [&str; 7] =
-    ["queues", "topics", "transactions", "console", "openapi.json", "readyz", "healthz"];
 
 /// A URL like `https://mq.example.com` or `http://example.com:8080/mq`, in the form that browsers and SDKs send: the
 /// host in lower case, and no default port.
@@ -86,7 +83,8 @@ impl FromStr for PublicUrl {
         if !path.split('/').skip(1).all(is_segment) {
             return Err(rule);
         }
-        if path.split('/').nth(1).is_some_and(|first| RESERVED_PATH_SEGMENTS.contains(&first)) {
+        // It would be unclear whether a proxy has already stripped such a path from a request.
+        if path.split('/').nth(1).is_some_and(is_first_segment) {
             return Err("its path conflicts with a route of the node; choose another, like /mq");
         }
         Ok(Self { scheme, host, authority, path: path.to_owned() })
@@ -131,6 +129,18 @@ mod tests {
         ];
         for wrong in tails.map(|it| format!("http://{it}")).into_iter().chain(["a:1".into()]) {
             assert!(wrong.parse::<PublicUrl>().is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn no_route_can_be_the_path() {
+        let api: serde_json::Value =
+            serde_json::from_str(include_str!("../rest/openapi.json")).unwrap();
+        let documented = api["paths"].as_object().unwrap().keys().map(String::as_str);
+        for path in documented.chain(["/console/a", "/openapi.json", "/healthz", "/readyz"]) {
+            let path = path.replace(['{', '}'], "");
+            assert!(format!("http://a{path}").parse::<PublicUrl>().is_err(), "{path}");
+            assert!(format!("http://a/user{path}").parse::<PublicUrl>().is_ok(), "{path}");
         }
     }
 
