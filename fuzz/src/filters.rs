@@ -62,7 +62,8 @@ fn policy(input: &mut Unstructured<'_>, depth: u32) -> Result<Value> {
 }
 
 fn rule(input: &mut Unstructured<'_>) -> Result<Value> {
-    let operators = ["exists", "prefix", "suffix", "equals-ignore-case", "cidr", "anything-but"];
+    let operators =
+        ["exists", "prefix", "suffix", "equals-ignore-case", "cidr", "anything-but", "wildcard"];
     let comparisons = ["=", "<", "<=", ">", ">="];
     let comparison =
         |input: &mut Unstructured<'_>| Ok([json!(input.choose(&comparisons)?), value(input, 0)?]);
@@ -79,7 +80,7 @@ fn value(input: &mut Unstructured<'_>, depth: u32) -> Result<Value> {
         0 => json!(input.int_in_range(-1..=1)?),
         1 => json!(input.arbitrary::<f64>()?),
         2 => json!(input.arbitrary::<Option<bool>>()?),
-        3 => json!(input.choose(&["10.0.0.1", "10.0.0.0/8", "::1", "::/0", "prefix"])?),
+        3 => json!(input.choose(&["10.0.0.1", "10.0.0.0/8", "::1", "::/0", "prefix", "*0.*1"])?),
         4 => json!(text(input)?),
         5 => json!([value(input, depth - 1)?, value(input, depth - 1)?]),
         _ => json!({*input.choose(&KEYS)?: value(input, depth - 1)?}),

@@ -1,7 +1,7 @@
 //! Filter policies of SNS, which publishers evaluate. See docs/guide/sns.md#filter-policies.
 //!
 //! A message is read once for all policies of its topic, and each rule is a look-up among sorted values. So the work is
-//! about the size of the message plus that of the policies, and never their product.
+//! about the size of the message plus that of the policies. Only a wildcard pattern may read all values of its key.
 //!
 //! Next: `parse` for the grammar, `fields` for what is read of a message, `rule` for the comparisons.
 
@@ -13,6 +13,7 @@ mod rule;
 mod scalar_set;
 #[cfg(test)]
 mod tests;
+mod wildcard;
 
 pub use cache::PolicyCache;
 
@@ -84,6 +85,11 @@ impl Policy {
         self.root.memory_bytes()
     }
 
+    /// Whether it has an operator for which older nodes would take it as invalid, and so as matching nothing.
+    pub(crate) fn needs_level_10(&self) -> bool {
+        self.root.sum_over_rules(|rule| rule.needs_level_10().into()) > 0
+    }
+
     fn reads_body(&self) -> bool {
         self.scope == FilterScope::Body
     }
@@ -100,6 +106,15 @@ impl Clause {
                     path.len() + rules.iter().map(Rule::memory_bytes).sum::<usize>()
                 }
             }
+    }
+
+    fn sum_over_rules(&self, measure: fn(&Rule) -> usize) -> usize {
+        match self {
+            Self::All(clauses) | Self::Any(clauses) => {
+                clauses.iter().map(|it| it.sum_over_rules(measure)).sum()
+            }
+            Self::Key(_, rules) => rules.iter().map(measure).sum(),
+        }
     }
 
     fn add_paths<'a>(&'a self, paths: &mut Vec<&'a str>) {

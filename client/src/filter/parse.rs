@@ -3,12 +3,13 @@
 //! ```text
 //! policy = { key: [rule, ...] | key: policy | "$or": [policy, policy, ...] }
 //! rule   = string | number | true | false | null | {"exists": bool} | {"cidr": "10.0.0.0/24"}
-//!        | {"prefix" | "suffix" | "equals-ignore-case": string}
-//!        | {"anything-but": value | [values] | {"prefix": string}}
+//!        | {"prefix" | "suffix" | "equals-ignore-case" | "wildcard": string}
+//!        | {"anything-but": value | [values] | {"prefix" | "suffix" | "wildcard": string}}
 //!        | {"numeric": ["=" | "<" | "<=" | ">" | ">=", n] | [">" | ">=", low, "<" | "<=", high]}
 //! ```
 
 use super::rule::{Rule, Scalar, exact_rank, reversed};
+use super::wildcard::Wildcard;
 use super::{Clause, PATH_BYTES_MAX};
 use engine::limits::FILTER_BYTES_MAX;
 use engine::queue::{BadValue, Filter, FilterScope};
@@ -20,6 +21,8 @@ const OR: &str = "$or";
 /// The most keys of a policy, and of each alternative of its `$or`. Combinations bound those of nested objects.
 const KEYS_MAX: usize = 5;
 const COMBINATIONS_MAX: usize = 150;
+/// A pattern may be tried on every value of its key, so a policy has fewer of them than of other rules.
+const WILDCARDS_MAX: usize = 32;
 
 /// Where an object stands in its policy.
 #[derive(Clone, Copy)]
@@ -49,6 +52,12 @@ pub(super) fn policy(filter: &Filter) -> Result<Clause, BadValue> {
         return Err(wrong(format!(
             "too complex: {combinations} combinations (the product of each list's length and depth), and the limit \
              is {COMBINATIONS_MAX}"
+        )));
+    }
+    let wildcards = clause.sum_over_rules(Rule::wildcard_count);
+    if wildcards > WILDCARDS_MAX {
+        return Err(wrong(format!(
+            "too many wildcards: {wildcards}, and the limit is {WILDCARDS_MAX}"
         )));
     }
     Ok(clause)
@@ -126,6 +135,10 @@ fn rule(value: &Value) -> Result<Rule, String> {
         "equals-ignore-case" => {
             (operand.as_str().map(str::to_lowercase).map(Rule::EqualsIgnoringCase), "a string")
         }
+        "wildcard" => (
+            operand.as_str().and_then(Wildcard::parse).map(Rule::Wildcard),
+            "a string without `**`, in which a backslash escapes only `*` or a backslash",
+        ),
         "cidr" => (
             operand.as_str().and_then(|it| it.parse().ok()).map(Rule::Network),
             "a network, such as \"10.0.0.0/24\"",
@@ -134,9 +147,10 @@ fn rule(value: &Value) -> Result<Rule, String> {
             numeric(operand).map(Rule::Numeric),
             "one comparison, such as [\"<\", 5], or a range from low to high, such as [\">=\", 0, \"<\", 5]",
         ),
-        "anything-but" => {
-            (anything_but(operand), "a value, a list of values, or an object with a `prefix`")
-        }
+        "anything-but" => (
+            anything_but(operand),
+            "a value, a list of values, or an object with a valid `prefix`, `suffix` or `wildcard`",
+        ),
         _ => return Err(format!("unknown operator `{operator:.40}`")),
     };
     rule.ok_or_else(|| format!("`{operator}` takes {expected}"))
@@ -150,8 +164,12 @@ fn only_member(value: &Value) -> Option<(&str, &Value)> {
 fn anything_but(operand: &Value) -> Option<Rule> {
     let values = match operand {
         Value::Object(_) => {
-            let (_, prefix) = only_member(operand).filter(|(key, _)| *key == "prefix")?;
-            return Some(Rule::AnythingButPrefix(prefix.as_str()?.to_owned()));
+            return match rule(operand).ok()? {
+                Rule::Prefix(prefix) => Some(Rule::AnythingButPrefix(prefix)),
+                Rule::Suffix(suffix) => Some(Rule::AnythingButSuffix(suffix)),
+                Rule::Wildcard(pattern) => Some(Rule::AnythingButWildcard(pattern)),
+                _ => None,
+            };
         }
         Value::Array(values) if values.is_empty() => return None,
         Value::Array(values) => values,

@@ -1,6 +1,7 @@
 //! The rules of a policy, and the sorted values of one key among which they look.
 
 use super::scalar_set::ScalarSet;
+use super::wildcard::Wildcard;
 use ipnet::IpNet;
 use serde_json::{Number, Value};
 use std::cell::OnceCell;
@@ -34,6 +35,10 @@ pub(super) enum Rule {
     Numeric(RangeInclusive<i128>),
     AnythingBut(ScalarSet),
     AnythingButPrefix(String),
+    /// The suffix, [`reversed`].
+    AnythingButSuffix(String),
+    Wildcard(Wildcard),
+    AnythingButWildcard(Wildcard),
 }
 
 /// The values that a message has under one key. The other orders of its texts are built when a rule first needs them.
@@ -99,9 +104,26 @@ impl Values {
     fn texts(&self) -> impl Iterator<Item = &str> {
         self.scalars.iter().filter_map(Scalar::text)
     }
+
+    fn reversed_texts(&self) -> &BTreeSet<String> {
+        self.reversed.get_or_init(|| self.texts().map(reversed).collect())
+    }
 }
 
 impl Rule {
+    pub(super) fn needs_level_10(&self) -> bool {
+        matches!(
+            self,
+            Self::AnythingButSuffix(_) | Self::Wildcard(_) | Self::AnythingButWildcard(_)
+        )
+    }
+
+    pub(super) fn wildcard_count(&self) -> usize {
+        let (Self::Wildcard(pattern) | Self::AnythingButWildcard(pattern)) = self else { return 0 };
+        // Even a pattern without one may be tried on every value.
+        pattern.wildcard_count().max(1)
+    }
+
     pub(super) fn memory_bytes(&self) -> usize {
         size_of::<Self>()
             + match self {
@@ -109,7 +131,11 @@ impl Rule {
                 Self::Prefix(text)
                 | Self::Suffix(text)
                 | Self::EqualsIgnoringCase(text)
-                | Self::AnythingButPrefix(text) => text.capacity(),
+                | Self::AnythingButPrefix(text)
+                | Self::AnythingButSuffix(text) => text.capacity(),
+                Self::Wildcard(pattern) | Self::AnythingButWildcard(pattern) => {
+                    pattern.memory_bytes()
+                }
                 Self::AnythingBut(excluded) => excluded.memory_bytes(),
                 Self::Exists(_) | Self::Network(_) | Self::Numeric(_) => 0,
             }
@@ -126,7 +152,7 @@ impl Rule {
                 first.is_some_and(|value| value.has_prefix(prefix))
             }
             Self::Suffix(suffix) => {
-                let all = values.reversed.get_or_init(|| values.texts().map(reversed).collect());
+                let all = values.reversed_texts();
                 let first = all.range::<String, _>((Included(suffix), Unbounded)).next();
                 first.is_some_and(|text| text.starts_with(suffix))
             }
@@ -150,6 +176,18 @@ impl Rule {
             Self::AnythingButPrefix(prefix) => {
                 let mut ends = scalars.first().into_iter().chain(scalars.last());
                 ends.any(|value| !value.has_prefix(prefix))
+            }
+            Self::AnythingButSuffix(suffix) => {
+                let texts = values.reversed_texts();
+                let mut ends = texts.first().into_iter().chain(texts.last());
+                texts.len() < scalars.len() || ends.any(|text| !text.starts_with(suffix))
+            }
+            Self::Wildcard(pattern) => scalars
+                .range(Scalar::Text(pattern.prefix().to_owned())..)
+                .map_while(|value| value.text().filter(|text| text.starts_with(pattern.prefix())))
+                .any(|text| pattern.matches(text)),
+            Self::AnythingButWildcard(pattern) => {
+                scalars.iter().any(|value| value.text().is_none_or(|text| !pattern.matches(text)))
             }
         }
     }

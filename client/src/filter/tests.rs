@@ -86,6 +86,14 @@ fn each_rule_takes_its_values_and_no_others() {
             &[r#"["a","b"]"#, r#"["b","c"]"#],
             &[r#"["b","bc"]"#, "[]"],
         ),
+        (
+            r#"{"anything-but":{"suffix":"b"}}"#,
+            &[r#"["ab","ba"]"#, r#"["b",1]"#],
+            &[r#"["b","ab"]"#, "[]"],
+        ),
+        (r#"{"wildcard":"a*b*a"}"#, &[r#""aba""#, r#"["aa","a/b.ba"]"#], &[r#"["aca","Aba",1]"#]),
+        (r#"{"wildcard":"\\**\\\\"}"#, &[r#""*a\\""#], &[r#"["a\\","*a"]"#]),
+        (r#"{"anything-but":{"wildcard":"*b*"}}"#, &[r#"["b","c"]"#, "1"], &[r#""abc""#, "[]"]),
     ];
     for (rules, taken, left) in cases {
         for value in taken.iter().chain(*left) {
@@ -93,6 +101,20 @@ fn each_rule_takes_its_values_and_no_others() {
                 body_passes(&format!(r#"{{"k":[{rules}]}}"#), &format!(r#"{{"k":{value}}}"#));
             assert_eq!(passes, taken.contains(value), "{rules} on {value}");
         }
+    }
+}
+
+#[test]
+fn only_the_operators_that_older_nodes_lack_need_level_10() {
+    for (rule, expected) in [
+        (json!({"suffix": "*"}), false),
+        (json!({"anything-but": {"prefix": "a"}}), false),
+        (json!({"anything-but": {"suffix": "a"}}), true),
+        (json!({"anything-but": {"wildcard": "a*"}}), true),
+        (json!({"wildcard": "a"}), true),
+    ] {
+        let policy = json!({"$or": [{"a": [1]}, {"b": {"c": [1, rule]}}]}).to_string();
+        assert_eq!(parse(&policy, FilterScope::Body).unwrap().needs_level_10(), expected, "{rule}");
     }
 }
 
@@ -166,6 +188,12 @@ fn a_refusal_names_its_place() {
         (r#"{"a":[{"numeric":[">",5,"<",5]}]}"#, "`numeric` takes"),
         (r#"{"a":[{"numeric":["<",5,">",1]}]}"#, "`numeric` takes"),
         (r#"{"a":[{"numeric":["=","5"]}]}"#, "`numeric` takes"),
+        (r#"{"a":[{"wildcard":"a**"}]}"#, "`wildcard` takes"),
+        (r#"{"a":[{"wildcard":"\\a"}]}"#, "`wildcard` takes"),
+        (
+            &json!({"a": vec![json!({"wildcard": "*a*a*"}); 11]}).to_string(),
+            "too many wildcards: 33",
+        ),
         (&long, "limited to 1024 bytes"),
         (&" ".repeat(65_537), "too large: 65537 bytes"),
     ] {
@@ -222,5 +250,27 @@ proptest! {
         prop_assert_eq!(passes(json!({"suffix": operand})), any(&|it| it.ends_with(&operand)));
         let other = json!({"anything-but": {"prefix": operand}});
         prop_assert_eq!(passes(other), any(&|it| !it.starts_with(&operand)));
+        let other = json!({"anything-but": {"suffix": operand}});
+        prop_assert_eq!(passes(other), any(&|it| !it.ends_with(&operand)));
+    }
+
+    #[test]
+    fn a_wildcard_agrees_with_backtracking(
+        texts in prop::collection::vec("[aé]{0,5}", 0..4),
+        pattern in r"\*?([aé]\*?){0,4}",
+    ) {
+        let body = json!({"k": texts}).to_string();
+        let passes = |rule: serde_json::Value| body_passes(&json!({"k": [rule]}).to_string(), &body);
+        let fits = |text: &String| backtrack(pattern.as_bytes(), text.as_bytes());
+        prop_assert_eq!(passes(json!({"wildcard": pattern})), texts.iter().any(fits));
+        prop_assert_eq!(passes(json!({"anything-but": {"wildcard": pattern}})), !texts.iter().all(fits));
+    }
+}
+
+fn backtrack(pattern: &[u8], text: &[u8]) -> bool {
+    match pattern {
+        [] => text.is_empty(),
+        [b'*', rest @ ..] => (0..=text.len()).any(|at| backtrack(rest, &text[at..])),
+        [first, rest @ ..] => text.first() == Some(first) && backtrack(rest, &text[1..]),
     }
 }

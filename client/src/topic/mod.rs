@@ -7,7 +7,6 @@ mod policies;
 
 use crate::api::Client;
 use crate::error::{client_closed_error, unexpected};
-use crate::filter::Policy;
 use crate::freshness::ReadFrom;
 use crate::handover::{IdempotentRequest, Payload, ReplySize, ReplyWithBodies};
 use crate::message::{NewMessage, Stored};
@@ -319,7 +318,7 @@ impl Topic {
         settings: SubscriptionSettings,
         from: SeekTo,
     ) -> Result<Subscribed, QueueError> {
-        settings.filter.as_ref().map(Policy::parse).transpose()?;
+        self.client.check_filter(settings.filter.as_ref()).await?;
         match self.perform(TopicAction::Subscribe { settings: Box::new(settings), from }).await? {
             Outcome::Subscribed { id, is_new } => Ok(Subscribed { id, is_new }),
             other => Err(unexpected(&other).into()),
@@ -340,7 +339,7 @@ impl Topic {
 
     /// Replaces the settings of a subscription. Its target has to stay the same.
     pub async fn change(&self, id: u64, settings: SubscriptionSettings) -> Result<(), QueueError> {
-        settings.filter.as_ref().map(Policy::parse).transpose()?;
+        self.client.check_filter(settings.filter.as_ref()).await?;
         self.perform(TopicAction::Change { id, settings: Box::new(settings) }).await.map(drop)
     }
 

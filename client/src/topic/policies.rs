@@ -1,13 +1,16 @@
-//! Reads the filter policies of a topic. Next: `filter::cache`, which keeps them.
+//! Checks and reads the filter policies of a topic. Next: `filter::cache`, which keeps them.
 
 use crate::api::Client;
 use crate::error::unexpected;
 use crate::filter::cache::Policies;
 use crate::filter::{Policy, PolicyCache};
 use crate::queue::QueueError;
-use crate::{CallError, Rejected};
-use engine::queue::{Outcome, TopicInquiry};
+use crate::{CallError, OperateError, Rejected};
+use engine::queue::{Filter, Outcome, TopicInquiry};
 use std::sync::Arc;
+
+/// From this feature level on, every node can evaluate wildcards and excluded suffixes.
+const LEVEL_WILDCARDS: u16 = 10;
 
 impl Client {
     /// Before the first publish: keeps filter policies in a cache that other clients of this cluster use too.
@@ -18,6 +21,20 @@ impl Client {
 
     pub(crate) fn policy_cache(&self) -> &PolicyCache {
         self.shared.policies.get_or_init(|| PolicyCache::new(usize::MAX).into())
+    }
+
+    /// Checks that a policy is valid, also for each node, which evaluates it for publishers over HTTP and SNS.
+    pub(super) async fn check_filter(&self, filter: Option<&Filter>) -> Result<(), QueueError> {
+        if !filter.map(Policy::parse).transpose()?.is_some_and(|it| it.needs_level_10()) {
+            return Ok(());
+        }
+        match Box::pin(self.agreement()).await {
+            Ok(status) if status.agreement.level >= LEVEL_WILDCARDS => Ok(()),
+            Err(OperateError::Call(error)) => Err(error.into()),
+            Ok(_) | Err(OperateError::TooOld { .. } | OperateError::Refused(_)) => {
+                Err(QueueError::TooOld)
+            }
+        }
     }
 
     /// A topic's policies, after the cluster has refused a choice by their `outdated` revision.

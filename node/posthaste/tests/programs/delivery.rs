@@ -192,6 +192,32 @@ async fn settings_that_cannot_work_are_warned_about_and_others_can_be_read_back(
 }
 
 #[tokio::test]
+async fn a_filter_with_a_wildcard_applies_to_every_interface() {
+    let node = Node::start().await;
+    let script = r#"p topic create t; p queue create q; arn=us-east-1:000000000000
+        sns Subscribe -d "TopicArn=arn:aws:sns:$arn:t&Protocol=sqs&Endpoint=arn:aws:sqs:$arn:q" \
+            -d 'Attributes.entry.1.key=FilterPolicy&Attributes.entry.1.value={"f":[{"wildcard":"a*.png"}]}'
+        for f in ab.png b.png; do p publish t hat --header f=$f; http "/topics/t/messages?header=f=$f" -d hat; done"#;
+    node.run(script, &["<SubscriptionArn>"]).await;
+    assert_eq!(node.counts("q").await, (2, 0));
+}
+
+#[tokio::test]
+async fn the_sns_requests_that_the_manual_lists_as_lenient_are_accepted() {
+    let script = r#"topic=arn:aws:sns:us-east-1:000000000000:t.fifo; queue=arn:aws:sqs:us-east-1:000000000000:q
+        tag() { echo "Tags.member.$1.Key=k&Tags.member.$1.Value=$2"; }
+        attribute() { echo "Attributes.entry.1.key=$1&Attributes.entry.1.value=$2"; }
+        sns CreateTopic -fd "Name=t.fifo&$(attribute FifoTopic true)&$(tag 1 first)&$(tag 2 last)"
+        sns CreateTopic -fd "Name=t.fifo&$(tag 1 other)"
+        sns Subscribe -fd "TopicArn=$topic&Protocol=sqs&Endpoint=$queue.fifo" \
+            -d "$(attribute RedrivePolicy "{\"deadLetterTargetArn\":\"$queue\"}")"
+        sns AddPermission -fd "TopicArn=$topic&Label=l&AWSAccountId.member.1=1&ActionName.member.1=Unknown"
+        sns SetTopicAttributes -fd "TopicArn=$topic&AttributeName=FifoTopic&AttributeValue=true"
+        sns ListTagsForResource -fd "ResourceArn=$topic""#;
+    Node::start().await.run(script, &["<Value>last</Value>"]).await;
+}
+
+#[tokio::test]
 async fn dead_letters_that_share_an_id_are_told_apart() {
     let node = Node::start().await;
     let script = "for queue in billing mail; do p queue create $queue --max-deliveries 1 --dead-letter dead; p subscribe $queue t; done

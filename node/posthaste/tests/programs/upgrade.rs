@@ -78,6 +78,14 @@ fn upgrade_under_load(release: &Release) {
         for (node, build) in there_and_back {
             restart_node_with_build(&mut cluster, &client, node, build, FLAGS).await;
         }
+        if release.level < 10 {
+            let wildcard = client::SubscriptionSettings::to_queue("q")
+                .filtered(r#"{"a":[{"wildcard":"*"}]}"#, client::FilterScope::Body);
+            assert_eq!(
+                client.topic("t").subscribe(wildcard).await,
+                Err(client::QueueError::TooOld)
+            );
+        }
         for node in 1..=3 {
             restart_node_with_build(&mut cluster, &client, node, &new, FLAGS).await;
             if node == 3 || release.level == LEVEL_MAX {
