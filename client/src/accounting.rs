@@ -1,9 +1,12 @@
-//! What the cluster knows of lost messages and of applied definitions. Every call needs cluster level 9.
+//! What the cluster knows of lost messages and of applied definitions. Every call needs cluster level 9, and those for
+//! parts need level 10.
 
 use crate::api::Client;
 use crate::error::unexpected;
 use crate::queue::QueueError;
-use engine::queue::{AppliedDefinitions, DefinitionsRecord, Inquiry, Loss, Outcome};
+use engine::queue::{
+    AppliedDefinitions, DefinitionsRecord, Inquiry, Loss, Outcome, Part, PartHistory, PartsRecord,
+};
 
 impl Client {
     /// For each cause, the 16 queues or topics that lost messages last. Needs the permission to observe.
@@ -20,6 +23,22 @@ impl Client {
             Outcome::Definitions(applied) => Ok(*applied),
             other => Err(unexpected(&other).into()),
         }
+    }
+
+    #[doc(hidden)]
+    pub async fn defined_parts(
+        &self,
+        parts: Vec<Part>,
+    ) -> Result<Vec<Option<PartHistory>>, QueueError> {
+        match self.inquire(Inquiry::DefinedParts(parts), QueueError::Aborted).await? {
+            Outcome::DefinedParts(found) => Ok(found),
+            other => Err(unexpected(&other).into()),
+        }
+    }
+
+    #[doc(hidden)]
+    pub async fn record_parts(&self, record: &PartsRecord) -> Result<(), QueueError> {
+        self.submit_encoded(record.encode(), QueueError::Aborted).await.map(drop)
     }
 
     #[doc(hidden)]

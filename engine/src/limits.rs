@@ -72,6 +72,10 @@ pub const OUTAGE_GRACE_MILLIS_MAX: u64 = 15 * 60 * 1_000;
 pub const LOSSES_PER_CAUSE_MAX: usize = 16;
 /// The number of definitions files that a cluster remembers having applied.
 pub const DEFINITIONS_REMEMBERED_MAX: usize = 1_024;
+/// The parts of definitions files, such as a queue's settings, whose last applied version a cluster remembers.
+pub const DEFINED_PARTS_MAX: usize = 8_192;
+/// The most parts of definitions files that one request reads or records.
+pub const PARTS_PER_REQUEST_MAX: usize = 256;
 /// Most work of one transaction or publish: the subscriptions that it tries, plus the copies that it makes.
 pub const COMMAND_WORK_MAX: u64 = 65_536;
 /// Most messages in one send command.

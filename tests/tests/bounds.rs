@@ -22,7 +22,12 @@ const FIXED: &[(&str, &str)] = &[
     ),
     (
         "the suite `schedules` reaches it at its real value",
-        "SCHEDULES_MAX SCHEDULES_PER_BATCH_MAX SKIPPED_COUNT_MAX SENT_RANGES_MAX RETRY_MILLIS_MAX",
+        "SCHEDULES_MAX SCHEDULES_PER_BATCH_MAX SKIPPED_COUNT_MAX SENT_RANGES_MAX RETRY_MILLIS_MAX UNCOUNTED_GAPS_MAX \
+         CALENDAR_WORK_TARGET",
+    ),
+    (
+        "the suite `defined_parts` reaches it at its real value",
+        "DEFINED_PARTS_MAX PARTS_PER_REQUEST_MAX",
     ),
     (
         "a setting that scenarios lower in their table `engine`",

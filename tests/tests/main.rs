@@ -14,6 +14,7 @@ mod conformance;
 mod contract;
 mod crash_points;
 mod dead_letters;
+mod defined_parts;
 mod divergence;
 mod faults;
 mod full_disk;

@@ -2,7 +2,9 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod calendar;
+mod changes;
 mod node;
+mod zones;
 
 use engine::hlc::Hlc;
 use engine::limits::{Limits, SCHEDULES_MAX};

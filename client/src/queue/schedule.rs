@@ -31,7 +31,7 @@ impl Schedule {
         self.perform(ScheduleAction::Set(settings.into())).await
     }
 
-    /// Stops the ticks, including overdue ones.
+    /// Stops the ticks. Overdue ones count as skipped.
     pub async fn pause(&self) -> Result<(), QueueError> {
         self.perform(ScheduleAction::Pause).await
     }
@@ -86,7 +86,16 @@ impl Client {
         queue: Option<&str>,
         after: (String, String),
     ) -> Result<Vec<ScheduleInfo>, QueueError> {
-        let inquiry = Inquiry::Schedules { queue: queue.map(Into::into), after };
+        self.inquire_schedules(Inquiry::Schedules { queue: queue.map(Into::into), after }).await
+    }
+
+    /// The first page of the schedules that have an error. Needs feature level 10.
+    #[doc(hidden)]
+    pub async fn blocked_schedules(&self) -> Result<Vec<ScheduleInfo>, QueueError> {
+        self.inquire_schedules(Inquiry::BlockedSchedules).await
+    }
+
+    async fn inquire_schedules(&self, inquiry: Inquiry) -> Result<Vec<ScheduleInfo>, QueueError> {
         match self.inquire(inquiry, QueueError::Aborted).await? {
             Outcome::Schedules(page) => Ok(page),
             other => Err(unexpected(&other).into()),

@@ -34,7 +34,8 @@ use crate::limits::bounds::{
 };
 use crate::limits::{self, Limits};
 use crate::queue::protocol::accounting::{Loss, LossCause, QueueFlow, TopicRouting};
-use crate::queue::protocol::definitions::DefinitionsRecord;
+use crate::queue::protocol::definitions::{DefinitionsRecord, PartsRecord};
+use crate::queue::protocol::operation::Operation;
 use crate::queue::protocol::topic::TopicAction;
 use crate::state_machine::unstable::{Accounting, Incremental, LeaderCommands};
 use crate::state_machine::{
@@ -168,7 +169,7 @@ impl Queues {
     #[doc(hidden)]
     #[must_use]
     pub fn has_unapplied_definitions(&self) -> bool {
-        self.state.definitions.problem.is_some()
+        self.state.definitions.files.problem.is_some()
     }
 
     /// The timestamp in the receipt of the message at `position`, if it is leased or delayed.
@@ -244,7 +245,10 @@ impl Queues {
                 AcrossQueues::Definitions(_)
                 | AcrossQueues::Topic(TopicOperation { action: TopicAction::Isolate(_), .. }),
             ) if !self.state.features.contract => return Reply::Invalid(Invalid::Undecodable),
-            _ if !self.state.features.dropped && KeepDropped::decode(command).is_some() => {
+            _ if !self.state.features.dropped
+                && (KeepDropped::decode(command).is_some()
+                    || PartsRecord::decode(command).is_some()) =>
+            {
                 return Reply::Invalid(Invalid::Undecodable);
             }
             Err(reply) => return reply,
@@ -252,8 +256,12 @@ impl Queues {
                 self.state.dropped.ledger.keep_millis = Some(millis);
                 Ok(Outcome::Done)
             }
+            Ok(AcrossQueues::Parts(record)) => {
+                self.state.record_parts(&record);
+                Ok(Outcome::Done)
+            }
             Ok(AcrossQueues::Definitions(record)) => {
-                self.state.definitions.add(record);
+                self.state.definitions.files.add(record);
                 Ok(Outcome::Done)
             }
             Ok(AcrossQueues::Transaction(it))
@@ -282,6 +290,7 @@ enum AcrossQueues<'a> {
     Topic(TopicOperation),
     Definitions(DefinitionsRecord),
     KeepDropped(KeepDropped),
+    Parts(PartsRecord),
 }
 
 /// Decodes and checks such a command. The error is the reply that says what is wrong.
@@ -291,9 +300,10 @@ fn decode_across_queues(command: &[u8], body_bytes_max: u32) -> Result<AcrossQue
     }
     let checked = match TransactionView::decode(command) {
         Some(it) => it.check(body_bytes_max).map(|()| AcrossQueues::Transaction(it)),
-        None => match DefinitionsRecord::decode(command) {
-            Some(record) => record.check().map(|()| AcrossQueues::Definitions(record)),
-            None => {
+        None => match (DefinitionsRecord::decode(command), PartsRecord::decode(command)) {
+            (Some(record), _) => record.check().map(|()| AcrossQueues::Definitions(record)),
+            (_, Some(record)) => record.check().map(|()| AcrossQueues::Parts(record)),
+            (None, None) => {
                 let operation = TopicOperation::decode(command).map_err(Reply::Invalid)?;
                 operation.check().map(|()| AcrossQueues::Topic(operation))
             }
@@ -318,7 +328,9 @@ impl StateMachine for Queues {
                 let RequestKind::Schedule { name, action } = &request.verb else { return Ok(()) };
                 action
                     .check(name)
-                    .and_then(|()| action.check_calendar(self.time_zones))
+                    .and_then(|()| {
+                        self.state.with_calendars(self.time_zones, |it| action.check_calendar(it))
+                    })
                     .map_err(bad_value)
             }
             None => decode_across_queues(command, self.body_bytes_max).map(drop),
@@ -570,10 +582,14 @@ impl Incremental<Reply> for Queues {
 
     #[inline]
     fn add_cost(&self, command: &[u8], block_cost: &mut u64) -> Result<(), Reply> {
-        if !Transaction::is_send(command) {
+        *block_cost += if Transaction::is_send(command) {
+            TransactionView::decode(command).map_or(0, |it| self.state.work_max(&it))
+        } else if Operation::may_be_of_schedule(command) {
+            // Its validation searches a calendar.
+            COMMAND_WORK_MAX.get().div_ceil(limits::SCHEDULES_PER_BATCH_MAX as u64)
+        } else {
             return Ok(());
-        }
-        *block_cost += TransactionView::decode(command).map_or(0, |it| self.state.work_max(&it));
+        };
         match COMMAND_WORK_MAX.is_exceeded_by(*block_cost) {
             true => Err(Outcome::Refused(Refusal::Busy).wrap_in_reply()),
             false => Ok(()),

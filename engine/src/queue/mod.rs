@@ -52,9 +52,11 @@ pub use protocol::accounting::{
     Loss, LossCause, MessageDetails, QueueFlow, RemovalCause, TopicRouting,
 };
 #[doc(hidden)]
-pub use protocol::calendar::{TimeZoneData, bundled_time_zone};
+pub use protocol::calendar::{TimeZoneData, bundled_time_zone, bundled_time_zone_version};
 #[doc(hidden)]
-pub use protocol::definitions::{AppliedDefinitions, DefinitionsRecord};
+pub use protocol::definitions::{
+    AppliedDefinitions, DefinitionsRecord, Part, PartHistory, PartOwner, PartsRecord,
+};
 #[doc(hidden)]
 pub use protocol::failure::truncate_reason;
 pub use protocol::failure::{Backoff, Failure, FailureCause};

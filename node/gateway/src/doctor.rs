@@ -14,7 +14,7 @@ pub use unanswered::query_failed_finding as unseen;
 
 use Urgency::{Later, Now, Soon};
 use client::tls::HandshakeFailure;
-use client::{CallError, Client, Loss, Members, Node, OperateError, QueueError};
+use client::{CallError, Client, Loss, Members, Node, OperateError, QueueError, ScheduleInfo};
 use engine::agreement::AgreementStatus;
 use engine::divergence::StateChecks;
 use engine::ids::{LogIndex, NodeId};
@@ -114,6 +114,7 @@ pub struct Examination {
     usage: Result<Usage, OperateError>,
     losses: Result<Vec<Loss>, QueueError>,
     definitions: Result<AppliedDefinitions, QueueError>,
+    blocked_schedules: Result<Vec<ScheduleInfo>, QueueError>,
     /// Whether the nodes are those of another program than `posthasted`.
     is_embedded: bool,
 }
@@ -155,13 +156,14 @@ impl Examination {
                 }
             }));
         }
-        let (members, time, agreement, usage, losses, definitions) = tokio::join!(
+        let (members, time, agreement, usage, losses, definitions, blocked_schedules) = tokio::join!(
             client.members(),
             client.time(),
             client.agreement(),
             client.usage(),
             client.losses(),
-            client.applied_definitions()
+            client.applied_definitions(),
+            client.blocked_schedules()
         );
         let mut nodes = Vec::new();
         for examined in asked {
@@ -175,6 +177,7 @@ impl Examination {
             usage,
             losses,
             definitions,
+            blocked_schedules,
             is_embedded: client.custom_machine().is_some(),
         }
     }

@@ -2,7 +2,7 @@
 //! show these warnings, and accept the settings.
 
 use crate::topic_forms::condition_text;
-use client::{Condition, QueueSettings, SubscriptionSettings, TopicSettings};
+use client::{Condition, QueueSettings, ScheduleSettings, SubscriptionSettings, TopicSettings};
 use engine::usage::weight;
 
 /// The size of a small message, by which a limit of bytes is taken for a number of messages.
@@ -50,6 +50,24 @@ pub fn of_queue(name: &str, settings: &QueueSettings) -> Vec<String> {
         format!("an idle timeout of {millis} ms can delete the queue while a consumer waits; give it at least 1s")
     });
     share.into_iter().chain(timeout).collect()
+}
+
+/// The warnings about a cron expression that has other ticks in the dialect that it resembles.
+#[must_use]
+pub fn of_schedule(settings: &ScheduleSettings) -> Vec<String> {
+    let fields = Vec::from_iter(settings.cron.split_whitespace());
+    let [.., day, _, weekday] = fields[..] else { return Vec::new() };
+    let has_number =
+        weekday.split([',', '-', '+']).any(|it| it.starts_with(|c| matches!(c, '1'..='7')));
+    let quartz = (has_number && (day == "?" || weekday.contains(['L', 'l', '#']))).then(|| {
+        format!("in the day of the week `{weekday}`, 1 is Monday, but in Quartz it is Sunday; write names, like MON or FRI#3")
+    });
+    let is_either =
+        !weekday.starts_with('+') && [day, weekday].iter().all(|it| !matches!(*it, "*" | "?"));
+    let vixie = (is_either && [day, weekday].iter().any(|it| it.starts_with("*/"))).then(|| {
+        format!("this ticks on days that match either `{day}` or `{weekday}`, but Vixie cron requires both; write `+{weekday}` for that")
+    });
+    quartz.into_iter().chain(vixie).collect()
 }
 
 /// The warning about a topic whose size limits do not keep it from filling a cluster with this bound on its state.

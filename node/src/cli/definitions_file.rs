@@ -70,10 +70,11 @@ impl DefinitionsFile {
                 }
                 Ok(startup) => {
                     lifecycle.set_definitions_state(DefinitionsState::Applied);
-                    if startup.problems.is_empty() {
+                    let lines = [&startup.problems[..], &startup.conflicts].concat();
+                    if lines.is_empty() {
                         self.log_success(&startup);
                     }
-                    (startup.problems, startup.is_unfinished.then_some(REFUSED_PAUSE))
+                    (lines, startup.is_unfinished.then_some(REFUSED_PAUSE))
                 }
                 Err(error) => (vec![format!("{}: {error}", self.name)], Some(UNANSWERED_PAUSE)),
             };

@@ -79,6 +79,10 @@ pub(super) enum Step {
         key: ScheduleKey,
         settings: Option<Box<ScheduleSettings>>,
     },
+    PauseSchedule {
+        key: ScheduleKey,
+        is_paused: bool,
+    },
     User {
         name: String,
         rights: Box<Rights>,
@@ -112,7 +116,9 @@ impl Change {
             (kind, Some(name), None) => format!("{kind} `{name}`"),
             (kind, None, _) => kind.to_owned(),
         };
-        if let Step::Schedule { key: (queue, _), .. } = &self.step {
+        if let Step::Schedule { key: (queue, _), .. }
+        | Step::PauseSchedule { key: (queue, _), .. } = &self.step
+        {
             subject += &format!(" of queue `{queue}`");
         }
         Escaped(format!("{} {subject}", self.verb())).to_string()
@@ -135,7 +141,9 @@ impl Change {
             Some(to) => (value["topic"], value[target_key(to)]) = (name.into(), to.name().into()),
             None => value["name"] = name.into(),
         }
-        if let Step::Schedule { key: (queue, _), .. } = &self.step {
+        if let Step::Schedule { key: (queue, _), .. }
+        | Step::PauseSchedule { key: (queue, _), .. } = &self.step
+        {
             value["queue"] = queue.as_str().into();
         }
         value
@@ -163,7 +171,9 @@ impl Change {
                 ("subscription", Some(topic), Some(&settings.target))
             }
             Step::Unsubscribe { topic, target, .. } => ("subscription", Some(topic), Some(target)),
-            Step::Schedule { key: (_, name), .. } => ("schedule", Some(name), None),
+            Step::Schedule { key: (_, name), .. } | Step::PauseSchedule { key: (_, name), .. } => {
+                ("schedule", Some(name), None)
+            }
             Step::User { name, .. } | Step::RemoveUser { name } => ("user", Some(name), None),
         }
     }
@@ -191,7 +201,9 @@ impl Change {
                 settings.iter().try_for_each(|_| user.check(Right::Send, queue))?;
                 user.check(Right::Manage, queue)
             }
-            Step::Order { name, .. } => user.check(Right::Manage, name),
+            Step::Order { name, .. } | Step::PauseSchedule { key: (name, _), .. } => {
+                user.check(Right::Manage, name)
+            }
             Step::Topic { name, .. } | Step::Isolate { name, .. } => {
                 user.check_topic(Right::Manage, name)
             }
@@ -280,6 +292,10 @@ impl Change {
             }
             Step::Schedule { key: (queue, name), settings: None } => {
                 if_found(client.queue(queue).schedule(name).delete().await)?;
+            }
+            Step::PauseSchedule { key: (queue, name), is_paused } => {
+                let it = client.queue(queue).schedule(name);
+                if_found(if *is_paused { it.pause().await } else { it.resume().await })?;
             }
             Step::User { name, rights } => put_user(client, name, rights, is_new).await?,
             Step::Unsubscribe { topic, id, .. } => {

@@ -43,14 +43,7 @@ pub async fn export(client: &Client, patience: Duration) -> Result<Export, Error
     let state = ClusterState::read(client, &agreement, None).await?;
     let lacks_users = state.caller.is_some() && !state.sees_users();
     let mut definitions = state.definitions;
-    let subscriptions = state.subscriptions.into_iter();
-    definitions.subscriptions.extend(subscriptions.map(
-        |Subscription { topic, settings, .. }| SubscriptionDefinition {
-            line: None,
-            topic,
-            settings,
-        },
-    ));
+    definitions.subscriptions.extend(state.subscriptions.iter().map(SubscriptionDefinition::of));
     // A dead-letter queue may have been deleted. Applying the file creates it, so the file has it.
     for required in definitions.required().into_keys() {
         match required {
@@ -100,7 +93,8 @@ impl ClusterState {
         }
         if agreement.level >= LEVEL_DELIVERY_CONTRACT {
             for it in client.schedules().await? {
-                let schedule = ScheduleDefinition { line: None, settings: it.settings };
+                let paused = it.paused.then_some(true);
+                let schedule = ScheduleDefinition { line: None, settings: it.settings, paused };
                 state.definitions.schedules.insert((it.queue, it.name), schedule);
             }
         }

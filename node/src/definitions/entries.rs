@@ -68,6 +68,10 @@ impl Entries {
         self.0.extend(other.0);
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = &(String, String)> {
+        self.0.iter()
+    }
+
     pub(super) fn value(&self, key: &str) -> Option<&str> {
         self.0.iter().find(|it| it.0 == key).map(|it| &*it.1)
     }

@@ -1,41 +1,66 @@
-//! Whether new limits would drop messages that a queue or topic holds.
+//! Whether new settings would drop messages that a queue or topic holds. What the cluster cannot tell counts as dropped.
 
 use super::cluster::ClusterState;
+use super::queue::message_count;
 use client::{QueueSettings, Retention, Target, TopicSettings};
 
 const KEYS: [&str; 3] = ["max_age", "max_bytes", "max_messages"];
 
-/// The limits that drop messages, in the order of [`KEYS`].
-#[derive(Clone, Copy)]
-pub(super) struct Limits([Option<u64>; 3]);
+/// Limits, or what they are compared with, in the order of [`KEYS`]. `u64::MAX` is no limit, or an unknown amount.
+type Amounts = [u64; 3];
 
-impl Limits {
-    pub(super) fn of_queue(settings: &QueueSettings) -> Self {
-        let Retention { max_age_millis, max_bytes, max_messages, .. } = settings.retention;
-        Self([max_age_millis.filter(|_| settings.expired_to.is_none()), max_bytes, max_messages])
-    }
+/// Names the part of a change that would drop retained messages.
+pub(super) fn drop_cause_in_topic(
+    cluster: &ClusterState,
+    name: &str,
+    settings: [&TopicSettings; 2],
+) -> Option<String> {
+    let held = held(cluster, &Target::Topic(name.to_owned()))?;
+    let limits = settings.map(|it| amounts([it.max_age_millis, it.max_bytes, it.max_messages]));
+    newly_exceeded(limits, held)
+}
 
-    pub(super) fn of_topic(settings: &TopicSettings) -> Self {
-        Self([settings.max_age_millis, settings.max_bytes, settings.max_messages])
-    }
+/// Like [`drop_cause_in_topic`]. Messages that move to `expired_to` wait for room there, so its limits do not matter.
+pub(super) fn drop_cause_in_queue(
+    cluster: &ClusterState,
+    name: &str,
+    [before, after]: [&QueueSettings; 2],
+) -> Option<String> {
+    let held = held(cluster, &Target::Queue(name.to_owned()))?;
+    newly_exceeded([before, after].map(dropping_limits), held).or_else(|| {
+        // Any message may have a time to live.
+        let is_removed = before.expired_to.is_some() && after.expired_to.is_none();
+        is_removed.then(|| "the removal of `expired_to`".to_owned())
+    })
+}
 
-    /// The key of a limit that is tighter than `before`, and that the `count` messages of `target` exceed. What the
-    /// cluster cannot tell counts as exceeded.
-    pub(super) fn newly_exceeded(
-        self,
-        before: Self,
-        cluster: &ClusterState,
-        target: &Target,
-        count: u64,
-    ) -> Option<&'static str> {
-        let flow = cluster.details.get(target).and_then(|(_, flow)| flow.as_ref());
-        let age = flow.and_then(|it| Some(cluster.now_millis?.saturating_sub(it.oldest?.millis())));
-        let held = [age, flow.map(|it| it.held_bytes), Some(count)];
-        let is_exceeded = |at: &usize| {
-            self.0[*at].is_some_and(|max| {
-                [before.0[*at], held[*at]].iter().all(|it| it.is_none_or(|it| it > max))
-            })
-        };
-        (0..KEYS.len()).find(is_exceeded).filter(|_| count > 0).map(|at| KEYS[at])
-    }
+/// Whether a queue would be deleted with its messages sooner than before.
+pub(super) fn is_abandoned_sooner(settings: [&QueueSettings; 2]) -> bool {
+    let [before, after] = amounts(settings.map(|it| it.abandon_after_millis));
+    after < before
+}
+
+fn amounts<const N: usize>(values: [Option<u64>; N]) -> [u64; N] {
+    values.map(|it| it.unwrap_or(u64::MAX))
+}
+
+fn dropping_limits(settings: &QueueSettings) -> Amounts {
+    let Retention { max_age_millis, max_bytes, max_messages, .. } = settings.retention;
+    amounts([max_age_millis.filter(|_| settings.expired_to.is_none()), max_bytes, max_messages])
+}
+
+/// `None` if it holds no message.
+fn held(cluster: &ClusterState, target: &Target) -> Option<Amounts> {
+    let count = match target {
+        Target::Queue(name) => message_count(cluster.queues.get(name)?),
+        topic => cluster.topics.get(topic.name())?.retained,
+    };
+    let flow = cluster.details.get(target).and_then(|(_, flow)| flow.as_ref());
+    let age = flow.and_then(|it| Some(cluster.now_millis?.saturating_sub(it.oldest?.millis())));
+    (count > 0).then(|| amounts([age, flow.map(|it| it.held_bytes), Some(count)]))
+}
+
+fn newly_exceeded([before, after]: [Amounts; 2], held: Amounts) -> Option<String> {
+    let at = (0..KEYS.len()).find(|at| after[*at] < held[*at].min(before[*at]))?;
+    Some(format!("the new `{}`", KEYS[at]))
 }

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | from text to definitions and back | `file`, then `queue`, `topic`, `subscription`, `schedule`, `user`, `settings` |
 //! | TOML with lines; SQS and SNS attributes | `source`, `field`, `entries`; `attributes` |
-//! | from definitions to a cluster | `cluster`, `plan`, `limits`, `change`; `startup` for a node |
+//! | from definitions to a cluster | `cluster`, `plan`, `limits`, `change`; `startup` and `history` for a node |
 
 mod attributes;
 mod change;
@@ -18,6 +18,7 @@ mod entries;
 mod error;
 mod field;
 mod file;
+mod history;
 mod limits;
 mod plan;
 mod queue;
@@ -35,4 +36,4 @@ pub use error::{Error, Problem};
 pub use file::Definitions;
 pub use plan::{Plan, PlanOptions, plan};
 pub use source::{decode_text, read_bounded};
-pub use startup::{Startup, apply_at_start, record_applied};
+pub use startup::{Startup, apply_at_start, record_applied, record_applied_except};

@@ -9,8 +9,9 @@ use super::cluster::{ClusterState, wait_for_level};
 use super::entries::{Difference, Entries};
 use super::error::{Error, Problem, check_none};
 use super::file::Definitions;
-use super::limits::Limits;
+use super::limits::{drop_cause_in_queue, drop_cause_in_topic, is_abandoned_sooner};
 use super::queue::{QueueDefinition, message_count};
+use super::schedule::ScheduleDefinition;
 use super::subscription::SubscriptionDefinition;
 use super::user;
 use client::{
@@ -30,8 +31,11 @@ use std::time::Duration;
 pub struct PlanOptions {
     /// Whether what the file does not name is deleted.
     pub prune: bool,
-    /// Whether messages may be deleted with their queue, their topic or its retention, or by a tighter limit.
+    /// Whether messages may be deleted with their queue, their topic or its retention, or by other settings, and whether
+    /// a replay may be ended.
     pub delete_messages: bool,
+    /// Whether a starting node applies the plan, so that nobody reads its notes.
+    pub(super) is_unattended: bool,
 }
 
 /// What makes a cluster match a file.
@@ -52,23 +56,22 @@ pub async fn plan(
     options: PlanOptions,
     patience: Duration,
 ) -> Result<Plan, Error> {
-    let (changes, problems) = changes_and_problems(client, file, options, patience).await?;
+    let cluster = read_cluster(client, file, patience).await?;
+    let (changes, problems) = compare(file, &cluster, options);
     check_none(problems).map(|()| Plan { changes }).map_err(Error::Problems)
 }
 
-/// Like [`plan`]. A change cannot be made if a problem has its line.
-pub(super) async fn changes_and_problems(
+pub(super) async fn read_cluster(
     client: &Client,
     file: &Definitions,
-    options: PlanOptions,
     patience: Duration,
-) -> Result<(Vec<Change>, Vec<Problem>), Error> {
+) -> Result<ClusterState, Error> {
     let agreement = wait_for_level(client, file.level(), patience).await?;
-    let cluster = ClusterState::read(client, &agreement, Some(&file.named())).await?;
-    Ok(compare(file, &cluster, options))
+    ClusterState::read(client, &agreement, Some(&file.named())).await
 }
 
-fn compare(
+/// A change cannot be made if a problem has its line.
+pub(super) fn compare(
     file: &Definitions,
     cluster: &ClusterState,
     options: PlanOptions,
@@ -86,6 +89,8 @@ fn compare(
     planner.check_subscription_limits();
     if options.prune {
         planner.prune(&unnamed_subscriptions);
+    } else {
+        planner.check_unnamed_schedules();
     }
     let Planner { changes, mut problems, .. } = planner;
     if let Some(caller) = &cluster.caller {
@@ -175,12 +180,11 @@ impl<'a> Planner<'a> {
         if old.is_none() || before != after {
             let step = Step::Queue { name: name.to_owned(), queue: Box::new(new.clone()) };
             let differences = all_entries(&before).differences(&all_entries(&after));
-            let loss = self.check_limits(
-                new.line,
-                &Target::Queue(name.to_owned()),
-                count,
-                [&before, &after].map(Limits::of_queue),
-            );
+            let cause = drop_cause_in_queue(self.cluster, name, [&before, &after]);
+            let loss = self.check_drops(new.line, &Target::Queue(name.to_owned()), count, cause);
+            let is_at_risk = count > 0 && is_abandoned_sooner([&before, &after]);
+            let loss =
+                note_of(loss, is_at_risk.then(|| self.check_abandonment(new.line, name, count)));
             self.add(action_for(old), new.line, step, differences).note =
                 note_of(loss, warnings::of_queue(name, &after));
         }
@@ -201,12 +205,9 @@ impl<'a> Planner<'a> {
             }
             let info = self.cluster.topics.get(name).cloned().unwrap_or_default();
             let note = if after.retains() {
-                let loss = self.check_limits(
-                    new.line,
-                    &Target::Topic(name.clone()),
-                    info.retained,
-                    [&before, after].map(Limits::of_topic),
-                );
+                let cause = drop_cause_in_topic(self.cluster, name, [&before, after]);
+                let loss =
+                    self.check_drops(new.line, &Target::Topic(name.clone()), info.retained, cause);
                 note_of(
                     loss,
                     self.cluster.state_bytes_max.and_then(|max| warnings::of_topic(after, max)),
@@ -246,20 +247,39 @@ impl<'a> Planner<'a> {
         (count > 0).then(|| format!("this deletes {}", messages(count)))
     }
 
-    /// Like [`check_loss`](Self::check_loss), for the messages that a tighter limit would drop.
-    fn check_limits(
+    /// Like [`check_loss`](Self::check_loss), for new settings that may drop messages.
+    fn check_drops(
         &mut self,
         line: Option<usize>,
         target: &Target,
         count: u64,
-        [before, after]: [Limits; 2],
+        cause: Option<String>,
     ) -> Option<String> {
-        let (key, held) =
-            (after.newly_exceeded(before, self.cluster, target, count)?, messages(count));
+        let risk = format!("holds {}, and {} may drop some", messages(count), cause?);
         if !self.options.delete_messages {
-            self.refuse(line, format!("{target} holds {held}, and the new `{key}` would drop some; keep the old limit, or allow that with `posthaste apply --delete-messages`"));
+            self.refuse(line, format!("{target} {risk}; keep the old settings, or allow that with `posthaste apply --delete-messages`"));
         }
-        Some(format!("it holds {held}, and drops what exceeds the new limits"))
+        Some(format!("it {risk}"))
+    }
+
+    /// Only an operator knows whether a backlog has a consumer.
+    fn check_abandonment(&mut self, line: Option<usize>, name: &str, count: u64) -> String {
+        let risk = format!(
+            "holds {}, which `abandon_after` deletes unless a consumer comes",
+            messages(count)
+        );
+        if self.options.is_unattended {
+            self.refuse(line, format!("queue `{name}` {risk}; set it with `posthaste apply`"));
+        }
+        format!("it {risk}")
+    }
+
+    /// Refuses to remove a subscription before the end of its replay, unless that is allowed.
+    fn check_replay(&mut self, line: Option<usize>, old: &Subscription) {
+        if old.replayed_to.is_some() && !self.options.delete_messages {
+            let (target, topic) = (&old.settings.target, &old.topic);
+            self.refuse(line, format!("a subscription of {target} to topic `{topic}` is replaying, and would be removed; wait for the replay, change one subscription at a time, or end it with `posthaste apply --delete-messages`"));
+        }
     }
 
     /// Plans the file's subscriptions, and returns those of the cluster that stand for none of them.
@@ -279,6 +299,9 @@ impl<'a> Planner<'a> {
             // One change is atomic. Several could leave a gap between them, so the new ones are added first.
             let mut old = Vec::from_iter(others.drain(..missing.len().min(others.len())));
             let changed = old.pop_if(|_| missing.len() == 1);
+            if let Some(replaying) = old.iter().find(|it| it.replayed_to.is_some()) {
+                missing.iter().for_each(|new| self.check_replay(new.line, replaying));
+            }
             replaced.extend(old.into_iter().zip(missing.iter().map(|it| it.line)));
             for new in missing {
                 let target = &new.settings.target;
@@ -313,14 +336,15 @@ impl<'a> Planner<'a> {
 
     fn unsubscribe(
         &mut self,
-        Subscription { id, topic, settings, .. }: &Subscription,
+        Subscription { id, topic, settings, replayed_to, .. }: &Subscription,
         line: Option<usize>,
     ) {
         let (topic, target) = (topic.clone(), settings.target.clone());
         let step = Step::Unsubscribe { topic, id: *id, target };
         let plain = all_entries(&SubscriptionSettings::to(settings.target.clone()));
         let differences = all_entries(settings).without(&plain).differences(&Entries::default());
-        self.add(Action::Delete, line, step, differences);
+        self.add(Action::Delete, line, step, differences).note =
+            replayed_to.map(|_| "this ends its replay".to_owned());
     }
 
     /// Counts subscriptions as the changes so far add them.
@@ -403,9 +427,7 @@ impl<'a> Planner<'a> {
                 .get(queue)
                 .or(cluster.queues.get(queue))
                 .is_some_and(|it| it.settings.grouped);
-            if is_grouped && new.settings.priority > 0
-                || !is_grouped && new.settings.group.is_some()
-            {
+            if !new.fits_queue(is_grouped) {
                 self.refuse(new.line, format!("schedule `{name}`: {}", TickError::Grouping));
             }
             let old = cluster.schedules.get(key);
@@ -416,7 +438,33 @@ impl<'a> Planner<'a> {
                     key: key.clone(),
                     settings: Some(new.settings.clone().into()),
                 };
-                self.add(action_for(old), new.line, step, differences);
+                self.add(action_for(old), new.line, step, differences).note =
+                    note_of(None, warnings::of_schedule(&new.settings));
+            }
+            let was_paused = old.is_some_and(|it| it.paused == Some(true));
+            if let Some(is_paused) = new.paused.filter(|it| *it != was_paused) {
+                let [before, after] =
+                    [was_paused, is_paused].map(|it| ScheduleDefinition::pause_entries(Some(it)));
+                let step = Step::PauseSchedule { key: key.clone(), is_paused };
+                self.add(Action::Change, new.line, step, before.differences(&after));
+            }
+        }
+    }
+
+    /// Refuses a change of grouping that would block a schedule which the file omits.
+    fn check_unnamed_schedules(&mut self) {
+        let (file, cluster) = (self.file, &self.cluster.definitions);
+        for (key @ (queue, name), schedule) in &cluster.schedules {
+            if let Some((old, new)) = cluster.queues.get(queue).zip(file.queues.get(queue))
+                && old.settings.grouped != new.settings.grouped
+                && !schedule.fits_queue(new.settings.grouped)
+                && !file.schedules.contains_key(key)
+            {
+                let why = TickError::Grouping;
+                self.refuse(
+                    new.line,
+                    format!("schedule `{name}` of queue `{queue}` would stop: {why}"),
+                );
             }
         }
     }
@@ -434,7 +482,10 @@ impl<'a> Planner<'a> {
             let why = "the file defines no queue, topic, subscription, schedule or user, so --prune would delete all of them";
             return self.refuse(None, why);
         }
-        subscriptions.iter().for_each(|it| self.unsubscribe(it, None));
+        for it in subscriptions {
+            self.check_replay(None, it);
+            self.unsubscribe(it, None);
+        }
         let (named, cluster) = (self.file.named(), self.cluster);
         for key in cluster.definitions.schedules.keys() {
             if !self.file.schedules.contains_key(key) {

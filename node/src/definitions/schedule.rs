@@ -18,6 +18,7 @@ const KEYS: &[&str] = &[
     "group",
     "priority",
     "ttl",
+    "paused",
 ];
 
 /// The names of a queue and of one of its schedules.
@@ -27,6 +28,8 @@ pub(super) type ScheduleKey = (String, String);
 pub(super) struct ScheduleDefinition {
     pub(super) line: Option<usize>,
     pub(super) settings: ScheduleSettings,
+    /// Without it, an operator's pause stays.
+    pub(super) paused: Option<bool>,
 }
 
 impl ScheduleDefinition {
@@ -58,11 +61,22 @@ impl ScheduleDefinition {
             ["body", "body_base64"].map(|key| find(key).and_then(|it| it.ok(it.text_or_json())));
         settings.body = table.ok(parse_body(text, base64))?.unwrap_or_default();
         table.ok(settings.validate(&name))?;
-        Some(((queue, name), Self { line: Some(table.line), settings }))
+        let paused = find("paused").and_then(|it| it.ok(it.flag()));
+        Some(((queue, name), Self { line: Some(table.line), settings, paused }))
     }
 
     pub(super) fn entries(&self) -> Entries {
         entries_of(&self.settings).without(&entries_of(&ScheduleSettings::new("")))
+    }
+
+    pub(super) fn pause_entries(paused: Option<bool>) -> Entries {
+        let mut entries = Entries::default();
+        entries.toml("paused", paused.map(|it| it.to_string()));
+        entries
+    }
+
+    pub(super) fn fits_queue(&self, is_grouped: bool) -> bool {
+        if is_grouped { self.settings.priority == 0 } else { self.settings.group.is_none() }
     }
 
     pub(super) fn export(&self, (queue, name): &ScheduleKey) -> Entries {
@@ -70,6 +84,7 @@ impl ScheduleDefinition {
         entries.text("name", Some(name));
         entries.text("queue", Some(queue));
         entries.append(self.entries());
+        entries.append(Self::pause_entries(self.paused));
         entries
     }
 }

@@ -78,3 +78,11 @@ impl SettingsDefinition {
         entries
     }
 }
+
+/// The part of a change that has this key.
+pub(super) fn only(mut change: SettingsChange, key: &str) -> SettingsChange {
+    change.dedup_window_millis.take_if(|_| key != "dedup_window");
+    change.sessions_max.take_if(|_| key != "sessions_max");
+    change.remembered_ids_max.take_if(|_| key != "remembered_ids_max");
+    change
+}

@@ -1,15 +1,16 @@
-//! What a starting node does with its file: it applies it once in the cluster's life, and never drops a message.
+//! What a starting node does with its file: it applies each edit once in the cluster's life, and never drops a message.
 
 use super::change::{Action, Change, Step};
-use super::error::Error;
+use super::error::{Error, Problem};
 use super::file::Definitions;
-use super::plan::{PlanOptions, changes_and_problems};
+use super::history::{Edited, History};
+use super::plan::{PlanOptions, compare, read_cluster};
 use client::Client;
 use engine::limits::REASON_BYTES_MAX;
 use engine::queue::{DefinitionsRecord, truncate_reason};
 use gateway::topic_forms::if_supported;
+use std::collections::BTreeSet;
 use std::time::Duration;
-use xxhash_rust::xxh3::xxh3_128;
 
 /// The pause after a conflict, in which another node gets ahead with the same file.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(200);
@@ -24,16 +25,10 @@ pub struct Startup {
     pub kept: usize,
     /// What could not be applied, a line each.
     pub problems: Vec<String>,
+    /// The edits that were left because an operator has changed the same object, a line each.
+    pub conflicts: Vec<String>,
     /// Whether the cluster refused a change that it may take later, as when it is full.
     pub is_unfinished: bool,
-}
-
-impl Definitions {
-    /// A hash of the file's meaning, without its comments, order and spelling.
-    fn digest(&self) -> [u8; 16] {
-        let pauses = Vec::from_iter(self.queues.values().map(|it| u8::from(it.sets_paused)));
-        xxh3_128(&[self.to_string().as_bytes(), &pauses].concat()).to_le_bytes()
-    }
 }
 
 /// Applies what it can of the file called `name`, unless the cluster has had that file before. A cluster below level 9
@@ -49,27 +44,35 @@ pub async fn apply_at_start(
     on_change: impl Fn(&Change),
 ) -> Result<Startup, Error> {
     let (mut startup, digest) = (Startup::default(), file.digest());
+    let options = PlanOptions { is_unattended: true, ..PlanOptions::default() };
     'plan: loop {
-        let (changes, problems) =
-            changes_and_problems(client, file, PlanOptions::default(), patience).await?;
+        let cluster = read_cluster(client, file, patience).await?;
+        let (changes, problems) = compare(file, &cluster, options);
         // Read after the plan, so that no planned change reverts what was done since the file was applied.
         let applied = if_supported(client.applied_definitions().await)?;
-        if applied.as_ref().is_some_and(|it| it.digests.contains(&digest)) {
+        let (mut history, caller) = (History::read(client, file).await?, cluster.caller.as_ref());
+        if let Some(applied) = applied.as_ref().filter(|it| it.digests.contains(&digest)) {
+            // It may have been applied before the cluster recorded parts.
+            history.keep_unknown_parts();
+            history
+                .record(client, caller, if applied.problem.is_some() { &changes } else { &[] })
+                .await?;
             return Ok(Startup {
                 changes: startup.changes,
                 kept: changes.len(),
                 ..Startup::default()
             });
         }
-        let only_adds =
-            |it: &Change| it.action == Action::Create && !matches!(it.step, Step::User { .. });
-        let (changes, kept): (Vec<_>, Vec<_>) =
-            changes.into_iter().partition(|it| applied.is_some() || only_adds(it));
-        (startup.kept, startup.problems) =
-            (kept.len(), problems.iter().map(|it| it.located_in(name)).collect());
-        for change in
-            changes.iter().filter(|it| problems.iter().all(|problem| problem.line != it.line))
-        {
+        let mut changes = history.classify(changes, &cluster);
+        for (edited, it) in changes.iter_mut().filter(|_| applied.is_none()) {
+            if it.action != Action::Create || matches!(it.step, Step::User { .. }) {
+                *edited = Edited::Cluster;
+            }
+        }
+        let (changes, mut outstanding) = startup.select(name, changes, &problems);
+        history.keep_unapplied_parts();
+        history.record(client, caller, &[&changes[..], &outstanding].concat()).await?;
+        for (made, change) in changes.iter().enumerate() {
             match change.perform_as_planned(client).await {
                 Ok(true) => {
                     startup.changes += 1;
@@ -82,15 +85,17 @@ pub async fn apply_at_start(
                 Err(Error::Refused(_, why)) => {
                     startup.problems.insert(0, format!("{name}: cannot {}: {why}", change.title()));
                     startup.is_unfinished = true;
+                    outstanding.extend_from_slice(&changes[made..]);
                     break;
                 }
                 Err(error) => return Err(error),
             }
         }
+        history.record(client, caller, &outstanding).await?;
         let mut record = DefinitionsRecord::default();
         record.digest = (!startup.is_unfinished).then_some(digest);
-        record.problem =
-            startup.problems.first().map(|it| truncate_reason(it, REASON_BYTES_MAX).to_owned());
+        let problem = startup.problems.first().or(startup.conflicts.first());
+        record.problem = problem.map(|it| truncate_reason(it, REASON_BYTES_MAX).to_owned());
         if applied.is_some() {
             client.record_definitions(&record).await?;
         }
@@ -98,17 +103,61 @@ pub async fn apply_at_start(
     }
 }
 
-/// Records that an operator has applied a file, so that no starting node applies it again. Does nothing unless the
-/// caller may administer the cluster.
+impl Startup {
+    /// Returns the changes to make, and those that the file asks for in vain. Notes the reasons.
+    fn select(
+        &mut self,
+        name: &str,
+        all: Vec<(Edited, Change)>,
+        problems: &[Problem],
+    ) -> (Vec<Change>, Vec<Change>) {
+        let (kept, wanted): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|it| it.0 == Edited::Cluster);
+        let [kept_lines, wanted_lines] =
+            [&kept, &wanted].map(|all| BTreeSet::from_iter(all.iter().map(|it| it.1.line)));
+        let matters =
+            |it: &&Problem| wanted_lines.contains(&it.line) || !kept_lines.contains(&it.line);
+        self.problems = problems.iter().filter(matters).map(|it| it.located_in(name)).collect();
+        (self.kept, self.conflicts) = (kept.len(), Vec::new());
+        let (mut possible, mut skipped) = (Vec::new(), Vec::new());
+        for (edited, change) in wanted {
+            if edited == Edited::Both {
+                let why = "both the file and the cluster were edited; `posthaste apply --dry-run` shows the difference";
+                let what = format!("did not {}: {why}", change.title());
+                self.conflicts.push(Problem::new(change.line, what).located_in(name));
+            }
+            match edited == Edited::File && problems.iter().all(|it| it.line != change.line) {
+                true => possible.push(change),
+                false => skipped.push(change),
+            }
+        }
+        (possible, skipped)
+    }
+}
+
+/// Records that an operator has applied a file, so that no starting node applies it again. This covers the objects that
+/// the caller may manage; below level 10 it needs an administrator.
 ///
 /// # Errors
 /// The cluster did not answer.
 pub async fn record_applied(client: &Client, file: &Definitions) -> Result<(), Error> {
+    record_applied_except(client, file, &[]).await
+}
+
+/// Like [`record_applied`], for a file with changes that were not made.
+#[doc(hidden)]
+pub async fn record_applied_except(
+    client: &Client,
+    file: &Definitions,
+    outstanding: &[Change],
+) -> Result<(), Error> {
+    let caller = client.whoami().await?;
+    History::read(client, file).await?.record(client, caller.as_ref(), outstanding).await?;
     let (mut record, digest) = (DefinitionsRecord::default(), file.digest());
     record.digest = Some(digest);
     let applied = if_supported(client.applied_definitions().await)?;
     let is_news = applied.is_some_and(|it| it.problem.is_some() || !it.digests.contains(&digest));
-    if is_news && client.whoami().await?.is_none_or(|user| user.rights.administer) {
+    if is_news && outstanding.is_empty() && caller.is_none_or(|user| user.rights.administer) {
         client.record_definitions(&record).await?;
     }
     Ok(())

@@ -6,7 +6,9 @@ use super::field::{Field, Parsed};
 use super::queue::read_name;
 use super::topic::sns_reason;
 use client::filter::Policy;
-use client::{BadValue, Condition, Filter, FilterScope, SeekTo, SubscriptionSettings, Target};
+use client::{
+    BadValue, Condition, Filter, FilterScope, SeekTo, Subscription, SubscriptionSettings, Target,
+};
 use engine::queue::{TopicAction, TopicOperation};
 use gateway::sns;
 use gateway::topic_forms::{condition_text, parse_condition};
@@ -74,6 +76,10 @@ impl SubscriptionDefinition {
             topic,
             settings,
         })
+    }
+
+    pub(super) fn of(existing: &Subscription) -> Self {
+        Self { line: None, topic: existing.topic.clone(), settings: existing.settings.clone() }
     }
 
     /// The topic and the target, by which a subscription is known.

@@ -1,6 +1,7 @@
 //! Cron expressions and daylight saving time.
 
 use super::*;
+use engine::state_machine::unstable::Incremental;
 use proptest::prelude::*;
 
 /// The month, day and time of the first three ticks after some hours into a day of 2026, in UTC.
@@ -77,6 +78,8 @@ fn a_mistake_is_refused_with_its_position() {
         (cron("0 0 1 1 MONDAY"), "column 9 is not a valid day of the week"),
         (cron("0\u{a0}0 1 Mär *"), "column 7 is not a valid month"),
         (cron("*/90 * * * *"), "a step of at most */60"),
+        (cron("CRON_TZ=Europe/Berlin 0 3 * * *"), "--tz"),
+        (cron("TZ=UTC @daily"), "--tz"),
         (cron("0 3 * *"), "4 field(s)"),
         (cron("0 0 0 1 1 * 2030"), "7 field(s)"),
         (cron("0 0 30 2 *"), "matches no date"),
@@ -88,6 +91,38 @@ fn a_mistake_is_refused_with_its_position() {
         let text = error(settings).unwrap_or_default();
         assert!(text.contains(expected), "{expected}: {text}");
     }
+}
+
+#[test]
+fn calendar_work_is_metered_and_fits_into_a_turn() {
+    let mut it = Subject::new(minutely(|_| ()));
+    for number in 1..16 {
+        let action = ScheduleAction::Set(minutely(|_| ()).into());
+        it.act(Action::Schedule { name: number.to_string(), action });
+    }
+    let mut machine = it.queues.feeder.machine;
+    let mut check = |what: &str, call: &dyn Fn(&Queues)| {
+        machine.take_work();
+        call(&machine);
+        let units = machine.take_work().units;
+        assert!((100..16_384).contains(&units), "{what}: {units}");
+    };
+    for cron in ["* * 2 * 3 SUNL", "0 0 1 * +MON#2", "0 0 31 2 *"] {
+        let command = encoded(set(ScheduleSettings::new(cron).time_zone("Europe/Berlin")));
+        check(cron, &|it| assert!(it.validate(&command).is_err()));
+    }
+    let list = Inquiry::Schedules { queue: None, after: Default::default() };
+    check("listing", &|it| drop(it.query(&list.encode())));
+    check("planning", &|it| {
+        it.write_command(Hlc::from_millis(START + 4_000 * DAY), &mut Vec::new())
+    });
+}
+
+#[test]
+fn a_request_with_many_schedules_has_to_be_split() {
+    let (machine, mut cost) = (Queues::new(&Limits::default()), 0);
+    let command = encoded(set(minutely(|_| ())));
+    assert_eq!((0..99).position(|_| machine.add_cost(&command, &mut cost).is_err()), Some(16));
 }
 
 proptest! {

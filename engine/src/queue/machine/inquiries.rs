@@ -48,7 +48,8 @@ impl Queues {
             }
             Inquiry::Schedule { queue, name } => {
                 let found = state.schedules.get(&(queue.as_str().into(), name.as_str().into()));
-                Outcome::Schedules([found.ok_or(Refusal::NoSchedule)?.info(self.time_zones)].into())
+                let found = [found.ok_or(Refusal::NoSchedule)?];
+                Outcome::Schedules(state.describe_schedules(found, self.time_zones))
             }
             Inquiry::Order { queue } => {
                 let buffer = state.queues[state.queues.find(queue).ok_or(Refusal::NoQueue)?].buffer;
@@ -56,7 +57,7 @@ impl Queues {
                     buffer.and_then(|it| window_millis(state.queues[it].retention())),
                 )
             }
-            Inquiry::Definitions => Outcome::Definitions(state.definitions.clone().into()),
+            Inquiry::Definitions => Outcome::Definitions(state.definitions.files.clone().into()),
             _ if !state.features.dropped => return Ok(Reply::Invalid(Invalid::Undecodable)),
             Inquiry::Dropped { queue, filter, max } => {
                 let (page, relocated) = state.list_dropped(queue, **filter, *max);
@@ -65,6 +66,12 @@ impl Queues {
                     .with_relocated_bodies(&relocated));
             }
             Inquiry::DroppedStatus => Outcome::DroppedStatus(state.dropped_status().into()),
+            Inquiry::BlockedSchedules => Outcome::Schedules(
+                state.describe_schedules(state.schedules.blocked(), self.time_zones),
+            ),
+            Inquiry::DefinedParts(parts) => Outcome::DefinedParts(
+                state.find_parts(parts.iter().take(limits::PARTS_PER_REQUEST_MAX)),
+            ),
         };
         Ok(outcome.wrap_in_reply())
     }

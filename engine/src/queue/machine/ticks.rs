@@ -5,6 +5,7 @@ use crate::hlc::Hlc;
 use crate::queue::machine::Queues;
 use crate::queue::protocol::calendar::TimeZoneData;
 use crate::queue::protocol::dropped::TrimDropped;
+use crate::queue::protocol::schedule::TickError;
 use crate::queue::protocol::{operation_codec, tick};
 use crate::state_machine::unstable::LeaderCommands;
 use crate::state_machine::{CommandContext, RestoreError, StateMachine};
@@ -18,6 +19,13 @@ impl Queues {
     pub fn with_time_zones(self, time_zones: TimeZoneData) -> Self {
         Self { time_zones, ..self }
     }
+
+    /// The queue, the name and the error of each schedule whose next tick cannot be sent.
+    #[doc(hidden)]
+    pub fn blocked_schedules(&self) -> impl ExactSizeIterator<Item = (&str, &str, &TickError)> {
+        let all = self.state.schedules.blocked();
+        all.map(|it| (&*it.key.0, &*it.key.1, &it.retry.as_ref().expect("it is blocked").0))
+    }
 }
 
 impl LeaderCommands for Queues {
@@ -28,7 +36,8 @@ impl LeaderCommands for Queues {
 
     fn write_command(&self, log_time: Hlc, out: &mut Vec<u8>) {
         // An earlier time would not get the offset of a clock correction in the last entry.
-        self.state.write_due_steps(log_time.max(self.state.now), self.time_zones, out);
+        let now = log_time.max(self.state.now);
+        self.state.with_calendars(self.time_zones, |it| self.state.write_due_steps(now, it, out));
     }
 
     #[inline]

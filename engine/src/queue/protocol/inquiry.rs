@@ -1,5 +1,6 @@
 //! Inquiries: the reads that go with operations. Next: `outcome` for the replies.
 
+use super::definitions::Part;
 use super::dropped::DroppedFilter;
 use super::topic::TopicInquiry;
 use crate::ids::{MessageId, Position};
@@ -74,4 +75,10 @@ pub enum Inquiry {
     /// Gives `Outcome::DroppedStatus`. Allowed for observers.
     #[doc(hidden)]
     DroppedStatus,
+    /// Gives `Outcome::Schedules`: the first page of those with an error. Allowed for observers.
+    #[doc(hidden)]
+    BlockedSchedules,
+    /// Gives `Outcome::DefinedParts` for the first 256. Allowed for observers.
+    #[doc(hidden)]
+    DefinedParts(Vec<Part>),
 }

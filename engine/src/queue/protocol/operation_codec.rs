@@ -34,6 +34,8 @@ pub(crate) const TAG_OPERATION: u8 = 9;
 const OPERATION_PREFIX: [u8; 2] = [TAG_OPERATION, 1];
 /// The first bytes of an encoded operation with [`Action::Send`].
 const SEND_PREFIX: [u8; 3] = [TAG_OPERATION, 1, 0];
+/// The variant tag of [`Action::Schedule`].
+const SCHEDULE_TAG: u8 = 15;
 const INQUIRY_VERSION: u8 = 2;
 
 /// The encoding of a precondition and options. The first three variants encode exactly like those of [`Precondition`].
@@ -265,6 +267,12 @@ impl Operation {
                 | Action::Touch
         );
         (!is_of_messages).then_some(operation)
+    }
+
+    /// From 251 on, the byte begins a longer spelling of any tag.
+    #[inline]
+    pub(in crate::queue) fn may_be_of_schedule(bytes: &[u8]) -> bool {
+        matches!(bytes, [TAG_OPERATION, _, SCHEDULE_TAG | 251.., ..])
     }
 
     pub(in crate::queue) fn is_send(bytes: &[u8]) -> bool {

@@ -10,7 +10,7 @@ use super::topic::{Filter, Origin, Subscription, TopicDescription, TopicInfo};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId};
 use crate::queue::protocol::accounting::{Loss, MessageDetails, QueueFlow, TopicRouting};
-use crate::queue::protocol::definitions::AppliedDefinitions;
+use crate::queue::protocol::definitions::{AppliedDefinitions, PartHistory};
 use crate::usage::LimitReached;
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -106,6 +106,8 @@ pub enum Outcome {
     DroppedProgress(Box<DroppedProgress>),
     #[doc(hidden)]
     DroppedStatus(Box<DroppedStatus>),
+    #[doc(hidden)]
+    DefinedParts(Vec<Option<PartHistory>>),
 }
 
 /// Extra information that follows an [`Outcome`] if the client has asked for it.

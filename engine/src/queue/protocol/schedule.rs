@@ -1,7 +1,7 @@
 //! Schedules, which send a message to their queue at each tick of a cron expression. Since level 9.
 //! Next: `tick` for what a leader logs, `verbs::schedules` for the actions.
 
-use super::calendar::{Calendar, TimeZoneData, bundled_time_zone};
+use super::calendar::{Calendar, Calendars, bundled_time_zone};
 use super::invalid::{BadValue, check_at_most, check_millis};
 use crate::hlc::Hlc;
 use crate::limits;
@@ -49,7 +49,7 @@ pub enum ScheduleAction {
     Create(Box<ScheduleSettings>),
     /// Creates the schedule, or replaces its settings.
     Set(Box<ScheduleSettings>),
-    /// Stops its ticks.
+    /// Stops its ticks, and skips those that are overdue.
     Pause,
     /// Continues with the next tick from now.
     Resume,
@@ -133,7 +133,7 @@ impl ScheduleSettings {
     /// # Errors
     /// The expression or the time zone is invalid.
     pub fn ticks_after(&self, utc: Hlc) -> Result<impl Iterator<Item = Hlc> + use<>, BadValue> {
-        let calendar = self.calendar(bundled_time_zone)?;
+        let calendar = Calendar::new(&self.cron, &self.time_zone, bundled_time_zone)?;
         let first = calendar.first_after(utc);
         Ok(core::iter::successors(first, move |it| calendar.successor(*it)).map(|it| it.utc))
     }
@@ -142,11 +142,7 @@ impl ScheduleSettings {
     #[doc(hidden)]
     pub fn validate(&self, name: &str) -> Result<(), BadValue> {
         let action = ScheduleAction::Set(self.clone().into());
-        action.check(name).and_then(|()| action.check_calendar(bundled_time_zone))
-    }
-
-    pub(crate) fn calendar(&self, data: TimeZoneData) -> Result<Calendar, BadValue> {
-        Calendar::new(&self.cron, &self.time_zone, data)
+        action.check(name).and_then(|()| action.check_calendar(&Calendars::new(bundled_time_zone)))
     }
 
     pub(crate) fn message_bytes(&self) -> usize {
@@ -214,14 +210,16 @@ impl ScheduleAction {
     }
 
     /// The checks that only a leader makes, before the action enters the log.
-    pub(crate) fn check_calendar(&self, data: TimeZoneData) -> Result<(), BadValue> {
+    pub(crate) fn check_calendar(&self, calendars: &Calendars) -> Result<(), BadValue> {
         let Some(settings) = self.settings() else { return Ok(()) };
         let never = || {
             BadValue::new(
                 format!("invalid cron expression {:?}", settings.cron),
-                "it matches no date; check the day of the month and the month",
+                "it matches no date; check the days and the month, and that daylight saving time does not skip the hour",
             )
         };
-        settings.calendar(data)?.has_ticks().then_some(()).ok_or_else(never)
+        let has_ticks =
+            calendars.evaluate(&settings.cron, &settings.time_zone, Calendar::has_ticks)?;
+        has_ticks.then_some(()).ok_or_else(never)
     }
 }

@@ -28,6 +28,15 @@ impl Cursor {
 
 /// What the leader has decided for one schedule.
 #[derive(Clone, Copy, Debug, Encode, Decode)]
+pub(crate) enum Decision {
+    /// It cannot compute a tick.
+    NoTick,
+    Advance(Plan),
+    /// The number of ticks in the first uncounted gap. Since level 10.
+    Count(u64),
+}
+
+#[derive(Clone, Copy, Debug, Encode, Decode)]
 pub(crate) struct Plan {
     /// The ticks that are too late, as far as they were counted.
     pub(crate) skipped: u64,
@@ -42,8 +51,7 @@ pub(crate) struct Step<'a> {
     pub(crate) name: &'a str,
     /// The version of the schedule that the leader saw. The step has no effect on any other.
     pub(crate) version: u64,
-    /// `None` if the leader cannot compute a tick.
-    pub(crate) plan: Option<Plan>,
+    pub(crate) decision: Decision,
     /// The encoded send operation; empty if the plan sends nothing.
     pub(crate) operation: &'a [u8],
 }

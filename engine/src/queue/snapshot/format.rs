@@ -53,7 +53,7 @@
 //! Its copies come behind all other messages of its entry, as their offsets say, and are written like dead letters.
 //!
 //! Version 8 is written from level 9 on. After the number of subscriptions it has the `Outage`, the `Losses`, the
-//! `AppliedDefinitions`, the `ScheduleCounters` and the number of schedules, which follow the subscriptions. Each queue
+//! `DefinitionsHistory`, the `ScheduleCounters` and the number of schedules, which follow the subscriptions. Each queue
 //! and topic ends with its `Removals` and its `TopicRouting`, each key with its text, each subscription with its
 //! `Replay`, and each `Extension` with what is `Pending`. `OptionalMessageFields` are longer.
 //!

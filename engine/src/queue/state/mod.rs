@@ -8,9 +8,11 @@ pub(crate) mod catalog;
 mod cursor;
 pub(crate) mod dead_letters;
 pub(crate) mod dedup;
+pub(crate) mod definitions;
 pub(crate) mod detached;
 pub(crate) mod dropped;
 pub(crate) mod drops;
+pub(crate) mod gaps;
 pub(crate) mod groups;
 pub(crate) mod leases;
 pub(crate) mod losses;
@@ -34,7 +36,7 @@ use super::store::messages::Messages;
 use super::store::slab::StateVersion;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, MessageId, Position};
-use crate::queue::protocol::definitions::AppliedDefinitions;
+use crate::queue::state::definitions::DefinitionsHistory;
 use crate::timekeeping::Timeline;
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -56,7 +58,7 @@ pub(crate) struct State {
     pub(crate) quotas: quotas::Quotas,
     pub(crate) outage: outage::Outage,
     pub(crate) losses: losses::Losses,
-    pub(crate) definitions: AppliedDefinitions,
+    pub(crate) definitions: DefinitionsHistory,
     pub(crate) detached: detached::DetachedMessages,
     pub(crate) garbage: Garbage,
     pub(crate) features: Features,
@@ -112,7 +114,7 @@ impl State {
             quotas: quotas::Quotas::NONE,
             outage: outage::Outage::default(),
             losses: losses::Losses::default(),
-            definitions: AppliedDefinitions::default(),
+            definitions: DefinitionsHistory::default(),
             detached: detached::DetachedMessages::default(),
             garbage: Garbage::default(),
             features: Features::default(),

@@ -1,12 +1,13 @@
 //! The schedules of all queues, and which of them is due next. Next: `verbs::schedules` and `verbs::ticks`.
 
 use crate::hlc::Hlc;
-use crate::queue::protocol::calendar::TimeZoneData;
+use crate::queue::protocol::calendar::Calendars;
 use crate::queue::protocol::schedule::{ScheduleInfo, ScheduleSettings, TickError};
 use crate::queue::protocol::tick::Cursor;
+use crate::queue::state::gaps::{Gap, Gaps, Timetable};
 use crate::queue::store::garbage::Garbage;
 use crate::usage::weight;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -32,8 +33,7 @@ pub(crate) struct Schedule {
     pub(crate) retry: Option<(TickError, Hlc)>,
     /// The first and last ticks of the latest ranges without a gap. None of them is sent again if the clock is set back.
     pub(crate) sent: Vec<(Hlc, Hlc)>,
-    /// Whether the next tick begins a new range.
-    pub(crate) has_gap: bool,
+    pub(crate) gaps: Gaps,
     pub(crate) sent_total: u64,
     pub(crate) skipped_total: u64,
 }
@@ -47,7 +47,7 @@ impl Schedule {
             cursor: Some(Cursor::After(utc)),
             retry: None,
             sent: Vec::new(),
-            has_gap: true,
+            gaps: Gaps { is_open: true, uncounted: Vec::new() },
             sent_total: 0,
             skipped_total: 0,
         }
@@ -59,16 +59,25 @@ impl Schedule {
             Cursor::After(from) => Cursor::After(from.min(utc)),
             Cursor::At(tick) => Cursor::After(Hlc(tick.utc.0.saturating_sub(1)).min(utc)),
         });
-        (self.retry, self.has_gap) = (None, true);
+        (self.retry, self.gaps.is_open) = (None, true);
+    }
+
+    /// What a change at `utc` gives up, if any tick may be overdue.
+    pub(crate) fn overdue(&self, utc: Hlc, replacement: Option<Timetable>) -> Option<Gap> {
+        let from = self.cursor.filter(|cursor| match cursor {
+            Cursor::After(from) => from.millis() / 1_000 < utc.millis() / 1_000,
+            Cursor::At(tick) => tick.utc <= utc,
+        })?;
+        Some(Gap { timetable: Timetable::of(&self.settings), from, up_to: utc, replacement })
     }
 
     pub(crate) fn record_sent(&mut self, tick: Hlc) {
         match self.sent.last_mut() {
-            Some((_, last)) if !self.has_gap => *last = tick,
+            Some((_, last)) if !self.gaps.is_open => *last = tick,
             _ => self.sent.push((tick, tick)),
         }
         self.sent.drain(..self.sent.len().saturating_sub(SENT_RANGES_MAX));
-        (self.has_gap, self.sent_total) = (false, self.sent_total.saturating_add(1));
+        (self.gaps.is_open, self.sent_total) = (false, self.sent_total.saturating_add(1));
     }
 
     pub(crate) fn state_bytes(&self) -> u64 {
@@ -81,9 +90,10 @@ impl Schedule {
         weight::SCHEDULE_OVERHEAD_BYTES
             + headers.len() as u64 * weight::LABEL_OVERHEAD_BYTES
             + (texts + self.settings.message_bytes()) as u64
+            + self.gaps.uncounted.iter().map(Gap::state_bytes).sum::<usize>() as u64
     }
 
-    pub(crate) fn info(&self, data: TimeZoneData) -> ScheduleInfo {
+    pub(crate) fn info(&self, calendars: &Calendars) -> ScheduleInfo {
         ScheduleInfo {
             queue: (*self.key.0).into(),
             name: (*self.key.1).into(),
@@ -92,7 +102,8 @@ impl Schedule {
             next_tick: self.cursor.and_then(|cursor| match cursor {
                 Cursor::At(tick) => Some(tick.utc),
                 Cursor::After(utc) => {
-                    Some(self.settings.calendar(data).ok()?.first_after(utc)?.utc)
+                    let ScheduleSettings { cron, time_zone, .. } = &*self.settings;
+                    Some(calendars.evaluate(cron, time_zone, |it| it.first_after(utc)).ok()??.utc)
                 }
             }),
             last_tick: self.sent.last().map(|(_, last)| *last),
@@ -103,6 +114,9 @@ impl Schedule {
     }
 
     fn timer(&self) -> Option<(Hlc, u64)> {
+        if !self.gaps.uncounted.is_empty() {
+            return Some((Hlc::ZERO, self.version));
+        }
         Some((self.retry.as_ref().map_or(self.cursor?.utc(), |(_, at)| *at), self.version))
     }
 }
@@ -120,6 +134,8 @@ pub(crate) struct Schedules {
     pub(crate) counters: ScheduleCounters,
     by_name: BTreeMap<ScheduleKey, Arc<Schedule>>,
     timers: BTreeMap<(Hlc, u64), Arc<Schedule>>,
+    /// Those whose last step failed.
+    blocked: BTreeSet<ScheduleKey>,
     state_bytes: u64,
 }
 
@@ -135,6 +151,10 @@ impl Schedules {
 
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Schedule>> {
         self.by_name.values()
+    }
+
+    pub(crate) fn blocked(&self) -> impl ExactSizeIterator<Item = &Schedule> {
+        self.blocked.iter().map(|key| &*self.by_name[key])
     }
 
     pub(crate) fn after(&self, queue: &str, name: &str) -> impl Iterator<Item = &Schedule> {
@@ -164,6 +184,7 @@ impl Schedules {
     pub(crate) fn insert(&mut self, schedule: Schedule) -> bool {
         let schedule = Arc::new(schedule);
         self.state_bytes += schedule.state_bytes();
+        self.blocked.extend(schedule.retry.as_ref().map(|_| schedule.key.clone()));
         schedule.timer().is_none_or(|it| self.timers.insert(it, schedule.clone()).is_none())
             && self.by_name.insert(schedule.key.clone(), schedule).is_none()
     }
@@ -171,18 +192,22 @@ impl Schedules {
     pub(crate) fn remove(&mut self, key: &ScheduleKey) {
         let Some(old) = self.by_name.remove(key) else { return };
         self.state_bytes -= old.state_bytes();
+        self.blocked.remove(key);
         old.timer().and_then(|it| self.timers.remove(&it));
     }
 
     pub(crate) fn discard(self, garbage: &mut Garbage) {
         garbage.add(self.by_name);
         garbage.add(self.timers);
+        garbage.add(self.blocked);
     }
 
     pub(crate) fn check_invariants(&self) {
         let mut timers = Vec::from_iter(self.iter().filter_map(|it| it.timer()));
         timers.sort_unstable();
         assert!(self.timers.keys().eq(&timers), "running_schedules_have_timers");
+        let blocked = self.iter().filter(|it| it.retry.is_some()).map(|it| &it.key);
+        assert!(blocked.eq(&self.blocked), "blocked_schedules_are_listed");
         assert!(
             self.iter().map(|it| it.state_bytes()).sum::<u64>() == self.state_bytes,
             "state_is_counted"

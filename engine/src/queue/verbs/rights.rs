@@ -104,6 +104,8 @@ fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
         Inquiry::Losses
         | Inquiry::DroppedStatus
         | Inquiry::Definitions
+        | Inquiry::DefinedParts(_)
+        | Inquiry::BlockedSchedules
         | Inquiry::Schedules { queue: None, .. } => {
             return user.check_observe();
         }

@@ -1,5 +1,6 @@
 //! Creates, changes and lists schedules. Next: `ticks`, which runs them.
 
+use super::ticks::{CALENDAR_WORK_TARGET, count_gap};
 use crate::hlc::Hlc;
 use crate::limits::{SCHEDULES_MAX, SCHEDULES_PER_BATCH_MAX};
 use crate::queue::protocol::calendar::TimeZoneData;
@@ -8,6 +9,7 @@ use crate::queue::protocol::response::RefusalCause;
 use crate::queue::protocol::schedule::{ScheduleAction, ScheduleInfo, ScheduleSettings};
 use crate::queue::protocol::tick::Cursor;
 use crate::queue::state::State;
+use crate::queue::state::gaps::{Gap, Timetable, UNCOUNTED_GAPS_MAX};
 use crate::queue::state::schedules::{Schedule, ScheduleKey};
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -21,7 +23,7 @@ impl State {
         name: &str,
         action: &ScheduleAction,
     ) -> Result<(), RefusalCause> {
-        let key = (queue.into(), name.into());
+        let (key, utc) = ((queue.into(), name.into()), self.timeline.utc(self.now));
         match (action, self.schedules.get(&key).cloned()) {
             (ScheduleAction::Create(new), Some(old)) if *old.settings != **new => {
                 return Err(Refusal::ScheduleExists.into());
@@ -30,14 +32,23 @@ impl State {
                 self.set_schedule(key, old, new)?
             }
             (_, None) => return Err(Refusal::NoSchedule.into()),
-            (ScheduleAction::Pause, Some(old)) => {
-                self.schedules.put(Schedule { cursor: None, retry: None, has_gap: true, ..old })
+            (ScheduleAction::Pause, Some(mut old)) => {
+                old.gaps.is_open = true;
+                self.put_with_gap(
+                    old.overdue(utc, None),
+                    Schedule { cursor: None, retry: None, ..old },
+                );
             }
             (ScheduleAction::Resume, Some(old)) => {
-                let cursor = old.cursor.or(Some(Cursor::After(self.timeline.utc(self.now))));
+                let cursor = old.cursor.or(Some(Cursor::After(utc)));
                 self.schedules.put(Schedule { cursor, ..old });
             }
-            (ScheduleAction::Delete, Some(_)) => self.schedules.remove(&key),
+            (ScheduleAction::Delete, Some(mut old)) => {
+                let last = old.overdue(utc, None).filter(|_| self.features.dropped);
+                let count = old.gaps.uncounted.iter().chain(&last).map(Gap::skipped_min).sum();
+                self.count_skipped_ticks(&mut old, count);
+                self.schedules.remove(&key);
+            }
         }
         Ok(())
     }
@@ -51,15 +62,16 @@ impl State {
         self.check_grouping(&key.0, settings.group.is_some(), settings.priority > 0)?;
         let (utc, settings) = (self.timeline.utc(self.now), Arc::new(settings.clone()));
         let old_bytes = old.as_ref().map_or(0, Schedule::state_bytes);
+        let mut gap = None;
         let new = match old {
             None if self.schedules.iter().len() >= SCHEDULES_MAX => {
                 return Err(Refusal::TooManySchedules { max: SCHEDULES_MAX as u64 }.into());
             }
             None => Schedule::new(key, settings, utc),
             Some(mut old) => {
-                if (&old.settings.cron, &old.settings.time_zone)
-                    != (&settings.cron, &settings.time_zone)
-                {
+                let timetable = Timetable::of(&settings);
+                if timetable != Timetable::of(&old.settings) {
+                    gap = old.overdue(utc, Some(timetable));
                     old.replan(utc);
                 }
                 Schedule { settings, retry: None, ..old }
@@ -69,8 +81,19 @@ impl State {
             self.admit_growth()?;
         }
         self.find_or_create(&new.key.0);
-        self.schedules.put(new);
+        self.put_with_gap(gap, new);
         Ok(())
+    }
+
+    /// Stores a changed schedule, and has the overdue ticks reported that the change gives up.
+    fn put_with_gap(&mut self, gap: Option<Gap>, mut schedule: Schedule) {
+        match gap.filter(|_| self.features.dropped) {
+            Some(gap) if schedule.gaps.uncounted.len() >= UNCOUNTED_GAPS_MAX => {
+                self.count_skipped_ticks(&mut schedule, gap.skipped_min());
+            }
+            gap => schedule.gaps.uncounted.extend(gap),
+        }
+        self.schedules.put(schedule);
     }
 
     pub(super) fn has_schedule(&self, queue: &str) -> bool {
@@ -107,9 +130,26 @@ impl State {
         data: TimeZoneData,
     ) -> Vec<ScheduleInfo> {
         let all = self.schedules.after(queue.unwrap_or(&after.0), &after.1);
-        let page = all
-            .take_while(|it| queue.is_none_or(|queue| &*it.key.0 == queue))
-            .take(SCHEDULES_PER_BATCH_MAX);
-        page.map(|it| it.info(data)).collect()
+        let own = all.take_while(|it| queue.is_none_or(|queue| &*it.key.0 == queue));
+        self.describe_schedules(own, data)
+    }
+
+    /// Describes one page. As far as its budget goes, it includes the gaps that the leader has yet to count.
+    pub(crate) fn describe_schedules<'a>(
+        &self,
+        all: impl IntoIterator<Item = &'a Schedule>,
+        data: TimeZoneData,
+    ) -> Vec<ScheduleInfo> {
+        self.with_calendars(data, |calendars| {
+            let page = all.into_iter().take(SCHEDULES_PER_BATCH_MAX).map(|schedule| {
+                let mut info = schedule.info(calendars);
+                let gaps = schedule.gaps.uncounted.iter();
+                let gaps = gaps.take_while(|_| calendars.work_units() < CALENDAR_WORK_TARGET);
+                let uncounted = gaps.map(|gap| count_gap(schedule, gap, calendars)).sum();
+                info.skipped_total = info.skipped_total.saturating_add(uncounted);
+                info
+            });
+            page.collect()
+        })
     }
 }

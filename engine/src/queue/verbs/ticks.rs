@@ -8,14 +8,15 @@ use crate::hlc::Hlc;
 use crate::ids::MessageId;
 use crate::limits::SCHEDULES_PER_BATCH_MAX;
 use crate::queue::protocol::accounting::LossCause;
-use crate::queue::protocol::calendar::{Calendar, Tick, TimeZoneData};
+use crate::queue::protocol::calendar::{Calendar, Calendars, Tick, TimeZoneData};
 use crate::queue::protocol::message::Message;
 use crate::queue::protocol::operation::{Action, Operation, SendOptions};
 use crate::queue::protocol::request::Request;
 use crate::queue::protocol::response::RefusalCause;
 use crate::queue::protocol::schedule::{SCHEDULE_HEADER, ScheduleSettings, TICK_HEADER, TickError};
-use crate::queue::protocol::tick::{Cursor, Plan, Step};
+use crate::queue::protocol::tick::{Cursor, Decision, Plan, Step};
 use crate::queue::state::State;
+use crate::queue::state::gaps::{Gap, Timetable};
 use crate::queue::state::schedules::Schedule;
 use crate::state_machine::CommandContext;
 use alloc::string::String;
@@ -24,30 +25,39 @@ use alloc::vec::Vec;
 
 /// Skipped ticks are counted one by one, so a long gap is counted only up to here.
 const SKIPPED_COUNT_MAX: u64 = 100;
+/// After this many units of calendar work, a command takes no further step.
+pub(super) const CALENDAR_WORK_TARGET: u64 = 8_192;
 /// A failed step is retried after as long as it is overdue, within these bounds.
 const RETRY_MILLIS_MIN: u64 = 1_000;
 const RETRY_MILLIS_MAX: u64 = 60_000;
 
 impl State {
+    /// Charges the calendar work of `run` to this turn.
+    pub(crate) fn with_calendars<T>(
+        &self,
+        data: TimeZoneData,
+        run: impl FnOnce(&Calendars) -> T,
+    ) -> T {
+        let calendars = Calendars::new(data);
+        let result = run(&calendars);
+        self.messages.work.charge_with_limit(calendars.work_units(), CALENDAR_WORK_TARGET * 2);
+        result
+    }
+
     /// On a leader: encodes the steps of the first schedules that are due at log time `now`.
-    pub(crate) fn write_due_steps(&self, now: Hlc, data: TimeZoneData, out: &mut Vec<u8>) {
-        let (utc, mut skipped) = (self.timeline.utc(now), 0);
-        for schedule in self.schedules.due(utc).take(SCHEDULES_PER_BATCH_MAX) {
-            let calendar = schedule.settings.calendar(data).ok();
-            let plan = calendar.and_then(|it| plan(schedule, &it, utc));
-            let mut operation = Vec::new();
-            if let Some(tick) = plan.and_then(|it| it.send) {
+    pub(crate) fn write_due_steps(&self, now: Hlc, calendars: &Calendars, out: &mut Vec<u8>) {
+        let utc = self.timeline.utc(now);
+        let due = self.schedules.due(utc).take(SCHEDULES_PER_BATCH_MAX);
+        for schedule in due.take_while(|_| calendars.work_units() < CALENDAR_WORK_TARGET) {
+            let (decision, mut operation) = (decide(schedule, calendars, utc), Vec::new());
+            if let Decision::Advance(Plan { send: Some(tick), .. }) = decision {
                 self.send_operation(schedule, tick.utc, now).encode_into(&mut operation);
             }
             let (queue, name) = &schedule.key;
             encoding::encode_into(
-                &Step { queue, name, version: schedule.version, plan, operation: &operation },
+                &Step { queue, name, version: schedule.version, decision, operation: &operation },
                 out,
             );
-            skipped += plan.map_or(0, |it| it.skipped);
-            if skipped >= SKIPPED_COUNT_MAX {
-                break;
-            }
         }
     }
 
@@ -87,16 +97,39 @@ impl State {
         let Some(mut schedule) = current.filter(|it| it.version == step.version).cloned() else {
             return;
         };
-        let result = step
-            .plan
-            .ok_or(TickError::Calendar)
-            .and_then(|plan| self.apply_plan(context, &mut schedule, plan, send));
-        let utc = self.timeline.utc(self.now);
+        let result = match step.decision {
+            Decision::NoTick => Err(TickError::Calendar),
+            Decision::Advance(plan) => self.apply_plan(context, &mut schedule, plan, send),
+            Decision::Count(skipped) => {
+                schedule.gaps.uncounted = schedule.gaps.uncounted.drain(..).skip(1).collect();
+                self.count_skipped_ticks(&mut schedule, skipped);
+                Ok(())
+            }
+        };
+        let retry = result.err().map(|error| (error, self.next_attempt(&schedule)));
+        self.schedules.put(Schedule { retry, ..schedule });
+    }
+
+    /// Backs off, but since level 10 by at most half of the time until the tick may be skipped.
+    fn next_attempt(&self, schedule: &Schedule) -> Hlc {
+        let (utc, settings) = (self.timeline.utc(self.now), &schedule.settings);
         let overdue_millis =
             schedule.cursor.map_or(0, |it| utc.millis().saturating_sub(it.utc().millis()));
-        let retry_at = utc.after_millis(overdue_millis.clamp(RETRY_MILLIS_MIN, RETRY_MILLIS_MAX));
-        self.schedules
-            .put(Schedule { retry: result.err().map(|error| (error, retry_at)), ..schedule });
+        let limits = settings.ttl_millis.into_iter().chain([settings.catch_up_millis]);
+        let left = limits
+            .filter(|_| self.features.dropped)
+            .filter_map(|it| it.checked_sub(overdue_millis));
+        let millis = left.fold(overdue_millis, |millis, left| millis.min(left / 2));
+        utc.after_millis(millis.clamp(RETRY_MILLIS_MIN, RETRY_MILLIS_MAX))
+    }
+
+    pub(super) fn count_skipped_ticks(&mut self, schedule: &mut Schedule, count: u64) {
+        if count > 0 {
+            schedule.skipped_total = schedule.skipped_total.saturating_add(count);
+            schedule.gaps.is_open = true;
+            let utc = self.timeline.utc(self.now);
+            self.losses.record(LossCause::SkippedTick, &schedule.key.0, count, utc);
+        }
     }
 
     fn apply_plan(
@@ -106,16 +139,7 @@ impl State {
         plan: Plan,
         send: Option<&Request<'_>>,
     ) -> Result<(), TickError> {
-        if plan.skipped > 0 {
-            schedule.skipped_total = schedule.skipped_total.saturating_add(plan.skipped);
-            schedule.has_gap = true;
-            self.losses.record(
-                LossCause::SkippedTick,
-                &schedule.key.0,
-                plan.skipped,
-                self.timeline.utc(self.now),
-            );
-        }
+        self.count_skipped_ticks(schedule, plan.skipped);
         if let Some((tick, request)) = plan.send.zip(send) {
             schedule.cursor = Some(Cursor::At(tick));
             if tick.utc.after_millis(RETRY_MILLIS_MIN) <= self.timeline.utc(self.now) {
@@ -132,27 +156,56 @@ impl State {
     }
 }
 
+fn decide(schedule: &Schedule, calendars: &Calendars, utc: Hlc) -> Decision {
+    if let Some(gap) = schedule.gaps.uncounted.first() {
+        return Decision::Count(count_gap(schedule, gap, calendars));
+    }
+    let ScheduleSettings { cron, time_zone, .. } = &*schedule.settings;
+    let planned = calendars.evaluate(cron, time_zone, |it| plan(schedule, it, utc));
+    planned.ok().flatten().map_or(Decision::NoTick, Decision::Advance)
+}
+
+pub(super) fn count_gap(schedule: &Schedule, gap: &Gap, calendars: &Calendars) -> u64 {
+    let ticks = calendars.evaluate(&gap.timetable.cron, &gap.timetable.time_zone, |calendar| {
+        let all = core::iter::successors(tick_at(schedule, calendar, gap.from), |it| {
+            first_unsent(schedule, calendar, calendar.successor(*it)?)
+        });
+        Vec::from_iter(all.take(SKIPPED_COUNT_MAX as usize).take_while(|it| it.utc <= gap.up_to))
+    });
+    let count = ticks.and_then(|ticks| match &gap.replacement {
+        None => Ok(ticks.len()),
+        Some(Timetable { cron, time_zone }) => calendars.evaluate(cron, time_zone, |new| {
+            ticks.iter().filter(|it| !new.has_tick_at(it.utc)).count()
+        }),
+    });
+    count.map_or(gap.skipped_min(), |it| it as u64)
+}
+
+fn tick_at(schedule: &Schedule, calendar: &Calendar, cursor: Cursor) -> Option<Tick> {
+    match cursor {
+        Cursor::At(tick) => Some(tick),
+        Cursor::After(from) => first_unsent(schedule, calendar, calendar.first_after(from)?),
+    }
+}
+
+fn first_unsent(schedule: &Schedule, calendar: &Calendar, mut tick: Tick) -> Option<Tick> {
+    while let Some((_, last)) = schedule.sent.iter().find(|it| (it.0..=it.1).contains(&tick.utc)) {
+        tick = calendar.first_after(*last)?;
+    }
+    Some(tick)
+}
+
 /// Applies the policy for late ticks: one is skipped if its time to live has ended, or if it is beyond the catch-up
 /// window and not the latest.
 fn plan(schedule: &Schedule, calendar: &Calendar, utc: Hlc) -> Option<Plan> {
-    let unsent = |mut tick: Tick| {
-        while let Some((_, last)) =
-            schedule.sent.iter().find(|it| (it.0..=it.1).contains(&tick.utc))
-        {
-            tick = calendar.first_after(*last)?;
-        }
-        Some(tick)
-    };
+    let unsent = |tick| first_unsent(schedule, calendar, tick);
     let successor = |tick: &Tick| unsent(calendar.successor(*tick)?);
-    let first = match schedule.cursor? {
-        Cursor::At(tick) => tick,
-        Cursor::After(from) => unsent(calendar.first_after(from)?)?,
-    };
+    let first = tick_at(schedule, calendar, schedule.cursor?)?;
     let ago = |millis| Hlc::from_millis(utc.millis().saturating_sub(millis));
     let mut skipped_up_to = schedule.settings.ttl_millis.map_or(Hlc::ZERO, ago);
     let late_up_to = ago(schedule.settings.catch_up_millis + 1);
     if first.utc <= late_up_to && successor(&first)?.utc <= utc {
-        let before_latest = Hlc(calendar.last_up_to(utc)?.utc.0.saturating_sub(1));
+        let before_latest = Hlc(calendar.last_up_to(first, utc).utc.0.saturating_sub(1));
         skipped_up_to = skipped_up_to.max(late_up_to.min(before_latest));
     }
     let (mut tick, mut skipped) = (first, 0);

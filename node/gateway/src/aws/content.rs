@@ -9,7 +9,7 @@ use crate::exchange::{Request, header};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use client::filter::ATTRIBUTE_TYPE_PREFIX;
-use client::{Message, NewMessage, SendOptions};
+use client::{Message, NewMessage, SCHEDULE_HEADER, SendOptions, TICK_HEADER};
 use engine::limits::OPERATION_HEADERS_MAX;
 use hyper::header::HeaderName;
 use ring::digest::{SHA256, digest};
@@ -199,7 +199,7 @@ impl<'a> Attribute<'a> {
     ) -> Option<Self> {
         let kind =
             headers.iter().find(|(key, _)| key.strip_prefix(ATTRIBUTE_TYPE_PREFIX) == Some(name));
-        Self::new(name, kind.map_or("String", |(_, kind)| kind), text).ok()
+        Self::new(attribute_name(name), kind.map_or("String", |(_, kind)| kind), text).ok()
     }
 
     pub(crate) fn add_to(&self, headers: &mut Vec<(String, String)>) {
@@ -222,10 +222,19 @@ pub(crate) fn body_and_attributes<'a>(
     is_wanted: impl Fn(&str) -> bool,
 ) -> (Cow<'a, str>, Vec<Attribute<'a>>) {
     let encoding = text.is_none().then(|| Attribute::string(ENCODING_ATTRIBUTE, "base64"));
-    let wanted = message.headers.iter().filter(|(name, _)| is_wanted(name));
+    let wanted = message.headers.iter().filter(|(name, _)| is_wanted(attribute_name(name)));
     let attributes = wanted.filter_map(|it| Attribute::from_header(it, &message.headers));
     let body = text.map_or_else(|| BASE64_STANDARD.encode(&message.body).into(), Cow::Borrowed);
     (body, sorted(encoding.into_iter().chain(attributes).collect()))
+}
+
+/// The headers of a tick need other names, since an attribute has no colon.
+fn attribute_name(header: &str) -> &str {
+    match header {
+        SCHEDULE_HEADER => "posthaste.schedule",
+        TICK_HEADER => "posthaste.scheduled-at",
+        other => other,
+    }
 }
 
 /// Sorts by name, and keeps the first of each name.

@@ -1,8 +1,8 @@
-//! The findings about lost messages, and about definitions that were not applied.
+//! The findings about lost messages, blocked schedules, and definitions that were not applied.
 
 use super::Urgency::{Later, Soon};
 use super::{Examination, Finding};
-use client::{Loss, LossCause};
+use client::{Loss, LossCause, ScheduleInfo};
 use server::shell::quoted;
 
 const HOUR_MILLIS: u64 = 60 * 60 * 1_000;
@@ -11,7 +11,8 @@ impl Examination {
     pub(super) fn of_losses(&self, now_millis: u64) -> impl Iterator<Item = Finding> {
         let losses =
             self.losses.iter().flatten().filter_map(move |it| loss_finding(it, now_millis));
-        losses.chain(
+        let blocked = self.blocked_schedules.iter().flatten().filter_map(schedule_finding);
+        losses.chain(blocked).chain(
             self.definitions.iter().filter_map(|it| it.problem.as_deref()).map(definitions_finding),
         )
     }
@@ -40,6 +41,17 @@ fn loss_finding(loss: &Loss, now_millis: u64) -> Option<Finding> {
     Some(
         urgency.new_finding(format!("{loss}, most recently at {}", loss.last.to_rfc3339()), remedy),
     )
+}
+
+fn schedule_finding(schedule: &ScheduleInfo) -> Option<Finding> {
+    let [name, queue] = [&schedule.name, &schedule.queue].map(|it| it.replace('`', "?"));
+    Some(Soon.new_finding(
+        format!("schedule `{name}` of queue `{queue}` is blocked: {}", schedule.error.as_ref()?),
+        format!(
+            "remove the cause before ticks are skipped; see `posthaste schedule list --queue {}`",
+            quoted(&queue)
+        ),
+    ))
 }
 
 fn definitions_finding(problem: &str) -> Finding {

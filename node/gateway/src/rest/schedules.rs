@@ -1,12 +1,12 @@
 //! The routes for schedules.
 
-use super::answer::{Answer, bad_request, ok};
+use super::answer::{Answer, bad_request, ok, with_warnings};
 use super::call::{Call, decode_name};
 use super::json::{self, BoundedList, JsonInteger};
 use super::parameters::parse_duration_millis;
 use crate::exchange::{Rejection, header};
-use crate::fence;
 use crate::schedule_forms::{parse_body, schedule_json};
+use crate::{fence, warnings};
 use client::{ErrorKind, Queue, QueueError, Schedule, ScheduleSettings};
 use engine::limits::{HEADERS_MAX, SCHEDULES_PER_BATCH_MAX};
 use hyper::StatusCode;
@@ -51,37 +51,38 @@ pub(super) async fn set(call: Call<'_>) -> Answer {
         true => it.set(settings.clone()).await,
         false => it.create(settings.clone()).await,
     };
-    change(&call, put).await.map_err(|it| match it.kind {
+    let changed = change(&call, put).await.map_err(|it| match it.kind {
         ErrorKind::AlreadyExists => Rejection { status: StatusCode::PRECONDITION_FAILED, ..it },
         _ => it,
-    })
+    })?;
+    ok(&with_warnings(changed, warnings::of_schedule(&settings)))
 }
 
 pub(super) async fn pause(call: Call<'_>) -> Answer {
     call.check_no_body()?;
-    change(&call, async |it| it.pause().await).await
+    ok(&change(&call, async |it| it.pause().await).await?)
 }
 
 pub(super) async fn resume(call: Call<'_>) -> Answer {
     call.check_no_body()?;
-    change(&call, async |it| it.resume().await).await
+    ok(&change(&call, async |it| it.resume().await).await?)
 }
 
 pub(super) async fn delete(call: Call<'_>) -> Answer {
     call.check_no_body()?;
-    change(&call, async |it| it.delete().await).await
+    ok(&change(&call, async |it| it.delete().await).await?)
 }
 
 async fn change(
     call: &Call<'_>,
     action: impl AsyncFn(Schedule) -> Result<(), QueueError>,
-) -> Answer {
+) -> Result<Value, Rejection> {
     let (queue, name) = (call.queue.name(), decode_name(call.id)?);
     fence::run_fenced_change(call.caller, queue, async |it: Queue| {
         action(it.schedule(&name)).await
     })
     .await?;
-    ok(&json!({"queue": queue, "name": name}))
+    Ok(json!({"queue": queue, "name": name}))
 }
 
 pub(super) async fn describe(call: Call<'_>) -> Answer {

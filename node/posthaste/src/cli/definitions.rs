@@ -24,7 +24,7 @@ pub(super) struct ApplyArgs {
     /// Also delete the queues, topics, subscriptions, schedules and users that the file does not name
     #[arg(long)]
     prune: bool,
-    /// Allow deleting a queue or topic that holds messages, ending a topic's retention, and a limit that drops messages
+    /// Allow deleting a queue or topic that holds messages, ending a topic's retention or a replay, and a setting that drops messages
     #[arg(long)]
     delete_messages: bool,
 }
@@ -91,15 +91,18 @@ impl ApplyArgs {
         for (made, change) in changes.iter().enumerate() {
             if !self.dry_run {
                 let performed = change.perform(client).await;
+                if let Err(Error::Refused(..)) = performed {
+                    let recorded =
+                        definitions::record_applied_except(client, file, &changes[made..]).await;
+                    warn_unless_recorded(recorded, printer);
+                }
                 performed.map_err(|error| self.stopped_at(changes, made, error))?;
             }
             printed =
                 printed.and_then(|()| printer.print_result(&change.to_json(), &change.to_string()));
         }
-        if !self.dry_run
-            && let Err(error) = definitions::record_applied(client, file).await
-        {
-            printer.print_warnings([format!("the cluster has not recorded this file, so a starting node may apply it again: {error}")]);
+        if !self.dry_run {
+            warn_unless_recorded(definitions::record_applied(client, file).await, printer);
         }
         let summary = match (changes.len(), self.dry_run) {
             (0, _) => "nothing to change".to_owned(),
@@ -142,6 +145,14 @@ impl ApplyArgs {
             _ => Failure::InPart(what),
         }
     }
+}
+
+fn warn_unless_recorded(recorded: Result<(), Error>, printer: Printer) {
+    printer.print_warnings(recorded.err().map(|error| {
+        format!(
+            "the cluster has not recorded this file, so a starting node may apply it again: {error}"
+        )
+    }));
 }
 
 fn counted(changes: usize) -> String {

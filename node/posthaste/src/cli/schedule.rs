@@ -6,6 +6,7 @@ use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
 use client::{Client, ErrorKind, ScheduleInfo, ScheduleSettings};
 use node::cli::schedule_forms::schedule_json;
+use node::cli::warnings;
 use node::settings::Span;
 use serde_json::json;
 use std::time::Duration;
@@ -25,7 +26,7 @@ pub(super) enum ScheduleCommand {
     },
     /// Show a schedule's settings, progress and next ticks
     Show(NameArgs),
-    /// Stop a schedule; ticks that fall into the pause are not sent later
+    /// Stop a schedule; overdue ticks and those that fall into the pause are not sent later
     Pause(NameArgs),
     /// Continue a paused schedule with its next tick
     Resume(NameArgs),
@@ -134,6 +135,7 @@ async fn add(client: &Client, args: AddArgs, printer: Printer) -> Outcome {
         added => added?,
     }
     let added = schedule.describe().await.map_err(Failure::of_later_step)?;
+    printer.print_warnings(warnings::of_schedule(&added.settings));
     let next = added
         .next_tick
         .map_or_else(|| state(&added), |it| format!("next tick at {}", format_timestamp(it)));

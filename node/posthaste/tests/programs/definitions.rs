@@ -1,7 +1,9 @@
 //! Files of definitions: `posthaste apply`, `posthaste export` and `posthasted --definitions`.
 
 mod applying;
+mod guards;
 mod mistakes;
+mod restarts;
 mod round_trip;
 mod schedules;
 mod starting;
@@ -20,13 +22,15 @@ struct Site {
     flag: String,
     /// The address of SQS and SNS, in an open cluster.
     http: String,
+    metrics: String,
 }
 
 impl Site {
     async fn open() -> Self {
-        let http = free_addresses(1).remove(0);
-        let (cluster, client) = Cluster::with_client(1, &["--http", &http]).await;
-        Self { flag: format!("--nodes={}", cluster.addresses[0]), cluster, client, http }
+        let [http, metrics]: [String; 2] = free_addresses(2).try_into().unwrap();
+        let (cluster, client) =
+            Cluster::with_client(1, &["--http", &http, "--metrics", &metrics]).await;
+        Self { flag: format!("--nodes={}", cluster.addresses[0]), cluster, client, http, metrics }
     }
 
     async fn secured() -> Self {
@@ -37,11 +41,31 @@ impl Site {
             cluster,
             client,
             http: String::new(),
+            metrics: String::new(),
         }
     }
 
     fn run(&self, arguments: &[&str]) -> Output {
         posthaste(&[&[&self.flag, "--timeout=20s", "--connect-timeout=20s"], arguments].concat())
+    }
+
+    /// The output of a command that must succeed.
+    #[track_caller]
+    fn ran(&self, line: &str) -> String {
+        stdout_of_success(&self.run(&Vec::from_iter(line.split(' '))))
+    }
+
+    fn metrics(&self) -> String {
+        curl(&[&format!("http://{}/metrics", self.metrics)])
+    }
+
+    /// Restarts the node with this text as its file, and waits until it logs `expected`.
+    fn restart_with(&mut self, text: &str, expected: &str) {
+        let file = self.cluster.file("nodes.toml");
+        std::fs::write(&file, text).unwrap();
+        self.cluster.kill_all();
+        self.cluster.start_all(&["--definitions", &file]);
+        self.cluster.process(engine::ids::NodeId(1)).wait_for_line(expected);
     }
 
     /// Applies this text as the file shop.toml.

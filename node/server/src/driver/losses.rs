@@ -1,10 +1,12 @@
 //! Logs the messages that limits drop and that topics cannot route: a line for each queue and cause, at a bounded rate.
+//! Also logs the schedules that become blocked.
 
 use super::Driver;
 use crate::driver::service::Service;
 use crate::log;
 use crate::ports::{ClockPort, DiskPort};
 use crate::text::escape::Escaped;
+use engine::limits::SCHEDULES_PER_BATCH_MAX;
 use engine::queue::Loss;
 use engine::time::Micros;
 
@@ -15,6 +17,8 @@ const LOG_INTERVAL: Micros = Micros::from_secs(10);
 pub(super) struct LossLog {
     /// The losses as of the last round.
     logged: Vec<Loss>,
+    /// The queues and names of the first blocked schedules, as of the last round.
+    blocked: Vec<(String, String)>,
     quiet_until: Micros,
 }
 
@@ -35,6 +39,24 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         {
             log::warn!(cause = loss.cause.name(), since = %loss.first.to_rfc3339(), "{}; see `posthaste doctor`", Escaped(loss));
             self.losses.quiet_until = self.now.monotonic + LOG_INTERVAL;
+        }
+        if self.replica.has_replayed_log() {
+            self.log_blocked_schedules();
+        }
+    }
+
+    fn log_blocked_schedules(&mut self) {
+        let before = std::mem::take(&mut self.losses.blocked);
+        for (queue, name, error) in
+            S::blocked_schedules(self.replica.machine()).take(SCHEDULES_PER_BATCH_MAX)
+        {
+            let key = (queue.to_owned(), name.to_owned());
+            if !before.contains(&key) {
+                let what = format!("schedule `{name}` of queue `{queue}` is blocked: {error}");
+                log::warn!("{}", Escaped(&what));
+                self.losses.quiet_until = self.now.monotonic + LOG_INTERVAL;
+            }
+            self.losses.blocked.push(key);
         }
     }
 }

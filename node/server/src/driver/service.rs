@@ -13,7 +13,7 @@ use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::queue::{
     Action, Command, LeaseRef, Loss, Operation, QueueLeases, Queues, Reply, ScheduleAction,
-    TopicAction, TopicOperation,
+    TickError, TopicAction, TopicOperation,
 };
 use engine::replica::{Effect, Input, Replica};
 use engine::state_machine::StateMachine;
@@ -66,6 +66,13 @@ pub(crate) trait Service: Send + 'static {
     /// The queues and topics that lost messages last.
     fn recent_losses(_machine: &Self::Machine) -> Vec<Loss> {
         Vec::new()
+    }
+
+    /// The queue, the name and the error of each blocked schedule.
+    fn blocked_schedules(
+        _machine: &Self::Machine,
+    ) -> impl Iterator<Item = (&str, &str, &TickError)> {
+        std::iter::empty()
     }
 
     /// The lease of the last message that a reply delivers, if any.
@@ -124,6 +131,10 @@ impl Service for QueueService {
 
     fn leases_of(machine: &Queues, queue: &str) -> Option<QueueLeases> {
         Some(machine.leases_of(queue))
+    }
+
+    fn blocked_schedules(machine: &Queues) -> impl Iterator<Item = (&str, &str, &TickError)> {
+        machine.blocked_schedules()
     }
 
     fn recent_losses(machine: &Queues) -> Vec<Loss> {

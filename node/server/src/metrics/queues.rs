@@ -27,12 +27,15 @@ pub(super) struct QueuesSample {
     flows: Vec<Option<QueueFlow>>,
     losses: Vec<(LossCause, u64)>,
     pub(super) has_unapplied_definitions: bool,
+    pub(super) blocked_schedules: u64,
     /// Until then counters are left out: they are below their values before the restart, which would look like a reset.
     has_replayed_log: bool,
 }
 
 const QUEUE_METRICS: usize = 19;
 
+#[rustfmt::skip] // As the tables below.
+const TIME_ZONE_DATA: (&str, &str) = ("posthaste_time_zone_data_info", "always 1; its label is the version of the built-in time zone database");
 #[rustfmt::skip] // As the tables below.
 const REMOVED: (&str, &str) = ("posthaste_queue_removed_total", "messages that left the queue, by the label `cause`");
 #[rustfmt::skip] // As the tables below.
@@ -85,11 +88,15 @@ impl QueuesSample {
             flows,
             losses: machine.loss_totals().collect(),
             has_unapplied_definitions: machine.has_unapplied_definitions(),
+            blocked_schedules: machine.blocked_schedules().len() as u64,
             has_replayed_log: replica.has_replayed_log(),
         }
     }
 
     pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let (mut metric, kind) = describe(encoder, TIME_ZONE_DATA.0, TIME_ZONE_DATA.1)?;
+        let version = [("version", engine::queue::bundled_time_zone_version())];
+        write_value(&mut metric.encode_family(&version)?, kind, 1)?;
         let known = |(name, help, value): Metric| {
             (name, help, value.filter(|_| self.has_replayed_log || !name.ends_with("_total")))
         };

@@ -130,6 +130,7 @@ impl Sample {
             ("posthaste_queues", "number of queues", queues.map(|it| it.queue_count)),
             ("posthaste_topics", "number of topics", queues.map(|it| it.topic_count)),
             ("posthaste_has_unapplied_definitions", "1 if a node could not apply all of its definitions file", queues.map(|it| it.has_unapplied_definitions.into())),
+            ("posthaste_blocked_schedules", "schedules whose next tick is overdue and cannot be sent", queues.map(|it| it.blocked_schedules)),
             ("posthaste_sessions", "open sessions of clients", Some(status.sessions as u64)),
             ("posthaste_waiting_requests", "pending requests", Some(status.waiting_requests as u64)),
             ("posthaste_segments", "segment files", Some(self.segments)),

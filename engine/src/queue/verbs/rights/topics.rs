@@ -1,4 +1,4 @@
-//! The rights that a user needs for transactions and topics.
+//! The rights that a user needs for transactions, topics and the parts of definitions.
 //!
 //! Publishing needs the right to send on the topic alone, wherever it leads. Who routes a topic's messages somewhere needs
 //! the right to receive on the topic, and to manage that place.
@@ -7,6 +7,7 @@ use super::send::check_send;
 use crate::access::{Denied, Right, User};
 use crate::queue::compat::noop;
 use crate::queue::compat::reorder::public_name;
+use crate::queue::protocol::definitions::{PartOwner, PartsRecord};
 use crate::queue::protocol::topic::{
     SubscriptionsOf, Target, TopicAction, TopicInquiry, TopicOperation,
 };
@@ -17,6 +18,12 @@ use alloc::format;
 pub(super) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
     if let Some(transaction) = TransactionView::decode(command) {
         return check_transaction(user, &transaction);
+    }
+    if let Some(record) = PartsRecord::decode(command) {
+        return record.parts.iter().try_for_each(|(part, _)| match &part.owner {
+            PartOwner::Cluster => user.check_administer(),
+            PartOwner::Target(target) | PartOwner::Route(_, target) => check_manage(user, target),
+        });
     }
     TopicOperation::decode(command).map_or(Ok(()), |operation| check_operation(user, &operation))
 }

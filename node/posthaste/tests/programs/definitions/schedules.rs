@@ -1,7 +1,11 @@
 //! Schedules in definitions files and on the command line.
 
-use super::Site;
-use crate::support::{assert_contains, parse_json_lines, stderr_of_failure, stdout_of_success};
+use super::{Site, sqs};
+use crate::secured::curl;
+use crate::support::{
+    assert_contains, parse_json_lines, stderr_of, stderr_of_failure, stdout_of_success,
+};
+use serde_json::json;
 
 const FILE: &str = r#"[[schedules]]
 name = "nightly"
@@ -61,4 +65,76 @@ async fn a_mistake_in_a_schedule_is_reported_with_its_line_and_changes_nothing()
         assert_contains(&String::from_utf8_lossy(&output.stderr), expected);
     }
     assert_eq!(site.client.list().await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn an_export_has_the_pause_of_a_schedule() {
+    let site = Site::open().await;
+    site.applied(FILE, &[]);
+    site.ran("schedule pause nightly");
+    let (export, schedule) = (site.export(), site.client.queue("reports").schedule("nightly"));
+    schedule.delete().await.unwrap();
+    site.applied(&export, &[]);
+    assert!(schedule.describe().await.unwrap().paused);
+    site.applied(&format!("{FILE}paused = false"), &[]);
+    assert!(!schedule.describe().await.unwrap().paused);
+}
+
+#[tokio::test]
+async fn an_sqs_consumer_gets_the_schedule_and_the_time_of_a_tick() {
+    let site = Site::open().await;
+    site.applied(&FILE.replace("0 3", "* * *"), &[]);
+    let url = format!("http://{}/000000000000/reports", site.http);
+    let input =
+        json!({"QueueUrl": url, "WaitTimeSeconds": 20, "MessageAttributeNames": ["posthaste.*"]});
+    let all = &sqs(&site.http, "ReceiveMessage", input)["Messages"][0]["MessageAttributes"];
+    assert_eq!(all["posthaste.schedule"]["StringValue"], "nightly");
+    assert!(all["posthaste.scheduled-at"]["StringValue"].as_str().unwrap().ends_with('Z'));
+}
+
+#[tokio::test]
+async fn an_expression_that_means_something_else_in_another_dialect_gets_a_warning() {
+    let site = Site::open().await;
+    let url = format!("http://{}/queues/q/schedules/s", site.http);
+    for (dialect, expressions) in [
+        (Some("Quartz"), &["0 0 12 ? * 2", "0 0 12 ? * 6L", "0 12 * * 6#3"][..]),
+        (Some("Vixie"), &["0 3 */2 * MON", "0 0 1-7 * */7"]),
+        (None, &["0 0 12 ? * FRI#3", "0 3 */2 * +MON", "0 3 */2 * *", "0 9 1 * 1-5", "@daily"]),
+    ] {
+        for cron in expressions {
+            let body = json!({"cron": cron}).to_string();
+            for text in [
+                stderr_of(&site.run(&[
+                    "schedule",
+                    "add",
+                    "s",
+                    "--queue=q",
+                    "--replace",
+                    "--cron",
+                    cron,
+                ])),
+                site.applied(&FILE.replace("0 3 * * *", cron), &["--dry-run"]),
+                curl(&["-X", "PUT", "-H", "Content-Type: application/json", "--data", &body, &url]),
+            ] {
+                let named = ["Quartz", "Vixie"].into_iter().find(|it| text.contains(it));
+                assert_eq!(named, dialect, "{cron}: {text}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_metrics_have_the_version_of_the_time_zone_data() {
+    assert_contains(&Site::open().await.metrics(), "posthaste_time_zone_data_info{version=\"20");
+}
+
+#[tokio::test]
+async fn a_client_sets_more_schedules_at_once_than_fit_into_a_request() {
+    let (site, mut calls) = (Site::open().await, tokio::task::JoinSet::new());
+    for number in 0..50 {
+        let it = site.client.queue("q").schedule(number.to_string());
+        calls.spawn(async move { it.set(client::ScheduleSettings::new("@yearly")).await.unwrap() });
+    }
+    calls.join_all().await;
+    assert_eq!(site.client.schedules().await.unwrap().len(), 50);
 }

@@ -422,7 +422,14 @@ mod tests {
         ("machine.rs", "only tests on real nodes make them"),
     ];
     /// Definitions and the gateway make these calls in simulated runs.
-    const INDIRECT: [&str; 3] = ["applied_definitions", "record_definitions", "schedule_page"];
+    const INDIRECT: [&str; 6] = [
+        "blocked_schedules",
+        "defined_parts",
+        "record_parts",
+        "applied_definitions",
+        "record_definitions",
+        "schedule_page",
+    ];
 
     fn sources(folder: &Path) -> Vec<(String, String)> {
         let paths = std::fs::read_dir(folder).expect("a folder").flatten().map(|it| it.path());
