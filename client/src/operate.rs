@@ -94,6 +94,15 @@ impl Client {
         }
     }
 
+    /// The cluster's time in milliseconds since 1970, if the leader knows it. Needs no permission.
+    #[doc(hidden)]
+    pub async fn now_millis(&self) -> Result<Option<u64>, OperateError> {
+        match self.admin_query(AdminRequest::Now, None).await? {
+            AdminResponse::Now(now) => Ok(now.map(|it| it.claim.middle().as_millis())),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
     /// The jumps of the log's clock and the status of the time servers, as known to `node`, or to the leader if `None`.
     /// [`Timeline::utc`](engine::timekeeping::Timeline::utc) converts log timestamps to UTC.
     ///

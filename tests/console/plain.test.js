@@ -85,7 +85,7 @@ test("browsing shows leases and delays page by page, and takes nothing", async (
 
 test("a queue is created, changed in part, purged and deleted", async () => {
   const limits = { max_age_ms: 9e6, max_bytes: 8e6, max_messages: 7, max_deliveries: 6, max_unused_ms: 5e6, share_bytes: 4e6 };
-  const unset = { abandon_after_ms: null, backoff: null, copy_delay_ms: 0, expired_to: null };
+  const unset = { abandon_after_ms: null, backoff: null, copy_delay_ms: 0, expired_to: null, keep_dropped_ms: null, overflow: "drop-oldest" };
   const settings = { ...limits, ...unset, dead_letter: "life.dead", grouped: false, paused: false, tags: { team: "a" } };
   assert.deepEqual(await cluster.create("life", settings), settings);
   await call("PUT /queues/life", "", { status: 409 });
@@ -309,6 +309,34 @@ test("a queue passes on what expires, delays copies, and can be abandoned", asyn
   await eventually(() => call("GET /queues/hurry", "", { status: 404 }));
 });
 
+test("dropped messages are listed in pages, restored as room allows, and discarded", async () => {
+  const path = "/queues/spill/dropped";
+  await cluster.create("spill", { max_messages: 1, keep_dropped: "1h" });
+  await cluster.send("spill", "a", "bb", "c", "d", "e", "f", "g");
+  const rejectOne = async () => call(`POST /queues/spill/reject?reason=torn&handle=${(await cluster.receive("spill"))[0].handle}`);
+  await rejectOne();
+  assert.equal((await call("GET /dropped")).queues.find((it) => it.queue === "spill").kept, 7);
+  const { messages: [a], kept, next } = await call(`GET ${path}?max=1`);
+  const { messages: [b, c, , , , g] } = await call(`GET ${path}?after=${next}&body_max=1`);
+  assert.deepEqual([kept, a.cause, b.body, g.attempts, g.last_error], [7, "size_limit", "b", 1, { cause: "rejected", reason: "torn" }]);
+  const only = (it) => `cause=${it.cause}&id=${it.id}&place=${it.place}&since=1h&until=2200-01-01T00:00:00Z`;
+  for (const query of [only(c), `place=${c.place}`]) assert.deepEqual(bodies((await call(`GET ${path}?${query}`)).messages), ["c"]);
+  for (const query of ["cause=", "since=soon", "after=1.0", "place=x", "id=7"]) await call(`POST ${path}/discard?${query}`, "", { status: 400 });
+  await call(`POST ${path}/discard`, { cause: "ttl" }, { status: 400 });
+  await call(`POST ${path}/restore?wait=1h`, "", { status: 400 });
+  assert.deepEqual(await call(`POST ${path}/discard?${only(c)}`), { discarded: 1, next: null });
+
+  const first = await call(`POST ${path}/restore?wait=1ms`);
+  await rejectOne();
+  const second = await call(`POST ${path}/restore?after=${first.next}`);
+  assert.deepEqual([first.restored, first.blocked, second.restored], [1, true, 1]);
+  assert.deepEqual(await call(`POST ${path}/restore?${only(b)}`), { restored: 0, blocked: false, next: null });
+  assert.equal((await call(`POST ${path}/discard?after=${second.next}`)).discarded, 4);
+  assert.deepEqual(bodies((await call(`GET ${path}`)).messages), ["a"], "a cursor excludes later drops");
+  await call("DELETE /queues/spill");
+  assert.match((await call(`POST ${path}/restore`, "", { status: 404 })).error, /create it again/);
+});
+
 test("a secured cluster gives each token its user's rights", async (t) => {
   const secured = await Cluster.start("--secure");
   t.after(() => secured.stop());
@@ -316,6 +344,10 @@ test("a secured cluster gives each token its user's rights", async (t) => {
   await secured.call("POST /queues/orders/messages", "a", { token: null, status: 401 });
   await secured.call("POST /queues/orders/messages", "a", { token });
   for (const line of ["POST /queues/other/messages", "POST /queues/orders/receive", "POST /queues/orders/purge"]) {
+    await secured.call(line, "", { token, status: 403 });
+  }
+  await secured.call("GET /queues/orders/dropped", "", { token });
+  for (const line of ["GET /dropped", "GET /queues/other/dropped", "POST /queues/orders/dropped/restore", "POST /queues/orders/dropped/discard"]) {
     await secured.call(line, "", { token, status: 403 });
   }
   await secured.receive("orders");

@@ -182,3 +182,54 @@ test("receivers are listed while they wait", async (t) => {
   await received;
   await says(page, "#receivers", /No consumer is waiting/);
 });
+
+test("dropped messages are shown with their causes, and can be restored and discarded", async (t) => {
+  await cluster.create("spill", { max_messages: 1 });
+  await cluster.send("spill", ...Array.from({ length: 22 }, (_, at) => `hat ${at}`), "<b>boots</b>");
+  await cluster.call(`POST /queues/spill/reject?reason=torn&handle=${(await cluster.receive("spill"))[0].handle}`);
+  const page = await open(t, "spill", PHONE);
+  await page.getByText("23 dropped messages", { exact: true }).click();
+  await says(page, "#dropped", /hat 19/);
+  await press(page, "Later drops");
+  await lists(page, "#dropped .preview", ["hat 20", "hat 21", "<b>boots</b>"]);
+  await openRow(page, "hat 21");
+  await confirm(page, "Discard message", /1 dropped message of “spill”/, "Discard");
+  await lists(page, "#dropped .preview", ["hat 20", "<b>boots</b>"]);
+  await page.getByLabel("Cause").selectOption("rejected");
+  await lists(page, "#dropped :is(.tag, .cause)", ["rejected", "torn"]);
+  await openRow(page, "boots");
+  await lists(page, "#dropped pre", ["<b>boots</b>"]);
+  await isTidy(page);
+  await confirm(page, "Restore all", /dropped for rejected/, "Restore");
+  await lists(page, "#messages .preview", ["<b>boots</b>"]);
+
+  await press(page, "Limits");
+  await page.getByLabel("Reject sends at a size limit").check();
+  await page.getByLabel("Keep dropped messages").fill("7 d");
+  await page.fill("[name=max_messages]", "3");
+  await press(page.locator("dialog"), "Change");
+  await says(page, "#settings", /Sends are rejected at a size limit. Dropped messages are kept for 7 d/);
+  await page.getByLabel("Cause").selectOption("");
+  await confirm(page, "Restore all", /21 dropped messages/, "Restore");
+  await says(page, "#done", /^Restored 2 messages; .* is full/);
+  await says(page, "#dropped", /^19 dropped/);
+  await confirm(page, "Discard all", /19 dropped messages/, "Discard");
+  await lists(page, "#dropped *", []);
+});
+
+test("the messages of an abandoned queue are found, and restored once it exists again", async (t) => {
+  await cluster.send("left", "hat");
+  await cluster.call("PATCH /queues/left", { abandon_after_ms: 1 });
+  const page = await open(t, "");
+  await page.getByText(/can be restored/).click();
+  await page.locator("#dropped-queues").getByRole("link", { name: "left" }).click();
+  await page.getByText("1 dropped message", { exact: true }).click();
+  await openRow(page, "idle_queue");
+  await isTidy(page);
+  await press(page, "Restore message");
+  await press(page.locator("dialog"), "Restore");
+  await says(page, "#failure", /create it again/);
+  await cluster.create("left");
+  await press(page.locator("dialog"), "Restore");
+  await lists(page, "#messages .preview", ["hat"]);
+});

@@ -28,6 +28,10 @@ from ._errors import (
 from ._native import Message, NewMessage, Receipt
 from ._types import (
     Body,
+    DropCause,
+    DroppedFilter,
+    DroppedInfo,
+    DroppedStatus,
     Duration,
     Failure,
     MessageDetails,
@@ -59,6 +63,10 @@ __all__ = [
     "ClosedError",
     "DataLossError",
     "DiskFullError",
+    "DropCause",
+    "DroppedFilter",
+    "DroppedInfo",
+    "DroppedStatus",
     "Duration",
     "Error",
     "FailedPreconditionError",

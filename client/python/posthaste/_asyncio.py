@@ -10,6 +10,8 @@ from ._errors import InvalidArgumentError
 from ._native import Message, NewMessage, Receipt
 from ._types import (
     Body,
+    DroppedFilter,
+    DroppedStatus,
     Duration,
     Failure,
     MessageDetails,
@@ -109,6 +111,20 @@ class AsyncQueue:
     async def redrive(self, to: str | None = None, *, per_second: int | None = None) -> int:
         """Starts to move the available messages to `to`, or back to where they failed. Returns their number."""
         return await result_of(self._queue.redrive(to, per_second))
+
+    async def dropped(
+        self, count: int = 100, *, after: Message | None = None, **which: Unpack[DroppedFilter]
+    ) -> list[Message]:
+        """Reads up to 256 dropped messages, oldest first. For the next page, give the last one as `after`."""
+        return await result_of(_native.Dropped(self._queue, **which).page(count, after))
+
+    async def restore_dropped(self, *, wait: Duration | None = None, **which: Unpack[DroppedFilter]) -> int:
+        """Moves dropped messages back, and returns their number. Waits for room, by default without a limit."""
+        return await result_of(_native.Dropped(self._queue, **which).restore(wait))
+
+    async def discard_dropped(self, **which: Unpack[DroppedFilter]) -> int:
+        """Destroys dropped messages, and returns their number."""
+        return await result_of(_native.Dropped(self._queue, **which).discard())
 
     async def create(self, *, exist_ok: bool = False, **settings: Unpack[QueueSettings]) -> bool:
         """Creates the queue. With `exist_ok`, an existing queue keeps its settings, and the result is false."""
@@ -241,6 +257,10 @@ class AsyncClient:
     async def topics(self) -> list[TopicInfo]:
         """The names and counters of all topics."""
         return await result_of(self._connection.topics())
+
+    async def dropped_status(self) -> DroppedStatus:
+        """How many dropped messages the cluster keeps, and in which queues."""
+        return await result_of(self._connection.dropped_status())
 
     async def leader(self) -> int:
         """The number of the node that leads the cluster."""

@@ -15,6 +15,8 @@ from ._errors import ClosedError, Error, FailedPreconditionError
 from ._native import Message, NewMessage, Receipt
 from ._types import (
     Body,
+    DroppedFilter,
+    DroppedStatus,
     Duration,
     Failure,
     MessageDetails,
@@ -80,6 +82,10 @@ class Client:
     def topics(self) -> list[TopicInfo]:
         """The names and counters of all topics."""
         return block_on(self._connect().topics())
+
+    def dropped_status(self) -> DroppedStatus:
+        """How many dropped messages the cluster keeps, and in which queues."""
+        return block_on(self._connect().dropped_status())
 
     def leader(self) -> int:
         """The number of the node that leads the cluster."""
@@ -225,6 +231,20 @@ class Queue:
     def redrive(self, to: str | None = None, *, per_second: int | None = None) -> int:
         """Starts to move the available messages to `to`, or back to where they failed. Returns their number."""
         return block_on(self._queue().redrive(to, per_second))
+
+    def dropped(
+        self, count: int = 100, *, after: Message | None = None, **which: Unpack[DroppedFilter]
+    ) -> list[Message]:
+        """Reads up to 256 dropped messages, oldest first. For the next page, give the last one as `after`."""
+        return block_on(_native.Dropped(self._queue(), **which).page(count, after))
+
+    def restore_dropped(self, *, wait: Duration | None = None, **which: Unpack[DroppedFilter]) -> int:
+        """Moves dropped messages back, and returns their number. Waits for room, by default without a limit."""
+        return block_on(_native.Dropped(self._queue(), **which).restore(wait))
+
+    def discard_dropped(self, **which: Unpack[DroppedFilter]) -> int:
+        """Destroys dropped messages, and returns their number."""
+        return block_on(_native.Dropped(self._queue(), **which).discard())
 
     def create(self, *, exist_ok: bool = False, **settings: Unpack[QueueSettings]) -> bool:
         """Creates the queue. With `exist_ok`, an existing queue keeps its settings, and the result is false."""

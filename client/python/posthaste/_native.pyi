@@ -4,6 +4,9 @@ from typing import Any, Generic, Self, TypedDict, TypeVar, Unpack, final
 
 from ._types import (
     Body,
+    DroppedFilter,
+    DroppedInfo,
+    DroppedStatus,
     Duration,
     Failure,
     MessageDetails,
@@ -25,6 +28,7 @@ __all__ = [
     "VERSION",
     "Call",
     "Connection",
+    "Dropped",
     "Job",
     "Message",
     "NewMessage",
@@ -89,6 +93,9 @@ class Message:
     def attempt(self) -> int:
         """The number of deliveries, including this one."""
     @property
+    def dropped(self) -> DroppedInfo | None:
+        """When and why the message was dropped, if `Queue.dropped` returned it."""
+    @property
     def cancelled(self) -> bool:
         """Whether the worker has given up this message, so that its handler should return."""
     def text(self) -> str: ...
@@ -120,6 +127,7 @@ class Connection:
     def close(self) -> Call[object]: ...
     def leader(self) -> Call[int]: ...
     def queues(self) -> Call[list[QueueInfo]]: ...
+    def dropped_status(self) -> Call[DroppedStatus]: ...
     def topics(self) -> Call[list[TopicInfo]]: ...
     def commit(
         self, inputs: Sequence[Message], outputs: Sequence[tuple[str, bool, NewMessage]]
@@ -145,6 +153,13 @@ class Queue:
     def describe(self) -> Call[QueueDescription]: ...
     def purge(self) -> Call[int]: ...
     def delete(self) -> Call[int]: ...
+
+@final
+class Dropped:
+    def __new__(cls, queue: Queue, **which: Unpack[DroppedFilter]) -> Self: ...
+    def page(self, count: int, after: Message | None) -> Call[list[Message]]: ...
+    def restore(self, wait: Duration | None) -> Call[int]: ...
+    def discard(self) -> Call[int]: ...
 
 @final
 class Schedule:

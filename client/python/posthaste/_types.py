@@ -12,6 +12,7 @@ Duration: TypeAlias = float | timedelta | str
 """Seconds, a timedelta, or a string such as "5m"."""
 Settled: TypeAlias = Literal["done", "expired", "gone"]
 """The settlement took effect, the lease was lost, or the message has left the queue."""
+DropCause: TypeAlias = Literal["max_deliveries", "rejected", "size_limit", "max_age", "ttl", "idle_queue"]
 
 # Consumers in other languages cannot parse NaN.
 encode_json = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
@@ -87,6 +88,8 @@ class QueueSettings(TopicSettings, total=False):
     expired_to: str | None
     copy_delay: Duration | None
     abandon_after: Duration | None
+    overflow: Literal["reject", "drop-oldest"] | None
+    keep_dropped: Duration | None
 
 
 class QueueInfo(TypedDict):
@@ -134,6 +137,46 @@ class MessageDetails(TypedDict):
     key: str | None
     """The deduplication key, while it is in effect."""
     key_expires_at_millis: int | None
+
+
+class DroppedFilter(TypedDict, total=False):
+    cause: DropCause | None
+    id: UUID | str | None
+    since: datetime | Duration | None
+    """Dropped at or after this date, or this long ago."""
+    until: datetime | Duration | None
+
+
+class _LastError(TypedDict):
+    cause: str
+    reason: str | None
+
+
+class DroppedInfo(TypedDict):
+    cause: DropCause
+    dropped_at_millis: int
+    attempts: int
+    priority: int
+    last_error: _LastError | None
+
+
+class _DroppedCount(TypedDict):
+    queue: str
+    kept: int
+
+
+class DroppedStatus(TypedDict):
+    keep_dropped_ms: int
+    kept: int
+    disk_bytes: int
+    memory_bytes: int
+    memory_bytes_max: int
+    restored_total: int
+    deleted_total: int
+    expired_total: int
+    evicted_total: int
+    queues: list[_DroppedCount]
+    """The 256 queues that keep most."""
 
 
 class ScheduleOptions(TypedDict, total=False):

@@ -5,6 +5,7 @@ use crate::convert::{Json, Span, counters};
 use crate::error::Error;
 use crate::message::{Message, NewMessage, Receipt};
 use crate::process_local::{ProcessLocal, lock};
+use gateway::dropped_forms::status_json;
 use gateway::topic_forms::counters_json;
 use posthaste::{Client, ErrorKind, Options, Pass, Settlement};
 use pyo3::prelude::*;
@@ -209,6 +210,10 @@ impl Connection {
 
     fn queues(&self) -> Result<Call, Error> {
         self.call(async |client| Ok(Json(client.list().await?.iter().map(counters).collect())))
+    }
+
+    fn dropped_status(&self) -> Result<Call, Error> {
+        self.call(async |client| Ok(Json(status_json(&client.dropped_status().await?))))
     }
 
     fn topics(&self) -> Result<Call, Error> {

@@ -7,6 +7,7 @@
 mod call;
 mod connection;
 mod convert;
+mod dropped;
 mod error;
 mod message;
 mod process_local;
@@ -23,6 +24,7 @@ mod _native {
         call::{Call, Notifier},
         connection::{Connection, connect},
         convert::seconds,
+        dropped::Dropped,
         message::{Message, NewMessage, Receipt},
         queue::Queue,
         schedule::Schedule,

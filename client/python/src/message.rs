@@ -1,10 +1,12 @@
 //! Messages to send, their receipts, and messages that were received.
 
-use crate::convert::{Span, in_range, unix_millis};
+use crate::call::Output;
+use crate::convert::{Json, Span, in_range, unix_millis};
 use crate::error::Error;
+use gateway::dropped_forms::with_drop;
 use posthaste::{
-    Accepted, Delivery, GROUP_HEADER, Handle, MessageId, Position, Published, SUBJECT_HEADER,
-    SendOptions, Stored,
+    Accepted, Delivery, DroppedMessage, GROUP_HEADER, Handle, MessageId, Position, Published,
+    SUBJECT_HEADER, SendOptions, Stored,
 };
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
@@ -12,6 +14,7 @@ use pyo3::sync::PyOnceLock;
 use pyo3::types::{
     IntoPyDict, PyByteArray, PyBytes, PyDict, PyList, PyMapping, PyMemoryView, PyString,
 };
+use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use uuid::Uuid;
@@ -76,7 +79,7 @@ impl NewMessage {
     }
 }
 
-fn parse_id(id: &Bound<'_, PyAny>) -> PyResult<MessageId> {
+pub(crate) fn parse_id(id: &Bound<'_, PyAny>) -> PyResult<MessageId> {
     let invalid =
         |_| format!("the message id {id:?} is not a UUID; to deduplicate by any string, use key=");
     let uuid = Uuid::try_parse(id.str()?.to_str()?).map_err(invalid).map_err(Error::invalid)?;
@@ -165,6 +168,7 @@ pub(crate) struct JobState {
 pub(crate) enum Source {
     Received(Delivery),
     Browsed(Stored),
+    Dropped(DroppedMessage),
 }
 
 /// A message that was received or browsed.
@@ -184,6 +188,9 @@ impl Message {
     pub(crate) fn handle(&self) -> Result<Handle, Error> {
         match &self.source {
             Source::Received(delivery) => Ok(delivery.handle),
+            Source::Dropped(_) => {
+                Err(Error::invalid("a dropped message has no lease; restore and receive it first"))
+            }
             Source::Browsed(_) => {
                 Err(Error::invalid("a browsed message has no lease; receive it first"))
             }
@@ -195,6 +202,7 @@ impl Message {
         match &self.source {
             Source::Received(it) => (it.message.id, it.handle.0.position),
             Source::Browsed(it) => (it.message.id, it.receipt.position),
+            Source::Dropped(it) => (it.message.id, it.info.receipt.position),
         }
     }
 
@@ -202,6 +210,7 @@ impl Message {
         match &self.source {
             Source::Received(it) => &it.message,
             Source::Browsed(it) => &it.message,
+            Source::Dropped(it) => &it.message,
         }
     }
 }
@@ -249,6 +258,7 @@ impl Message {
         match &self.source {
             Source::Received(it) => it.topic(),
             Source::Browsed(it) => it.topic(),
+            Source::Dropped(it) => it.topic(),
         }
     }
 
@@ -257,7 +267,14 @@ impl Message {
         match &self.source {
             Source::Received(it) => it.attempt,
             Source::Browsed(it) => it.attempts,
+            Source::Dropped(it) => it.info.attempts,
         }
+    }
+
+    #[getter]
+    fn dropped(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let Source::Dropped(it) = &self.source else { return Ok(py.None()) };
+        Box::new(Json(with_drop(json!({}), &it.info))).into_python(py)
     }
 
     #[getter]

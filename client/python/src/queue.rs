@@ -92,7 +92,7 @@ impl Queue {
         after.into_iter().try_for_each(|it| self.check_owns(it))?;
         let after = match after.map(|it| &it.source) {
             Some(Source::Browsed(stored)) => Some(stored.place),
-            Some(Source::Received(_)) => {
+            Some(Source::Received(_) | Source::Dropped(_)) => {
                 return Err(Error::invalid("`after` must be a message that browse() returned"));
             }
             None => None,
@@ -229,7 +229,7 @@ impl Queue {
         })
     }
 
-    fn check_owns(&self, message: &Message) -> Result<(), Error> {
+    pub(crate) fn check_owns(&self, message: &Message) -> Result<(), Error> {
         let (its, own) = (&message.queue, &self.name);
         if its == own {
             return Ok(());

@@ -99,7 +99,7 @@ impl<S: Settings> Changes<S> {
 fn to_text(field: &SettingField<'_>, value: &Bound<'_, PyAny>) -> PyResult<String> {
     Ok(match field {
         _ if value.is_instance_of::<PyString>() => value.extract()?,
-        SettingField::Queue(_) => value.extract()?,
+        SettingField::Queue(_) | SettingField::Overflow(_) => value.extract()?,
         SettingField::Flag(_) => value.extract::<bool>()?.to_string(),
         SettingField::Backoff(_) if value.is_instance_of::<PyTuple>() => {
             let (first, max): (Span, Span) = value.extract()?;

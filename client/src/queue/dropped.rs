@@ -7,7 +7,7 @@ use crate::message::{check_queue, decode};
 use engine::limits::{FAILURES_PER_READ_MAX, MESSAGES_PER_RECEIVE_MAX};
 use engine::queue::{
     Action, DroppedFilter, DroppedInfo, DroppedPage, DroppedProgress, DroppedStatus, Inquiry,
-    KeepDropped, Message, Outcome,
+    KeepDropped, Message, Outcome, is_copy,
 };
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -25,6 +25,14 @@ pub struct DroppedMessage {
     pub info: DroppedInfo,
     /// The message as it was sent.
     pub message: Message,
+}
+
+impl DroppedMessage {
+    /// The topic to which the message was published, if it is a copy.
+    #[must_use]
+    pub fn topic(&self) -> Option<&str> {
+        is_copy(self.info.receipt.position).then_some(&self.message.to)
+    }
 }
 
 /// A page of [`Queue::dropped`].

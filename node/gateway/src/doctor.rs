@@ -18,7 +18,7 @@ use client::{CallError, Client, Loss, Members, Node, OperateError, QueueError, S
 use engine::agreement::AgreementStatus;
 use engine::divergence::StateChecks;
 use engine::ids::{LogIndex, NodeId};
-use engine::queue::AppliedDefinitions;
+use engine::queue::{AppliedDefinitions, DroppedStatus};
 use engine::raft::{ElectionStatus, TimeoutStatus};
 use engine::state_machine::unstable::MachineHealth;
 use engine::timekeeping::{TimeStatus, TimelineStatus};
@@ -113,6 +113,7 @@ pub struct Examination {
     agreement: Result<AgreementStatus, OperateError>,
     usage: Result<Usage, OperateError>,
     losses: Result<Vec<Loss>, QueueError>,
+    dropped: Option<DroppedStatus>,
     definitions: Result<AppliedDefinitions, QueueError>,
     blocked_schedules: Result<Vec<ScheduleInfo>, QueueError>,
     /// Whether the nodes are those of another program than `posthasted`.
@@ -156,12 +157,13 @@ impl Examination {
                 }
             }));
         }
-        let (members, time, agreement, usage, losses, definitions, blocked_schedules) = tokio::join!(
+        let (members, time, agreement, usage, losses, dropped, definitions, blocked_schedules) = tokio::join!(
             client.members(),
             client.time(),
             client.agreement(),
             client.usage(),
             client.losses(),
+            client.dropped_status(),
             client.applied_definitions(),
             client.blocked_schedules()
         );
@@ -176,6 +178,7 @@ impl Examination {
             agreement,
             usage,
             losses,
+            dropped: dropped.ok(),
             definitions,
             blocked_schedules,
             is_embedded: client.custom_machine().is_some(),

@@ -27,6 +27,8 @@ mod connection;
 pub mod console;
 #[doc(hidden)]
 pub mod doctor;
+#[doc(hidden)]
+pub mod dropped_forms;
 mod edge;
 mod exchange;
 mod fence;

@@ -2,7 +2,7 @@
 //!
 //! The engine checks their ranges. Tags and attributes are maps, which each interface reads in its own way.
 
-use client::{Backoff, QueueSettings, TopicSettings};
+use client::{Backoff, Overflow, QueueSettings, TopicSettings};
 use engine::limits::LEASE_MILLIS_MAX;
 use serde_json::{Value, json};
 use server::quantities::{Size, Span};
@@ -29,6 +29,7 @@ pub enum SettingField<'a> {
     SmallCount(&'a mut Option<u32>),
     Queue(&'a mut Option<String>),
     Backoff(&'a mut Option<Backoff>),
+    Overflow(&'a mut Overflow),
 }
 
 /// The settings of a queue or a topic.
@@ -63,10 +64,12 @@ impl SettingTable for QueueSettings {
         paused: Flag(paused),
         /// Drop messages this long after they arrived in the queue, like 30s, 5m or 48h
         max_age + "_ms": Duration(retention.max_age_millis),
-        /// Drop messages while their total size exceeds this, like 500k, 64M or 2G
+        /// Limit the total size of the messages, like 500k, 64M or 2G; by default the oldest are dropped
         max_bytes: Size(retention.max_bytes),
-        /// Drop messages while there are more than this
+        /// Limit the number of messages; by default the oldest are dropped
         max_messages: Count(retention.max_messages),
+        /// At a size limit, `reject` new messages, or `drop-oldest` (the default)
+        overflow: Overflow(overflow),
         /// Deliver a message at most this many times
         max_deliveries: SmallCount(retention.max_deliveries),
         /// Dead-letter queue for messages whose last delivery failed; created if it does not exist
@@ -83,6 +86,8 @@ impl SettingTable for QueueSettings {
         copy_delay + "_ms": Delay(copy_delay_millis),
         /// Delete the queue, with its messages and subscriptions, once it has had no consumer for this long
         abandon_after + "_ms": Duration(abandon_after_millis),
+        /// Keep dropped messages restorable for this long, instead of the cluster's default; 0s keeps none
+        keep_dropped + "_ms": Duration(keep_dropped_millis),
     };
 }
 
@@ -108,6 +113,7 @@ impl SettingField<'_> {
             Self::Count(_) | Self::SmallCount(_) => "COUNT",
             Self::Queue(_) => "QUEUE",
             Self::Backoff(_) => "FIRST..LONGEST",
+            Self::Overflow(_) => "POLICY",
         }
     }
 
@@ -127,6 +133,7 @@ impl SettingField<'_> {
             }
             Self::Queue(it) => *it = Some(text.to_owned()),
             Self::Backoff(it) => *it = Some(parse_backoff(text)?),
+            Self::Overflow(it) => *it = parse_overflow(text)?,
         }
         Ok(())
     }
@@ -140,6 +147,7 @@ impl SettingField<'_> {
             Self::SmallCount(it) => *it = None,
             Self::Queue(it) => *it = None,
             Self::Backoff(it) => *it = None,
+            Self::Overflow(it) => *it = Overflow::default(),
         }
     }
 
@@ -155,6 +163,8 @@ impl SettingField<'_> {
             Self::Count(it) => it.map(|count| count.to_string()),
             Self::SmallCount(it) => it.map(|count| count.to_string()),
             Self::Queue(it) => Option::clone(it),
+            Self::Overflow(Overflow::Reject) => Some("reject".to_owned()),
+            Self::Overflow(_) => Some("drop-oldest".to_owned()),
             Self::Backoff(it) => {
                 it.map(|it| format!("{}..{}", span(it.first_millis), span(it.max_millis)))
             }
@@ -168,6 +178,7 @@ impl SettingField<'_> {
             Self::Delay(it) => json!(it),
             Self::SmallCount(it) => json!(it),
             Self::Queue(it) => json!(it),
+            Self::Overflow(_) => json!(self.to_text()),
             Self::Backoff(it) => {
                 it.map(|it| json!({"first_ms": it.first_millis, "max_ms": it.max_millis})).into()
             }
@@ -177,6 +188,14 @@ impl SettingField<'_> {
 
 fn parse_millis(text: &str) -> Result<u64, String> {
     Ok(text.parse::<Span>()?.0.as_millis())
+}
+
+fn parse_overflow(text: &str) -> Result<Overflow, String> {
+    match text {
+        "reject" => Ok(Overflow::Reject),
+        "drop-oldest" | "drop_oldest" => Ok(Overflow::DropOldest),
+        _ => Err(format!("`{text}` is neither reject nor drop-oldest")),
+    }
 }
 
 fn parse_backoff(text: &str) -> Result<Backoff, String> {

@@ -2,7 +2,9 @@
 //! show these warnings, and accept the settings.
 
 use crate::topic_forms::condition_text;
-use client::{Condition, QueueSettings, ScheduleSettings, SubscriptionSettings, TopicSettings};
+use client::{
+    Condition, Overflow, QueueSettings, ScheduleSettings, SubscriptionSettings, TopicSettings,
+};
 use engine::usage::weight;
 
 /// The size of a small message, by which a limit of bytes is taken for a number of messages.
@@ -49,7 +51,12 @@ pub fn of_queue(name: &str, settings: &QueueSettings) -> Vec<String> {
     let timeout = timeout.filter(|millis| *millis < 1_000).map(|millis| {
         format!("an idle timeout of {millis} ms can delete the queue while a consumer waits; give it at least 1s")
     });
-    share.into_iter().chain(timeout).collect()
+    let size_limit = settings.retention.max_messages.or(settings.retention.max_bytes);
+    let overflow = (settings.overflow == Overflow::Reject && size_limit.is_none()).then(|| {
+        "`overflow` has no effect without a size limit; set `max_messages` or `max_bytes`"
+            .to_owned()
+    });
+    share.into_iter().chain(overflow).chain(timeout).collect()
 }
 
 /// The warnings about a cron expression that has other ticks in the dialect that it resembles.

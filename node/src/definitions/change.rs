@@ -50,6 +50,7 @@ pub(super) enum Action {
 pub(super) enum Step {
     Settings(SettingsChange),
     StateBytesMax(Option<u64>),
+    KeepDropped(Duration),
     /// Creates a queue or topic that the file only refers to.
     Require(Target),
     Queue {
@@ -160,7 +161,9 @@ impl Change {
     /// The kind of thing and its name; for a subscription, its topic and its target.
     fn subject(&self) -> (&'static str, Option<&str>, Option<&Target>) {
         match &self.step {
-            Step::Settings(_) | Step::StateBytesMax(_) => ("settings", None, None),
+            Step::Settings(_) | Step::StateBytesMax(_) | Step::KeepDropped(_) => {
+                ("settings", None, None)
+            }
             Step::Require(target) | Step::Delete { target, .. } => {
                 let kind = if matches!(target, Target::Queue(_)) { "queue" } else { "topic" };
                 (kind, Some(target.name()), None)
@@ -188,6 +191,7 @@ impl Change {
         match &self.step {
             Step::Settings(_)
             | Step::StateBytesMax(_)
+            | Step::KeepDropped(_)
             | Step::User { .. }
             | Step::RemoveUser { .. } => user.check_administer(),
             Step::Require(target) | Step::Delete { target, .. } => match target {
@@ -257,6 +261,7 @@ impl Change {
         match &self.step {
             Step::Settings(change) => ask(|| client.change_settings(*change)).await?,
             Step::StateBytesMax(bytes) => ask(|| client.set_state_bytes_max(*bytes)).await?,
+            Step::KeepDropped(retention) => client.set_keep_dropped(*retention).await?,
             Step::Require(Target::Queue(name)) => {
                 was_created(client.queue(name).create(QueueSettings::default()).await)?;
             }

@@ -9,12 +9,14 @@ use super::subscription::SubscriptionDefinition;
 use super::topic::TopicDefinition;
 use super::user::UserDefinition;
 use client::{
-    AskError, Client, Pool, QueueError, QueueFlow, QueueInfo, Refusal, Subscription,
+    AskError, Client, DroppedStatus, Pool, QueueError, QueueFlow, QueueInfo, Refusal, Subscription,
     SubscriptionsOf, Target, TopicInfo, User,
 };
 use engine::agreement::{
-    Agreement, LEVEL_DELIVERY_CONTRACT, LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS,
+    Agreement, LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS,
+    LEVEL_OPERATIONS,
 };
+use engine::queue::KeepDropped;
 use gateway::topic_forms::if_supported;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -43,6 +45,8 @@ pub async fn export(client: &Client, patience: Duration) -> Result<Export, Error
     let state = ClusterState::read(client, &agreement, None).await?;
     let lacks_users = state.caller.is_some() && !state.sees_users();
     let mut definitions = state.definitions;
+    // Without the default, the file also applies to a cluster below feature level 10.
+    definitions.settings.keep_dropped_millis.take_if(|it| *it == KeepDropped::DEFAULT.0);
     definitions.subscriptions.extend(state.subscriptions.iter().map(SubscriptionDefinition::of));
     // A dead-letter queue may have been deleted. Applying the file creates it, so the file has it.
     for required in definitions.required().into_keys() {
@@ -66,6 +70,7 @@ pub(super) struct ClusterState {
     /// The cluster's time, in milliseconds since 1970.
     pub(super) now_millis: Option<u64>,
     pub(super) state_bytes_max: Option<u64>,
+    pub(super) dropped: DroppedStatus,
     /// Ordered by topic, target and id.
     pub(super) subscriptions: Vec<Subscription>,
     /// `None` for a caller without a pass.
@@ -100,6 +105,10 @@ impl ClusterState {
         }
         state.definitions.settings =
             SettingsDefinition::of_cluster(&agreement.settings, state_bytes_max);
+        if agreement.level >= LEVEL_DROPPED_MESSAGES {
+            state.dropped = client.dropped_status().await?;
+            state.definitions.settings.keep_dropped_millis = Some(state.dropped.keep_millis);
+        }
         if state.sees_users() {
             let users = client.users().await?.into_iter();
             let users = users.map(|it| (it.name, UserDefinition { line: None, rights: it.rights }));

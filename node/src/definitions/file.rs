@@ -11,7 +11,9 @@ use super::subscription::SubscriptionDefinition;
 use super::topic::TopicDefinition;
 use super::user::UserDefinition;
 use client::Target;
-use engine::agreement::{LEVEL_DELIVERY_CONTRACT, LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
+use engine::agreement::{
+    LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS,
+};
 use engine::limits::Limits;
 use engine::queue::Queues;
 use std::collections::{BTreeMap, BTreeSet};
@@ -124,7 +126,14 @@ impl Definitions {
             || !self.subscriptions.is_empty()
             || self.settings.state_bytes_max.is_some()
             || self.queues.values().any(|it| it.settings.non_default_settings_mask() != 0);
-        if self.topics.values().any(|it| it.isolates) || !self.schedules.is_empty() {
+        let needs_dropped = self.settings.keep_dropped_millis.is_some()
+            || self.queues.values().any(|it| {
+                it.settings.keep_dropped_millis.is_some()
+                    || it.settings.overflow != Default::default()
+            });
+        if needs_dropped {
+            LEVEL_DROPPED_MESSAGES
+        } else if self.topics.values().any(|it| it.isolates) || !self.schedules.is_empty() {
             LEVEL_DELIVERY_CONTRACT
         } else if needs_topics {
             LEVEL_IDEMPOTENT_CALLS
@@ -211,9 +220,10 @@ impl fmt::Display for Definitions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "[settings]\n{}{}",
+            "[settings]\n{}{}{}",
             self.settings.agreed_entries(),
-            self.settings.state_entries()
+            self.settings.state_entries(),
+            self.settings.dropped_entries()
         )?;
         let mut table = |head: String, entries: Entries| write!(f, "\n[{head}]\n{entries}");
         for (name, queue) in &self.queues {

@@ -157,6 +157,7 @@ impl Definitions {
     fn parts(&self) -> Vec<(Part, u64)> {
         let mut settings = self.settings.agreed_entries();
         settings.append(self.settings.state_entries());
+        settings.append(self.settings.dropped_entries());
         let mut all = Vec::from_iter(settings.iter().map(|(key, it)| Kind::Setting(key).with(it)));
         all.extend(self.users.iter().map(|(name, it)| Kind::User(name).with(it.export())));
         for (name, it) in &self.queues {
@@ -232,7 +233,7 @@ impl Change {
     /// The part of the file that a split change comes from.
     fn part(&self) -> Option<Part> {
         let kind = match &self.step {
-            Step::Settings(_) | Step::StateBytesMax(_) => {
+            Step::Settings(_) | Step::StateBytesMax(_) | Step::KeepDropped(_) => {
                 Kind::Setting(&self.differences.first()?.key)
             }
             Step::User { name, .. } => Kind::User(name),

@@ -2,7 +2,7 @@
 
 use super::cluster::ClusterState;
 use super::queue::message_count;
-use client::{QueueSettings, Retention, Target, TopicSettings};
+use client::{Overflow, QueueSettings, Retention, Target, TopicSettings};
 
 const KEYS: [&str; 3] = ["max_age", "max_bytes", "max_messages"];
 
@@ -46,6 +46,8 @@ fn amounts<const N: usize>(values: [Option<u64>; N]) -> [u64; N] {
 
 fn dropping_limits(settings: &QueueSettings) -> Amounts {
     let Retention { max_age_millis, max_bytes, max_messages, .. } = settings.retention;
+    let [max_bytes, max_messages] =
+        [max_bytes, max_messages].map(|it| it.filter(|_| settings.overflow != Overflow::Reject));
     amounts([max_age_millis.filter(|_| settings.expired_to.is_none()), max_bytes, max_messages])
 }
 
@@ -63,4 +65,11 @@ fn held(cluster: &ClusterState, target: &Target) -> Option<Amounts> {
 fn newly_exceeded([before, after]: [Amounts; 2], held: Amounts) -> Option<String> {
     let at = (0..KEYS.len()).find(|at| after[*at] < held[*at].min(before[*at]))?;
     Some(format!("the new `{}`", KEYS[at]))
+}
+
+/// The most dropped messages that the queues for which `is_affected` holds can have.
+pub(super) fn dropped_in(cluster: &ClusterState, is_affected: impl Fn(&str) -> bool) -> u64 {
+    // The status lists only the queues that keep most.
+    let others = cluster.dropped.queues.iter().filter(|(name, _)| !is_affected(name));
+    cluster.dropped.kept.saturating_sub(others.map(|(_, count)| count).sum())
 }

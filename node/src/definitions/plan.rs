@@ -9,7 +9,7 @@ use super::cluster::{ClusterState, wait_for_level};
 use super::entries::{Difference, Entries};
 use super::error::{Error, Problem, check_none};
 use super::file::Definitions;
-use super::limits::{drop_cause_in_queue, drop_cause_in_topic, is_abandoned_sooner};
+use super::limits::{drop_cause_in_queue, drop_cause_in_topic, dropped_in, is_abandoned_sooner};
 use super::queue::{QueueDefinition, message_count};
 use super::schedule::ScheduleDefinition;
 use super::subscription::SubscriptionDefinition;
@@ -79,6 +79,7 @@ pub(super) fn compare(
     let problems = file.redrive_problems(Some(&cluster.definitions));
     let mut planner = Planner { file, cluster, options, changes: Vec::new(), problems };
     planner.settings();
+    planner.default_keep_dropped();
     planner.required();
     dead_letter_queues_first(file).into_iter().for_each(|name| planner.queue(name));
     planner.topics();
@@ -149,6 +150,52 @@ impl<'a> Planner<'a> {
         }
     }
 
+    fn default_keep_dropped(&mut self) {
+        let (new, cluster) = (self.file.settings, self.cluster);
+        let before = cluster.dropped.keep_millis;
+        let Some(after) = new.keep_dropped_millis.filter(|it| *it != before) else { return };
+        let count = dropped_in(cluster, |name| {
+            cluster
+                .definitions
+                .queues
+                .get(name)
+                .is_none_or(|it| it.settings.keep_dropped_millis.is_none())
+        });
+        let note = self.check_keep_dropped(new.line, count, [before, after]);
+        let differences =
+            cluster.definitions.settings.dropped_entries().differences(&new.dropped_entries());
+        let step = Step::KeepDropped(Duration::from_millis(after));
+        self.add(Action::Change, new.line, step, differences).note = note;
+    }
+
+    /// The effective retention before and after a change of a queue's own setting.
+    fn keep_dropped_of_queue(&self, [before, after]: [Option<u64>; 2]) -> [u64; 2] {
+        let old = self.cluster.dropped.keep_millis;
+        let new = self.file.settings.keep_dropped_millis.unwrap_or(old);
+        // A starting node may skip the change of the default.
+        let new = if self.options.is_unattended { new.min(old) } else { new };
+        [before.unwrap_or(old), after.unwrap_or(new)]
+    }
+
+    /// Like [`check_loss`](Self::check_loss), for a change of the retention of `count` dropped messages.
+    fn check_keep_dropped(
+        &mut self,
+        line: Option<usize>,
+        count: u64,
+        [before, after]: [u64; 2],
+    ) -> Option<String> {
+        let note = (count > 0 && after < before).then(|| {
+            format!(
+                "the shorter `keep_dropped` discards up to {} that could be restored",
+                messages(count)
+            )
+        })?;
+        if !self.options.delete_messages {
+            self.refuse(line, format!("{note}; `posthaste apply --delete-messages` allows that"));
+        }
+        Some(note)
+    }
+
     /// Whether the file defines a queue or topic, or the cluster has it.
     fn is_known(&self, target: &Target) -> bool {
         let Self { file, cluster, .. } = self;
@@ -185,6 +232,10 @@ impl<'a> Planner<'a> {
             let is_at_risk = count > 0 && is_abandoned_sooner([&before, &after]);
             let loss =
                 note_of(loss, is_at_risk.then(|| self.check_abandonment(new.line, name, count)));
+            let retentions =
+                self.keep_dropped_of_queue([&before, &after].map(|it| it.keep_dropped_millis));
+            let dropped = dropped_in(self.cluster, |it| it == name);
+            let loss = note_of(loss, self.check_keep_dropped(new.line, dropped, retentions));
             self.add(action_for(old), new.line, step, differences).note =
                 note_of(loss, warnings::of_queue(name, &after));
         }

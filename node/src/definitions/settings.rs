@@ -3,11 +3,12 @@
 use super::entries::{Entries, span};
 use super::field::{Field, Parsed};
 use client::{ReplicatedSettings, SettingsChange};
-use engine::limits::Limits;
+use engine::limits::{Limits, RETENTION_MILLIS_MAX};
 use server::quantities::Size;
 use std::ops::RangeInclusive;
 
-const KEYS: &[&str] = &["dedup_window", "sessions_max", "remembered_ids_max", "state_bytes_max"];
+const KEYS: &[&str] =
+    &["dedup_window", "sessions_max", "remembered_ids_max", "state_bytes_max", "keep_dropped"];
 /// What [`client::Client::set_state_bytes_max`] takes.
 const STATE_BYTES_RANGE: RangeInclusive<u64> = 64 << 10..=128 << 30;
 
@@ -18,6 +19,7 @@ pub(super) struct SettingsDefinition {
     pub(super) agreed: SettingsChange,
     /// `Some(None)` is `"auto"`.
     pub(super) state_bytes_max: Option<Option<u64>>,
+    pub(super) keep_dropped_millis: Option<u64>,
 }
 
 impl SettingsDefinition {
@@ -34,6 +36,10 @@ impl SettingsDefinition {
             "dedup_window" => self.agreed.dedup_window_millis = Some(field.millis()?),
             "sessions_max" => self.agreed.sessions_max = Some(field.count()?),
             "remembered_ids_max" => self.agreed.remembered_ids_max = Some(field.count()?),
+            "keep_dropped" if field.millis()? > RETENTION_MILLIS_MAX => {
+                return Err(format!("it must be at most {}", span(RETENTION_MILLIS_MAX)));
+            }
+            "keep_dropped" => self.keep_dropped_millis = Some(field.millis()?),
             _ if field.text()? == "auto" => self.state_bytes_max = Some(None),
             _ if STATE_BYTES_RANGE.contains(&field.bytes()?) => {
                 self.state_bytes_max = Some(Some(field.bytes()?));
@@ -58,7 +64,7 @@ impl SettingsDefinition {
         agreed.dedup_window_millis = Some(now.dedup_window_millis);
         agreed.sessions_max = Some(now.sessions_max);
         agreed.remembered_ids_max = Some(now.remembered_ids_max);
-        Self { line: None, agreed, state_bytes_max }
+        Self { line: None, agreed, state_bytes_max, keep_dropped_millis: None }
     }
 
     pub(super) fn agreed_entries(&self) -> Entries {
@@ -66,6 +72,12 @@ impl SettingsDefinition {
         entries.millis("dedup_window", self.agreed.dedup_window_millis);
         entries.count("sessions_max", self.agreed.sessions_max);
         entries.count("remembered_ids_max", self.agreed.remembered_ids_max);
+        entries
+    }
+
+    pub(super) fn dropped_entries(&self) -> Entries {
+        let mut entries = Entries::default();
+        entries.millis("keep_dropped", self.keep_dropped_millis);
         entries
     }
 

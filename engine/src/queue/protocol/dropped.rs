@@ -174,6 +174,9 @@ pub struct DroppedStatus {
 pub struct KeepDropped(pub u64);
 
 impl KeepDropped {
+    /// Three days.
+    pub const DEFAULT: Self = Self(3 * 24 * 60 * 60 * 1_000);
+
     /// Appends the command's encoding.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
         encoding::encode_into(&(RETENTION_PREFIX, self.0), out);

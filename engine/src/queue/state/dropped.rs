@@ -6,7 +6,7 @@
 use super::queue::Queue;
 use crate::hlc::Hlc;
 use crate::ids::Position;
-use crate::queue::protocol::dropped::DroppedTotals;
+use crate::queue::protocol::dropped::{DroppedTotals, KeepDropped};
 use crate::queue::store::extension::Sharing;
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::message::{QueueId, Slot};
@@ -17,8 +17,6 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
-
-const KEEP_MILLIS_DEFAULT: u64 = 3 * 24 * 60 * 60 * 1_000;
 
 /// Part of the snapshot format, since level 10.
 #[derive(Clone, Copy, Default, Debug, Encode, Decode)]
@@ -91,7 +89,7 @@ pub(crate) struct Dropped {
 
 impl Dropped {
     pub(crate) fn default_keep_millis(&self) -> u64 {
-        self.ledger.keep_millis.unwrap_or(KEEP_MILLIS_DEFAULT)
+        self.ledger.keep_millis.unwrap_or(KeepDropped::DEFAULT.0)
     }
 
     pub(crate) fn mark_changed(&mut self, id: QueueId) {

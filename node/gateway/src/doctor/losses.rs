@@ -2,15 +2,18 @@
 
 use super::Urgency::{Later, Soon};
 use super::{Examination, Finding};
-use client::{Loss, LossCause, ScheduleInfo};
+use client::{DropCause, DroppedStatus, Loss, LossCause, ScheduleInfo};
 use server::shell::quoted;
 
 const HOUR_MILLIS: u64 = 60 * 60 * 1_000;
 
 impl Examination {
     pub(super) fn of_losses(&self, now_millis: u64) -> impl Iterator<Item = Finding> {
-        let losses =
-            self.losses.iter().flatten().filter_map(move |it| loss_finding(it, now_millis));
+        let losses = self
+            .losses
+            .iter()
+            .flatten()
+            .filter_map(move |it| loss_finding(it, self.dropped.as_ref(), now_millis));
         let blocked = self.blocked_schedules.iter().flatten().filter_map(schedule_finding);
         losses.chain(blocked).chain(
             self.definitions.iter().filter_map(|it| it.problem.as_deref()).map(definitions_finding),
@@ -19,15 +22,16 @@ impl Examination {
 }
 
 /// A loss is a finding for a day. One that its owner is unlikely to want is urgent for an hour.
-fn loss_finding(loss: &Loss, now_millis: u64) -> Option<Finding> {
+fn loss_finding(loss: &Loss, dropped: Option<&DroppedStatus>, now_millis: u64) -> Option<Finding> {
     let age_millis = Some(now_millis.saturating_sub(loss.last.millis()))
         .filter(|age| *age < 24 * HOUR_MILLIS)?;
+    let restorable = dropped.and_then(|it| restorable_cause(loss, it));
     // Backticks mark the command to run, so a name that contains one could inject a command.
     let mut loss = loss.clone();
     loss.name = loss.name.replace('`', "?");
     let name = quoted(&loss.name);
-    let (is_urgent, remedy) = match loss.cause {
-        LossCause::SizeLimit => (false, format!("if this is unintended, add consumers, or raise the limit; see `posthaste queue show {name}`")),
+    let (is_urgent, mut remedy) = match loss.cause {
+        LossCause::SizeLimit => (false, format!("if this is unintended, add consumers, raise the limit, or set --overflow reject; see `posthaste queue show {name}`")),
         LossCause::MaxAge | LossCause::TimeToLive => (false, format!("add consumers, or keep such messages: `posthaste queue change {name} --expired-to QUEUE`")),
         LossCause::MaxDeliveries => (true, format!("keep such messages: `posthaste queue change {name} --dead-letter QUEUE`")),
         LossCause::Rejected => (false, format!("to keep such messages, run `posthaste queue change {name} --max-deliveries COUNT --dead-letter QUEUE`")),
@@ -37,6 +41,11 @@ fn loss_finding(loss: &Loss, now_millis: u64) -> Option<Finding> {
         LossCause::Fallback => (true, format!("create or drain the subscriber in `posthaste topic show {name}`, and redrive the fallback queue there with --to")),
         _ => (true, format!("`posthaste topic show {name}` names the subscription; create or drain its queue, or retain more for its replay")),
     };
+    if let Some(cause) = restorable.map(DropCause::name) {
+        remedy += &format!(
+            "; to bring back those that are still kept, run `posthaste dropped restore {name} --cause {cause}`"
+        );
+    }
     let urgency = if is_urgent && age_millis < HOUR_MILLIS { Soon } else { Later };
     Some(
         urgency.new_finding(format!("{loss}, most recently at {}", loss.last.to_rfc3339()), remedy),
@@ -52,6 +61,21 @@ fn schedule_finding(schedule: &ScheduleInfo) -> Option<Finding> {
             quoted(&queue)
         ),
     ))
+}
+
+/// The cause under which the lost messages were kept, unless their queue is known to keep none.
+fn restorable_cause(loss: &Loss, status: &DroppedStatus) -> Option<DropCause> {
+    let in_others: u64 = status.queues.iter().filter(|it| it.0 != loss.name).map(|it| it.1).sum();
+    match loss.cause {
+        _ if loss.count == 0 || in_others == status.kept => None,
+        LossCause::SizeLimit => Some(DropCause::SizeLimit),
+        LossCause::MaxAge => Some(DropCause::MaxAge),
+        LossCause::TimeToLive => Some(DropCause::TimeToLive),
+        LossCause::MaxDeliveries => Some(DropCause::MaxDeliveries),
+        LossCause::Rejected => Some(DropCause::Rejected),
+        LossCause::IdleQueue => Some(DropCause::IdleQueue),
+        _ => None,
+    }
 }
 
 fn definitions_finding(problem: &str) -> Finding {

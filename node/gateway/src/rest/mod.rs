@@ -9,6 +9,7 @@ mod browse;
 mod call;
 mod deliveries;
 mod details;
+mod dropped;
 pub(crate) mod fuzzing;
 mod headers;
 mod json;
@@ -69,6 +70,10 @@ const ROUTES: &[Route] = &[
     ("POST", "/queues/{queue}/purge", &[], Body::None, |it| Box::pin(queues::purge(it))),
     ("POST", "/queues/{queue}/redrives", &["to", "per_second"], Body::None, |it| Box::pin(queues::redrive(it))),
     ("DELETE", "/queues/{queue}/redrives/{id}", &[], Body::None, |it| Box::pin(queues::cancel_redrive(it))),
+    ("GET", "/dropped", &[], Body::None, |it| Box::pin(dropped::status(it))),
+    ("GET", "/queues/{queue}/dropped", &["cause", "id", "since", "until", "place", "after", "max", "body_max"], Body::None, |it| Box::pin(dropped::list(it))),
+    ("POST", "/queues/{queue}/dropped/restore", &["cause", "id", "since", "until", "place", "after", "wait"], Body::None, |it| Box::pin(dropped::restore(it))),
+    ("POST", "/queues/{queue}/dropped/discard", &["cause", "id", "since", "until", "place", "after"], Body::None, |it| Box::pin(dropped::discard(it))),
     ("GET", "/schedules", &["after"], Body::None, |it| Box::pin(schedules::list(it))),
     ("GET", "/queues/{queue}/schedules", &["after"], Body::None, |it| Box::pin(schedules::list_of_queue(it))),
     ("PUT", "/queues/{queue}/schedules/{name}", &[], Body::Settings, |it| Box::pin(schedules::set(it))),

@@ -167,7 +167,10 @@ impl<'a> Visitor<'a> for ValueVisitor<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a string with a whole number and its unit, or null")
+        f.write_str(match self.field {
+            SettingField::Overflow(_) => "`reject`, `drop-oldest` or null",
+            _ => "a string with a whole number and its unit, or null",
+        })
     }
 
     fn visit_unit<E: Error>(self) -> Result<(), E> {

@@ -8,6 +8,7 @@ mod bench;
 mod definitions;
 mod details;
 mod doctor;
+mod dropped;
 mod failure;
 mod input;
 mod inspect;
@@ -145,6 +146,9 @@ enum Command {
     /// Create, show, configure, pause or delete a queue, or move its dead letters back
     #[command(subcommand)]
     Queue(queue::QueueCommand),
+    /// List, restore or discard the messages that limits, expiry or failures have dropped
+    #[command(subcommand)]
+    Dropped(dropped::DroppedCommand),
     /// Send a message at each tick of a cron expression
     #[command(subcommand)]
     Schedule(schedule::ScheduleCommand),
@@ -334,6 +338,7 @@ async fn run_with_client(
         Command::Get(args) => inspect::get(client, args, printer).await,
         Command::Browse(args) => inspect::browse(client, args, printer).await,
         Command::List(args) => inspect::list(client, args, printer).await,
+        Command::Dropped(command) => dropped::run(client, command, printer).await,
         Command::Queues => queues::queues(client, printer).await,
         Command::Queue(command) => queue::run(client, command, printer).await,
         Command::Subscribe(args) => subscribe::subscribe(client, args, printer).await,

@@ -7,8 +7,8 @@ use super::values::{escape, parse_duration, parse_header, parse_id, parse_positi
 use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
 use client::{
-    Client, Description, ErrorKind, MessageId, Order, Queue, QueueError, QueueSettings, Redrive,
-    RedriveState, Refusal, SubscriptionsOf, Target,
+    Client, Description, ErrorKind, MessageId, Order, Overflow, Queue, QueueError, QueueSettings,
+    Redrive, RedriveState, Refusal, SubscriptionsOf, Target,
 };
 use engine::hlc::Hlc;
 use node::cli::setting_table::SettingTable;
@@ -33,7 +33,8 @@ pub(super) enum QueueCommand {
     /// Replace a queue's limits; a limit that is omitted is removed
     ///
     /// The limits on age, bytes and messages apply to available messages: the excess is dropped, oldest first. A leased
-    /// or delayed message is neither counted nor dropped until it is available again.
+    /// or delayed message is neither counted nor dropped until it is available again. To reject sends at a size limit
+    /// instead, use `queue change --overflow reject`.
     ///
     /// After --max-deliveries failed deliveries, a message moves to the --dead-letter queue; without one it is dropped.
     Set(SetArgs),
@@ -283,6 +284,12 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
         settings
             .abandon_after_millis
             .map(|it| ("ends", format!("after {} without a consumer", span(it)))),
+    );
+    rows.extend((settings.overflow == Overflow::Reject).then(|| ("overflow", "reject".to_owned())));
+    rows.extend(
+        settings
+            .keep_dropped_millis
+            .map(|it| ("keeps", format!("dropped messages for {}", span(it)))),
     );
     let unused = settings.unused_millis_max.map(span);
     rows.extend(unused.map(|span| ("ends", format!("when empty and unused for {span}"))));

@@ -2,12 +2,13 @@
 //!
 //! Owns the settings' names and the syntax of their values. Next: `engine::agreement` for the settings.
 
-use super::Outcome;
 use super::output::Printer;
+use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
-use client::{Client, OperateError, Pool, Usage};
+use client::{Client, OperateError, Pool, QueueError, Usage};
 use engine::agreement::{
-    LEVEL_IDEMPOTENT_CALLS, LEVEL_SETTINGS, ReplicatedSettings, SettingsChange,
+    LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS, LEVEL_SETTINGS, ReplicatedSettings,
+    SettingsChange,
 };
 use engine::time::Micros;
 use node::settings::{Size, Span};
@@ -18,7 +19,7 @@ use std::str::FromStr;
 pub(super) struct SettingsArgs {
     #[command(subcommand)]
     command: Option<SettingsCommand>,
-    /// With --json, list state_bytes_max too
+    /// With --json, list state_bytes_max and keep_dropped too
     #[arg(long)]
     all: bool,
 }
@@ -41,6 +42,7 @@ enum Assignment {
     RememberedIdsMax(u64),
     /// The size limit of the replicated state; with `None` it is derived from the members' memory.
     StateBytesMax(Option<Size>),
+    KeepDropped(Span),
 }
 
 impl FromStr for Assignment {
@@ -51,29 +53,40 @@ impl FromStr for Assignment {
         let count = || value.parse().map_err(|_| format!("`{value}` is not a whole number"));
         match setting.replace('-', "_").as_str() {
             "dedup_window" => value.parse().map(Self::DedupWindow),
+            "keep_dropped" => value.parse().map(Self::KeepDropped),
             "sessions_max" => count().map(Self::SessionsMax),
             "remembered_ids_max" => count().map(Self::RememberedIdsMax),
             "state_bytes_max" if value == "auto" => Ok(Self::StateBytesMax(None)),
             "state_bytes_max" => value.parse().map(Some).map(Self::StateBytesMax),
             _ => Err(format!(
-                "`{setting}` is not a cluster-wide setting; those are dedup_window, sessions_max, remembered_ids_max \
-                 and state_bytes_max, and all others are set per node"
+                "`{setting}` is not a cluster-wide setting; those are dedup_window, sessions_max, remembered_ids_max, \
+                 state_bytes_max and keep_dropped, and all others are set per node"
             )),
         }
     }
 }
 
 pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Printer) -> Outcome {
-    // By default JSON omits `state_bytes_max`: scripts written for earlier releases expect exactly three lines.
+    // By default JSON omits the newer settings: scripts written for earlier releases expect exactly three lines.
     let mut lists_state = args.all || !printer.is_json();
+    let mut lists_dropped = lists_state;
     if let Some(SettingsCommand::Set { changes }) = args.command {
-        let (change, state_bytes_max) = split_assignments(&changes);
+        let (change, state_bytes_max, keep_dropped) = split_assignments(&changes);
         if let Some(size) = state_bytes_max {
             client.set_state_bytes_max(size.map(|size| size.0)).await?;
             lists_state = true;
         }
         if change != SettingsChange::default() {
             client.change_settings(change).await?;
+        }
+        // Last, because it can destroy messages.
+        if let Some(span) = keep_dropped {
+            let has_effect = state_bytes_max.is_some() || change != SettingsChange::default();
+            client
+                .set_keep_dropped(span.into())
+                .await
+                .map_err(|it| Failure::of_step(it, has_effect))?;
+            lists_dropped = true;
         }
     }
     let agreement = client.agreement().await?.agreement;
@@ -84,10 +97,14 @@ pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Print
         Err(OperateError::TooOld { .. } | OperateError::Refused(_)) => None,
         Err(error) => return Err(error.into()),
     };
-    let rows = rows(&agreement.settings).chain(state).map(|(setting, value, what)| {
-        let object = json!({"setting": setting, "value": value});
-        (object, vec![setting.to_owned(), value, what.to_owned()])
-    });
+    let has_dropped =
+        agreement.level >= LEVEL_DROPPED_MESSAGES && client.custom_machine().is_none();
+    let dropped = if lists_dropped && has_dropped { keep_dropped_row(client).await? } else { None };
+    let rows =
+        rows(&agreement.settings).chain(state).chain(dropped).map(|(setting, value, what)| {
+            let object = json!({"setting": setting, "value": value});
+            (object, vec![setting.to_owned(), value, what.to_owned()])
+        });
     printer.table(&["setting", "value", "description"], rows)?;
     if agreement.level < LEVEL_SETTINGS {
         let words = "\nThese are the leader's local settings. They become cluster-wide once all nodes are upgraded; see \
@@ -97,18 +114,34 @@ pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Print
     Ok(())
 }
 
-/// Splits the assignments into a settings change and a new `state_bytes_max`, which takes a separate call.
-fn split_assignments(changes: &[Assignment]) -> (SettingsChange, Option<Option<Size>>) {
-    let (mut change, mut state_bytes_max) = (SettingsChange::default(), None);
+/// Splits the assignments into a settings change, and `state_bytes_max` and `keep_dropped`, which take separate calls.
+fn split_assignments(
+    changes: &[Assignment],
+) -> (SettingsChange, Option<Option<Size>>, Option<Span>) {
+    let (mut change, mut state_bytes_max, mut keep_dropped) =
+        (SettingsChange::default(), None, None);
     for assignment in changes {
         match assignment {
             Assignment::DedupWindow(span) => change.dedup_window_millis = Some(span.0.as_millis()),
             Assignment::SessionsMax(count) => change.sessions_max = Some(*count),
             Assignment::RememberedIdsMax(count) => change.remembered_ids_max = Some(*count),
             Assignment::StateBytesMax(size) => state_bytes_max = Some(*size),
+            Assignment::KeepDropped(span) => keep_dropped = Some(*span),
         }
     }
-    (change, state_bytes_max)
+    (change, state_bytes_max, keep_dropped)
+}
+
+/// `None` for a user who may not observe.
+async fn keep_dropped_row(
+    client: &Client,
+) -> Result<Option<(&'static str, String, &'static str)>, QueueError> {
+    let span = match client.dropped_status().await {
+        Err(QueueError::Call(error)) if error.denied().is_some() => return Ok(None),
+        status => Span(Micros::from_millis(status?.keep_millis)),
+    };
+    let what = "how long dropped messages can be restored, unless their queue sets it";
+    Ok(Some(("keep_dropped", span.to_string(), what)))
 }
 
 fn state_size_limit_row(usage: &Usage) -> Option<(&'static str, String, &'static str)> {

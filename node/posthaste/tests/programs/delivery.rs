@@ -10,15 +10,15 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
-struct Node {
+pub(crate) struct Node {
     cluster: Cluster,
-    client: Client,
+    pub(crate) client: Client,
     http: String,
-    metrics: String,
+    pub(crate) metrics: String,
 }
 
 impl Node {
-    async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         let [http, metrics] = free_addresses(2).try_into().unwrap();
         let (cluster, client) = Cluster::with_client(
             1,
@@ -31,7 +31,7 @@ impl Node {
 
     /// Runs a script that has to succeed and to print all of `expected`. In it `p` is the command line, and `http PATH`,
     /// `sqs ACTION JSON` and `sns ACTION` call the listener.
-    async fn run(&self, script: &str, expected: &[&str]) {
+    pub(crate) async fn run(&self, script: &str, expected: &[&str]) {
         let (home, address) = (self.cluster.file(""), &self.http);
         let script = format!(
             r#"set -e; exec 2>&1; cd {home}

@@ -101,6 +101,7 @@ async fn check_settings<S: SettingTable>(node: &Node, kind: &str) {
             SettingField::Size(_) => (json!(format!("{n}MiB")), json!(n << 20)),
             SettingField::Count(_) | SettingField::SmallCount(_) => (json!(n), json!(n)),
             SettingField::Queue(_) => (json!(setting.name), json!(setting.name)),
+            SettingField::Overflow(_) => (json!("reject"), json!("reject")),
             SettingField::Backoff(_) => {
                 (json!("1s..2s"), json!({"first_ms": 1_000, "max_ms": 2_000}))
             }

@@ -22,6 +22,7 @@ mod disk_reserve;
 mod distance;
 mod docs;
 mod doctor;
+mod dropped;
 mod embedded;
 mod fake_cluster;
 mod full;

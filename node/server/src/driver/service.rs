@@ -6,18 +6,19 @@
 use crate::monitor::Monitored;
 use crate::ports::Observer;
 use crate::security::Security;
+use crate::text::quantities::Span;
 use bytes::BytesMut;
 use engine::api::{Response, Token};
 use engine::engine::Status;
 use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::queue::{
-    Action, Command, LeaseRef, Loss, Operation, QueueLeases, Queues, Reply, ScheduleAction,
-    TickError, TopicAction, TopicOperation,
+    Action, Command, KeepDropped, LeaseRef, Loss, Operation, QueueLeases, Queues, Reply,
+    ScheduleAction, TickError, TopicAction, TopicOperation,
 };
 use engine::replica::{Effect, Input, Replica};
 use engine::state_machine::StateMachine;
-use engine::time::Now;
+use engine::time::{Micros, Now};
 use engine::wire;
 use engine::wire::client::{ClusterView, MachineBuild};
 use std::marker::PhantomData;
@@ -146,6 +147,12 @@ impl Service for QueueService {
     }
 
     fn describe_for_audit(command: &[u8]) -> Option<String> {
+        if let Some(KeepDropped(millis)) = KeepDropped::decode(command) {
+            return Some(format!(
+                "sets keep_dropped to {}",
+                Span(Micros(millis.saturating_mul(1_000)))
+            ));
+        }
         if let Ok(TopicOperation { topic, action, .. }) = TopicOperation::decode(command) {
             return Some(match action {
                 TopicAction::Create(_) => format!("creates the topic {topic:?}"),
@@ -175,6 +182,8 @@ impl Service for QueueService {
                 Action::RedriveMessage { .. } | Action::RedriveAt { .. } => "redrives a message of",
                 Action::RemoveAt { .. } => "deletes a message of",
                 Action::CancelRedrive { .. } => "cancels the redrive of",
+                Action::RestoreDropped { .. } => "restores dropped messages of",
+                Action::DiscardDropped(_) => "discards dropped messages of",
                 Action::Schedule { name, action } => {
                     let does = match action {
                         ScheduleAction::Pause => "pauses",

@@ -2,7 +2,9 @@
 
 use super::encoding::{Metric, describe, encode_labelled, write_value};
 use super::watches::Watches;
-use engine::queue::{LossCause, QueueFlow, Queues, Summary, TopicInfo, TopicRouting};
+use engine::queue::{
+    DroppedStatus, LossCause, QueueFlow, Queues, Summary, TopicInfo, TopicRouting,
+};
 use engine::replica::Replica;
 use engine::time::Now;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -26,6 +28,8 @@ pub(super) struct QueuesSample {
     /// The balance of each of `queues`, from cluster level 9 on.
     flows: Vec<Option<QueueFlow>>,
     losses: Vec<(LossCause, u64)>,
+    /// `None` below cluster level 10.
+    dropped: Option<DroppedStatus>,
     pub(super) has_unapplied_definitions: bool,
     pub(super) blocked_schedules: u64,
     /// Until then counters are left out: they are below their values before the restart, which would look like a reset.
@@ -40,6 +44,8 @@ const TIME_ZONE_DATA: (&str, &str) = ("posthaste_time_zone_data_info", "always 1
 const REMOVED: (&str, &str) = ("posthaste_queue_removed_total", "messages that left the queue, by the label `cause`");
 #[rustfmt::skip] // As the tables below.
 const UNDELIVERED: (&str, &str) = ("posthaste_undelivered_total", "messages of all queues and topics that were dropped, missed or unroutable, by the label `cause`");
+#[rustfmt::skip] // As the tables below.
+const RESTORABLE: (&str, &str) = ("posthaste_queue_restorable_messages", "dropped messages that the queue keeps; only for the 256 queues that keep most, and absent if 0");
 
 /// What a scrape knows of a queue besides its [`Summary`].
 struct QueueDetails {
@@ -87,6 +93,7 @@ impl QueuesSample {
             topics: topics.collect(),
             flows,
             losses: machine.loss_totals().collect(),
+            dropped: machine.dropped_status(),
             has_unapplied_definitions: machine.has_unapplied_definitions(),
             blocked_schedules: machine.blocked_schedules().len() as u64,
             has_replayed_log: replica.has_replayed_log(),
@@ -109,6 +116,17 @@ impl QueuesSample {
             encoder,
             "topic",
             self.topics.iter().map(|it| (&it.0.name, topic_metrics(it).map(known))),
+        )?;
+        for (name, help, value) in self.dropped.iter().flat_map(dropped_metrics).map(known) {
+            let Some(value) = value else { continue };
+            let (mut metric, kind) = describe(encoder, name, help)?;
+            write_value(&mut metric, kind, value)?;
+        }
+        let keeping = self.dropped.iter().flat_map(|it| &it.queues);
+        encode_labelled(
+            encoder,
+            "queue",
+            keeping.map(|(name, count)| (name, [(RESTORABLE.0, RESTORABLE.1, Some(*count))])),
         )?;
         if self.has_replayed_log { self.encode_causes(encoder) } else { Ok(()) }
     }
@@ -176,5 +194,19 @@ fn topic_metrics((topic, fullest, routing): &(TopicInfo, Option<u64>, TopicRouti
         ("posthaste_topic_retained_messages", "messages that the topic retains for replay", Some(topic.retained)),
         ("posthaste_topic_retained_bytes", "size of the retained messages", Some(topic.retained_bytes)),
         ("posthaste_topic_fullest_queue_messages", "the largest backlog among the subscribed queues", *fullest),
+    ]
+}
+
+#[rustfmt::skip] // As above.
+fn dropped_metrics(it: &DroppedStatus) -> [Metric; 8] {
+    [
+        ("posthaste_dropped_kept_messages", "dropped messages that can be restored", Some(it.kept)),
+        ("posthaste_dropped_disk_bytes", "size of the dropped messages that are kept", Some(it.disk_bytes)),
+        ("posthaste_dropped_memory_bytes", "memory used by the dropped messages that are kept", Some(it.memory_bytes)),
+        ("posthaste_dropped_memory_budget_bytes", "memory that dropped messages may use now", Some(it.memory_bytes_max)),
+        ("posthaste_dropped_restored_total", "dropped messages that were restored", Some(it.totals.restored)),
+        ("posthaste_dropped_deleted_total", "dropped messages that a discard, a purge or a queue's deletion removed", Some(it.totals.deleted)),
+        ("posthaste_dropped_expired_total", "dropped messages that were discarded at the end of their retention", Some(it.totals.expired)),
+        ("posthaste_dropped_evicted_total", "dropped messages that were discarded early, for the budget of memory or disk", Some(it.totals.evicted)),
     ]
 }

@@ -61,7 +61,7 @@ function confirm({ question, consequence, fields, verb, destroys, perform }) {
 
 export const purge = (queue) => confirm({
   question: `Purge ${messages(total(queue))} from ${named(queue)}?`,
-  consequence: "Leased and delayed messages are removed too, and any that arrive before you confirm. This cannot be undone.",
+  consequence: "Leased, delayed and dropped messages are removed too, and any that arrive before you confirm. This cannot be undone.",
   verb: "Purge",
   destroys: true,
   perform: async () => `purged ${messages((await call("POST", `${pathOf(queue.queue)}/purge`)).removed)}`,
@@ -128,6 +128,38 @@ export const redriveMessage = (queue, { id, position, failure }) => confirm({
   },
 });
 
+/**
+ * Repeats a restore or discard until it has ended or is blocked, and resolves to what it has done.
+ * @param {string} path
+ * @param {object} filter
+ * @param {"restored" | "discarded"} done
+ */
+async function changeDropped(path, filter, done) {
+  let [count, step] = [0, {}];
+  do {
+    step = await call("POST", path, { query: { ...filter, after: step.next } });
+    count += step[done];
+  } while (step.next && !step.blocked);
+  return `${done} ${messages(count)}${step.blocked ? "; the queue or the cluster is full, so restore the others when it has room" : ""}`;
+}
+
+/** @type {(queue: string, which: string, filter: object) => Promise<string | undefined>} */
+export const restoreDropped = (queue, which, filter) => confirm({
+  question: `Restore ${which} to ${named({ queue })}?`,
+  consequence: "A restored message goes to the end of the queue, and is delivered again.",
+  verb: "Restore",
+  perform: () => changeDropped(`${pathOf(queue)}/dropped/restore`, filter, "restored"),
+});
+
+/** @type {typeof restoreDropped} */
+export const discardDropped = (queue, which, filter) => confirm({
+  question: `Discard ${which} of ${named({ queue })}?`,
+  consequence: `${filter.place ? "" : "That includes any that are dropped before you confirm. "}This cannot be undone.`,
+  verb: "Discard",
+  destroys: true,
+  perform: () => changeDropped(`${pathOf(queue)}/dropped/discard`, filter, "discarded"),
+});
+
 const schedulePath = ({ queue, name }) => pathOf(queue) + pathOf(name, "schedules");
 
 export const pauseSchedule = (it) => confirm({
@@ -150,7 +182,7 @@ export const deleteSchedule = (it) => confirm({
 
 export const deleteQueue = (queue) => confirm({
   question: `Delete ${named(queue)} with ${messages(total(queue))}?`,
-  consequence: "Its settings, schedules and subscriptions to topics are deleted too, and a later send recreates it without them. This cannot be undone.",
+  consequence: "Its dropped messages, settings, schedules and subscriptions to topics are deleted too, and a later send recreates it without them. This cannot be undone.",
   verb: "Delete",
   destroys: true,
   perform: async () => `deleted ${named(queue)} with ${messages((await call("DELETE", pathOf(queue.queue))).removed)}`,
@@ -162,7 +194,11 @@ const limitFields = (queue) => h("div", { class: "pairs" },
     field(name, label, queue[name] && format.exact(queue[name], units), like(example))),
   BACKOFF.map(({ name, label, example }) =>
     field(name, label, queue.backoff && format.exact(queue.backoff[name], format.SPANS), like(example))),
-  field("dead_letter", "Dead-letter queue, after the last delivery", queue.dead_letter));
+  field("dead_letter", "Dead-letter queue, after the last delivery", queue.dead_letter),
+  field("keep_dropped_ms", "Keep dropped messages", queue.keep_dropped_ms == null ? null : format.exact(queue.keep_dropped_ms, format.SPANS),
+    { placeholder: "cluster default" }),
+  h("label", { class: "row" },
+    h("input", { name: "rejects", type: "checkbox", checked: queue.overflow === "reject" && "" }), "Reject sends at a size limit"));
 
 /** The settings that `limitFields` were given. */
 function limitsOf(values) {
@@ -179,12 +215,14 @@ function limitsOf(values) {
     ...Object.fromEntries(LIMITS.map((it) => [it.name, read(it)])),
     backoff: first_ms === null ? null : { first_ms, max_ms },
     dead_letter: values.dead_letter || null,
+    keep_dropped_ms: read({ name: "keep_dropped_ms", label: "Keep dropped messages" }),
+    overflow: values.rejects ? "reject" : "drop-oldest",
   };
 }
 
 export const limit = (queue) => confirm({
   question: `Change the limits of ${named(queue)} with ${messages(total(queue))}?`,
-  consequence: "Messages beyond a limit are dropped at once, oldest first. An empty field means no limit.",
+  consequence: "Messages beyond a limit are dropped at once, oldest first, except at a size limit that rejects sends. An empty limit is no limit.",
   fields: limitFields(queue),
   verb: "Change",
   destroys: true,

@@ -27,8 +27,8 @@ export async function call(method, path, { query = {}, body, headers = {}, patie
     throw new Error(`the node does not answer${method === "GET" ? "" : ", so the outcome is unknown; try again, or open another node"}`);
   });
   if (response.ok) return response.json();
-  const { error } = await response.json().catch(() => ({ error: response.statusText }));
-  throw Object.assign(new Error(error), { status: response.status });
+  const { error, code } = await response.json().catch(() => ({ error: response.statusText }));
+  throw Object.assign(new Error(error), { status: response.status, code });
 }
 
 /** Whether the reader has frozen the view. */

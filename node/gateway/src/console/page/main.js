@@ -3,6 +3,7 @@
 import { call, poll, token, updates } from "./api.js";
 import { showFailure, showHealth, showNodes } from "./cluster.js";
 import { $, render } from "./dom.js";
+import { showDropped } from "./dropped.js";
 import { showQueue } from "./queue.js";
 import { PAGE, createAndOpen, showQueues } from "./queues.js";
 import { go, route } from "./route.js";
@@ -44,6 +45,7 @@ function show(state) {
   showTopics(state);
   showUsers(state);
   showQueue(state);
+  showDropped(state);
 }
 
 /** Takes a token, or the text of a pass. */

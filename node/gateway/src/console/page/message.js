@@ -24,14 +24,14 @@ const CAUSES = {
  * @property {() => Promise<void>} onChange Called after an action has changed or removed the message.
  */
 
-/** @param {Failure} failure */
-const cause = ({ cause, reason }) => (reason ? format.visible(reason) : CAUSES[cause] ?? cause);
+/** @param {Pick<Failure, "cause" | "reason">} failure */
+export const cause = ({ cause, reason }) => (reason ? format.visible(reason) : CAUSES[cause] ?? cause);
 
 /**
  * The start of the body, on one line.
- * @param {Message} it
+ * @param {Contents} it
  */
-function preview({ body, body_bytes }) {
+export function preview({ body, body_bytes }) {
   if (body === undefined || body_bytes === 0) return h("i", { class: "preview quiet" }, body_bytes > 0 ? "binary" : "empty");
   return h("span", { class: "preview" }, format.visible(body.slice(0, PREVIEW_CHARACTERS).replace(/\s+/g, " ")));
 }
@@ -59,9 +59,7 @@ export function messageRow(it, queue, row) {
  * @param {Row} row
  */
 function details(it, queue, row) {
-  const [kind, text] = format.body(it);
   const holder = it.holder ? `by ${it.holder.user ?? "the client"} at ${it.holder.address} ` : "";
-  const cut = it.body_bytes > BODY_BYTES_SHOWN ? `, the first ${format.size(BODY_BYTES_SHOWN)} shown` : "";
   return h("div", { class: "details" },
     h("dl", { class: "fields" },
       it.failure && failureFacts(it.failure),
@@ -76,11 +74,25 @@ function details(it, queue, row) {
       it.key !== undefined && fact("Deduplication key", format.visible(it.key)),
       it.expires_at_millis !== undefined && fact("Expires", format.time(it.expires_at_millis)),
       it.attempts > 0 && fact("Delivered", format.count(it.attempts, "time")),
-      fact("Size", format.size(it.body_bytes) + cut)),
+      sizeFact(it)),
+    headersAndBody(it),
+    !queue.isStale && buttons(it, queue, row));
+}
+
+/** @param {Contents} it */
+export function sizeFact(it) {
+  const cut = it.body_bytes > BODY_BYTES_SHOWN ? `, the first ${format.size(BODY_BYTES_SHOWN)} shown` : "";
+  return fact("Size", format.size(it.body_bytes) + cut);
+}
+
+/** @param {Contents} it */
+export function headersAndBody(it) {
+  const [kind, text] = format.body(it);
+  return [
     it.headers.length > 0 && h("dl", { class: "fields headers" },
       it.headers.map(([name, value]) => fact(format.visible(name), format.visible(value)))),
     text !== "" && h("pre", { class: kind, tabindex: 0 }, text),
-    !queue.isStale && buttons(it, queue, row));
+  ];
 }
 
 /** @param {Failure} it */

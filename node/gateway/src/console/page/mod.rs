@@ -43,6 +43,7 @@ pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {
         "/console/cluster.js" => (SCRIPT_CONTENT_TYPE, include_str!("cluster.js")),
         "/console/depth.js" => (SCRIPT_CONTENT_TYPE, include_str!("depth.js")),
         "/console/dom.js" => (SCRIPT_CONTENT_TYPE, include_str!("dom.js")),
+        "/console/dropped.js" => (SCRIPT_CONTENT_TYPE, include_str!("dropped.js")),
         "/console/format.js" => (SCRIPT_CONTENT_TYPE, include_str!("format.js")),
         "/console/main.js" => (SCRIPT_CONTENT_TYPE, include_str!("main.js")),
         "/console/message.js" => (SCRIPT_CONTENT_TYPE, include_str!("message.js")),

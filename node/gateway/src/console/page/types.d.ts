@@ -42,6 +42,27 @@ interface MessagePage {
   next: string | null;
 }
 
+type Contents = Pick<Message, "id" | "from" | "headers" | "body" | "body_base64" | "body_bytes">;
+
+interface Dropped extends Contents {
+  place: string;
+  cause: string;
+  dropped_at_millis: number;
+  attempts: number;
+  last_error: Pick<Failure, "cause" | "reason"> | null;
+}
+
+interface DroppedPage {
+  messages: Dropped[];
+  kept: number;
+  next: string | null;
+}
+
+interface DroppedStatus {
+  kept: number;
+  queues: { queue: string; kept: number }[];
+}
+
 interface Receiver extends Holder {
   waiting: number;
   leased: number;

@@ -3,6 +3,7 @@
 //! The limit is RLIMIT_DATA, at which a node aborts. `OVERLOAD_MIB`, `OVERLOAD_THREADS` and `OVERLOAD_SEED` choose the
 //! run; `.ci/run overload` goes through the sizes.
 
+mod dropped;
 mod leases;
 mod mix;
 mod policies;
@@ -30,7 +31,7 @@ struct Capped {
 }
 
 impl Capped {
-    async fn start() -> Self {
+    async fn start(more_flags: &[&str]) -> Self {
         node::cli::platform::raise_open_file_limit().unwrap();
         let (mut cluster, http, probes) = (Cluster::init(3), free_addresses(3), free_addresses(3));
         let threads = setting("THREADS", 4).to_string();
@@ -45,6 +46,7 @@ impl Capped {
                 "--metrics",
                 probes,
             ];
+            let flags = [&flags[..], more_flags].concat();
             cluster.start_node_with_memory_limit(NodeId(node), setting("MIB", 256) << 20, &flags);
         }
         let client = cluster.connect().await.with_timeout(3 * TEST_TIMEOUT);
@@ -74,7 +76,11 @@ impl Capped {
 
     /// Runs a load, and probes the nodes meanwhile.
     async fn survives(load: impl AsyncFnOnce(&Self)) {
-        let mut capped = Self::start().await;
+        Self::survives_with(&[], load).await;
+    }
+
+    async fn survives_with(flags: &[&str], load: impl AsyncFnOnce(&Self)) {
+        let mut capped = Self::start(flags).await;
         let witnesses = Sends::begin(&capped.client, 100, 100).await;
         let probing = async {
             loop {

@@ -18,7 +18,7 @@ pub(super) fn page() -> String {
         A setting has the same name as a flag (`--max-age 48h`), in a [definitions file](../guide/definitions.md) (`max_age = \"48h\"`)\n\
         and in an [HTTP](../guide/http.md) request (`{{\"max_age\": \"48h\"}}`). JSON output has durations in milliseconds and sizes in\n\
         bytes, and HTTP requests accept that form too.\n\n\
-        All settings are off by default. `posthaste queue change`, `posthaste topic change` and HTTP `PATCH` change the given\n\
+        All settings are unset by default. `posthaste queue change`, `posthaste topic change` and HTTP `PATCH` change the given\n\
         settings and keep the others. To remove one, use `--unset max-age`, or in JSON `null` (`false` for a boolean).\n\n\
         ## Queues\n{}\n\
         A queue also has `tags`, and a [delivery order](../guide/time.md#ordering-by-send-time), which `order` and `window` set.\n\n\
