@@ -86,7 +86,16 @@ impl ClusterState {
     ) -> Result<Self, Error> {
         let mut state = Self { caller: client.whoami().await?, ..Self::default() };
         let is_wanted = |target: Target| wanted.is_none_or(|wanted| wanted.contains(&target));
-        state.read_queues(client, |name| is_wanted(Target::Queue(name.to_owned()))).await?;
+        if agreement.level >= LEVEL_DROPPED_MESSAGES {
+            state.dropped = client.dropped_status().await?;
+        }
+        // Their settings tell whether a change of the default retention affects them.
+        let keeping = BTreeSet::from_iter(state.dropped.queues.iter().map(|it| it.0.clone()));
+        state
+            .read_queues(client, |name| {
+                keeping.contains(name) || is_wanted(Target::Queue(name.to_owned()))
+            })
+            .await?;
         let mut state_bytes_max = None;
         if agreement.level >= LEVEL_IDEMPOTENT_CALLS {
             state.read_topics(client, |name| is_wanted(Target::Topic(name.to_owned()))).await?;
@@ -106,7 +115,6 @@ impl ClusterState {
         state.definitions.settings =
             SettingsDefinition::of_cluster(&agreement.settings, state_bytes_max);
         if agreement.level >= LEVEL_DROPPED_MESSAGES {
-            state.dropped = client.dropped_status().await?;
             state.definitions.settings.keep_dropped_millis = Some(state.dropped.keep_millis);
         }
         if state.sees_users() {
