@@ -304,7 +304,8 @@ test("a queue passes on what expires, delays copies, and can be abandoned", asyn
   const { expired_to, copy_delay_ms, abandon_after_ms } = await call("GET /queues/hurry");
   assert.deepEqual({ expired_to, copy_delay_ms, abandon_after_ms }, settings);
   await call("POST /queues/hurry/messages?ttl=1ms", "a");
-  assert.deepEqual(bodies(await cluster.receive("too.late", "wait=20s")), ["a"]);
+  // A queue is in use while another one holds its dead letters.
+  assert.deepEqual(bodies(await cluster.receive("too.late", "wait=20s&take")), ["a"]);
   await call("PATCH /queues/hurry", { abandon_after_ms: 1 });
   await eventually(() => call("GET /queues/hurry", "", { status: 404 }));
 });
