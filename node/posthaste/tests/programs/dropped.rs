@@ -163,7 +163,7 @@ async fn apply_needs_consent_only_for_what_drops_or_discards_messages() {
     node.run("seq 3 | p send q -", &[]).await;
     for (file, flags, expected) in [
         ("queues.q = {max_messages = 1, overflow = 'reject', keep_dropped = '1d'}", "", "exit 0"),
-        ("queues.q = {max_messages = 1}", "", "`max_messages` would drop"),
+        ("queues.q = {max_messages = 1}", "", "`max_messages` may drop"),
         ("queues.q = {max_messages = 1}", "--delete-messages", "exit 0"),
         ("queues.q = {keep_dropped = '1d'}", "", "2 messages that could be restored; `posthaste"),
         ("settings.keep_dropped = '1d'", "", "2 messages that could be restored; `posthaste"),
