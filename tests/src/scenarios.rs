@@ -192,11 +192,7 @@ pub fn run_regressions(directory: &str, world: World, run: fn(&Scenario) -> Outc
             let Outcome { verdict, coverage, .. } =
                 run_guarded(&Scenario { seed, ..scenario.clone() }, run);
             let commands = reproduction_commands(&file, world);
-            let is_excused = seed != scenario.seed && verdict.known_bug().is_some();
-            assert!(
-                verdict.is_ok() || is_excused,
-                "{file} with `seed = {seed}`: {verdict}\n{commands}"
-            );
+            assert!(verdict.is_ok(), "{file} with `seed = {seed}`: {verdict}\n{commands}");
             probes.iter().all(|probe| coverage.has_hit(probe))
         };
         if !(scenario.seed..=scenario.seed + REGRESSION_SEEDS_MAX).any(reaches) {

@@ -7,7 +7,7 @@ use sim::scenario::WorkloadKind::{
     self, Contract, Generated, Liveness, Pipeline, Replay, Schedules, TimeLimits, Workers,
 };
 use sim::scenario::{Fault, Scenario, TimedFault, World};
-use std::collections::BTreeSet;
+
 use tests::runs;
 use tests::scenarios::{read_scenarios, run_well};
 
@@ -15,7 +15,7 @@ fn draw(world: World, seed: u64, workloads: &[WorkloadKind]) -> Scenario {
     world.draw_with(seed, workloads).expect("they run in this world")
 }
 
-/// Runs the first seeds, which may fail only by a known bug.
+/// Runs the first seeds.
 fn sweep_with(
     world: World,
     count: u32,
@@ -23,12 +23,7 @@ fn sweep_with(
     run: impl Fn(&Scenario) -> Outcome,
 ) {
     for seed in 0..count.into() {
-        run_well(&draw(world, seed, workloads), world, &run, |outcome| {
-            match outcome.verdict.known_bug() {
-                Some(_) => &Verdict::Ok,
-                None => &outcome.verdict,
-            }
-        });
+        run_well(&draw(world, seed, workloads), world, &run, |outcome| &outcome.verdict);
     }
 }
 
@@ -60,17 +55,27 @@ fn schedules_send_each_tick_once() {
     sweep(World::Madsim, 20, Schedules);
 }
 
-/// When one of these passes, move it to `regressions`, and remove its name from `KNOWN_BUGS`.
+/// Runs applications that use nothing of level 10, on builds of this level.
+fn run_at_level(mut scenario: Scenario, level: u16) -> Verdict {
+    let builds = (1..=scenario.machines()).map(|node| Fault::OldBuild { node, level, starts: 100 });
+    scenario.faults.splice(..0, builds.map(|fault| TimedFault { at_ms: 0, fault }));
+    let workload =
+        Workload { uses_level_9: level >= 9, uses_level_10: false, ..Workload::of(&scenario) };
+    lockstep::run_applications(&scenario, workload).verdict
+}
+
+/// Each file is named after its finding.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "long")]
-fn each_known_bug_has_a_scenario_that_fails_by_it() {
-    let mut found = BTreeSet::new();
-    for (file, scenario) in read_scenarios("known_bugs") {
-        let verdict = lockstep::run_scenario(&scenario).verdict;
-        assert_eq!(verdict.known_bug(), file.file_stem().and_then(|it| it.to_str()), "{verdict}");
-        found.extend(verdict.known_bug().map(str::to_owned));
+fn the_losses_of_level_9_are_found_there_and_fixed_since() {
+    let mut wrong = Vec::new();
+    for (file, scenario) in read_scenarios("level_9_losses") {
+        let finding = format!("{}: ", file.file_stem().expect("a name").display());
+        let [old, new] = [9, 10].map(|level| run_at_level(scenario.clone(), level));
+        if !old.to_string().contains(&finding) || !new.is_ok() {
+            wrong.push(format!("{file:?}: {old}, and then {new}"));
+        }
     }
-    assert_eq!(Vec::from_iter(found), sim::contract::KNOWN_BUGS);
+    assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
 #[test]
@@ -79,15 +84,7 @@ fn the_checker_rejects_level_8() {
     for application in [Workers, Pipeline, Replay, TimeLimits] {
         let expected = if application == Pipeline { "progress" } else { "application" };
         let is_rejected = (0..30).any(|seed| {
-            let mut scenario = draw(World::Lockstep, seed, &[application]);
-            let builds = (1..=scenario.machines()).map(|node| Fault::OldBuild {
-                node,
-                level: 8,
-                starts: 100,
-            });
-            scenario.faults.splice(..0, builds.map(|fault| TimedFault { at_ms: 0, fault }));
-            let workload = Workload { uses_level_9: false, ..Workload::of(&scenario) };
-            let verdict = lockstep::run_applications(&scenario, workload).verdict;
+            let verdict = run_at_level(draw(World::Lockstep, seed, &[application]), 8);
             println!("{application}, seed {seed}: {verdict}");
             verdict.oracle().as_deref() == Some(expected)
         });

@@ -2,10 +2,12 @@
 
 mod calls;
 mod delivery;
+mod dropped;
 mod failures;
 mod full;
 mod jobs;
 mod lasting;
+mod room;
 mod transient;
 
 use engine::agreement::{LEVEL_MAX, LEVEL_OPERATIONS};

@@ -2,7 +2,7 @@
 
 use crate::checkers::coverage::Coverage;
 use crate::checkers::oracle::{Rule, Violation};
-use crate::workloads::contract::checker::{KNOWN_BUGS, name_of};
+use crate::workloads::contract::checker::name_of;
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
@@ -52,13 +52,6 @@ impl Verdict {
             }
             _ => None,
         }
-    }
-
-    /// The name of the finding, if it is that of a bug which is known and not fixed yet.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn known_bug(&self) -> Option<&str> {
-        self.finding().filter(|it| KNOWN_BUGS.contains(it))
     }
 
     /// Whether every rule held.

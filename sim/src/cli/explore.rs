@@ -10,8 +10,7 @@ use crate::support::terminal::{print_line, round_to_hundredths, spinner, threads
 use crate::sweep::run_guarded;
 use clap::Args;
 use indicatif::ProgressBar;
-use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use serde_json::json;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -103,8 +102,6 @@ struct Progress<'a> {
     kept: u64,
     failed_runs: u64,
     failures: Vec<Failure>,
-    /// The first run that has failed by each known bug. These do not end the search.
-    known_bugs: BTreeMap<String, Value>,
     /// An error that ends the search.
     error: Option<String>,
 }
@@ -154,7 +151,6 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
         kept: 0,
         failed_runs: 0,
         failures: Vec::new(),
-        known_bugs: BTreeMap::new(),
         error: None,
     });
     let watchdog = &watchdog(arguments);
@@ -217,9 +213,7 @@ impl Progress<'_> {
             self.kept += 1;
         }
         let (world, verdict) = (input.world, outcome.verdict);
-        if let Some(name) = verdict.known_bug() {
-            self.record_known_bug(name, input)?;
-        } else if let Some(rule) = Target::of(&verdict, false) {
+        if let Some(rule) = Target::of(&verdict, false) {
             self.failed_runs += 1;
             if !self.failures.iter().any(|it| it.world == world && rule.is_hit(&it.verdict)) {
                 let file = self.corpus.keep_failure(input)?;
@@ -242,20 +236,6 @@ impl Progress<'_> {
             } else {
                 self.bar.set_message(self.status());
             }
-        }
-        Ok(())
-    }
-
-    fn record_known_bug(&mut self, name: &str, input: &Input) -> Result<(), String> {
-        if !self.known_bugs.contains_key(name) {
-            let file = self.corpus.keep_known_bug(input)?.display().to_string();
-            let (runs, seconds) = (self.runs, self.began.elapsed().as_secs());
-            self.bar.suspend(|| {
-                print_line(&format!("known bug `{name}`, after {runs} runs in {seconds} s: {file}"))
-            });
-            let found =
-                json!({"world": input.world.name(), "file": file, "runs": runs, "wall_s": seconds});
-            self.known_bugs.insert(name.to_owned(), found);
         }
         Ok(())
     }
@@ -307,7 +287,6 @@ impl Progress<'_> {
                 "probes": probes.len(),
                 "probes_not_reached": missed,
                 "failures": failures,
-                "known_bugs": self.known_bugs,
             });
             print_line(&summary.to_string());
         }

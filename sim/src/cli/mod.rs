@@ -106,7 +106,6 @@ fn verdict_json(outcome: &Outcome) -> String {
         "seed": outcome.seed,
         "verdict": outcome.verdict.word(),
         "oracle": outcome.verdict.oracle(),
-        "known_bug": outcome.verdict.known_bug(),
         "what": outcome.verdict.to_string(),
         "trace_hash": format!("{:016x}", outcome.trace_hash),
         "events": outcome.counts.events,

@@ -13,7 +13,6 @@ use crate::worlds::processes::command;
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -121,8 +120,6 @@ pub(super) fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
 struct Totals {
     seeds: u64,
     failed: Vec<u64>,
-    /// The seeds of a sweep that fail by a known bug, by its name. They do not count as failed.
-    known_bugs: BTreeMap<String, Vec<u64>>,
     /// Number of runs with a membership change.
     churned: u64,
     counts: RunStats,
@@ -130,11 +127,9 @@ struct Totals {
 }
 
 impl Totals {
-    fn add(&mut self, outcome: &Outcome, known_bug: Option<&str>) {
+    fn add(&mut self, outcome: &Outcome) {
         self.seeds += 1;
-        if let Some(name) = known_bug {
-            self.known_bugs.entry(name.to_owned()).or_default().push(outcome.seed);
-        } else if !outcome.verdict.is_ok() {
+        if !outcome.verdict.is_ok() {
             self.failed.push(outcome.seed);
         }
         self.churned += u64::from(outcome.counts.changes > 0);
@@ -155,15 +150,11 @@ impl Totals {
     /// A readable summary of how many runs passed and failed.
     fn summary_line(&self) -> String {
         let runs = if self.seeds == 1 { "run" } else { "runs" };
-        let known = String::from_iter(self.known_bugs.iter().map(|(name, seeds)| {
-            format!("\n  known bug `{name}`: {} of them, first seed {}", seeds.len(), seeds[0])
-        }));
         if self.failed.is_empty() {
-            let but = if known.is_empty() { "" } else { ", except for known bugs" };
-            return format!("{} {runs}: ok{but}{known}", self.seeds);
+            return format!("{} {runs}: ok", self.seeds);
         }
         let failed: Vec<String> = self.failed.iter().map(u64::to_string).collect();
-        format!("{} {runs}: {} FAILED: {}{known}", self.seeds, failed.len(), failed.join(", "))
+        format!("{} {runs}: {} FAILED: {}", self.seeds, failed.len(), failed.join(", "))
     }
 
     /// A readable summary of clock accuracy.
@@ -207,7 +198,6 @@ impl Totals {
         json!({
             "seeds": self.seeds,
             "failed": self.failed,
-            "known_bugs": self.known_bugs,
             "simulated_s": simulated_us / 1_000_000,
             "wall_s": round_to_hundredths(wall_s),
             "events": events,
@@ -250,14 +240,13 @@ fn run_seeds(seeds: &Seeds, arguments: &Arguments) -> Result<Totals, String> {
     let run = |seed| watchdog.watch(seed, || sweep::run_guarded(&draw(seed), runner));
     let mut totals = Totals::default();
     sweep::sweep(seeds, threads(arguments.jobs), &run, |outcome| {
-        let known_bug = outcome.verdict.known_bug();
-        totals.add(&outcome, known_bug);
+        totals.add(&outcome);
         bar.inc(1);
-        let is_expected = outcome.verdict.is_ok() || known_bug.is_some();
-        let goes_on = is_expected || !arguments.until_failure;
+
+        let goes_on = outcome.verdict.is_ok() || !arguments.until_failure;
         let is_read = if arguments.json {
             bar.suspend(|| print_line(&verdict_json(&outcome)))
-        } else if is_expected {
+        } else if outcome.verdict.is_ok() {
             true
         } else {
             bar.set_message(format!("{} failed", totals.failed.len()));
@@ -373,7 +362,7 @@ fn run_one(
         }
     }
     let mut totals = Totals::default();
-    totals.add(&outcome, None);
+    totals.add(&outcome);
     Ok(totals)
 }
 

@@ -59,7 +59,7 @@ impl Target {
     pub fn is_hit(&self, verdict: &Verdict) -> bool {
         match verdict {
             Verdict::Ok => false,
-            Verdict::Safety(_) if self.is_any && verdict.known_bug().is_none() => true,
+            Verdict::Safety(_) if self.is_any => true,
             Verdict::Safety(_) | Verdict::Liveness(_) | Verdict::Crash { .. } => {
                 verdict.oracle().is_some_and(|oracle| without_digits(&oracle) == self.oracle)
                     && verdict.finding() == self.finding.as_deref()

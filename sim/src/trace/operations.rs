@@ -45,6 +45,8 @@ pub(super) fn format_inquiry(inquiry: &Inquiry) -> String {
             format!("read the details of {} messages in {queue}", messages.len())
         }
         Inquiry::Flow(target) => format!("read the counters of {}", target.name()),
+        Inquiry::Dropped { queue, .. } => format!("list the dropped messages of {queue}"),
+        Inquiry::DroppedStatus => "count the dropped messages".to_owned(),
         Inquiry::Order { queue } => format!("read the ordering settings of {queue}"),
         Inquiry::Routing { topic } => format!("read the routing of topic {topic}"),
         Inquiry::Schedule { queue, name } => format!("describe schedule {name} of {queue}"),
@@ -135,6 +137,10 @@ pub(super) fn format_operation(
         Action::Reject { leases, reason } => {
             format!("reject {} messages, with a reason of {} bytes", leases.len(), reason.len())
         }
+        Action::RestoreDropped { places, .. } => {
+            format!("restore up to {} dropped messages", places.len())
+        }
+        Action::DiscardDropped(_) => "discard the dropped messages".to_owned(),
         Action::RemoveAt { id: message, .. } => format!("delete message {}", id(*message)),
         Action::RedriveMessage { id: message, to } | Action::RedriveAt { id: message, to, .. } => {
             format!(
@@ -210,6 +216,7 @@ pub(super) fn outcome(outcome: &Outcome) -> String {
             let expired = all.iter().filter(|it| **it == Settled::Expired).count();
             format!("settled {done} of {} messages; {expired} leases had expired", all.len())
         }
+        Outcome::DroppedProgress(ref it) => format!("{} dropped messages", it.count),
         Outcome::Removed(count) => format!("removed {count} messages"),
         Outcome::Redrive(ref it) => {
             format!("redrive #{} is {:?}, for {} messages", it.id, it.state, it.total)

@@ -13,11 +13,11 @@ use std::time::Duration;
 use tests::queues::message;
 
 impl Subject {
-    fn submit(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> Outcome {
+    pub(super) fn submit(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> Outcome {
         let mut bytes = Vec::new();
         encode(&mut bytes);
         self.queues = self.queues.restored();
-        self.queues.agree();
+        self.queues.agree_on(self.level);
         Outcome::of(&self.queues.feeder.apply(&bytes)).expect("an outcome")
     }
 
@@ -25,13 +25,13 @@ impl Subject {
         self.submit(|out| TopicOperation::new("t", action).encode_into(out))
     }
 
-    fn retain(&mut self, max: u64) {
+    pub(super) fn retain(&mut self, max: u64) {
         let mut settings = TopicSettings::default();
         settings.max_messages = Some(max);
         assert_eq!(self.on_topic(TopicAction::Create(settings.into())), Outcome::Done);
     }
 
-    fn subscribe(&mut self, queue: &str, from: SeekTo) -> u64 {
+    pub(super) fn subscribe(&mut self, queue: &str, from: SeekTo) -> u64 {
         let settings = SubscriptionSettings::to_queue(queue).into();
         let Outcome::Subscribed { id, .. } =
             self.on_topic(TopicAction::Subscribe { settings, from })
@@ -45,7 +45,7 @@ impl Subject {
         self.on_topic(TopicAction::Seek { id, queue: "q".into(), to, purge })
     }
 
-    fn publish(&mut self, numbers: Range<u64>, options: &SendOptions) -> Outcome {
+    pub(super) fn publish(&mut self, numbers: Range<u64>, options: &SendOptions) -> Outcome {
         let mut transaction = Transaction::default();
         transaction.put =
             numbers.map(|it| Put::publish(message("t", it), options.clone())).collect();
@@ -63,7 +63,7 @@ impl Subject {
     }
 
     /// The messages of a queue after this many milliseconds.
-    fn held_after(&mut self, millis: u64, queue: &str) -> u64 {
+    pub(super) fn held_after(&mut self, millis: u64, queue: &str) -> u64 {
         self.queues.wait(millis);
         let Outcome::Flow(flow) = self.inquire(&Inquiry::Flow(Target::Queue(queue.into()))) else {
             panic!("no `{queue}`")
@@ -72,7 +72,7 @@ impl Subject {
     }
 
     /// Empties a queue until nothing more comes, and returns the size of each round.
-    fn rounds(&mut self, queue: &str) -> Vec<u64> {
+    pub(super) fn rounds(&mut self, queue: &str) -> Vec<u64> {
         let round = || {
             let held = self.held_after(2_000, queue);
             self.act(queue, Action::Purge);

@@ -35,12 +35,12 @@ fn once(id: u8, action: Action) -> Operation {
 }
 
 impl Subject {
-    fn offer(&mut self, queue: &str, number: u64, options: SendOptions) -> Outcome {
+    pub(super) fn offer(&mut self, queue: &str, number: u64, options: SendOptions) -> Outcome {
         self.act(queue, Action::Send(vec![(message(queue, number), options)]))
     }
 
     /// Sends the message; returns whether it was stored rather than dropped as a duplicate.
-    fn stores(&mut self, queue: &str, number: u64, options: SendOptions) -> bool {
+    pub(super) fn stores(&mut self, queue: &str, number: u64, options: SendOptions) -> bool {
         let outcome = self.offer(queue, number, options);
         let Outcome::Sent(sent) = outcome else { panic!("{outcome:?}") };
         !sent[0].sent.duplicate

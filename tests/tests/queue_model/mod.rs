@@ -147,7 +147,12 @@ impl Model {
         let holds =
             all.flat_map(|info| self.browse(&info.name)).filter_map(|it| it.unavailable_until);
         let replay = self.queues.has_ready_replay().then_some(Hlc::ZERO);
-        holds.chain(self.queues.next_drop()).chain(self.queues.next_timer()).chain(replay).min()
+        holds
+            .chain(self.queues.next_drop())
+            .chain(self.queues.next_timer())
+            .chain(self.queues.next_discard())
+            .chain(replay)
+            .min()
     }
 }
 
@@ -466,6 +471,10 @@ impl Run {
         self.machine.check_invariants();
         assert_eq!(self.machine.digest(), self.twin.digest());
         assert_eq!(snapshot(&self.machine), snapshot(&self.twin));
+        let inquire = |it: engine::queue::Inquiry| {
+            engine::queue::Outcome::of(&self.machine.query(&it.encode()))
+        };
+        assert_eq!(self.model.queues.audit_dropped(&inquire), Ok(()));
         let check = |query| self.check(query);
         let infos = self.model.list(None);
         assert_eq!(self.machine.queue_count(), infos.len() as u64);

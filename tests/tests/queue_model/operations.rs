@@ -11,6 +11,7 @@ use engine::queue::{
     Precondition, Query, QueueSettings, Queues, ReceiveMode, Reply, SendOptions, Settlement,
     order_by_sent_at,
 };
+use engine::queue::{DropCause, DroppedFilter, Overflow};
 use engine::state_machine::{StateMachine, WatchOutcome};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -45,7 +46,7 @@ pub(super) fn draw(run: &Run, seed: u64) -> Command {
         _ => Default::default(),
     };
     let count = 0..stream.between(1, 4);
-    let action = match stream.weighted(&[24, 24, 20, 2, 1, 9, 3, 6, 2, 1, 6, 4, 2]) {
+    let action = match stream.weighted(&[24, 24, 20, 2, 1, 9, 3, 6, 2, 1, 6, 4, 7, 1, 2]) {
         0 => Action::Send(count.map(|_| sending(stream, run, queue, settings.grouped)).collect()),
         1 => {
             let lease = ReceiveMode::Lease { millis: stream.skewed(1, 60) };
@@ -78,6 +79,11 @@ pub(super) fn draw(run: &Run, seed: u64) -> Command {
             },
             to: stream.one_in(3).then(|| stream.pick(&QUEUES).to_owned()),
         },
+        12 => Action::RestoreDropped {
+            filter: filter(stream, run),
+            places: vec![0; count.end as usize],
+        },
+        13 => Action::DiscardDropped(filter(stream, run)),
         _ => return order_by_sent_at(name, stream.pick(&[None, Some(5), Some(30)])),
     };
     let revision = Precondition::Revision(revision + stream.pick(&[0, 0, 1]));
@@ -168,7 +174,21 @@ pub(super) fn changed(
     }
     settings.backoff =
         stream.one_in(8).then(|| Backoff::new(stream.pick(&[1, 5]), stream.pick(&[5, 30])));
+    settings.keep_dropped_millis = stream.one_in(8).then(|| stream.pick(&[0, 10, 100, 5_000]));
+    settings.overflow = if stream.one_in(12) { Overflow::Reject } else { Overflow::DropOldest };
     Box::new(settings)
+}
+
+fn filter(stream: &mut Stream, run: &Run) -> Box<DroppedFilter> {
+    let mut it = DroppedFilter::default();
+    it.cause = stream.one_in(4).then(|| stream.pick(DropCause::ALL));
+    it.id = stream.one_in(8).then(|| super::id(stream.below(8) as u8));
+    [it.since_millis, it.until_millis] = [(); 2].map(|()| {
+        stream
+            .one_in(6)
+            .then(|| run.context.log_time.millis().saturating_sub(stream.skewed(0, 100)))
+    });
+    it.into()
 }
 
 fn mixed(len_max: usize) -> impl Strategy<Value = Vec<Step>> {

@@ -69,7 +69,7 @@ impl State {
                 hashed.update_encoded(&(queue.removals, queue.routing));
             }
             if self.features.dropped {
-                hashed.update_encoded(&(queue.namespace() as u8, queue.tolerated));
+                hashed.update_encoded(&(queue.namespace() as u8, queue.tolerated, queue.scheduled));
             }
             if let Some(topic) = &queue.topic {
                 hashed.update_encoded(&(topic.counters, topic.subscribers.len()));

@@ -558,7 +558,7 @@ impl State {
         let mut letter =
             DeadLetter::new(place, deliveries, stamp, sent_to).with_source_queue(source);
         if self.features.dropped {
-            letter.dropped = reader.value("why a message was dropped")?;
+            (letter.dropped, letter.is_undated_copy) = reader.value("why a message was dropped")?;
         }
         Ok(letter)
     }

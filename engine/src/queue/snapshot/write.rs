@@ -613,7 +613,7 @@ impl SnapshotWriter {
                 );
             }
             if self.features.dropped {
-                encoding::encode_into(&letter.dropped, out);
+                encoding::encode_into(&(letter.dropped, letter.is_undated_copy), out);
             }
         }
         if let Some(Position { index, offset }) =

@@ -30,7 +30,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use core::ops::Bound;
-use size_limit::is_scheduled;
+
 use xxhash_rust::xxh3::xxh3_64;
 
 /// One in this many messages is in the browse index.
@@ -116,7 +116,7 @@ pub(crate) struct Queue {
     pub(crate) held_bytes: u64,
     pub(crate) leased: u64,
     pub(crate) delayed: u64,
-    /// The delayed messages that this queue has never delivered.
+    /// The messages that wait for their producer's date or delay. No consumer can free their room.
     pub(crate) scheduled: Volume,
     /// By how much stored messages have taken the queue beyond its size limits; see `size_limit`.
     pub(crate) tolerated: Volume,
@@ -356,7 +356,7 @@ impl Queue {
                 self.unhide(messages, slot);
                 self.bytes += u64::from(message.len);
             }
-            if is_scheduled(message) {
+            if messages.is_scheduled(slot, message) {
                 self.scheduled.add(message.len);
             }
             *self.count_mut(state) += 1;
@@ -474,7 +474,8 @@ impl Queue {
 
     /// Changes the state of a message that is hidden from receives, and the counters with it.
     #[inline]
-    pub(crate) fn set_state(&mut self, message: &mut QueuedMessage, state: MessageState) {
+    pub(crate) fn set_state(&mut self, messages: &mut Messages, slot: Slot, state: MessageState) {
+        let message = &mut messages[slot];
         *self.count_mut(message.state()) -= 1;
         *self.count_mut(state) += 1;
         if message.state() == MessageState::Available {
@@ -483,12 +484,16 @@ impl Queue {
         if state == MessageState::Available {
             self.bytes += u64::from(message.len);
         }
-        if is_scheduled(message) {
-            self.scheduled.subtract(message.len);
+        let (len, was_delayed) = (message.len, message.state() == MessageState::Delayed);
+        if !was_delayed && state != MessageState::Delayed {
+            return message.set_state(state);
         }
-        message.set_state(state);
-        if is_scheduled(message) {
-            self.scheduled.add(message.len);
+        if messages.is_scheduled(slot, &messages[slot]) {
+            self.scheduled.subtract(len);
+        }
+        messages[slot].set_state(state);
+        if messages.is_scheduled(slot, &messages[slot]) {
+            self.scheduled.add(len);
         }
     }
 
@@ -595,7 +600,7 @@ impl Queue {
                 self.available -= 1;
                 self.bytes -= u64::from(message.len);
             }
-            MessageState::Delayed if is_scheduled(message) => {
+            MessageState::Delayed if messages.is_scheduled(slot, message) => {
                 self.delayed -= 1;
                 self.scheduled.subtract(message.len);
             }

@@ -95,6 +95,8 @@ pub(crate) struct DeadLetter {
     pub(crate) stamp: Hlc,
     /// Why the message was last dropped. It stays set after a restore, since the id stays released.
     pub(crate) dropped: Option<DropCause>,
+    /// Whether it is a copy without a delay of its own, so that only its queue can have delayed it. Since level 10.
+    pub(crate) is_undated_copy: bool,
 }
 
 impl DeadLetter {
@@ -114,6 +116,7 @@ impl DeadLetter {
             source: QueueId::NONE,
             stamp,
             dropped: None,
+            is_undated_copy: false,
         }
     }
 

@@ -224,6 +224,15 @@ impl Messages {
         self.dead_letters[slot].sent_to()
     }
 
+    /// Whether a message waits for the date or delay that its producer has set. `message` is its record, or a copy of
+    /// that from before its removal.
+    #[inline]
+    pub(crate) fn is_scheduled(&self, slot: Slot, message: &QueuedMessage) -> bool {
+        message.state() == MessageState::Delayed
+            && message.is_never_delivered()
+            && !(message.is_dead_letter() && self.dead_letters[slot].is_undated_copy)
+    }
+
     /// Why a dead letter was last dropped, if it ever was.
     pub(crate) fn drop_cause(&self, slot: Slot) -> Option<DropCause> {
         self.dead_letters[slot].dropped

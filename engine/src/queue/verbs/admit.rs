@@ -190,15 +190,14 @@ impl State {
 
     /// The messages for whose room nothing waits, since no consumer can free it.
     pub(super) fn undrainable(&self, id: QueueId) -> Volume {
-        if self.features.dropped { self.queues[id].undrainable() } else { Volume::default() }
+        if self.features.dropped { self.queues[id].scheduled } else { Volume::default() }
     }
 
     /// Whether a queue has nothing for its consumers, and so takes a stored message from a reserve beyond its limits.
-    fn is_stalled(&self, id: QueueId) -> bool {
+    pub(super) fn is_stalled(&self, id: QueueId) -> bool {
         let queue = &self.queues[id];
         self.features.dropped
-            && queue.available + queue.leased == 0
-            && queue.meta.copy_delay_millis() == 0
+            && queue.is_stalled()
             && queue
                 .meta
                 .quota_bytes()
@@ -317,7 +316,7 @@ impl State {
         {
             return Ok(max);
         }
-        let scheduled = if self.features.dropped { queue.scheduled.count } else { 0 };
+        let scheduled = self.undrainable(id).count;
         match LEASES_PER_QUEUE_GUARANTEED
             .saturating_sub(queue.leased + queue.delayed - scheduled)
             .max(queue.history.returned)

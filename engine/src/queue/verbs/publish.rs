@@ -158,7 +158,8 @@ impl State {
     ) -> Option<Slot> {
         let offset = self.messages.take_copy_offset(of.publication)?;
         let queue = &self.queues[to];
-        let letter = DeadLetter::new(place, 0, self.now, Some(to));
+        let mut letter = DeadLetter::new(place, 0, self.now, Some(to));
+        letter.is_undated_copy = self.features.dropped && original.due.is_none();
         let slot =
             self.messages.insert_copy(of, (offset, queue.mask.key_for_id(original.id)), to, letter);
         // A copy may move on to a grouped queue.

@@ -128,9 +128,12 @@ impl State {
             let Some(to) = self.replay_match(*id).queue else {
                 return self.features.contract || !self.is_state_full_without_sessions();
             };
-            !REPLAY_BACKLOG_TARGET.is_reached_by(
-                self.queues[to].available + self.queues[to].delayed - self.undrainable(to).count,
-            ) && self.has_room_for_replay(to, bytes)
+            (self.is_stalled(to)
+                || !REPLAY_BACKLOG_TARGET.is_reached_by(
+                    self.queues[to].available + self.queues[to].delayed
+                        - self.undrainable(to).count,
+                ))
+                && self.has_room_for_replay(to, bytes)
         };
         all.range((Bound::Excluded(last), Bound::Unbounded))
             .chain(all.range(..=last))

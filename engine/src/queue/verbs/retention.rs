@@ -174,10 +174,10 @@ impl State {
     pub(super) fn note_new_message(&mut self, queue: QueueId, slot: Slot) {
         if self.queues[queue].has_retention_limit() && self.features.dropped {
             let message = &self.messages[slot];
-            if message.state() != MessageState::Available {
-                self.note_future_arrival(queue, message.len);
-            } else if self.queues[queue].is_too_small_for(message.len) {
+            if self.queues[queue].is_too_small_for(message.len) {
                 self.drops.oversized.push(slot);
+            } else if message.state() != MessageState::Available {
+                self.note_future_arrival(queue, message.len);
             }
         }
     }
@@ -185,8 +185,10 @@ impl State {
     /// A new message that will be tolerated when it is due evicts a tolerated one now. Otherwise a queue without a
     /// consumer would grow without bound.
     pub(super) fn note_future_arrival(&mut self, queue: QueueId, len: u32) {
-        self.queues[queue].tolerated.subtract(len);
-        self.schedule_drop(queue);
+        if !self.queues[queue].is_too_small_for(len) {
+            self.queues[queue].tolerated.subtract(len);
+            self.schedule_drop(queue);
+        }
     }
 
     #[cold]

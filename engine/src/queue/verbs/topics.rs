@@ -108,6 +108,9 @@ impl State {
                     self.find_subscription(existing?, *id, &Target::Queue(queue.clone()))?;
                 let to =
                     self.check_seek(topic, &subscriber.settings, subscriber.cursor.is_some(), *to)?;
+                if *purge {
+                    self.purge_dropped(queue, None);
+                }
                 if let Some(queue) = self.queues.find(queue).filter(|_| *purge) {
                     self.purge(queue, None);
                 }

@@ -249,9 +249,8 @@ impl State {
     #[inline]
     fn set_state(&mut self, slot: Slot, state: MessageState) {
         self.messages.work.charge(1);
-        let message = &mut self.messages[slot];
-        let queue = message.queue;
-        self.queues[queue].set_state(message, state);
+        let queue = self.messages[slot].queue;
+        self.queues[queue].set_state(&mut self.messages, slot, state);
         self.queues.mark_changed(queue);
         self.update_group(queue, slot);
         if self.messages.urgency(slot).is_some() {

@@ -179,12 +179,3 @@ fn workloads_are_chosen_by_name_and_shown_in_the_scenario() {
         assert!(String::from_utf8_lossy(&output.stderr).contains(reason), "{output:?}");
     }
 }
-
-#[test]
-fn a_known_bug_fails_its_scenario_and_is_only_reported_by_a_search() {
-    let (corpus, file) = (empty_corpus("known"), "../../tests/tests/known_bugs/unsent.toml");
-    assert_eq!(sim(&["run", file]).status.code(), Some(1));
-    fs::copy(file, format!("{corpus}/lockstep/a.toml")).unwrap();
-    let (code, found) = explore(&corpus, &["--runs=1"]);
-    assert_eq!((code, &found["known_bugs"]["unsent"]["runs"]), (Some(0), &1.into()), "{found}");
-}

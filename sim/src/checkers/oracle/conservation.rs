@@ -271,6 +271,9 @@ impl Ledger {
                 .hit_if(is_abandoned && departure.queue.starts_with(REORDER_PREFIX));
             return Ok(());
         }
+        if departure.is_oversized && account.arrived.1 == self.index {
+            return Ok(());
+        }
         if account.state != State::Available {
             return Err(format!("while it was {:?}", account.state));
         }

@@ -14,9 +14,14 @@ use engine::block::{Block, BlockKind};
 use engine::hlc::Hlc;
 use engine::ids::{Sequence, SessionId};
 use engine::limits::bounds::SESSION_WINDOW;
+use engine::queue::TrimDropped;
 use engine::queue::{Command, Reply};
+use engine::record::EntryKind;
 use engine::state_machine::CommandContext;
 use std::collections::{BTreeMap, VecDeque};
+
+/// The first byte of a control entry with a leader's command.
+const TAG_LEADER_COMMAND: u8 = 7;
 
 /// Identifies a command by its session and sequence.
 pub type CommandKey = (SessionId, Sequence);
@@ -146,6 +151,12 @@ impl Model {
         self.queues.note_sessions(self.sessions.len(), replies);
         let cached = self.sessions.values().flat_map(|session| &session.replies);
         self.queues.note_large_replies(cached.map(|it| self.replies[*it].large_bytes()).sum());
+        if let (EntryKind::Space, [TAG_LEADER_COMMAND, command @ ..]) =
+            (entry.kind, &entry.payload[..])
+            && let Some(TrimDropped(bytes_max)) = TrimDropped::decode(command)
+        {
+            self.queues.trim_dropped(bytes_max);
+        }
         if let Some(agreement) = entry.agreement() {
             self.agree(&agreement);
         }

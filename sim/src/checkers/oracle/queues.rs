@@ -11,6 +11,7 @@ mod age;
 mod audit;
 mod calls;
 mod commands;
+mod dropped;
 mod expiry;
 mod failures;
 mod journal;
@@ -23,6 +24,7 @@ mod reads;
 mod replays;
 mod room;
 mod routing;
+mod size_limit;
 mod topic_reads;
 mod topics;
 mod transactions;
@@ -38,8 +40,9 @@ use crate::history::request::Request;
 use crate::support::fixed_hash::DeterministicHash;
 use calls::CallScope;
 use engine::agreement::{
-    Agreement, LEVEL_DELIVERY_CONTRACT, LEVEL_IDEMPOTENT_CALLS, LEVEL_LEFTOVER_REORDER_BUFFERS,
-    LEVEL_MIN, LEVEL_OPERATIONS, LEVEL_SETTINGS, LEVEL_WITH_TIME_EXCHANGE, ReplicatedSettings,
+    Agreement, LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS,
+    LEVEL_LEFTOVER_REORDER_BUFFERS, LEVEL_MIN, LEVEL_OPERATIONS, LEVEL_SETTINGS,
+    LEVEL_WITH_TIME_EXCHANGE, ReplicatedSettings,
 };
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
@@ -47,7 +50,7 @@ use engine::limits::bounds::{
     DROPS_PER_ENTRY_MAX, EXPIRIES_PER_ADVANCE_MAX, FORGET_PER_ADVANCE_MIN,
 };
 use engine::queue::{
-    Command, FailureCause, Invalid, Receipt, RemovalCause, Reply, Retention, Settlement,
+    Command, DropCause, FailureCause, Invalid, Receipt, RemovalCause, Reply, Retention, Settlement,
     TopicAction,
 };
 use engine::state_machine::CommandContext;
@@ -115,6 +118,9 @@ pub struct QueueModel {
     index: LogIndex,
     topics: topics::Topics,
     calls: calls::Calls,
+    dropped: dropped::Dropped,
+    /// The new messages of the current command that are too large for their queues.
+    oversized: Vec<(QueueNumber, Position)>,
     pools: pools::CapacityPools,
     leaps: leaps::LogTimeJumps,
     pub(crate) pairs: FeaturePairs,
@@ -149,6 +155,8 @@ impl QueueModel {
             index: LogIndex::ZERO,
             topics: topics::Topics::default(),
             calls: calls::Calls::default(),
+            dropped: dropped::Dropped::default(),
+            oversized: Vec::new(),
             pools: pools::CapacityPools::default(),
             leaps: leaps::LogTimeJumps::default(),
             pairs: FeaturePairs::default(),
@@ -178,7 +186,7 @@ impl QueueModel {
                 {
                     self.message_mut(queue, position).lapsed = Some(token);
                     self.set_holder(queue, position, HoldState::Nobody);
-                    self.queues[queue].returned += 1;
+                    self.note_return(queue, position);
                 }
                 HoldState::Receiver { .. } => {
                     self.fail(queue, position, 0, FailureCause::LeaseExpired)
@@ -212,6 +220,7 @@ impl QueueModel {
             }
         }
         self.window_len_before = self.window.len();
+        self.discard_due_dropped();
     }
 
     fn has_too_many_removed_ids(&self) -> bool {
@@ -292,6 +301,10 @@ impl QueueModel {
         self.level >= LEVEL_OPERATIONS
     }
 
+    fn keeps_dropped(&self) -> bool {
+        self.level >= LEVEL_DROPPED_MESSAGES
+    }
+
     fn has_contract(&self) -> bool {
         self.level >= LEVEL_DELIVERY_CONTRACT
     }
@@ -350,20 +363,18 @@ impl QueueModel {
             if is_delayed { HoldState::Delay { until } } else { HoldState::Nobody },
         );
         if !is_spent {
-            self.queues[queue].returned +=
-                u64::from(!is_delayed && self.level_supports_idempotent_calls());
+            if !is_delayed && self.level_supports_idempotent_calls() {
+                self.note_return(queue, position);
+            }
             return;
         }
         match dead_letter {
             Some(to) => self.dead_letter(queue, position, &to, cause),
-            None if is_rejected => self.drop_message(queue, position, RemovalCause::Rejected),
-            None => self.drop_message(queue, position, RemovalCause::MaxDeliveries),
+            None if is_rejected => {
+                self.drop_message(queue, position, DropCause::Rejected, Some(cause))
+            }
+            None => self.drop_message(queue, position, DropCause::MaxDeliveries, Some(cause)),
         }
-    }
-
-    fn drop_message(&mut self, queue: QueueNumber, position: Position, cause: RemovalCause) {
-        self.queues[queue].dropped_total += 1;
-        self.remove(queue, position, cause);
     }
 
     fn dead_letter(
@@ -417,14 +428,25 @@ impl QueueModel {
             self.deadlines.remove(&(until, position, queue));
             message.holder = HoldState::Nobody;
         }
+        let is_stored = !self.queues[queue].is_room || self.is_too_large(to, message.len);
+        self.append_moved(to, message, is_stored);
+    }
+
+    /// A message that `is_stored`, rather than new, evicts nothing.
+    fn append_moved(&mut self, to: QueueNumber, mut message: QueuedMessage, is_stored: bool) {
+        let len = message.len;
+        message.is_undated_copy = false;
         (message.previous, message.is_seen, message.age_from) = (None, false, Hlc::ZERO);
         message.attempts_before = message.attempts;
         (message.excused, message.is_excused, message.is_backing_off) = (0, false, false);
         (message.arrival, message.arrived_in, message.lapsed) = (self.now, self.index, None);
-        if message.origin.is_none() {
+        if message.origin.is_none() && !message.is_restored {
             self.ids.get_mut(&message.name).expect("waiting messages' ids are known").queue = to;
         }
         self.insert(to, self.place_next, message);
+        if is_stored {
+            self.tolerate(to, len);
+        }
         self.place_next.offset += 1;
     }
 
@@ -491,6 +513,9 @@ impl QueueModel {
             }
             _ => self.apply_plain_command(context, command, ids),
         };
+        for (queue, position) in std::mem::take(&mut self.oversized) {
+            self.drop_message(queue, position, DropCause::SizeLimit, None);
+        }
         self.drop_messages_over_limits(false);
         self.cap_requeued_message_counts();
         reply
@@ -527,7 +552,7 @@ impl QueueModel {
         if let Some(until) = message.holder.held_until() {
             self.deadlines.remove(&(until, position, queue));
         }
-        if message.origin.is_some_and(|origin| !self.forget_copy(origin)) {
+        if message.is_restored || message.origin.is_some_and(|origin| !self.forget_copy(origin)) {
             return;
         }
         let known = self.ids.get_mut(&message.name).expect("waiting messages' ids are known");

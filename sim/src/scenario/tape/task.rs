@@ -70,6 +70,9 @@ pub(crate) enum TaskAction {
         to: Option<u64>,
     },
     RemoveAt(Id),
+    /// Restores this many dropped messages.
+    Restore(usize),
+    DiscardDropped,
     Touch,
     Purge,
     Create(Settings),
@@ -110,6 +113,8 @@ pub(crate) struct Settings {
     pub(crate) share_bytes: Option<u64>,
     /// Whether an update without a quota removes the old one.
     pub(crate) resets_share: bool,
+    pub(crate) keep_dropped_ms: Option<u64>,
+    pub(crate) rejects_overflow: bool,
 }
 
 impl Task {
@@ -148,6 +153,8 @@ impl Task {
                 to: words.takes("to").then(|| words.number("q")).transpose()?,
             },
             "remove-at" => TaskAction::RemoveAt(Id::read(words)?),
+            "restore" => TaskAction::Restore(words.number("")?),
+            "discard-dropped" => TaskAction::DiscardDropped,
             "touch" => TaskAction::Touch,
             "purge" => TaskAction::Purge,
             "create" => TaskAction::Create(Settings::read(words)?),
@@ -297,6 +304,8 @@ impl Settings {
             limit: words.takes("limit").then(|| Limit::read(words)).transpose()?,
             second_limit: words.takes("and").then(|| Limit::read(words)).transpose()?,
             share_bytes: words.takes("share").then(|| words.number("")).transpose()?,
+            keep_dropped_ms: maybe_millis(words, "keep-dropped")?,
+            rejects_overflow: words.takes("reject-overflow"),
             resets_share: words.takes("no-share"),
         })
     }
@@ -315,6 +324,8 @@ impl fmt::Display for Settings {
         self.limit.map_or(Ok(()), |limit| write!(f, " limit {limit}"))?;
         self.limit.and(self.second_limit).map_or(Ok(()), |limit| write!(f, " and {limit}"))?;
         self.share_bytes.map_or(Ok(()), |bytes| write!(f, " share {bytes}"))?;
+        self.keep_dropped_ms.map_or(Ok(()), |ms| write!(f, " keep-dropped {ms} ms"))?;
+        f.write_str(if self.rejects_overflow { " reject-overflow" } else { "" })?;
         f.write_str(if self.resets_share { " no-share" } else { "" })
     }
 }
@@ -354,6 +365,8 @@ impl fmt::Display for Task {
                 to.map_or(Ok(()), |to| write!(f, " to q{to}"))
             }
             TaskAction::RemoveAt(id) => write!(f, "remove-at {id}"),
+            TaskAction::Restore(count) => write!(f, "restore {count}"),
+            TaskAction::DiscardDropped => f.write_str("discard-dropped"),
             TaskAction::Touch => f.write_str("touch"),
             TaskAction::Purge => f.write_str("purge"),
             TaskAction::Create(settings) => write!(f, "create{settings}"),

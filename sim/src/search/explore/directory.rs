@@ -1,4 +1,4 @@
-//! A corpus on disk: `WORLD/HASH.toml` for each scenario, `failures/` and `known-bugs/`.
+//! A corpus on disk: `WORLD/HASH.toml` for each scenario, and `failures/`.
 //!
 //! A file is named by its content and appears atomically, so searches can share a directory, and copying merges two.
 
@@ -46,10 +46,6 @@ impl CorpusDirectory {
 
     pub(crate) fn keep_failure(&self, input: &Input) -> Result<PathBuf, String> {
         self.write("failures", input, "")
-    }
-
-    pub(crate) fn keep_known_bug(&self, input: &Input) -> Result<PathBuf, String> {
-        self.write("known-bugs", input, "")
     }
 
     fn write(&self, folder: &str, input: &Input, comment: &str) -> Result<PathBuf, String> {

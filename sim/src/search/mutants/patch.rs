@@ -90,6 +90,8 @@ impl Mutant {
             crate::scenario::compat::CONTRACT_SEEDS.start
         } else if self.seen_by.starts_with("the rules of schedules") {
             crate::scenario::compat::SCHEDULE_SEEDS.start
+        } else if self.seen_by.starts_with("corruption scenarios") {
+            crate::scenario::corruption::CORRUPTION_SEEDS.start
         } else {
             0
         }

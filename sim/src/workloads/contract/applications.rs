@@ -38,6 +38,10 @@ pub(super) fn run<'a>(workload: WorkloadKind, user: &'a User<'_>, batch: u32) ->
     }
 }
 
+pub(super) fn restore(max: usize) -> Action {
+    Action::RestoreDropped { filter: Box::default(), places: vec![0; max] }
+}
+
 fn event(user: &User<'_>, topic: Name) -> Item {
     Item {
         subject: Some(user.pick(SUBJECTS)),
@@ -260,6 +264,7 @@ async fn time_limits(user: &User<'_>) {
         ])
         .await;
         user.drain(&["quotes", "billing"], is_over).await;
+        user.list_dropped("quotes").await;
     };
     let monitor = async {
         while user.is_producing() {
@@ -314,6 +319,10 @@ async fn housekeeping(user: &User<'_>) {
             _ => drop(on_topic(TopicAction::Update(Box::default())).await),
         }
         user.pause(500).await;
+    }
+    if user.uses_level_10 {
+        user.act("inbox", restore(1)).await;
+        user.act("reader", Action::DiscardDropped(Box::default())).await;
     }
     // The reader's copies share their bodies with all that is removed here.
     on_topic(TopicAction::Unsubscribe { id: scratch, target: Target::Queue("scratch".into()) })

@@ -4,8 +4,8 @@ use super::tick_checker::Entry;
 use crate::history::request;
 use crate::trace::format;
 use engine::queue::{
-    self, Action, Inquiry, LeaseRef, Message, QueueFlow, QueueInfo, RemovalCause, Target,
-    TopicAction, TopicInquiry, TopicOperation, Transaction,
+    self, Action, DroppedFilter, DroppedStatus, Inquiry, LeaseRef, Message, QueueFlow, QueueInfo,
+    RemovalCause, Target, TopicAction, TopicInquiry, TopicOperation, Transaction,
 };
 use std::fmt;
 use std::pin::Pin;
@@ -29,6 +29,10 @@ pub(crate) enum Request {
     Commit(Transaction),
     Count(&'static str),
     Flow(&'static str),
+    /// A page of a queue's dropped messages.
+    Dropped(&'static str, DroppedFilter),
+    /// How many dropped messages the cluster has discarded by itself.
+    Discards,
     /// The ticks and markers in a queue.
     Entries(&'static str),
     /// How many ticks a schedule has sent or skipped.
@@ -53,6 +57,8 @@ pub(crate) enum Answer {
     Done(u64),
     /// Items with their leases.
     Received(Vec<(u64, LeaseRef)>),
+    /// Items with their padding, and the filter for the next page.
+    Dropped(Vec<(u64, u64)>, Option<DroppedFilter>),
     /// With their timestamps.
     Entries(Vec<(Entry, u64)>),
     Counts {
@@ -85,6 +91,10 @@ impl Request {
             Self::Queue(name, action) => Operation(queue::Operation::new(name, action)),
             Self::Topic(name, action) => Topic(TopicOperation::new(name, action)),
             Self::Commit(transaction) => Transaction(transaction),
+            Self::Dropped(name, filter) => {
+                Read(Inquiry::Dropped { queue: name.into(), filter: filter.into(), max: 100 })
+            }
+            Self::Discards => Read(Inquiry::DroppedStatus),
             Self::Count(name) => Read(Inquiry::Describe { queue: name.into() }),
             Self::Flow(name) => Read(Inquiry::Flow(Target::Queue(name.into()))),
             Self::Replaying(name) => {
@@ -129,6 +139,9 @@ impl fmt::Display for Answer {
             Self::Received(all) => {
                 write!(f, "received items {:?}", Vec::from_iter(all.iter().map(|it| it.0)))
             }
+            Self::Dropped(all, _) => {
+                write!(f, "dropped items {:?}", Vec::from_iter(all.iter().map(|it| it.0)))
+            }
             Self::Entries(all) => write!(f, "{} messages", all.len()),
             Self::Counts { held, delayed, .. } => {
                 write!(f, "{held} messages, {delayed} of them delayed")
@@ -147,6 +160,18 @@ impl fmt::Display for Answer {
 impl Answer {
     pub(crate) fn done_if(is_done: bool) -> Self {
         if is_done { Self::Done(0) } else { Self::Refused }
+    }
+
+    pub(crate) fn of_dropped(
+        all: impl IntoIterator<Item = Message>,
+        rest: Option<DroppedFilter>,
+    ) -> Self {
+        let padding = |it: &Message| (it.body.len() - it.body.trim_ascii_end().len()) as u64;
+        Self::Dropped(all.into_iter().map(|it| (item_of(&it), padding(&it))).collect(), rest)
+    }
+
+    pub(crate) fn of_discards(it: &DroppedStatus) -> Self {
+        Self::Done(it.totals.expired + it.totals.evicted)
     }
 
     pub(crate) fn of_info(it: &QueueInfo) -> Self {

@@ -9,14 +9,9 @@ mod queue;
 #[cfg(test)]
 mod tests;
 
-use facts::{Conditions, End, Event, Fact, Name};
+use facts::{Conditions, Event, Fact, Name};
 use queue::{Delivery, Queue, Send};
 use std::collections::BTreeMap;
-
-/// The findings that today's code is expected to produce; see docs/internals/testing.md. Each has a scenario in
-/// tests/tests/known_bugs.
-pub const KNOWN_BUGS: [&str; 6] =
-    ["blocked", "deleted", "evicted", "oversized", "undeliverable", "unsent"];
 
 /// The name with which a finding begins.
 pub(crate) fn name_of(finding: &str) -> Option<&str> {
@@ -24,7 +19,7 @@ pub(crate) fn name_of(finding: &str) -> Option<&str> {
     name.bytes().all(|it| it.is_ascii_lowercase()).then_some(name)
 }
 
-/// Returns the number of messages that were owed and acknowledged, or else a finding: a known bug only if there is no other.
+/// Returns the number of messages that were owed and acknowledged, or else a finding.
 pub(super) fn check(history: &[Event], conditions: Conditions<'_>) -> Result<u64, String> {
     let (mut served, mut fed_by) = (BTreeMap::new(), BTreeMap::new());
     for event in history {
@@ -41,7 +36,10 @@ pub(super) fn check(history: &[Event], conditions: Conditions<'_>) -> Result<u64
             queues.entry(name).or_insert_with(|| Queue { name, conditions, ..Queue::default() });
         match *fact {
             Fact::Sent { message, is_confirmed, repeats } => {
-                sends.insert(message.number, Send { message, span, is_confirmed, repeats });
+                sends.insert(
+                    message.number,
+                    Send { message, span, is_confirmed, repeats, is_shared: false },
+                );
             }
             Fact::Broken(ref what) => return Err(format!("{what}, in `{from}`")),
             Fact::Handled { item, lease_ms, settled_ms, ended_ms, end } => {
@@ -57,6 +55,9 @@ pub(super) fn check(history: &[Event], conditions: Conditions<'_>) -> Result<u64
             _ => queue.facts.push((from, span, fact)),
         }
     }
+    for send in sends.values_mut().filter(|it| it.message.ttl_ms.is_some()) {
+        send.is_shared = queues.values().filter(|it| it.arrival(*send).copies_max > 0).count() > 1;
+    }
     let (mut findings, mut owed) = (Vec::new(), 0);
     for (&name, queue) in &queues {
         let source = std::iter::successors(Some(name), |it| fed_by.get(it).copied()).last();
@@ -64,8 +65,7 @@ pub(super) fn check(history: &[Event], conditions: Conditions<'_>) -> Result<u64
         findings.extend(found.into_iter().map(|what| format!("{what}, in `{name}`")));
         owed += count;
     }
-    let is_known = |finding: &String| name_of(finding).is_some_and(|it| KNOWN_BUGS.contains(&it));
-    findings.into_iter().min_by_key(is_known).map_or(Ok(owed), Err)
+    findings.into_iter().next().map_or(Ok(owed), Err)
 }
 
 /// Judges a queue whose messages were sent to `source`: itself, or the first stage of its pipeline.
@@ -81,8 +81,7 @@ fn judge(queue: &Queue<'_>, source: &Queue<'_>, sends: &BTreeMap<u64, Send>) -> 
     let mut owed = 0;
     for arrival in &arrivals {
         let Send { message, span, .. } = arrival.send;
-        let is_acknowledged = (queue.deliveries_of(&message).iter())
-            .any(|it| matches!(it.end, End::Acknowledged | End::PerhapsAcknowledged));
+        let is_acknowledged = queue.is_acknowledged(&message);
         owed += u64::from(is_acknowledged && arrival.is_certain);
         let loss = (!is_acknowledged && queue.is_owed(arrival, &arrivals))
             .then(|| queue.describe_loss(&message, &arrivals));
@@ -92,6 +91,7 @@ fn judge(queue: &Queue<'_>, source: &Queue<'_>, sends: &BTreeMap<u64, Send>) -> 
     let results = [
         if queue.name == source.name { queue.check_order(&arrivals) } else { Ok(()) },
         queue.check_dead_letters(&arrivals),
+        queue.check_dropped(&arrivals),
         queue.check_progress(&arrivals),
         if queue.may_be_abandoned(queue.name) { Ok(()) } else { queue.check_ticks() },
     ];

@@ -4,12 +4,12 @@
 //! Each run uses its own subset of the features (swarm testing), so that a limit which explains a loss does not hide
 //! what the others do.
 
-use super::applications::{ALL, EUROPE, PAID, SUBJECTS};
+use super::applications::{ALL, EUROPE, PAID, SUBJECTS, restore};
 use super::broker::{Answer, Request, Task};
 use super::checker::facts::{End, Fact, Item, Name, Span};
 use super::user::{Delivery, User, join_all, limits_of};
 use engine::queue::{
-    Action, Backoff, QueueSettings, ScheduleAction, ScheduleSettings, SeekTo, Settlement,
+    Action, Backoff, Overflow, QueueSettings, ScheduleAction, ScheduleSettings, SeekTo, Settlement,
 };
 use std::cell::Cell;
 
@@ -59,6 +59,9 @@ enum Feature {
     Purges,
     Replays,
     Redrives,
+    // Since level 10.
+    Restores,
+    Rejection,
 }
 
 /// A main queue, and what belongs to it.
@@ -105,11 +108,17 @@ pub(super) async fn run(user: &User<'_>) {
         tasks.extend(service.redrives.map(|it| Box::pin(graph.redrive(it)) as Task<'_>));
     }
     join_all(tasks).await;
+    for it in &graph.services {
+        for queue in it.consumed.iter().chain(&it.redrives).chain([&it.queue]) {
+            user.list_dropped(queue).await;
+        }
+    }
 }
 
 impl Graph<'_> {
     fn has(&self, feature: Feature) -> bool {
         self.features >> feature as u32 & 1 == 1
+            && (self.user.uses_level_10 || (feature as u32) < Feature::Restores as u32)
     }
 
     /// Whether to use a feature this time.
@@ -142,6 +151,9 @@ impl Graph<'_> {
         settings.backoff = self.draw(Feature::Backoff, &[Backoff::new(100, 1_000)]);
         settings.copy_delay_millis = self.draw(Feature::CopyDelay, &[500, 2_000]).unwrap_or(0);
         settings.grouped = self.uses(Feature::Groups, 2);
+        if self.uses(Feature::Rejection, 2) {
+            settings.overflow = Overflow::Reject;
+        }
 
         let mut consumed = Vec::from_iter(settings.expired_to.as_ref().map(|_| expired));
         consumed.extend(settings.retention.dead_letter.as_ref().map(|_| dead));
@@ -304,6 +316,10 @@ impl Graph<'_> {
             }
             if settings != before {
                 self.update(queue, &settings).await;
+            }
+            if self.has(Feature::Restores) {
+                user.declare(queue, Fact::Restores);
+                user.act(queue, restore(user.pick(&[2, 100]))).await;
             }
             if self.uses(Feature::Purges, 6) {
                 user.record(

@@ -14,7 +14,6 @@ pub(crate) mod schedules;
 mod tick_checker;
 mod user;
 
-pub use checker::KNOWN_BUGS;
 pub use checker::facts::Span;
 
 use crate::scenario::{Scenario, WorkloadKind};
@@ -42,6 +41,8 @@ pub struct Workload {
     pub batch: u32,
     /// Whether the applications use rejections and delivery dates.
     pub uses_level_9: bool,
+    /// Whether they list and restore dropped messages, and let size limits reject.
+    pub uses_level_10: bool,
     /// Whether the cluster's clocks may be wrong, so that dates mean nothing.
     pub has_wrong_clocks: bool,
     /// How long consumers lease a message, in milliseconds.
@@ -66,6 +67,7 @@ impl Workload {
                 .map_or(u64::MAX, |it| it.span_ms.start + BUSY_MS),
             batch: 20,
             uses_level_9: true,
+            uses_level_10: true,
             has_wrong_clocks: scenario.has_clock_faults(),
             lease_ms: scenario.workload.request_timeout_ms.max(1_000) * 3 / 2,
         }

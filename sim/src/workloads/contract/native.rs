@@ -69,6 +69,11 @@ impl Native {
             }
             Request::Count(name) => Answer::of_info(&client.queue(name).describe().await?.info),
             Request::Flow(name) => Answer::of_flow(&client.queue(name).flow().await?),
+            Request::Dropped(name, filter) => {
+                let (page, messages) = client.queue(name).dropped_page(filter, 100).await?;
+                Answer::of_dropped(messages, page.rest)
+            }
+            Request::Discards => Answer::of_discards(&client.dropped_status().await?),
             Request::Entries(name) => {
                 let all = client.queue(name).browse(None, 4_096).await?;
                 Answer::Entries(
@@ -128,6 +133,10 @@ async fn on_queue(queue: Queue, action: Action) -> Result<Answer, QueueError> {
             (it, ScheduleAction::Resume) => it.resume().await.map(done),
             (it, _) => it.delete().await.map(done),
         },
+        Action::RestoreDropped { filter, places } => {
+            queue.restore_dropped_step(*filter, places.len() as u32).await.map(done)
+        }
+        Action::DiscardDropped(filter) => queue.discard_dropped_step(*filter).await.map(done),
         Action::Purge => queue.purge().await.map(done),
         Action::Delete => queue.delete().await.map(done),
         Action::StartRedrive { to, per_second } => {

@@ -7,8 +7,9 @@ use crate::support::streams::Stream;
 use engine::hlc::Hlc;
 use engine::ids::MessageId;
 use engine::queue::{
-    Action, LeaseRef, Message, Put, QueueSettings, ReceiveMode, SUBJECT_HEADER, SeekTo,
-    SendOptions, Settlement, SubscriptionSettings, TopicAction, TopicSettings, Transaction,
+    Action, DroppedFilter, LeaseRef, Message, Overflow, Put, QueueSettings, ReceiveMode,
+    SUBJECT_HEADER, SeekTo, SendOptions, Settlement, SubscriptionSettings, TopicAction,
+    TopicSettings, Transaction,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -30,6 +31,7 @@ pub(super) struct User<'a> {
     until_ms: u64,
     quiet_from_ms: u64,
     pub(super) uses_level_9: bool,
+    pub(super) uses_level_10: bool,
     pub(super) lease_ms: u64,
 }
 
@@ -100,11 +102,12 @@ pub(super) fn put(item: Item, id: u64) -> Put {
 }
 
 pub(super) fn limits_of(it: &QueueSettings) -> Limits {
+    let evicts = |_: &u64| it.overflow != Overflow::Reject;
     Limits {
         max_deliveries: it.retention.max_deliveries,
         max_age_ms: it.retention.max_age_millis,
-        max_messages: it.retention.max_messages,
-        max_bytes: it.retention.max_bytes,
+        max_messages: it.retention.max_messages.filter(evicts),
+        max_bytes: it.retention.max_bytes.filter(evicts),
         abandon_after_ms: it.abandon_after_millis,
         copy_delay_ms: it.copy_delay_millis,
         has_dead_letter_queue: it.retention.dead_letter.is_some(),
@@ -118,7 +121,14 @@ impl<'a> User<'a> {
         broker: &'a dyn Broker,
         history: &'a RefCell<Vec<Event>>,
         &Workload {
-            seed, until_ms, quiet_from_ms, uses_level_9, has_wrong_clocks, lease_ms, ..
+            seed,
+            until_ms,
+            quiet_from_ms,
+            uses_level_10,
+            uses_level_9,
+            has_wrong_clocks,
+            lease_ms,
+            ..
         }: &Workload,
     ) -> Self {
         Self {
@@ -130,6 +140,7 @@ impl<'a> User<'a> {
             uses_dates: uses_level_9 && !has_wrong_clocks,
             until_ms,
             quiet_from_ms,
+            uses_level_10,
             uses_level_9,
             lease_ms,
         }
@@ -390,6 +401,24 @@ impl<'a> User<'a> {
             self.record(queue, span, Fact::Balanced { entered, held, removed, evicted });
         }
         (entered, held)
+    }
+
+    /// Records what a queue keeps as dropped, and then how many dropped messages the cluster has discarded.
+    pub(super) async fn list_dropped(&self, queue: Name) {
+        let mut rest = self.uses_level_10.then(DroppedFilter::default);
+        while let Some(filter) = rest
+            && let Answer::Dropped(all, next) =
+                self.call(Request::Dropped(queue, filter)).await.answer
+        {
+            all.into_iter()
+                .for_each(|(item, padding)| self.declare(queue, Fact::Kept { item, padding }));
+            rest = next;
+        }
+        if self.uses_level_10
+            && let Answer::Done(discards) = self.call(Request::Discards).await.answer
+        {
+            self.declare(queue, Fact::Listed { discards });
+        }
     }
 
     /// Waits until the queues are all empty at one moment, and then ends their consumers.

@@ -18,6 +18,8 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ("Details", "checkers/oracle/queues/audit.rs", "Inquiry::Details"),
     ("Flow", "checkers/oracle/queues/audit.rs", "Inquiry::Flow"),
     ("Routing", "checkers/oracle/queues/audit.rs", "Inquiry::Routing"),
+    ("Dropped", "checkers/oracle/queues/dropped.rs", "Inquiry::Dropped "),
+    ("DroppedStatus", "checkers/oracle/queues/dropped.rs", "Inquiry::DroppedStatus"),
     ("Losses", "worlds/madsim/gateway/tour/library.rs", ".losses()"),
     ("Definitions", "workloads/contract/native.rs", "definitions::"),
     ("Schedule", "workloads/contract/schedules.rs", "Action::Schedule"),

@@ -15,7 +15,7 @@ use crate::support::streams::Stream;
 use engine::ids::{LogIndex, Position};
 use engine::limits::bounds::STATE_BYTES_MAX;
 use engine::queue::{
-    Action, Backoff, CallId, CallOptions, Inquiry, LeaseRef, Message, Operation, Outcome,
+    Action, Backoff, CallId, CallOptions, Inquiry, LeaseRef, Message, Operation, Outcome, Overflow,
     QueueSettings, ReceiveMode, SendOptions, Settlement,
 };
 use engine::usage::weight;
@@ -57,7 +57,29 @@ impl Generator {
             self.add_failure_features(&mut task.verb);
         }
         self.add_quota(&mut task.verb);
+        if Stream::new(self.feature_seed, "dropped").one_in(3) {
+            self.add_dropped_features(&mut task.verb);
+        }
         RequestSpec::Queue(task)
+    }
+
+    /// Restores and discards dropped messages, shortens their retention, and lets size limits reject.
+    fn add_dropped_features(&self, verb: &mut TaskAction) {
+        let stream = &mut Stream::decision(self.seed, "dropped", [self.client, self.operations]);
+        match verb {
+            TaskAction::Create(it) | TaskAction::Update(it) => {
+                it.keep_dropped_ms = stream.one_in(3).then(|| stream.pick(&[0, 30, 1_000, 60_000]));
+                it.rejects_overflow = stream.one_in(8);
+            }
+            TaskAction::Describe | TaskAction::Cancel if !stream.one_in(3) => {
+                *verb = if stream.one_in(6) {
+                    TaskAction::DiscardDropped
+                } else {
+                    TaskAction::Restore(stream.pick(&[1, 3, 50]))
+                }
+            }
+            _ => {}
+        }
     }
 
     /// Adds back-offs and reasons, and redrives single messages.
@@ -249,6 +271,10 @@ impl Generator {
             TaskAction::RemoveAt(id) => {
                 Action::RemoveAt { id: id.minted(), position: self.position_of(id) }
             }
+            TaskAction::Restore(count) => {
+                Action::RestoreDropped { filter: Box::default(), places: vec![0; count] }
+            }
+            TaskAction::DiscardDropped => Action::DiscardDropped(Box::default()),
             TaskAction::Touch => Action::Touch,
             TaskAction::Purge => Action::Purge,
             TaskAction::Create(settings) => Action::Create(self.queue_settings(settings)),
@@ -319,6 +345,9 @@ impl Generator {
             .unwrap_or_default();
         it.tags.insert("by".to_owned(), self.client.to_string());
         it.share_bytes = settings.share_bytes;
+        it.keep_dropped_millis = settings.keep_dropped_ms;
+        it.overflow =
+            if settings.rejects_overflow { Overflow::Reject } else { Overflow::DropOldest };
         Box::new(it)
     }
 

@@ -71,6 +71,12 @@ async fn run_action(
             queue.redrive_at(id, position, to.as_deref()).await.map(found)
         }
         Action::RemoveAt { id, position } => queue.remove_at(id, position).await.map(found),
+        Action::RestoreDropped { filter, places } => Ok(Outcome::DroppedProgress(
+            queue.restore_dropped_step(*filter, places.len() as u32).await?.into(),
+        )),
+        Action::DiscardDropped(filter) => {
+            Ok(Outcome::DroppedProgress(queue.discard_dropped_step(*filter).await?.into()))
+        }
         Action::Purge => queue.purge_as_operation().await.map(Outcome::Removed),
         Action::Create(settings) => queue.create(*settings).await.map(|()| Outcome::Done),
         Action::Update(settings) => queue.set(*settings).await.map(|()| Outcome::Done),

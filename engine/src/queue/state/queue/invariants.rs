@@ -64,8 +64,9 @@ impl Queue {
         assert!(counts == [self.available, self.leased, self.delayed], "counts_agree");
         assert!(bytes == self.bytes, "counts_agree");
         let mut scheduled = super::Volume::default();
-        let all = self.messages_after(messages, None).map(|it| &messages[it]);
-        all.filter(|it| super::is_scheduled(it)).for_each(|it| scheduled.add(it.len));
+        let all = self.messages_after(messages, None);
+        all.filter(|it| messages.is_scheduled(*it, &messages[*it]))
+            .for_each(|it| scheduled.add(messages[it].len));
         assert!(scheduled == self.scheduled, "counts_agree");
         let sizes = self.messages_after(messages, None).map(|it| u64::from(messages[it].len));
         assert!(sizes.sum::<u64>() == self.held_bytes, "counts_agree");

@@ -4,7 +4,7 @@
 //! *tolerated* excess instead, which shrinks again as the queue drains. Next: `verbs::retention`, `verbs::admit`.
 
 use super::Queue;
-use crate::queue::store::message::{MessageState, QueuedMessage};
+
 use crate::usage::{Pool, PoolUse};
 use bincode::{Decode, Encode};
 
@@ -24,12 +24,6 @@ impl Volume {
         (self.count, self.bytes) =
             (self.count.saturating_sub(1), self.bytes.saturating_sub(len.into()));
     }
-}
-
-/// Whether a message waits for its first delivery to become due.
-#[inline]
-pub(super) fn is_scheduled(message: &QueuedMessage) -> bool {
-    message.state() == MessageState::Delayed && message.is_never_delivered()
 }
 
 impl Queue {
@@ -72,21 +66,17 @@ impl Queue {
             && !self.meta.rejects_overflow()
     }
 
-    /// The messages that no consumer can remove before their date. Under a copy delay all messages begin as delayed,
-    /// so there they are an ordinary backlog.
-    pub(crate) fn undrainable(&self) -> Volume {
-        if self.meta.copy_delay_millis() == 0 { self.scheduled } else { Volume::default() }
+    /// Whether consumers can free no room: they hold nothing, and get nothing before some date or backoff.
+    pub(crate) fn is_stalled(&self) -> bool {
+        let ready = self.groups.as_ref().map_or(self.available, |it| it.ready_count());
+        ready + self.leased == 0
+            && (self.meta.copy_delay_millis() == 0 || self.delayed == self.scheduled.count)
     }
 
-    /// All other messages.
-    pub(crate) fn drainable(&self) -> Volume {
-        let Volume { count, bytes } = self.undrainable();
-        Volume { count: self.len() - count, bytes: self.held_bytes - bytes }
-    }
-
-    /// The size limit that the drainable messages have reached, if any.
+    /// The size limit that is reached even without the scheduled messages, if any.
     pub(crate) fn reached_size_limit(&self) -> Option<PoolUse> {
-        let Volume { count, bytes } = self.drainable();
+        let (count, bytes) =
+            (self.len() - self.scheduled.count, self.held_bytes - self.scheduled.bytes);
         let count =
             self.retention.max_messages.map(|max| PoolUse::new(Pool::QueueMessages, count, max));
         let bytes = self.retention.max_bytes.map(|max| PoolUse::new(Pool::QueueBytes, bytes, max));

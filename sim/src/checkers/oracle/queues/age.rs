@@ -1,7 +1,7 @@
 //! The ages of the reference model's messages, and which message a limit drops next.
 
 use super::QueueModel;
-use super::queue::{HoldState, MessageCounts, QueueNumber};
+use super::queue::{HoldState, QueueNumber};
 use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::queue::Retention;
@@ -11,10 +11,8 @@ impl QueueModel {
     /// key), the message's sort key).
     pub(super) fn next_drop_from(&self, queue: QueueNumber) -> Option<((Hlc, Position), Position)> {
         let queue = &self.queues[queue];
-        let Retention { max_age_millis, max_bytes, max_messages, .. } = queue.settings.retention;
-        let MessageCounts { available, bytes, .. } = queue.counts;
-        let is_too_full = max_bytes.is_some_and(|max| bytes > max)
-            || max_messages.is_some_and(|max| available > max);
+        let Retention { max_age_millis, .. } = queue.settings.retention;
+        let is_too_full = queue.must_evict();
         let mut available = queue.messages.iter().filter(|(_, it)| it.holder == HoldState::Nobody);
         let first = *available.next().filter(|_| is_too_full || max_age_millis.is_some())?.0;
         let birth = |place: Position| {

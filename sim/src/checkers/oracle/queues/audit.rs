@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 type Ask<'a> = &'a dyn Fn(Inquiry) -> Option<Outcome>;
 
-fn compare<T: PartialEq + Debug>(
+pub(super) fn compare<T: PartialEq + Debug>(
     what: &str,
     name: &str,
     expected: T,
@@ -42,7 +42,7 @@ impl QueueModel {
             };
             compare("isolation", name, topic.isolates_subscribers, found.isolates_subscribers)?;
         }
-        Ok(())
+        self.audit_dropped(ask)
     }
 
     fn audit_messages(&self, queue: &Queue, ask: Ask<'_>) -> Result<(), String> {

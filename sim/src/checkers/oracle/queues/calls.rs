@@ -73,6 +73,7 @@ impl QueueModel {
             Outcome::Settled(all) if !all.contains(&Settled::Done) => return,
             Outcome::Removed(count) => *count,
             Outcome::Redrive(redrive) => redrive.id,
+            Outcome::DroppedProgress(it) => it.count,
             Outcome::Subscribed { id, .. } => *id,
             _ => 0,
         };

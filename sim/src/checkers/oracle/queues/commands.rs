@@ -107,7 +107,7 @@ impl QueueModel {
                     self.find_or_create(dead_letter);
                 }
                 let queue = self.find_or_create(queue);
-                self.queues[queue].settings.retention = retention.clone();
+                self.queues[queue].set_retention(retention);
                 self.note_settings_changed(queue);
                 Reply::Configured
             }
@@ -179,6 +179,9 @@ impl QueueModel {
             let until = self.now.after_millis(options.delay_millis);
             self.set_holder(at, receipt.position, HoldState::Delay { until });
         }
+        if room.is_none() {
+            self.note_new_message(queue, receipt.position);
+        }
         Sent { receipt, duplicate: false }
     }
 
@@ -220,8 +223,10 @@ impl QueueModel {
             known.is_waiting && (known.queue == queue || Some(&known.queue) == room)
         });
         let it = &self.queues[queue];
-        let copies = it.messages.values().filter(|it| it.origin.is_some());
-        let copy = copies.take(it.counts.copies as usize).find(|it| it.name.0 == *id);
+        let copies = it.messages.values().filter(|it| it.origin.is_some() || it.is_restored);
+        let copy = copies
+            .take((it.counts.copies + it.counts.restored) as usize)
+            .find(|it| it.name.0 == *id);
         let sent = here.map(|known| (known.queue, known.receipt.position));
         let all = sent.chain(copy.map(|copy| (queue, copy.receipt.position)));
         all.min_by_key(|(_, position)| self.sort_key(*position))
@@ -278,6 +283,12 @@ impl QueueModel {
 
     /// Empties a queue and its reorder buffer, and forgets its deduplication keys. Returns the number of messages.
     pub(super) fn purge(&mut self, name: &str) -> u64 {
+        self.dropped.purge(name, self.index);
+        self.purge_live(name)
+    }
+
+    /// Like [`purge`](Self::purge), but leaves the dropped messages.
+    pub(super) fn purge_live(&mut self, name: &str) -> u64 {
         let Some(queue) = self.numbers.get(name).copied() else { return 0 };
         self.queues[queue].keys.clear();
         self.queues[queue].key_scope = 0;

@@ -6,7 +6,7 @@ use super::queue::{QueueNumber, QueuedMessage};
 use crate::checkers::coverage::probes::EXPIRED_AT_DEADLINE;
 use engine::hlc::Hlc;
 use engine::ids::Position;
-use engine::queue::{FailureCause, RemovalCause};
+use engine::queue::{DropCause, FailureCause};
 
 /// Why a message is due.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -107,11 +107,13 @@ impl QueueModel {
                 match (to, cause) {
                     (Some(to), _) => self.dead_letter(queue, position, &to, FailureCause::Expired),
                     (None, Cause::Size) => {
-                        self.drop_message(queue, position, RemovalCause::SizeLimit)
+                        self.drop_message(queue, position, DropCause::SizeLimit, None)
                     }
-                    (None, Cause::Age) => self.drop_message(queue, position, RemovalCause::MaxAge),
+                    (None, Cause::Age) => {
+                        self.drop_message(queue, position, DropCause::MaxAge, None)
+                    }
                     (None, Cause::TimeToLive) => {
-                        self.drop_message(queue, position, RemovalCause::TimeToLive)
+                        self.drop_message(queue, position, DropCause::TimeToLive, None)
                     }
                 }
             }

@@ -57,7 +57,7 @@ impl QueueModel {
             }
             _ => {
                 self.set_holder(queue, position, HoldState::Nobody);
-                self.queues[queue].returned += 1;
+                self.note_return(queue, position);
             }
         }
     }

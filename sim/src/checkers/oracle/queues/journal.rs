@@ -40,6 +40,8 @@ pub(crate) struct RemovedMessage {
     /// The number and the size of the available messages.
     pub(crate) available: u64,
     pub(crate) bytes: u64,
+    /// Whether it is larger than the byte limit.
+    pub(crate) is_oversized: bool,
     /// How often this queue has delivered the message.
     pub(crate) deliveries: u32,
     /// Whether `queue` names a topic, which retained the message.
@@ -110,6 +112,11 @@ impl QueueModel {
                 is_grouped: queue.settings.grouped,
                 available,
                 bytes,
+                is_oversized: queue
+                    .settings
+                    .retention
+                    .max_bytes
+                    .is_some_and(|max| max < message.len.into()),
                 deliveries: message.counted_deliveries(),
                 is_retained: queue.is_topic,
                 expires: message.ttl.map(|(_, millis)| message.receipt.stamp.after_millis(millis)),

@@ -6,8 +6,8 @@ use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::limits::bounds::{ENDINGS_PER_ENTRY_MAX, MOVES_PER_ENTRY_MAX, REDRIVES_MAX};
 use engine::queue::{
-    Outcome, QueueSettings, Redrive, RedriveSkippedMessages, RedriveState, Refusal, Retention,
-    Target,
+    DropCause, Outcome, QueueSettings, Redrive, RedriveSkippedMessages, RedriveState, Refusal,
+    Retention, Target,
 };
 
 /// The minimum delay before an unused queue that still has messages is checked for expiry again.
@@ -44,6 +44,8 @@ impl QueueModel {
         {
             self.queues[queue].resumed = (self.now, self.place_next);
         }
+        self.dropped.set_retention(&self.queues[queue].name, settings.keep_dropped_millis);
+        self.queues[queue].set_retention(&settings.retention);
         self.queues[queue].settings = settings.clone();
         self.register_timer(queue);
         self.note_settings_changed(queue);
@@ -88,7 +90,11 @@ impl QueueModel {
                 || (other.settings.retention.dead_letter.as_ref() == name && !is_its_room)
                 || (other.redrive_at.is_some() && other.redrives[0].to.as_ref() == name)
                 || (self.has_contract() && other.settings.expired_to.as_ref() == name)
-                || other.messages.values().any(|it| it.sent_to == queue || it.source == queue)
+                || if Some(&other.name) == name && !other.is_topic {
+                    self.keeps_dropped() && other.redrive_at.is_some()
+                } else {
+                    other.messages.values().any(|it| it.sent_to == queue || it.source == queue)
+                }
         };
         let is_fallback =
             self.topics.subscriptions.values().any(|it| it.settings.fallback.as_ref() == name);
@@ -107,7 +113,7 @@ impl QueueModel {
         let (name, mut count) = (self.queues[queue].name.clone(), 0);
         let subscriptions = self.unsubscribe_sources(&Target::Queue(name.clone()));
         for name in [format!("{REORDER_PREFIX}{name}"), name] {
-            count += self.purge(&name);
+            count += self.purge_live(&name);
             if let Some(number) = self.numbers.remove(&name) {
                 self.queues[number] = Queue::with_name(&name);
                 self.note_deletion(&name);
@@ -153,6 +159,7 @@ impl QueueModel {
     }
 
     pub(super) fn delete_abandoned_queues(&mut self) {
+        let mut budget = MOVES_PER_ENTRY_MAX.get();
         let mut spent = 0;
         while spent < ENDINGS_PER_ENTRY_MAX.get() {
             let timers = self.timed.iter().filter_map(|number| {
@@ -168,8 +175,27 @@ impl QueueModel {
             let earliest = end.max(self.leaps.grace_end(millis));
             if self.now < earliest {
                 it.abandon_at = Some(earliest);
-            } else if it.settings.paused || it.counts.leased > 0 {
-                it.abandon_at = Some(self.now.after_millis(millis.max(EXPIRY_RECHECK_MILLIS_MIN)));
+                continue;
+            }
+            let (is_busy, has_scheduled) =
+                (it.settings.paused || it.counts.leased > 0, it.counts.scheduled.0 > 0);
+            let is_in_use = is_busy || self.keeps_dropped() && self.is_exempt_from_expiry(queue);
+            while self.keeps_dropped()
+                && !is_in_use
+                && let Some(next) = self.queues[queue]
+                    .messages
+                    .values()
+                    .find(|it| !has_scheduled || it.holder.held_until().is_none())
+            {
+                if budget == 0 {
+                    return;
+                }
+                budget -= 1;
+                self.drop_message(queue, next.receipt.position, DropCause::IdleQueue, None);
+            }
+            if is_in_use || self.keeps_dropped() && !self.is_empty(queue) {
+                self.queues[queue].abandon_at =
+                    Some(self.now.after_millis(millis.max(EXPIRY_RECHECK_MILLIS_MIN)));
             } else {
                 self.note_expiry(queue, end, millis);
                 spent += self.delete(queue).1;

@@ -47,6 +47,16 @@ fn needs_contract(action: &Action) -> bool {
         || matches!(action, Action::Settle(all) if all.iter().any(|it| it.1 == Settlement::Reject))
 }
 
+fn needs_level_10(Operation { action, options, .. }: &Operation) -> bool {
+    let set = if let Action::Create(it) | Action::Update(it) = action {
+        it.non_default_settings_mask()
+    } else {
+        0
+    };
+    (set | options.resets) >> 5 != 0
+        || matches!(action, Action::RestoreDropped { .. } | Action::DiscardDropped(_))
+}
+
 /// The outcome of an operation that has no effect.
 pub(super) struct Refused(pub(super) Outcome);
 
@@ -68,6 +78,7 @@ impl QueueModel {
         if !self.level_supports_operations()
             || !self.level_supports_idempotent_calls() && needs_idempotent_calls_level(operation)
             || !self.has_contract() && needs_contract(action)
+            || !self.keeps_dropped() && needs_level_10(operation)
         {
             return Reply::Invalid(Invalid::Undecodable);
         }
@@ -147,8 +158,15 @@ impl QueueModel {
                 self.remove(self.find_at(queue?, id, *position)?, *position, RemovalCause::Deleted);
                 Outcome::Done
             }
-            Action::Purge => Outcome::Removed(match queue.ok().zip(as_of) {
-                Some((queue, as_of)) => self.purge_as_of(queue, as_of),
+            Action::RestoreDropped { filter, places } => {
+                self.take_dropped(name, **filter, Some((queue?, places.len())))
+            }
+            Action::DiscardDropped(filter) => self.take_dropped(name, **filter, None),
+            Action::Purge => Outcome::Removed(match as_of {
+                Some(as_of) => {
+                    self.dropped.purge(name, as_of);
+                    queue.map_or(0, |queue| self.purge_as_of(queue, as_of))
+                }
                 None => self.purge(name),
             }),
             Action::Create(it) | Action::Update(it)
@@ -176,7 +194,11 @@ impl QueueModel {
                 kept.for_each(|(_, setting)| settings.set(setting));
                 self.update(queue?, &settings)?
             }
-            Action::Delete => Outcome::Removed(self.delete(queue?).0),
+            Action::Delete => {
+                let (count, _) = self.delete(queue?);
+                self.dropped.purge(name, self.index);
+                Outcome::Removed(count)
+            }
             Action::StartRedrive { to, per_second } => {
                 self.start_redrive(queue?, to.clone(), *per_second)?
             }
@@ -350,7 +372,7 @@ impl QueueModel {
                 message.lapsed = message.previous.take();
                 message.is_seen = message.lapsed.is_some();
                 self.set_holder(queue, position, HoldState::Nobody);
-                self.queues[queue].returned += 1;
+                self.note_return(queue, position);
             }
             other => panic!("the reference model does not know {other:?}"),
         }

@@ -188,6 +188,7 @@ impl QueueModel {
     /// number of available messages. Runs after each command and each advance of time.
     pub(super) fn cap_requeued_message_counts(&mut self) {
         self.queues.iter_mut().for_each(|it| it.returned = it.returned.min(it.counts.available));
+        self.queues.iter_mut().for_each(Queue::cap_tolerated);
     }
 
     fn key_count(&self, queue: QueueNumber) -> u64 {
@@ -234,8 +235,19 @@ impl QueueModel {
 
     fn removed_id_count(&self) -> u64 {
         let copies: u64 = self.queues.iter().map(|queue| queue.counts.copies).sum();
+        let with_restored = self
+            .queues
+            .iter()
+            .filter(|it| it.counts.restored > 0)
+            .flat_map(|it| it.messages.values());
+        let forgotten = with_restored.filter(|it| {
+            it.origin.is_none()
+                && self.ids.get(&it.name).is_none_or(|known| known.receipt != it.receipt)
+        });
         // The id of a published message counts for its window, whether or not a copy is left.
-        self.ids.len() as u64 - (self.message_count() - copies) - self.topics.ids_beyond_window
+        (self.ids.len() + forgotten.count()) as u64
+            - (self.message_count() - copies)
+            - self.topics.ids_beyond_window
     }
 
     fn state_usage(&self) -> PoolUse {
@@ -320,13 +332,24 @@ impl QueueModel {
     }
 
     pub(super) fn check_share(&self, queue: QueueNumber) -> Result<(), LimitReached> {
-        let Some(max) = self.queues[queue].settings.share_bytes else { return Ok(()) };
-        let own = self.queue_use(queue);
-        self.check(PoolUse::new(Pool::Share, own.bytes, max), || Some(own.clone()))
+        let it = &self.queues[queue];
+        let share = it
+            .settings
+            .share_bytes
+            .map(|max| PoolUse::new(Pool::Share, self.queue_use(queue).bytes, max));
+        let size = it.rejects().then(|| it.reached_size_limit()).flatten();
+        share
+            .into_iter()
+            .chain(size)
+            .try_for_each(|it| self.check(it, || Some(self.queue_use(queue))))
     }
 
     pub(super) fn is_state_full_without_sessions(&self) -> bool {
-        self.state_usage().used - self.pools.sessions_bytes >= self.pools.state_bytes_max
+        self.state_bytes_without_sessions() >= self.pools.state_bytes_max
+    }
+
+    pub(super) fn state_bytes_without_sessions(&self) -> u64 {
+        self.state_usage().used - self.pools.sessions_bytes
     }
 
     /// The bytes of state of the queues without their leases and delays, and those of ids, keys and calls.
@@ -416,7 +439,7 @@ impl QueueModel {
             return Ok(max);
         }
         let allowed = LEASES_PER_QUEUE_GUARANTEED
-            .saturating_sub(counts.leased + counts.delayed)
+            .saturating_sub(counts.leased + counts.delayed - self.undrainable(number).0)
             .max(*returned);
         self.queues[number].touch_as_receiver(self.now);
         if allowed == 0 {

@@ -80,6 +80,10 @@ pub(super) struct QueuedMessage {
     pub(super) pending_cause: Option<FailureCause>,
     /// Its time to live meanwhile.
     pub(super) pending_ttl: Option<(Hlc, u64)>,
+    /// Whether it was once dropped, and so does not hold its id.
+    pub(super) is_restored: bool,
+    /// Whether it came as a copy without a delay of its own.
+    pub(super) is_undated_copy: bool,
 }
 
 impl QueuedMessage {
@@ -114,6 +118,8 @@ impl QueuedMessage {
             is_backing_off: false,
             pending_cause: None,
             pending_ttl: None,
+            is_restored: false,
+            is_undated_copy: false,
         }
     }
 
@@ -160,6 +166,9 @@ pub(super) struct MessageCounts {
     /// How many of all these are copies, and how many have a priority.
     pub(super) copies: u64,
     pub(super) prioritised: u64,
+    pub(super) restored: u64,
+    /// The number and size of those that wait for their producer's delay.
+    pub(super) scheduled: (u64, u64),
     /// The bytes of state that copies, subjects, priorities, times to live and failures add.
     pub(super) extra_bytes: u64,
 }
@@ -171,6 +180,8 @@ pub(super) struct Queue {
     /// moved.
     pub(super) messages: BTreeMap<Position, QueuedMessage>,
     pub(super) counts: MessageCounts,
+    /// The number and size of stored messages by which the queue may exceed its size limits.
+    pub(super) tolerated: (u64, u64),
     pub(super) sent_total: u64,
     pub(super) dropped_total: u64,
     pub(super) dead_lettered_total: u64,
@@ -286,6 +297,14 @@ impl Queue {
             HoldState::Receiver { .. } => add(&mut counts.leased, 1),
             HoldState::Delay { .. } => add(&mut counts.delayed, 1),
         }
+        if matches!(message.holder, HoldState::Delay { .. })
+            && message.attempts == message.attempts_before
+            && !message.is_undated_copy
+        {
+            add(&mut counts.scheduled.0, 1);
+            add(&mut counts.scheduled.1, message.len.into());
+        }
+        add(&mut counts.restored, message.is_restored.into());
         add(&mut counts.copies, message.origin.is_some().into());
         add(&mut counts.prioritised, (message.priority > 0).into());
         add(&mut counts.extra_bytes, message.extra_bytes());

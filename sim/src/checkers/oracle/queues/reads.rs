@@ -112,11 +112,12 @@ impl QueueModel {
         }
     }
 
-    /// The lengths of the messages that are in a queue or have a copy in one, by the positions in their receipts.
+    /// The lengths of the messages that are queued or dropped, or have such a copy, by the positions in their receipts.
     #[must_use]
     pub fn live_bodies(&self) -> BTreeMap<Position, u32> {
         let all = self.queues.iter().flat_map(|queue| queue.messages.values());
-        all.map(|it| (it.origin.map_or(it.receipt.position, |origin| origin.position), it.len))
+        all.chain(self.dropped.messages())
+            .map(|it| (it.origin.map_or(it.receipt.position, |origin| origin.position), it.len))
             .collect()
     }
 

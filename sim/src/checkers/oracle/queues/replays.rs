@@ -80,7 +80,7 @@ impl QueueModel {
             && takes_subject(&it.settings, subject)
     }
 
-    fn has_room_for_replay(&self, queue: QueueNumber, len: u32) -> bool {
+    pub(super) fn has_room_for_replay(&self, queue: QueueNumber, len: u32) -> bool {
         (!self.is_state_full_without_sessions() || self.has_reserve_for(&[queue]))
             && self.has_room_for_backlog(queue, len)
     }
@@ -119,7 +119,9 @@ impl QueueModel {
     fn is_replay_ready(&self, it: &Subscription) -> bool {
         let has_room = |queue: QueueNumber| {
             let counts = self.queues[queue].counts;
-            counts.available + counts.delayed < REPLAY_BACKLOG_TARGET.get()
+            (self.is_stalled(queue)
+                || counts.available + counts.delayed - self.undrainable(queue).0
+                    < REPLAY_BACKLOG_TARGET.get())
                 && (self.has_contract() || self.check_share(queue).is_ok())
                 && self.has_room_for_replay(queue, self.topics.replays[&it.id].blocked_len)
         };
@@ -190,7 +192,13 @@ impl QueueModel {
         self.pairs.add(Transition::Replayed, self.queues[queue].traits_of(&copy));
         (copy.arrival, copy.arrived_in, copy.subject) = (self.now, self.index, String::new());
         let due = copy.due.take();
-        self.add_copy(QueuedMessage { owed_count: 0, ..copy }, id, (queue, place), due);
+        let position =
+            self.add_copy(QueuedMessage { owed_count: 0, ..copy }, id, (queue, place), due);
+        let copy = self.message_mut(queue, position);
+        if copy.holder.held_until().is_none() {
+            let len = copy.len;
+            self.tolerate(queue, len);
+        }
     }
 
     /// Call before a topic drops a retained message: the replays that have not come to it yet miss it, unless they

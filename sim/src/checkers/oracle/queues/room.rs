@@ -22,7 +22,10 @@ pub(super) struct Credit {
 impl QueueModel {
     pub(super) fn must_dead_letter_wait(&self, from: QueueNumber, to: Option<&str>) -> bool {
         let is_full = |to: &QueueNumber| {
-            !self.queues[*to].messages.is_empty() && self.check_share(*to).is_err()
+            !self.queues[*to].messages.is_empty()
+                && !self.is_stalled(*to)
+                && (self.check_share(*to).is_err()
+                    || self.keeps_dropped() && self.queues[*to].reached_size_limit().is_some())
         };
         self.has_contract()
             && !self.queues[from].is_room
@@ -48,29 +51,35 @@ impl QueueModel {
     pub(super) fn is_too_large(&self, queue: QueueNumber, len: u32) -> bool {
         self.has_contract()
             && self.queues[queue].settings.retention.max_bytes.is_some_and(|max| max < len.into())
+            && !self.queues[queue].rejects()
     }
 
     pub(super) fn has_room_for_backlog(&self, number: QueueNumber, len: u32) -> bool {
         let queue = &self.queues[number];
         let bytes =
             || queue.messages.values().map(|it| it.len).chain([len]).map(u64::from).sum::<u64>();
+        let ignored = self.undrainable(number);
         let leases = (queue.counts.available + 1) * weight::LEASE_OR_DELAY_BYTES;
         let is_full = queue
             .settings
             .retention
             .max_messages
-            .is_some_and(|max| queue.messages.len() as u64 >= max)
-            || queue.settings.retention.max_bytes.is_some_and(|max| bytes() > max)
+            .is_some_and(|max| queue.messages.len() as u64 - ignored.0 >= max)
+            || queue.settings.retention.max_bytes.is_some_and(|max| bytes() - ignored.1 > max)
             || queue.settings.share_bytes.is_some_and(|max| {
                 self.queue_use(number).bytes + BACKLOG_MESSAGE_BYTES + leases >= max
             });
-        !is_full || queue.messages.is_empty() || !self.has_contract()
+        !is_full || self.is_stalled(number) || queue.messages.is_empty() || !self.has_contract()
     }
 
     pub(super) fn has_reserve_for(&self, queues: &[QueueNumber]) -> bool {
         let max = self.pools.state_bytes_max;
         let is_short = |it: &QueueNumber| {
-            self.queues[*it].messages.is_empty() || self.queue_use(*it).bytes < max / 16
+            let (queue, ignored) = (&self.queues[*it], self.undrainable(*it).0);
+            queue.messages.len() as u64 == ignored
+                || self.queue_use(*it).bytes
+                    - ignored * (queue.message_weight() + weight::LEASE_OR_DELAY_BYTES)
+                    < max / 16
         };
         self.has_contract()
             && self.backlog_and_expiring_bytes().0 < max.saturating_mul(2)
@@ -86,11 +95,7 @@ impl QueueModel {
         if acknowledged.is_empty() {
             return Credit::default();
         }
-        let plain = |queue: QueueNumber| {
-            weight::MESSAGE_BYTES
-                + u64::from(self.queues[queue].settings.grouped)
-                    * weight::GROUPED_MESSAGE_EXTRA_BYTES
-        };
+        let plain = |queue: QueueNumber| self.queues[queue].message_weight();
         let (mut freed, mut added) = (BTreeMap::<_, u64>::new(), BTreeMap::<_, u64>::new());
         for &(queue, position) in acknowledged {
             *freed.entry(Some(queue)).or_default() +=

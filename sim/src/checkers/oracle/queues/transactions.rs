@@ -97,19 +97,53 @@ impl QueueModel {
         });
         let inputs =
             Vec::from_iter(removed.map(|(queue, held, _)| (self.numbers[queue], held.position)));
-        if let Some((ordinal, _)) =
-            (0..).zip(&it.put).find(|(_, put)| self.duplicates_one_of(put, &inputs))
-        {
-            return Err(Refused(Outcome::PutRefused {
-                ordinal,
-                refusal: Refusal::DuplicateOfInput,
-            }));
-        }
+        self.check_outputs(it, &routes, inputs.clone())?;
         self.admit_transaction(it, &routes, &inputs, work).inspect_err(|_| {
             inputs.iter().for_each(|(queue, position)| self.message_mut(*queue, *position).excuse())
         })?;
         self.topics.entry_work += work;
         Ok(routes)
+    }
+
+    /// Refuses an output that would be gone together with the `inputs`, or with a rejected message.
+    fn check_outputs(
+        &self,
+        it: &Transaction,
+        routes: &[Option<Route>],
+        mut inputs: Vec<(QueueNumber, Position)>,
+    ) -> Result<(), Refused> {
+        let rejected =
+            it.settle.iter().filter(|it| self.keeps_dropped() && it.2 == Settlement::Reject);
+        inputs.extend(rejected.map(|(queue, held, _)| (self.numbers[queue], held.position)));
+        let refuse = |at: Option<usize>, refusal| {
+            at.map_or(Ok(()), |at| {
+                Err(Refused(Outcome::PutRefused { ordinal: at as u32, refusal }))
+            })
+        };
+        refuse(
+            it.put.iter().position(|put| self.duplicates_one_of(put, &inputs)),
+            Refusal::DuplicateOfInput,
+        )?;
+        let too_large = it.put.iter().zip(routes).position(|(put, route)| {
+            let drops = |queue| self.is_too_large(queue, encoded_len(&put.message));
+            match route {
+                Some(route) => self.is_lost_everywhere(put, route, drops),
+                None => self.numbers.get(&put.message.to).copied().is_some_and(drops),
+            }
+        });
+        refuse(too_large.filter(|_| self.keeps_dropped() && !inputs.is_empty()), Refusal::NoRoom)
+    }
+
+    fn is_lost_everywhere(
+        &self,
+        put: &Put,
+        route: &Route,
+        drops: impl Fn(QueueNumber) -> bool,
+    ) -> bool {
+        self.keeps_dropped()
+            && !self.topics.by_name[&put.message.to].isolates_subscribers
+            && !route.copies.is_empty()
+            && route.copies.iter().all(|it| drops(it.1))
     }
 
     fn duplicates_one_of(&self, put: &Put, inputs: &[(QueueNumber, Position)]) -> bool {
@@ -170,7 +204,18 @@ impl QueueModel {
             return Err(Refusal::NeedsChoice);
         }
         self.check_deliverable(None, &put.options)?;
-        Ok(self.route(&put.message, &choice.chosen))
+        let route = self.route(&put.message, &choice.chosen);
+        let expires = |queue: QueueNumber| {
+            let it = &self.queues[queue].settings;
+            put.options.delay_millis == 0
+                && it.expired_to.is_none()
+                && put.options.ttl_millis.is_some_and(|ttl| ttl <= it.copy_delay_millis)
+        };
+        if self.is_lost_everywhere(put, &route, expires) {
+            Err(Refusal::ExpiresBeforeDue)
+        } else {
+            Ok(route)
+        }
     }
 
     /// The earlier publish that has the key or the id of this one, if any.
@@ -206,6 +251,7 @@ impl QueueModel {
             if self.defers_copies(subscription, queue) {
                 self.topics.replays.entry(subscription).or_default().owed.insert(receipt.position);
                 self.journal_change(receipt.position, |_| MessageChange::Owed { queue });
+                self.note_future_arrival(queue, original.len);
                 owed_by.push(
                     self.topics.by_name[&self.topics.subscriptions[&subscription].topic].queue,
                 );
@@ -213,7 +259,8 @@ impl QueueModel {
             }
             self.topics.count_copy(subscription, true);
             let (copy, place) = (original.clone(), receipt.position);
-            self.add_copy(copy, subscription, (queue, place), due);
+            let position = self.add_copy(copy, subscription, (queue, place), due);
+            self.note_new_message(queue, position);
         }
         route.missed.iter().for_each(|subscription| self.topics.count_copy(*subscription, false));
         for &queue in &route.retained {
@@ -235,7 +282,8 @@ impl QueueModel {
         subscription: u64,
         (queue, place): (QueueNumber, Position),
         due: Option<Hlc>,
-    ) {
+    ) -> Position {
+        copy.is_undated_copy = self.keeps_dropped() && due.is_none();
         let published = copy.receipt.position;
         let made = self.topics.copies_made.entry(published.index).or_default();
         let position = Position { index: published.index, offset: COPY_OFFSET_FIRST + *made };
@@ -255,6 +303,7 @@ impl QueueModel {
         if until > self.now {
             self.set_holder(queue, position, HoldState::Delay { until });
         }
+        position
     }
 
     /// Notes that a copy has left. Returns whether it was the last of its message.

@@ -27,10 +27,15 @@ impl Queue<'_> {
             return Ok(());
         }
         // Moving a message to another queue clears its time to live.
-        let ttl_ms = message.ttl_ms.filter(|_| self.settings().all(|it| it.0 == self.name));
+        let ttl_ms = message.ttl_ms.filter(|_| {
+            self.settings().all(|it| it.0 == self.name)
+                && !self.has(|it| matches!(it, Fact::Restores))
+        });
         let expires = ttl_ms.map_or(u64::MAX, |ttl| sent.to.saturating_add(ttl + CLOCK_ERROR_MS));
         for (at, it) in all.iter().enumerate() {
-            if it.receive.to + CLOCK_ERROR_MS < sent.from + message.delay_ms {
+            if it.receive.to + CLOCK_ERROR_MS < sent.from + message.delay_ms
+                && !(self.is_oversized(&message) && self.has(|it| matches!(it, Fact::Restores)))
+            {
                 return Err(format!("early: delivered at {} ms", it.receive.to));
             } else if it.receive.from > expires {
                 return Err(format!("expired: delivered at {} ms", it.receive.from));
@@ -45,7 +50,7 @@ impl Queue<'_> {
     pub(super) fn check_order(&self, arrivals: &[Arrival]) -> Result<(), String> {
         let limits = self.first_limits();
         if limits.has_expiry_queue
-            || self.has(|it| matches!(it, Fact::Replayed { .. }))
+            || self.has(|it| matches!(it, Fact::Replayed { .. } | Fact::Restores))
             || self.may_be_abandoned(self.name)
         {
             return Ok(());

@@ -113,6 +113,17 @@ pub(crate) enum Fact {
         ended_ms: u64,
         end: End,
     },
+    /// The queue's dropped messages are restored now and then.
+    Restores,
+    /// At the end, the queue keeps this dropped message.
+    Kept {
+        item: u64,
+        padding: u64,
+    },
+    /// All those are listed, and by then the cluster had counted this many final discards.
+    Listed {
+        discards: u64,
+    },
     /// A command removed one message, or all.
     Discarded(Option<u64>),
     Counted {

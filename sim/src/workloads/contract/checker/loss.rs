@@ -12,6 +12,17 @@ impl Queue<'_> {
     /// Whether a message has to be acknowledged here: no command or limit of its users explains that it is gone.
     pub(super) fn is_owed(&self, arrival: &Arrival, all: &[Arrival]) -> bool {
         let send = &arrival.send;
+        self.is_due(arrival, all)
+            && !self.may_be_abandoned(self.name)
+            && !self.may_expire(send)
+            && !self.may_have_failed_for_good(&send.message)
+            && !self.is_oversized(&send.message)
+            && !self.may_be_evicted(send, all)
+    }
+
+    /// Whether a message has arrived and become deliverable, and no command has removed it.
+    fn is_due(&self, arrival: &Arrival, all: &[Arrival]) -> bool {
+        let send = &arrival.send;
         let is_discarded = self.facts.iter().any(|(_, span, fact)| {
             matches!(fact, Fact::Discarded(item) if item.is_none_or(|it| it == send.message.number))
                 && send.span.from <= span.to
@@ -19,12 +30,44 @@ impl Queue<'_> {
         arrival.is_certain
             && send.message.delay_ms < RUN_MS_MAX
             && !is_discarded
-            && !self.may_be_abandoned(self.name)
-            && !self.may_expire(send)
             && (!arrival.is_replayed || send.message.ttl_ms.is_none())
             && !all.iter().any(|it| self.may_hold_up_its_group(&it.send, send))
-            && !self.may_have_failed_for_good(&send.message)
-            && !self.may_be_evicted(send, all)
+    }
+
+    pub(super) fn is_oversized(&self, message: &Item) -> bool {
+        self.settings()
+            .any(|it| it.0 == self.name && it.2.max_bytes.is_some_and(|max| message.padding >= max))
+    }
+
+    pub(super) fn is_acknowledged(&self, message: &Item) -> bool {
+        self.deliveries_of(message)
+            .iter()
+            .any(|it| matches!(it.end, End::Acknowledged | End::PerhapsAcknowledged))
+    }
+
+    /// No limit explains that a message is destroyed: it is kept intact, or its discard is counted.
+    pub(super) fn check_dropped(&self, all: &[Arrival]) -> Result<(), String> {
+        let listings = self.facts.iter().filter_map(|it| {
+            if let Fact::Listed { discards } = it.2 { Some(*discards) } else { None }
+        });
+        let Some(discards) = listings.max() else { return Ok(()) };
+        let is_kept = |it: &Item| {
+            self.has(|fact| matches!(*fact, Fact::Kept { item, padding } if (item, padding) == (it.number, it.padding)))
+        };
+        // An abandoned queue loses its subscriptions.
+        let may_be_missed = |it: &Item| it.subject.is_some() && self.may_be_abandoned(self.name);
+        let due = all.iter().filter(|it| self.is_due(it, all)).map(|it| it.send.message);
+        let gone = Vec::from_iter(
+            due.filter(|it| !self.is_acknowledged(it) && !is_kept(it) && !may_be_missed(it)),
+        );
+        if gone.len() as u64 <= discards {
+            return Ok(());
+        }
+        Err(format!(
+            "destroyed: {} messages were neither consumed nor kept, and {discards} discards were counted; first {:?}",
+            gone.len(),
+            gone[0]
+        ))
     }
 
     fn may_hold_up_its_group(&self, earlier: &Send, send: &Send) -> bool {
@@ -33,11 +76,13 @@ impl Queue<'_> {
             && earlier.message.group == send.message.group
             && earlier.message.delay_ms >= RUN_MS_MAX
             && (earlier.span.from <= send.span.to
-                || self.has(|it| matches!(it, Fact::Serves(_) | Fact::Replayed { .. })))
+                || self.has(|it| {
+                    matches!(it, Fact::Serves(_) | Fact::Replayed { .. } | Fact::Restores)
+                }))
     }
 
     /// A time limit explains nothing if the queue was seen empty before it was over.
-    fn may_expire(&self, &Send { message, span: sent, .. }: &Send) -> bool {
+    fn may_expire(&self, &Send { message, span: sent, is_shared, .. }: &Send) -> bool {
         let is_elsewhere = message.subject.is_some() || self.settings().any(|it| it.0 != self.name);
         let empty = self.facts_of(self.name).find(|(span, fact)| {
             matches!(fact, Fact::Counted { held: 0, .. }) && sent.to < span.from && !is_elsewhere
@@ -45,7 +90,9 @@ impl Queue<'_> {
         let gone_by = empty.map_or(u64::MAX / 2, |(span, _)| span.to);
         let is_over = |ttl| sent.from + ttl <= gone_by + CLOCK_ERROR_MS;
         let has_expired = message.ttl_ms.is_some_and(|ttl| {
-            ttl > self.delay_ms(&message) && (is_over(ttl) || self.conditions.has_wrong_clocks)
+            // One subscriber's copy delay does not keep a message from the others.
+            (ttl > self.delay_ms(&message) || is_shared)
+                && (is_over(ttl) || self.conditions.has_wrong_clocks)
         });
         let is_too_old = |age| self.was_up_for(age, sent.from + message.delay_ms, gone_by);
         has_expired && !self.first_limits().has_expiry_queue
@@ -61,7 +108,8 @@ impl Queue<'_> {
                 || self.failures(all) + self.failed_receives().count() >= self.max_deliveries())
     }
 
-    /// A size limit makes room for a newer message that is available at once and fits, or when the limit is lowered.
+    /// A size limit makes room for a newer message that fits, at its send, or when the limit is lowered. A delayed message
+    /// does not count before it is due, and evicts nothing then.
     fn may_be_evicted(&self, send: &Send, all: &[Arrival]) -> bool {
         let sizes = |it: Limits| [it.max_messages, it.max_bytes].map(|max| max.unwrap_or(u64::MAX));
         let is_lowered = self.settings().any(|(name, span, new)| {
@@ -77,7 +125,9 @@ impl Queue<'_> {
             return is_lowered;
         }
         let overflows = |newer: &Send| {
-            let present = all.iter().filter(|it| self.may_be_present(it, newer));
+            let present = all
+                .iter()
+                .filter(|it| self.may_be_present(it, newer) && self.may_be_due(&it.send, newer));
             let (count, bytes) = present.fold((0, 0), |(count, bytes), it| {
                 let copies = it.copies_max as u64;
                 (count + copies, bytes + copies * (it.send.message.padding + OVERHEAD_BYTES_MAX))
@@ -89,10 +139,16 @@ impl Queue<'_> {
             || all.iter().map(|it| &it.send).any(|newer| {
                 newer.message.number != send.message.number
                     && send.span.from <= newer.span.to
-                    && self.delay_ms(&newer.message) == 0
                     && newer.message.padding < bytes_max
                     && overflows(newer)
             })
+    }
+
+    fn may_be_due(&self, send: &Send, during: &Send) -> bool {
+        self.conditions.has_wrong_clocks
+            || self.has(|it| matches!(it, Fact::Restores))
+            || send.span.from + self.delay_ms(&send.message)
+                <= during.span.to.saturating_add(CLOCK_ERROR_MS)
     }
 
     fn may_be_present(&self, arrival: &Arrival, during: &Send) -> bool {

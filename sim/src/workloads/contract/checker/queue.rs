@@ -22,6 +22,8 @@ pub(super) struct Send {
     pub(super) span: Span,
     pub(super) is_confirmed: bool,
     pub(super) repeats: usize,
+    /// Whether it may have reached several queues.
+    pub(super) is_shared: bool,
 }
 
 /// A send that may have reached a queue.

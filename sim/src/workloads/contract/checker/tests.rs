@@ -1,6 +1,6 @@
 //! Each rule, on the shortest history that breaks it and on one that just keeps it.
 
-use super::facts::{Item, Limits, Span};
+use super::facts::{End, Item, Limits, Span};
 use super::*;
 
 type Timed = (Name, u64, u64, Fact);
@@ -223,9 +223,12 @@ fn an_unanswered_receive_explains_a_dead_letter_only_if_its_response_may_have_be
 }
 
 #[test]
-fn a_known_bug_hides_no_other_finding() {
-    assert_eq!(
-        finding(NONE, item(0), vec![counted(2, 1, 0), sent(5, item(1)), ack(6, 1), ack(7, 1)]),
-        "duplicated"
-    );
+fn a_dropped_message_is_kept_intact_or_its_discard_is_counted() {
+    for (padding, discards, expected) in
+        [(Some(0), 0, ""), (None, 1, ""), (None, 0, "destroyed"), (Some(9), 0, "destroyed")]
+    {
+        let mut facts = vec![handled(1_000, 0, End::Rejected), at(0, Fact::Listed { discards })];
+        facts.extend(padding.map(|padding| at(0, Fact::Kept { item: 0, padding })));
+        assert_eq!(finding(NONE, item(0), facts), expected);
+    }
 }

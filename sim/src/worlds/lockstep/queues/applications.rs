@@ -316,6 +316,8 @@ fn decode(reply: &Reply, bodies: &[Bytes]) -> Answer {
         }
         Outcome::Settled(all) => Answer::done_if(all == [Settled::Done]),
         Outcome::Described(it) => Answer::of_info(&it.info),
+        Outcome::Dropped(page) => Answer::of_dropped(messages, page.rest),
+        Outcome::DroppedStatus(it) => Answer::of_discards(&it),
         Outcome::Flow(it) => Answer::of_flow(&it),
         Outcome::Topic(it) => Answer::Done(it.info.replaying),
         Outcome::Schedules(all) => {

@@ -9,8 +9,8 @@ use crate::workloads::contract::broker::{Answer, Broker, Request, Task};
 use crate::workloads::contract::native::Native;
 use client::{Handle, Hlc};
 use engine::queue::{
-    Action, Message, QueueSettings, ReceiveMode, ScheduleAction, SeekTo, SendOptions, Settlement,
-    SubscriptionSettings, TopicAction, Transaction,
+    Action, Message, Overflow, QueueSettings, ReceiveMode, ScheduleAction, SeekTo, SendOptions,
+    Settlement, SubscriptionSettings, TopicAction, Transaction,
 };
 use madsim::time::timeout;
 use serde_json::{Value, json};
@@ -45,7 +45,11 @@ impl Broker for Http {
     fn call<'a>(&'a self, request: &'a Request) -> Task<'a, Answer> {
         let stream = &mut self.stream.borrow_mut();
         let encoded = match request {
-            Request::Apply { .. } | Request::Entries(_) | Request::ClockCorrection => {
+            Request::Apply { .. }
+            | Request::Entries(_)
+            | Request::Dropped(..)
+            | Request::Discards
+            | Request::ClockCorrection => {
                 return self.native.call(request);
             }
             Request::Queue(name, Action::StartRedrive { to, per_second }) if stream.one_in(2) => {
@@ -154,7 +158,7 @@ fn settings_json(it: &QueueSettings) -> Value {
         "expired_to": it.expired_to,
         "backoff": it.backoff.map(|it| json!({"first_ms": it.first_millis, "max_ms": it.max_millis})),
         "grouped": it.grouped,
-        "paused": it.paused,
+        "paused": it.paused, "overflow": if it.overflow == Overflow::Reject { "reject" } else { "drop-oldest" },
         "max_deliveries": it.retention.max_deliveries,
         "dead_letter": it.retention.dead_letter,
         "share_bytes": it.share_bytes,
@@ -194,6 +198,8 @@ fn on_queue(path: &str, action: &Action) -> http::Request {
             ScheduleAction::Resume => post(format!("schedules/{name}/resume")),
             _ => bare("DELETE", format!("{path}/schedules/{name}")),
         },
+        Action::RestoreDropped { .. } => post("dropped/restore".into()),
+        Action::DiscardDropped(_) => post("dropped/discard".into()),
         Action::Purge => post("purge".into()),
         Action::Delete => bare("DELETE", path.into()),
         Action::StartRedrive { to, per_second } => {

@@ -1,0 +1,257 @@
+//! The reference model of dropped messages. They leave their queue as at level 9, and a copy goes into a plain list.
+
+use super::QueueModel;
+use super::queue::{HoldState, QueueNumber, QueuedMessage};
+use engine::hlc::Hlc;
+use engine::ids::{LogIndex, Position};
+use engine::limits::bounds::{DROPS_PER_ENTRY_MAX, MOVES_PER_ENTRY_MAX};
+use engine::queue::{
+    DropCause, DroppedFilter, DroppedProgress, DroppedTotals, FailureCause, Inquiry, Outcome,
+    RemovalCause,
+};
+use engine::usage::weight;
+use std::collections::BTreeMap;
+
+const KEEP_MILLIS_DEFAULT: u64 = 3 * 86_400_000;
+
+/// What one queue has dropped, by place. It is never empty.
+#[derive(Clone, Default, Debug)]
+struct List {
+    messages: BTreeMap<Position, (DropCause, QueuedMessage)>,
+    keep_millis: Option<u64>,
+    ages_from: Hlc,
+    /// Running sums, since each entry checks the budgets.
+    memory_bytes: u64,
+    disk_bytes: u64,
+}
+
+#[derive(Clone, Default, Debug)]
+pub(super) struct Dropped {
+    lists: BTreeMap<String, List>,
+    totals: DroppedTotals,
+    place_last: Position,
+    added: u64,
+    disk_bytes_target: Option<u64>,
+}
+
+impl Dropped {
+    pub(super) fn messages(&self) -> impl Iterator<Item = &QueuedMessage> {
+        self.lists.values().flat_map(|it| it.messages.values()).map(|it| &it.1)
+    }
+
+    pub(super) fn set_retention(&mut self, name: &str, keep_millis: Option<u64>) {
+        self.lists.get_mut(name).into_iter().for_each(|it| it.keep_millis = keep_millis);
+    }
+
+    fn take(&mut self, name: &str, place: Position) -> QueuedMessage {
+        let list = self.lists.get_mut(name).expect("the caller found the list");
+        let (_, message) = list.messages.remove(&place).expect("the caller found the message");
+        list.memory_bytes -= weight::DROPPED_MESSAGE_BYTES + message.extra_bytes();
+        list.disk_bytes -= u64::from(message.len);
+        self.lists.retain(|_, it| !it.messages.is_empty());
+        self.trim(self.disk_bytes_target);
+        message
+    }
+
+    fn trim(&mut self, target: Option<u64>) {
+        self.disk_bytes_target =
+            target.filter(|max| *max < self.lists.values().map(|it| it.disk_bytes).sum());
+    }
+
+    pub(super) fn purge(&mut self, name: &str, as_of: LogIndex) {
+        while let Some(&place) = self.lists.get(name).and_then(|it| it.messages.keys().next())
+            && place.index <= as_of
+        {
+            self.take(name, place);
+            self.totals.deleted += 1;
+        }
+    }
+}
+
+impl QueueModel {
+    pub(super) fn drop_message(
+        &mut self,
+        queue: QueueNumber,
+        position: Position,
+        cause: DropCause,
+        failure: Option<FailureCause>,
+    ) {
+        let mut message = self.message_mut(queue, position).clone();
+        let removal = match cause {
+            DropCause::SizeLimit => RemovalCause::SizeLimit,
+            DropCause::MaxAge => RemovalCause::MaxAge,
+            DropCause::TimeToLive => RemovalCause::TimeToLive,
+            DropCause::MaxDeliveries => RemovalCause::MaxDeliveries,
+            DropCause::Rejected => RemovalCause::Rejected,
+            _ => RemovalCause::Purged,
+        };
+        self.queues[queue].dropped_total += u64::from(cause != DropCause::IdleQueue);
+        self.remove(queue, position, removal);
+        let queue = &self.queues[queue];
+        if !self.keeps_dropped() || queue.is_room || queue.is_topic {
+            return;
+        }
+        let all = &mut self.dropped;
+        if queue.settings.keep_dropped_millis == Some(0) {
+            all.totals.expired += 1;
+            return;
+        }
+        (message.ttl, message.pending_ttl, message.pending_cause) = (None, None, None);
+        (message.arrival, message.cause) = (self.now, failure.or(message.cause));
+        all.place_last.offset += 1;
+        all.place_last = all.place_last.max(Position { index: self.index, offset: 1 << 30 });
+        all.added += 1;
+        let list = all.lists.entry(queue.name.clone()).or_default();
+        list.keep_millis = queue.settings.keep_dropped_millis;
+        list.memory_bytes += weight::DROPPED_MESSAGE_BYTES + message.extra_bytes();
+        list.disk_bytes += u64::from(message.len);
+        list.messages.insert(all.place_last, (cause, message));
+    }
+
+    pub(crate) fn trim_dropped(&mut self, disk_bytes_max: u64) {
+        self.dropped.trim(Some(disk_bytes_max));
+    }
+
+    /// When a dropped message is next discarded, if no further command arrives.
+    #[must_use]
+    pub fn next_discard(&self) -> Option<Hlc> {
+        self.next_to_evict().map(|_| Hlc::ZERO).or_else(|| Some(self.next_retention_end()?.0))
+    }
+
+    fn next_retention_end(&self) -> Option<(Hlc, &String)> {
+        let ends = self.dropped.lists.iter().filter_map(|(name, it)| {
+            let since = it.messages.values().next()?.1.arrival.max(it.ages_from);
+            let millis = it.keep_millis.unwrap_or(KEEP_MILLIS_DEFAULT);
+            Some((if millis == 0 { Hlc::ZERO } else { since.after_millis(millis) }, name))
+        });
+        ends.min().filter(|it| !self.leaps.postpones_expiry(it.0))
+    }
+
+    fn next_to_evict(&self) -> Option<&String> {
+        let (lists, max) = (self.dropped.lists.iter(), self.pools.state_bytes_max);
+        let used: u64 =
+            lists.clone().map(|it| weight::QUEUE_OVERHEAD_BYTES + it.1.memory_bytes).sum();
+        if used > max / 8 || used > max / 64 && used + self.state_bytes_without_sessions() > max {
+            return lists.max_by_key(|it| it.1.memory_bytes).map(|it| it.0);
+        }
+        self.dropped.disk_bytes_target.and(lists.max_by_key(|it| it.1.disk_bytes)).map(|it| it.0)
+    }
+
+    pub(super) fn discard_due_dropped(&mut self) {
+        if self.dropped.lists.is_empty() {
+            return;
+        }
+        for _ in 0..u64::from(DROPS_PER_ENTRY_MAX.get()) + std::mem::take(&mut self.dropped.added) {
+            let expired = self.next_retention_end().filter(|it| it.0 <= self.now).map(|it| it.1);
+            let is_expired = expired.is_some();
+            let Some(name) = expired.or_else(|| self.next_to_evict()).cloned() else { return };
+            let list = self.dropped.lists.get_mut(&name).expect("it was just found");
+            if is_expired && list.ages_from < self.leaps.ages_from {
+                list.ages_from = self.leaps.ages_from;
+                continue;
+            }
+            let first = *list.messages.keys().next().expect("no list is empty");
+            self.dropped.take(&name, first);
+            self.dropped.totals.expired += u64::from(is_expired);
+            self.dropped.totals.evicted += u64::from(!is_expired);
+        }
+    }
+
+    /// One step of a discard, or of a restore of at most so many messages to that queue.
+    pub(super) fn take_dropped(
+        &mut self,
+        name: &str,
+        mut filter: DroppedFilter,
+        restore: Option<(QueueNumber, usize)>,
+    ) -> Outcome {
+        let all = self.dropped.lists.get(name).map(|it| it.messages.clone()).unwrap_or_default();
+        let (mut progress, after) = (DroppedProgress::default(), filter.after);
+        let up_to = filter.up_to.or(all.keys().last().copied());
+        filter.up_to = up_to;
+        let selected = all.into_iter().filter(|it| after < Some(it.0) && Some(it.0) <= up_to);
+        for (examined, (place, (cause, message))) in (0..).zip(selected) {
+            let millis = message.arrival.millis().saturating_sub(self.leaps.ahead_millis);
+            let times = filter.since_millis.unwrap_or(0)..filter.until_millis.unwrap_or(u64::MAX);
+            let is_match = filter.cause.is_none_or(|it| it == cause)
+                && filter.id.is_none_or(|it| it == message.name.0)
+                && times.contains(&millis);
+            let restore = restore.filter(|_| is_match);
+            let is_over = examined == MOVES_PER_ENTRY_MAX.get()
+                || restore.is_some_and(|it| it.1 as u64 == progress.count);
+            progress.is_blocked =
+                !is_over && restore.is_some_and(|it| !self.has_room_for_replay(it.0, message.len));
+            if is_over || progress.is_blocked {
+                progress.rest = Some(filter);
+                break;
+            }
+            filter.after = Some(place);
+            if is_match {
+                progress.count += 1;
+                self.dropped.take(name, place);
+                match restore {
+                    Some((queue, _)) => self.restore(queue, message),
+                    None => self.dropped.totals.deleted += 1,
+                }
+            }
+        }
+        Outcome::DroppedProgress(progress.into())
+    }
+
+    fn restore(&mut self, queue: QueueNumber, mut message: QueuedMessage) {
+        self.dropped.totals.restored += 1;
+        (message.attempts, message.first_delivered, message.holder) = (0, None, HoldState::Nobody);
+        message.is_restored = true;
+        message.cause = message.cause.filter(|_| message.source.is_some_and(|it| it != queue));
+        self.letters.insert(message.receipt.position, self.place_next);
+        self.append_moved(queue, message, true);
+    }
+
+    /// Compares the dropped messages of a node with those of the model.
+    ///
+    /// # Errors
+    /// The first difference.
+    pub fn audit_dropped(&self, ask: &dyn Fn(Inquiry) -> Option<Outcome>) -> Result<(), String> {
+        use super::audit::compare;
+        let found = match ask(Inquiry::DroppedStatus) {
+            Some(Outcome::DroppedStatus(it)) => Some((it.kept, it.totals)),
+            _ => None,
+        };
+        let expected = (self.dropped.messages().count() as u64, self.dropped.totals);
+        compare("dropped messages", "all queues", self.keeps_dropped().then_some(expected), found)?;
+        for (name, list) in &self.dropped.lists {
+            let (mut rest, mut found) = (Some(DroppedFilter::default()), Vec::new());
+            while let Some(filter) = rest.map(Box::new)
+                && let Some(Outcome::Dropped(page)) =
+                    ask(Inquiry::Dropped { queue: name.clone(), filter, max: 7 })
+            {
+                rest = page.rest;
+                found.extend(page.messages.into_iter().map(|it| {
+                    (
+                        it.place,
+                        it.cause,
+                        it.id,
+                        it.receipt,
+                        it.len,
+                        it.attempts,
+                        it.priority,
+                        it.last_error,
+                    )
+                }));
+            }
+            let expected = list.messages.iter().map(|(place, (cause, it))| {
+                (
+                    *place,
+                    *cause,
+                    it.name.0,
+                    it.receipt,
+                    it.len,
+                    it.attempts,
+                    it.priority,
+                    it.cause.clone(),
+                )
+            });
+            compare("dropped messages", name, expected.collect(), found)?;
+        }
+        Ok(())
+    }
+}
