@@ -231,6 +231,7 @@ impl<S: StateMachine> Engine<S> {
     /// Applies a committed change to the users.
     pub(super) fn apply_access_change(&mut self, index: LogIndex, decided: ResolvedAccessChange) {
         self.accessing.access.apply(index, decided);
+        self.machine.note_access_change();
         self.update_senders_verified_since(index);
     }
 

@@ -635,6 +635,10 @@ impl Accounting<Reply> for Queues {
         self.state.accounts.sessions_bytes = bytes;
     }
 
+    fn note_access_change(&mut self) {
+        self.state.note_access_change();
+    }
+
     fn note_outage(&mut self, index: LogIndex, log_time: Hlc) {
         self.state.note_outage(index, log_time);
     }

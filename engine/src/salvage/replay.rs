@@ -236,6 +236,7 @@ impl Replay {
                 ResolvedAccessChange::read(kind, payload)?
                     .into_iter()
                     .for_each(|it| self.shared.access.apply(index, it));
+                self.queues.machine.note_access_change();
             }
             Control::Agreement => {
                 let mut agreed = Agreement::read(kind, payload)?.expect("the tag is its own");

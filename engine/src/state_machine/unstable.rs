@@ -57,6 +57,9 @@ pub trait Accounting<R> {
     /// stall or a step of log time. Called between `note_timeline` and `advance`.
     fn note_outage(&mut self, index: LogIndex, log_time: Hlc);
 
+    /// Reports that this entry changes users or permissions, and so may lock clients out. Called after `advance`.
+    fn note_access_change(&mut self) {}
+
     /// Gives the bytes of state that a cached reply accounts for beyond its fixed weight, equally on all members.
     fn reply_weigher(&self) -> fn(&R) -> u64;
 
@@ -235,6 +238,10 @@ pub trait Capabilities: StateMachine {
 
     fn note_outage(&mut self, index: LogIndex, log_time: Hlc) {
         self.accounting_mut().into_iter().for_each(|it| it.note_outage(index, log_time));
+    }
+
+    fn note_access_change(&mut self) {
+        self.accounting_mut().into_iter().for_each(|it| it.note_access_change());
     }
 
     fn reply_weigher(&self) -> fn(&Self::Reply) -> u64 {

@@ -10,7 +10,7 @@ use bincode::{Decode, Encode};
 pub(crate) struct Outage {
     /// When service resumed.
     pub(crate) ended: Option<Hlc>,
-    /// The last lease that was granted before then.
+    /// The last lease that was granted before then, or before a later change of users.
     pub(crate) token_last: LeaseToken,
     /// The last lease from below level 9. Those end by the rules under which they were granted.
     pub(crate) token_before_contract: LeaseToken,

@@ -23,6 +23,13 @@ impl State {
         }
     }
 
+    /// A consumer that is locked out cannot return its messages. Leases do not record their users, so all are excused.
+    pub(crate) fn note_access_change(&mut self) {
+        if self.features.dropped {
+            self.outage.token_last = self.token_last;
+        }
+    }
+
     pub(crate) fn note_timeline(&mut self, timeline: &Timeline) {
         if self.suspended_up_to().is_some() && timeline.hold().is_none() {
             self.drops.outdated_from = Some(0);

@@ -146,6 +146,7 @@ impl Model {
     pub fn advance(&mut self, entry: &CommittedEntry) {
         self.queues.track_time_jumps(entry);
         self.queues.advance(entry.index, entry.stamp);
+        self.queues.track_access_changes(entry);
         self.expire_idle_sessions(self.queues.dedup_expiry_time());
         let replies = self.sessions.values().map(|session| session.replies.len()).sum();
         self.queues.note_sessions(self.sessions.len(), replies);

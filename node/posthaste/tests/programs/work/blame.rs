@@ -1,6 +1,7 @@
 //! Which failures count against a message, and what a worker does when all of its jobs fail.
 
-use super::{node_with_jobs, waiting_and_leased, work};
+use super::{PROGRAM, node_with_jobs, waiting_and_leased, work};
+use crate::secured::{as_user, pass_file, run_ok_as_user, start_secured};
 use crate::shell::sh;
 use crate::support::{assert_contains, output_of, parse_json_lines, stderr_of, stdout_of_success};
 use client::NewMessage;
@@ -74,4 +75,26 @@ async fn a_worker_whose_jobs_all_fail_slows_down_until_one_succeeds() {
         Vec::from_iter(events.iter().map(|it| it["event"].as_str().unwrap())),
         [&["failed"; 19][..], &["throttled", "failed", "recovered", "failed"]].concat()
     );
+}
+
+#[test]
+fn a_worker_that_is_locked_out_during_a_job_costs_no_delivery() {
+    let cluster = start_secured(1);
+    let (admin, renewed) = (pass_file(&cluster), cluster.file("renewed.pass"));
+    for (name, change) in [
+        ("a", &["renew", "a", "--at-once", "--out", &renewed][..]),
+        ("b", &["remove", "b"]),
+        ("c", &["set", "c", "--receive", "other"]),
+    ] {
+        let pass = cluster.file(name);
+        run_ok_as_user(&admin, &["user", "add", name, "--receive", name, "--out", &pass]);
+        run_ok_as_user(&admin, &["queue", "create", name, "--max-deliveries", "1"]);
+        run_ok_as_user(&admin, &["send", name, "boots"]);
+        let job = ["sh", "-c", r#""$0" "$@" && sleep 600"#, PROGRAM, "--pass", &admin, "user"];
+        as_user(
+            &pass,
+            &[&["work", name, "--lease", "4s", "--until-empty", "--"], &job[..], change].concat(),
+        );
+        assert_contains(&run_ok_as_user(&admin, &["receive", name, "--wait", "20s"]), "boots");
+    }
 }

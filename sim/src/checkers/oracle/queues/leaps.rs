@@ -2,7 +2,8 @@
 
 use super::QueueModel;
 use crate::history::CommittedEntry;
-use engine::agreement::LEVEL_TIMELINE;
+use engine::access::ResolvedAccessChange;
+use engine::agreement::{LEVEL_DROPPED_MESSAGES, LEVEL_TIMELINE};
 use engine::hlc::Hlc;
 use engine::ids::LeaseToken;
 use engine::limits::OUTAGE_GRACE_MILLIS_MAX;
@@ -97,6 +98,15 @@ impl QueueModel {
             matches!(entry.time_change(), Some(TimeChange::Step { .. } | TimeChange::Restored));
         if is_step || entry.kind == EntryKind::Noop {
             self.note_outage(entry.stamp);
+        }
+    }
+
+    /// A change of users excuses the current leases. Call this after [`advance`](Self::advance).
+    pub(crate) fn track_access_changes(&mut self, entry: &CommittedEntry) {
+        if self.level >= LEVEL_DROPPED_MESSAGES
+            && matches!(ResolvedAccessChange::read(entry.kind, &entry.payload), Ok(Some(_)))
+        {
+            self.leaps.token_before_outage = self.token_last;
         }
     }
 
