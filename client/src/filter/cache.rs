@@ -44,9 +44,14 @@ struct Entries {
 
 impl Policies {
     pub(crate) fn choose(&self, message: &Message) -> FilterChoice {
-        let passes = Policy::match_each(self.by_subscription.iter().map(|it| &it.1), message);
+        let (passes, is_unreadable) =
+            Policy::evaluate(self.by_subscription.iter().map(|it| &it.1), message);
         let passed = self.by_subscription.iter().zip(passes).filter(|(_, passes)| *passes);
-        FilterChoice::new(self.revision, passed.map(|((id, _), _)| *id).collect())
+        let marker = is_unreadable.then_some(FilterChoice::UNREADABLE_BODY);
+        FilterChoice::new(
+            self.revision,
+            marker.into_iter().chain(passed.map(|((id, _), _)| *id)).collect(),
+        )
     }
 }
 

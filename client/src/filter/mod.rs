@@ -64,6 +64,14 @@ impl Policy {
         policies: impl Iterator<Item = &'a Self> + Clone,
         message: &Message,
     ) -> impl Iterator<Item = bool> {
+        Self::evaluate(policies, message).0
+    }
+
+    /// Like [`match_each`](Self::match_each), and also whether a policy needs the body and cannot read it.
+    fn evaluate<'a>(
+        policies: impl Iterator<Item = &'a Self> + Clone,
+        message: &Message,
+    ) -> (impl Iterator<Item = bool>, bool) {
         let (mut of_attributes, mut of_body) = (Vec::new(), Vec::new());
         for policy in policies.clone() {
             policy.root.add_paths(if policy.reads_body() {
@@ -74,10 +82,12 @@ impl Policy {
         }
         let attributes = Fields::of_attributes(of_attributes, &message.headers);
         let body = Fields::of_body(of_body, &message.body);
-        policies.map(move |policy| {
+        let is_unreadable = body.is_none() && policies.clone().any(Self::reads_body);
+        let passes = policies.map(move |policy| {
             let fields = if policy.reads_body() { &body } else { &attributes };
             fields.as_ref().is_some_and(|fields| policy.root.holds(fields))
-        })
+        });
+        (passes, is_unreadable)
     }
 
     /// About the memory that this policy takes.

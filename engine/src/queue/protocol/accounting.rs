@@ -118,7 +118,7 @@ pub enum LossCause {
     Rejected,
     /// A queue with messages or subscriptions was deleted by its idle timeout.
     IdleQueue,
-    /// A subscription matched, and could make no copy.
+    /// A subscription matched, and could make no copy; or its filter policy could not read the body.
     Missed,
     /// No subscription matched.
     Unroutable,

@@ -93,6 +93,10 @@ pub(crate) struct PutView<'a> {
 }
 
 impl FilterChoice {
+    /// In `chosen`, says that the body is no JSON object. No subscription has this id, so levels below 10 ignore it.
+    #[doc(hidden)]
+    pub const UNREADABLE_BODY: u64 = 0;
+
     /// The choice with these fields.
     #[must_use]
     pub fn new(revision: u64, chosen: Vec<u64>) -> Self {

@@ -86,6 +86,7 @@ impl State {
                 self.note_new_message(queue, slot);
             }
         }
+        route.unreadable_for.iter().for_each(|id| self.count_misses(topic, *id, 1));
         let is_archive = |topic: &QueueId| self.queues[*topic].topic().subscribers.is_empty();
         if route.matches.is_empty() && !route.retained_by.iter().any(is_archive) {
             self.record_loss(topic, LossCause::Unroutable, 1);

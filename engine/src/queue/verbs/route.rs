@@ -4,8 +4,8 @@
 use crate::limits::bounds::COMMAND_WORK_MAX;
 use crate::queue::protocol::outcome::Refusal;
 use crate::queue::protocol::pattern;
-use crate::queue::protocol::topic::SubscriptionSettings;
-use crate::queue::protocol::transaction::{PutView, TransactionView};
+use crate::queue::protocol::topic::{FilterScope, SubscriptionSettings};
+use crate::queue::protocol::transaction::{FilterChoice, PutView, TransactionView};
 use crate::queue::protocol::views::headers_of;
 use crate::queue::state::State;
 use crate::queue::state::subscribers::Subscriber;
@@ -33,6 +33,8 @@ pub(super) struct Route {
     pub(super) topic: QueueId,
     /// In the order of the subscriptions' ids; no queue stands twice.
     pub(super) matches: Vec<Match>,
+    /// The subscriptions of `topic` that match, except that their filter policy cannot read the body.
+    pub(super) unreadable_for: Vec<u64>,
     /// The topics that retain the message, in the order of their names.
     pub(super) retained_by: Vec<QueueId>,
 }
@@ -91,6 +93,19 @@ impl State {
         while let Some(topic) = next {
             for (id, subscriber, trying) in self.queues[topic].topic().candidates(subject) {
                 spend(work, trying.for_words(message.words.len()))?;
+                if chosen.first() == Some(&FilterChoice::UNREADABLE_BODY)
+                    && self.features.dropped
+                    && subscriber
+                        .settings
+                        .filter
+                        .as_ref()
+                        .is_some_and(|it| it.scope == FilterScope::Body)
+                {
+                    route
+                        .unreadable_for
+                        .extend(message.is_taken_by(id, subscriber, &[id]).then_some(id));
+                    continue;
+                }
                 let is_replaying = subscriber.cursor.is_some();
                 if is_replaying && !self.features.contract
                     || !message.is_taken_by(id, subscriber, chosen)

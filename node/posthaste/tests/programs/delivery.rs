@@ -192,6 +192,21 @@ async fn settings_that_cannot_work_are_warned_about_and_others_can_be_read_back(
 }
 
 #[tokio::test]
+async fn a_body_that_a_filter_cannot_read_is_reported() {
+    let node = Node::start().await;
+    let script = r#"policy='{"kind":["paid"]}'; p subscribe all t; p subscribe headers t --filter $policy
+        p subscribe paid t --filter $policy --filter-body; p subscribe eu t --match eu --filter $policy --filter-body
+        p publish t '{"kind":"paid","x":NaN}'; http /topics/t/messages -d '[]'
+        p publish t '{"kind":"paid"}'; p publish t '{"kind":"open"}'
+        p doctor --json || true"#;
+    node.run(script, &["could not copy 2 message(s)", "publish JSON objects"]).await;
+    assert_eq!([node.counts("all").await, node.counts("paid").await], [(4, 0), (1, 0)]);
+    let page = || curl(&[&format!("http://{}/metrics", node.metrics)]);
+    until("they are counted", async || page().contains("undelivered_total{cause=\"missed\"} 2"))
+        .await;
+}
+
+#[tokio::test]
 async fn a_filter_with_a_wildcard_applies_to_every_interface() {
     let node = Node::start().await;
     let script = r#"p topic create t; p queue create q; arn=us-east-1:000000000000

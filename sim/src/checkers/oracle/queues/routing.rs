@@ -5,7 +5,10 @@
 use super::QueueModel;
 use super::queue::QueueNumber;
 use crate::checkers::coverage::probes::SUBSCRIBER_ISOLATED;
-use engine::queue::{Condition, Message, Subscription, SubscriptionSettings, Target};
+use engine::agreement::LEVEL_DROPPED_MESSAGES;
+use engine::queue::{
+    Condition, FilterChoice, FilterScope, Message, Subscription, SubscriptionSettings, Target,
+};
 use std::collections::BTreeSet;
 
 const SUBJECT_HEADER: &str = "posthaste:subject";
@@ -79,10 +82,14 @@ impl QueueModel {
                 if pattern.is_none_or(|it| it.contains(['*', '#']) || it == subject) {
                     route.work += work_of_trying(settings, subject);
                 }
+                let is_unreadable = self.level >= LEVEL_DROPPED_MESSAGES
+                    && chosen.contains(&FilterChoice::UNREADABLE_BODY)
+                    && settings.filter.as_ref().is_some_and(|it| it.scope == FilterScope::Body);
                 let is_match = takes_subject(settings, subject)
                     && takes_headers(settings, &message.headers)
                     && (replayed_to.is_none() || self.has_contract())
-                    && (settings.filter.is_none() || topic == message.to && chosen.contains(id));
+                    && (settings.filter.is_none()
+                        || topic == message.to && (is_unreadable || chosen.contains(id)));
                 let isolates = [topic, &message.to]
                     .iter()
                     .any(|it| self.topics.by_name[*it].isolates_subscribers);
@@ -93,6 +100,7 @@ impl QueueModel {
                 };
                 match &settings.target {
                     _ if !is_match => {}
+                    _ if is_unreadable => route.missed.push(*id),
                     Target::Topic(next) if self.target_exists(&settings.target) => {
                         unvisited.extend(visited.insert(next).then_some(&**next));
                     }
