@@ -141,7 +141,9 @@ pub fn run(bytes: &[u8]) {
             Action::Read => _ = complete(&mut host, Lane::Read, 0),
         }
         // A node stops on purpose when its leader contradicts committed entries.
-        if host.replica.failure().is_some_and(|it| it.starts_with("committed entries conflict")) {
+        if host.replica.failure().is_some_and(|it| {
+            it.starts_with("committed entries conflict") && !it.contains("different entry 0,")
+        }) {
             return;
         }
         assert_running(&host);

@@ -200,10 +200,10 @@ fn a_snapshot_tells_where_a_dead_letter_was_sent_to() {
     queues.send("orders", 1);
     fail(&mut queues, "orders", 2);
     let sound = queues.snapshot();
-    // The snapshot's last three bytes are the dead letter's earlier deliveries (2), the queue that it was sent to (1,
-    // zero-based), and the queue in which it failed (2, one-based: the same queue).
-    assert!(sound.ends_with(&[2, 1, 2]), "{sound:?}");
-    for (back, what) in [(2, "where a dead letter was sent to"), (1, "where a dead letter failed")]
+    // The snapshot's last five bytes are the dead letter's earlier deliveries (2), the queue that it was sent to (1,
+    // zero-based), and the queue in which it failed (2, one-based: the same queue), and two unset fields.
+    assert!(sound.ends_with(&[2, 1, 2, 0, 0]), "{sound:?}");
+    for (back, what) in [(4, "where a dead letter was sent to"), (3, "where a dead letter failed")]
     {
         let mut bytes = sound.clone();
         bytes[sound.len() - back] += 1;

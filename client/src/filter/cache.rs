@@ -17,6 +17,8 @@ pub(crate) struct Policies {
     pub(crate) revision: u64,
     pub(crate) by_subscription: Vec<(u64, Policy)>,
     pub(crate) memory_bytes: usize,
+    /// Whether the cluster could count unreadable bodies when these were read.
+    pub(crate) reports_unreadable: bool,
 }
 
 /// A read of one topic's policies, shared by all who need them meanwhile.
@@ -47,11 +49,9 @@ impl Policies {
         let (passes, is_unreadable) =
             Policy::evaluate(self.by_subscription.iter().map(|it| &it.1), message);
         let passed = self.by_subscription.iter().zip(passes).filter(|(_, passes)| *passes);
-        let marker = is_unreadable.then_some(FilterChoice::UNREADABLE_BODY);
-        FilterChoice::new(
-            self.revision,
-            marker.into_iter().chain(passed.map(|((id, _), _)| *id)).collect(),
-        )
+        let mut choice = FilterChoice::new(self.revision, passed.map(|((id, _), _)| *id).collect());
+        choice.is_body_unreadable = is_unreadable && self.reports_unreadable;
+        choice
     }
 }
 

@@ -100,7 +100,7 @@ impl Policy {
         self.root.sum_over_rules(|rule| rule.needs_level_10().into()) > 0
     }
 
-    fn reads_body(&self) -> bool {
+    pub(crate) fn reads_body(&self) -> bool {
         self.scope == FilterScope::Body
     }
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 /// From this feature level on, every node can evaluate wildcards and excluded suffixes.
 const LEVEL_WILDCARDS: u16 = 10;
+const LEVEL_UNREADABLE_BODIES: u16 = 10;
 
 impl Client {
     /// Before the first publish: keeps filter policies in a cache that other clients of this cluster use too.
@@ -28,12 +29,14 @@ impl Client {
         if !filter.map(Policy::parse).transpose()?.is_some_and(|it| it.needs_level_10()) {
             return Ok(());
         }
+        if self.has_level(LEVEL_WILDCARDS).await? { Ok(()) } else { Err(QueueError::TooOld) }
+    }
+
+    async fn has_level(&self, level: u16) -> Result<bool, QueueError> {
         match Box::pin(self.agreement()).await {
-            Ok(status) if status.agreement.level >= LEVEL_WILDCARDS => Ok(()),
+            Ok(status) => Ok(status.agreement.level >= level),
             Err(OperateError::Call(error)) => Err(error.into()),
-            Ok(_) | Err(OperateError::TooOld { .. } | OperateError::Refused(_)) => {
-                Err(QueueError::TooOld)
-            }
+            Err(OperateError::TooOld { .. } | OperateError::Refused(_)) => Ok(false),
         }
     }
 
@@ -67,7 +70,15 @@ impl Client {
             };
             let revision = *first_revision.get_or_insert(revision);
             let Some((last, _)) = filters.last() else {
-                return Ok(Policies { revision, by_subscription, memory_bytes });
+                let reports_unreadable =
+                    by_subscription.iter().any(|(_, it)| Policy::reads_body(it))
+                        && self.has_level(LEVEL_UNREADABLE_BODIES).await?;
+                return Ok(Policies {
+                    revision,
+                    by_subscription,
+                    memory_bytes,
+                    reports_unreadable,
+                });
             };
             after = *last;
             self.policy_cache().make_room(memory_bytes);

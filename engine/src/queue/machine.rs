@@ -15,7 +15,7 @@ use super::protocol::outcome::{Outcome, Refusal};
 use super::protocol::request::{Request, RequestKind, SendMessages};
 use super::protocol::response::Page;
 use super::protocol::topic::{TopicInfo, TopicOperation};
-use super::protocol::transaction::TransactionView;
+use super::protocol::transaction::{PutView, TransactionView};
 use super::snapshot::{self, Snapshots};
 use super::state::dedup::Dedup;
 use super::state::queue::watch_key;
@@ -265,7 +265,9 @@ impl Queues {
                 Ok(Outcome::Done)
             }
             Ok(AcrossQueues::Transaction(it))
-                if !self.state.features.contract && it.needs_level_9() =>
+                if !self.state.features.contract && it.needs_level_9()
+                    || !self.state.features.dropped
+                        && it.put.iter().any(PutView::is_body_unreadable) =>
             {
                 return Reply::Invalid(Invalid::Undecodable);
             }

@@ -598,3 +598,15 @@ proptest! {
         }
     }
 }
+
+/// There is no entry 0, so a wrong term for it is a mismatch, and contradicts nothing committed.
+#[test]
+fn an_append_after_a_forged_entry_0_is_answered() {
+    let mut solo = SingleRaft::new(3);
+    solo.hear(2, append(1, position(0, 0), 1, records(1, &[1])));
+    solo.take_sent();
+    let mut forged = position(0, 0);
+    forged.term = forged.term.next();
+    solo.hear(2, append(1, forged, 1, Vec::new()));
+    assert_eq!(solo.take_sent().len(), 1);
+}

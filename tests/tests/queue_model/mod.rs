@@ -471,9 +471,7 @@ impl Run {
         self.machine.check_invariants();
         assert_eq!(self.machine.digest(), self.twin.digest());
         assert_eq!(snapshot(&self.machine), snapshot(&self.twin));
-        let inquire = |it: engine::queue::Inquiry| {
-            engine::queue::Outcome::of(&self.machine.query(&it.encode()))
-        };
+        let inquire = |it: engine::queue::Inquiry| Outcome::of(&self.machine.query(&it.encode()));
         assert_eq!(self.model.queues.audit_dropped(&inquire), Ok(()));
         let check = |query| self.check(query);
         let infos = self.model.list(None);

@@ -149,8 +149,9 @@ fn put(stream: &mut Stream, run: &Run) -> Put {
     if let Some(Outcome::Filters { revision, .. }) = filters.filter(|_| !stream.one_in(30)) {
         // Also ids of other topics, which count for nothing.
         let ids = subscriptions(run).into_iter().map(|it| it.id);
-        let ids = [FilterChoice::UNREADABLE_BODY].into_iter().chain(ids);
-        it.publish = Some(FilterChoice::new(revision, ids.filter(|_| stream.one_in(2)).collect()));
+
+        let choice = FilterChoice::new(revision, ids.filter(|_| stream.one_in(2)).collect());
+        it.publish.insert(choice).is_body_unreadable = stream.one_in(12);
     }
     it
 }

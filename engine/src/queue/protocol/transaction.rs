@@ -21,6 +21,9 @@ use crate::state_machine::read_value;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 const TAG_TRANSACTION: u8 = 12;
@@ -56,7 +59,7 @@ pub struct Put {
 }
 
 /// Which of a topic's subscriptions with a filter policy take a message. The default suits a topic that never had any.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct FilterChoice {
     /// The revision of the policies that were evaluated, from [`Outcome::Filters`](crate::queue::Outcome::Filters).
@@ -64,7 +67,25 @@ pub struct FilterChoice {
     pub revision: u64,
     /// The ids of the subscriptions, ascending.
     pub chosen: Vec<u64>,
+    /// Whether policies on the body cannot read it, so that their subscriptions miss the message. Since level 10.
+    #[doc(hidden)]
+    pub is_body_unreadable: bool,
 }
+
+// The last field is encoded as a term of its own.
+impl Encode for FilterChoice {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        (self.revision, &self.chosen).encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for FilterChoice {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        Ok(Self::new(Decode::decode(decoder)?, Decode::decode(decoder)?))
+    }
+}
+
+bincode::impl_borrow_decode!(FilterChoice);
 
 /// A qualifier of a put. The list can grow.
 #[derive(Encode, Decode)]
@@ -74,6 +95,7 @@ enum Term {
     Priority(u8),
     TimeToLive(u64),
     DeliverAt(u64),
+    UnreadableBody,
 }
 
 /// A transaction whose messages are read in place.
@@ -93,14 +115,10 @@ pub(crate) struct PutView<'a> {
 }
 
 impl FilterChoice {
-    /// In `chosen`, says that the body is no JSON object. No subscription has this id, so levels below 10 ignore it.
-    #[doc(hidden)]
-    pub const UNREADABLE_BODY: u64 = 0;
-
     /// The choice with these fields.
     #[must_use]
     pub fn new(revision: u64, chosen: Vec<u64>) -> Self {
-        Self { revision, chosen }
+        Self { revision, chosen, is_body_unreadable: false }
     }
 }
 
@@ -126,6 +144,7 @@ impl Put {
             (priority > 0).then_some(Term::Priority(priority)),
             ttl_millis.map(Term::TimeToLive),
             deliver_at_millis.map(Term::DeliverAt),
+            self.publish.iter().any(|it| it.is_body_unreadable).then_some(Term::UnreadableBody),
         ];
         terms.into_iter().flatten().collect()
     }
@@ -226,6 +245,7 @@ impl<'a> PutView<'a> {
         let mut put = Self { sending, encoded, precondition: Precondition::None, publish: None };
         for _ in 0..reader.varint()? {
             match read_value(&mut reader.0, "a term").ok()? {
+                Term::UnreadableBody => put.publish.as_mut()?.is_body_unreadable = true,
                 Term::Publish(choice) => put.publish = Some(choice),
                 Term::Precondition(precondition) => put.precondition = precondition,
                 Term::Priority(priority) => put.sending.options.priority = priority,
@@ -234,6 +254,10 @@ impl<'a> PutView<'a> {
             }
         }
         Some(put)
+    }
+
+    pub(crate) fn is_body_unreadable(&self) -> bool {
+        self.publish.iter().any(|it| it.is_body_unreadable)
     }
 
     /// The name of the queue or topic.

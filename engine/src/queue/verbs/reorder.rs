@@ -79,6 +79,7 @@ impl State {
         // Use up the one delivery that the buffer allows, so that the message moves to the real queue when its delay
         // ends.
         self.messages[slot].count_attempt();
+        self.queues[buffer].scheduled.subtract(sent.len);
     }
 }
 

@@ -5,7 +5,7 @@ use crate::limits::bounds::COMMAND_WORK_MAX;
 use crate::queue::protocol::outcome::Refusal;
 use crate::queue::protocol::pattern;
 use crate::queue::protocol::topic::{FilterScope, SubscriptionSettings};
-use crate::queue::protocol::transaction::{FilterChoice, PutView, TransactionView};
+use crate::queue::protocol::transaction::{PutView, TransactionView};
 use crate::queue::protocol::views::headers_of;
 use crate::queue::state::State;
 use crate::queue::state::subscribers::Subscriber;
@@ -93,8 +93,8 @@ impl State {
         while let Some(topic) = next {
             for (id, subscriber, trying) in self.queues[topic].topic().candidates(subject) {
                 spend(work, trying.for_words(message.words.len()))?;
-                if chosen.first() == Some(&FilterChoice::UNREADABLE_BODY)
-                    && self.features.dropped
+                if topic == first
+                    && put.is_body_unreadable()
                     && subscriber
                         .settings
                         .filter

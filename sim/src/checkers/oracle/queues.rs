@@ -499,7 +499,13 @@ impl QueueModel {
             }
             Request::Transaction(it)
                 if !self.has_contract()
-                    && it.settle.iter().any(|it| it.2 == Settlement::Reject) =>
+                    && it.settle.iter().any(|it| it.2 == Settlement::Reject)
+                    || !self.keeps_dropped()
+                        && it
+                            .put
+                            .iter()
+                            .flat_map(|it| &it.publish)
+                            .any(|it| it.is_body_unreadable) =>
             {
                 Reply::Invalid(Invalid::Undecodable)
             }

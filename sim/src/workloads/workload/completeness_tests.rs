@@ -20,6 +20,7 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ("Routing", "checkers/oracle/queues/audit.rs", "Inquiry::Routing"),
     ("Dropped", "checkers/oracle/queues/dropped.rs", "Inquiry::Dropped "),
     ("DroppedStatus", "checkers/oracle/queues/dropped.rs", "Inquiry::DroppedStatus"),
+    ("is_body_unreadable", "../../tests/tests/queue_model/topics.rs", "is_body_unreadable"),
     ("Losses", "worlds/madsim/gateway/tour/library.rs", ".losses()"),
     ("Definitions", "workloads/contract/native.rs", "definitions::"),
     ("Schedule", "workloads/contract/schedules.rs", "Action::Schedule"),

@@ -364,8 +364,9 @@ impl QueueModel {
                 self.release(queue, position, 0, FailureCause::Rejected { reason: None })
             }
             Settlement::Return => {
+                let place = self.sort_key(position);
+                self.queues[queue].change_message(place, |it| it.attempts -= 1);
                 let message = self.message_mut(queue, position);
-                message.attempts -= 1;
                 message.excused -= u32::from(core::mem::take(&mut message.is_excused));
                 message.excused = message.excused.min(message.attempts - message.attempts_before);
                 message.first_delivered = message.first_delivered.filter(|_| message.attempts > 0);

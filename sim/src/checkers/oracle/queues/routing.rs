@@ -5,7 +5,7 @@
 use super::QueueModel;
 use super::queue::QueueNumber;
 use crate::checkers::coverage::probes::SUBSCRIBER_ISOLATED;
-use engine::agreement::LEVEL_DROPPED_MESSAGES;
+
 use engine::queue::{
     Condition, FilterChoice, FilterScope, Message, Subscription, SubscriptionSettings, Target,
 };
@@ -71,8 +71,8 @@ pub(super) fn work_of_trying(settings: &SubscriptionSettings, subject: &str) -> 
 }
 
 impl QueueModel {
-    /// Routes a message to an existing topic. `chosen` are the subscriptions whose filter policy passes it.
-    pub(super) fn route(&self, message: &Message, chosen: &[u64]) -> Route {
+    /// Routes a message to an existing topic.
+    pub(super) fn route(&self, message: &Message, choice: &FilterChoice) -> Route {
         let (mut route, subject) = (Route::default(), subject_of(message));
         let (mut visited, mut unvisited) = (BTreeSet::from([&*message.to]), vec![&*message.to]);
         while let Some(topic) = unvisited.pop() {
@@ -82,14 +82,13 @@ impl QueueModel {
                 if pattern.is_none_or(|it| it.contains(['*', '#']) || it == subject) {
                     route.work += work_of_trying(settings, subject);
                 }
-                let is_unreadable = self.level >= LEVEL_DROPPED_MESSAGES
-                    && chosen.contains(&FilterChoice::UNREADABLE_BODY)
+                let is_unreadable = choice.is_body_unreadable
                     && settings.filter.as_ref().is_some_and(|it| it.scope == FilterScope::Body);
                 let is_match = takes_subject(settings, subject)
                     && takes_headers(settings, &message.headers)
                     && (replayed_to.is_none() || self.has_contract())
                     && (settings.filter.is_none()
-                        || topic == message.to && (is_unreadable || chosen.contains(id)));
+                        || topic == message.to && (is_unreadable || choice.chosen.contains(id)));
                 let isolates = [topic, &message.to]
                     .iter()
                     .any(|it| self.topics.by_name[*it].isolates_subscribers);

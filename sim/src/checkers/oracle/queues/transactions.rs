@@ -38,6 +38,7 @@ fn tail_len(Put { options, precondition, publish, .. }: &Put) -> u32 {
         (*precondition != Precondition::None).then(|| wire::encode(precondition).len()),
         (options.priority > 0).then_some(1),
         options.ttl_millis.map(varint_len),
+        publish.iter().any(|it| it.is_body_unreadable).then_some(0),
     ];
     options_len(options) + 1 + terms.into_iter().flatten().map(|len| 1 + len as u32).sum::<u32>()
 }
@@ -204,7 +205,7 @@ impl QueueModel {
             return Err(Refusal::NeedsChoice);
         }
         self.check_deliverable(None, &put.options)?;
-        let route = self.route(&put.message, &choice.chosen);
+        let route = self.route(&put.message, choice);
         let expires = |queue: QueueNumber| {
             let it = &self.queues[queue].settings;
             put.options.delay_millis == 0
