@@ -284,14 +284,7 @@ impl Queue {
         inquiry: Inquiry,
     ) -> Result<(Outcome, Vec<OutcomeDetail>), QueueError> {
         check_queue(&self.name).map_err(invalid)?;
-        self.client.check_has_queues()?;
-        let query = inquiry.encode().into();
-        let read = self.client.send_sessionless_request(|caller| IdempotentRequest::Query {
-            query,
-            from: ReadFrom::Leader,
-            caller,
-        });
-        self.decode_outcome(read.await?.value.0)
+        self.decode_outcome(self.client.query_leader(inquiry).await?.0)
     }
 
     async fn perform(&self, action: Action) -> Result<(Outcome, Vec<OutcomeDetail>), QueueError> {

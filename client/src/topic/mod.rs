@@ -15,7 +15,7 @@ use crate::reader::to_stored_message;
 use crate::transaction::Transaction;
 use engine::ids::Position;
 use engine::queue::{
-    CallId, Inquiry, Outcome, Precondition, Published, QueueFlow, Refusal, Reply, SeekTo,
+    CallId, Inquiry, Invalid, Outcome, Precondition, Published, QueueFlow, Refusal, Reply, SeekTo,
     SendOptions, Subscription, SubscriptionSettings, SubscriptionsOf, Target, TopicAction,
     TopicDescription, TopicInfo, TopicInquiry, TopicOperation, TopicRouting, TopicSettings,
 };
@@ -125,13 +125,18 @@ impl Client {
         inquiry: Inquiry,
     ) -> Result<ReplyWithBodies, QueueError> {
         self.check_has_queues()?;
-        let query = inquiry.encode().into();
-        let read = self.send_sessionless_request(|caller| IdempotentRequest::Query {
-            query,
-            from: ReadFrom::Leader,
-            caller,
-        });
-        Ok(read.await?.value)
+        let (mut query, mut fallback) = (inquiry.encode(), inquiry.encode_for_level_9());
+        loop {
+            let read = self.send_sessionless_request(|caller| IdempotentRequest::Query {
+                query: query.into(),
+                from: ReadFrom::Leader,
+                caller,
+            });
+            match (read.await?.value, fallback.take()) {
+                ((Reply::Invalid(Invalid::Undecodable), _), Some(older)) => query = older,
+                (answer, _) => return Ok(answer),
+            }
+        }
     }
 
     /// `refused` says what a refusal is about.

@@ -409,7 +409,9 @@ impl StateMachine for Queues {
 
     fn query(&self, query: &[u8]) -> Reply {
         if let Some(inquiry) = Inquiry::decode(query).filter(|_| self.state.features.operations) {
-            return self.answer_inquiry(&inquiry).unwrap_or_else(|it| carrier::refusal(it.into()));
+            return self
+                .answer_inquiry(&inquiry, compat::level_9::is_inquiry(query))
+                .unwrap_or_else(|it| carrier::refusal(it.into()));
         }
         match Query::decode(query) {
             Err(invalid) => Reply::Invalid(invalid),

@@ -7,7 +7,6 @@
 //!
 //! No encoded [`Reply`] begins with 255.
 
-use super::newer_values;
 use super::v1::Reply;
 use crate::encoding;
 use crate::ids::{LeaseToken, Position};
@@ -80,12 +79,9 @@ impl Outcome {
     pub fn from_reply_with_details(reply: &Reply) -> Option<(Self, Vec<OutcomeDetail>)> {
         let Reply::Moved { reply, .. } = reply else { return None };
         let mut rest = reply.strip_prefix(&[OUTCOME_TAG])?;
-        let (mut outcome, mut details) = (read_value(&mut rest, "an outcome").ok()?, Vec::new());
+        let (outcome, mut details) = (read_value(&mut rest, "an outcome").ok()?, Vec::new());
         while !rest.is_empty() {
             details.push(read_value(&mut rest, "a detail").ok()?);
-        }
-        if newer_values::can_be_in(&outcome) {
-            newer_values::reveal(&mut outcome, &mut details)?;
         }
         Some((outcome, details))
     }
@@ -111,14 +107,6 @@ impl Outcome {
     }
 
     pub(in crate::queue) fn wrap_in_reply_with_details(&self, details: &[OutcomeDetail]) -> Reply {
-        if newer_values::can_be_in(self) {
-            let (outcome, details) = newer_values::hide(self, details);
-            return outcome.wrap_verbatim(&details);
-        }
-        self.wrap_verbatim(details)
-    }
-
-    fn wrap_verbatim(&self, details: &[OutcomeDetail]) -> Reply {
         let mut bodies = Vec::new();
         if let Self::Received { handouts, .. } = self {
             let delivered = handouts.iter().map(|handout| handout.delivered);

@@ -7,7 +7,7 @@
 pub(crate) mod carrier;
 pub(crate) mod failure;
 pub(crate) mod group_header;
-mod newer_values;
+pub(crate) mod level_9;
 pub(crate) mod noop;
 pub(crate) mod reorder;
 pub(crate) mod v1;

@@ -1,6 +1,7 @@
 //! Answers inquiries. Next: `verbs::read` and `verbs::read_topics`.
 
 use crate::limits;
+use crate::queue::compat::level_9;
 use crate::queue::compat::reorder::window_millis;
 use crate::queue::compat::v1::Reply;
 use crate::queue::machine::Queues;
@@ -9,23 +10,27 @@ use crate::queue::protocol::invalid::Invalid;
 use crate::queue::protocol::outcome::{Outcome, Refusal};
 use crate::queue::protocol::response::Page;
 use crate::queue::protocol::topic::{Target, TopicInquiry};
+use alloc::vec::Vec;
 
 impl Queues {
-    pub(super) fn answer_inquiry(&self, inquiry: &Inquiry) -> Result<Reply, Refusal> {
-        let state = &self.state;
+    pub(super) fn answer_inquiry(
+        &self,
+        inquiry: &Inquiry,
+        is_of_level_9: bool,
+    ) -> Result<Reply, Refusal> {
+        let (state, mut details) = (&self.state, Vec::new());
         let describe = |queue| state.describe(queue).ok_or(Refusal::NoQueue);
         // The arms are in the order of the levels that added them.
-        let outcome = match inquiry {
+        let mut outcome = match inquiry {
             Inquiry::Leases { queue, positions } => {
                 Outcome::Leases(state.find_leases(queue, positions))
             }
             Inquiry::Describe { queue } => Outcome::Described(describe(queue)?.0.into()),
             _ if !state.features.calls => return Ok(Reply::Invalid(Invalid::Undecodable)),
             Inquiry::DescribeInDetail { queue } => {
-                let (description, details) = describe(queue)?;
-                return Ok(
-                    Outcome::Described(description.into()).wrap_in_reply_with_details(&details)
-                );
+                let description;
+                (description, details) = describe(queue)?;
+                Outcome::Described(description.into())
             }
             Inquiry::Topics(inquiry) => return self.answer_topic_inquiry(inquiry),
             Inquiry::Failures { queue, ids } => Outcome::Failures(state.find_failures(queue, ids)),
@@ -73,7 +78,10 @@ impl Queues {
                 state.find_parts(parts.iter().take(limits::PARTS_PER_REQUEST_MAX)),
             ),
         };
-        Ok(outcome.wrap_in_reply())
+        if is_of_level_9 {
+            level_9::omit_newer_values(&mut outcome, &mut details);
+        }
+        Ok(outcome.wrap_in_reply_with_details(&details))
     }
 
     fn answer_topic_inquiry(&self, inquiry: &TopicInquiry) -> Result<Reply, Refusal> {

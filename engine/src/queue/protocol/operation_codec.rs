@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  operation   | tag 9 | version 1 | the operation in bincode, its action first |
-//!  inquiry     | version 2 | the inquiry in bincode |
+//!  inquiry     | version 2 or 3 | the inquiry in bincode |
 //! ```
 //!
 //! An operation's options are encoded in the precondition's field, under a tag that older builds refuse.
@@ -36,7 +36,9 @@ const OPERATION_PREFIX: [u8; 2] = [TAG_OPERATION, 1];
 const SEND_PREFIX: [u8; 3] = [TAG_OPERATION, 1, 0];
 /// The variant tag of [`Action::Schedule`].
 const SCHEDULE_TAG: u8 = 15;
-const INQUIRY_VERSION: u8 = 2;
+pub(crate) const INQUIRY_VERSION: u8 = 2;
+/// Says that the client can decode what level 10 adds to an older answer.
+const INQUIRY_VERSION_OF_LEVEL_10: u8 = 3;
 
 /// The encoding of a precondition and options. The first three variants encode exactly like those of [`Precondition`].
 #[derive(Encode, Decode)]
@@ -284,13 +286,22 @@ impl Inquiry {
     /// Encodes this inquiry as the payload of a request, where it takes the place of a query.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        encoding::encode(&(INQUIRY_VERSION, self))
+        encoding::encode(&(self.version(), self))
+    }
+
+    pub(crate) fn version(&self) -> u8 {
+        let has_grown = matches!(
+            self,
+            Self::DescribeInDetail { .. } | Self::Schedules { .. } | Self::Schedule { .. }
+        );
+        if has_grown { INQUIRY_VERSION_OF_LEVEL_10 } else { INQUIRY_VERSION }
     }
 
     /// Decodes an inquiry; `None` for any other bytes.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        encoding::decode("an inquiry", bytes.strip_prefix(&[INQUIRY_VERSION])?).ok()
+        let [INQUIRY_VERSION | INQUIRY_VERSION_OF_LEVEL_10, rest @ ..] = bytes else { return None };
+        encoding::decode("an inquiry", rest).ok()
     }
 }
 
