@@ -82,7 +82,7 @@ fn proof_of_overtaking(
     settled.chain([*span]).find(|span| span.is_answered() && other.precedes(*span))
 }
 
-/// For each queue, the earliest time at which a redrive or an expiry may have moved messages into it. `origins` are the
+/// For each queue, the earliest time at which a redrive, restore or expiry may have moved messages into it. `origins` are the
 /// queues that have dead-letter queues.
 pub(super) fn earliest_redrive_us<'a>(
     seen: &'a ClientObservations,
@@ -105,6 +105,8 @@ pub(super) fn earliest_redrive_us<'a>(
         {
             origins.push(&it.queue);
             note(to, span.invoked_us);
+        } else if let Action::RestoreDropped { .. } = it.action {
+            note(&it.queue, span.invoked_us);
         }
     }
     for (at_us, from, to) in redrives {

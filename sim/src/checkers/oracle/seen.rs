@@ -220,10 +220,6 @@ impl ClientObservations {
             Action::Reject { leases, .. } => {
                 Action::Settle(leases.iter().map(|it| (*it, Settlement::Reject)).collect())
             }
-            // Both put old messages at the end of a queue, with no deliveries.
-            Action::RestoreDropped { .. } => {
-                Action::StartRedrive { to: Some(queue.clone()), per_second: None }
-            }
             Action::RedriveAt { id, to, .. } => Action::RedriveMessage { id, to },
             other => other,
         };
