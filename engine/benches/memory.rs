@@ -10,7 +10,7 @@ use engine::hlc::Hlc;
 use engine::host::{Feeder, encode};
 use engine::limits::Limits;
 use engine::queue::{
-    Action, Command, Operation, QueueSettings, Queues, ReceiveMode, Reply, SendOptions,
+    Action, Command, LeaseRef, Operation, QueueSettings, Queues, ReceiveMode, Reply, SendOptions,
 };
 use engine::state_machine::unstable::Capabilities;
 use engine::state_machine::{BodyChanges, CommandContext, StateMachine};
@@ -86,6 +86,7 @@ fn main() {
     measure_options(messages, "a delay", |options, _| options.delayed(HOUR_MILLIS));
     measure_options(messages, "a group", |options, at| options.in_group((at % 100).to_string()));
     measure_options(messages, "a key", |options, at| options.keyed(at.to_string(), HOUR_MILLIS));
+    measure_scattered_drops(messages);
     measure_queues(messages / 10);
     measure_snapshot(messages);
 }
@@ -101,6 +102,26 @@ fn measure_options(messages: usize, what: &str, with: fn(SendOptions, usize) -> 
     }
     assert_eq!(load.feeder.machine.message_count(), messages as u64);
     println!("with {what}: {} bytes a message that waits", (allocated_bytes() - before) / messages);
+}
+
+/// Asserts that a few dropped messages do not make the remembered ids around them more expensive than queued messages.
+fn measure_scattered_drops(messages: usize) {
+    const EACH: usize = 500;
+    let (before, mut load) = (allocated_bytes(), LoadDriver::new());
+    for _ in 0..messages / EACH {
+        load.send(EACH);
+        let Reply::Received { token, deliveries, .. } =
+            load.apply(&receive(1, ReceiveMode::Lease { millis: HOUR_MILLIS }))
+        else {
+            panic!("no message")
+        };
+        let leases = vec![LeaseRef { position: deliveries[0].position, token }];
+        load.perform(&message(0).to, Action::Reject { leases, reason: "malformed".into() });
+        load.apply(&receive(4_096, ReceiveMode::Take));
+    }
+    let bytes = (allocated_bytes() - before) as f64 / messages as f64;
+    println!("with one of {EACH} messages dropped: {bytes:.1} bytes an id that is remembered");
+    assert!(bytes < BYTES_PER_MESSAGE_MAX);
 }
 
 /// Asserts that deleted queues give their memory back.

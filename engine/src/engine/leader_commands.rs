@@ -41,6 +41,15 @@ impl<S: StateMachine> Engine<S> {
     /// When the next command is due on the monotonic clock; `None` while this member cannot append one.
     #[inline]
     pub(super) fn leader_command_deadline(&self, now: Now) -> Option<Micros> {
+        let machine = self.machine.leader_commands()?;
+        if machine.dispensable_bytes() == 0 {
+            machine.next_command_due()?;
+        }
+        self.deadline_of_pending_command(now)
+    }
+
+    #[inline(never)]
+    fn deadline_of_pending_command(&self, now: Now) -> Option<Micros> {
         let trims = self.trim_target().is_some();
         let due =
             if trims { None } else { Some(self.machine.leader_commands()?.next_command_due()?) };

@@ -170,7 +170,7 @@ impl State {
     }
 
     /// Applies the size limits to a new message. One that is too large is dropped alone, at the end of its command.
-    #[inline]
+    #[inline(always)]
     pub(super) fn note_new_message(&mut self, queue: QueueId, slot: Slot) {
         if self.queues[queue].has_retention_limit() && self.features.dropped {
             let message = &self.messages[slot];

@@ -71,7 +71,7 @@ impl Generator {
                 it.keep_dropped_ms = stream.one_in(3).then(|| stream.pick(&[0, 30, 1_000, 60_000]));
                 it.rejects_overflow = stream.one_in(8);
             }
-            TaskAction::Describe | TaskAction::Cancel if !stream.one_in(3) => {
+            TaskAction::Describe if !stream.one_in(3) => {
                 *verb = if stream.one_in(6) {
                     TaskAction::DiscardDropped
                 } else {
