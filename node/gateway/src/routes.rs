@@ -24,16 +24,6 @@ use std::time::{Duration, UNIX_EPOCH};
 
 /// The last second that a `Date` header can express.
 const DATE_SECONDS_MAX: u64 = 253_402_300_799;
-const LIVENESS_PATH: &str = "/healthz";
-const READINESS_PATH: &str = "/readyz";
-
-/// Whether the path of any route begins with this segment.
-pub(crate) fn is_first_segment(segment: &str) -> bool {
-    let mut paths = rest::paths().chain([LIVENESS_PATH, READINESS_PATH]);
-    // The console's files and state are below its page.
-    paths.any(|path| path.split('/').nth(1) == Some(segment))
-        || console::serves(&format!("/{segment}"))
-}
 
 /// What the connections of one edge share.
 pub(crate) struct Routes {
@@ -111,8 +101,8 @@ impl Routes {
         match request.uri().path() {
             // In an SQS request, `/healthz` and `/readyz` are the names of queues.
             _ if !is_read || aws_dispatch::is_aws_request(request) => None,
-            LIVENESS_PATH => Some(health::liveness(node).await),
-            READINESS_PATH => Some(health::readiness(node, &resources.lifecycle).await),
+            "/healthz" => Some(health::liveness(node).await),
+            "/readyz" => Some(health::readiness(node, &resources.lifecycle).await),
             _ => None,
         }
     }

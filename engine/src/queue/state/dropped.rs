@@ -61,7 +61,7 @@ impl Account {
     }
 }
 
-/// A retention of zero has always ended, so that no suspension of expiry postpones it.
+/// A retention of zero has always ended.
 fn retention_end(since: Hlc, millis: u64) -> Hlc {
     if millis == 0 { Hlc::ZERO } else { since.after_millis(millis) }
 }

@@ -112,30 +112,28 @@ impl State {
             .clamp(live.max / MEMORY_DIVISORS.0, live.max / MEMORY_DIVISORS.1)
     }
 
-    fn next_dropped_expiry(&self) -> Option<(Hlc, QueueId)> {
-        self.dropped.next_expiry().filter(|(at, _)| !self.timeline.holds_back(*at))
-    }
-
     #[inline(never)]
     pub(super) fn next_discard_deadline(&self) -> Option<Hlc> {
         let eviction = self.dropped.next_to_evict(self.dropped_memory_bytes_max());
-        eviction.map(|_| Hlc::ZERO).or_else(|| Some(self.next_dropped_expiry()?.0))
+        eviction.map(|_| Hlc::ZERO).or_else(|| Some(self.dropped.next_expiry()?.0))
     }
 
     /// Discards a bounded number of the messages that are past their retention or over a budget.
     #[inline(never)]
     pub(super) fn discard_due_dropped(&mut self) {
         let memory_bytes_max = self.dropped_memory_bytes_max();
+        // A clock jump restarts retention. Suspending it would hold up the expiry of live messages too.
+        let jumped_to = self.timeline.leap().map_or(Hlc::ZERO, |it| it.to);
         let added = core::mem::take(&mut self.dropped.ledger.added);
         for _ in 0..u64::from(DROPS_PER_ENTRY_MAX.get()) + added {
             let expired =
-                self.next_dropped_expiry().filter(|(at, _)| *at <= self.now).map(|it| it.1);
+                self.dropped.next_expiry().filter(|(at, _)| *at <= self.now).map(|it| it.1);
             let Some(id) = expired.or_else(|| self.dropped.next_to_evict(memory_bytes_max)) else {
                 break;
             };
             self.messages.work.charge_with_limit(1, 1);
-            if expired.is_some() && self.queues[id].history.resumed.0 < self.timeline.ages_from() {
-                self.queues[id].history.resumed.0 = self.timeline.ages_from();
+            if expired.is_some() && self.queues[id].history.resumed.0 < jumped_to {
+                self.queues[id].history.resumed.0 = jumped_to;
                 self.dropped.mark_changed(id);
             } else {
                 Probe("a dropped message is evicted for a budget").hit_if(expired.is_none());

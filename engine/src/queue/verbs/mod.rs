@@ -8,6 +8,7 @@ mod accounting;
 mod admit;
 mod age;
 mod dead_letter;
+mod definitions;
 mod dropped;
 mod idle;
 mod lookup;

@@ -146,9 +146,7 @@ impl State {
     /// Whether the queue has a message that arrived before `stamp` and an age limit or times to live, or an inactivity
     /// timer that started before `stamp`.
     fn has_expiry_started_before(&self, queue: &Queue, stamp: Hlc) -> bool {
-        let may_expire = queue.retention().max_age_millis.is_some()
-            || queue.urgency.has_ttl()
-            || queue.is_dropped_queue();
+        let may_expire = queue.retention().max_age_millis.is_some() || queue.urgency.has_ttl();
         let first = queue.first().filter(|_| may_expire);
         let unused = queue.meta.ends_at.zip(queue.meta.unused_millis_max());
         let abandoned = queue.history.abandoned_at.zip(queue.meta.abandon_after_millis());

@@ -1,6 +1,5 @@
 //! The URL under which callers reach the listener.
 
-use crate::routes::is_first_segment;
 use hyper::Uri;
 use std::fmt;
 use std::str::FromStr;
@@ -96,6 +95,16 @@ impl fmt::Display for PublicUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}://{}{}", self.scheme, self.authority, self.path)
     }
+}
+
+/// Whether the path of any route begins with this segment: of the API as it describes itself, or of the pages beside it.
+fn is_first_segment(segment: &str) -> bool {
+    let api: serde_json::Value =
+        serde_json::from_str(include_str!("../rest/openapi.json")).expect("it is JSON");
+    let paths = api["paths"].as_object().expect("it has paths").keys().map(String::as_str);
+    paths
+        .chain(["/console", "/openapi.json", "/readyz", "/healthz"])
+        .any(|path| path.split('/').nth(1) == Some(segment))
 }
 
 #[cfg(test)]

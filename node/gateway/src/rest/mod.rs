@@ -110,11 +110,6 @@ pub(crate) fn body_bytes_max(method: &Method, path: &str) -> usize {
     }
 }
 
-/// The path templates of all routes.
-pub(crate) fn paths() -> impl Iterator<Item = &'static str> {
-    ROUTES.iter().map(|route| route.1).chain([OPENAPI_PATH])
-}
-
 /// Whether a path is one of this API, whatever its body looks like.
 pub(crate) fn is_own_path(path: &str) -> bool {
     path.starts_with("/queues/") || path.starts_with("/topics/") || path == "/transactions"

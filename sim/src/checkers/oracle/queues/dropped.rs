@@ -124,7 +124,7 @@ impl QueueModel {
             let millis = it.keep_millis.unwrap_or(KEEP_MILLIS_DEFAULT);
             Some((if millis == 0 { Hlc::ZERO } else { since.after_millis(millis) }, name))
         });
-        ends.min().filter(|it| !self.leaps.postpones_expiry(it.0))
+        ends.min()
     }
 
     fn next_to_evict(&self) -> Option<&String> {
@@ -146,8 +146,8 @@ impl QueueModel {
             let is_expired = expired.is_some();
             let Some(name) = expired.or_else(|| self.next_to_evict()).cloned() else { return };
             let list = self.dropped.lists.get_mut(&name).expect("it was just found");
-            if is_expired && list.ages_from < self.leaps.ages_from {
-                list.ages_from = self.leaps.ages_from;
+            if is_expired && list.ages_from < self.leaps.latest_end() {
+                list.ages_from = self.leaps.latest_end();
                 continue;
             }
             let first = *list.messages.keys().next().expect("no list is empty");

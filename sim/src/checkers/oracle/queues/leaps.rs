@@ -59,6 +59,10 @@ impl LogTimeJumps {
             .map_or(Hlc::ZERO, |end| end.after_millis(OUTAGE_GRACE_MILLIS_MAX.min(millis)))
     }
 
+    pub(super) fn latest_end(&self) -> Hlc {
+        self.latest.map_or(Hlc::ZERO, |(_, to)| to)
+    }
+
     fn restart_ages_after_time_jump(&mut self) {
         if let Some((_, to)) = self.latest.filter(|_| self.is_held) {
             (self.ages_from, self.is_held) = (to, false);

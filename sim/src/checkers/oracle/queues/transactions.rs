@@ -91,6 +91,12 @@ impl QueueModel {
             if work > COMMAND_WORK_MAX.get() {
                 return Err(Refusal::TooMuchWork { max: COMMAND_WORK_MAX.get() }.into());
             }
+            if route.as_ref().is_some_and(|it| self.expires_during_copy_delays(put, it)) {
+                return Err(Refused(Outcome::PutRefused {
+                    ordinal,
+                    refusal: Refusal::ExpiresBeforeDue,
+                }));
+            }
             routes.push(route);
         }
         let removed = it.settle.iter().filter(|it| {
@@ -205,18 +211,17 @@ impl QueueModel {
             return Err(Refusal::NeedsChoice);
         }
         self.check_deliverable(None, &put.options)?;
-        let route = self.route(&put.message, choice);
+        Ok(self.route(&put.message, choice))
+    }
+
+    fn expires_during_copy_delays(&self, put: &Put, route: &Route) -> bool {
         let expires = |queue: QueueNumber| {
             let it = &self.queues[queue].settings;
             put.options.delay_millis == 0
                 && it.expired_to.is_none()
                 && put.options.ttl_millis.is_some_and(|ttl| ttl <= it.copy_delay_millis)
         };
-        if self.is_lost_everywhere(put, &route, expires) {
-            Err(Refusal::ExpiresBeforeDue)
-        } else {
-            Ok(route)
-        }
+        self.is_lost_everywhere(put, route, expires)
     }
 
     /// The earlier publish that has the key or the id of this one, if any.
