@@ -138,6 +138,18 @@ fn a_restart_at_a_wrong_time_spares_messages_last_deliveries_ids_and_unused_queu
 }
 
 #[test]
+fn dropped_messages_outlast_a_clock_jump_without_an_operator() {
+    let mut node = loaded(LEVEL_MAX);
+    wait(&mut node, MAX_AGE + 1);
+    let mut node = restart(node, START + 30 * DAY);
+    wait(&mut node, MINUTE);
+    assert_eq!(
+        (node.host.replica.machine().dropped_status().unwrap().kept, is_held(&node)),
+        (10, false)
+    );
+}
+
+#[test]
 fn a_step_back_gives_stamps_that_rise_and_tell_true_time() {
     let mut node = restart(loaded(LEVEL_MAX), START + 30 * DAY);
     let wrong = sent(&mut node, "q", 10).receipt.stamp;

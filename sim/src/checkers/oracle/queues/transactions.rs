@@ -88,10 +88,13 @@ impl QueueModel {
             let route =
                 route.map_err(|refusal| Refused(Outcome::PutRefused { ordinal, refusal }))?;
             work += route.as_ref().map_or(0, |route| route.work);
+            let expires = route.as_ref().is_some_and(|it| self.expires_during_copy_delays(put, it));
             if work > COMMAND_WORK_MAX.get() {
+                engine::probes::Probe("a publish is both too much work and undeliverable")
+                    .hit_if(expires);
                 return Err(Refusal::TooMuchWork { max: COMMAND_WORK_MAX.get() }.into());
             }
-            if route.as_ref().is_some_and(|it| self.expires_during_copy_delays(put, it)) {
+            if expires {
                 return Err(Refused(Outcome::PutRefused {
                     ordinal,
                     refusal: Refusal::ExpiresBeforeDue,
