@@ -136,8 +136,9 @@ pub(super) fn recover(
     let is_short = |it: HighWaterMark| {
         it.is_sealed && it.position > vouched.max(known) && flushed.term <= it.position.term
     };
-    if damaged.is_empty() && (found_mark.is_some_and(is_short) || has_lost_change || lacks_flushes)
-    {
+    // A corrupt segment already explains a short log. A corrupt index does not.
+    let is_intact = damaged.iter().all(|it| matches!(it.file, FileName::Index(_)));
+    if is_intact && (found_mark.is_some_and(is_short) || has_lost_change || lacks_flushes) {
         crate::probes::Probe("lost flushes are reported in a segment without a header")
             .hit_if(last_segment != segments.last());
         let file = FileName::Segment(last_segment);
