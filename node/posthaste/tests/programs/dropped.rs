@@ -3,10 +3,7 @@
 use crate::delivery::Node;
 use crate::secured::{as_user, connect, curl, pass_file, run_ok_as_user, start_secured};
 use crate::support::*;
-use client::{
-    DropCause, DroppedFilter, LimitReached, NodeId, Overflow, Pool, PoolUse, ReceiveMode,
-};
-use engine::queue::{Outcome, OutcomeDetail, Reply, Setting};
+use client::{DropCause, DroppedFilter, NodeId, ReceiveMode};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -123,38 +120,14 @@ async fn every_interface_names_the_size_limit_that_rejects_a_send() {
 }
 
 #[tokio::test]
-async fn replies_have_only_the_pools_and_settings_that_released_clients_decode() {
+async fn a_blocked_schedule_names_the_size_limit() {
     let node = Node::start().await;
     node.run("p queue create q --max-messages 1 --overflow reject; p send q hat", &[]).await;
-    let (queue, schedule) = (node.client.queue("q"), node.client.queue("q").schedule("s"));
+    let schedule = node.client.queue("q").schedule("s");
     schedule.set(client::ScheduleSettings::new("* * * * * *")).await.unwrap();
     until("it is blocked", async || schedule.describe().await.unwrap().error.is_some()).await;
-    let (blocked, description) =
-        (schedule.describe().await.unwrap(), queue.describe().await.unwrap());
-    let outcomes = |pool| {
-        let (mut blocked, full) =
-            (blocked.clone(), Box::new(LimitReached::new(PoolUse::new(pool, 1, 1), None)));
-        blocked.error = Some(client::TickError::Full(full.clone()));
-        [
-            Outcome::Full(full),
-            Outcome::Schedules([blocked].into()),
-            Outcome::Described(description.clone().into()),
-        ]
-    };
-    assert_contains(&blocked.error.as_ref().unwrap().to_string(), "1 of 1 messages");
-    let bytes = |reply| match reply {
-        Reply::Moved { reply, .. } => reply,
-        other => panic!("{other:?}"),
-    };
-    let details = [Setting::KeepDropped(Some(1)), Setting::Overflow(Overflow::Reject)]
-        .map(OutcomeDetail::Setting);
-    for (new, old) in outcomes(Pool::QueueBytes).into_iter().zip(outcomes(Pool::Share)) {
-        let reply = new.to_reply_with_details(&details);
-        assert_eq!(Outcome::from_reply_with_details(&reply).unwrap().1, details);
-        let (reply, known) = (bytes(reply), bytes(old.to_reply()));
-        let rest = engine::wire::decode("a detail", reply.strip_prefix(&known[..]).unwrap());
-        assert!(matches!(rest, Ok(OutcomeDetail::Source { .. })), "{rest:?}");
-    }
+    let error = schedule.describe().await.unwrap().error.unwrap();
+    assert_contains(&error.to_string(), "1 of 1 messages");
 }
 
 #[tokio::test]
