@@ -8,7 +8,8 @@
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::{Bytes, BytesMut};
 use engine::agreement::{
-    Agreement, LEVEL_IDEMPOTENT_CALLS, LEVEL_MAX, LEVEL_MIN, LEVEL_OPERATIONS,
+    Agreement, LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS, LEVEL_MAX,
+    LEVEL_MIN, LEVEL_OPERATIONS,
 };
 use engine::block::{Block, BlockBuilder, BlockKind};
 use engine::hlc::Hlc;
@@ -32,6 +33,8 @@ const TAG_OPERATION: u8 = 9;
 const TAG_SEND_TRANSIENT_IDS: u8 = 10;
 const TAG_TOPIC_OPERATION: u8 = 11;
 const TAG_TRANSACTION: u8 = 12;
+const TAG_DEFINITIONS: u8 = 13;
+const TAG_KEEP_DROPPED: u8 = 14;
 
 #[derive(Arbitrary, Debug)]
 enum Case {
@@ -211,6 +214,8 @@ fn check_queue_commands(commands: &[Vec<u8>], level: u16) {
         let context = CommandContext { term: Term(1), index, log_time, offset: 0 };
         let is_too_early = match command.first() {
             Some(&TAG_OPERATION) => level < LEVEL_OPERATIONS,
+            Some(&TAG_DEFINITIONS) => level < LEVEL_DELIVERY_CONTRACT,
+            Some(&TAG_KEEP_DROPPED) => level < LEVEL_DROPPED_MESSAGES,
             Some(&(TAG_SEND_TRANSIENT_IDS | TAG_TOPIC_OPERATION | TAG_TRANSACTION)) => {
                 level < LEVEL_IDEMPOTENT_CALLS
             }

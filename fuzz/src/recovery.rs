@@ -477,6 +477,13 @@ fn check_recovered_state(
         if damaged.damage == storage::Damage::SegmentHeader && damaged.file == again.file {
             *damaged = *again;
         }
+        // A last segment without a header was deleted, so the same flush is now missing from the end of the previous one.
+        if let (FileName::Segment(number), 0, storage::Damage::FlushShort { .. }) =
+            (damaged.file, damaged.offset, damaged.damage)
+            && disk.contents(damaged.file).is_none()
+        {
+            (damaged.file, damaged.offset) = (FileName::Segment(number - 1), again.offset);
+        }
     }
     assert_eq!(recovered_again, expected, "opening a log changed it");
     again.check_invariants();
