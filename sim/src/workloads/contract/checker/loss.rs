@@ -129,7 +129,9 @@ impl Queue<'_> {
                 .iter()
                 .filter(|it| self.may_be_present(it, newer) && self.may_be_due(&it.send, newer));
             let (count, bytes) = present.fold((0, 0), |(count, bytes), it| {
-                let copies = it.copies_max as u64;
+                let is_newer = it.send.message.number == newer.message.number;
+                let copies = (it.copies_max as u64)
+                    .saturating_sub(u64::from(is_newer && self.delay_ms(&newer.message) > 0));
                 (count + copies, bytes + copies * (it.send.message.padding + OVERHEAD_BYTES_MAX))
             });
             count > messages_max || bytes > bytes_max
