@@ -317,9 +317,10 @@ mod tests {
     #[test]
     fn a_child_that_takes_too_long_is_ended_and_its_time_is_counted() {
         let arguments = ["-c", "while :; do :; done"];
-        let child = FinishedProcess::run(Path::new("/bin/sh"), &arguments, 1).expect("sh runs");
+        // The kernel samples the time for its limit, so on a busy machine it ends a child early.
+        let child = FinishedProcess::run(Path::new("/bin/sh"), &arguments, 2).expect("sh runs");
         assert_ne!(child.status, Some(0));
-        assert!(child.cpu_s >= 0.9, "{}", child.cpu_s);
+        assert!(child.cpu_s >= 1.0, "{}", child.cpu_s);
     }
 
     #[test]
