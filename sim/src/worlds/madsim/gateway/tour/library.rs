@@ -10,12 +10,13 @@ use client::{
 use core::fmt::Debug;
 use engine::ids::NodeId;
 use engine::queue::{
-    LossCause, ReceiveMode, Refusal, Retention, SendOptions, Settled, Settlement,
-    SubscriptionSettings, SubscriptionsOf, TopicSettings,
+    DropCause, DroppedFilter, LossCause, ReceiveMode, Refusal, Retention, SendOptions, Settled,
+    Settlement, SubscriptionSettings, SubscriptionsOf, TopicSettings,
 };
+use std::ops::ControlFlow;
 use std::time::Duration;
 
-pub(super) const CHAPTERS: usize = 9;
+pub(super) const CHAPTERS: usize = 10;
 
 pub(super) async fn run(
     chapter: usize,
@@ -33,6 +34,7 @@ pub(super) async fn run(
         5 => inspecting(cluster, client, name, NodeId(node)).await,
         6 => long_polls(client, name).await,
         7 => scheduled_jobs(client, name).await,
+        8 => dropped_messages(client, name).await,
         _ => operating(cluster, client, name, NodeId(node)).await,
     }
 }
@@ -130,6 +132,40 @@ async fn scheduled_jobs(client: &Client, name: &str) -> Result<(), Stop> {
         dead.details(&letters).await?.into_iter().filter_map(|it| Some(it?.failure?.cause));
     let rejected = causes.filter(|it| (it.name(), it.reason()) == ("rejected", Some("malformed")));
     check_without_faults("rejections", info.sent_total + 1, rejected.count() as u64)
+}
+
+async fn dropped_messages(client: &Client, name: &str) -> Result<(), Stop> {
+    let (queue, all) = (client.queue(name), DroppedFilter::default());
+    client.set_keep_dropped(Duration::from_secs(86_400)).await?;
+    check("set_keep_dropped", 86_400_000, client.dropped_status().await?.keep_millis)?;
+    check_without_faults("now_millis", true, client.now_millis().await?.is_some())?;
+    queue.set_retention(Retention { max_messages: Some(1), ..Retention::default() }).await?;
+    for body in 0..4 {
+        queue.push(NewMessage::default().body(vec![body])).await?;
+    }
+    let kept = queue.dropped(all, 9).await?.messages;
+    let expected = Vec::from_iter((0..3).map(|body| (DropCause::SizeLimit, body)));
+    check(
+        "dropped",
+        expected,
+        kept.iter().map(|it| (it.info.cause, it.message.body[0])).collect(),
+    )?;
+    let [first, second] = [0, 1].map(|at| {
+        let mut filter = all;
+        filter.id = Some(kept[at].message.id);
+        filter
+    });
+
+    let blocked = queue.restore_dropped_with(all, |_| ControlFlow::Break(())).await?;
+    check("a restore into a full queue", (0, true), (blocked.count, blocked.is_blocked))?;
+    queue.set_retention(Retention::default()).await?;
+    check("restore_dropped", 1, queue.restore_dropped(second).await?)?;
+    check("a repeated restore", 0, queue.restore_dropped(second).await?)?;
+    check("discard_dropped", 1, queue.discard_dropped(first).await?)?;
+    let rest = queue.discard_dropped_with(all, |_| ControlFlow::Continue(())).await?;
+    check("discard_dropped_with", 1, rest.count)?;
+    let held = queue.browse(None, 9).await?;
+    check("the restored queue", vec![3, 1], held.iter().map(|it| it.message.body[0]).collect())
 }
 
 async fn long_polls(client: &Client, name: &str) -> Result<(), Stop> {
