@@ -163,7 +163,7 @@ pub const SEGMENT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// The compaction threshold, in bytes. Segment files may total the size of the log, plus twice the size of the archived
 /// entries (those retained after log truncation), plus this. Above that, live records are copied out of the oldest
 /// segment and its file is deleted. Also, once unreferenced bodies in old entries reach an eighth of this value, the
-/// live bodies of those entries are copied to new entries.
+/// live bodies of those entries are copied to new entries. With little free disk space, the threshold is lower.
 pub const SLACK_BYTES: u64 = 4 * SEGMENT_BYTES_MAX;
 
 /// How often a leader broadcasts how far each member has acknowledged the log. If a node restarts from an older copy of

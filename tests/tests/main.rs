@@ -41,6 +41,7 @@ mod schedules;
 mod scripts;
 mod scrub;
 mod sessions;
+mod small_disk;
 mod snapshot_pace;
 mod state_snapshots;
 mod test_your_app;

@@ -2,8 +2,9 @@
 //!
 //! The store drops dead entries only after a snapshot, and snapshots usually follow the growth of the log. But purging
 //! a queue adds almost nothing to the log, and neither does a cluster that refuses sends because its disks are full.
+//! And on a small disk, the log would reach the reserve before the next snapshot.
 //!
-//! This module decides when to request a snapshot in those two cases; it deletes nothing itself. Next: `snapshots` for
+//! This module decides when to request a snapshot in those cases; it deletes nothing itself. Next: `snapshots` for
 //! the usual schedule, `referenced` for which entries are dead.
 
 use super::Engine;
@@ -49,6 +50,8 @@ impl<S: StateMachine> Engine<S> {
             self.reclaim.next_at = now
                 + LOW_SPACE_SNAPSHOT_INTERVAL
                 + Micros(snapshot_bytes / SNAPSHOT_WRITE_BYTES_PER_US);
+        } else if self.is_log_near_reserve() {
+            self.snapshots.request_snapshot_covering(self.applied_index);
         }
     }
 
@@ -62,6 +65,14 @@ impl<S: StateMachine> Engine<S> {
         {
             self.reclaim.tick = self.append(now, RecordBuilder::default(), EntryKind::Tick);
         }
+    }
+
+    /// Whether the log has grown since the last snapshot by half of what is left above the reserve.
+    fn is_log_near_reserve(&self) -> bool {
+        let (_, applied_bytes) = self.snapshots.schedule(self.snapshot_index());
+        let interval_min = (self.limits.reserve_bytes / 8).max(self.snapshots.newest_bytes());
+        self.limits.reserve_bytes > 0
+            && applied_bytes >= (self.spare_bytes(1) / 2).max(interval_min)
     }
 
     /// Whether the whole cluster is short of space and the pause since the last snapshot taken to free space is over.

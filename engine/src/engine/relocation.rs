@@ -203,7 +203,7 @@ impl<S: StateMachine> Engine<S> {
     fn scan_for_sparse_entries(&mut self, at: usize, effects: &mut Effects<S>) {
         let mut entries = Vec::new();
         if !self.machine.weigh_entries(at, &mut entries) {
-            return self.relocation.finish_sparse_scan(self.limits.slack_bytes / 8);
+            return self.relocation.finish_sparse_scan(self.slack_bytes() / 8);
         }
         self.relocation.stage = Stage::Weighing(at + 1);
         let base = self.live.log_base_index();

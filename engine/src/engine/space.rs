@@ -20,6 +20,7 @@ use crate::api::{DiskSpace, LimitedResource, Rejection, Shortage};
 use crate::block::Block;
 use crate::encoding;
 use crate::ids::{LogIndex, Sequence};
+use crate::limits::bounds::DISPENSABLE_BYTES_MAX;
 use crate::record::compat::CONTROL_ENTRY_KIND;
 use crate::record::compat::Control;
 use crate::state_machine::StateMachine;
@@ -161,15 +162,21 @@ impl<S: StateMachine> Engine<S> {
         Ok(Event::Space { shortage: self.space.shortage.clone() })
     }
 
+    /// The free bytes beyond this many reserves.
+    pub(super) fn spare_bytes(&self, reserves: u64) -> u64 {
+        let free = self.space.own.map_or(u64::MAX, |it| it.free_bytes);
+        free.saturating_sub(self.reserve_bytes().saturating_mul(reserves))
+    }
+
+    /// How much garbage compaction tolerates. It reaches zero at the free space that ends a shortage.
+    pub(crate) fn slack_bytes(&self) -> u64 {
+        self.limits.slack_bytes.min(self.spare_bytes(2))
+    }
+
     /// How many bytes of dispensable data the disks have room for. The minimum fits into the reserve.
     pub(super) fn dispensable_bytes_max(&self) -> u64 {
-        let free = self.space.own.map_or(u64::MAX, |it| it.free_bytes);
-        let spare = if self.is_quorum_low_on_space() {
-            0
-        } else {
-            free.saturating_sub(self.reserve_bytes().saturating_mul(2))
-        };
-        (spare / 8).max(self.limits.reserve_bytes / 16).max(64 << 10)
+        let spare = if self.is_quorum_low_on_space() { 0 } else { self.spare_bytes(2) };
+        DISPENSABLE_BYTES_MAX.cap((spare / 8).max(self.limits.reserve_bytes / 16).max(64 << 10))
     }
 
     pub(super) fn is_quorum_low_on_space(&self) -> bool {

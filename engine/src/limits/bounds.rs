@@ -195,6 +195,8 @@ crate::bounds! {
     /// The compaction threshold: segment files are compacted once they exceed, by this many bytes, the size of the log
     /// plus twice that of the archived entries (those retained after log truncation).
     SLACK_BYTES: u64 = super::SLACK_BYTES;
+    /// The most disk space for data that yields to live data, such as dropped messages, however large the disk is.
+    DISPENSABLE_BYTES_MAX: u64 = 1 << 40, lowest 100;
     /// The most bytes of live records that one segment compaction job reads.
     CLEANING_READ_BYTES_MAX: u64 = 1024 * 1024, lowest 100;
     /// The most read operations in one segment compaction job.

@@ -112,6 +112,7 @@ impl<S: StateMachine> Replica<S> {
         // If the poll failed, the free space is unknown: the node neither stops nor assumes that the disk is full.
         self.room.free_bytes = answer.and_then(|answer: &Bytes| free_bytes_in(answer));
         self.report_space();
+        self.store.set_slack(self.engine.slack_bytes());
         true
     }
 

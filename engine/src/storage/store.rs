@@ -458,6 +458,11 @@ impl Store {
         self.archive.sparse(entries, parts)
     }
 
+    /// Replaces [`Limits::slack_bytes`].
+    pub(crate) fn set_slack(&mut self, bytes: u64) {
+        self.archive.set_slack(bytes);
+    }
+
     /// Plans a job that reads live records from the oldest segment, so that they can be moved. `None` if cleaning is
     /// not due, not possible, or already reading. [`take_cleaned`](Self::take_cleaned) must follow.
     pub fn plan_cleaning(&mut self, id: JobId) -> Option<(Job, CleaningPlan)> {

@@ -114,6 +114,10 @@ impl Cleaning {
         Self { slack_bytes, ..Self::default() }
     }
 
+    pub(super) fn set_slack(&mut self, bytes: u64) {
+        self.slack_bytes = bytes;
+    }
+
     /// The next read; `None` if cleaning is not due, not possible, or already reading.
     pub(super) fn plan(
         &mut self,

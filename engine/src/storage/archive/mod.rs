@@ -172,6 +172,10 @@ impl Archive {
         self.copies.take_copied(&mut self.places, log.entries())
     }
 
+    pub(super) fn set_slack(&mut self, bytes: u64) {
+        self.cleaning.set_slack(bytes);
+    }
+
     /// `is_idle` says that no write is under way.
     pub(super) fn plan_cleaning(&mut self, log: &Log, is_idle: bool) -> Option<CleaningPlan> {
         if !self.is_settled {
