@@ -553,7 +553,15 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Performs those of the engine's effects that concern the store, and passes the rest to the driver.
+    #[inline]
     fn route_effects(&mut self, effects: &mut Effects<S>) {
+        if !self.scratch.is_empty() {
+            self.drain_engine_effects(effects);
+        }
+        self.route_snapshot_writes();
+    }
+
+    fn drain_engine_effects(&mut self, effects: &mut Effects<S>) {
         let mut scratch = core::mem::take(&mut self.scratch);
         for effect in scratch.drain(..) {
             match effect {
@@ -587,7 +595,6 @@ impl<S: StateMachine> Replica<S> {
             }
         }
         self.scratch = scratch;
-        self.route_snapshot_writes();
     }
 
     fn next_job(&mut self) -> JobId {

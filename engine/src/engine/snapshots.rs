@@ -454,10 +454,11 @@ impl<S: StateMachine> Engine<S> {
         self.raft.stream_snapshots();
     }
 
-    /// Takes the snapshot writes queued for the store since the last call.
+    /// Takes the snapshot writes queued for the store since the last call, if there are any.
     #[inline]
-    pub(crate) fn take_snapshot_writes(&mut self) -> Vec<SnapshotWrite> {
-        core::mem::take(&mut self.snapshots.sink.writes)
+    pub(crate) fn take_snapshot_writes(&mut self) -> Option<Vec<SnapshotWrite>> {
+        let writes = &mut self.snapshots.sink.writes;
+        (!writes.is_empty()).then(|| core::mem::take(writes))
     }
 
     /// Reports the bytes of snapshots that the store has yet to write.

@@ -34,7 +34,8 @@ pub(super) fn load<S: StateMachine>(
 impl<S: StateMachine> Replica<S> {
     #[inline]
     pub(super) fn route_snapshot_writes(&mut self) {
-        for write in self.engine.take_snapshot_writes() {
+        let Some(writes) = self.engine.take_snapshot_writes() else { return };
+        for write in writes {
             self.store.write_snapshot(write);
             self.engine.note_unwritten_snapshot_bytes(self.store.unwritten_snapshot_bytes());
         }

@@ -152,7 +152,7 @@ impl Dedup {
     }
 
     /// Adds the id of a message that was just sent to the dedup window.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn add_to_window(&mut self, slot: Slot) {
         self.sends_since_forgetting += 1;
         self.remembered.push(slot);

@@ -151,7 +151,7 @@ impl Messages {
     }
 
     /// Marks a newly inserted message as queued.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn mark_queued(&mut self, slot: Slot, message: QueuedMessage) {
         self.queued.put(slot, message);
         self.increment_queued_count(chunk_of(slot));

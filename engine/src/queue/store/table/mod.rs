@@ -82,9 +82,11 @@ impl<T> Table<T> {
     #[inline]
     fn count_insert_and_pick_split(&mut self) -> Option<usize> {
         self.inserts += 1;
-        if self.inserts <= VALUES_PER_SHARD_MAX.get() / 2 {
-            return None;
-        }
+        if self.inserts <= VALUES_PER_SHARD_MAX.get() / 2 { None } else { self.pick_split() }
+    }
+
+    #[cold]
+    fn pick_split(&mut self) -> Option<usize> {
         self.inserts = 0;
         let count = self.shards.len();
         // Shards differ in size; an odd stride makes the sample include all sizes.
