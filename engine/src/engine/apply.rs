@@ -224,6 +224,7 @@ impl<S: StateMachine> Engine<S> {
             _ if !progress.is_advanced => Ok(false),
             EntryKind::Noop | EntryKind::Tick | EntryKind::Membership => Ok(true),
             EntryKind::Commands => self.apply_blocks(&record, &mut progress),
+            CONTROL_ENTRY_KIND if self.must_defer_leader_command(&record) => Ok(false),
             CONTROL_ENTRY_KIND => self.apply_control(&record, effects).map(|()| true),
             EntryKind::Relocation => self.apply_relocation(&record).map(|()| true),
         };
@@ -248,6 +249,13 @@ impl<S: StateMachine> Engine<S> {
         );
         self.checkpoints.applied_bytes += record.bytes().len() as u64;
         effects.push(Effect::Event(Event::Applied { index, term, hlc }));
+    }
+
+    /// Like a client's command, a leader's does not begin once the turn's work budget is spent.
+    #[cold]
+    fn must_defer_leader_command(&self, record: &Record) -> bool {
+        matches!(Control::from_payload(record.payload()), Some(Control::LeaderCommand))
+            && self.turn.applying.has_spent_twice_budget()
     }
 
     /// Applies a control entry: one that changes cluster-wide state, such as settings, users or the timeline.
