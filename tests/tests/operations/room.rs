@@ -142,6 +142,23 @@ fn a_redrive_proceeds_when_both_queues_are_at_their_quotas() {
 }
 
 #[test]
+fn a_redrive_does_not_wait_for_dead_letters_that_wait_for_it() {
+    for copy_delay_millis in [0, 500] {
+        let mut it = Subject::with_dead_letters_at(10, 1);
+        let mut own = it.describe("q").expect("the queue").settings;
+        (own.retention.max_messages, own.copy_delay_millis) = (Some(3), copy_delay_millis);
+        it.act("q", Action::Update(own.into()));
+        it.act("dead", Action::Update(settings(|it| it.retention.max_messages = Some(1))));
+        it.send_each(vec![plain(); 3]);
+        it.receive(3);
+        it.queues.wait(LEASE);
+        assert_eq!(it.queues.info("q").delayed, 3);
+        it.redrive(None, None);
+        assert_eq!(it.progress_after(1).1, 1, "with a copy delay of {copy_delay_millis} ms");
+    }
+}
+
+#[test]
 fn dated_messages_block_neither_transactions_nor_receives_in_a_full_cluster() {
     let _bounds = LoweredBoundsGuard::new([("STATE_BYTES_MAX", 1 << 20)]);
     let is_full = at_levels_9_and_10(|level| {

@@ -3,6 +3,7 @@
 
 use crate::hlc::Hlc;
 use crate::ids::Position;
+use crate::queue::store::extension::Pending;
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::message::{MessageState, Slot};
 use crate::queue::store::messages::Messages;
@@ -22,6 +23,8 @@ pub(crate) struct UrgencyIndex {
     pub(crate) extension_bytes: u64,
     /// The number of messages with a time to live, leased ones included.
     with_ttl: u64,
+    /// The number of messages that wait for room in the queue for dead letters or expired messages.
+    pub(crate) outgoing: u64,
 }
 
 /// Which of the two indexes a queue keeps.
@@ -87,12 +90,14 @@ impl UrgencyIndex {
     pub(super) fn insert(&mut self, kept: KeptIndexes, messages: &Messages, slot: Slot) {
         self.extension_bytes += messages.extension_bytes(slot);
         self.with_ttl += has_ttl(messages, slot);
+        self.outgoing += is_outgoing(messages, slot);
         self.update(kept, messages, slot, messages[slot].state());
     }
 
     pub(super) fn remove(&mut self, kept: KeptIndexes, messages: &Messages, slot: Slot) {
         self.extension_bytes -= messages.extension_bytes(slot);
         self.with_ttl -= has_ttl(messages, slot);
+        self.outgoing -= is_outgoing(messages, slot);
         self.update(kept, messages, slot, MessageState::Gone);
     }
 
@@ -120,4 +125,8 @@ impl UrgencyIndex {
             set_member(&mut self.by_expiry, (end, place), slot, waits);
         }
     }
+}
+
+fn is_outgoing(messages: &Messages, slot: Slot) -> u64 {
+    matches!(messages.pending(slot), Some(Pending::DeadLetter(..))).into()
 }

@@ -69,8 +69,9 @@ impl Queue {
     /// Whether consumers can free no room: they hold nothing, and get nothing before some date or backoff.
     pub(crate) fn is_stalled(&self) -> bool {
         let ready = self.groups.as_ref().map_or(self.available, |it| it.ready_count());
-        ready + self.leased == 0
-            && (self.meta.copy_delay_millis() == 0 || self.delayed == self.scheduled.count)
+        let awaits_copies = self.meta.copy_delay_millis() > 0
+            && self.delayed > self.scheduled.count + self.urgency.outgoing;
+        ready + self.leased == 0 && !awaits_copies
     }
 
     /// The size limit that is reached even without the scheduled messages, if any.

@@ -102,10 +102,13 @@ impl QueueModel {
     /// Whether a queue has nothing for consumers, and less than twice its quota.
     pub(super) fn is_stalled(&self, queue: QueueNumber) -> bool {
         let it @ Queue { counts, settings, .. } = &self.queues[queue];
+        let outgoing =
+            || it.messages.values().filter(|it| it.pending_cause.is_some()).count() as u64;
         self.keeps_dropped()
             && counts.leased == 0
             && (counts.available == 0 || settings.grouped && it.ready.is_empty())
-            && (settings.copy_delay_millis == 0 || counts.delayed == counts.scheduled.0)
+            && (settings.copy_delay_millis == 0
+                || counts.delayed <= counts.scheduled.0 + outgoing())
             && settings
                 .share_bytes
                 .is_none_or(|max| it.messages.len() as u64 * it.message_weight() / 2 < max)
