@@ -62,7 +62,7 @@ async function validate(specification, [program, ...args], counts) {
       counts[call[0]] = (counts[call[0]] ?? 0) + 1;
       if (calls.length % STEPS_PER_CLEARING === 0) specification.step(["clearNetwork"]);
     }
-    // With 1, another checker has ended the run, and has said so.
+    // With 1, a node has failed or the final state is wrong, and the simulator has said so.
     const [code, signal] = await exited;
     if (calls.length === 0 || (code !== 0 && code !== 1)) throw new Error(`${program} ended with ${code ?? signal}`);
     return { calls, guard: specification.step(["checkInvariants"]) };

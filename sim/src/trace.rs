@@ -115,6 +115,11 @@ impl Trace {
         Self { raft: Some(RaftTrace::new(scenario, lines)), ..Self::hash_only() }
     }
 
+    /// Whether the specification judges the run, instead of the simulator's checkers.
+    pub(crate) fn is_for_specification(&self) -> bool {
+        self.raft.is_some()
+    }
+
     pub(crate) fn node_tracer(&self) -> Option<NodeTracer> {
         self.raft.clone().map(NodeTracer::new)
     }

@@ -17,7 +17,8 @@ pub struct Arguments {
     workloads: Workloads,
 }
 
-/// Prints one step a line. Returns whether every rule held; the trace ends where one is broken.
+/// Prints one step a line. The simulator's checkers do not stop the run. Returns false if a node failed or the final
+/// state is wrong.
 ///
 /// # Errors
 /// The file cannot be read, or the workloads do not run in the lockstep world.

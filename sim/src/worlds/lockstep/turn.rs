@@ -91,7 +91,7 @@ impl<T: SimulationTest> World<'_, T> {
         // All effects of a turn are simultaneous, so the oracles may see its applied entries before its responses.
         for effect in &effects {
             if let Effect::Event(event) = effect {
-                T::on_event(self, node, event)?;
+                self.check(|it| T::on_event(it, node, event))?;
             }
         }
         for effect in effects.drain(..) {
@@ -100,20 +100,22 @@ impl<T: SimulationTest> World<'_, T> {
                 Effect::Send { to, .. } if to.0 > self.scenario.machines() => {}
                 Effect::Send { to, message } => T::send_message(self, node, to.0, message)?,
                 Effect::Disk(job) => self.submit(node, job)?,
-                Effect::Respond { token, response } => T::respond(self, node, token, response)?,
+                Effect::Respond { token, response } => {
+                    self.check(|it| T::respond(it, node, token, response))?
+                }
                 Effect::Event(_) => {}
             }
         }
         self.effects = effects;
-        T::end_turn(self, node)?;
-        self.send_state_digest(node)?;
+        self.check(|it| T::end_turn(it, node))?;
+        self.check(|it| it.send_state_digest(node))?;
         // A failed replica stopped mid-step, so its state is not checked.
         if let Some(reason) =
             self.nodes[node_index(node)].replica.as_ref().and_then(Replica::failure)
         {
             return self.on_fatal(node, reason.to_owned());
         }
-        T::check_node(self, node)?;
+        self.check(|it| T::check_node(it, node))?;
         if self.node(node).wants_turn() {
             self.schedule_turn(node);
         }
@@ -175,11 +177,13 @@ impl<T: SimulationTest> World<'_, T> {
         let disk = &self.scenario.disk;
         let mut stream = Stream::decision(self.scenario.seed, "disk job", [node, life, id.0]);
         let usual_us = stream.between(disk.latency_us_min, disk.latency_us_max);
-        T::check_job(self, node, &job)?;
+        self.check(|it| T::check_job(it, node, &job))?;
         let latency_us = T::job_latency_us(self, [node, life, id.0], usual_us, &mut stream);
         let machine = &mut self.nodes[node_index(node)];
         let tell = |index, term| machine.note_record_write(now_us, index, term);
-        self.committed.saw_job(now_us, self.record_seed, &job, tell)?;
+        let seen = self.committed.saw_job(now_us, self.record_seed, &job, tell);
+        self.check(|_| seen)?;
+        let machine = &mut self.nodes[node_index(node)];
         let latency_us = latency_us + machine.contention_delay_us(job.lane);
         let rate = self.physics.read_bytes_per_second;
         let latency_us = latency_us + machine.drive.read_latency_us(now_us, &job, rate);

@@ -191,7 +191,7 @@ impl<'s, T: SimulationTest> World<'s, T> {
     /// Handles one event, and returns whether the cluster has converged.
     fn handle(&mut self, event: Event<T::Event>) -> CheckResult<bool> {
         match event {
-            Event::Own(event) => T::handle(self, event)?,
+            Event::Own(event) => self.check(|it| T::handle(it, event))?,
             Event::Turn { node, life } => self.on_turn(node, life)?,
             Event::Deadline { node, life } => self.on_deadline(node, life)?,
             Event::DiskDone { node, life, job } => self.on_disk_done(node, life, job),
@@ -261,6 +261,11 @@ impl<'s, T: SimulationTest> World<'s, T> {
                 self.schedule_after(second_us, event);
             }
         }
+    }
+
+    /// Runs a step that checks rules. In a run for the specification, a violation is ignored and the run goes on.
+    pub(super) fn check(&mut self, step: impl FnOnce(&mut Self) -> CheckResult) -> CheckResult {
+        step(self).or_else(|it| if self.trace.is_for_specification() { Ok(()) } else { Err(it) })
     }
 
     /// Returns a violation of `rule` at the current time, which ends the run.

@@ -151,7 +151,7 @@ impl World<'_, QueueTest> {
     }
 
     pub(super) fn send_message(&mut self, from: u64, to: u64, message: Message) -> CheckResult {
-        self.check_message(from, to, &message)?;
+        self.check(|it| it.check_message(from, to, &message))?;
         let payload = if self.scenario.network.encode {
             let mut bytes = BytesMut::with_capacity(ENCODE_BUFFER_BYTES + tail_bytes(&message));
             peer::write_message(&mut bytes, GROUP, &message);
