@@ -10,7 +10,7 @@
 //! Next: `true_time`, the caller, for the time intervals that members report.
 
 use super::queues::Expiry;
-use super::true_time::ClockSample;
+use super::true_time::{ClockSample, LEAP_SECOND};
 use super::{Rule, Violation};
 use crate::history::{CommittedEntry, CommittedLog};
 use engine::agreement::{LEVEL_TIMELINE, LEVEL_WITH_TIME_EXCHANGE};
@@ -51,6 +51,8 @@ pub(super) struct EarlyExpiryOracle {
     is_after_long_outage: bool,
     /// When a node's only time server was last far behind.
     server_behind_us: Option<u64>,
+    /// When UTC repeated a second. Log time does not, and slews instead.
+    pub(super) leap_second_us: Option<u64>,
     /// The largest error that a leader's cluster time has had, microseconds.
     error_us: u64,
 }
@@ -146,6 +148,11 @@ impl EarlyExpiryOracle {
         let error_us = time.map_or(0, |time| time.error().0);
         self.error_us = self.error_us.max(if error_us < 10_000_000 { error_us } else { 0 });
         if self.disturbed_us.is_some() || off_us <= STAMP_ERROR_US_MAX + self.error_us {
+            return Ok(());
+        }
+        let is_slewing = self.leap_second_us.is_some_and(|us| moment.at_us - us < 2 * RECOVERY_US);
+        if is_slewing && off_us <= STAMP_ERROR_US_MAX + LEAP_SECOND.0 {
+            engine::probes::Probe("an unannounced leap second leaves timestamps ahead").hit();
             return Ok(());
         }
         broken(

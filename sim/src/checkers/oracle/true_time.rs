@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long a member's reported time interval can affect others: it is used for ten seconds, and is up to a second old
 /// on arrival.
 const TIME_REPORT_LIFETIME_US: u64 = 12_000_000;
-const LEAP_SECOND: Micros = Micros::from_secs(1);
+pub(super) const LEAP_SECOND: Micros = Micros::from_secs(1);
 /// Tolerance for the time that passes during an event-loop turn, which is zero or nearly zero.
 const TURN_DURATION_TOLERANCE: Micros = Micros(100);
 /// How much further log time may get ahead of true time from one entry to the next. Allows for the drift of monotonic
@@ -120,6 +120,7 @@ impl TrueTime {
         // A leap second falsifies the reports of the nodes that had not heard of it, such as those that have just started.
         let epoch_us = truth.0 - at_us;
         if std::mem::replace(&mut self.last_epoch_us, epoch_us) > epoch_us {
+            self.spans.leap_second_us = Some(at_us);
             for (node, since_us) in std::mem::take(&mut self.unwarned_us) {
                 self.wrong_us
                     .entry(node)

@@ -125,13 +125,16 @@ impl Queue<'_> {
             return is_lowered;
         }
         let overflows = |newer: &Send| {
+            // A date may pass before its send is confirmed.
+            let is_delayed = newer.span.from + self.delay_ms(&newer.message) > newer.span.to
+                || self.delay_ms(&newer.message) > newer.message.delay_ms;
             let present = all
                 .iter()
                 .filter(|it| self.may_be_present(it, newer) && self.may_be_due(&it.send, newer));
             let (count, bytes) = present.fold((0, 0), |(count, bytes), it| {
                 let is_newer = it.send.message.number == newer.message.number;
-                let copies = (it.copies_max as u64)
-                    .saturating_sub(u64::from(is_newer && self.delay_ms(&newer.message) > 0));
+                let copies =
+                    (it.copies_max as u64).saturating_sub(u64::from(is_newer && is_delayed));
                 (count + copies, bytes + copies * (it.send.message.padding + OVERHEAD_BYTES_MAX))
             });
             count > messages_max || bytes > bytes_max

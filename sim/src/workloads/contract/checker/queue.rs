@@ -99,10 +99,14 @@ impl Queue<'_> {
                 _ => {}
             }
         }
-        // A repeated send is recognised only within its window, and only while its queue exists.
+        // A repeated send is recognised only within its window, and only while its queue exists. A purge frees keys.
+        let is_purged = |(span, fact): (Span, &Fact)| {
+            matches!(fact, Fact::Discarded(None)) && sent.from <= span.to
+        };
+        let may_lose_key = message.is_keyed && self.facts_of(self.name).any(is_purged);
         let may_forget = send.repeats > 0
             && (self.conditions.has_wrong_clocks
-                || message.subject.is_none() && self.may_be_abandoned(self.name));
+                || message.subject.is_none() && (may_lose_key || self.may_be_abandoned(self.name)));
         let sends = if may_forget { 1 + send.repeats } else { 1 };
         let copies_max = (usize::from(is_live) + replays) * sends;
         (is_certain, is_replayed) = (is_certain || is_replayed, is_replayed && !is_certain);

@@ -8,9 +8,10 @@ use crate::support::streams::Stream;
 use crate::workloads::contract::broker::{Answer, Broker, Request, Task};
 use crate::workloads::contract::native::Native;
 use client::{Handle, Hlc};
+use engine::probes::Probe;
 use engine::queue::{
-    Action, Message, Overflow, QueueSettings, ReceiveMode, ScheduleAction, SeekTo, SendOptions,
-    Settlement, SubscriptionSettings, TopicAction, Transaction,
+    Action, Message, Overflow, QueueSettings, ReceiveMode, Refusal, ScheduleAction, SeekTo,
+    SendOptions, Settlement, SubscriptionSettings, TopicAction, Transaction,
 };
 use madsim::time::timeout;
 use serde_json::{Value, json};
@@ -84,8 +85,11 @@ impl Broker for Http {
                     response.status, encoded.method, encoded.target
                 ),
             );
+            // Whether a copy would expire depends on its subscription, which the publisher does not know.
+            let is_too_brief = response.body.contains(&Refusal::ExpiresBeforeDue.to_string());
+            Probe("a publish over HTTP would expire within a copy delay").hit_if(is_too_brief);
             assert!(
-                response.status != 400 || encoded.target == "/",
+                response.status != 400 || encoded.target == "/" || is_too_brief,
                 "{encoded:?}: {}",
                 response.body
             );
@@ -256,6 +260,11 @@ fn decode(request: &Request, response: &Response) -> Answer {
         200..300 => {}
         429 | 503 => return Answer::Unavailable,
         400..500 => return Answer::Refused,
+        // As for native clients: an output that is too large for its queue never fits.
+        507 if response.body.contains(&Refusal::NoRoom.to_string()) => {
+            Probe("a result sent over HTTP is too large for its queue").hit();
+            return Answer::Refused;
+        }
         507 => return Answer::Full,
         _ => return Answer::Unknown,
     }
