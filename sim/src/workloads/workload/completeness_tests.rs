@@ -23,6 +23,8 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ("is_body_unreadable", "../../tests/tests/queue_model/topics.rs", "is_body_unreadable"),
     ("Losses", "worlds/madsim/gateway/tour/library.rs", ".losses()"),
     ("Definitions", "workloads/contract/native.rs", "definitions::"),
+    ("DefinedParts", "workloads/contract/native.rs", "apply_at_start("),
+    ("BlockedSchedules", "worlds/madsim/gateway/tour/http.txt", "GET /console/state"),
     ("Schedule", "workloads/contract/schedules.rs", "Action::Schedule"),
     ("Schedules", "worlds/madsim/gateway/tour/library.rs", ".schedules()"),
     ("Order", "worlds/madsim/gateway/tour/library.rs", ".order()"),
