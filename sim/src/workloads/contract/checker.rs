@@ -35,10 +35,10 @@ pub(super) fn check(history: &[Event], conditions: Conditions<'_>) -> Result<u64
         let queue =
             queues.entry(name).or_insert_with(|| Queue { name, conditions, ..Queue::default() });
         match *fact {
-            Fact::Sent { message, is_confirmed, repeats } => {
+            Fact::Sent { message, is_confirmed, repeats, repeated_until } => {
                 sends.insert(
                     message.number,
-                    Send { message, span, is_confirmed, repeats, is_shared: false },
+                    Send { message, span, is_confirmed, repeats, repeated_until, is_shared: false },
                 );
             }
             Fact::Broken(ref what) => return Err(format!("{what}, in `{from}`")),

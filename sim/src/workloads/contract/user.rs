@@ -275,15 +275,27 @@ impl<'a> User<'a> {
     pub(super) async fn send_after(&self, inputs: &[Delivery], items: &[Item]) -> Reply {
         let reply = self.submit(inputs, items.iter().map(|it| (*it, it.number))).await;
         let (is_confirmed, mut repeats) = (reply.is_done(), reply.unknown);
+        let mut repeated_until = reply.reach().to;
         let keyed = items.iter().filter(|it| it.is_keyed && is_confirmed);
         for item in keyed {
-            repeats += 1 + self.submit(&[], [(*item, self.new_number())].into_iter()).await.unknown;
+            let repeat = self.submit(&[], [(*item, self.new_number())].into_iter()).await;
+            repeats += 1 + repeat.unknown;
+            repeated_until = repeated_until.max(repeat.reach().to);
         }
         let span = if is_confirmed { reply.span } else { reply.reach() };
         for &message in items.iter().filter(|_| is_confirmed || reply.unknown > 0) {
-            self.record(message.to, span, Fact::Sent { message, is_confirmed, repeats });
+            let message = Item { is_dated: self.is_dated(&message), ..message };
+            self.record(
+                message.to,
+                span,
+                Fact::Sent { message, is_confirmed, repeats, repeated_until },
+            );
         }
         reply
+    }
+
+    fn is_dated(&self, item: &Item) -> bool {
+        self.uses_dates && item.delay_ms > 0 && item.number.is_multiple_of(2)
     }
 
     /// Each item comes with the number of its message id.
@@ -295,7 +307,7 @@ impl<'a> User<'a> {
         let mut queue = None;
         let puts = Vec::from_iter(items.map(|(item, id)| {
             let mut it = put(item, id);
-            if self.uses_dates && item.delay_ms > 0 && item.number % 2 == 0 {
+            if self.is_dated(&item) {
                 (it.options.delay_millis, it.options.deliver_at_millis) =
                     (0, Some(self.broker.utc_ms() + item.delay_ms));
             }

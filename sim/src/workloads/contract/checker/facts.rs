@@ -31,6 +31,8 @@ pub(crate) struct Item {
     pub(crate) to: Name,
     pub(crate) subject: Option<Name>,
     pub(crate) delay_ms: u64,
+    /// Whether its delay was sent as a date.
+    pub(crate) is_dated: bool,
     pub(crate) ttl_ms: Option<u64>,
     pub(crate) group: Option<Name>,
     pub(crate) priority: u8,
@@ -83,6 +85,8 @@ pub(crate) enum Fact {
         is_confirmed: bool,
         /// How many further attempts may have reached the cluster.
         repeats: usize,
+        /// Until when they may have.
+        repeated_until: u64,
     },
     /// The queue has a schedule whose messages all carry this item.
     Scheduled(u64),

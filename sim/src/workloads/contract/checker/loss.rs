@@ -126,8 +126,11 @@ impl Queue<'_> {
         }
         let overflows = |newer: &Send| {
             // A date may pass before its send is confirmed.
-            let is_delayed = newer.span.from + self.delay_ms(&newer.message) > newer.span.to
-                || self.delay_ms(&newer.message) > newer.message.delay_ms;
+            let delay_ms = self.delay_ms(&newer.message);
+            let may_have_passed = newer.message.is_dated
+                && delay_ms == newer.message.delay_ms
+                && newer.span.from + delay_ms <= newer.span.to;
+            let is_delayed = delay_ms > 0 && !may_have_passed;
             let present = all
                 .iter()
                 .filter(|it| self.may_be_present(it, newer) && self.may_be_due(&it.send, newer));

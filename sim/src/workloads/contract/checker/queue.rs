@@ -22,6 +22,7 @@ pub(super) struct Send {
     pub(super) span: Span,
     pub(super) is_confirmed: bool,
     pub(super) repeats: usize,
+    pub(super) repeated_until: u64,
     /// Whether it may have reached several queues.
     pub(super) is_shared: bool,
 }
@@ -101,7 +102,9 @@ impl Queue<'_> {
         }
         // A repeated send is recognised only within its window, and only while its queue exists. A purge frees keys.
         let is_purged = |(span, fact): (Span, &Fact)| {
-            matches!(fact, Fact::Discarded(None)) && sent.from <= span.to
+            matches!(fact, Fact::Discarded(None))
+                && sent.from <= span.to
+                && span.from <= send.repeated_until
         };
         let may_lose_key = message.is_keyed && self.facts_of(self.name).any(is_purged);
         let may_forget = send.repeats > 0

@@ -27,7 +27,7 @@ fn at(time: u64, fact: Fact) -> Timed {
 }
 
 fn sent(time: u64, message: Item) -> Timed {
-    at(time, Fact::Sent { message, is_confirmed: true, repeats: 0 })
+    at(time, Fact::Sent { message, is_confirmed: true, repeats: 0, repeated_until: time })
 }
 
 /// A delivery with a lease of two seconds, which its consumer settles at `settled_ms`.
@@ -235,8 +235,10 @@ fn a_dropped_message_is_kept_intact_or_its_discard_is_counted() {
 
 #[test]
 fn a_message_whose_date_passes_during_its_send_evicts_like_any_other() {
-    for (confirmed_ms, expected) in [(104, "evicted"), (105, "")] {
-        let (.., send) = sent(5, Item { delay_ms: 100, ..item(1) });
+    for (is_dated, confirmed_ms, expected) in
+        [(true, 104, "evicted"), (true, 105, ""), (false, 105, "evicted")]
+    {
+        let (.., send) = sent(5, Item { delay_ms: 100, is_dated, ..item(1) });
         let flow = at(2_000, Fact::Balanced { entered: 2, held: 0, removed: 2, evicted: 1 });
         let facts = vec![("q", 5, confirmed_ms, send), ack(1_000, 1), flow];
         assert_eq!(finding(Limits { max_messages: Some(1), ..NONE }, item(0), facts), expected);
@@ -245,11 +247,15 @@ fn a_message_whose_date_passes_during_its_send_evicts_like_any_other() {
 
 #[test]
 fn a_purge_frees_earlier_keys_and_no_ids() {
-    for (is_keyed, purged_ms, expected) in
-        [(true, 20, ""), (true, 5, "duplicated"), (false, 20, "duplicated")]
-    {
+    for (is_keyed, purged_ms, expected) in [
+        (true, 20, ""),
+        (true, 5, "duplicated"),
+        (true, 25, "duplicated"),
+        (false, 20, "duplicated"),
+    ] {
         let message = Item { is_keyed, ..item(1) };
-        let send = at(10, Fact::Sent { message, is_confirmed: true, repeats: 1 });
+        let send =
+            at(10, Fact::Sent { message, is_confirmed: true, repeats: 1, repeated_until: 22 });
         let facts = vec![send, ack(15, 1), at(purged_ms, Fact::Discarded(None)), ack(30, 1)];
         assert_eq!(finding(NONE, item(0), facts), expected);
     }
