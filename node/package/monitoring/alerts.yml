@@ -366,8 +366,7 @@ groups:
           summary: "A subscriber of {{ $labels.topic }} misses messages: its queue is gone, or its replay is too slow."
           description: >-
             `posthaste topic show` lists the subscriptions of this topic of {{ $labels.job }}. Create the queue again,
-            end its subscription, or publish JSON objects if it filters on the body;
-            see docs/guide/topics.md#slow-or-missing-subscribers.
+            or end its subscription; see docs/guide/topics.md#slow-or-missing-subscribers.
 
       - alert: PosthasteTopicUsesFallback
         expr: |

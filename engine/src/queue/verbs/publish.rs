@@ -86,7 +86,10 @@ impl State {
                 self.note_new_message(queue, slot);
             }
         }
-        route.unreadable_for.iter().for_each(|id| self.count_misses(topic, *id, 1));
+        if route.unreadable > 0 {
+            // No part of `missed_total`, which counts the copies of matching subscriptions.
+            self.record_loss(topic, LossCause::Missed, route.unreadable);
+        }
         let is_archive = |topic: &QueueId| self.queues[*topic].topic().subscribers.is_empty();
         if route.matches.is_empty() && !route.retained_by.iter().any(is_archive) {
             self.record_loss(topic, LossCause::Unroutable, 1);

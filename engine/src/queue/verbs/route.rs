@@ -33,8 +33,8 @@ pub(super) struct Route {
     pub(super) topic: QueueId,
     /// In the order of the subscriptions' ids; no queue stands twice.
     pub(super) matches: Vec<Match>,
-    /// The subscriptions of `topic` that match, except that their filter policy cannot read the body.
-    pub(super) unreadable_for: Vec<u64>,
+    /// How many subscriptions of `topic` match, except that their filter policy cannot read the body.
+    pub(super) unreadable: u64,
     /// The topics that retain the message, in the order of their names.
     pub(super) retained_by: Vec<QueueId>,
 }
@@ -101,9 +101,7 @@ impl State {
                         .as_ref()
                         .is_some_and(|it| it.scope == FilterScope::Body)
                 {
-                    route
-                        .unreadable_for
-                        .extend(message.is_taken_by(id, subscriber, &[id]).then_some(id));
+                    route.unreadable += u64::from(message.is_taken_by(id, subscriber, &[id]));
                     continue;
                 }
                 let is_replaying = subscriber.cursor.is_some();

@@ -198,8 +198,9 @@ async fn a_body_that_a_filter_cannot_read_is_reported() {
         p subscribe paid t --filter $policy --filter-body; p subscribe eu t --match eu --filter $policy --filter-body
         p publish t '{"kind":"paid","x":NaN}'; http /topics/t/messages -d '[]'
         p publish t '{"kind":"paid"}'; p publish t '{"kind":"open"}'
+        p topic show t --json | grep -q '"missed_total":[1-9]' || echo no counter
         p doctor --json || true"#;
-    node.run(script, &["could not copy 2 message(s)", "publish JSON objects"]).await;
+    node.run(script, &["no counter", "could not copy 2 message(s)", "publish JSON objects"]).await;
     assert_eq!([node.counts("all").await, node.counts("paid").await], [(4, 0), (1, 0)]);
     let page = || curl(&[&format!("http://{}/metrics", node.metrics)]);
     until("they are counted", async || page().contains("undelivered_total{cause=\"missed\"} 2"))

@@ -188,7 +188,7 @@ fn topic_metrics((topic, fullest, routing): &(TopicInfo, Option<u64>, TopicRouti
         ("posthaste_topic_replaying_subscriptions", "subscriptions that are replaying", Some(topic.replaying)),
         ("posthaste_topic_published_total", "messages that were ever published to the topic", Some(topic.published_total)),
         ("posthaste_topic_copies_total", "copies made by the topic's subscriptions", Some(topic.copies_total)),
-        ("posthaste_topic_missed_total", "copies that had no destination queue, had a body that their filter cannot read, or were dropped before they could be replayed", Some(topic.missed_total)),
+        ("posthaste_topic_missed_total", "copies that had no destination queue, or were dropped before they could be replayed", Some(topic.missed_total)),
         ("posthaste_topic_unroutable_total", "published messages that no subscription matched", Some(routing.unroutable_total)),
         ("posthaste_topic_fallback_total", "copies that went to a fallback queue", Some(routing.fallback_total)),
         ("posthaste_topic_retained_messages", "messages that the topic retains for replay", Some(topic.retained)),

@@ -98,8 +98,7 @@ impl QueueModel {
                     !is_skipped
                 };
                 match &settings.target {
-                    _ if !is_match => {}
-                    _ if is_unreadable => route.missed.push(*id),
+                    _ if !is_match || is_unreadable => {}
                     Target::Topic(next) if self.target_exists(&settings.target) => {
                         unvisited.extend(visited.insert(next).then_some(&**next));
                     }
