@@ -56,6 +56,8 @@ probes! {
     OF_LIBRARIES:
     BATCH_GROWN: "a client's batch grows under a backlog",
     LOCK_CONTENDED: "a lock is refused because another holds it",
+    LOCK_HANDED_OVER: "a lock passes to its next waiter",
+    WAITER_LEFT: "a waiter for a lock is cancelled or expires",
     LEASE_EXPIRED: "a lease of a map expires",
     HOLDER_FENCED: "a map refuses a lease that has ended",
     WATCH_COMPACTED: "a watch has missed changes that were compacted",

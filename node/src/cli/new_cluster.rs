@@ -27,7 +27,7 @@ pub(super) struct NewCluster {
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     address: Option<String>,
     /// Start Raft terms, and the revisions of a replicated map, above all that a lower epoch has issued, so that fencing
-    /// tokens keep rising. Give 1 at the first restore or recovery, 2 at the next, and so on.
+    /// tokens keep rising. Use it if the clock is wrong: an embedded cluster continues from the time by default.
     #[arg(long, value_name = "N")]
     pub(super) fencing_epoch: Option<u16>,
 }

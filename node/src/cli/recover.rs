@@ -11,6 +11,7 @@ use crate::disk::Directory;
 use engine::backup::State;
 use engine::ids::{ClusterId, LogIndex};
 use engine::storage::{Findings, Rescue, RescueError, StorageError};
+use server::bootstrap::term_before_restart;
 use server::claims::{custom_machine_of, set_machine};
 use server::program::program;
 use server::shell::quoted;
@@ -39,7 +40,9 @@ impl Recover {
             .map_err(|error| format!("cannot recover from {from}: {error}"))?;
         check_is_empty(&self.new.data)?;
         self.report(rescue.findings());
-        rescue.set_fencing_epoch(self.new.fencing_epoch)?;
+        let is_custom = custom_machine_of(&self.from, &rescue.findings().identity).is_some();
+        let last = rescue.findings().hard_state.term;
+        rescue.raise_term(term_before_restart(self.new.fencing_epoch, last, is_custom)?);
         self.keep_live_entries(&mut rescue);
         let here = rescue.findings().identity.cluster;
         let complete = rescue.check_complete().map_err(|error| self.refusal(&error));

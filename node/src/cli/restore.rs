@@ -37,7 +37,7 @@ pub(super) struct Restore {
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     address: String,
     /// Start Raft terms, and the revisions of a replicated map, above all that a lower epoch has issued, so that fencing
-    /// tokens keep rising. Give 1 at the first restore or recovery, 2 at the next, and so on.
+    /// tokens keep rising. Use it if the clock is wrong: an embedded cluster continues from the time by default.
     #[arg(long, value_name = "N")]
     fencing_epoch: Option<u16>,
     #[command(flatten)]
@@ -108,6 +108,12 @@ impl Restore {
 
     fn print_next_steps(&self, is_embedded: bool) {
         if is_embedded {
+            if self.fencing_epoch.is_none() {
+                say!(
+                    "Terms and fencing tokens continue from the current time. If this host's clock is wrong, or the program \
+                     was built with 0.1.2, restore with --fencing-epoch instead.\n"
+                );
+            }
             return say!(
                 "Start that machine's own program on {}, and let others join.",
                 quoted(&self.data)

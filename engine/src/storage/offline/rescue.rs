@@ -6,7 +6,6 @@
 
 use super::new_cluster::LogWriter;
 use super::read_only::ReadOnly;
-use crate::fencing::{EpochError, term_before};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::raft::{HardState, LogPosition, Membership, Recovered, Snapshot};
@@ -215,12 +214,10 @@ impl<'a, D: Disk> Rescue<'a, D> {
         Ok(())
     }
 
-    /// Lets the new cluster begin in this fencing epoch.
+    /// Lets the new cluster begin after this term.
     #[doc(hidden)]
-    pub fn set_fencing_epoch(&mut self, epoch: Option<u16>) -> Result<(), EpochError> {
-        let term = &mut self.findings.hard_state.term;
-        *term = term_before(epoch, *term)?;
-        Ok(())
+    pub fn raise_term(&mut self, term: Term) {
+        self.findings.hard_state.term = self.findings.hard_state.term.max(term);
     }
 
     /// Copies the archived entries: dead ones too, unless `keep_only` has dropped them.

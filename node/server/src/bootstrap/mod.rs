@@ -18,6 +18,6 @@ pub use error::SetupError;
 #[cfg(not(feature = "sim"))]
 pub use founding::{Founding, FoundingError};
 pub use join::JoinRequest;
-pub use restore::Restore;
+pub use restore::{Restore, term_before_restart};
 #[cfg(not(feature = "sim"))]
 pub use roll_call::DirectoryMismatchRefusal;

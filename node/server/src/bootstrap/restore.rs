@@ -8,10 +8,13 @@ use crate::ports::DiskPort;
 use crate::security::Secret;
 use bytes::Bytes;
 use engine::backup::{Header, State, restore_after_term, restored_node};
-use engine::fencing::term_before;
+use engine::fencing::{EpochError, fenced_term_before, term_before};
+use engine::ids::Term;
 use engine::storage::Identity;
+use engine::time::Micros;
 use std::io;
 use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// Where and how to restore a backup.
 #[derive(Debug)]
@@ -32,7 +35,8 @@ impl Restore<'_> {
         on_progress: impl FnMut(u64),
     ) -> Result<DataDirectory, Failure> {
         let Self { data, address, secret, fencing_epoch } = self;
-        let term = term_before(fencing_epoch, header.meta.last.term)?;
+        let is_custom = state.custom_machine().is_some();
+        let term = term_before_restart(fencing_epoch, header.meta.last.term, is_custom)?;
         let node = restored_node(header);
         let members = vec![(node, address.to_owned())];
         let identity =
@@ -52,4 +56,20 @@ impl Restore<'_> {
         )?;
         Ok(DataDirectory::open_with_identity(data, disk, identity)?)
     }
+}
+
+/// The term after which a new cluster begins with data of the term `last`. Only a custom state machine issues fencing
+/// tokens. For one, this blocks until the next second, so that no earlier restore has got the same term.
+pub fn term_before_restart(
+    epoch: Option<u16>,
+    last: Term,
+    is_custom_machine: bool,
+) -> Result<Term, EpochError> {
+    if !is_custom_machine {
+        return term_before(epoch, last);
+    }
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+    let next_second = now.as_secs() + 1;
+    std::thread::sleep(Duration::from_secs(next_second) - now);
+    fenced_term_before(epoch, last, Micros::from_secs(next_second))
 }
