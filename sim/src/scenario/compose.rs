@@ -43,6 +43,13 @@ impl Scenario {
         self.named_workloads().any(WorkloadKind::is_application)
     }
 
+    fn add_cancellations(&mut self) {
+        let percent = Stream::new(self.seed, "cancellations").pick(&[0, 0, 5, 30]);
+        if percent > 0 {
+            self.faults.insert(0, TimedFault { at_ms: 0, fault: Fault::CancelCalls { percent } });
+        }
+    }
+
     pub(super) fn with_workloads(mut self, workloads: &[WorkloadKind]) -> Self {
         let named = workloads.iter().filter(|it| **it != WorkloadKind::Operations);
         let settings = named.map(|&name| TimedFault { at_ms: 0, fault: Fault::Workload { name } });
@@ -94,6 +101,13 @@ impl World {
             |it: &WorkloadKind| *it == WorkloadKind::Operations || it.is_application();
         if CORRUPTION_SEEDS.contains(&seed) && workloads.iter().all(can_corrupt) {
             scenario.add_corruption_rounds(self, &workloads);
+        }
+        // A cancelled call makes no progress, and delays the next, so not where every call has to be served.
+        if self == Self::Madsim
+            && !workloads.contains(&WorkloadKind::Liveness)
+            && !scenario.is_faultless()
+        {
+            scenario.add_cancellations();
         }
         scenario.with_workloads(&workloads)
     }

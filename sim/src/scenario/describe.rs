@@ -134,6 +134,7 @@ impl fmt::Display for Fault {
             Self::WorkPrice { unit_ns } => write!(f, "each unit of work takes {unit_ns} ns of CPU time"),
             Self::OldBuild { node, level, starts } => write!(f, "n{node} runs feature level {level} for {starts} starts"),
             Self::Workload { name } => write!(f, "run the workload `{name}`"),
+            Self::CancelCalls { percent } => write!(f, "cancel up to {percent} % of the clients' calls"),
         }
     }
 }

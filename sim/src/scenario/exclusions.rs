@@ -93,8 +93,8 @@ const EXCLUSIONS: &[(Ingredient, &[Ingredient], &str)] = {
         (Workload(Map), &[Workload(Locks)], "its checker has to know every revision of the map"),
         (
             Embedded,
-            &[Faults(Corruption), Faults(Membership), Faults(PerformanceModel)],
-            "the simulator sees only the ports of an embedded node, so it cannot count its copies and its work, or replace it",
+            &[Faults(Membership), Faults(PerformanceModel)],
+            "the simulator sees only the ports of an embedded node, so it cannot count its work, or replace it",
         ),
         (
             In(World::Processes),
@@ -199,6 +199,7 @@ impl Fault {
             | Self::Resume { .. }
             | Self::DiskFree { .. }
             | Self::LowerBound { .. }
+            | Self::CancelCalls { .. }
             | Self::Workload { .. } => return None,
         })
     }

@@ -350,6 +350,12 @@ pub enum Fault {
         /// What the clients do.
         name: WorkloadKind,
     },
+    /// A [whole-run setting](Self::is_whole_run_setting) of the madsim world: during the fault phase, clients drop the
+    /// futures of their calls at random await points.
+    CancelCalls {
+        /// The share of the calls that are meant to be dropped. Some complete first.
+        percent: u8,
+    },
 }
 
 /// A kind of disk operation.
@@ -503,7 +509,10 @@ impl Fault {
         self.is_performance_setting()
             || matches!(
                 self,
-                Self::LowerBound { .. } | Self::OldBuild { .. } | Self::Workload { .. }
+                Self::LowerBound { .. }
+                    | Self::OldBuild { .. }
+                    | Self::Workload { .. }
+                    | Self::CancelCalls { .. }
             )
     }
 
@@ -524,7 +533,9 @@ impl Fault {
             Self::Ambush { .. } | Self::StrikeLeader { .. } | Self::Heal | Self::CrashAll => {
                 Vec::new()
             }
-            Self::LowerBound { .. } | Self::Workload { .. } => Vec::new(),
+            Self::LowerBound { .. } | Self::Workload { .. } | Self::CancelCalls { .. } => {
+                Vec::new()
+            }
             Self::PeerLinks { node, .. } => Vec::from_iter(*node),
             Self::ClientLinks { .. } | Self::DiskReads { .. } | Self::WorkPrice { .. } => {
                 Vec::new()

@@ -141,7 +141,6 @@ impl Scenario {
     }
 
     /// Whether the scenario simulates link, disk or CPU speeds ([`PerformanceModel`]), and has no faults at all.
-    #[cfg(any(test, feature = "sim"))]
     pub(crate) fn is_faultless(&self) -> bool {
         self.has_only_restart_faults()
             && self.faults.iter().all(|timed| timed.fault.is_whole_run_setting())

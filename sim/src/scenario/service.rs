@@ -1,6 +1,7 @@
 //! The scenarios of services that embed their nodes. No fault in them needs an operator to replace a node.
 
 use super::{Fault, Scenario};
+use crate::hardware::damage::Decay;
 use crate::support::releases;
 use crate::support::streams::Stream;
 
@@ -41,7 +42,32 @@ impl Scenario {
         if seed % 2 == 1 {
             scenario.add_service_upgrades();
         }
+        if seed % 3 == 2 && scenario.nodes >= 3 {
+            scenario.add_service_corruption();
+        }
         scenario
+    }
+
+    /// Corrupts one node, because the simulator cannot see which entries an embedded node has acknowledged.
+    fn add_service_corruption(&mut self) {
+        let mut stream = Stream::new(self.seed, "service corruption");
+        let node = stream.between(1, self.nodes);
+        // Most of a larger segment would be filler.
+        self.engine.segment_bytes_max = 16_384;
+        for _ in 0..stream.between(1, 4) {
+            let at_ms = stream.between(self.faults_ms / 8, self.faults_ms - 600);
+            let how = stream.pick(&[
+                Decay::Bit,
+                Decay::Bit,
+                Decay::Page,
+                Decay::SnapshotBit,
+                Decay::IndexBit,
+            ]);
+            self.add(at_ms, Fault::DiskRot { node, how });
+            self.add(at_ms + 1, Fault::Kill { node });
+            self.add(at_ms + 1 + stream.skewed(1, 500), Fault::Restart { node });
+        }
+        self.faults.sort_by_key(|it| it.at_ms);
     }
 
     /// Starts each node with the previous release, and restarts it with the newest build.

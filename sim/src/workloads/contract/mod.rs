@@ -97,11 +97,15 @@ impl History {
     /// # Errors
     /// The first broken promise.
     pub fn check(&self, outages: &[Span]) -> Result<u64, String> {
-        checker::check(&self.0, Conditions { outages, has_wrong_clocks: false })
+        checker::check(&self.0, Conditions { outages, ..Conditions::default() })
     }
 
     /// Judges the history, also by the progress that the scenario requires.
-    pub(crate) fn check_in(mut self, scenario: &Scenario) -> Result<(), String> {
+    pub(crate) fn check_in(
+        mut self,
+        scenario: &Scenario,
+        expects_leap_second: bool,
+    ) -> Result<(), String> {
         let limit_ms = scenario.progress_limit_ms();
         for period in scenario.steady_periods() {
             let facts = [
@@ -121,6 +125,7 @@ impl History {
         }
         let outages = &Vec::from_iter(scenario.outages_ms().map(|(from, to)| Span { from, to }));
         let has_wrong_clocks = scenario.has_clock_faults();
-        checker::check(&self.0, Conditions { outages, has_wrong_clocks }).map(drop)
+        checker::check(&self.0, Conditions { outages, has_wrong_clocks, expects_leap_second })
+            .map(drop)
     }
 }

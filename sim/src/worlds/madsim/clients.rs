@@ -17,7 +17,9 @@ use crate::worlds::real_nodes::topics;
 use client::{CallError, Client, Options, ReadFrom, Rejected};
 use engine::access::ADMINISTRATOR;
 use engine::agreement::LEVEL_MAX;
-use engine::queue::{Action as QueueAction, Message, Precondition, Put, Reply, Transaction};
+use engine::queue::{
+    Action as QueueAction, Command, Message, Precondition, Put, Reply, Transaction,
+};
 use madsim::runtime::{Handle, NodeHandle};
 use madsim_tokio::time::Instant;
 use std::sync::Arc;
@@ -91,7 +93,13 @@ impl Caller for RecordingCaller {
                 CallResult::Read { read, life }
             })
         } else {
-            library::perform(client, call, check).await.map(CallResult::Answered)
+            // The messages of a dropped receive may go to a later one, which the matching of calls does not model.
+            let is_receive = matches!(call.request, Request::Command(ref it) if matches!(**it, Command::Receive { .. }))
+                || !call.wait.is_zero();
+            let call = Box::pin(library::perform(client, call, check));
+            let result =
+                if is_receive { call.await } else { self.shared.cancellable(call).await? };
+            result.map(CallResult::Answered)
         };
         self.end_call(number, result)
     }

@@ -31,7 +31,10 @@ pub(super) fn run(scenario: &Scenario, gateway: Option<Gateway>, trace: Trace) -
                 Some(gateway) => gateway(native, cluster.clone()),
                 None => Box::new(native),
             };
-            Workload::of(&scenario).run(&Traced { broker, cluster }).await.check_in(&scenario)
+            Workload::of(&scenario)
+                .run(&Traced { broker, cluster })
+                .await
+                .check_in(&scenario, false)
         });
         applications.await.expect("a panic ends the run")
     })
@@ -57,7 +60,8 @@ impl Broker for Traced {
 
     fn call<'a>(&'a self, request: &'a Request) -> Task<'a, Answer> {
         Box::pin(async move {
-            let (asked_ms, answer) = (self.now_ms(), self.broker.call(request).await);
+            let (asked_ms, call) = (self.now_ms(), self.broker.call(request));
+            let answer = self.cluster.shared.cancellable(call).await.unwrap_or(Answer::Unknown);
             self.cluster.note("user", &format!("{request}, requested at {asked_ms} ms: {answer}"));
             answer
         })

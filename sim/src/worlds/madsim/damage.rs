@@ -25,6 +25,9 @@ impl World {
 
     /// Whether the cluster can survive this damage. If the node may forget its votes by it, the vote oracle does too.
     pub(super) fn try_allow_damage(&mut self, node: u64, how: Decay) -> bool {
+        if !self.service_hosts.is_empty() {
+            return self.try_allow_service_damage(node);
+        }
         // Raising the cluster's feature level needs all members, and a node with a damaged disk may refuse to start.
         if (self.has_gateways || self.scenario.has_applications()) && self.agreed < LEVEL_MAX {
             return false;
@@ -33,6 +36,14 @@ impl World {
         let mut damaged = disk.clone();
         damage::decay(&mut damaged, how, &mut stream.clone());
         self.record_damage_verdict(node, self.survey(node).permit(how, &damaged))
+    }
+
+    /// Embedded nodes are not observed, so only one of at least three is ever corrupted.
+    fn try_allow_service_damage(&mut self, node: u64) -> bool {
+        let is_allowed = self.machines.len() >= 3
+            && self.machines.iter().all(|it| it.id.0 == node || !it.is_struck);
+        self.machine(node).is_struck |= is_allowed;
+        is_allowed
     }
 
     fn record_damage_verdict(&mut self, node: u64, verdict: Result<Permit, String>) -> bool {
@@ -55,6 +66,7 @@ impl World {
     pub(super) fn is_damaged(&self, node: u64) -> bool {
         let machine = &self.machines[node_index(node)];
         machine.is_struck
+            && self.service_hosts.is_empty()
             && RecoveredReplica::claimed(&machine.disk, self.config(machine)).is_none()
     }
 

@@ -39,6 +39,8 @@ impl Subnet {
         name: &str,
         process: impl Fn() -> F + Send + Sync + 'static,
     ) -> NodeHandle {
+        // Unoptimised, madsim copies a future on the stack dozens of times.
+        let process = move || Box::pin(process());
         Handle::current().create_node().name(name).ip(self.ip(number)).init(process).build()
     }
 }

@@ -104,7 +104,7 @@ pub(super) struct Machine {
     pub(super) durable_index_max: LogIndex,
     /// The error message of the disk failure that last made the process exit.
     pub(super) last_failure: Option<String>,
-    identity: Identity,
+    pub(super) identity: Identity,
     pub(super) stream: Stream,
     pace: Stream,
 }

@@ -13,6 +13,7 @@
 mod admin;
 pub mod app;
 mod calls;
+mod cancellation;
 mod clients;
 mod cluster;
 mod contract;
@@ -27,6 +28,7 @@ mod hosts;
 mod machine;
 mod matching;
 mod process;
+mod restore;
 mod service;
 mod stranger;
 mod tcp_faults;
@@ -98,7 +100,8 @@ fn simulate<F: Future<Output: Send + 'static>>(
         Runtime::with_seed_and_config(scenario.seed, config).block_on(course(scenario))
     };
     // Run on a new thread: madsim seeds a thread's hash maps only once, when its first runtime starts.
-    let ended = std::thread::spawn(|| sweep::catch_panic(run)).join();
+    let ended =
+        std::thread::spawn(|| sweep::catch_panic(run).inspect_err(|_| world::close_trace())).join();
     ended.map_err(|_| "the thread of a run ended without a word: no result and no panic message")?
 }
 

@@ -141,7 +141,9 @@ pub(super) fn start_all(shared: &SharedWorld, cluster: &Cluster, service: &Servi
         let process = move || run(machine.clone(), cluster.clone(), store.clone(), service.clone());
         Subnet::Nodes.spawn_host(node, &format!("n{node}"), process).id()
     };
-    (1..=nodes).map(start).collect()
+    let hosts = Vec::from_iter((1..=nodes).map(start));
+    shared.lock().service_hosts.clone_from(&hosts);
+    hosts
 }
 
 async fn run(machine: MachineHandle, cluster: Cluster, store: Store, service: Service) {

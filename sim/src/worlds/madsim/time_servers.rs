@@ -4,6 +4,8 @@
 
 use super::hosts::Subnet;
 use super::world::SharedWorld;
+use crate::scenario::Scenario;
+use crate::worlds::lockstep::time_servers::TimeServers;
 use madsim_tokio::net::UdpSocket;
 use std::net::SocketAddr;
 
@@ -39,5 +41,14 @@ async fn serve(shared: SharedWorld, server: usize) {
             // A failed send is just another lost datagram.
             let _sent = socket.send_to(from, &answer).await;
         }
+    }
+}
+
+impl Scenario {
+    /// Whether at least half of the time servers that the seed draws are wrong.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_wrong_time_servers(&self) -> bool {
+        !TimeServers::of_scenario(self).is_majority_correct()
     }
 }

@@ -4,6 +4,7 @@
 //! which checks it.
 
 use super::calls::Call;
+use super::cancellation::Cancellations;
 use super::flow_control::SendWindows;
 use super::hosts::address;
 use super::machine::Machine;
@@ -31,7 +32,8 @@ use engine::ids::{NodeId, Term};
 use engine::raft::Membership;
 use madsim_tokio::time::Instant;
 use node::security::Secret;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::cell::OnceCell;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// Tags for the kinds of events that are hashed into the trace, to compare runs for determinism.
 pub(super) mod kind {
@@ -83,6 +85,9 @@ pub(super) struct World {
     pub(super) secret: Option<Secret>,
     /// Whether each node runs its gateway.
     pub(super) has_gateways: bool,
+    /// The hosts of the nodes, if they run a service that embeds its node.
+    pub(super) service_hosts: Vec<madsim::task::NodeId>,
+    pub(super) cancellations: Cancellations,
     /// The faults and repairs injected so far, each with its time in microseconds.
     pub(super) injected: Vec<(u64, Fault)>,
     /// The first violation of a rule.
@@ -93,6 +98,18 @@ pub(super) struct World {
 #[derive(Clone, Debug)]
 pub(super) struct SharedWorld(Arc<Mutex<World>>);
 
+thread_local! {
+    /// Each run has a thread of its own.
+    static OF_THREAD: OnceCell<Weak<Mutex<World>>> = const { OnceCell::new() };
+}
+
+/// After a panic, which skips [`SharedWorld::release`]: lets the reader of this thread's trace finish.
+pub(super) fn close_trace() {
+    if let Some(world) = OF_THREAD.with(|it| it.get()?.upgrade()) {
+        world.lock().unwrap_or_else(PoisonError::into_inner).trace = Trace::hash_only();
+    }
+}
+
 impl SharedWorld {
     /// The shared state of a scenario at time 0.
     pub(super) fn new(scenario: Scenario, trace: Trace) -> Self {
@@ -100,10 +117,11 @@ impl SharedWorld {
         let machines = machines.collect();
         let founders = scenario.founders(NodeId(1), address);
         let time_servers = TimeServers::of_scenario(&scenario).without_leap_second();
-        Self(Arc::new(Mutex::new(World {
+        let shared = Self(Arc::new(Mutex::new(World {
             physics: scenario.performance_model(),
             timeliness: TimelinessOracle::new(&scenario),
             work_timer: None,
+            cancellations: Cancellations::of(&scenario),
             scenario,
             origin: Instant::now(),
             machines,
@@ -125,9 +143,12 @@ impl SharedWorld {
             time_servers,
             secret: None,
             has_gateways: false,
+            service_hosts: Vec::new(),
             injected: Vec::new(),
             violation: None,
-        })))
+        })));
+        OF_THREAD.with(|it| _ = it.set(Arc::downgrade(&shared.0)));
+        shared
     }
 
     /// Locks the shared state. Never keep the guard across an await.

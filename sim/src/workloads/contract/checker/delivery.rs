@@ -14,6 +14,12 @@ impl Delivery {
 }
 
 impl Queue<'_> {
+    /// Whether log time may not have reached `deadline` at `now`.
+    fn may_lag_behind(&self, deadline: u64, now: u64) -> bool {
+        let follows_outage = self.conditions.outages.iter().any(|it| it.from < now);
+        self.conditions.expects_leap_second && follows_outage && now - deadline <= 1_000
+    }
+
     pub(super) fn check_deliveries(&self, arrival: &Arrival) -> Result<(), String> {
         let Arrival { send: Send { message, span: sent, .. }, copies_max, .. } = *arrival;
         let all = self.deliveries_of(&message);
@@ -37,7 +43,7 @@ impl Queue<'_> {
                 && !(self.is_oversized(&message) && self.has(|it| matches!(it, Fact::Restores)))
             {
                 return Err(format!("early: delivered at {} ms", it.receive.to));
-            } else if it.receive.from > expires {
+            } else if it.receive.from > expires && !self.may_lag_behind(expires, it.receive.from) {
                 return Err(format!("expired: delivered at {} ms", it.receive.from));
             } else if copies_max == 1 && all[..at].iter().any(|other| other.overlaps(it)) {
                 return Err(format!("shared: leased to two consumers at {} ms", it.receive.to));

@@ -158,4 +158,6 @@ pub(crate) struct Conditions<'a> {
     pub(crate) outages: &'a [Span],
     /// If clocks were wrong, any duration may have been longer or shorter.
     pub(crate) has_wrong_clocks: bool,
+    /// Time is then known only to a second, so after an outage log time may be that far behind.
+    pub(crate) expects_leap_second: bool,
 }

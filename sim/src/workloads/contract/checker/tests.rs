@@ -93,7 +93,7 @@ fn a_message_is_acknowledged_once_and_within_its_times() {
 
 #[test]
 fn wrong_clocks_excuse_wrong_times_and_no_loss() {
-    let conditions = Conditions { outages: &[], has_wrong_clocks: true };
+    let conditions = Conditions { has_wrong_clocks: true, ..Conditions::default() };
     let delayed = Item { delay_ms: 2_000, ..item(0) };
     assert_eq!(finding_under(conditions, NONE, delayed, vec![ack(1_000, 0)]), "");
     assert_eq!(finding_under(conditions, NONE, delayed, Vec::new()), "lost");
@@ -120,7 +120,7 @@ fn an_outage_counts_towards_no_limit() {
                 "blamed",
             ),
         ] {
-            let conditions = Conditions { outages, has_wrong_clocks: false };
+            let conditions = Conditions { outages, ..Conditions::default() };
             let found = finding_under(conditions, limits, item(0), facts);
             assert_eq!(found, if outages.is_empty() { "" } else { expected });
         }
@@ -258,5 +258,20 @@ fn a_purge_frees_earlier_keys_and_no_ids() {
             at(10, Fact::Sent { message, is_confirmed: true, repeats: 1, repeated_until: 22 });
         let facts = vec![send, ack(15, 1), at(purged_ms, Fact::Discarded(None)), ack(30, 1)];
         assert_eq!(finding(NONE, item(0), facts), expected);
+    }
+}
+
+#[test]
+fn an_expiry_may_be_a_second_late_after_an_outage_near_a_leap_second() {
+    let outage = &[Span { from: 100, to: 900 }][..];
+    for (outages, expects_leap_second, at_ms, expected) in [
+        (outage, true, 2_400, ""),
+        (outage, true, 2_600, "expired"),
+        (outage, false, 2_400, "expired"),
+        (&[], true, 2_400, "expired"),
+    ] {
+        let conditions = Conditions { outages, expects_leap_second, has_wrong_clocks: false };
+        let message = Item { ttl_ms: Some(1_000), ..item(0) };
+        assert_eq!(finding_under(conditions, NONE, message, vec![ack(at_ms, 0)]), expected);
     }
 }

@@ -13,6 +13,7 @@ use crate::workloads::contract::broker::{Answer, Broker, Request, Task, item_of}
 use crate::workloads::contract::schedules::entry_of;
 use crate::worlds::lockstep::clock::EPOCH_US;
 use crate::worlds::lockstep::node::ClientRequest;
+use crate::worlds::lockstep::time_servers::TimeServers;
 use bytes::Bytes;
 use engine::api::{CommandError, Rejection, Response};
 use engine::block::BlockBuilder;
@@ -83,9 +84,10 @@ impl Applications {
     pub(super) fn new(scenario: &Scenario, workload: Workload, is_traced: bool) -> Self {
         let mailbox = Rc::new(Mailbox { wake_ms: Some(0).into(), ..Mailbox::default() });
         let (broker, judged) = (Rc::clone(&mailbox), scenario.clone());
+        let has_leap = TimeServers::of_scenario(scenario).has_leap;
         Self {
             mailbox,
-            run: Box::pin(async move { workload.run(&*broker).await.check_in(&judged) }),
+            run: Box::pin(async move { workload.run(&*broker).await.check_in(&judged, has_leap) }),
             is_finished: false,
             connections: Vec::new(),
             target: 1,
