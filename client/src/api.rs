@@ -15,6 +15,7 @@ use crate::filter::cache::PolicyCache;
 use crate::handover::{
     CommandCall, IdempotentRequest, Payload, ReplySize, ReplyWithBodies, WaitingCaller,
 };
+use crate::keepalive::KeepaliveSession;
 use crate::members::{Changed, Members};
 use crate::message::{NewMessage, check_count, encoded_bytes_max};
 use crate::options::{Cluster, Options};
@@ -34,7 +35,7 @@ use engine::wire::client::NodeStatus;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -63,7 +64,8 @@ pub struct Client {
 #[derive(Debug)]
 pub(crate) struct Shared {
     ports: DriverChannels,
-    entropy: Arc<Entropy>,
+    pub(crate) entropy: Arc<Entropy>,
+    pub(crate) keepalive: Mutex<KeepaliveSession>,
     pub(crate) unfinished: ResumableRequests,
     transient: TransientIdSupport,
     pub(crate) policies: OnceLock<Arc<PolicyCache>>,
@@ -167,13 +169,26 @@ impl Client {
         machine: Option<MachineName>,
     ) -> Result<Self, ConnectError> {
         let entropy = Entropy::new(options.seed).map_err(entropy_unavailable_error)?;
-        let (entropy, pass, timeout) = (Arc::new(entropy), pass.map(Arc::new), options.timeout);
+        let (client, driver) =
+            Self::with_driver(addresses, options, pass, machine, Arc::new(entropy));
+        drop(tokio::spawn(driver));
+        Ok(client)
+    }
+
+    pub(crate) fn with_driver(
+        addresses: &[String],
+        options: Options,
+        pass: Option<Pass>,
+        machine: Option<MachineName>,
+        entropy: Arc<Entropy>,
+    ) -> (Self, Driver) {
+        let (pass, timeout) = (pass.map(Arc::new), options.timeout);
+        let keepalive = KeepaliveSession::new(addresses, options.clone());
         let (driver, ports) =
             Driver::new(addresses, options, pass.clone(), Arc::clone(&entropy), machine);
-        drop(tokio::spawn(driver));
         let (unfinished, transient, policies) = Default::default();
-        let shared = Arc::new(Shared { ports, entropy, unfinished, transient, policies, pass });
-        Ok(Self { shared, timeout, withdrawal: None })
+        let shared = Shared { ports, entropy, keepalive, unfinished, transient, policies, pass };
+        (Self { shared: Arc::new(shared), timeout, withdrawal: None }, driver)
     }
 
     /// A handle on this client whose calls use `timeout`.
@@ -211,9 +226,14 @@ impl Client {
     /// Drops this handle and waits, at most `timeout`, until the background task has answered every call, closed its
     /// session and ended. The task ends only after all clones are dropped.
     pub async fn close(self, timeout: Duration) {
-        let mut published = self.shared.ports.published.clone();
+        let status = |client: &Self| client.shared.ports.published.clone();
+        let drivers = [Some(status(&self)), self.keepalive_session().client.as_ref().map(status)];
         drop(self.shared);
-        let ended = async { while published.changed().await.is_ok() {} };
+        let ended = async {
+            for mut published in drivers.into_iter().flatten() {
+                while published.changed().await.is_ok() {}
+            }
+        };
         // Timing out here is harmless: the cluster expires a session that was not closed.
         let _in_time = tokio::time::timeout(timeout, ended).await;
     }

@@ -134,9 +134,21 @@ impl Client {
             .await?;
         let name = self.mint_id().0[..8].try_into().expect("eight bytes of sixteen");
         let pull = BackupDownload { client: self, node, backup: u64::from_le_bytes(name) };
+        let (running, has_ended) = tokio::sync::oneshot::channel::<()>();
+        let (client, backup) = (self.clone(), pull.backup);
+        // A task, so that it also runs if this future is dropped.
+        let release = tokio::spawn(async move {
+            drop(has_ended.await);
+            // If this request is lost, the member releases the backup after a timeout.
+            drop(
+                BackupDownload { client: &client, node, backup }
+                    .ask(BackupRequest::End { backup })
+                    .await,
+            );
+        });
         let done = pull.run(wanted.at, &mut write, &mut tell).await;
-        // If this request is lost, the member releases the backup after a timeout.
-        let _ended = pull.ask(BackupRequest::End { backup: pull.backup }).await;
+        drop(running);
+        drop(release.await);
         done
     }
 }

@@ -47,6 +47,7 @@ mod error_kinds;
 pub mod filter;
 mod freshness;
 mod handover;
+mod keepalive;
 mod leadership;
 mod machine;
 mod members;
@@ -137,6 +138,8 @@ pub use queue::{NackOptions, Queue, QueueError, Receive, Received, Schedule, Set
 pub use reader::Reader;
 pub use topic::{Subscribed, Topic};
 pub use transaction::Transaction;
+#[doc(hidden)]
+pub use typed::CancelOnDrop;
 #[doc(hidden)]
 pub use withdrawal::Withdrawal;
 #[doc(hidden)]

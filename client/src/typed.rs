@@ -3,38 +3,41 @@
 use crate::api::Client;
 use crate::error::{CallError, Rejected, Unknown, client_closed_error, unexpected};
 use crate::freshness::ReadFrom;
-use crate::handover::{
-    IdempotentRequest, Payload, RawAnswer, ReplySize, ReplyWithBodies, WaitingCaller,
-};
+use crate::handover::{IdempotentRequest, Payload, RawAnswer, ReplySize, WaitingCaller};
 use crate::withdrawal::Withdrawal;
 use bytes::Bytes;
 use engine::api::Rejection;
 use engine::ids::NodeId;
-use engine::state_machine::StateMachine;
 use engine::wire::client::{Answer, Call};
-use engine::wire::machine::read_reply;
 use std::time::Duration;
 use tokio::time::Instant;
 
 impl Client {
-    /// Applies a command at most once. The reply may also be the machine's refusal.
+    /// Applies a command of a typed machine at most once. The encoded reply may also be the machine's refusal.
     #[doc(hidden)]
-    pub async fn typed_command<M: StateMachine>(
-        &self,
-        command: Bytes,
-    ) -> Result<M::Reply, CallError> {
+    pub async fn typed_command(&self, command: Bytes) -> Result<Bytes, CallError> {
+        self.typed_call(command, ReplySize::Items(1)).await
+    }
+
+    /// For a command that acquires something. Like a receive, it still gets its reply if it is cancelled after it was sent.
+    #[doc(hidden)]
+    pub async fn typed_acquire(&self, command: Bytes) -> Result<Bytes, CallError> {
+        self.typed_call(command, ReplySize::Deliveries(1)).await
+    }
+
+    async fn typed_call(&self, command: Bytes, reply: ReplySize) -> Result<Bytes, CallError> {
         let bytes = command.len();
-        let answer = self.hand_over(Payload::Encoded(command), bytes, ReplySize::Items(1)).await?;
-        decode::<M>(answer.await.map_err(client_closed_error)??)
+        let answer = self.hand_over(Payload::Encoded(command), bytes, reply).await?;
+        unframe(&answer.await.map_err(client_closed_error)??.1)
     }
 
     /// Runs a query on a node that `from` selects. Returns `None` if the reply exceeds the size of a frame.
     #[doc(hidden)]
-    pub async fn typed_query<M: StateMachine>(
+    pub async fn typed_query(
         &self,
         query: Bytes,
         from: ReadFrom,
-    ) -> Result<Option<M::Reply>, CallError> {
+    ) -> Result<Option<Bytes>, CallError> {
         let request = |caller| IdempotentRequest::Raw {
             call: from.call(),
             tail: query,
@@ -43,9 +46,7 @@ impl Client {
         };
         let RawAnswer { answer, tail, .. } = self.send_sessionless_request(request).await?;
         match answer {
-            Answer::Answer { reply, .. } | Answer::Stale { reply, .. } => {
-                decode::<M>((reply, tail)).map(Some)
-            }
+            Answer::Answer { .. } | Answer::Stale { .. } => unframe(&tail).map(Some),
             Answer::TooLarge { .. } => Ok(None),
             Answer::Rejected(Rejection::Malformed { reason }) => {
                 Err(Rejected::Malformed { reason }.into())
@@ -101,7 +102,9 @@ impl Client {
     }
 }
 
-struct CancelOnDrop(Option<Withdrawal>);
+/// Cancels the calls of a token, unless that is taken out first.
+#[derive(Debug)]
+pub struct CancelOnDrop(pub Option<Withdrawal>);
 
 impl Drop for CancelOnDrop {
     fn drop(&mut self) {
@@ -109,8 +112,14 @@ impl Drop for CancelOnDrop {
     }
 }
 
-fn decode<M: StateMachine>((placeholder, tail): ReplyWithBodies) -> Result<M::Reply, CallError> {
-    let (reply, _) = read_reply::<M>(&placeholder, &mut tail.into_iter())
-        .map_err(|error| Unknown::Reply { reason: error.to_string() })?;
-    Ok(reply)
+/// The reply of a typed machine follows a count of no message bodies, and its length.
+fn unframe(tail: &[Bytes]) -> Result<Bytes, CallError> {
+    if let [frame] = tail
+        && let [0, 0, 0, 0, a, b, c, d, reply @ ..] = &frame[..]
+        && u32::from_le_bytes([*a, *b, *c, *d]) as usize == reply.len()
+    {
+        return Ok(frame.slice_ref(reply));
+    }
+    Err(Unknown::Reply { reason: "the reply is not that of a typed state machine".to_owned() }
+        .into())
 }

@@ -20,3 +20,4 @@ pub mod recovery;
 pub mod restore;
 pub mod signatures;
 pub mod time_servers;
+pub mod values;

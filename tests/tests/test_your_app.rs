@@ -3,6 +3,7 @@
 #![cfg(feature = "sim")]
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod cancellation;
 mod queue_api;
 #[path = "../../sim/examples/order_service/service.rs"]
 mod service;
@@ -158,4 +159,17 @@ fn an_application_that_depends_on_more_than_its_seed_is_noticed() {
             send_and_receive(cluster).await
         })
     });
+}
+
+#[test]
+fn a_panic_in_a_run_closes_its_trace() {
+    async fn fail(cluster: Cluster) -> Result<(), String> {
+        let _client = cluster.connect().await;
+        panic!("on purpose");
+    }
+    let (sender, steps) = std::sync::mpsc::channel();
+    let trace = sim::trace::Trace::read_by(Box::new(move |_| _ = sender.send(())));
+    assert!(!Simulation::calm(0).run_traced(trace, fail).verdict.is_ok());
+    assert!(steps.try_iter().count() > 0);
+    assert_eq!(steps.try_recv(), Err(std::sync::mpsc::TryRecvError::Disconnected));
 }

@@ -1,6 +1,12 @@
 //! What the map and the list offer their node beyond [`Machine`](crate::Machine): they work on encoded values, know
 //! their size, and may index their watches.
 
+use crate::codec::fingerprint::Fingerprint;
+use crate::codec::shape::Shape;
+use crate::disk::StoreError;
+use crate::error::Error;
+use engine::access::User;
+use engine::ids::Term;
 use engine::state_machine::CommandContext;
 
 /// From this version on, all members keep the bytes of a value as its client wrote them.
@@ -11,14 +17,26 @@ pub(crate) const VERSION: u8 = 2;
 pub struct EntryContext {
     /// The version of the machine that all members have.
     pub(crate) version: u8,
-    /// The number at which the fencing epoch begins.
-    pub(crate) epoch_start: u64,
+    pub(crate) term: Term,
+    pub(crate) state_bytes_max: u64,
 }
 
 impl Default for EntryContext {
     fn default() -> Self {
-        Self { version: 1, epoch_start: 0 }
+        Self { version: 1, term: Term::ZERO, state_bytes_max: u64::MAX }
     }
+}
+
+/// What needs the machine's types, and not its state. A request is an encoded command or query.
+#[derive(Clone, Copy, Debug)]
+pub struct Hooks {
+    /// [`check_applicable`](crate::codec::check_applicable), for the type as which nodes apply a command.
+    pub(crate) check_applicable: fn(&[u8], u16) -> Result<(), String>,
+    /// What a user may not do, of that which a request does.
+    pub(crate) missing_permission: fn(&User, &[u8]) -> Option<String>,
+    /// The entry because of which the reply to a request does not decode.
+    pub(crate) undecodable_entry: fn(&[u8], &[u8]) -> Option<Error>,
+    pub(crate) key_shape: fn() -> Shape,
 }
 
 /// Errors are those of decoding.
@@ -35,9 +53,33 @@ pub trait BuiltIn {
     fn save(&self) -> Result<Vec<u8>, String>;
     fn load(&mut self, snapshot: &[u8]) -> Result<(), String>;
     /// Leaves out the values from before [`VERSION`], whose bytes may differ between members.
+    /// It also leaves out what [`next_fingerprint`](Self::next_fingerprint) returns.
     fn checksum(&self) -> u64;
     /// An estimate of the memory that counts towards `state_bytes_max`.
     fn bytes(&self) -> u64;
+
+    /// Whether it refuses commands at `state_bytes_max` by itself, so that the leader need not.
+    fn enforces_quota(&self) -> bool {
+        false
+    }
+
+    /// Returns whether [`next_snapshot_part`](Self::next_snapshot_part) will read the state as it is now, whatever is applied
+    /// meanwhile.
+    fn begin_snapshot(&mut self) -> bool {
+        false
+    }
+
+    /// Together, the parts can be [loaded](Self::load). Each has been decoded once.
+    fn next_snapshot_part(&mut self) -> Option<Result<Vec<u8>, StoreError>> {
+        None
+    }
+
+    /// As [`begin_snapshot`](Self::begin_snapshot), for [`next_fingerprint`](Self::next_fingerprint).
+    fn begin_digest(&mut self) {}
+
+    fn next_fingerprint(&mut self) -> Option<Fingerprint> {
+        None
+    }
 
     /// Whether a watch is ready, if that does not depend on the reply that its caller knows.
     fn is_watch_ready(&self, watch: &[u8]) -> Option<bool> {

@@ -28,6 +28,17 @@ pub enum Error {
         /// What serde has reported.
         reason: String,
     },
+    /// An entry of a map is not of this build's types. Other keys are not affected; see [`scan_each`](crate::Handle::scan_each).
+    #[error("key {key} at revision {revision}: {error}")]
+    #[non_exhaustive]
+    UndecodableEntry {
+        /// The key, as JSON.
+        key: String,
+        /// The revision of the entry.
+        revision: u64,
+        /// What does not fit.
+        error: DecodeError,
+    },
     /// The reply to a query does not fit a frame.
     #[error("the reply is too large; request less data at a time")]
     ReplyTooLarge,
@@ -52,6 +63,7 @@ impl Error {
             Self::Refused(Refusal::Version { .. } | Refusal::Undecodable(_))
             | Self::Map(MapError::NotUpgraded)
             | Self::Local(LocalError::Undecodable)
+            | Self::UndecodableEntry { .. }
             | Self::OtherMachine { .. } => ErrorKind::Unsupported,
             Self::Refused(Refusal::StateFull { .. }) => ErrorKind::QuotaExceeded,
             Self::Refused(Refusal::Panicked(_))
@@ -158,7 +170,7 @@ pub enum MapError {
     Limit { what: String, value: u64, max: u64 },
     /// Not all members have the call.
     #[error(
-        "this call needs version 2 of the map; it is accepted once all members are upgraded and reachable"
+        "this call needs a newer version of the map; it is accepted once all members are upgraded and reachable"
     )]
     NotUpgraded,
 }

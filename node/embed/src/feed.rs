@@ -66,7 +66,7 @@ impl<M: Replicable> Feed<M> {
         let Committed { at, command, reply } = item.inspect_err(|end| self.end = *end)?;
         self.unread_bytes.fetch_sub(weight(&command, &reply), Ordering::Relaxed);
         if let (Ok(command), Ok(TypedReply::Done(reply))) =
-            (codec::decode_command(&command), codec::decode_reply(&reply))
+            (codec::decode_committed(&command), codec::decode_reply(&reply))
         {
             return Ok(Committed { at, command, reply });
         }
@@ -87,6 +87,10 @@ impl Follower for Feeder {
         let item =
             has_room.then(|| Committed { at, command: command.to_vec(), reply: reply.to_vec() });
         self.items.send(item.ok_or(LocalError::Lagged)).is_ok() && has_room
+    }
+
+    fn is_closed(&self) -> bool {
+        self.items.is_closed()
     }
 
     fn on_restore(&mut self) {

@@ -3,8 +3,6 @@
 use crate::codec::{self, TypedReply};
 use crate::disk::DiskMachine;
 use crate::error::{Error, Refusal};
-use crate::host::Hosted;
-use crate::host::reply::DeferredReply;
 use crate::machine::Data;
 use crate::replicable::Replicable;
 use bytes::Bytes;
@@ -67,17 +65,13 @@ impl<M: Replicable> Handle<M> {
     }
 
     pub(crate) async fn encoded_command(&self, command: Bytes) -> Result<M::Reply, Error> {
-        command_reply(&self.client.typed_command::<Hosted>(command.clone()).await?).map_err(
-            |error| match error {
-                // The types are not to blame for differing if this build cannot decode the command either.
-                Error::Refused(Refusal::Undecodable(_)) => {
-                    codec::decode_command::<M::Command>(&command)
-                        .err()
-                        .map_or(error, codec::unencodable::<M::Command>)
-                }
-                error => error,
-            },
-        )
+        Self::reply_to_command(&command, &self.client.typed_command(command.clone()).await?)
+    }
+
+    pub(crate) fn reply_to_command(command: &[u8], reply: &[u8]) -> Result<M::Reply, Error> {
+        command_reply(reply).map_err(|error| {
+            Self::explain(error, command, reply, codec::decode_command::<M::Command>)
+        })
     }
 
     /// Runs a query. Unless it is [stale](ReadFrom::Stale), it sees every command that any client has seen answered.
@@ -85,17 +79,41 @@ impl<M: Replicable> Handle<M> {
     /// # Errors
     /// See [`Error`].
     pub async fn query(&self, query: M::Query) -> Result<M::Reply, Error> {
-        let query = Bytes::from(codec::encode_query(&query)?);
-        own_reply(&self.encoded_query(query.clone()).await?).map_err(|error| match error {
-            Error::Refused(Refusal::Undecodable(_)) => codec::decode_query::<M::Query>(&query)
-                .err()
-                .map_or(error, codec::unencodable::<M::Query>),
-            error => error,
-        })
+        let query = codec::encode_query(&query)?;
+        self.encoded_query(query.into()).await
     }
 
-    pub(crate) async fn encoded_query(&self, query: Bytes) -> Result<DeferredReply, Error> {
-        self.client.typed_query::<Hosted>(query, self.from).await?.ok_or(Error::ReplyTooLarge)
+    pub(crate) async fn encoded_query(&self, query: Bytes) -> Result<M::Reply, Error> {
+        let reply = self.client.typed_query(query.clone(), self.from).await?;
+        Self::reply_to_query(&query, &reply.ok_or(Error::ReplyTooLarge)?)
+    }
+
+    pub(crate) fn reply_to_query(query: &[u8], reply: &[u8]) -> Result<M::Reply, Error> {
+        own_reply(reply)
+            .map_err(|error| Self::explain(error, query, reply, codec::decode_query::<M::Query>))
+    }
+
+    /// Names the value because of which a request or its reply was not decoded.
+    fn explain<R>(
+        error: Error,
+        request: &[u8],
+        reply: &[u8],
+        decode: fn(&[u8]) -> Result<R, String>,
+    ) -> Error {
+        let cause = match error {
+            // The types are not to blame for differing if this build cannot decode the request either.
+            Error::Refused(Refusal::Undecodable(_)) => {
+                decode(request).err().map(codec::unencodable::<R>)
+            }
+            Error::Call(_) => M::HOOKS.and_then(|it| (it.undecodable_entry)(request, reply)),
+            _ => None,
+        };
+        cause.unwrap_or(error)
+    }
+
+    /// The same machine with other types.
+    pub(crate) fn cast<N>(&self) -> Handle<N> {
+        Handle { client: self.client.clone(), from: self.from, machine: PhantomData }
     }
 }
 
@@ -107,8 +125,8 @@ pub(crate) fn check_machine(client: &Client, own: &'static str) -> Result<(), Er
     }
 }
 
-pub(crate) fn own_reply<R: Data>(reply: &DeferredReply) -> Result<R, Error> {
-    let reason = match reply.decode() {
+pub(crate) fn own_reply<R: Data>(reply: &[u8]) -> Result<R, Error> {
+    let reason = match codec::decode_reply(reply) {
         Ok(TypedReply::Done(reply)) => return Ok(reply),
         Ok(TypedReply::Refused(refusal)) => return Err(refusal.into()),
         Ok(TypedReply::TooLarge) => return Err(Error::ReplyTooLarge),
@@ -119,11 +137,9 @@ pub(crate) fn own_reply<R: Data>(reply: &DeferredReply) -> Result<R, Error> {
 }
 
 /// As [`own_reply`], for a command: one whose reply is too large has taken effect.
-pub(crate) fn command_reply<R: Data>(reply: &DeferredReply) -> Result<R, Error> {
-    let reason =
-        "the command was applied, and its reply exceeds 16 MiB or the memory for cached replies";
+pub(crate) fn command_reply<R: Data>(reply: &[u8]) -> Result<R, Error> {
     own_reply(reply).map_err(|error| match error {
-        Error::ReplyTooLarge => Error::Call(Unknown::Reply { reason: reason.to_owned() }.into()),
+        Error::ReplyTooLarge => Error::Call(Unknown::ReplyForgotten.into()),
         error => error,
     })
 }

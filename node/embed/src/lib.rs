@@ -54,6 +54,7 @@ mod machine;
 mod map;
 mod node;
 mod replicable;
+mod resumable;
 #[cfg(feature = "simulator")]
 mod simulation;
 #[cfg_attr(feature = "sim", allow(dead_code, reason = "there is no real node"))]
@@ -67,11 +68,13 @@ pub use engine::state_machine::CommandContext;
 pub use error::{DecodeError, Error, LocalError, MapError, Refusal};
 pub use feed::{Committed, Feed};
 pub use handle::Handle;
+#[doc(hidden)]
+pub use host::fuzzing::apply_and_restore;
 pub use list::{ListCommand, ListQuery, ListReply, ReplicatedList};
 pub use machine::{Data, Machine};
 pub use map::{
-    Change, ChangeStream, Condition, Entry, Lease, LeaseId, Lock, MapCommand, MapQuery, MapReply,
-    Operation, Page, ReplicatedMap, Transaction, TransactionOutcome, prefix,
+    Change, ChangeStream, Condition, Entry, Lease, LeaseId, LeaseInfo, LeaseKind, Lock, MapCommand,
+    MapQuery, MapReply, Operation, Page, ReplicatedMap, Transaction, TransactionOutcome, prefix,
 };
 pub use node::{Builder, Node, NodeFailure, StartError, replicate};
 pub use replicable::Replicable;

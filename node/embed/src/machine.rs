@@ -1,6 +1,6 @@
 //! The trait that users implement.
 
-use crate::built_in::BuiltIn;
+use crate::built_in::{BuiltIn, Hooks};
 use engine::access::User;
 use engine::hlc::Hlc;
 use engine::state_machine::CommandContext;
@@ -66,6 +66,9 @@ pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     fn permits_query(user: &User, query: &Self::Query) -> bool {
         false
     }
+
+    #[doc(hidden)]
+    const BUILT_IN_HOOKS: Option<Hooks> = None;
 
     #[doc(hidden)]
     fn built_in(&self) -> Option<&dyn BuiltIn> {

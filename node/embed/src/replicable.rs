@@ -1,6 +1,6 @@
 //! Makes one thing of both kinds of machine: one in memory is served as a store that keeps nothing.
 
-use crate::built_in::BuiltIn;
+use crate::built_in::{BuiltIn, Hooks};
 use crate::codec::fingerprint::{Fingerprint, check_lossless};
 use crate::codec::{self, STATE_DEPTH_MAX};
 use crate::disk::{DiskMachine, OnDisk, Records, StoreError};
@@ -15,7 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
 /// The size of the records that a serialised [`Machine`] is cut into.
-const CHUNK_BYTES: usize = 64 * 1024;
+pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 
 /// What a node can replicate: every [`Machine`], and every [`DiskMachine`] as [`OnDisk`]. Not for you to implement.
 pub trait Replicable: 'static {
@@ -32,6 +32,8 @@ pub trait Replicable: 'static {
     type Store: DiskMachine<Command = Self::Command, Query = Self::Query, Reply = Self::Reply>;
     #[doc(hidden)]
     const KEEPS_STATE: bool;
+    #[doc(hidden)]
+    const HOOKS: Option<Hooks> = None;
     #[doc(hidden)]
     fn state(store: &Self::Store) -> &Self::State;
     #[doc(hidden)]
@@ -64,6 +66,7 @@ impl<M: Machine> Replicable for M {
     type State = M;
     type Store = InMemory<M>;
     const KEEPS_STATE: bool = false;
+    const HOOKS: Option<Hooks> = M::BUILT_IN_HOOKS;
 
     fn state(store: &InMemory<M>) -> &M {
         &store.state
@@ -215,7 +218,7 @@ impl<M: Machine> DiskMachine for InMemory<M> {
 
 /// A part of a serialised state. Serde would write a `Vec<u8>` number by number.
 #[derive(Default, Debug)]
-pub struct Chunk(Bytes);
+pub struct Chunk(pub(crate) Bytes);
 
 impl Serialize for Chunk {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -11,8 +11,11 @@
 //!
 //! A frame is a little-endian `u32` and so many bytes.
 
+pub(crate) mod compat;
 pub(crate) mod fingerprint;
+mod nesting;
 pub(crate) mod opaque;
+pub(crate) mod shape;
 
 use crate::error::{DecodeError, Error, Refusal};
 use engine::limits::ANSWER_BODIES_BYTES_MAX;
@@ -24,7 +27,9 @@ use std::io;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// How deeply the values in a command or query may be nested.
-const REQUEST_DEPTH_MAX: usize = 64;
+const REQUEST_DEPTH_MAX: usize = 128;
+/// Older builds have admitted more. This leaves room for the levels that a snapshot or reply adds.
+pub(crate) const COMMITTED_DEPTH_MAX: usize = 1_000;
 /// How deeply the values in a state or reply may be nested.
 pub(crate) const STATE_DEPTH_MAX: usize = 1_024;
 /// A decoder's message may quote its input, so it is cut to this many characters.
@@ -89,9 +94,33 @@ pub(crate) fn encode_command(version: u8, command: &impl Serialize) -> Result<Ve
     encode_request(version, command)
 }
 
+/// The decoder for all that a client sends.
+fn decode_request<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    match nesting::depth(bytes, REQUEST_DEPTH_MAX) {
+        Some(..=REQUEST_DEPTH_MAX) => decode(bytes, COMMITTED_DEPTH_MAX),
+        Some(_) => Err(format!("it is nested too deeply; the limit is {REQUEST_DEPTH_MAX} levels")),
+        None => Err("it is truncated, or not MessagePack".to_owned()),
+    }
+}
+
+/// Decodes a command from the log that is no no-op.
+pub(crate) fn decode_committed<C: DeserializeOwned>(bytes: &[u8]) -> Result<C, String> {
+    decode(&bytes[1..], COMMITTED_DEPTH_MAX)
+}
+
+/// Checks that all members of a cluster at this feature level can decode a command from the log as `C`.
+pub(crate) fn check_applicable<C: DeserializeOwned>(
+    bytes: &[u8],
+    level: u16,
+) -> Result<(), String> {
+    decode::<C>(&bytes[1..], compat::committed_depth_max(level))
+        .map(drop)
+        .map_err(|why| format!("{why} at feature level {level}"))
+}
+
 /// Decodes a command that is no no-op.
 pub(crate) fn decode_command<C: DeserializeOwned>(bytes: &[u8]) -> Result<C, String> {
-    decode(bytes.get(1..).unwrap_or_default(), REQUEST_DEPTH_MAX)
+    decode_request(bytes.get(1..).unwrap_or_default())
 }
 
 /// Decodes a command that is no no-op, if all members, which have version `agreed`, can apply it.
@@ -152,7 +181,7 @@ pub(crate) fn decode_query<Q: DeserializeOwned>(bytes: &[u8]) -> Result<Q, Strin
     match bytes {
         [QUERY_TAG, value @ ..]
         | [WATCH_TAG | FINGERPRINT_WATCH_TAG, _, _, _, _, _, _, _, _, value @ ..] => {
-            decode(value, REQUEST_DEPTH_MAX)
+            decode_request(value)
         }
         _ => Err("the request is not a query".to_owned()),
     }
@@ -205,6 +234,10 @@ pub(crate) fn encode_error(error: &TypedReply<()>) -> Vec<u8> {
 
 pub(crate) fn encode_refusal(refusal: Refusal) -> Vec<u8> {
     encode_error(&TypedReply::Refused(refusal))
+}
+
+pub(crate) fn is_refusal(reply: &[u8]) -> bool {
+    matches!(decode_reply::<()>(reply), Ok(TypedReply::Refused(_)))
 }
 
 pub(crate) fn decode_reply<R: DeserializeOwned>(bytes: &[u8]) -> Result<TypedReply<R>, String> {

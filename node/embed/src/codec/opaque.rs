@@ -2,18 +2,29 @@
 //!
 //! `rmpv::Value` would do the same with 32 bytes for each byte of a `Vec<u8>`.
 
+use crate::error::{DecodeError, Error};
 use rmp::{Marker, decode, encode};
-use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
+use serde::de::{self, DeserializeOwned, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
+use std::any::type_name;
 use std::cell::Cell;
 use std::fmt;
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
-#[derive(Clone, PartialEq)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Opaque(Arc<[u8]>);
 
 impl Opaque {
+    pub(crate) fn of<T: Serialize>(value: &T) -> Result<Self, Error> {
+        super::transcode(value).map_err(|error| super::unencodable::<T>(error.reason))
+    }
+
+    pub(crate) fn decode<T: DeserializeOwned>(&self) -> Result<T, DecodeError> {
+        super::decode(&self.0, super::STATE_DEPTH_MAX)
+            .map_err(|reason| DecodeError { type_name: type_name::<T>(), reason })
+    }
+
     pub(crate) fn bytes(&self) -> u64 {
         self.0.len() as u64
     }

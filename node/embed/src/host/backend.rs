@@ -19,7 +19,7 @@ pub(super) struct Unrestorable {
     reason: String,
 }
 
-fn unrestorable<T>(reason: String) -> StoreError {
+pub(crate) fn unrestorable<T>(reason: String) -> StoreError {
     Box::new(Unrestorable { type_name: type_name::<T>(), reason })
 }
 
@@ -72,16 +72,19 @@ impl<M: Replicable> Backend for Encoded<M> {
         reply_bytes_max: usize,
     ) -> Result<Vec<u8>, StoreError> {
         // The leader has accepted it, so other members apply it. To skip it would split the state.
-        let unknown = |why| {
+        let unknown = |why, advice| {
             format!(
-                "this build cannot decode a committed command ({why}); upgrade it, and give new commands a version \
-                 in `version_of`"
+                "this build cannot decode a committed command ({why}); upgrade it, and {advice}"
             )
         };
         if let Some(built_in) = self.built_in() {
-            return Ok(built_in.apply_encoded(at, command, reply_bytes_max).map_err(unknown)?);
+            return built_in.apply_encoded(at, command, reply_bytes_max).or_else(|why| {
+                let error = unknown(why, "give all members the same key type");
+                Ok(codec::compat::refuse_if_too_deep(at, command).ok_or(error)?)
+            });
         }
-        let command = codec::decode_command(command).map_err(unknown)?;
+        let command = codec::decode_committed(command)
+            .map_err(|why| unknown(why, "give new commands a version in `version_of`"))?;
         Ok(codec::encode_checked_reply(&self.0.apply(at, command)?, reply_bytes_max))
     }
 

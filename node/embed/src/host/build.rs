@@ -3,7 +3,9 @@
 
 use super::backend::{Backend, Encoded};
 use super::panic::catch;
-use crate::codec;
+use crate::built_in::Hooks;
+use crate::codec::compat::committed_depth_max;
+use crate::codec::{self, COMMITTED_DEPTH_MAX};
 use crate::disk::{DiskMachine, StoreError};
 use crate::error::Refusal;
 use crate::replicable::Replicable;
@@ -21,21 +23,29 @@ pub(crate) struct Build {
     pub(crate) version: u8,
     pub(crate) keeps_state: bool,
     pub(crate) open: fn(Storage) -> Result<Box<dyn Backend>, StoreError>,
-    /// Checks a command against the agreed version, and returns whether it grows the state.
-    pub(super) validate: fn(&[u8], u8) -> Result<bool, Refusal>,
+    /// Checks a command against the agreed version and feature level, and returns whether it grows the state.
+    pub(super) validate: fn(&[u8], u8, u16) -> Result<bool, Refusal>,
+    pub(crate) hooks: Option<Hooks>,
     pub(super) permits: Permits,
     pub(super) permits_query: Permits,
 }
 
 impl Build {
     pub(crate) fn of<M: Replicable>() -> Self {
-        let validate = |command: &[u8], agreed| {
+        let validate = |command: &[u8], agreed, level| {
             if command.is_empty() {
                 return Ok(false);
             }
             catch(|| {
-                codec::validate(command, agreed, M::Store::version_of)
-                    .map(|it| M::Store::grows(&it))
+                let decoded = codec::validate(command, agreed, M::Store::version_of)?;
+                match M::HOOKS {
+                    Some(hooks) => (hooks.check_applicable)(command, level),
+                    // That was the decoder of all members.
+                    None if committed_depth_max(level) == COMMITTED_DEPTH_MAX => Ok(()),
+                    None => codec::check_applicable::<M::Command>(command, level),
+                }
+                .map_err(Refusal::Undecodable)?;
+                Ok(M::Store::grows(&decoded))
             })
             .map_err(Refusal::Panicked)?
         };
@@ -45,6 +55,7 @@ impl Build {
             keeps_state: M::KEEPS_STATE,
             open: |storage| Ok(Box::new(Encoded::<M>(M::Store::open(storage)?))),
             validate,
+            hooks: M::HOOKS,
             // What does not decode is refused later, with the reason.
             permits: |user, command| {
                 codec::decode_command(command).map_or(true, |it| M::Store::permits(user, &it))

@@ -7,20 +7,25 @@ use super::panic::catch;
 use super::reply::DeferredReply;
 use super::worker::Job;
 use engine::access::{Denied, User};
-use engine::fencing::epoch_start;
 use engine::ids::Term;
 use engine::state_machine::MachineName;
 use engine::state_machine::unstable::{Checkpointing, Detached};
 use engine::time::Micros;
 
-fn check_right(user: &User, request: &[u8], permits: Permits) -> Result<(), Denied> {
-    if user.rights.administer || catch(|| permits(user, request)) == Ok(true) {
-        return Ok(());
+impl Hosted {
+    fn check_right(&self, user: &User, request: &[u8], permits: Permits) -> Result<(), Denied> {
+        if user.rights.administer || catch(|| permits(user, request)) == Ok(true) {
+            return Ok(());
+        }
+        let missing = catch(|| (self.build.hooks?.missing_permission)(user, request));
+        let (name, help) = (&user.name, "see `posthaste user set --help`");
+        Err(Denied::new(match missing {
+            Ok(Some(action)) => format!("user `{name}` may not {action}; {help}"),
+            _ => format!(
+                "the state machine denies this request to user `{name}`; for a map or list {help}"
+            ),
+        }))
     }
-    Err(Denied::new(format!(
-        "the state machine denies this request to user `{}`; for a map or list see `posthaste user set --help`",
-        user.name
-    )))
 }
 
 impl Detached<DeferredReply> for Hosted {
@@ -33,11 +38,11 @@ impl Detached<DeferredReply> for Hosted {
     }
 
     fn authorise_command(&self, user: &User, command: &[u8]) -> Result<(), Denied> {
-        check_right(user, command, self.build.permits)
+        self.check_right(user, command, self.build.permits)
     }
 
     fn authorise_query(&self, user: &User, query: &[u8]) -> Result<(), Denied> {
-        check_right(user, query, self.build.permits_query)
+        self.check_right(user, query, self.build.permits_query)
     }
 
     fn unwatch(&mut self, key: u64) {
@@ -57,7 +62,7 @@ impl Detached<DeferredReply> for Hosted {
     }
 
     fn admit_entry(&mut self, term: Term) -> bool {
-        self.context.epoch_start = epoch_start(term);
+        self.context.term = term;
         self.has_backlog_below(self.bounds.backlog_bytes)
     }
 

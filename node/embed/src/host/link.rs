@@ -10,6 +10,7 @@ use crate::codec;
 use crate::disk::StoreError;
 use crate::error::Refusal;
 use engine::hlc::Hlc;
+use server::published::Published;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -63,6 +64,7 @@ pub(crate) struct Exchange {
     pub(crate) deadline: Option<Hlc>,
     pub(crate) failure: Option<String>,
     pub(super) state_bytes: Option<u64>,
+    pub(super) enforces_quota: bool,
     /// The size of the replies to queries since the loop's last turn, and whether the worker waits for the next.
     unsent_bytes: usize,
     is_throttled: bool,
@@ -78,12 +80,19 @@ impl Exchange {
             && (!self.batches.is_empty() || self.capture.has_room())
     }
 
+    /// Also returns whether it is the last.
+    fn next_batch(&mut self) -> Option<(Batch, bool)> {
+        let batch = if self.is_throttled { None } else { self.batches.pop_front() };
+        Some((batch?, self.batches.is_empty()))
+    }
+
     fn is_open(&self) -> bool {
         !self.is_closed && self.failure.is_none()
     }
 }
 
 pub(crate) struct Link {
+    pub(crate) agreed_version: Published<u8>,
     exchange: Mutex<Exchange>,
     #[cfg(not(feature = "sim"))]
     has_work: std::sync::Condvar,
@@ -97,6 +106,7 @@ pub(crate) struct Link {
 impl Link {
     pub(crate) fn new(worker: Worker, unsent_bytes_max: usize) -> Self {
         Self {
+            agreed_version: Published::default(),
             exchange: Mutex::default(),
             has_work: Default::default(),
             unsent_bytes_max,
@@ -184,7 +194,7 @@ impl Link {
         self.drop_worker();
     }
 
-    /// Runs one batch, and writes one piece of a snapshot.
+    /// Runs one batch; during a snapshot, all that wait and then one piece.
     pub(crate) fn step(&self) {
         let mut worker = self.worker.lock().expect(NO_POISON);
         let Some(worker) = worker.as_mut().filter(|_| self.exchange().has_work()) else { return };
@@ -202,12 +212,16 @@ impl Link {
     }
 
     fn work(&self, worker: &mut Worker) -> Result<(), StoreError> {
-        let (batch, is_last) = {
+        let count = {
             let mut exchange = self.exchange();
             exchange.is_working = true;
-            (exchange.batches.pop_front(), exchange.batches.is_empty())
+            // No batch waits for more than one piece.
+            if exchange.capture.has_room() { exchange.batches.len() } else { 1 }
         };
-        batch.map_or(Ok(()), |batch| self.run_batch(worker, batch, is_last))?;
+        for _ in 0..count {
+            let Some((batch, is_last)) = self.exchange().next_batch() else { break };
+            self.run_batch(worker, batch, is_last)?;
+        }
         if self.exchange().capture.has_room() {
             let (number, mut piece) = (worker.capture_number(), Vec::new());
             let end = worker.continue_capture(&mut piece)?;
@@ -239,6 +253,7 @@ impl Link {
             (worker.take_ended_watches(is_last)?, worker.state_bytes(), worker.next_deadline()?);
         let exchange = &mut *self.exchange();
         exchange.woken.extend(woken);
+        exchange.enforces_quota = worker.enforces_quota();
         (exchange.deadline, exchange.state_bytes, exchange.running_query) =
             (deadline, state_bytes, None);
         exchange.unsent_bytes += std::mem::take(&mut worker.answered_bytes);

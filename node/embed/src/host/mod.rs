@@ -8,6 +8,7 @@ pub(crate) mod backend;
 mod build;
 mod capabilities;
 mod capture;
+pub(crate) mod fuzzing;
 pub(crate) mod link;
 mod panic;
 pub(crate) mod reply;
@@ -25,7 +26,7 @@ use crate::disk::StoreError;
 use crate::error::Refusal;
 use backend::Backend;
 use engine::access::{Denied, User};
-use engine::agreement::Agreement;
+use engine::agreement::{Agreement, LEVEL_MIN};
 use engine::hlc::Hlc;
 use engine::ids::LogIndex;
 use engine::state_machine::unstable::{Checkpointing, Detached};
@@ -85,7 +86,8 @@ pub(crate) struct Hosted {
     has_new_version: bool,
     /// As of this turn.
     state_bytes: Option<u64>,
-    state_bytes_max: u64,
+    enforces_quota: bool,
+    level: u16,
     mark: Vec<u8>,
     restore_stage: RestoreStage,
     last_watch: Cell<u64>,
@@ -111,7 +113,8 @@ impl Hosted {
             context: EntryContext::default(),
             has_new_version: false,
             state_bytes: None,
-            state_bytes_max: u64::MAX,
+            enforces_quota: false,
+            level: LEVEL_MIN,
             restore_stage: RestoreStage::Version,
             last_watch: Cell::new(0),
             blocked_at: None,
@@ -213,16 +216,18 @@ impl StateMachine for Hosted {
 
     fn agree(&mut self, _: LogIndex, agreement: &Agreement) {
         self.has_new_version |= self.context.version != agreement.machine_version;
-        (self.context.version, self.state_bytes_max) =
-            (agreement.machine_version, agreement.state.bytes_max);
+        (self.context.version, self.context.state_bytes_max, self.level) =
+            (agreement.machine_version, agreement.state.bytes_max, agreement.level);
+        self.link.agreed_version.set(agreement.machine_version);
     }
 
     fn validate(&self, command: &[u8]) -> Result<(), Self::Reply> {
-        let refusal = match ((self.build.validate)(command, self.context.version), self.state_bytes)
+        let EntryContext { version, state_bytes_max: bytes_max, .. } = self.context;
+        let refusal = match ((self.build.validate)(command, version, self.level), self.state_bytes)
         {
             (Err(refusal), _) => refusal,
-            (Ok(true), Some(bytes)) if bytes >= self.state_bytes_max => {
-                Refusal::StateFull { bytes, bytes_max: self.state_bytes_max }
+            (Ok(true), Some(bytes)) if bytes >= bytes_max && !self.enforces_quota => {
+                Refusal::StateFull { bytes, bytes_max }
             }
             (Ok(_), _) => return Ok(()),
         };
@@ -230,7 +235,7 @@ impl StateMachine for Hosted {
     }
 
     fn grows(&self, command: &[u8]) -> bool {
-        (self.build.validate)(command, self.context.version) != Ok(false)
+        (self.build.validate)(command, self.context.version, self.level) != Ok(false)
     }
 
     fn permits(_: &User, _: &[u8]) -> Result<(), Denied> {
@@ -242,8 +247,7 @@ impl StateMachine for Hosted {
     }
 
     fn advance(&mut self, index: LogIndex, log_time: Hlc) {
-        let Self { context, state_bytes_max, .. } = *self;
-        self.push_write(Job::Advance { index, now: log_time, context, state_bytes_max }, 0);
+        self.push_write(Job::Advance { index, now: log_time, context: self.context }, 0);
         self.has_new_version = false;
     }
 
@@ -293,7 +297,7 @@ impl StateMachine for Hosted {
     fn take_woken(&mut self, keys: &mut Vec<u64>) {
         let mut exchange = self.link.exchange();
         keys.append(&mut exchange.woken);
-        self.state_bytes = exchange.state_bytes;
+        (self.state_bytes, self.enforces_quota) = (exchange.state_bytes, exchange.enforces_quota);
     }
 
     fn begin_snapshot(&mut self) {

@@ -51,18 +51,15 @@ impl DeferredReply {
         )
     }
 
-    pub(crate) fn decode<R: Data>(&self) -> Result<TypedReply<R>, String> {
-        self.with_bytes(codec::decode_reply)
-    }
-
     /// Whether two computed replies are the same `R`.
+    #[cfg(feature = "simulator")]
     pub(crate) fn is_same<R: Data>(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
             || self.with_bytes(|own| other.with_bytes(|other| is_same_reply::<R>(own, other)))
     }
 }
 
-/// Compares the bytes; [`is_same`](DeferredReply::is_same) compares the values.
+/// Compares the bytes; [`is_same_reply`] compares the values.
 impl PartialEq for DeferredReply {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0) || *self.0.lock() == *other.0.lock()

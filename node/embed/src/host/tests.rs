@@ -4,7 +4,7 @@ use super::backend::Encoded;
 use super::reply::describe_reply;
 use super::*;
 use crate::replicable::InMemory;
-use crate::{MapCommand, MapReply, ReplicatedMap};
+use crate::{LeaseId, MapCommand, MapQuery, MapReply, ReplicatedMap};
 use engine::ids::Term;
 
 type Map = ReplicatedMap<u64, u64>;
@@ -66,7 +66,7 @@ fn a_node_stops_rather_than_skip_a_committed_command() {
     machine.submit();
     machine.wait();
     let failure = machine.failure().expect("it has failed");
-    assert!(failure.contains("at entry 7") && failure.contains("`version_of`"), "{failure}");
+    assert!(failure.contains("at entry 7") && failure.contains("same key type"), "{failure}");
     assert!(replies.iter().all(DeferredReply::is_pending));
 }
 
@@ -81,8 +81,8 @@ fn a_snapshot_that_is_cut_short_garbled_or_newer_is_refused() {
     });
     assert_eq!(restore(&mut other, &bytes), Ok(RestoreProgress::Done));
     assert_eq!(snapshot(&mut other), bytes);
-    bytes[0] = 3;
-    assert_eq!(restore(&mut other, &bytes), Err(RestoreError::Version { version: 3 }));
+    bytes[0] = 4;
+    assert_eq!(restore(&mut other, &bytes), Err(RestoreError::Version { version: 4 }));
     (bytes[0], bytes[7]) = (1, 0xc1);
     assert!(restore(&mut other, &bytes).is_err());
     assert!(other.failure().is_some_and(|it| it.contains("does not decode as this build's state")));
@@ -91,7 +91,7 @@ fn a_snapshot_that_is_cut_short_garbled_or_newer_is_refused() {
 #[test]
 fn queries_wait_until_the_loop_has_sent_the_earlier_replies() {
     let mut machine = hosted();
-    let query = codec::encode_query(&crate::MapQuery::Get { key: 1 }).expect("a number");
+    let query = codec::encode_query(&MapQuery::Get { key: 1 }).expect("a number");
     let replies: Vec<_> = (0..20).map(|_| machine.query(&query)).collect();
     for computed in [8, 16, 20] {
         machine.submit();
@@ -113,4 +113,127 @@ fn all_entries_that_are_due_expire_at_once() {
     machine.submit();
     machine.wait();
     assert_eq!(words(&reply), "Removed(false)");
+}
+
+fn newest() -> Hosted {
+    let mut machine = hosted();
+    (machine.context.version, machine.level) = (3, engine::agreement::LEVEL_MAX);
+    machine.advance(AT.index, AT.log_time);
+    machine
+}
+
+/// The reply after one step of the worker.
+fn step(machine: &mut Hosted, command: &[u8]) -> String {
+    let reply = machine.apply(AT, command);
+    machine.submit();
+    machine.wait();
+    words(&reply)
+}
+
+fn run(machine: &mut Hosted, command: MapCommand<u64, u64>) -> String {
+    step(machine, &codec::encode_command(1, &command).expect("numbers"))
+}
+
+#[test]
+fn a_log_with_a_value_that_an_older_build_could_not_apply_opens() {
+    let nested = |depth| {
+        [
+            &b"\x01\x81\xa6Insert\x82\xa3key\x07\xa5value"[..],
+            &b"\x81\xa3Not".repeat(depth),
+            b"\xa3Any",
+        ]
+        .concat()
+    };
+    let test = move || {
+        let mut machine = newest();
+        for (depth, reply) in
+            [(64, "Written(1)"), (998, "Written(2)"), (999, "Undecodable"), (99_999, "Undecodable")]
+        {
+            assert!(step(&mut machine, &nested(depth)).starts_with(reply), "{depth}");
+        }
+        assert_eq!(restore(&mut hosted(), &snapshot(&mut machine)), Ok(RestoreProgress::Done));
+        // Nor is such a value admitted beside an older member.
+        let check = machine.build.hooks.expect("it is a map").check_applicable;
+        assert_eq!(
+            [(62, 9), (63, 9), (63, 10)].map(|(depth, level)| check(&nested(depth), level).is_ok()),
+            [true, false, true]
+        );
+    };
+    let worker = std::thread::Builder::new().stack_size(8 << 20).spawn(test).expect("a thread");
+    worker.join().expect("the test passes");
+}
+
+#[test]
+fn a_release_wakes_one_of_many_waiters() {
+    let mut machine = newest();
+    for number in 1..=50 {
+        run(&mut machine, MapCommand::LockOrWait { key: 0, value: 0, ttl_millis: 9_000 });
+        let query =
+            codec::encode_query(&MapQuery::Lease(LeaseId::new(0, number))).expect("numbers");
+        let waiting = codec::encode_reply(&MapReply::<u64, u64>::Waiting(number), 99);
+        machine.watch(&codec::encode_watch(&query, codec::KnownReply::of_bytes(&waiting)));
+    }
+    for number in 1..50 {
+        let mut woken = Vec::new();
+        machine.take_woken(&mut woken);
+        assert_eq!(woken, [number]);
+        run(&mut machine, MapCommand::RevokeLease(LeaseId::new(0, number)));
+    }
+}
+
+#[test]
+fn commands_between_the_pieces_of_a_snapshot_or_digest_do_not_change_it() {
+    let change = |machine: &mut Hosted, value: u64| {
+        let key = codec::fingerprint::chain(0, value) % 40;
+        run(
+            machine,
+            match value % 4 {
+                0 => MapCommand::Remove { key },
+                1 => MapCommand::LockOrWait { key, value, ttl_millis: 9 },
+                kind => MapCommand::Insert { key, value, ttl_millis: (kind == 2).then_some(9) },
+            },
+        );
+    };
+    let [mut idle, mut saving, mut hashing] = [(); 3].map(|()| {
+        let mut machine = newest();
+        (0..60).for_each(|value| change(&mut machine, value));
+        machine
+    });
+    let mut bytes = Vec::new();
+    saving.begin_snapshot();
+    for value in 60.. {
+        change(&mut saving, value);
+        if saving.snapshot_piece(0, &mut bytes) {
+            break;
+        }
+    }
+    assert_eq!(bytes, snapshot(&mut idle));
+    assert_eq!(restore(&mut idle, &bytes), Ok(RestoreProgress::Done));
+
+    let digest = |machine: &mut Hosted, between: &dyn Fn(&mut Hosted, u64)| {
+        machine.begin_digest();
+        (60..).find_map(|value| {
+            between(machine, value);
+            machine.poll_digest().inspect(|_| assert!(value > 80, "it has taken one step"))
+        })
+    };
+    assert_eq!(digest(&mut hashing, &change), digest(&mut idle, &|it, _| it.wait()));
+}
+
+#[test]
+fn a_new_leader_gives_a_lease_its_whole_time_once() {
+    let mut machine = newest();
+    run(&mut machine, MapCommand::Lock { key: 0, value: 0, ttl_millis: 100 });
+    let query = codec::encode_query(&MapQuery::Lease(LeaseId::new(0, 1))).expect("numbers");
+    for (term, millis, is_held) in
+        [(2, 10, true), (2, 5_000, true), (3, 5_099, true), (4, 5_100, false)]
+    {
+        machine.admit_entry(Term(term));
+        machine.advance(AT.index, Hlc::from_millis(millis));
+        let reply = machine.query(&query);
+        let saved = snapshot(&mut machine);
+        assert_eq!(restore(&mut machine, &saved), Ok(RestoreProgress::Done));
+        assert_eq!(words(&reply) == "Leased(1)", is_held, "at {millis} ms");
+        machine.submit();
+    }
 }

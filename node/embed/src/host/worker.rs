@@ -24,6 +24,7 @@ const RESTORED_BYTES_PER_CHECKPOINT: usize = 16 * 1024 * 1024;
 pub(crate) trait Follower: Send {
     /// Returns false to get no more.
     fn on_applied(&mut self, at: CommandContext, command: &[u8], reply: &[u8]) -> bool;
+    fn is_closed(&self) -> bool;
     /// A snapshot replaces the state, so there are no more.
     fn on_restore(&mut self);
 }
@@ -37,7 +38,6 @@ pub(crate) enum Job {
         index: LogIndex,
         now: Hlc,
         context: EntryContext,
-        state_bytes_max: u64,
     },
     /// With its place among the commands of its batch.
     Command(CommandContext, Range<usize>, Arc<Slot>),
@@ -101,11 +101,11 @@ impl Worker {
 
     pub(super) fn run(&mut self, job: Job, commands: &[u8]) -> Result<(), StoreError> {
         match job {
-            Job::Advance { index, now, context, state_bytes_max } => {
+            Job::Advance { index, now, context } => {
                 self.index = Some(index);
                 self.watches.changes += 1;
-                self.size.begin_entry(now, state_bytes_max);
-                self.large_replies.begin_entry(state_bytes_max);
+                self.size.begin_entry(now, context.state_bytes_max);
+                self.large_replies.begin_entry(context.state_bytes_max);
                 self.backend.advance(index, now, context)?;
             }
             Job::Command(at, place, slot) => {
@@ -113,7 +113,9 @@ impl Worker {
                 let reply = self.backend.apply(at, command, self.large_replies.next_bytes_max())?;
                 self.watches.changes += 1;
                 self.size.growth += command.len() as u64;
-                self.followers.retain_mut(|follower| follower.on_applied(at, command, &reply));
+                if !self.followers.is_empty() && !codec::is_refusal(&reply) {
+                    self.followers.retain_mut(|follower| follower.on_applied(at, command, &reply));
+                }
                 self.large_replies.add(&slot, reply.len());
                 slot.fill(reply);
             }
@@ -130,13 +132,21 @@ impl Worker {
             Job::Look(look) => {
                 let store =
                     self.restoring.map_or(Ok(self.backend.store()), |_| Err(LocalError::Restoring));
-                self.followers.extend(look(store));
+                if let Some(follower) = look(store) {
+                    self.followers.retain(|it| !it.is_closed());
+                    self.followers.push(follower);
+                }
             }
             Job::Checkpoint(mark) => self.backend.checkpoint(&mark)?,
             Job::Snapshot(number, version) => {
-                self.capture = Some((number, Capture::snapshot(&*self.backend, version)));
+                self.capture = Some((
+                    number,
+                    Capture::snapshot(&mut *self.backend, version, self.piece_bytes),
+                ));
             }
-            Job::Digest(number) => self.capture = Some((number, Capture::digest(&*self.backend)?)),
+            Job::Digest(number) => {
+                self.capture = Some((number, Capture::digest(&mut *self.backend)?))
+            }
             Job::Clear => self.clear()?,
             Job::BeginRestore => {
                 self.restoring = Some(0);
@@ -179,6 +189,10 @@ impl Worker {
         self.backend.in_memory().map(|state| self.size.estimate(state))
     }
 
+    pub(super) fn enforces_quota(&mut self) -> bool {
+        self.backend.built_in().is_some_and(|it| it.enforces_quota())
+    }
+
     pub(super) fn next_deadline(&self) -> Result<Option<Hlc>, StoreError> {
         if self.restoring.is_some() {
             return Ok(None);
@@ -195,6 +209,8 @@ impl Worker {
         piece: &mut Vec<u8>,
     ) -> Result<Option<Captured>, StoreError> {
         let Some((_, capture)) = &mut self.capture else { return Ok(None) };
-        Ok(capture.advance(self.piece_bytes, piece)?.inspect(|_| self.capture = None))
+        Ok(capture
+            .advance(&mut *self.backend, self.piece_bytes, piece)?
+            .inspect(|_| self.capture = None))
     }
 }

@@ -4,8 +4,9 @@ mod store;
 
 pub use store::{ListCommand, ListQuery, ListReply};
 
-use crate::built_in::{BuiltIn, VERSION};
+use crate::built_in::{BuiltIn, Hooks, VERSION};
 use crate::codec::opaque::Opaque;
+use crate::codec::shape::Shape;
 use crate::codec::{self, OWN_TYPES, transcode};
 use crate::error::{DecodeError, Error};
 use crate::handle::{Handle, unexpected};
@@ -53,6 +54,12 @@ impl<'de, T: Serialize + Deserialize<'de>> Deserialize<'de> for ReplicatedList<T
 impl<T: Data> Machine for ReplicatedList<T> {
     const NAME: &'static str = "posthaste.list";
     const VERSION: u8 = VERSION;
+    const BUILT_IN_HOOKS: Option<Hooks> = Some(Hooks {
+        check_applicable: codec::check_applicable::<ListCommand<Opaque>>,
+        missing_permission: |_, _| None,
+        undecodable_entry: |_, _| None,
+        key_shape: || Shape::Any,
+    });
     type Command = ListCommand<T>;
     type Query = ListQuery;
     type Reply = ListReply<T>;

@@ -106,7 +106,7 @@ impl BuiltIn for Store<Opaque> {
         command: &[u8],
         reply_bytes_max: usize,
     ) -> Result<Vec<u8>, String> {
-        Ok(codec::encode_reply(&self.apply(codec::decode_command(command)?), reply_bytes_max))
+        Ok(codec::encode_reply(&self.apply(codec::decode_committed(command)?), reply_bytes_max))
     }
 
     fn query_encoded(&self, query: &[u8]) -> Result<Vec<u8>, String> {

@@ -4,9 +4,9 @@ use super::keys::owned_range;
 use super::machine::ReplicatedMap;
 use super::protocol::{Entry, MapCommand, MapQuery, MapReply, Page};
 use super::transaction::{Transaction, TransactionOutcome};
-use crate::codec;
-use crate::error::{Error, MapError, Refusal};
-use crate::handle::{Handle, own_reply, unexpected};
+use crate::codec::{self, opaque::Opaque};
+use crate::error::{DecodeError, Error, MapError, Refusal};
+use crate::handle::{Handle, unexpected};
 use crate::machine::Data;
 use crate::watch::Watch;
 use bytes::Bytes;
@@ -19,6 +19,10 @@ const UPGRADE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 type Entries<K, V> = Vec<(K, Entry<V>)>;
 
 impl<K: Data, V: Data> MapReply<K, V> {
+    pub(super) fn unless_refused(self) -> Result<Self, Error> {
+        if let Self::Refused(error) = self { Err(error.into()) } else { Ok(self) }
+    }
+
     fn into_entry(self) -> Result<Option<Entry<V>>, Error> {
         if let Self::Found(entry) = self { Ok(entry) } else { Err(unexpected(&self)) }
     }
@@ -50,8 +54,8 @@ impl<K: Data + Ord, V: Data> Handle<ReplicatedMap<K, V>> {
         self.watch_as(&MapQuery::Get { key }, MapReply::into_entry)
     }
 
-    /// The first `max` entries in a range of keys, and at most 1,024. They must fit one reply of 16 MiB; [`scan`](Self::scan) has
-    /// no such limit.
+    /// The first `max` entries in a range of keys, and at most 1,024, without a sign of further ones. They must fit one
+    /// reply of 16 MiB. Prefer [`scan`](Self::scan).
     pub async fn range(
         &self,
         keys: impl RangeBounds<K>,
@@ -137,6 +141,18 @@ impl<K: Data + Ord, V: Data> Handle<ReplicatedMap<K, V>> {
         }
     }
 
+    /// As [`scan`](Self::scan), with an error in place of each value that is not of this build's type.
+    pub async fn scan_each(
+        &self,
+        keys: impl RangeBounds<K>,
+        max: usize,
+    ) -> Result<Page<K, Result<V, DecodeError>>, Error> {
+        let Page { entries, revision, has_more } =
+            self.cast::<ReplicatedMap<K, Opaque>>().scan(keys, max).await?;
+        let entries = entries.into_iter().map(|(key, it)| (key, it.with_value(it.value.decode())));
+        Ok(Page { entries: entries.collect(), revision, has_more })
+    }
+
     /// Sets how many bytes of recent changes every node keeps for watches: 16 MiB by default, and at most 1 GiB. Only for
     /// administrators.
     pub async fn set_history_limit(&self, bytes: u64) -> Result<(), Error> {
@@ -148,7 +164,10 @@ impl<K: Data + Ord, V: Data> Handle<ReplicatedMap<K, V>> {
         command: MapCommand<K, V>,
     ) -> Result<MapReply<K, V>, Error> {
         let command = Bytes::from(codec::encode_command(command.version(), &command)?);
-        self.once_upgraded(|| self.encoded_command(command.clone())).await
+        self.once_upgraded(|| async {
+            self.encoded_command(command.clone()).await?.unless_refused()
+        })
+        .await
     }
 
     pub(super) async fn query_once_upgraded(
@@ -156,20 +175,22 @@ impl<K: Data + Ord, V: Data> Handle<ReplicatedMap<K, V>> {
         query: Vec<u8>,
     ) -> Result<MapReply<K, V>, Error> {
         let query = Bytes::from(query);
-        self.once_upgraded(|| async { own_reply(&self.encoded_query(query.clone()).await?) }).await
+        self.once_upgraded(|| async { self.encoded_query(query.clone()).await?.unless_refused() })
+            .await
     }
 
-    /// Retries a call of version 2 until the client's timeout, since even a new cluster takes a moment to agree on it.
-    async fn once_upgraded<F: Future<Output = Result<MapReply<K, V>, Error>>>(
+    /// Retries a call until the client's timeout, since even a new cluster takes a moment to leave version 1.
+    pub(super) async fn once_upgraded<T, F: Future<Output = Result<T, Error>>>(
         &self,
         call: impl Fn() -> F,
-    ) -> Result<MapReply<K, V>, Error> {
+    ) -> Result<T, Error> {
         let mut refused_at = None;
         loop {
             match call().await {
-                Ok(MapReply::Refused(MapError::NotUpgraded))
-                | Err(Error::Refused(Refusal::Version { .. })) => {}
-                Ok(MapReply::Refused(error)) => return Err(error.into()),
+                Err(
+                    Error::Map(MapError::NotUpgraded)
+                    | Error::Refused(Refusal::Version { agreed: 1, .. }),
+                ) => {}
                 result => return result,
             }
             if refused_at.get_or_insert_with(Instant::now).elapsed() >= self.client().timeout() {
@@ -179,7 +200,7 @@ impl<K: Data + Ord, V: Data> Handle<ReplicatedMap<K, V>> {
         }
     }
 
-    pub(super) async fn remove_by(&self, command: MapCommand<K, V>) -> Result<bool, Error> {
+    async fn remove_by(&self, command: MapCommand<K, V>) -> Result<bool, Error> {
         match self.command(command).await? {
             MapReply::Removed(was_there) => Ok(was_there),
             other => Err(unexpected(&other)),

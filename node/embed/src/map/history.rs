@@ -6,6 +6,7 @@
 
 use super::keys::{KeyRange, in_range, key_bytes};
 use super::protocol::{Change, Entry};
+use super::store::{Parts, field, fields, map_field, sequence_field};
 use crate::codec::fingerprint::{Fingerprint, chain};
 use crate::codec::opaque::Opaque;
 use crate::error::MapError;
@@ -19,7 +20,7 @@ const BYTES_MAX_DEFAULT: u64 = 16 << 20;
 /// A page of entries or changes ends before it exceeds this, unless it would be empty.
 pub(super) const PAGE_BYTES: u64 = 1 << 20;
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Record<K, V> {
     change: Change<K, V>,
     /// The revision of the key's previous change; 0 if none is known.
@@ -27,7 +28,7 @@ struct Record<K, V> {
     bytes: u64,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(bound = "K: Data + Ord, V: Data")]
 pub(super) struct History<K, V> {
     /// The map's revision when it began to keep a history.
@@ -147,6 +148,21 @@ impl<K: Data + Ord> History<K, Opaque> {
             page.push(record.change.clone());
         }
         Ok((page, false))
+    }
+
+    /// The encoding that serde derives.
+    pub(super) fn into_parts(self) -> Parts {
+        fields(vec![
+            field("since", self.since),
+            field("bytes_max", self.bytes_max),
+            sequence_field("records", self.records.into_iter()),
+            field("record_bytes", self.record_bytes),
+            field("compacted", self.compacted),
+            map_field("tombstones", self.tombstones),
+            sequence_field("tombstones_by_age", self.tombstones_by_age.into_iter()),
+            field("tombstone_bytes", self.tombstone_bytes),
+            field("forgotten", self.forgotten),
+        ])
     }
 
     pub(super) fn checksum(&self) -> u64 {

@@ -1,24 +1,22 @@
-//! Leases and locks on the client's side: a task renews each until it is dropped or lost.
+//! The calls on leases and locks, and their guards. Next: `keeper`, which renews and revokes them.
 
+use super::keeper::{self, Grant, Guard};
+use super::keys::owned_range;
 use super::machine::ReplicatedMap;
-use super::protocol::{Entry, LeaseId, MapCommand, MapReply};
+use super::protocol::{Entry, LeaseId, LeaseInfo, MapCommand, MapQuery, MapReply};
 use super::store::TTL_MILLIS_MAX;
 use super::transaction::{Condition, Operation, Transaction};
-use crate::error::{Error, MapError};
+use crate::codec::{self, opaque::Opaque};
+use crate::error::{Error, MapError, Refusal};
 use crate::handle::{Handle, unexpected};
 use crate::machine::Data;
-use server::published::Published;
-use std::ops::Deref;
-use std::sync::Arc;
+use bytes::Bytes;
+use std::ops::{Deref, RangeBounds};
 use std::time::Duration;
-use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const TTL_MIN: Duration = Duration::from_millis(100);
 
 type Map<K, V> = Handle<ReplicatedMap<K, V>>;
-/// Until when the lease is certainly held; `None` once it is lost.
-type Validity = Arc<Published<Option<Instant>>>;
 
 /// A lease, whose keys are removed together when it ends. It is renewed until it is dropped, which revokes it.
 #[derive(Debug)]
@@ -26,8 +24,7 @@ type Validity = Arc<Published<Option<Instant>>>;
 pub struct Lease<K, V> {
     map: Map<K, V>,
     id: LeaseId<K>,
-    validity: Validity,
-    _renewing: oneshot::Sender<()>,
+    guard: Guard,
 }
 
 /// A held lock, or a won election. It dereferences to its [`Lease`].
@@ -35,19 +32,13 @@ pub struct Lease<K, V> {
 #[must_use = "dropping a lock releases it"]
 pub struct Lock<K, V>(Lease<K, V>);
 
-/// Leases and locks. Their time to live is at least 100 ms.
+/// Leases and locks. Their time to live is at least 100 ms. A call that fails or is cancelled leaves no lease.
 impl<K: Data + Ord, V: Data> Handle<ReplicatedMap<K, V>> {
     /// Grants a lease that ends `ttl` after its last renewal. Those who may write the key `name` may use it; it gets no
     /// entry, and need not be unique.
     pub async fn grant_lease(&self, name: K, ttl: Duration) -> Result<Lease<K, V>, Error> {
-        let (ttl_millis, asked_at) = (checked_millis(ttl)?, Instant::now());
-        let command = MapCommand::GrantLease { name: name.clone(), ttl_millis };
-        match self.command_once_upgraded(command).await? {
-            MapReply::Leased(number) => {
-                Lease::start(self, LeaseId { name, number }, ttl_millis, asked_at).await
-            }
-            other => Err(unexpected(&other)),
-        }
+        let command = |name, ttl_millis| MapCommand::GrantLease { name, ttl_millis };
+        self.acquire(name, ttl, command).await?.map_err(|reply| unexpected(&reply))
     }
 
     /// Locks `key` by giving it `value` under a new lease, or returns the entry that it has already.
@@ -57,30 +48,76 @@ impl<K: Data + Ord, V: Data> Handle<ReplicatedMap<K, V>> {
         value: V,
         ttl: Duration,
     ) -> Result<Result<Lock<K, V>, Entry<V>>, Error> {
-        let (ttl_millis, asked_at) = (checked_millis(ttl)?, Instant::now());
-        let command = MapCommand::Lock { key: key.clone(), value, ttl_millis };
-        match self.command_once_upgraded(command).await? {
-            MapReply::Leased(number) => Ok(Ok(Lock(
-                Lease::start(self, LeaseId { name: key, number }, ttl_millis, asked_at).await?,
-            ))),
-            MapReply::Found(Some(holder)) => Ok(Err(holder)),
-            other => Err(unexpected(&other)),
+        match self
+            .acquire(key, ttl, |key, ttl_millis| MapCommand::Lock { key, value, ttl_millis })
+            .await?
+        {
+            Ok(lease) => Ok(Ok(Lock(lease))),
+            Err(MapReply::Found(Some(holder))) => Ok(Err(holder)),
+            Err(other) => Err(unexpected(&other)),
         }
     }
 
-    /// Waits until it has locked `key`. Those who wait get their turns in no particular order. If the call fails or is
-    /// cancelled just as it gets the lock, that is free again after `ttl`.
+    /// Waits until it has locked `key`. Waiters get the lock in the order of their arrival. One that cannot renew its
+    /// place for `ttl` goes to the end of the queue. To bound the wait, use a timeout.
     pub async fn lock(&self, key: K, value: V, ttl: Duration) -> Result<Lock<K, V>, Error> {
         loop {
-            let attempt = self.try_lock(key.clone(), value.clone(), ttl);
-            match attempt.await {
-                Ok(Ok(lock)) => return Ok(lock),
-                Ok(Err(_)) | Err(Error::Map(MapError::LeaseEnded { .. })) => {}
+            let own = value.clone();
+            let command = |key, ttl_millis| MapCommand::LockOrWait { key, value: own, ttl_millis };
+            let attempt = match self.acquire(key.clone(), ttl, command).await {
+                Ok(lease) => return lease.map(Lock).map_err(|reply| unexpected(&reply)),
+                Err(Error::Refused(Refusal::Version { .. })) => {
+                    self.lock_or_watch(key.clone(), value.clone(), ttl).await
+                }
+                Err(error) => Err(error),
+            };
+            match attempt {
+                Ok(Some(lock)) => return Ok(lock),
+                Ok(None) | Err(Error::Map(MapError::LeaseEnded { .. })) => {}
                 Err(error) => return Err(error),
             }
-            let mut holder = self.watch_key(key.clone());
-            while holder.next().await?.is_some() {}
         }
+    }
+
+    /// The leases with names in a range, oldest first: for a lock, its holder and then its waiters in order. Many are
+    /// read in pages, and so not as of one revision.
+    pub async fn leases(&self, names: impl RangeBounds<K>) -> Result<Vec<LeaseInfo<K, V>>, Error> {
+        let (names, mut all, mut rest) = (owned_range(names), Vec::new(), Some(0));
+        while let Some(from) = rest {
+            let (start, end) = names.clone();
+            let query = codec::encode_query(&MapQuery::Leases { start, end, from })?;
+            let reply = self.query_once_upgraded(query).await?;
+            let MapReply::Leases { leases, next } = reply else { return Err(unexpected(&reply)) };
+            all.extend(leases);
+            rest = next;
+        }
+        Ok(all)
+    }
+
+    /// Returns the reply if the command grants no lease.
+    async fn acquire(
+        &self,
+        name: K,
+        ttl: Duration,
+        command: impl FnOnce(K, u64) -> MapCommand<K, V>,
+    ) -> Result<Result<Lease<K, V>, MapReply<K, V>>, Error> {
+        let ttl_millis = checked_millis(ttl)?;
+        let command = command(name.clone(), ttl_millis);
+        let command = Bytes::from(codec::encode_command(command.version(), &command)?);
+        let (encoded_name, ttl) = (Opaque::of(&name)?, Duration::from_millis(ttl_millis));
+        let guard = self.once_upgraded(|| async {
+            match keeper::acquire(self.cast(), command.clone(), encoded_name.clone(), ttl).await? {
+                Grant::Granted(guard) => Ok(Ok(guard)),
+                Grant::Declined(reply) => {
+                    Self::reply_to_command(&command, &reply)?.unless_refused().map(Err)
+                }
+            }
+        });
+        Ok(guard.await?.map(|guard| Lease {
+            map: self.clone(),
+            id: LeaseId::new(name, guard.number),
+            guard,
+        }))
     }
 }
 
@@ -89,77 +126,7 @@ fn checked_millis(ttl: Duration) -> Result<u64, MapError> {
     if ttl >= TTL_MIN { Ok(millis) } else { Err(MapError::TtlTooShort { millis }) }
 }
 
-/// The cluster counts from a later moment than the request. A tenth is left for clocks that differ in rate.
-fn valid_until(asked_at: Instant, ttl: Duration) -> Option<Instant> {
-    Some(asked_at + ttl * 9 / 10)
-}
-
-fn time_left(validity: &Validity) -> Option<Duration> {
-    validity.get()?.checked_duration_since(Instant::now()).filter(|it| !it.is_zero())
-}
-
-/// Returns when the lease is lost.
-async fn keep_alive<K: Data + Ord, V: Data>(
-    map: &Map<K, V>,
-    id: LeaseId<K>,
-    ttl: Duration,
-    mut asked_at: Instant,
-    validity: &Validity,
-) {
-    loop {
-        sleep_until(asked_at + ttl / 3).await;
-        loop {
-            let Some(left) = time_left(validity) else { return };
-            let renewal = MapCommand::RenewLease(id.clone());
-            asked_at = Instant::now();
-            match timeout(left, map.command_once_upgraded(renewal)).await {
-                Ok(Ok(_)) if time_left(validity).is_some() => break,
-                Ok(Err(Error::Call(_))) => {}
-                _ => return,
-            }
-            sleep(time_left(validity).unwrap_or_default().min(TTL_MIN)).await;
-        }
-        validity.set(valid_until(asked_at, ttl));
-    }
-}
-
 impl<K: Data + Ord, V: Data> Lease<K, V> {
-    async fn start(
-        map: &Map<K, V>,
-        id: LeaseId<K>,
-        ttl_millis: u64,
-        mut asked_at: Instant,
-    ) -> Result<Self, Error> {
-        let ttl = Duration::from_millis(ttl_millis);
-        // After a slow grant, as during an election, little of the time is certain.
-        if asked_at.elapsed() > ttl / 3 {
-            let renewal = MapCommand::RenewLease(id.clone());
-            asked_at = Instant::now();
-            map.command_once_upgraded(renewal).await?;
-        }
-        let ((renewing, dropped), validity, map) =
-            (oneshot::channel(), Validity::default(), map.clone());
-        validity.set(valid_until(asked_at, ttl));
-        let lease = Self {
-            map: map.clone(),
-            id: id.clone(),
-            validity: validity.clone(),
-            _renewing: renewing,
-        };
-        tokio::spawn(async move {
-            let renewals = keep_alive(&map, id.clone(), ttl, asked_at, &validity);
-            tokio::select! {
-                biased;
-                _ = dropped => {
-                    // If this fails, the lease expires.
-                    drop(map.command_once_upgraded(MapCommand::RevokeLease(id)).await);
-                }
-                () = renewals => validity.set(None),
-            }
-        });
-        Ok(lease)
-    }
-
     /// Names the lease in [`Operation::PutLeased`] and [`Condition::Held`].
     #[must_use]
     pub fn id(&self) -> LeaseId<K> {
@@ -170,12 +137,12 @@ impl<K: Data + Ord, V: Data> Lease<K, V> {
     /// [`Condition::Held`] or with a [fencing token](Lock::token).
     #[must_use]
     pub fn is_held(&self) -> bool {
-        time_left(&self.validity).is_some()
+        self.guard.is_held()
     }
 
-    /// Completes when a renewal has been refused, or has not succeeded in time. The lease is then not renewed again.
+    /// Completes when the lease was ended by another, or a renewal has not succeeded in time. It is then not renewed again.
     pub async fn lost(&self) {
-        self.validity.wait_for(|it| it.is_none().then_some(())).await;
+        self.guard.lost().await;
     }
 
     /// Sets the value of `key` until the lease ends, and returns its revision.
@@ -183,19 +150,16 @@ impl<K: Data + Ord, V: Data> Lease<K, V> {
     /// # Errors
     /// As [`Handle::commit`].
     pub async fn insert(&self, key: K, value: V) -> Result<u64, Error> {
-        Ok(self
-            .map
-            .commit(Transaction::new().then(Operation::PutLeased(key, value, self.id())))
-            .await?
-            .revision)
+        let put = Transaction::new().then(Operation::PutLeased(key, value, self.id()));
+        Ok(self.map.commit(put).await.inspect_err(|it| self.guard.on_error(it))?.revision)
     }
 
     /// Ends the lease now, and returns whether it had lasted until then.
     ///
     /// # Errors
-    /// As [`Handle::command`]. The lease then expires.
+    /// As [`Handle::command`]. It is then retried in the background, as after a cancellation.
     pub async fn revoke(self) -> Result<bool, Error> {
-        self.map.remove_by(MapCommand::RevokeLease(self.id)).await
+        self.guard.revoke().await
     }
 }
 

@@ -2,11 +2,13 @@
 
 use super::keys::{in_range, owned_range};
 use super::permissions;
-use super::protocol::{Entry, MapCommand, MapQuery, MapReply};
+use super::protocol::{Entry, MapCommand, MapQuery, MapReply, QUEUEING_VERSION};
 use super::store::Store;
 use super::transaction::Operation;
-use crate::built_in::{BuiltIn, VERSION};
+use super::untyped::entries_of_reply;
+use crate::built_in::{BuiltIn, Hooks};
 use crate::codec::opaque::Opaque;
+use crate::codec::shape::Shape;
 use crate::codec::{self, OWN_TYPES, transcode};
 use crate::error::DecodeError;
 use crate::machine::{Data, Machine};
@@ -99,7 +101,18 @@ impl<'de, K: Data + Ord, V: Data> Deserialize<'de> for ReplicatedMap<K, V> {
 
 impl<K: Data + Ord, V: Data> Machine for ReplicatedMap<K, V> {
     const NAME: &'static str = "posthaste.map";
-    const VERSION: u8 = VERSION;
+    const VERSION: u8 = QUEUEING_VERSION;
+    const BUILT_IN_HOOKS: Option<Hooks> = Some(Hooks {
+        check_applicable: codec::check_applicable::<MapCommand<K, Opaque>>,
+        missing_permission: |user, request| match codec::decode_query(request) {
+            Ok(query) => permissions::missing_for_query::<K>(user, &query),
+            Err(_) => permissions::missing::<K, V>(user, &codec::decode_command(request).ok()?),
+        },
+        undecodable_entry: |request, reply| {
+            entries_of_reply(request, reply)?.iter().find_map(|it| it.decode::<K, V>().err())
+        },
+        key_shape: Shape::of::<K>,
+    });
     type Command = MapCommand<K, V>;
     type Query = MapQuery<K>;
     type Reply = MapReply<K, V>;
@@ -123,6 +136,7 @@ impl<K: Data + Ord, V: Data> Machine for ReplicatedMap<K, V> {
             MapCommand::Insert { .. }
             | MapCommand::CompareAndSet { .. }
             | MapCommand::GrantLease { .. }
+            | MapCommand::LockOrWait { .. }
             | MapCommand::Lock { .. } => true,
             MapCommand::Commit(it) => it
                 .operations()
@@ -131,6 +145,7 @@ impl<K: Data + Ord, V: Data> Machine for ReplicatedMap<K, V> {
             | MapCommand::CompareAndRemove { .. }
             | MapCommand::RenewLease(_)
             | MapCommand::RevokeLease(_)
+            | MapCommand::DeclareKeyType { .. }
             | MapCommand::SetHistoryLimit { .. } => false,
         }
     }
@@ -144,11 +159,11 @@ impl<K: Data + Ord, V: Data> Machine for ReplicatedMap<K, V> {
     }
 
     fn permits(user: &User, command: &Self::Command) -> bool {
-        permissions::permits(user, command)
+        permissions::missing(user, command).is_none()
     }
 
     fn permits_query(user: &User, query: &Self::Query) -> bool {
-        permissions::permits_query(user, query)
+        permissions::missing_for_query(user, query).is_none()
     }
 
     fn built_in(&self) -> Option<&dyn BuiltIn> {

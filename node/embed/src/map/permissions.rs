@@ -1,8 +1,8 @@
 //! What a user who is no administrator may do with a map. Only keys of type `String` have prefixes.
 
 use super::keys::prefix;
-use super::protocol::{MapCommand, MapQuery};
-use super::transaction::{Condition, Operation};
+use super::protocol::{Access, MapCommand, MapQuery};
+use crate::machine::Data;
 use engine::access::User;
 use std::any::Any;
 use std::ops::Bound::{self, Excluded, Included};
@@ -26,35 +26,29 @@ fn may_read<K: Any>(user: &User, keys: (Bound<&K>, Bound<&K>)) -> bool {
     user.rights.read_keys.iter().chain(&user.rights.write_keys).any(|pattern| covers(pattern, keys))
 }
 
-pub(super) fn permits_query<K: Any>(user: &User, query: &MapQuery<K>) -> bool {
-    may_read(user, query.keys())
+/// What the query does, if the user may not do that.
+pub(super) fn missing_for_query<K: Data>(user: &User, query: &MapQuery<K>) -> Option<String> {
+    (!may_read(user, query.keys())).then(|| match query {
+        MapQuery::Get { key } => format!("read the key {}", brief(key)),
+        _ => format!("read all of the range {}", brief(&query.keys())),
+    })
 }
 
-pub(super) fn permits<K: Any, V>(user: &User, command: &MapCommand<K, V>) -> bool {
-    let reads = |key: &K| may_read(user, (Included(key), Included(key)));
-    let writes = |key: &K| {
-        user.rights.write_keys.iter().any(|it| covers(it, (Included(key), Included(key))))
-    };
-    match command {
-        MapCommand::Insert { key, .. }
-        | MapCommand::CompareAndSet { key, .. }
-        | MapCommand::Remove { key }
-        | MapCommand::CompareAndRemove { key, .. }
-        | MapCommand::Lock { key, .. }
-        | MapCommand::GrantLease { name: key, .. } => writes(key),
-        MapCommand::RenewLease(id) | MapCommand::RevokeLease(id) => writes(&id.name),
-        MapCommand::SetHistoryLimit { .. } => false,
-        MapCommand::Commit(transaction) => {
-            transaction.when.iter().all(|condition| match condition {
-                Condition::Exists(key) | Condition::Absent(key) | Condition::Revision(key, _) => {
-                    reads(key)
-                }
-                Condition::Held(id) => reads(&id.name),
-            }) && transaction.operations().all(|operation| match operation {
-                Operation::Get(key) => reads(key),
-                Operation::Put(key, _) | Operation::Remove(key) => writes(key),
-                Operation::PutLeased(key, _, id) => writes(key) && writes(&id.name),
-            })
-        }
+/// Something that the command does, and the user may not do.
+pub(super) fn missing<K: Data, V>(user: &User, command: &MapCommand<K, V>) -> Option<String> {
+    if matches!(command, MapCommand::SetHistoryLimit { .. } | MapCommand::DeclareKeyType { .. }) {
+        return Some("administer the map".to_owned());
     }
+    command.find_in_keys(|access, key| {
+        let keys = (Included(key), Included(key));
+        let (verb, is_permitted) = match access {
+            Access::Read => ("read", may_read(user, keys)),
+            Access::Write => ("write", user.rights.write_keys.iter().any(|it| covers(it, keys))),
+        };
+        (!is_permitted).then(|| format!("{verb} the key {}", brief(key)))
+    })
+}
+
+fn brief(key: &impl std::fmt::Debug) -> String {
+    format!("{key:?}").chars().take(100).collect()
 }

@@ -11,10 +11,12 @@ use super::simulated::launch;
 use crate::disk::DiskMachine;
 use crate::handle::Handle;
 use crate::host::Build;
+use crate::map::declare_key_type;
 use crate::replicable::Replicable;
 use client::{Client, NodeId};
 use server::monitor::Phase;
 use server::security::Secret;
+use server::task::AbortOnDrop;
 use std::marker::PhantomData;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -23,6 +25,7 @@ use tokio::time::timeout;
 
 /// How long a start waits until the node can be reached at its own address.
 const SELF_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const SOLE_UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Begins to configure a node of `M` that keeps its files in the directory `data`.
 ///
@@ -83,8 +86,9 @@ impl<M: Replicable> Builder<M> {
         self
     }
 
-    /// With [`restoring`](Self::restoring): starts terms and a map's revisions at `epoch` times 10^15, so that fencing
-    /// tokens keep rising. Give 1 at the first restore, 2 at the next, and at most 9,000.
+    /// With [`restoring`](Self::restoring): starts terms and a map's revisions at `epoch` times 10^15, instead of
+    /// at the time in microseconds. Use it if the clock is wrong. It must exceed the epoch of all earlier tokens, and be
+    /// at most 9,000.
     pub fn fencing_epoch(mut self, epoch: u16) -> Self {
         self.0.fencing_epoch = Some(epoch);
         self
@@ -167,12 +171,12 @@ impl<M: Replicable> Builder<M> {
     /// See [`StartError`].
     pub async fn start(self) -> Result<Node<M>, StartError> {
         const { assert!(M::Store::VERSION >= 1, "VERSION counts from 1") };
-        let (node, client) = start_boxed(self.0, Build::of::<M>()).await?;
-        Ok(Node::new(node, Handle::new(client)?))
+        let (node, client, declaring) = start_boxed(self.0, Build::of::<M>()).await?;
+        Ok(Node::new(node, Handle::new(client)?, declaring))
     }
 }
 
-type Started = Result<(Launched, Client), StartError>;
+type Started = Result<(Launched, Client, Option<AbortOnDrop>), StartError>;
 
 /// A future is compiled in the crate that polls it, unless it is boxed. So this keeps the engine out of the user's crate.
 #[inline(never)]
@@ -198,7 +202,14 @@ async fn start(settings: Settings, build: Build) -> Started {
             node.id
         );
     }
-    Ok((node, client))
+    let Some(hooks) = build.hooks else { return Ok((node, client, None)) };
+    // A restored map leaves its old tokens behind only with the newest version, which a single member agrees on at once.
+    if node.id != NodeId(1) && client.nodes().nodes.len() == 1 {
+        let agreed = node.link.agreed_version.wait_for(|it| (it == build.version).then_some(()));
+        let _in_time = timeout(SOLE_UPGRADE_TIMEOUT, agreed).await;
+    }
+    let declaring = declare_key_type(&client, node.id, (hooks.key_shape)()).await;
+    Ok((node, client, declaring))
 }
 
 async fn connected(client: &Client) {

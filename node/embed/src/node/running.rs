@@ -10,6 +10,7 @@ use crate::host::worker::{Follower, Job};
 use crate::replicable::Replicable;
 use client::{NodeId, Term};
 use server::monitor::Phase;
+use server::task::AbortOnDrop;
 use server::{Monitor, NodeError};
 use std::any::Any;
 use std::fmt;
@@ -28,6 +29,7 @@ pub struct Node<M> {
     handle: Handle<M>,
     inner: Launched,
     local_reads: Arc<Semaphore>,
+    _declaring_key_type: Option<AbortOnDrop>,
 }
 
 impl<M> fmt::Debug for Node<M> {
@@ -45,8 +47,13 @@ impl<M> Deref for Node<M> {
 }
 
 impl<M: Replicable> Node<M> {
-    pub(super) fn new(inner: Launched, handle: Handle<M>) -> Self {
-        Self { handle, inner, local_reads: Arc::new(Semaphore::new(LOCAL_READS_MAX)) }
+    pub(super) fn new(inner: Launched, handle: Handle<M>, declaring: Option<AbortOnDrop>) -> Self {
+        Self {
+            handle,
+            inner,
+            local_reads: Arc::new(Semaphore::new(LOCAL_READS_MAX)),
+            _declaring_key_type: declaring,
+        }
     }
 
     /// This member's number.

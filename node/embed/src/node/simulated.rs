@@ -47,16 +47,21 @@ fn open(host: &Host, mut build: Build, bounds: Bounds) -> Result<Hosted, StoreEr
     file.lose_power();
     let mut backend = (build.open)(file.open())?;
     if backend.built_in().is_some() && !host.is_upgraded() {
-        build.version = 1;
+        // That of either release.
+        build.version = host.cluster().stream("old version").pick(&[1, 2, 2]);
     }
     let mut stream = host.stream("bounds");
     let mut lowered = |bytes| stream.pick(&[1_000, bytes]);
-    let bounds = Bounds {
+    let mut bounds = Bounds {
         backlog_bytes: lowered(bounds.backlog_bytes),
         piece_bytes: lowered(bounds.piece_bytes),
         unsent_bytes: lowered(bounds.unsent_bytes),
         ..bounds
     };
+    // About one entry, so that commands meet the cursor of a snapshot.
+    if build.hooks.is_some() && stream.one_in(4) {
+        bounds.piece_bytes = 80;
+    }
     Hosted::new(backend, build, bounds)
 }
 

@@ -88,7 +88,7 @@ impl<M: Replicable> Caller<M> {
     pub async fn command(&self, command: M::Command) -> Result<M::Reply, Error> {
         let command = codec::encode_command(M::Store::version_of(&command), &command)
             .unwrap_or_else(|error| panic!("{error}"));
-        command_reply(&self.call(Operation::Command(command)).await?)
+        self.call(Operation::Command(command)).await?.with_bytes(command_reply)
     }
 
     /// As [`Handle::query`](crate::Handle::query), answered by any node.
@@ -97,7 +97,7 @@ impl<M: Replicable> Caller<M> {
     /// It is refused.
     pub async fn query(&self, query: M::Query) -> Result<M::Reply, Error> {
         let query = codec::encode_query(&query).unwrap_or_else(|error| panic!("{error}"));
-        own_reply(&self.call(Operation::Query(query)).await?)
+        self.call(Operation::Query(query)).await?.with_bytes(own_reply)
     }
 
     /// Lets simulated time pass. When the faults have ended, a client has a minute to finish.

@@ -16,7 +16,7 @@ use crate::host::backend::Backend;
 use crate::host::reply::{describe_reply, is_same_reply};
 use crate::replicable::MemoryState;
 use engine::hlc::Hlc;
-use engine::ids::{LogIndex, NodeId};
+use engine::ids::{LogIndex, NodeId, Term};
 use engine::state_machine::CommandContext;
 use sim::oracle::Rule;
 use std::any::Any;
@@ -237,6 +237,8 @@ impl<M: Simulated> Backend for Probe<M> {
         if self.last.is_none() {
             self.compare_origin(index)?;
         }
+        // The reference is not told the terms of its entries.
+        let context = EntryContext { term: Term::ZERO, ..context };
         self.run(&Step::Advance(index, now, context)).map(drop)
     }
 

@@ -100,19 +100,7 @@ impl<'c, M: Simulated> Reference<'c, M> {
                 self.backend.built_in().into_iter().for_each(|it| it.begin_entry(*context));
                 self.advance_checked(*now).map(|()| Vec::new())?
             }
-            Step::Command(at, bytes) => {
-                let decode = || codec::decode_command::<M::Command>(bytes);
-                let reply = guarded(|| match self.backend.built_in() {
-                    Some(built_in) => Ok(own_reply(&DeferredReply::ready(
-                        built_in.apply_encoded(*at, bytes, usize::MAX)?,
-                    ))?),
-                    None => self.backend.0.apply(*at, decode()?),
-                })
-                .map_err(by_application)?;
-                let expected =
-                    self.model.as_mut().map(|model| guarded(|| Ok(model.apply(*at, decode()?))));
-                check_reply::<M>(&reply, expected)?
-            }
+            Step::Command(at, bytes) => self.apply_checked(*at, bytes)?,
         };
         let image = guarded(|| self.backend.checkpoint(&[]).and_then(|()| image_of(&self.backend)))
             .map_err(by_application)?;
@@ -122,6 +110,22 @@ impl<'c, M: Simulated> Reference<'c, M> {
                 .map_err(|panic| by_application(format!("breaks an invariant, which {panic}")))?;
         }
         Ok((reply, image))
+    }
+
+    fn apply_checked(&mut self, at: CommandContext, bytes: &[u8]) -> Result<Vec<u8>, Broken> {
+        let decode = || codec::decode_command::<M::Command>(bytes);
+        let built_in = self
+            .backend
+            .built_in()
+            .map(|it| guarded(|| Ok(it.apply_encoded(at, bytes, usize::MAX)?)));
+        let reply = match built_in.transpose().map_err(by_application)? {
+            Some(reply) if codec::is_refusal(&reply) => return Ok(reply),
+            Some(reply) => guarded(|| Ok(own_reply(&reply)?)),
+            None => guarded(|| self.backend.0.apply(at, decode()?)),
+        };
+        let reply = reply.map_err(by_application)?;
+        let expected = self.model.as_mut().map(|model| guarded(|| Ok(model.apply(at, decode()?))));
+        check_reply::<M>(&reply, expected)
     }
 
     fn advance_checked(&mut self, now: Hlc) -> Result<(), Broken> {
@@ -231,6 +235,7 @@ impl StateMachine for Box<dyn AnyReference + '_> {
 
     fn agree(&mut self, _: LogIndex, agreement: &Agreement) {
         self.context().version = agreement.machine_version;
+        self.context().state_bytes_max = agreement.state.bytes_max;
     }
 
     fn apply(&mut self, context: CommandContext, command: &[u8]) -> Self::Reply {

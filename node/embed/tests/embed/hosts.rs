@@ -46,6 +46,15 @@ impl Hosts {
     }
 }
 
+/// Waits until the cluster has all features of this build.
+pub(crate) async fn upgraded<M: Replicable>(node: Node<M>) -> Node<M> {
+    until("the newest level is agreed", async || {
+        node.client().agreement().await.is_ok_and(|it| it.agreement.level == it.level_max)
+    })
+    .await;
+    node
+}
+
 pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let wait = async {
         while !is_so().await {

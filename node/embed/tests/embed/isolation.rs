@@ -192,7 +192,7 @@ async fn an_interrupted_watch_holds_one_long_poll_and_a_dropped_one_none() {
     assert_eq!(polls().await, 0);
 }
 
-async fn limit_state_to_16_mib<M: Replicable>(handle: &Handle<M>) {
+pub(crate) async fn limit_state_to_16_mib<M: Replicable>(handle: &Handle<M>) {
     until("the limit is set", async || {
         handle.client().set_state_bytes_max(Some(16 << 20)).await.is_ok()
     })

@@ -4,12 +4,18 @@
 #[cfg(feature = "sim")]
 extern crate madsim_tokio as tokio;
 
+#[cfg(not(feature = "sim"))]
+mod admission;
 #[cfg(target_os = "linux")]
 mod code_size;
+#[cfg(not(feature = "sim"))]
+mod generated;
 #[cfg(not(feature = "sim"))]
 mod hosts;
 #[cfg(not(feature = "sim"))]
 mod isolation;
+#[cfg(not(feature = "sim"))]
+mod locks;
 #[cfg(not(feature = "sim"))]
 mod map;
 #[cfg(not(feature = "sim"))]

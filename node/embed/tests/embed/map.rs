@@ -240,6 +240,9 @@ async fn a_user_reaches_only_the_keys_of_its_patterns() {
         "{denied:#?}"
     );
 
+    let text = denied[7].as_ref().unwrap_err().to_string();
+    assert!(text.contains(r#"user `shop` may not write the key "motd""#), "{text}");
+
     let other = node.lock("secret".into(), 1, HOUR).await.unwrap();
     map.command(MapCommand::RevokeLease(LeaseId::new("shop/a".into(), other.token())))
         .await

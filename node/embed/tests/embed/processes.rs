@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::env::{current_exe, var};
 use std::fs::{self, File};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
@@ -141,6 +143,52 @@ async fn no_two_holders_of_the_singleton_share_a_token() {
     }
     println!("{} faults, {} holders, {} steps", faults(), tokens.len(), counts.len());
     assert!(counts.values().is_sorted() && tokens.len() as u64 > faults() / 3, "{counts:?}");
+}
+
+#[tokio::test]
+async fn four_hundred_contenders_with_timeouts_get_a_lock_in_order_through_leader_kills() {
+    const HOUR: Duration = Duration::from_secs(3_600);
+    let (mut processes, client) = Processes::start("map").await;
+    let map = Handle::<Map<u64>>::new(client.clone()).unwrap();
+    map.leases(..).await.unwrap();
+    let (mut tasks, turns) = (JoinSet::new(), Arc::new(Mutex::new(Vec::new())));
+    let (tickets, holder) = (Arc::new(AtomicU64::new(0)), Arc::new(tokio::sync::Mutex::new(())));
+    for contender in 0..400 {
+        let (map, turns, tickets, holder) =
+            (map.clone(), turns.clone(), tickets.clone(), holder.clone());
+        let mut stream = Stream::new(contender, "timeouts");
+        tasks.spawn(async move {
+            loop {
+                // One thread and one session keep the order of the tickets.
+                let ticket = tickets.fetch_add(1, Ordering::Relaxed);
+                let patience = Duration::from_millis(stream.skewed(1, 60_000));
+                let Ok(lock) = tokio::time::timeout(patience, map.lock(0, ticket, HOUR)).await
+                else {
+                    continue;
+                };
+                let (lock, alone) = (lock.unwrap(), holder.try_lock().expect("two hold the lock"));
+                turns.lock().unwrap().push((contender, ticket, lock.token()));
+                assert!(map.commit(lock.transaction()).await.unwrap().succeeded);
+                drop(alone);
+            }
+        });
+    }
+    let count = || turns.lock().unwrap().len();
+    for _ in 0..faults() / 3 {
+        let before = count();
+        until("the lock is handed over", async || count() > before + 100).await;
+        processes.restart(client.members().await.unwrap().leader.0);
+    }
+    let served = || BTreeSet::from_iter(turns.lock().unwrap().iter().map(|it| it.0)).len();
+    while let before @ ..400 = served() {
+        until("all have their turn", async || served() > before).await;
+    }
+    assert!(tasks.try_join_next().is_none(), "a contender has panicked");
+    tasks.shutdown().await;
+    until("no lease is left", async || map.leases(..).await.unwrap().is_empty()).await;
+    let timeouts = tickets.load(Ordering::Relaxed).saturating_sub(400 + count() as u64);
+    println!("{} leader kills, {} turns, {timeouts} timeouts", faults() / 3, count());
+    assert!(timeouts > 0 && turns.lock().unwrap().is_sorted_by(|a, b| a.1 < b.1 && a.2 < b.2));
 }
 
 #[test]

@@ -47,7 +47,7 @@ async fn map_service<V: Value>(
                     map.revision(),
                 )
             };
-            if let Ok(call) = node.read_linearizable(all).await {
+            if let Some(Ok(call)) = host.cluster().cancellable(node.read_linearizable(all)).await {
                 history.answer(called_at, call);
             }
             drop(timeout(Duration::from_millis(stream.between(1, 600)), check_feed(node)).await);
@@ -94,7 +94,7 @@ fn record(scenario: &Scenario, history: &History, from: ReadFrom, trace: Trace) 
                 if stream.one_in(10) {
                     drop(map.set_history_limit(stream.pick(&[0, 300, 2_000, 20_000])).await);
                 }
-                drop(read_and_write(&map, from, &history, &mut stream).await);
+                drop(cluster.cancellable(read_and_write(&map, from, &history, &mut stream)).await);
                 pause(&mut stream, 100).await;
             }
         }
@@ -102,9 +102,11 @@ fn record(scenario: &Scenario, history: &History, from: ReadFrom, trace: Trace) 
     simulation.program("client", client).run_traced(trace, async move |cluster| {
         let map = operate::<Map<New>>(&cluster).await;
         let (_, revision) = retry(|| scan(&map, &history)).await;
-        // A waiting watch is woken, and not left to its timeout.
+        // A waiting watch is woken, and not left to its timeout, however often its wait is cancelled.
         let mut watch = map.watch_changes(.., revision);
-        drop(timeout(Duration::from_secs(25), watch.next()).await?);
+        let busy =
+            async { while timeout(Duration::from_millis(1), watch.next()).await.is_err() {} };
+        timeout(Duration::from_secs(25), busy).await.map_err(|_| "a watch has not delivered")?;
         let folder = tempfile::tempdir()?;
         retry(|| map.backup(folder.path().join("backup"))).await;
         let mut rest = bytes::Bytes::from(std::fs::read(folder.path().join("backup"))?);

@@ -22,6 +22,15 @@ pub(super) struct New {
     number: u64,
     #[serde(default)]
     tags: HashSet<u64>,
+    #[serde(default)]
+    rule: Rule,
+}
+
+#[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
+enum Rule {
+    #[default]
+    Any,
+    And(Box<Rule>, u8),
 }
 
 impl From<u64> for Old {
@@ -32,7 +41,10 @@ impl From<u64> for Old {
 
 impl From<u64> for New {
     fn from(number: u64) -> Self {
-        Self { number, tags: (0..number % 5).collect() }
+        // Now and then on either side of each limit on nesting.
+        let depth = if number % 23 == 22 { number % 70 } else { 0 };
+        let rule = (0..depth).fold(Rule::Any, |rule, _| Rule::And(rule.into(), 0));
+        Self { number, tags: (0..number % 5).collect(), rule }
     }
 }
 

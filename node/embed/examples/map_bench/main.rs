@@ -1,6 +1,9 @@
 //! Measures a map on three processes; see docs/reference/measurements.md.
 //!
-//! `cargo run --release -p embed --example map_bench`
+//! `cargo run --release -p embed --example map_bench [-- locks [ETCD_PROGRAM] | snapshot]`
+
+mod etcd;
+mod locks;
 
 use posthaste::machine::{
     Condition, Error, Handle, Operation, ReplicatedMap, Transaction, prefix, replicate,
@@ -82,18 +85,33 @@ async fn wait_for_watches(map: &Handle<Map>, count: u64) -> Outcome<()> {
     Ok(())
 }
 
+async fn print_rates(map: &Handle<Map>, addresses: &[String]) -> Outcome<()> {
+    let watcher = Handle::new(Client::connect(addresses, Options::default()).await?)?;
+    println!("{:8.0} puts/s while warming up", rate(map, false).await?);
+    println!("{:8.0} puts/s", rate(map, false).await?);
+    println!("{:8.0} puts/s with {WATCHES} watches", rate_with_watches(map, &watcher).await?);
+    println!("{:8.0} puts/s again without", rate(map, false).await?);
+    println!("{:8.0} transactions/s", rate(map, true).await?);
+    Ok(())
+}
+
+fn free_addresses(count: usize) -> Outcome<Vec<String>> {
+    let listeners = Vec::from_iter((0..count).map(|_| TcpListener::bind("127.0.0.1:0")));
+    listeners.into_iter().map(|it| Ok(it?.local_addr()?.to_string())).collect()
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Outcome<()> {
-    if let [_, number, addresses @ ..] = &Vec::from_iter(std::env::args())[..] {
+    let arguments = Vec::from_iter(std::env::args().skip(1));
+    if let [number, addresses @ ..] = &arguments[..]
+        && addresses.len() == 3
+    {
         let _node = replicate::<Map>(number).founder(number.parse()?, addresses).start().await?;
         // Standard input closes when the parent ends.
         tokio::task::spawn_blocking(|| std::io::read_to_string(std::io::stdin())).await??;
         return Ok(());
     }
-    let (home, mut addresses, mut nodes) = (tempfile::tempdir()?, Vec::new(), Vec::new());
-    for listener in [(); 3].map(|()| TcpListener::bind("127.0.0.1:0")) {
-        addresses.push(listener?.local_addr()?.to_string());
-    }
+    let (home, addresses, mut nodes) = (tempfile::tempdir()?, free_addresses(3)?, Vec::new());
     for number in ["1", "2", "3"] {
         let mut command = Command::new(std::env::current_exe()?);
         nodes.push(
@@ -106,12 +124,12 @@ async fn main() -> Outcome<()> {
         );
     }
     let map = Handle::new(Client::connect(&addresses, Options::default()).await?)?;
-    let watcher = Handle::new(Client::connect(&addresses, Options::default()).await?)?;
-    println!("{:8.0} puts/s while warming up", rate(&map, false).await?);
-    println!("{:8.0} puts/s", rate(&map, false).await?);
-    println!("{:8.0} puts/s with {WATCHES} watches", rate_with_watches(&map, &watcher).await?);
-    println!("{:8.0} puts/s again without", rate(&map, false).await?);
-    println!("{:8.0} transactions/s", rate(&map, true).await?);
+    match arguments.first().map(String::as_str) {
+        None => print_rates(&map, &addresses).await?,
+        Some("locks") => locks::print_handovers(&map, &nodes, arguments.get(1)).await?,
+        Some("snapshot") => locks::print_renewals_during_snapshot(&map).await?,
+        Some(other) => return Err(format!("`{other}` is neither `locks` nor `snapshot`").into()),
+    }
     nodes.iter_mut().try_for_each(|node| node.wait().map(drop))?;
     Ok(())
 }

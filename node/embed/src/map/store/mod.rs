@@ -1,23 +1,31 @@
 //! The replicated state of a map, and the rules of its commands.
 //!
 //! Until all members have version 2 there is no history, and a removal takes no revision, as in version 1.
+//! Next: `leases` for locks, and `hosted` for what a node calls.
+
+mod capture;
+mod hosted;
+mod leases;
+mod quota;
+
+pub(super) use capture::{Parts, field, fields, map_field, sequence_field};
 
 use super::history::{History, PAGE_BYTES};
-use super::keys::{KeyRange, in_range, key_bytes, owned_range};
-use super::protocol::{Change, Entry, LeaseId, MapCommand, MapQuery, MapReply, Page};
+use super::keys::{KeyRange, in_range, key_bytes};
+use super::protocol::{Change, Entry, MapCommand, MapQuery, MapReply, Page, QUEUEING_VERSION};
 use super::transaction::{Condition, Operation, Transaction, TransactionOutcome};
 use super::watch_index::WatchIndex;
-use crate::built_in::{BuiltIn, EntryContext, VERSION};
-use crate::codec::fingerprint::{Fingerprint, chain};
-use crate::codec::opaque::Opaque;
-use crate::codec::{self, REPLY_BYTES_MAX, STATE_DEPTH_MAX};
+use crate::built_in::VERSION;
+use crate::codec::{opaque::Opaque, shape::Shape};
 use crate::error::MapError;
 use crate::machine::Data;
+use capture::Capture;
 use engine::hlc::Hlc;
-use engine::probes::{HOLDER_FENCED, LEASE_EXPIRED, LOCK_CONTENDED};
-use engine::state_machine::CommandContext;
+use engine::probes::LOCK_CONTENDED;
+use leases::{Leadership, LeaseState};
+use quota::Quota;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 const PAGE_ENTRIES_MAX: usize = 1_024;
 /// In version 1, the most entries that expire with one entry of the log.
@@ -27,17 +35,6 @@ pub(super) const TTL_MILLIS_MAX: u64 = 100 * 365 * 24 * 60 * 60 * 1_000;
 const TRANSACTION_STEPS_MAX: u64 = 1_024;
 const LEASE_KEYS_MAX: u64 = 4_096;
 const HISTORY_BYTES_MAX: u64 = 1 << 30;
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(bound = "K: Data + Ord")]
-struct LeaseState<K> {
-    name: K,
-    ttl_millis: u64,
-    expires_at_millis: u64,
-    keys: BTreeSet<K>,
-    /// A lock is held only while its name is among its keys.
-    is_lock: bool,
-}
 
 /// Nodes keep `V` as [`Opaque`].
 #[derive(Debug, Serialize, Deserialize)]
@@ -52,24 +49,52 @@ pub(super) struct Store<K, V> {
     lease_deadlines: BTreeSet<(u64, u64)>,
     #[serde(default)]
     history: Option<History<K, V>>,
+    /// Whether all members have [`QUEUEING_VERSION`].
+    #[serde(default)]
+    has_queues: bool,
+    /// Known only from then on.
+    #[serde(default)]
+    leadership: Option<Leadership>,
+    /// The value of each waiter, by its lock and lease. A lock with waiters has an entry.
+    #[serde(default)]
+    waiters: BTreeMap<(K, u64), V>,
+    /// By node; see [`key_type`](super::key_type).
+    #[serde(default)]
+    key_types: BTreeMap<u64, Shape>,
+    /// The changed keys that may be locks, each with the lease that it had. Empty between commands.
     #[serde(skip)]
-    bytes: u64,
+    unsettled: VecDeque<(K, Option<u64>)>,
+    #[serde(skip)]
+    quota: Quota,
     #[serde(skip)]
     watches: WatchIndex<K>,
+    #[serde(skip)]
+    lease_watches: WatchIndex<u64>,
+    #[serde(skip)]
+    capture: Option<Capture<K>>,
 }
 
 impl<K, V> Default for Store<K, V> {
     fn default() -> Self {
-        let (entries, deadlines, leases, lease_deadlines, watches) = Default::default();
+        let (entries, deadlines, revision, leases, lease_deadlines, history) = Default::default();
+        let (has_queues, leadership, waiters, key_types, unsettled) = Default::default();
+        let (quota, watches, lease_watches, capture) = Default::default();
         Self {
             entries,
             deadlines,
-            revision: 0,
+            revision,
             leases,
             lease_deadlines,
-            history: None,
-            bytes: 0,
+            history,
+            has_queues,
+            leadership,
+            waiters,
+            key_types,
+            unsettled,
+            quota,
             watches,
+            lease_watches,
+            capture,
         }
     }
 }
@@ -87,11 +112,20 @@ impl<K: Data + Ord> Store<K, Opaque> {
         if command.version() >= VERSION {
             self.upgrade();
         }
-        self.execute(now.millis(), command).unwrap_or_else(MapReply::Refused)
+        self.has_queues |= command.version() >= QUEUEING_VERSION;
+        if let Some(leadership) = &mut self.leadership {
+            leadership.serves_since_millis.get_or_insert(now.millis());
+        }
+        let reply = self.execute(now.millis(), command).unwrap_or_else(MapReply::Refused);
+        self.settle_locks();
+        reply
     }
 
     fn upgrade(&mut self) -> &mut History<K, Opaque> {
-        self.history.get_or_insert_with(|| History::new(self.revision))
+        self.history.get_or_insert_with(|| {
+            self.quota.entries_of_version_1 = self.entries.len();
+            History::new(self.revision)
+        })
     }
 
     fn execute(
@@ -128,7 +162,13 @@ impl<K: Data + Ord> Store<K, Opaque> {
             MapCommand::GrantLease { name, ttl_millis } => {
                 MapReply::Leased(self.grant(now, name, ttl_millis, false))
             }
-            MapCommand::Lock { key, value, ttl_millis } => {
+            MapCommand::LockOrWait { key, value, ttl_millis }
+                if self.entries.contains_key(&key) =>
+            {
+                MapReply::Waiting(self.enqueue(now, key, value, ttl_millis))
+            }
+            MapCommand::LockOrWait { key, value, ttl_millis }
+            | MapCommand::Lock { key, value, ttl_millis } => {
                 let number = self.grant(now, key.clone(), ttl_millis, true);
                 self.put(
                     key,
@@ -137,12 +177,12 @@ impl<K: Data + Ord> Store<K, Opaque> {
                 MapReply::Leased(number)
             }
             MapCommand::RenewLease(id) => {
-                self.lease(&id)?;
+                let status = self.status(&id)?;
                 self.renew(now, id.number);
-                MapReply::Leased(id.number)
+                status
             }
             MapCommand::RevokeLease(id) => {
-                let was_held = self.lease(&id).is_ok();
+                let was_held = self.status(&id).is_ok();
                 if self.leases.get(&id.number).is_some_and(|it| it.name == id.name) {
                     self.revoke(id.number);
                 }
@@ -154,6 +194,11 @@ impl<K: Data + Ord> Store<K, Opaque> {
                 history.bytes_max = bytes;
                 history.compact();
                 MapReply::Configured
+            }
+            MapCommand::DeclareKeyType { node, shape } => {
+                self.key_types.remove(&node);
+                self.key_types.extend(shape.map(|it| (node, it)));
+                MapReply::Declared(self.key_types.keys().copied().collect())
             }
         })
     }
@@ -172,12 +217,7 @@ impl<K: Data + Ord> Store<K, Opaque> {
             steps as u64,
             TRANSACTION_STEPS_MAX,
         )?;
-        let succeeded = transaction.when.iter().all(|condition| match condition {
-            Condition::Exists(key) => self.entries.contains_key(key),
-            Condition::Absent(key) => !self.entries.contains_key(key),
-            Condition::Revision(key, revision) => self.revision_of(key) == Some(*revision),
-            Condition::Held(id) => self.lease(id).is_ok(),
-        });
+        let succeeded = self.holds(&transaction.when);
         let operations = if succeeded { transaction.then } else { transaction.otherwise };
         self.check_leases(&operations)?;
         let (revision, mut entries) = (self.revision + 1, Vec::new());
@@ -195,6 +235,15 @@ impl<K: Data + Ord> Store<K, Opaque> {
         Ok(TransactionOutcome { succeeded, revision: self.revision, entries })
     }
 
+    fn holds(&self, conditions: &[Condition<K>]) -> bool {
+        conditions.iter().all(|condition| match condition {
+            Condition::Exists(key) => self.entries.contains_key(key),
+            Condition::Absent(key) => !self.entries.contains_key(key),
+            Condition::Revision(key, revision) => self.revision_of(key) == Some(*revision),
+            Condition::Held(id) => self.lease(id).is_ok(),
+        })
+    }
+
     fn check_leases(&self, operations: &[Operation<K, Opaque>]) -> Result<(), MapError> {
         let mut counts = BTreeMap::new();
         operations.iter().try_for_each(|operation| {
@@ -207,28 +256,43 @@ impl<K: Data + Ord> Store<K, Opaque> {
     }
 
     fn put(&mut self, key: K, entry: Entry<Opaque>) {
+        self.preserve_for_capture(&key);
         let replaced = match self.entries.get_mut(&key) {
             Some(old) => Some(std::mem::replace(old, entry.clone())),
             None => self.entries.insert(key.clone(), entry.clone()),
         };
+        let key_bytes = key_bytes(&key);
+        self.quota.bytes += entry.value.bytes() + if replaced.is_none() { key_bytes } else { 0 };
         self.revision = entry.revision;
-        self.on_change(Change { key, revision: entry.revision, entry: Some(entry) }, replaced);
+        self.on_change(
+            Change { key, revision: entry.revision, entry: Some(entry) },
+            replaced,
+            key_bytes,
+        );
     }
 
     fn remove(&mut self, key: K, revision: u64) -> bool {
-        let Some(removed) = self.entries.remove(&key) else { return false };
+        self.preserve_for_capture(&key);
+        let Some((stored, removed)) = self.entries.remove_entry(&key) else { return false };
+        // Equal keys may differ in size.
+        self.quota.free(key_bytes(&stored));
+        let key_bytes = key_bytes(&key);
         if self.history.is_some() {
             self.revision = revision;
         }
-        self.on_change(Change { key, revision, entry: None }, Some(removed));
+        self.on_change(Change { key, revision, entry: None }, Some(removed), key_bytes);
         true
     }
 
     /// Brings all that refers to an entry up to date.
-    fn on_change(&mut self, change: Change<K, Opaque>, old: Option<Entry<Opaque>>) {
-        let (key, key_bytes) = (&change.key, key_bytes(&change.key));
+    fn on_change(&mut self, change: Change<K, Opaque>, old: Option<Entry<Opaque>>, key_bytes: u64) {
+        let key = &change.key;
         if let Some(old) = &old {
-            self.bytes = self.bytes.saturating_sub(key_bytes + old.value.bytes());
+            self.quota.free(old.value.bytes());
+            self.quota.entries_of_version_1 -= usize::from(self.is_left_from_version_1(old));
+            if old.lease.is_some() || change.entry.is_none() && !self.waiters.is_empty() {
+                self.unsettled.push_back((key.clone(), old.lease));
+            }
             if let Some(at) = old.expires_at_millis {
                 self.deadlines.remove(&(at, key.clone()));
             }
@@ -237,7 +301,6 @@ impl<K: Data + Ord> Store<K, Opaque> {
             }
         }
         if let Some(new) = &change.entry {
-            self.bytes += key_bytes + new.value.bytes();
             self.deadlines.extend(new.expires_at_millis.map(|at| (at, key.clone())));
             if let Some(lease) = new.lease.and_then(|number| self.leases.get_mut(&number)) {
                 lease.keys.insert(key.clone());
@@ -247,40 +310,6 @@ impl<K: Data + Ord> Store<K, Opaque> {
         if let Some(history) = &mut self.history {
             history.push(change, old.map(|it| it.revision), key_bytes);
         }
-    }
-
-    fn lease(&self, id: &LeaseId<K>) -> Result<&LeaseState<K>, MapError> {
-        let lease = self.leases.get(&id.number).filter(|it| it.name == id.name);
-        lease
-            .filter(|it| !it.is_lock || it.keys.contains(&it.name))
-            .ok_or(MapError::LeaseEnded { number: id.number })
-            .inspect_err(|_| HOLDER_FENCED.hit())
-    }
-
-    /// A lease's number is a revision of its own.
-    fn grant(&mut self, now: u64, name: K, ttl_millis: u64, is_lock: bool) -> u64 {
-        self.revision += 1;
-        self.bytes += key_bytes(&name);
-        let lease =
-            LeaseState { name, ttl_millis, expires_at_millis: 0, keys: BTreeSet::new(), is_lock };
-        self.leases.insert(self.revision, lease);
-        self.renew(now, self.revision);
-        self.revision
-    }
-
-    fn renew(&mut self, now: u64, number: u64) {
-        let lease = self.leases.get_mut(&number).expect("the caller has checked it");
-        self.lease_deadlines.remove(&(lease.expires_at_millis, number));
-        lease.expires_at_millis = now + lease.ttl_millis.min(TTL_MILLIS_MAX);
-        self.lease_deadlines.insert((lease.expires_at_millis, number));
-    }
-
-    fn revoke(&mut self, number: u64) {
-        let (lease, revision) =
-            (self.leases.remove(&number).expect("the caller has checked it"), self.revision + 1);
-        self.lease_deadlines.remove(&(lease.expires_at_millis, number));
-        self.bytes = self.bytes.saturating_sub(key_bytes(&lease.name));
-        lease.keys.into_iter().for_each(|key| _ = self.remove(key, revision));
     }
 
     pub(super) fn advance(&mut self, now: Hlc) {
@@ -294,9 +323,9 @@ impl<K: Data + Ord> Store<K, Opaque> {
         while let Some((_, number)) =
             self.lease_deadlines.first().filter(|(at, _)| *at <= now.millis())
         {
-            LEASE_EXPIRED.hit();
-            self.revoke(*number);
+            self.expire(now.millis(), *number);
         }
+        self.settle_locks();
     }
 
     pub(super) fn next_deadline(&self) -> Option<Hlc> {
@@ -312,6 +341,11 @@ impl<K: Data + Ord> Store<K, Opaque> {
                 MapReply::Page(self.page(&(start, end), max, u64::MAX).entries)
             }
             (_, None) => MapReply::Refused(MapError::NotUpgraded),
+            (MapQuery::Lease(id), _) => self.status(&id).unwrap_or_else(MapReply::Refused),
+            (MapQuery::Leases { .. }, _) if !self.has_queues => {
+                MapReply::Refused(MapError::NotUpgraded)
+            }
+            (MapQuery::Leases { start, end, from }, _) => self.page_of_leases(&(start, end), from),
             (MapQuery::Scan { start, end, max }, _) => {
                 MapReply::Scanned(self.page(&(start, end), max, PAGE_BYTES))
             }
@@ -345,89 +379,5 @@ impl<K: Data + Ord> Store<K, Opaque> {
             entries.push((key.clone(), entry.clone()));
         }
         Page { entries, revision: self.revision, has_more: false }
-    }
-}
-
-impl<K: Data + Ord> BuiltIn for Store<K, Opaque> {
-    fn begin_entry(&mut self, context: EntryContext) {
-        if self.revision < context.epoch_start {
-            self.revision = context.epoch_start;
-            self.history.iter_mut().for_each(|it| it.restart_at(context.epoch_start));
-        }
-        if context.version >= VERSION {
-            self.upgrade();
-        }
-    }
-
-    fn apply_encoded(
-        &mut self,
-        at: CommandContext,
-        command: &[u8],
-        reply_bytes_max: usize,
-    ) -> Result<Vec<u8>, String> {
-        Ok(codec::encode_reply(
-            &self.apply(at.log_time, codec::decode_command(command)?),
-            reply_bytes_max,
-        ))
-    }
-
-    fn query_encoded(&self, query: &[u8]) -> Result<Vec<u8>, String> {
-        Ok(codec::encode_reply(&self.query(codec::decode_query(query)?), REPLY_BYTES_MAX))
-    }
-
-    fn save(&self) -> Result<Vec<u8>, String> {
-        codec::encode(self, Vec::new())
-    }
-
-    fn load(&mut self, snapshot: &[u8]) -> Result<(), String> {
-        *self = codec::decode(snapshot, STATE_DEPTH_MAX)?;
-        let entries = self.entries.iter().map(|(key, entry)| key_bytes(key) + entry.value.bytes());
-        self.bytes = entries.chain(self.leases.values().map(|it| key_bytes(&it.name))).sum();
-        Ok(())
-    }
-
-    fn checksum(&self) -> u64 {
-        let (since, history) =
-            self.history.as_ref().map_or((u64::MAX, 0), |it| (it.since, it.checksum()));
-        let head =
-            Fingerprint::of(&(self.revision, &self.deadlines, &self.leases, &self.lease_deadlines));
-        let entries = self.entries.iter().map(
-            |(key, Entry { value, revision, expires_at_millis, lease })| {
-                Fingerprint::of(&(
-                    key,
-                    (*revision > since).then(|| value.checksum()),
-                    revision,
-                    expires_at_millis,
-                    lease,
-                ))
-            },
-        );
-        entries.chain([head]).flatten().fold(history, |hash, it| chain(hash, it.hash))
-    }
-
-    fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
-    fn is_watch_ready(&self, watch: &[u8]) -> Option<bool> {
-        let query =
-            codec::decode_query(watch).ok().filter(|it| matches!(it, MapQuery::Changes { .. }))?;
-        Some(!matches!(self.query(query), MapReply::Changes { changes, .. } if changes.is_empty()))
-    }
-
-    fn index_watch(&mut self, id: u64, watch: &[u8]) -> bool {
-        // The reply to a scan has the map's revision, which any key changes.
-        let query = codec::decode_query::<MapQuery<K>>(watch)
-            .ok()
-            .filter(|it| !matches!(it, MapQuery::Scan { .. }));
-        query.map(|query| self.watches.insert(id, owned_range(query.keys()))).is_some()
-    }
-
-    fn unindex_watch(&mut self, id: u64) {
-        self.watches.remove(id);
-    }
-
-    fn take_affected_watches(&mut self) -> Vec<u64> {
-        std::mem::take(&mut self.watches.affected)
     }
 }

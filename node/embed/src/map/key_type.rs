@@ -1,0 +1,78 @@
+//! Keeps a key with a new enum variant out of the map until all members can decode it.
+//!
+//! Each node declares the variants of its key type through the log. Members then judge a command by those declarations
+//! and not by their own types, so all come to the same result.
+
+use super::protocol::{MapCommand, MapReply};
+use super::untyped::UntypedMap;
+use crate::codec::{self, opaque::Opaque, shape::Shape};
+use crate::error::{Error, Refusal};
+use crate::handle::unexpected;
+use client::{Client, Cluster, NodeId};
+use server::task::AbortOnDrop;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::Duration;
+
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// The refusal of a committed command with a key that a member cannot decode.
+pub(super) fn refusal(declared: &BTreeMap<u64, Shape>, command: &[u8]) -> Option<Refusal> {
+    if declared.is_empty() {
+        return None;
+    }
+    let command: MapCommand<Opaque, Opaque> = codec::decode_committed(command).ok()?;
+    command.find_in_keys(|_, key| {
+        let key = serde_json::to_value(key).ok()?;
+        let (node, variant) =
+            declared.iter().find_map(|(node, it)| Some((node, it.unknown_variant(&key)?)))?;
+        Some(Refusal::Undecodable(format!(
+            "the key type of node {node} has no variant `{variant:.100}`"
+        )))
+    })
+}
+
+/// Starts the task of a node whose key type has enums. Its first command precedes all of the node's user.
+pub(crate) async fn declare_key_type(
+    client: &Client,
+    node: NodeId,
+    shape: Shape,
+) -> Option<AbortOnDrop> {
+    let map = UntypedMap::new(client.clone()).ok().filter(|_| shape != Shape::Any)?;
+    let mut task = Box::pin(keep_declaring(map, node, shape));
+    let is_running = poll_fn(|context| Poll::Ready(task.as_mut().poll(context).is_pending())).await;
+    is_running.then(|| AbortOnDrop(tokio::spawn(task)))
+}
+
+/// Declares again whenever the members change.
+async fn keep_declaring(map: UntypedMap, node: NodeId, shape: Shape) {
+    let ids = |view: &Cluster| Vec::from_iter(view.nodes.iter().map(|it| it.node));
+    loop {
+        let (mut view, mut delay) = (map.client().nodes(), RETRY_DELAY_MIN);
+        let members = ids(&view);
+        while declare(&map, node, &shape).await.is_err() {
+            tokio::time::sleep(delay).await;
+            delay = RETRY_DELAY_MAX.min(2 * delay);
+        }
+        while ids(&view) == members {
+            let Ok(next) = map.client().nodes_changed(&view).await else { return };
+            view = next;
+        }
+    }
+}
+
+/// Also removes the declarations of former members.
+async fn declare(map: &UntypedMap, NodeId(node): NodeId, shape: &Shape) -> Result<(), Error> {
+    let reply =
+        map.command(MapCommand::DeclareKeyType { node, shape: Some(shape.clone()) }).await?;
+    let MapReply::Declared(nodes) = reply else { return Err(unexpected(&reply)) };
+    let members = map.client().members().await?.membership;
+    for node in nodes {
+        if !members.contains(NodeId(node)) {
+            map.command(MapCommand::DeclareKeyType { node, shape: None }).await?;
+        }
+    }
+    Ok(())
+}

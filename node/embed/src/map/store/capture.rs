@@ -1,0 +1,172 @@
+//! Reads a map as of one revision while commands go on, so that no renewal waits for a whole snapshot or digest.
+//!
+//! A cursor walks the entries, and a write ahead of it saves the old entry first. A persistent tree would need keys that
+//! are `Sync`. The leases and the bounded history are cloned, which copies no value.
+
+use super::Store;
+use crate::codec::{self, STATE_DEPTH_MAX, opaque::Opaque};
+use crate::machine::Data;
+use crate::map::protocol::Entry;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::iter::{empty, once, once_with};
+use std::ops::{Bound, RangeBounds};
+use std::sync::Mutex;
+
+type Part = Result<Vec<u8>, String>;
+/// An encoding that is computed as it is read.
+pub(in crate::map) type Parts = Box<dyn Iterator<Item = Part> + Send>;
+
+pub(super) struct Capture<K> {
+    revision: u64,
+    entries_left: usize,
+    cursor: Bound<K>,
+    replaced: BTreeMap<K, Entry<Opaque>>,
+    /// The encoded deadlines of the entries so far.
+    deadlines: Vec<u8>,
+    /// What precedes the entries, and what lies between them and their deadlines. The mutex only makes the map `Sync`.
+    around: Mutex<[Parts; 2]>,
+}
+
+impl<K> fmt::Debug for Capture<K> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Capture").finish_non_exhaustive()
+    }
+}
+
+impl<K: Data + Ord> Store<K, Opaque> {
+    pub(super) fn begin_capture(&mut self) {
+        self.begin_capture_between([Box::new(empty()), Box::new(empty())]);
+    }
+
+    /// Gives the encoding that serde derives, with the deadlines last.
+    pub(super) fn begin_encoding(&mut self) {
+        let history = match self.history.clone() {
+            Some(history) => named("history", history.into_parts()),
+            None => field("history", ()),
+        };
+        let others = [
+            field("revision", self.revision),
+            map_field("leases", self.leases.clone()),
+            sequence_field("lease_deadlines", self.lease_deadlines.clone().into_iter()),
+            history,
+            field("has_queues", self.has_queues),
+            field("leadership", self.leadership),
+            map_field("waiters", self.waiters.clone()),
+            field("key_types", self.key_types.clone()),
+            named("deadlines", once(sequence_header(self.deadlines.len()))),
+        ];
+        let head = once(map_header(1 + others.len()))
+            .chain(named("entries", once(map_header(self.entries.len()))));
+        self.begin_capture_between([Box::new(head), Box::new(others.into_iter().flatten())]);
+    }
+
+    fn begin_capture_between(&mut self, around: [Parts; 2]) {
+        self.capture = Some(Capture {
+            revision: self.revision,
+            entries_left: self.entries.len(),
+            cursor: Bound::Unbounded,
+            replaced: BTreeMap::new(),
+            deadlines: Vec::new(),
+            around: Mutex::new(around),
+        });
+    }
+
+    /// Precedes every change of an entry.
+    pub(super) fn preserve_for_capture(&mut self, key: &K) {
+        if let Some(capture) = &mut self.capture
+            && (capture.cursor.as_ref(), Bound::Unbounded).contains(key)
+            && let Some((key, entry)) = self.entries.get_key_value(key)
+            && entry.revision <= capture.revision
+        {
+            capture.replaced.insert(key.clone(), entry.clone());
+        }
+    }
+
+    pub(super) fn next_captured_entry(&mut self) -> Option<(K, Entry<Opaque>)> {
+        let Capture { revision, entries_left, cursor, replaced, .. } = self.capture.as_mut()?;
+        *entries_left = entries_left.checked_sub(1)?;
+        let end = replaced.keys().next().map_or(Bound::Unbounded, Bound::Excluded);
+        let unchanged =
+            self.entries.range((cursor.as_ref(), end)).find(|it| it.1.revision <= *revision);
+        let next = unchanged
+            .map(|(key, entry)| (key.clone(), entry.clone()))
+            .or_else(|| replaced.pop_first());
+        let (key, entry) = next.expect("each entry is unchanged or preserved");
+        *cursor = Bound::Excluded(key.clone());
+        Some((key, entry))
+    }
+
+    pub(super) fn next_encoded_part(&mut self) -> Option<Part> {
+        if let Some(head) = self.capture.as_mut()?.around.get_mut().ok()?[0].next() {
+            return Some(head);
+        }
+        let (next, capture) = (self.next_captured_entry(), self.capture.as_mut()?);
+        let Some((key, entry)) = next else {
+            let other = capture.around.get_mut().ok()?[1].next();
+            return other.or_else(|| Some(Ok(self.capture.take()?.deadlines)));
+        };
+        Some(verified(&key).and_then(|part| {
+            if let Some(at) = entry.expires_at_millis {
+                capture.deadlines =
+                    codec::encode(&(at, key), std::mem::take(&mut capture.deadlines))?;
+            }
+            codec::encode(&entry, part)
+        }))
+    }
+}
+
+pub(in crate::map) trait Item:
+    Serialize + DeserializeOwned + Send + 'static
+{
+}
+
+impl<T: Serialize + DeserializeOwned + Send + 'static> Item for T {}
+
+fn verified<T: Item>(item: &T) -> Part {
+    let bytes = codec::encode(item, Vec::with_capacity(128))?;
+    codec::decode::<T>(&bytes, STATE_DEPTH_MAX).map(|_| bytes)
+}
+
+fn header<T, E: ToString>(len: usize, write: fn(&mut Vec<u8>, u32) -> Result<T, E>) -> Part {
+    let (mut bytes, len) = (Vec::new(), u32::try_from(len).map_err(|it| it.to_string())?);
+    write(&mut bytes, len).map(|_| bytes).map_err(|it| it.to_string())
+}
+
+fn map_header(len: usize) -> Part {
+    header(len, rmp::encode::write_map_len)
+}
+
+fn sequence_header(len: usize) -> Part {
+    header(len, rmp::encode::write_array_len)
+}
+
+fn named(name: &str, value: impl Iterator<Item = Part> + Send + 'static) -> Parts {
+    Box::new(once(codec::encode(&name, Vec::new())).chain(value))
+}
+
+pub(in crate::map) fn field(name: &str, value: impl Item) -> Parts {
+    named(name, once_with(move || verified(&value)))
+}
+
+pub(in crate::map) fn sequence_field(
+    name: &str,
+    items: impl ExactSizeIterator<Item: Item> + Send + 'static,
+) -> Parts {
+    named(name, once(sequence_header(items.len())).chain(items.map(|it| verified(&it))))
+}
+
+pub(in crate::map) fn map_field(name: &str, map: BTreeMap<impl Item, impl Item>) -> Parts {
+    let header = once(map_header(map.len()));
+    named(
+        name,
+        header.chain(map.into_iter().flat_map(|(key, value)| [verified(&key), verified(&value)])),
+    )
+}
+
+/// A struct with these fields.
+pub(in crate::map) fn fields(all: Vec<Parts>) -> Parts {
+    Box::new(once(map_header(all.len())).chain(all.into_iter().flatten()))
+}
