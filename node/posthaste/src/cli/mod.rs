@@ -12,6 +12,7 @@ mod dropped;
 mod failure;
 mod input;
 mod inspect;
+mod map;
 mod members;
 mod metadata;
 mod outlet;
@@ -171,6 +172,9 @@ enum Command {
     Delete(inspect::DeleteArgs),
     /// Delete all messages of a queue
     Purge(inspect::QueueArg),
+    /// Look into a replicated map: its keys, locks and leases
+    #[command(subcommand)]
+    Map(map::MapCommand),
     /// Show the leader, and which nodes this client can reach
     Nodes(inspect::NodesArgs),
     /// Show what is wrong with the cluster, and how to fix it
@@ -348,6 +352,7 @@ async fn run_with_client(
         Command::Topic(command) => topic::run(client, command, printer).await,
         Command::Delete(args) => inspect::delete(client, args, printer).await,
         Command::Purge(args) => inspect::purge(client, args, printer).await,
+        Command::Map(command) => map::run(client, command, printer).await,
         Command::Nodes(args) => inspect::nodes(client, args, printer).await,
         Command::Status(args) => status::status(client, args, shared.timeout, printer).await,
         Command::Members(args) => members::members(client, args, shared.timeout, printer).await,

@@ -34,6 +34,7 @@ mod last_write;
 mod leaps;
 mod lost_quorum;
 mod machines;
+mod map;
 mod membership;
 mod metrics;
 mod moved;
