@@ -295,7 +295,9 @@ impl Program {
         if inherits_stdout && let Some(error) = stdout_error().await {
             return Some(self.give_up(format!("cannot write to the worker's output: {error}")));
         }
-        timeout(TRAPPED_SIGNAL_SKEW, self.stopping()).await.ok()?;
+        let _is_stopping = timeout(TRAPPED_SIGNAL_SKEW, self.stopping()).await;
+        // A worker that was descheduled sees the timeout and the signal at once, and has yet to handle the signal.
+        timeout(Duration::from_millis(1), self.stopping()).await.ok()?;
         Some(JobEnd::Interrupted(STOPPED.to_owned()))
     }
 
