@@ -108,7 +108,7 @@ def test_only_trusted_proxies_decide_the_host_of_queue_urls(trusting):
 
 def test_tls_may_end_at_a_trusted_proxy_and_the_audit_log_names_its_caller(secured):
     assert ask(secured, "/queues", None, TLS_ENDED | {"X-Forwarded-For": "198.51.100.1, 192.0.2.7"})[0] == 401
-    assert "refused an HTTP request from 192.0.2.7 through 127.0.0.2:" in secured.log(1)
+    until(lambda: "refused an HTTP request from 192.0.2.7 through 127.0.0.2:" in secured.log(1))
     token = {"Authorization": f"Bearer {secured.posthaste('pass', 'token').strip()}"}
     assert ask(secured, "/queues", None, token | TLS_ENDED)[0] == 200
     assert ask(secured, "/queues", None, token | {"Forwarded": "proto=https"})[0] == 200

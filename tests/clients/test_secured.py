@@ -38,7 +38,7 @@ def test_a_user_has_their_own_name_and_rights_on_every_node(cluster, queue):
                 call()
         own.send()
         assert queue.receive()[0]["Attributes"]["SenderId"] == "shop"
-    assert any("`shop` may not" in cluster.log(node) for node in cluster.NODES)
+    until(lambda: any("`shop` may not" in cluster.log(node) for node in cluster.NODES))
     cluster.posthaste("user", "set", "shop", "--receive", queue.name)
     assert own.receive() == []
     with fails("AccessDenied", "`shop` may not send", 403):
@@ -96,7 +96,7 @@ def test_wrong_keys_and_plain_http_are_refused(cluster):
         cluster.connect(("any", "any")).list_queues()
     with fails("AccessDenied", "https://", 403):
         connect(cluster.url(1), cluster.admin_keys).list_queues()
-    assert "refused an HTTP request from 127.0.0.1:" in cluster.log(1)
+    until(lambda: "refused an HTTP request from 127.0.0.1:" in cluster.log(1))
 
 
 def test_a_signature_covers_the_request_and_its_time(cluster, queue):
