@@ -15,6 +15,7 @@ pub(crate) mod compat;
 pub(crate) mod fingerprint;
 mod nesting;
 pub(crate) mod opaque;
+pub(crate) mod parts;
 pub(crate) mod shape;
 
 use crate::error::{DecodeError, Error, Refusal};

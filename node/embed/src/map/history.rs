@@ -6,9 +6,9 @@
 
 use super::keys::{KeyRange, in_range, key_bytes};
 use super::protocol::{Change, Entry};
-use super::store::{Parts, field, fields, map_field, sequence_field};
 use crate::codec::fingerprint::{Fingerprint, chain};
 use crate::codec::opaque::Opaque;
+use crate::codec::parts::{Parts, field, fields, map_field, sequence_field};
 use crate::error::MapError;
 use crate::machine::Data;
 use engine::probes::{WATCH_COMPACTED, WATCH_SURVIVES_COMPACTION};

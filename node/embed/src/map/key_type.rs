@@ -5,34 +5,17 @@
 
 use super::protocol::{MapCommand, MapReply};
 use super::untyped::UntypedMap;
-use crate::codec::{self, opaque::Opaque, shape::Shape};
-use crate::error::{Error, Refusal};
+use crate::codec::shape::Shape;
+use crate::error::Error;
 use crate::handle::unexpected;
 use client::{Client, Cluster, NodeId};
 use server::task::AbortOnDrop;
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
-
-/// The refusal of a committed command with a key that a member cannot decode.
-pub(super) fn refusal(declared: &BTreeMap<u64, Shape>, command: &[u8]) -> Option<Refusal> {
-    if declared.is_empty() {
-        return None;
-    }
-    let command: MapCommand<Opaque, Opaque> = codec::decode_committed(command).ok()?;
-    command.find_in_keys(|_, key| {
-        let key = serde_json::to_value(key).ok()?;
-        let (node, variant) =
-            declared.iter().find_map(|(node, it)| Some((node, it.unknown_variant(&key)?)))?;
-        Some(Refusal::Undecodable(format!(
-            "the key type of node {node} has no variant `{variant:.100}`"
-        )))
-    })
-}
 
 /// Starts the task of a node whose key type has enums. Its first command precedes all of the node's user.
 pub(crate) async fn declare_key_type(

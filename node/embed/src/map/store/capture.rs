@@ -4,20 +4,17 @@
 //! are `Sync`. The leases and the bounded history are cloned, which copies no value.
 
 use super::Store;
-use crate::codec::{self, STATE_DEPTH_MAX, opaque::Opaque};
+use crate::codec::parts::{
+    Part, Parts, field, map_field, map_header, named, sequence_field, sequence_header, verified,
+};
+use crate::codec::{self, opaque::Opaque};
 use crate::machine::Data;
 use crate::map::protocol::Entry;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::iter::{empty, once, once_with};
+use std::iter::{empty, once};
 use std::ops::{Bound, RangeBounds};
 use std::sync::Mutex;
-
-type Part = Result<Vec<u8>, String>;
-/// An encoding that is computed as it is read.
-pub(in crate::map) type Parts = Box<dyn Iterator<Item = Part> + Send>;
 
 pub(super) struct Capture<K> {
     revision: u64,
@@ -116,57 +113,4 @@ impl<K: Data + Ord> Store<K, Opaque> {
             codec::encode(&entry, part)
         }))
     }
-}
-
-pub(in crate::map) trait Item:
-    Serialize + DeserializeOwned + Send + 'static
-{
-}
-
-impl<T: Serialize + DeserializeOwned + Send + 'static> Item for T {}
-
-fn verified<T: Item>(item: &T) -> Part {
-    let bytes = codec::encode(item, Vec::with_capacity(128))?;
-    codec::decode::<T>(&bytes, STATE_DEPTH_MAX).map(|_| bytes)
-}
-
-fn header<T, E: ToString>(len: usize, write: fn(&mut Vec<u8>, u32) -> Result<T, E>) -> Part {
-    let (mut bytes, len) = (Vec::new(), u32::try_from(len).map_err(|it| it.to_string())?);
-    write(&mut bytes, len).map(|_| bytes).map_err(|it| it.to_string())
-}
-
-fn map_header(len: usize) -> Part {
-    header(len, rmp::encode::write_map_len)
-}
-
-fn sequence_header(len: usize) -> Part {
-    header(len, rmp::encode::write_array_len)
-}
-
-fn named(name: &str, value: impl Iterator<Item = Part> + Send + 'static) -> Parts {
-    Box::new(once(codec::encode(&name, Vec::new())).chain(value))
-}
-
-pub(in crate::map) fn field(name: &str, value: impl Item) -> Parts {
-    named(name, once_with(move || verified(&value)))
-}
-
-pub(in crate::map) fn sequence_field(
-    name: &str,
-    items: impl ExactSizeIterator<Item: Item> + Send + 'static,
-) -> Parts {
-    named(name, once(sequence_header(items.len())).chain(items.map(|it| verified(&it))))
-}
-
-pub(in crate::map) fn map_field(name: &str, map: BTreeMap<impl Item, impl Item>) -> Parts {
-    let header = once(map_header(map.len()));
-    named(
-        name,
-        header.chain(map.into_iter().flat_map(|(key, value)| [verified(&key), verified(&value)])),
-    )
-}
-
-/// A struct with these fields.
-pub(in crate::map) fn fields(all: Vec<Parts>) -> Parts {
-    Box::new(once(map_header(all.len())).chain(all.into_iter().flatten()))
 }

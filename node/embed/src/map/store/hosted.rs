@@ -3,16 +3,18 @@
 use super::{Leadership, Store};
 use crate::built_in::{BuiltIn, EntryContext, VERSION};
 use crate::codec::fingerprint::{Fingerprint, chain};
-use crate::codec::{self, REPLY_BYTES_MAX, STATE_DEPTH_MAX, TypedReply, opaque::Opaque};
+use crate::codec::{
+    self, REPLY_BYTES_MAX, STATE_DEPTH_MAX, TypedReply, opaque::Opaque, shape::Shape,
+};
 use crate::disk::StoreError;
-use crate::error::MapError;
+use crate::error::{MapError, Refusal};
 use crate::host::backend::unrestorable;
 use crate::machine::Data;
-use crate::map::key_type;
 use crate::map::keys::owned_range;
-use crate::map::protocol::{MapQuery, MapReply, QUEUEING_VERSION};
+use crate::map::protocol::{MapCommand, MapQuery, MapReply, QUEUEING_VERSION};
 use engine::fencing::{epoch_start, restore_point};
 use engine::state_machine::CommandContext;
+use std::collections::BTreeMap;
 use std::mem::take;
 
 impl<K: Data + Ord> Store<K, Opaque> {
@@ -48,7 +50,7 @@ impl<K: Data + Ord> BuiltIn for Store<K, Opaque> {
         command: &[u8],
         reply_bytes_max: usize,
     ) -> Result<Vec<u8>, String> {
-        if let Some(refusal) = key_type::refusal(&self.key_types, command) {
+        if let Some(refusal) = refusal_of_key(&self.key_types, command) {
             return Ok(codec::encode_refusal(refusal));
         }
         let command = codec::decode_committed(command)?;
@@ -166,4 +168,20 @@ impl<K: Data + Ord> BuiltIn for Store<K, Opaque> {
         self.watches.affected.append(&mut self.lease_watches.affected);
         take(&mut self.watches.affected)
     }
+}
+
+/// The refusal of a committed command with a key that a member cannot decode.
+fn refusal_of_key(declared: &BTreeMap<u64, Shape>, command: &[u8]) -> Option<Refusal> {
+    if declared.is_empty() {
+        return None;
+    }
+    let command: MapCommand<Opaque, Opaque> = codec::decode_committed(command).ok()?;
+    command.find_in_keys(|_, key| {
+        let key = serde_json::to_value(key).ok()?;
+        let (node, variant) =
+            declared.iter().find_map(|(node, it)| Some((node, it.unknown_variant(&key)?)))?;
+        Some(Refusal::Undecodable(format!(
+            "the key type of node {node} has no variant `{variant:.100}`"
+        )))
+    })
 }

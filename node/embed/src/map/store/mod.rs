@@ -8,8 +8,6 @@ mod hosted;
 mod leases;
 mod quota;
 
-pub(super) use capture::{Parts, field, fields, map_field, sequence_field};
-
 use super::history::{History, PAGE_BYTES};
 use super::keys::{KeyRange, in_range, key_bytes};
 use super::protocol::{Change, Entry, MapCommand, MapQuery, MapReply, Page, QUEUEING_VERSION};
@@ -58,7 +56,7 @@ pub(super) struct Store<K, V> {
     /// The value of each waiter, by its lock and lease. A lock with waiters has an entry.
     #[serde(default)]
     waiters: BTreeMap<(K, u64), V>,
-    /// By node; see [`key_type`](super::key_type).
+    /// By node; see `key_type`.
     #[serde(default)]
     key_types: BTreeMap<u64, Shape>,
     /// The changed keys that may be locks, each with the lease that it had. Empty between commands.
