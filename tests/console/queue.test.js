@@ -23,7 +23,7 @@ test("a schedule shows why it is blocked, and can be paused and deleted", async 
   await cluster.call("PUT /queues/reports", { share_bytes: 1 }, { status: 201 });
   await cluster.call("PUT /queues/reports/schedules/pulse", { cron: "* * * * * *", tz: "Europe/Berlin" });
   const page = await open(t, "reports", PHONE);
-  await says(page, "#schedules", /pulse.*Europe\/Berlin.*Blocked: /s);
+  await says(page, "#schedules", /pulse.*Europe\/Berlin.*next at [^;]*:\d\d [A-Z]{3}.*Blocked: /s);
   await isTidy(page);
   await confirm(page, "Pause schedule", /pulse/, "Pause");
   await lists(page, "#schedules .tag", ["paused"]);

@@ -436,7 +436,7 @@ fn version_findings(agreement: &AgreementStatus) -> Vec<Finding> {
 pub fn dead_letter_finding(name: &str, dead_letter: Option<&str>, count: u64) -> Option<Finding> {
     let dead = dead_letter.filter(|_| count > 0)?;
     let what = format!(
-        "{count} message(s) of `{name}` exceeded the delivery limit, and were moved to `{dead}`"
+        "{count} message(s) of `{name}` were rejected or used up their deliveries, and were moved to `{dead}`"
     );
     Some(Later.new_finding(what, format!("see why: `posthaste browse {}`", quoted(dead))))
 }

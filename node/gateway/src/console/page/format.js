@@ -4,6 +4,7 @@ const whole = new Intl.NumberFormat("en");
 const compact = new Intl.NumberFormat("en", { notation: "compact" });
 const hours = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
 const days = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "medium" });
+const zones = new Intl.DateTimeFormat("en-GB", { timeZoneName: "short" });
 const dates = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" });
 
 export const SPANS = { d: 86_400_000, h: 3_600_000, min: 60_000, s: 1000, ms: 1 };
@@ -22,6 +23,10 @@ const isToday = (millis) => new Date(millis).toDateString() === new Date().toDat
 
 /** A local time, with its date unless that is today. */
 export const time = (millis) => (isToday(millis) ? hours : days).format(millis);
+
+/** Like `time`, for a place where another time zone is shown too. */
+export const timeWithZone = (millis) =>
+  `${time(millis)} ${zones.formatToParts(millis).find((it) => it.type === "timeZoneName")?.value}`;
 
 /** A local time if it is today, and otherwise only the day. */
 export const timeOrDay = (millis) => (isToday(millis) ? hours : dates).format(millis);

@@ -8,7 +8,7 @@ import { prose, tag } from "./parts.js";
 
 /** @param {Schedule} it */
 const progress = (it) => [
-  it.next_tick_millis !== null && `next at ${format.time(it.next_tick_millis)}; `,
+  it.next_tick_millis !== null && `next at ${format.timeWithZone(it.next_tick_millis)}; `,
   `${format.number(it.sent_total)} sent`,
   it.skipped_total > 0 && `, at least ${format.number(it.skipped_total)} skipped`,
 ];
