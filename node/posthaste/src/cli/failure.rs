@@ -145,7 +145,7 @@ impl Failure {
         }
     }
 
-    fn description(&self) -> String {
+    pub(super) fn description(&self) -> String {
         match self {
             Self::Call(error) => error.to_string(),
             Self::Send(error @ CallError::Unknown(_), id) => {

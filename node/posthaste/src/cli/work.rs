@@ -5,6 +5,7 @@ mod pipes;
 mod process;
 mod program;
 mod results;
+mod signals;
 
 use super::failure::EXIT_OUTCOME_UNKNOWN;
 use super::output::Printer;
@@ -19,21 +20,23 @@ use node::settings::Span;
 use program::{Limits, Program};
 use results::{Results, parse_name};
 use serde_json::json;
+use signals::StopSignals;
 use std::ffi::OsString;
-use std::io;
 use std::sync::{Arc, Once};
 use std::time::Duration;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The defaults of `--backoff` and `--max-backoff` where only the other one is given.
 const BACKOFF_FIRST: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
 
+const RECONNECT_PAUSE: Duration = Duration::from_secs(2);
+
 const AFTER_HELP: &str = "\
 The program's environment has POSTHASTE_QUEUE, POSTHASTE_MESSAGE_ID, POSTHASTE_ATTEMPT and POSTHASTE_HEADERS, and if the \
 message has them POSTHASTE_FROM, POSTHASTE_GROUP, POSTHASTE_TOPIC, POSTHASTE_SUBJECT, TRACEPARENT and TRACESTATE.
 
-SIGTERM or SIGINT lets running programs finish; a second one kills them. At the end of --grace or --time-limit a \
+SIGTERM, SIGINT or SIGHUP lets running programs finish; a further SIGTERM or SIGINT kills them. \
+At the end of --grace or --time-limit a \
 program gets SIGTERM, and SIGKILL two seconds later.";
 
 #[derive(Args, Debug)]
@@ -108,7 +111,17 @@ pub(super) async fn work(shared: &GlobalArgs, args: WorkArgs, printer: Printer) 
         Program::find(&args.command, &args.queue, limits, args.reject_on, printer)
             .map_err(Failure::Usage)?,
     );
-    let client = shared.connect(Options::default()).await?;
+    let client = loop {
+        match shared.connect(Options::default()).await {
+            Err(failure) if failure.kind() == ErrorKind::Unavailable && !args.until_empty => {
+                let reason = failure.description();
+                let event = json!({"event": "call_failed", "reason": reason});
+                printer.print_note(&event, &format!("waiting for the cluster: {reason}"));
+                tokio::time::sleep(RECONNECT_PAUSE).await;
+            }
+            connected => break connected?,
+        }
+    };
     let target = args.result_queue.map(Target::Queue).or(args.result_topic.map(Target::Topic));
     let results = target.map(|target| {
         Arc::new(Results {
@@ -160,7 +173,7 @@ async fn run(
 ) -> Outcome {
     let mut signals = StopSignals::listen()?;
     let second_signal = async {
-        signals.next().await;
+        signals.first().await;
         program.stop();
         let text = format!(
             "stopping: running programs have {} to finish; a second signal kills them",
@@ -181,24 +194,6 @@ async fn run(
     match program.fault() {
         Some(error) => Err(Failure::Input(format!("{error}; fix it, and restart the worker"))),
         None => worked.map_err(to_failure),
-    }
-}
-
-/// `SIGTERM` and `SIGINT`.
-struct StopSignals([Signal; 2]);
-
-impl StopSignals {
-    fn listen() -> io::Result<Self> {
-        Ok(Self([signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?]))
-    }
-
-    async fn next(&mut self) {
-        let [terminate, interrupt] = &mut self.0;
-        tokio::select! {
-            biased;
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
     }
 }
 

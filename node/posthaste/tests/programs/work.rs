@@ -181,6 +181,21 @@ async fn a_signal_lets_the_running_program_finish() {
     assert_eq!(waiting_and_leased(&queue).await, (1, 0));
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_hangup_stops_a_worker_gracefully_unless_it_is_ignored() {
+    let (cluster, _client, queue) = node_with_jobs(&["job"; 4]).await;
+    for (disposition, signal, left) in
+        [("default", "HUP", 3), ("default", "QUIT", 2), ("ignore", "HUP", 0)]
+    {
+        let job = format!("sh -c 'kill -{signal} $PPID; sleep 0.2; kill -HUP $PPID'");
+        let script =
+            format!("env --{disposition}-signal=HUP posthaste work jobs --until-empty -- {job}");
+        crate::shell::sh(&cluster.addresses, &script).await.expect_code(0);
+        assert_eq!(waiting_and_leased(&queue).await, (left, 0), "{script}");
+    }
+}
+
 #[tokio::test]
 async fn the_end_of_the_grace_period_or_a_second_signal_kills_the_program() {
     let (cluster, _client, queue) = node_with_jobs(&["job"]).await;

@@ -34,7 +34,7 @@ async fn a_failure_during_a_stop_costs_no_delivery() {
     assert_nothing_counts(&[
         (r#"work -- sh -c 'trap "exit 1" TERM; kill $PPID $$'"#, 0, "the worker was stopped"),
         ("work --reject-on 1 -- sh -c 'kill $PPID; exit 1'", 0, "the worker was stopped"),
-        ("work -- sh -c 'kill $PPID; kill -HUP $$'", 0, "the worker was stopped"),
+        ("work -- sh -c 'kill $PPID; kill -USR1 $$'", 0, "the worker was stopped"),
     ])
     .await;
 }
