@@ -16,6 +16,7 @@ use crate::handover::{
     CommandCall, IdempotentRequest, Payload, ReplySize, ReplyWithBodies, WaitingCaller,
 };
 use crate::keepalive::KeepaliveSession;
+use crate::leases::WorkerLeases;
 use crate::members::{Changed, Members};
 use crate::message::{NewMessage, check_count, encoded_bytes_max};
 use crate::options::{Cluster, Options};
@@ -67,6 +68,7 @@ pub(crate) struct Shared {
     pub(crate) entropy: Arc<Entropy>,
     pub(crate) keepalive: Mutex<KeepaliveSession>,
     pub(crate) unfinished: ResumableRequests,
+    pub(crate) worker_leases: WorkerLeases,
     transient: TransientIdSupport,
     pub(crate) policies: OnceLock<Arc<PolicyCache>>,
     /// The client's credentials, in a secured cluster.
@@ -186,8 +188,17 @@ impl Client {
         let keepalive = KeepaliveSession::new(addresses, options.clone());
         let (driver, ports) =
             Driver::new(addresses, options, pass.clone(), Arc::clone(&entropy), machine);
-        let (unfinished, transient, policies) = Default::default();
-        let shared = Shared { ports, entropy, keepalive, unfinished, transient, policies, pass };
+        let (unfinished, worker_leases, transient, policies) = Default::default();
+        let shared = Shared {
+            ports,
+            entropy,
+            keepalive,
+            unfinished,
+            worker_leases,
+            transient,
+            policies,
+            pass,
+        };
         (Self { shared: Arc::new(shared), timeout, withdrawal: None }, driver)
     }
 

@@ -12,7 +12,7 @@ use engine::limits::bounds::network as bounds;
 use engine::state_machine::MachineName;
 use engine::wire::access::read_denial;
 use engine::wire::client::{
-    Caller, ClientFrame, Greeting, Hello, MachineBuild, Welcome, write_client_frame,
+    Caller, ClientFrame, Greeting, Hello, MachineBuild, Refusal, Welcome, write_client_frame,
 };
 use engine::wire::operator::{AdminRequest, write_question};
 use engine::wire::{self, Frame, TailCheck, encode};
@@ -59,18 +59,26 @@ pub(crate) struct DialError {
     pub(crate) is_nobody_there: bool,
     /// The node denied access, because the credentials are missing or invalid.
     pub(crate) is_denial: bool,
+    /// The node belongs to another cluster than the expected one.
+    pub(crate) is_other_cluster: bool,
     /// Set if something answered, so that the node is not simply down.
     pub(crate) handshake: Option<HandshakeFailure>,
 }
 
 impl DialError {
     pub(crate) fn permanent(words: String) -> Self {
-        Self { words, is_nobody_there: true, is_denial: false, handshake: None }
+        Self {
+            words,
+            is_nobody_there: true,
+            is_denial: false,
+            is_other_cluster: false,
+            handshake: None,
+        }
     }
 
     pub(crate) fn denial(words: String) -> Self {
         let handshake = Some(HandshakeFailure::Denied);
-        Self { words, is_nobody_there: true, is_denial: true, handshake }
+        Self { words, is_nobody_there: true, is_denial: true, is_other_cluster: false, handshake }
     }
 
     pub(crate) fn caused_by(self, failure: HandshakeFailure) -> Self {
@@ -107,7 +115,13 @@ impl DialError {
 
 impl From<String> for DialError {
     fn from(words: String) -> Self {
-        Self { words, is_nobody_there: false, is_denial: false, handshake: None }
+        Self {
+            words,
+            is_nobody_there: false,
+            is_denial: false,
+            is_other_cluster: false,
+            handshake: None,
+        }
     }
 }
 
@@ -138,6 +152,7 @@ pub(crate) async fn dial(
             words: format!("cannot connect: {error}"),
             is_nobody_there: error.kind() == io::ErrorKind::ConnectionRefused,
             is_denial: false,
+            is_other_cluster: false,
             handshake: None,
         })?;
     let connected_in = begun_at.elapsed();
@@ -210,7 +225,10 @@ async fn perform_handshake(
         }
         Greeting::Refused(refusal) => Err(match read_denial(&frame) {
             Some(denial) => DialError::denial(denial.to_string()),
-            None => DialError::from(refusal.to_string()).caused_by(HandshakeFailure::Foreign),
+            None => DialError {
+                is_other_cluster: matches!(refusal, Refusal::WrongCluster { .. }),
+                ..DialError::from(refusal.to_string()).caused_by(HandshakeFailure::Foreign)
+            },
         }),
     }
 }

@@ -199,6 +199,7 @@ impl Driver {
         }
         self.send_unsequenced(now);
         self.fail_as_denied(now);
+        self.fail_if_cluster_is_replaced();
         self.peers.poll_write(cx, now);
         if !self.peers.events().is_empty() {
             cx.waker().wake_by_ref();

@@ -1,36 +1,58 @@
-//! The leases that a worker holds: until when each is certain, and their extension.
+//! The leases that a worker holds, and until when each is certain.
 //!
-//! A lease is counted from when it was asked for, which is before the cluster began to count. Once lost it stays lost.
+//! A lease is counted from when it was asked for, which is before the cluster began to count. Once lost it is
+//! never renewed.
 
-use super::event::WorkEvent;
-use super::options::WorkOptions;
+mod early_acks;
+
+pub(crate) use early_acks::WorkerLeases;
+
 use crate::message::Handle;
-use crate::queue::Queue;
 use engine::ids::Position;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 /// One message's lease, as the worker knows it.
 #[derive(Debug)]
-pub(super) struct Lease {
-    pub(super) handle: Handle,
+pub(crate) struct Lease {
+    pub(crate) handle: Handle,
     duration: Duration,
     /// When the last confirmed receive or extension was asked for; `None` once the cluster has ended the lease.
     renewed_at: Mutex<Option<Instant>>,
     revoked: Notify,
+    acks_in_flight: AtomicUsize,
+    /// Nobody else can get the message any more, so the lease cannot be lost.
+    is_acknowledged: AtomicBool,
 }
 
 impl Lease {
-    pub(super) fn is_lost(&self) -> bool {
+    pub(crate) fn is_lost(&self) -> bool {
         self.time_left().is_none()
     }
 
+    pub(crate) fn is_acknowledged(&self) -> bool {
+        self.is_acknowledged.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn has_ack_in_flight(&self) -> bool {
+        self.acks_in_flight.load(Ordering::SeqCst) > 0
+    }
+
+    fn begin_ack(&self) {
+        self.acks_in_flight.fetch_add(1, Ordering::SeqCst);
+    }
+
+    fn end_ack(&self, is_done: bool) {
+        self.is_acknowledged.fetch_or(is_done, Ordering::SeqCst);
+        self.acks_in_flight.fetch_sub(1, Ordering::SeqCst);
+    }
+
     /// Completes when the lease is lost.
-    pub(super) async fn lost(&self) {
+    pub(crate) async fn lost(&self) {
         loop {
             let revoked = self.revoked.notified();
             let Some(left) = self.time_left() else { return };
@@ -43,21 +65,24 @@ impl Lease {
     }
 
     fn time_left(&self) -> Option<Duration> {
+        if self.is_acknowledged() {
+            return Some(self.duration);
+        }
         // Log time runs fast by up to an eighth while it is corrected.
         (self.duration * 7 / 8).checked_sub(self.age()?).filter(|left| !left.is_zero())
     }
 
     fn is_due(&self) -> bool {
-        !self.is_lost() && self.age() >= Some(self.duration / 4)
+        !self.is_acknowledged() && !self.is_lost() && self.age() >= Some(self.duration / 4)
     }
 
-    fn renew(&self, asked_at: Instant) {
+    pub(crate) fn renew(&self, asked_at: Instant) {
         if !self.is_lost() {
             lock(&self.renewed_at).iter_mut().for_each(|at| *at = asked_at);
         }
     }
 
-    fn revoke(&self) {
+    pub(crate) fn revoke(&self) {
         *lock(&self.renewed_at) = None;
         self.revoked.notify_waiters();
     }
@@ -65,17 +90,25 @@ impl Lease {
 
 /// The leases to extend, by their messages. Bounded by the worker's concurrency.
 #[derive(Default, Debug)]
-pub(super) struct Leases(Mutex<BTreeMap<Position, Arc<Lease>>>);
+pub(crate) struct Leases(Mutex<BTreeMap<Position, Arc<Lease>>>);
 
 impl Leases {
-    pub(super) fn insert(
+    pub(crate) fn insert(
         &self,
         handle: Handle,
         duration: Duration,
         asked_at: Instant,
     ) -> Arc<Lease> {
         let renewed_at = Mutex::new(Some(asked_at));
-        let lease = Arc::new(Lease { handle, duration, renewed_at, revoked: Notify::new() });
+        let (revoked, acks_in_flight, is_acknowledged) = Default::default();
+        let lease = Arc::new(Lease {
+            handle,
+            duration,
+            renewed_at,
+            revoked,
+            acks_in_flight,
+            is_acknowledged,
+        });
         // A message that is delivered again has lost its earlier lease.
         if let Some(earlier) = lock(&self.0).insert(handle.0.position, Arc::clone(&lease)) {
             earlier.revoke();
@@ -83,39 +116,22 @@ impl Leases {
         lease
     }
 
-    pub(super) fn remove(&self, handle: Handle) {
+    fn find(&self, handle: Handle) -> Option<Arc<Lease>> {
+        lock(&self.0).get(&handle.0.position).filter(|lease| lease.handle == handle).cloned()
+    }
+
+    pub(crate) fn remove(&self, handle: Handle) {
         let mut all = lock(&self.0);
         if all.get(&handle.0.position).is_some_and(|lease| lease.handle == handle) {
             all.remove(&handle.0.position);
         }
     }
 
-    /// Extends all leases that are due with one call, again and again. An extension is asked for when at most three
-    /// eighths of a lease have passed, which leaves half of it for a fail-over.
-    pub(super) async fn keep_extending(&self, queue: &Queue, options: &WorkOptions) -> Infallible {
-        loop {
-            let due: Vec<_> = lock(&self.0).values().filter(|it| it.is_due()).cloned().collect();
-            if due.is_empty() {
-                sleep(options.lease / 8).await;
-                continue;
-            }
-            let handles: Vec<_> = due.iter().map(|lease| lease.handle).collect();
-            let asked_at = Instant::now();
-            match queue.extend(&handles, options.lease).await {
-                Ok(held) => {
-                    for (lease, is_held) in due.iter().zip(held) {
-                        if is_held { lease.renew(asked_at) } else { lease.revoke() }
-                    }
-                }
-                Err(error) => {
-                    options.report(&WorkEvent::CallFailed(error));
-                    sleep(options.lease / 32).await;
-                }
-            }
-        }
+    pub(crate) fn due(&self) -> Vec<Arc<Lease>> {
+        lock(&self.0).values().filter(|it| it.is_due()).cloned().collect()
     }
 }
 
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -49,6 +49,7 @@ mod freshness;
 mod handover;
 mod keepalive;
 mod leadership;
+mod leases;
 mod machine;
 mod members;
 mod message;

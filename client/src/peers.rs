@@ -315,6 +315,16 @@ impl Peers {
         is_final.then_some(AccessDenial { words, since })
     }
 
+    /// If every address has failed and most now belong to another cluster, when those connection attempts began.
+    pub(crate) fn replaced_since(&self) -> Option<Instant> {
+        let mut foreign = 0;
+        for peer in &self.list {
+            foreign += usize::from(peer.trouble.as_ref()?.is_other_cluster);
+        }
+        let since = self.list.iter().map(|peer| peer.troubled_since).min();
+        since.filter(|_| self.links_opened > 0 && 2 * foreign > self.list.len())
+    }
+
     /// The access denial from `node`, if it refused this client.
     pub(crate) fn access_denial_from_node(&self, node: NodeId) -> Option<AccessDenial<'_>> {
         let mut its = self.list.iter().filter(|peer| peer.node == Some(node));
@@ -648,7 +658,14 @@ fn combine_dial_errors(mut troubles: Vec<(String, DialError)>) -> DialError {
     let words: Vec<String> =
         troubles.iter().map(|(address, trouble)| format!("{address}: {}", trouble.words)).collect();
     let handshake = troubles.iter().find_map(|(_, trouble)| trouble.handshake);
-    DialError { words: words.join(", "), is_nobody_there, is_denial: false, handshake }
+    let is_other_cluster = troubles.iter().any(|(_, trouble)| trouble.is_other_cluster);
+    DialError {
+        words: words.join(", "),
+        is_nobody_there,
+        is_denial: false,
+        is_other_cluster,
+        handshake,
+    }
 }
 
 #[cfg(all(test, not(feature = "sim")))]

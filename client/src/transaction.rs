@@ -124,12 +124,21 @@ impl Transaction {
         let client = self.client.clone();
         let (mut steps, deadline) = (Arc::new(self.finish()?), Instant::now() + client.timeout());
         choose_subscriptions(&mut steps, |topic| client.policy_cache().find(topic));
+        let acks = client.shared.worker_leases.begin_acks(
+            steps
+                .settle
+                .iter()
+                .enumerate()
+                .filter(|(_, it)| it.2 == Settlement::Acknowledge)
+                .map(|(index, it)| (index, it.0.as_str(), Handle(it.1))),
+        );
         loop {
             let mut answer = client.submit_transaction(Arc::clone(&steps)).await?;
             let result = read_committed(&steps, &mut answer).await;
             let Some(topic) =
                 topic_with_changed_policies(&result).filter(|_| Instant::now() < deadline)
             else {
+                acks.confirm(|_| result.is_ok());
                 return result;
             };
             let choice = steps

@@ -58,7 +58,14 @@ impl Client {
         queue: &str,
         handles: &[Handle],
     ) -> Result<Vec<bool>, CallError> {
-        self.settle(queue, handles, |queue, held| Command::Acknowledge { queue, held }).await
+        let acks = self
+            .shared
+            .worker_leases
+            .begin_acks(handles.iter().enumerate().map(|(index, it)| (index, queue, *it)));
+        let were_held =
+            self.settle(queue, handles, |queue, held| Command::Acknowledge { queue, held }).await?;
+        acks.confirm(|index| were_held.get(index) == Some(&true));
+        Ok(were_held)
     }
 
     pub(crate) async fn nack_v1(

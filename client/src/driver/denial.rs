@@ -1,4 +1,4 @@
-//! Ends the calls of a client that is denied access to the cluster, instead of retrying them until their deadline.
+//! Ends the calls of a client that is denied access, or whose cluster is gone, instead of retrying until their deadline.
 //!
 //! The client keeps reconnecting, since an administrator may restore its access. So a call fails only if a connection
 //! attempt that began after the call is denied. A command that may already have reached a leader ends with an unknown
@@ -8,7 +8,27 @@ use super::{Driver, Session};
 use crate::handover::{IdempotentRequest, Route, WaitingCaller};
 use tokio::time::Instant;
 
+const REPLACED: &str = "the cluster was replaced: its addresses now belong to a new one; connect again, or restart this process";
+
 impl Driver {
+    pub(super) fn fail_if_cluster_is_replaced(&mut self) {
+        let Some(since) = self.peers.replaced_since() else { return };
+        let is_futile = |caller: &WaitingCaller| caller.started_at() <= since;
+        while let Some(call) = self.waiting.pop_front() {
+            if !is_futile(&call.caller) {
+                self.waiting.push_front(call);
+                break;
+            }
+            call.caller.reject_as_timed_out(REPLACED);
+        }
+        if let Session::Open(window) = &mut self.session {
+            window.remove_callers(is_futile, |caller| caller.fail_with_unknown_outcome(REPLACED));
+        }
+        for ask in self.asks.take_waiting(|ask| ask.started_at() <= since) {
+            ask.fail_timed_out(REPLACED);
+        }
+    }
+
     pub(super) fn fail_as_denied(&mut self, now: Instant) {
         // Fail as soon as the leader denies access, without waiting for all nodes: a lagging follower may not have
         // disconnected this client yet.

@@ -23,6 +23,7 @@ use crate::api::{Answer, Client};
 use crate::error::{client_closed_error, invalid, unexpected};
 use crate::freshness::ReadFrom;
 use crate::handover::{IdempotentRequest, Payload, ReplySize};
+use crate::leases::WorkerLeases;
 use crate::message::{Order, check_queue};
 use engine::ids::{LogIndex, Position};
 use engine::limits;
@@ -134,13 +135,21 @@ impl Queue {
 
     /// Reads the queue's counters and settings, linearizably; refused if it does not exist.
     pub async fn describe(&self) -> Result<Description, QueueError> {
-        match self.fetch_description(Inquiry::DescribeInDetail { queue: self.name.clone() }).await {
+        match self.describe_in_detail().await {
             // A cluster below feature level 8 supports only the basic description.
             Err(QueueError::TooOld) => {
                 self.fetch_description(Inquiry::Describe { queue: self.name.clone() }).await
             }
             detailed => detailed,
         }
+    }
+
+    pub(crate) async fn describe_in_detail(&self) -> Result<Description, QueueError> {
+        self.fetch_description(Inquiry::DescribeInDetail { queue: self.name.clone() }).await
+    }
+
+    pub(crate) fn worker_leases(&self) -> &WorkerLeases {
+        &self.client.shared.worker_leases
     }
 
     /// How many messages came to the queue, how many it holds, and why the others left. Needs cluster level 9.

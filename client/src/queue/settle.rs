@@ -82,7 +82,17 @@ impl Queue {
             }
         }
         let held = deliveries.iter().map(|(handle, settlement)| (handle.0, *settlement));
-        self.perform_settlement(Action::Settle(held.collect()), deliveries.len()).await
+        let acks = self.worker_leases().begin_acks(
+            deliveries
+                .iter()
+                .enumerate()
+                .filter(|(_, it)| it.1 == Settlement::Acknowledge)
+                .map(|(index, it)| (index, self.name(), it.0)),
+        );
+        let settled =
+            self.perform_settlement(Action::Settle(held.collect()), deliveries.len()).await?;
+        acks.confirm(|index| settled[index] == Settled::Done);
+        Ok(settled)
     }
 
     pub(super) async fn perform_settlement(

@@ -6,13 +6,14 @@
 
 use super::calls::{RETRY_PAUSE, is_transient, start};
 use super::event::WorkEvent;
+use super::isolation::Isolation;
 use super::job::{Job, SettleGuard};
-use super::leases::Leases;
 use super::options::WorkOptions;
 use super::settler::{Held, Request, Unsettled};
 use super::throttle::Throttle;
 use crate::api::millis;
 use crate::error::{CallError, Rejected};
+use crate::leases::Leases;
 use crate::message::{Delivery, ReceiveOptions};
 use crate::queue::{Queue, QueueError};
 use engine::queue::ReceiveMode;
@@ -70,6 +71,9 @@ pub(super) struct Intake<'a> {
     jobs: mpsc::UnboundedSender<Result<Job, QueueError>>,
     settler: mpsc::UnboundedSender<Request>,
     unanswered: UnansweredReceives,
+    isolation: Isolation,
+    /// The jobs of this round that may be last deliveries.
+    redelivered: Vec<Job>,
 }
 
 impl<'a> Intake<'a> {
@@ -83,7 +87,19 @@ impl<'a> Intake<'a> {
     ) -> Self {
         let slots = Arc::new(Semaphore::new(options.concurrency));
         let unanswered = UnansweredReceives::default();
-        Self { queue, options, leases, throttle, slots, jobs, settler, unanswered }
+        let (isolation, redelivered) = (Isolation::new(), Vec::new());
+        Self {
+            queue,
+            options,
+            leases,
+            throttle,
+            slots,
+            jobs,
+            settler,
+            unanswered,
+            isolation,
+            redelivered,
+        }
     }
 
     /// Runs until the worker stops. A round is never cut short, so that its messages can be given back.
@@ -93,7 +109,10 @@ impl<'a> Intake<'a> {
         while let Some(slots) = self.unless_stopped(self.free_slots(round_max)).await {
             let asked = slots.len();
             let held_nothing = asked + self.slots.available_permits() == self.options.concurrency;
-            match self.receive(slots).await {
+            let received = self.receive(slots).await;
+            let has_paused = self.hand_over_redelivered().await;
+            match received {
+                Ok(_) if has_paused => round_max = 1,
                 Ok(count) if count == asked => {
                     round_max = round_max.max(2 * count).min(ROUND_RECEIVES_MAX);
                 }
@@ -130,10 +149,25 @@ impl<'a> Intake<'a> {
 
     /// Waits for a free slot and for the throttle, and takes up to `max`.
     async fn free_slots(&self, max: usize) -> Vec<OwnedSemaphorePermit> {
-        let first = Arc::clone(&self.slots).acquire_owned().await.expect("never closed");
+        let mut reserved = self.free_slot_within_capacity().await;
+        let first = reserved.split(1).expect("at least one");
         let max = max.min(self.throttle.admit().await);
         let more = std::iter::from_fn(|| Arc::clone(&self.slots).try_acquire_owned().ok());
         std::iter::once(first).chain(more).take(max).collect()
+    }
+
+    /// Takes one slot, together with those that exceed the current capacity.
+    async fn free_slot_within_capacity(&self) -> OwnedSemaphorePermit {
+        let (concurrency, mut capacity) = (self.options.concurrency, self.options.capacity.clone());
+        loop {
+            let usable = capacity.as_mut().map_or(concurrency, |it| *it.borrow_and_update());
+            let count = u32::try_from(concurrency.saturating_sub(usable) + 1).expect("validated");
+            tokio::select! {
+                       biased;
+                       Some(()) = async { capacity.as_mut()?.changed().await.ok() } => {}
+                       slots = Arc::clone(&self.slots).acquire_many_owned(count) => return slots.expect("never closed"),
+            }
+        }
     }
 
     /// Makes one receive for each slot, and returns how many messages came.
@@ -164,17 +198,57 @@ impl<'a> Intake<'a> {
         failure.map_or(Ok(count), Err)
     }
 
-    fn hand_over(&self, delivery: Delivery, slot: OwnedSemaphorePermit, asked_at: Instant) {
+    fn hand_over(&mut self, delivery: Delivery, slot: OwnedSemaphorePermit, asked_at: Instant) {
         self.throttle.on_delivery();
         let lease = self.leases.insert(delivery.handle, self.options.lease, asked_at);
-        let held = Held { id: delivery.message.id, attempt: delivery.attempt, lease, _slot: slot };
+        let held = Held {
+            id: delivery.message.id,
+            attempt: delivery.attempt,
+            lease,
+            _slot: slot,
+            on_settled: None,
+        };
         let guard = SettleGuard::new(held, self.settler.clone(), Arc::clone(self.options));
         // After so slow an answer the job might be cancelled before its first extension.
         if asked_at.elapsed() > self.options.lease / 2 {
             return guard.abandon();
         }
+        let job = Job { delivery, guard };
+        match self.options.isolates_last_deliveries && job.delivery.attempt > 1 {
+            true => self.redelivered.push(job),
+            false => self.start_job(job),
+        }
+    }
+
+    /// Of several last deliveries it starts one, and gives the others back. Returns whether it has paused for that one.
+    async fn hand_over_redelivered(&mut self) -> bool {
+        if self.redelivered.is_empty() {
+            return false;
+        }
+        let last_attempt = self.isolation.last_attempt(self.queue).await.unwrap_or(u32::MAX);
+        let (last, earlier): (Vec<_>, Vec<_>) =
+            self.redelivered.drain(..).partition(|it| it.delivery.attempt >= last_attempt);
+        let mut last = last.into_iter();
+        let isolated = last.next();
+        // Dropping them gives them back. No job starts before the cluster has confirmed that.
+        for given_back in Vec::from_iter(last.map(|mut job| job.guard.settled())) {
+            self.unless_stopped(given_back).await;
+        }
+        earlier.into_iter().for_each(|job| self.start_job(job));
+        let Some(mut job) = isolated else { return false };
+        let settled = job.guard.settled();
+        self.start_job(job);
+        tokio::select! {
+                  biased;
+                  () = self.jobs.closed() => {}
+                  () = self.isolation.pause(settled) => {}
+        }
+        true
+    }
+
+    fn start_job(&self, job: Job) {
         // If the worker has stopped, the job is dropped, which returns its message.
-        let _awaited = self.jobs.send(Ok(Job { delivery, guard }));
+        let _awaited = self.jobs.send(Ok(job));
     }
 
     async fn wait_for_messages(&self, is_idle: bool) {

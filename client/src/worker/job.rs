@@ -1,10 +1,10 @@
 //! A delivery that settles itself. Next: `settler`, which makes the calls.
 
 use super::event::WorkEvent;
-use super::leases::Lease;
 use super::options::WorkOptions;
 use super::settler::{Held, Request, Verdict};
 use crate::error::client_closed_error;
+use crate::leases::Lease;
 use crate::message::Delivery;
 use crate::queue::QueueError;
 use engine::limits;
@@ -46,7 +46,6 @@ impl Job {
         delay: Duration,
         reason: R,
     ) -> impl Future<Output = Result<Settled, QueueError>> + use<R> {
-        let delay = delay.min(Duration::from_millis(limits::LEASE_MILLIS_MAX));
         self.guard.fail_and_wait(reason.to_string(), Some(delay))
     }
 
@@ -101,6 +100,13 @@ impl SettleGuard {
         &self.held().lease
     }
 
+    /// Completes when the cluster has answered the settlement, or the worker has given up on it.
+    pub(super) fn settled(&mut self) -> oneshot::Receiver<()> {
+        let (sender, settled) = oneshot::channel();
+        self.held.as_mut().expect("settling consumes the guard").on_settled = Some(sender);
+        settled
+    }
+
     pub(super) fn ack(mut self) {
         self.submit(Verdict::Ack, None);
     }
@@ -147,6 +153,7 @@ impl SettleGuard {
     fn report_failure(&self, reason: String, delay: Option<Duration>) -> Verdict {
         let Held { id, attempt, .. } = *self.held();
         self.options.report(&WorkEvent::Failed { id, attempt, reason: reason.clone() });
+        let delay = delay.map(|it| it.min(Duration::from_millis(limits::LEASE_MILLIS_MAX)));
         Verdict::Nack { reason, delay }
     }
 

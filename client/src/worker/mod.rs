@@ -1,16 +1,17 @@
 //! Workers: a handler for each message of a queue, or a stream of jobs. See docs/guide/workers.md.
 //!
-//! [`Jobs`] owns one background task with three loops: `intake` receives while a slot is free, `leases` extends what is
+//! [`Jobs`] owns one background task with three loops: `intake` receives while a slot is free, `extender` renews what is
 //! held, and `settler` reports the results and frees the slots. `run` puts handlers on top of that stream. All of it
-//! uses only the public calls of [`Queue`](crate::Queue), and no entropy.
+//! uses only the calls of [`Queue`](crate::Queue), and no entropy.
 
 mod backoff;
 mod calls;
 mod error;
 mod event;
+mod extender;
 mod intake;
+mod isolation;
 mod job;
-mod leases;
 mod options;
 mod run;
 mod settler;

@@ -7,6 +7,7 @@ use engine::limits;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// All leases of a worker are extended by one command.
 const CONCURRENCY_MAX: usize = limits::MESSAGES_PER_RECEIVE_MAX;
@@ -32,6 +33,9 @@ pub struct WorkOptions {
     pub(super) time_limit: Option<Duration>,
     pub(super) grace: Duration,
     pub(super) ends_when_empty: bool,
+    /// Not for a stream, whose reader may wait for several jobs before it settles one.
+    pub(super) isolates_last_deliveries: bool,
+    pub(super) capacity: Option<watch::Receiver<usize>>,
     observer: Option<Observer>,
 }
 
@@ -44,6 +48,8 @@ impl Default for WorkOptions {
             time_limit: None,
             grace: GRACE_DEFAULT,
             ends_when_empty: false,
+            isolates_last_deliveries: false,
+            capacity: None,
             observer: None,
         }
     }
@@ -90,6 +96,12 @@ impl WorkOptions {
     /// `tracing`: acknowledgements at the level debug, and all others as warnings.
     pub fn on_event(self, observer: impl Fn(&WorkEvent) + Send + Sync + 'static) -> Self {
         Self { observer: Some(Arc::new(observer)), ..self }
+    }
+
+    /// Receives only while the worker holds fewer messages than `capacity`, for jobs that run outside the runtime.
+    #[doc(hidden)]
+    pub fn capacity(self, capacity: watch::Receiver<usize>) -> Self {
+        Self { capacity: Some(capacity), ..self }
     }
 
     /// Checks the ranges, as a worker does when it starts.

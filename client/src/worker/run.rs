@@ -2,9 +2,9 @@
 
 use super::error::WorkError;
 use super::job::{Job, SettleGuard};
-use super::leases::Lease;
 use super::options::WorkOptions;
 use super::trace::job_span;
+use crate::leases::Lease;
 use crate::message::Delivery;
 use crate::queue::Queue;
 use std::any::Any;
@@ -81,13 +81,14 @@ impl Queue {
     /// As [`work_until`](Self::work_until).
     pub async fn run_jobs<F>(
         &self,
-        options: WorkOptions,
+        mut options: WorkOptions,
         stop: impl Future,
         mut handler: impl FnMut(Delivery) -> F,
     ) -> Result<(), WorkError>
     where
         F: Future<Output = JobEnd> + Send + 'static,
     {
+        options.isolates_last_deliveries = options.concurrency > 1;
         let (grace, time_limit) = (options.grace, options.time_limit);
         // Nothing is sent: dropping the receiver cancels the handlers.
         let (cancellation, cancel_on_drop) = mpsc::channel(1);
@@ -137,6 +138,8 @@ pub enum JobEnd {
     Interrupted(String),
     /// Another consumer may have the message by now.
     LeaseLost,
+    /// Like `Failed`, with this delay in place of the back-off; see [`Job::nack_after`].
+    RetryAfter(Duration, String),
 }
 
 async fn run_job(
@@ -163,6 +166,7 @@ async fn run_job(
     match end {
         JobEnd::Succeeded => guard.ack(),
         JobEnd::Failed(reason) => guard.fail(reason, None),
+        JobEnd::RetryAfter(delay, reason) => guard.fail(reason, Some(delay)),
         JobEnd::Rejected(reason) => guard.reject(reason),
         JobEnd::LeaseLost => guard.abandon(),
         JobEnd::Interrupted(reason) => guard.interrupt(reason),

@@ -6,9 +6,9 @@
 use super::backoff::RetryDelays;
 use super::calls::{RETRY_PAUSE, is_transient, start};
 use super::event::WorkEvent;
-use super::leases::{Lease, Leases};
 use super::options::WorkOptions;
 use super::throttle::Throttle;
+use crate::leases::{Lease, Leases};
 use crate::message::Handle;
 use crate::queue::{NackOptions, Queue, QueueError};
 use engine::ids::MessageId;
@@ -30,6 +30,8 @@ pub(super) struct Held {
     pub(super) attempt: u32,
     pub(super) lease: Arc<Lease>,
     pub(super) _slot: OwnedSemaphorePermit,
+    /// Tells by being dropped that the message is settled.
+    pub(super) on_settled: Option<oneshot::Sender<()>>,
 }
 
 /// What is to become of a message.
@@ -109,6 +111,9 @@ impl<'a> Settler<'a> {
                 sleep(RETRY_PAUSE).await;
             }
             batch.extend(std::iter::from_fn(|| requests.try_recv().ok()));
+            for request in batch.extract_if(.., |it| it.held.lease.is_acknowledged()) {
+                self.on_result(request, Ok(Settled::Gone), false);
+            }
             let results = self.settle(&mut batch).await;
             if let Some(error) = results.iter().find_map(|result| result.as_ref().err()) {
                 self.options.report(&WorkEvent::CallFailed(error.clone()));

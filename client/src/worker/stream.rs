@@ -1,9 +1,9 @@
 //! A queue as a stream of jobs, and the background task behind it. Next: `run`, which gives the jobs to a handler.
 
 use super::error::WorkError;
+use super::extender::keep_extending;
 use super::intake::Intake;
 use super::job::Job;
-use super::leases::Leases;
 use super::options::WorkOptions;
 use super::settler::Settler;
 use super::throttle::Throttle;
@@ -91,7 +91,8 @@ async fn serve(
     options: Arc<WorkOptions>,
     jobs: mpsc::UnboundedSender<Result<Job, QueueError>>,
 ) -> Result<(), WorkError> {
-    let (leases, (settler, requests)) = (Leases::default(), mpsc::unbounded_channel());
+    let leases = queue.worker_leases().register(queue.name());
+    let (settler, requests) = mpsc::unbounded_channel();
     let stream = jobs.downgrade();
     let is_stopping = || stream.upgrade().is_none_or(|jobs| jobs.is_closed());
     let throttle = Throttle::new(&options);
@@ -99,7 +100,7 @@ async fn serve(
     let settling = Settler::new(&queue, &options, &leases, &throttle).run(requests, is_stopping);
     let (receives, settlements) = tokio::select! {
         biased;
-        never = leases.keep_extending(&queue, &options) => match never {},
+        never = keep_extending(&leases, &queue, &options) => match never {},
         ended = async { tokio::join!(receiving, settling) } => ended,
     };
     let receives = receives.into_unsettled();

@@ -3,8 +3,8 @@
 //! Never stops it, or excuses a failure: a run of bad messages must still reach the dead-letter queue.
 
 use super::event::WorkEvent;
-use super::leases::lock;
 use super::options::WorkOptions;
+use crate::leases::lock;
 use engine::ids::MessageId;
 use std::collections::BTreeSet;
 use std::sync::Mutex;

@@ -1,8 +1,8 @@
 //! The worker and the stream of jobs, one behaviour at a time. Times here are simulated, so they can be asserted.
 
 use client::{
-    Backoff, Client, Delivery, FailureCause, NewMessage, Queue, QueueSettings, SendOptions,
-    Settled, WorkError, WorkEvent, WorkOptions,
+    Backoff, Client, Delivery, FailureCause, NewMessage, Queue, QueueSettings, ReceiveMode,
+    SendOptions, Settled, Settlement, WorkError, WorkEvent, WorkOptions,
 };
 use madsim_tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use madsim_tokio::time::{Instant, sleep};
@@ -335,5 +335,57 @@ fn a_handler_runs_in_a_span_with_the_senders_trace() {
             r#"job{{queue="q" id={id} attempt=1 trace_id="{trace}" parent_id="{parent}"}}"#
         );
         assert!(log.lines().any(|it| it.contains(&span) && it.ends_with("billing")), "{log}");
+    });
+}
+
+#[test]
+fn a_handler_that_has_acknowledged_its_message_runs_to_its_end() {
+    run(async |client| {
+        let queue = queue_with(&client, "q", &["transaction", "settle", "ack"]).await;
+        let (ends, ended) = unbounded_channel();
+        let handler = |job: Delivery| {
+            let (client, queue, ends) = (client.clone(), queue.clone(), ends.clone());
+            async move {
+                let (handle, ack) = (job.handle, Settlement::Acknowledge);
+                match &job.message.body[..] {
+                    b"transaction" => {
+                        drop(client.transaction().settle("q", handle, ack).commit().await.unwrap())
+                    }
+                    b"settle" => drop(queue.settle(&[(handle, ack)]).await.unwrap()),
+                    _ => drop(queue.ack(&[handle]).await.unwrap()),
+                }
+                sleep(3 * SECOND).await;
+                ends.send(())
+            }
+        };
+        queue.work(WorkOptions::default().lease(SECOND).until_empty(), handler).await.unwrap();
+        assert_eq!(ended.len(), 3);
+    });
+}
+
+#[test]
+fn a_last_delivery_is_the_only_one_that_a_worker_holds() {
+    run(async |client| {
+        let queue = queue_with(&client, "q", &["job"; 8]).await;
+        queue.update(|it| it.retention.max_deliveries = Some(2)).await.unwrap();
+        // The first message is given back, so that the others arrive in a round of several.
+        let held = queue.receive(8, ReceiveMode::Lease { millis: 1_000 }).await.unwrap();
+        queue.give_back(&[held[0].delivery.handle]).await.unwrap();
+        sleep(2 * SECOND).await;
+        let handler = |job: Delivery| {
+            let queue = queue.clone();
+            async move {
+                if job.attempt == 2 {
+                    sleep(SLACK).await;
+                    if waiting_and_leased(&queue).await.1 > 1 {
+                        return Err("not alone");
+                    }
+                }
+                Ok(())
+            }
+        };
+        queue.work(WorkOptions::default().concurrency(8).until_empty(), handler).await.unwrap();
+        assert_eq!(waiting_and_leased(&queue).await, (0, 0));
+        assert_eq!(queue.describe().await.unwrap().info.dropped_total, 0);
     });
 }
