@@ -252,7 +252,12 @@ step_manual() { with_tool mdbook mdbook=0.5.2 docs/build; }
 
 step_workflow() { with_tool actionlint actionlint=1.7.12 actionlint -verbose; }
 
-step_python() { CARGO_TARGET_DIR=$target PROFILE=dev client/python/tests/run; }
+# On the oldest Python, and in part on a recent one, which Django needs.
+step_python() {
+    CARGO_TARGET_DIR=$target PROFILE=dev client/python/tests/run
+    CARGO_TARGET_DIR=$target PROFILE=dev PYTHON=python3.14 with_tool python3.14 python=3.14 \
+        client/python/tests/run "$PWD/client/python" -k 'frameworks or lost_sends or environments'
+}
 
 # ---- The packaging tier: other builds
 

@@ -167,6 +167,8 @@ test("a search looks at a bounded number of messages, and goes on where it stopp
     assert.deepEqual((await call(`GET /queues/hay/search?text=${text}&after=${next}`)).messages.map((it) => it.id), [id]);
   }
   assert.deepEqual((await search(`text=${id.slice(0, 7)}&after=${next}`))[0], []);
+  await cluster.send("hay", String.raw`{"say": "\"hi\"", "customer": "M\u00fcller"}`);
+  assert.equal((await search(`text=${encodeURIComponent("müller")}&after=${next}`))[0].length, 1);
   await call("POST /queues/hay/purge");
   await cluster.send("hay", ...Array(6).fill("x".repeat(1e6)));
   assert.equal((await search("text=y"))[1], 4);

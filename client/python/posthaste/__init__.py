@@ -1,7 +1,7 @@
-"""The client of Posthaste, a replicated message broker. Start with `connect`."""
+"""The client of Posthaste, a replicated message broker. Start with `connect`, or with `App` for tasks."""
 
 from . import _native
-from ._asyncio import AsyncClient, AsyncQueue, AsyncSchedule, AsyncTopic, AsyncTransaction
+from ._asyncio import AsyncClient, AsyncQueue, AsyncSchedule, AsyncTopic, AsyncTransaction, connect_async
 from ._blocking import Client, Pending, Queue, Schedule, Topic, Transaction, connect
 from ._errors import (
     AlreadyExistsError,
@@ -25,7 +25,10 @@ from ._errors import (
     UnavailableError,
     UnsupportedError,
 )
+from ._failures import Reject, Retry
 from ._native import Message, NewMessage, Receipt
+from ._tasks.app import App, Task, TaskOptions
+from ._tasks.call import TaskCall, current_call
 from ._types import (
     Body,
     DropCause,
@@ -48,11 +51,11 @@ from ._types import (
     TopicSettings,
     WorkOptions,
 )
-from ._worker import Reject
 
 __version__ = _native.VERSION
 __all__ = [
     "AlreadyExistsError",
+    "App",
     "AsyncClient",
     "AsyncQueue",
     "AsyncSchedule",
@@ -91,12 +94,16 @@ __all__ = [
     "Receipt",
     "Reject",
     "ReplyLostError",
+    "Retry",
     "Schedule",
     "ScheduleInfo",
     "ScheduleOptions",
     "SendOptions",
     "Settled",
     "SubscribeOptions",
+    "Task",
+    "TaskCall",
+    "TaskOptions",
     "TooLargeError",
     "Topic",
     "TopicDescription",
@@ -108,4 +115,6 @@ __all__ = [
     "UnsupportedError",
     "WorkOptions",
     "connect",
+    "connect_async",
+    "current_call",
 ]

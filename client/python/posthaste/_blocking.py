@@ -1,18 +1,19 @@
 """`connect` and the blocking API, which `_asyncio` mirrors."""
 
-import atexit
-import functools
 import os
 import threading
-import weakref
 from collections.abc import Callable, Generator, Iterable, Sequence
 from typing import Any, Self, Unpack
 
 from . import _native
 from ._asyncio import AsyncClient
 from ._batches import TransactionBuilder, batch_of
-from ._errors import ClosedError, Error, FailedPreconditionError
+from ._connector import Connector
+from ._errors import Error, FailedPreconditionError
+from ._job_scope import track
 from ._native import Message, NewMessage, Receipt
+from ._options import check_options, new_message
+from ._sends import Send
 from ._types import (
     Body,
     DroppedFilter,
@@ -33,8 +34,8 @@ from ._types import (
     TopicSettings,
     WorkOptions,
 )
-from ._waiting import block_on, result_of
-from ._worker import ThreadRunner, check_handler
+from ._waiting import block_on, wait_briefly
+from ._worker.threads import ThreadRunner
 
 
 def connect(
@@ -48,22 +49,16 @@ def connect(
 
     `nodes` defaults to POSTHASTE_NODES, and `credentials` to POSTHASTE_PASS. An empty string overrides the variable.
     """
-    nodes = os.environ.get("POSTHASTE_NODES", "") if nodes is None else nodes
-    addresses = nodes.replace(",", " ").split() if isinstance(nodes, str) else list(nodes)
-    credentials = os.environ.get("POSTHASTE_PASS") if credentials is None else credentials
-    path = os.path.abspath(credentials) if credentials else None
-    return Client(functools.partial(_native.connect, addresses, path, timeout, connect_timeout))
+    return Client(Connector(nodes, credentials, timeout, connect_timeout))
 
 
 class Client:
     """A thread-safe blocking client, from `connect`. It connects at its first call in each process."""
 
-    def __init__(self, dial: Callable[[], _native.Call[_native.Connection]]) -> None:
-        self._dial = dial
-        self._is_closed = False
+    def __init__(self, connector: Connector) -> None:
+        self._connector = connector
+        self._connect = connector.connect
         self._async: AsyncClient | None = None
-        self._reset()
-        _clients.add(self)
 
     def queue(self, name: str, *, transient_ids: bool = False) -> "Queue":
         """With `transient_ids`, the cluster forgets a generated id as soon as its message leaves the queue."""
@@ -93,10 +88,7 @@ class Client:
 
     def close(self) -> None:
         """Ends workers and receives, waits for the other calls in flight, and disconnects."""
-        with self._lock:
-            self._is_closed = True
-        if self._connection:
-            block_on(self._connection.close())
+        self._connector.close()
 
     def __enter__(self) -> Self:
         self._connect()
@@ -106,8 +98,9 @@ class Client:
         self.close()
 
     def __await__(self) -> Generator[Any, None, AsyncClient]:
-        connection = yield from result_of(self._dial()).__await__()
-        return AsyncClient(connection)
+        connector = self._connector.duplicate()
+        yield from connector.connect_async().__await__()
+        return AsyncClient(connector)
 
     async def __aenter__(self) -> AsyncClient:
         client = await self
@@ -121,24 +114,9 @@ class Client:
         if client:
             await client.close()
 
-    def _reset(self) -> None:
-        self._lock = threading.RLock()
-        self._connection: _native.Connection | None = None
-
-    def _connect(self) -> _native.Connection:
-        if self._connection:
-            return self._connection
-        # Outside the lock, or each thread would wait for the timeouts of all others during an outage.
-        connection = None if self._is_closed else block_on(self._dial())
-        with self._lock:
-            if self._is_closed or not connection:
-                raise ClosedError("the client is closed; call posthaste.connect() for a new one")
-            self._connection = self._connection or connection
-            return self._connection
-
 
 class Pending:
-    """A send in flight. Only its result tells whether the message was stored."""
+    """A send in flight. If it fails while nobody waits for its result, that is logged."""
 
     def __init__(self, call: _native.Call[Receipt]) -> None:
         self._call = call
@@ -148,7 +126,7 @@ class Pending:
         """Waits for the receipt, or raises the error of the send. One thread may wait at a time."""
         while self._outcome is None:
             try:
-                if self._call.wait():
+                if wait_briefly(self._call):
                     self._outcome = self._call.result()
             except Error as error:
                 self._outcome = error
@@ -166,7 +144,7 @@ class Queue:
 
     def send(self, body: Body, **options: Unpack[SendOptions]) -> Receipt:
         """Sends a message, and returns once a quorum has it on disk. Creates the queue if necessary."""
-        return block_on(self._queue().send(NewMessage(body, **options)))
+        return block_on(self._queue().send(new_message("send", body, options)))
 
     def send_many(self, messages: Iterable[Body | NewMessage]) -> list[Receipt]:
         """Sends up to 4,096 messages atomically."""
@@ -176,7 +154,9 @@ class Queue:
         """Starts a send after this client's earlier ones. Waits only while too many are in flight."""
         if room := self._client._connect().backpressure():
             block_on(room)
-        return Pending(self._queue().send(NewMessage(body, **options)))
+        call = self._queue().send(new_message("enqueue", body, options))
+        track(Send(self.name, call))
+        return Pending(call)
 
     def receive(self, count: int = 1, *, wait: Duration = 0, lease: Duration = 30) -> list[Message]:
         """Leases up to `count` messages. Waits up to `wait` for the first, and returns none if none arrives."""
@@ -203,11 +183,12 @@ class Queue:
         handler: Callable[[Message], object],
         *,
         stop: threading.Event | None = None,
+        time_limit: Duration | None = None,
         **options: Unpack[WorkOptions],
     ) -> None:
         """Runs `handler` in a thread for each message. A return acknowledges it, and an exception requeues it."""
-        check_handler(handler, is_async=False)
-        ThreadRunner(_native.Worker(self._queue(), **options), handler, options.get("concurrency", 1)).run(stop)
+        check_options("work", options, WorkOptions)
+        ThreadRunner(handler, time_limit, options).run(self._queue, stop)
 
     def browse(self, count: int = 100, *, after: Message | None = None) -> list[Message]:
         """Reads messages in order without receiving them. For the next page, give the last one as `after`."""
@@ -236,23 +217,30 @@ class Queue:
         self, count: int = 100, *, after: Message | None = None, **which: Unpack[DroppedFilter]
     ) -> list[Message]:
         """Reads up to 256 dropped messages, oldest first. For the next page, give the last one as `after`."""
+        check_options("dropped", which, DroppedFilter)
         return block_on(_native.Dropped(self._queue(), **which).page(count, after))
 
     def restore_dropped(self, *, wait: Duration | None = None, **which: Unpack[DroppedFilter]) -> int:
         """Moves dropped messages back, and returns their number. Waits for room, by default without a limit."""
+        check_options("restore_dropped", which, DroppedFilter)
         return block_on(_native.Dropped(self._queue(), **which).restore(wait))
 
     def discard_dropped(self, **which: Unpack[DroppedFilter]) -> int:
         """Destroys dropped messages, and returns their number."""
+        check_options("discard_dropped", which, DroppedFilter)
         return block_on(_native.Dropped(self._queue(), **which).discard())
 
     def create(self, *, exist_ok: bool = False, **settings: Unpack[QueueSettings]) -> bool:
         """Creates the queue. With `exist_ok`, an existing queue keeps its settings, and the result is false."""
         return block_on(self._queue().create(exist_ok, settings))
 
+    def declare(self, **settings: Unpack[QueueSettings]) -> QueueSettings:
+        """Creates the queue or changes the given settings, and returns all of them. Safe to call at every start."""
+        return block_on(self._queue().update(settings, creates=True))
+
     def update(self, **settings: Unpack[QueueSettings]) -> QueueSettings:
         """Changes the given settings, and returns all of them. `None` removes one."""
-        return block_on(self._queue().update(settings))
+        return block_on(self._queue().update(settings, creates=False))
 
     def describe(self) -> QueueDescription:
         """The queue's counters and settings."""
@@ -278,6 +266,7 @@ class Schedule:
 
     def set(self, cron: str, body: Body = b"", **options: Unpack[ScheduleOptions]) -> None:
         """Creates the schedule and its queue, or replaces the schedule's settings."""
+        check_options("set", options, ScheduleOptions)
         block_on(self._schedule().set(cron, body, **options))
 
     def describe(self) -> ScheduleInfo:
@@ -309,7 +298,7 @@ class Topic:
 
     def publish(self, body: Body, **options: Unpack[SendOptions]) -> Receipt:
         """Copies a message to every queue whose subscription matches. The topic must exist."""
-        return self.publish_many([NewMessage(body, **options)])[0]
+        return self.publish_many([new_message("publish", body, options)])[0]
 
     def publish_many(self, messages: Iterable[Body | NewMessage]) -> list[Receipt]:
         """Publishes up to 4,096 messages atomically."""
@@ -317,6 +306,7 @@ class Topic:
 
     def subscribe(self, target: str, **options: Unpack[SubscribeOptions]) -> int:
         """Subscribes a queue, creating it and the topic if necessary. Returns the subscription's id."""
+        check_options("subscribe", options, SubscribeOptions)
         return block_on(self._topic().subscribe(target, **options))
 
     def unsubscribe(self, subscription: int) -> None:
@@ -335,9 +325,13 @@ class Topic:
         """Creates the topic. With `exist_ok`, an existing topic keeps its settings, and the result is false."""
         return block_on(self._topic().create(exist_ok, settings))
 
+    def declare(self, **settings: Unpack[TopicSettings]) -> TopicSettings:
+        """Creates the topic or changes the given settings, and returns all of them. Safe to call at every start."""
+        return block_on(self._topic().update(settings, creates=True))
+
     def update(self, **settings: Unpack[TopicSettings]) -> TopicSettings:
         """Changes the given settings, and returns all of them. `None` removes one."""
-        return block_on(self._topic().update(settings))
+        return block_on(self._topic().update(settings, creates=False))
 
     def describe(self) -> TopicDescription:
         """The topic's counters and settings."""
@@ -361,15 +355,3 @@ class Transaction(TransactionBuilder):
     def commit(self) -> list[Receipt]:
         """Applies all steps or none, and returns a receipt for each message."""
         return block_on(self._submit(self._client._connect()))
-
-
-_clients: weakref.WeakSet[Client] = weakref.WeakSet()
-
-
-def _for_all_clients(action: Callable[[Client], None]) -> None:
-    for client in list(_clients):
-        action(client)
-
-
-atexit.register(_for_all_clients, Client.close)
-os.register_at_fork(after_in_child=lambda: _for_all_clients(Client._reset))

@@ -68,6 +68,8 @@ class SubscribeOptions(TypedDict, total=False):
     """The subscription stays when its target is deleted."""
     start: str
     """Replays retained messages from "start", a duration before now, or an RFC 3339 time."""
+    replace: bool
+    """This becomes the topic's only subscription for the target. An existing one is changed, and keeps its progress."""
 
 
 class TopicSettings(TypedDict, total=False):

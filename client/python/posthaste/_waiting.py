@@ -1,7 +1,10 @@
 """Waits for native calls, on a thread or in an event loop."""
 
 import asyncio
+import contextlib
+import importlib
 import itertools
+import sys
 import weakref
 from typing import Any, TypeVar
 
@@ -10,10 +13,28 @@ from ._native import Call, Notifier
 
 T = TypeVar("T")
 
+_GEVENT_WAIT_SECONDS = 0.05
+
+
+class _WaitEnded(Exception):
+    pass
+
+
+def wait_briefly(call: Call[object]) -> bool:
+    """Returns whether the result is ready. Under gevent, other greenlets run meanwhile."""
+    monkey = sys.modules.get("gevent.monkey")
+    if not monkey or not monkey.is_module_patched("socket"):
+        return call.wait()
+    notifier = Notifier()
+    if not call.poll(notifier, 0):
+        with contextlib.suppress(_WaitEnded):
+            importlib.import_module("gevent.socket").wait_read(notifier.fileno(), _GEVENT_WAIT_SECONDS, _WaitEnded())
+    return call.done()
+
 
 def block_on(call: Call[T]) -> T:
     try:
-        while not call.wait():
+        while not wait_briefly(call):
             pass
         return call.result()
     except BaseException:

@@ -1,5 +1,6 @@
-"""Real Posthaste nodes for tests."""
+"""Real Posthaste nodes for tests, and a way to run the tasks that a test has sent."""
 
+import asyncio
 import contextlib
 import os
 import random
@@ -7,15 +8,20 @@ import socket
 import subprocess
 import tempfile
 import time
+from collections.abc import Iterator, Mapping
 from importlib import metadata
 from pathlib import Path
 from typing import Self
 
 from ._blocking import Client, connect
-from ._errors import UnavailableError, UnsupportedError
+from ._connector import Connector
+from ._errors import FailedPreconditionError, UnavailableError, UnsupportedError
+from ._failures import reason_of
+from ._tasks.app import App
+from ._tasks.execution import Request, add_follow_ups, execute
 from ._types import Duration
 
-__all__ = ["Cluster"]
+__all__ = ["Cluster", "run_tasks"]
 
 _START_SECONDS_MAX = 60
 # Below the ephemeral ports, so that no outgoing connection takes the port of a stopped node.
@@ -49,6 +55,19 @@ class Cluster:
     def connect(self, *, timeout: Duration = 30) -> Client:
         """Like `posthaste.connect`, for this cluster."""
         return connect(self.addresses, credentials=self.credentials or "", timeout=timeout, connect_timeout=timeout)
+
+    @contextlib.contextmanager
+    def as_default(self) -> Iterator[None]:
+        """Points apps, clients without an explicit address, and the variables for child processes at this cluster."""
+        variables = {"POSTHASTE_NODES": ",".join(self.addresses), "POSTHASTE_PASS": self.credentials}
+        earlier_cluster, earlier_variables = Connector.test_cluster, {it: os.environ.get(it) for it in variables}
+        Connector.test_cluster = self.connect()._connector
+        _set_variables(variables)
+        try:
+            yield
+        finally:
+            Connector.test_cluster = earlier_cluster
+            _set_variables(earlier_variables)
 
     def kill(self, node: int) -> None:
         """Kills a node with SIGKILL, and keeps its data."""
@@ -112,6 +131,36 @@ class Cluster:
         except (UnavailableError, UnsupportedError):
             return False
         return True
+
+
+def run_tasks(app: App, *, limit: int = 1_000) -> int:
+    """Runs the calls that are due and their follow-ups, and returns their number. Raises the first error of a task.
+
+    In an async test, use `await asyncio.to_thread(run_tasks, app)`.
+    """
+    if not Connector.test_cluster:
+        raise FailedPreconditionError("run_tasks needs the fixture `posthaste_cluster`, or Cluster.as_default()")
+    client, count = Client(app._connector), 0
+    with contextlib.closing(asyncio.Runner(loop_factory=asyncio.new_event_loop)) as runner:
+        while message := next((it for name in app._queues for it in client.queue(name).receive(lease="12h")), None):
+            try:
+                if (count := count + 1) > limit:
+                    raise FailedPreconditionError(
+                        f"tasks are still due after {limit} calls; end the cycle, or raise limit="
+                    )
+                follow_ups = execute(app, Request.of(message), runner)
+                add_follow_ups(client.transaction().ack(message), follow_ups).commit()
+            except BaseException as error:
+                client.queue(message.queue).reject(message, reason=reason_of(error))
+                raise
+    return count
+
+
+def _set_variables(variables: Mapping[str, object]) -> None:
+    for name, value in variables.items():
+        os.environ.pop(name, None)
+        if value is not None:
+            os.environ[name] = str(value)
 
 
 def _server() -> str:

@@ -52,6 +52,29 @@ enum State {
     Taken,
 }
 
+impl State {
+    fn ready(result: Option<CallResult>) -> Self {
+        let unanswered =
+            "the client was closed before the call was answered; it may have taken effect";
+        Self::Ready(
+            result.unwrap_or_else(|| Err(Error::new(ErrorKind::OutcomeUnknown, unanswered))),
+        )
+    }
+}
+
+/// A result, with warnings for the logger `posthaste`.
+pub(crate) struct WithWarnings<T>(pub(crate) T, pub(crate) Vec<String>);
+
+impl<T: Output> Output for WithWarnings<T> {
+    fn into_python(self: Box<Self>, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        for warning in self.1 {
+            let logger = py.import("logging")?.call_method1("getLogger", ("posthaste",))?;
+            logger.call_method1("warning", ("%s", warning))?;
+        }
+        Box::new(self.0).into_python(py)
+    }
+}
+
 /// An operation that has been started. It has one waiter at a time.
 #[pyclass(frozen, generic, module = "posthaste._native")]
 pub(crate) struct Call(ProcessLocal<Mutex<State>>);
@@ -68,11 +91,7 @@ impl Call {
             let Poll::Ready(result) = Pin::new(result).poll(&mut Context::from_waker(waker)) else {
                 return Ok(false);
             };
-            let unanswered =
-                "the client was closed before the call was answered; it may have taken effect";
-            *state = State::Ready(
-                result.unwrap_or_else(|_| Err(Error::new(ErrorKind::OutcomeUnknown, unanswered))),
-            );
+            *state = State::ready(result.ok());
         }
         Ok(true)
     }
@@ -97,6 +116,27 @@ impl Call {
     /// Returns whether the result is ready. If not, `notifier` reports `token` when it is.
     fn poll(&self, notifier: &Notifier, token: u64) -> Result<bool, Error> {
         self.is_ready(&Arc::new(Notify { queue: Arc::clone(notifier.0.get()?), token }).into())
+    }
+
+    /// Whether the call has completed. Does not disturb its waiter.
+    fn done(&self) -> Result<bool, Error> {
+        let mut state = lock(self.0.get()?);
+        if let State::Pending(result) = &mut *state {
+            match result.try_recv() {
+                Err(oneshot::error::TryRecvError::Empty) => return Ok(false),
+                result => *state = State::ready(result.ok()),
+            }
+        }
+        Ok(true)
+    }
+
+    /// The error of a call that is [`done`](Self::done), unless its result has been taken.
+    fn error(&self) -> Result<Option<PyErr>, Error> {
+        let error = match &*lock(self.0.get()?) {
+            State::Ready(result) => result.as_ref().err().cloned(),
+            State::Pending(_) | State::Taken => None,
+        };
+        Ok(error.map(PyErr::from))
     }
 
     /// Takes the result of a call that has completed.

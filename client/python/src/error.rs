@@ -3,6 +3,7 @@
 use posthaste::{CallError, ConnectError, ErrorKind, OperateError, QueueError, WorkError};
 use pyo3::prelude::*;
 
+#[derive(Clone)]
 pub(crate) struct Error {
     kind: ErrorKind,
     message: String,

@@ -15,6 +15,7 @@ mod queue;
 mod schedule;
 mod settings;
 mod topic;
+mod watchdog;
 mod worker;
 
 #[pyo3::pymodule]
@@ -29,6 +30,7 @@ mod _native {
         queue::Queue,
         schedule::Schedule,
         topic::Topic,
+        watchdog::exit_with_parent,
         worker::{Job, Worker},
     };
 

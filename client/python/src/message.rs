@@ -3,6 +3,7 @@
 use crate::call::Output;
 use crate::convert::{Json, Span, in_range, unix_millis};
 use crate::error::Error;
+use engine::limits::DELAY_MILLIS_MAX;
 use gateway::dropped_forms::with_drop;
 use posthaste::{
     Accepted, Delivery, DroppedMessage, GROUP_HEADER, Handle, MessageId, Position, Published,
@@ -54,6 +55,12 @@ impl NewMessage {
         }
         if at.is_some() && delay.is_some() {
             return Err(Error::invalid("give at= or delay=, not both").into());
+        }
+        if delay.is_some_and(|it| it.millis() > DELAY_MILLIS_MAX) {
+            return Err(Error::invalid(
+                "the delay is too long: the maximum is 14d; for a later date, use at=",
+            )
+            .into());
         }
         let message = posthaste::NewMessage {
             id: id.map(parse_id).transpose()?,

@@ -1,12 +1,13 @@
 //! The calls on a queue.
 
-use crate::call::{Call, Output};
+use crate::call::{Call, Output, WithWarnings};
 use crate::connection::Connection;
 use crate::convert::{Json, Span, counters, in_range};
 use crate::error::Error;
 use crate::message::{Message, NewMessage, Receipt, Source};
 use crate::settings::{Changes, Settings};
 use gateway::schedule_forms::schedule_json;
+use gateway::warnings;
 use posthaste::{Accepted, ErrorKind, ReceiveMode, Received, Settled, Settlement, Withdrawal};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
@@ -141,17 +142,32 @@ impl Queue {
     }
 
     fn create(&self, exist_ok: bool, settings: &Bound<'_, PyDict>) -> PyResult<Call> {
-        let settings = Changes::parse(settings)?.apply_to_defaults();
-        Ok(self.call(async move |queue| match queue.create(settings).await {
-            Err(error) if exist_ok && error.kind() == ErrorKind::AlreadyExists => Ok(false),
-            created => Ok(created.map(|()| true)?),
+        let changes = Changes::parse(settings)?;
+        Ok(self.call(async move |queue| {
+            let settings = changes.apply_to_defaults();
+            let warnings = warnings::of_queue(queue.name(), &settings);
+            match queue.create(settings).await {
+                Err(error) if exist_ok && error.kind() == ErrorKind::AlreadyExists => {}
+                created => return Ok(WithWarnings(created.map(|()| true)?, warnings)),
+            }
+            let existing = if changes.is_empty() { None } else { queue.describe().await.ok() };
+            let ignored = existing.map(|it| changes.ignored(queue.name(), it.settings));
+            Ok(WithWarnings(false, ignored.unwrap_or_default()))
         })?)
     }
 
-    fn update(&self, settings: &Bound<'_, PyDict>) -> PyResult<Call> {
+    fn update(&self, settings: &Bound<'_, PyDict>, creates: bool) -> PyResult<Call> {
         let changes = Changes::parse(settings)?;
         Ok(self.call(async move |queue| {
-            Ok(Json(queue.update(|it| changes.apply(it)).await?.into_keywords()))
+            if creates
+                && let Err(error) = queue.create(changes.apply_to_defaults()).await
+                && error.kind() != ErrorKind::AlreadyExists
+            {
+                return Err(error.into());
+            }
+            let settings = queue.update(|it| changes.apply(it)).await?;
+            let warnings = warnings::of_queue(queue.name(), &settings);
+            Ok(WithWarnings(Json(settings.into_keywords()), warnings))
         })?)
     }
 

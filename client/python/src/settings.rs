@@ -10,10 +10,16 @@ use pyo3::types::{PyDict, PyString, PyTuple};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
+/// The cluster requires a delivery limit beside a dead-letter queue. No message reaches this one.
+const UNREACHABLE_DELIVERY_LIMIT: u32 = 1_000_000_000;
+
 type Tags = BTreeMap<String, String>;
 
-pub(crate) trait Settings: SettingTable {
+pub(crate) trait Settings: SettingTable + Clone {
     fn tags(&mut self) -> &mut Tags;
+
+    /// Adds the settings that the given ones require.
+    fn complete(&mut self) {}
 
     /// The keyword arguments that would set these settings.
     fn into_keywords(mut self) -> Value {
@@ -31,6 +37,12 @@ pub(crate) trait Settings: SettingTable {
 }
 
 impl Settings for QueueSettings {
+    fn complete(&mut self) {
+        if self.retention.dead_letter.is_some() {
+            self.retention.max_deliveries.get_or_insert(UNREACHABLE_DELIVERY_LIMIT);
+        }
+    }
+
     fn tags(&mut self) -> &mut Tags {
         &mut self.tags
     }
@@ -87,6 +99,26 @@ impl<S: Settings> Changes<S> {
         if let Some(tags) = &self.tags {
             settings.tags().clone_from(tags);
         }
+        settings.complete();
+    }
+
+    /// A warning for each of these changes that `create` has ignored, because `name` exists with other settings.
+    pub(crate) fn ignored(&self, name: &str, existing: S) -> Vec<String> {
+        let mut wanted = existing.clone();
+        self.apply(&mut wanted);
+        let (existing, wanted) = (existing.into_keywords(), wanted.into_keywords());
+        let keys = self.values.iter().map(|it| it.0.name).chain(["tags"]);
+        let warning = |key: &str| {
+            format!(
+                "`{name}` exists with {key}={}, so create() ignores {key}={}; call declare() instead",
+                existing[key], wanted[key]
+            )
+        };
+        keys.filter(|key| existing[key] != wanted[key]).map(warning).collect()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.values.is_empty() && self.tags.is_none()
     }
 
     pub(crate) fn apply_to_defaults(&self) -> S {

@@ -1,6 +1,6 @@
 //! The calls on a topic.
 
-use crate::call::{Call, Output};
+use crate::call::{Call, Output, WithWarnings};
 use crate::connection::Connection;
 use crate::convert::Json;
 use crate::error::Error;
@@ -9,7 +9,8 @@ use crate::settings::{Changes, Settings};
 use gateway::topic_forms::{
     counters_json, create_fallback, parse_condition, parse_seek, subscription_json,
 };
-use posthaste::{ErrorKind, Filter, FilterScope, SubscriptionSettings, Target};
+use gateway::warnings;
+use posthaste::{ErrorKind, Filter, FilterScope, SubscriptionSettings, SubscriptionsOf, Target};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
@@ -38,7 +39,7 @@ impl Topic {
 
     #[pyo3(signature = (
         target, *, to_topic = false, r#match = None, r#where = Vec::new(), any = false, filter = None,
-        filter_body = false, fallback = None, wrapped = false, outlives = false, start = "now",
+        filter_body = false, fallback = None, wrapped = false, outlives = false, start = "now", replace = false,
     ))]
     #[expect(clippy::too_many_arguments, reason = "keyword arguments")]
     fn subscribe(
@@ -54,6 +55,7 @@ impl Topic {
         wrapped: bool,
         outlives: bool,
         start: &str,
+        replace: bool,
     ) -> Result<Call, Error> {
         let target = if to_topic { Target::Topic(target) } else { Target::Queue(target) };
         let scope = if filter_body { FilterScope::Body } else { FilterScope::Attributes };
@@ -69,7 +71,24 @@ impl Topic {
         let (name, start) = (self.name.clone(), parse_seek(start).map_err(Error::invalid)?);
         self.connection.get().call(async move |client| {
             create_fallback(&client, &settings).await?;
-            Ok(client.topic(name).subscribe_from(settings, start).await?.id)
+            let (topic, mut warnings) = (client.topic(&name), warnings::of_subscription(&settings));
+let existing = client.subscriptions(SubscriptionsOf::Target(settings.target.clone())).await;
+// The permission to list them is needed only to replace them.
+let mut existing = if replace { existing? } else { existing.unwrap_or_default() };
+existing.retain(|it| it.topic == name);
+if replace && let Some(kept) = existing.iter().min_by_key(|it| it.settings != settings) {
+   if kept.settings != settings { topic.change(kept.id, settings).await?; }
+   for other in existing.iter().filter(|it| it.id != kept.id) {
+      // Another instance of the application may have been faster.
+      if let Err(error) = topic.unsubscribe(other.id).await && error.kind() != ErrorKind::NotFound { return Err(error.into()); }
+   }
+   return Ok(WithWarnings(kept.id, warnings));
+}
+let subscribed = topic.subscribe_from(settings, start).await?;
+if subscribed.is_new && let Some(other) = existing.first() {
+   warnings.push(format!("subscription {} of `{name}` still delivers to the same target; to change it instead, pass replace=True", other.id));
+}
+Ok(WithWarnings(subscribed.id, warnings))
         })
     }
 
@@ -89,17 +108,30 @@ impl Topic {
     }
 
     fn create(&self, exist_ok: bool, settings: &Bound<'_, PyDict>) -> PyResult<Call> {
-        let settings = Changes::parse(settings)?.apply_to_defaults();
-        Ok(self.call(async move |topic| match topic.create(settings).await {
-            Err(error) if exist_ok && error.kind() == ErrorKind::AlreadyExists => Ok(false),
-            created => Ok(created.map(|()| true)?),
+        let changes = Changes::parse(settings)?;
+        Ok(self.call(async move |topic| {
+            let settings = changes.apply_to_defaults();
+            match topic.create(settings).await {
+                Err(error) if exist_ok && error.kind() == ErrorKind::AlreadyExists => {}
+                created => return Ok(WithWarnings(created.map(|()| true)?, Vec::new())),
+            }
+            let existing = if changes.is_empty() { None } else { topic.describe().await.ok() };
+            let ignored = existing.map(|it| changes.ignored(topic.name(), it.settings));
+            Ok(WithWarnings(false, ignored.unwrap_or_default()))
         })?)
     }
 
-    fn update(&self, settings: &Bound<'_, PyDict>) -> PyResult<Call> {
+    fn update(&self, settings: &Bound<'_, PyDict>, creates: bool) -> PyResult<Call> {
         let changes = Changes::parse(settings)?;
         Ok(self.call(async move |topic| {
-            Ok(Json(topic.update(|it| changes.apply(it)).await?.into_keywords()))
+            if creates
+                && let Err(error) = topic.create(changes.apply_to_defaults()).await
+                && error.kind() != ErrorKind::AlreadyExists
+            {
+                return Err(error.into());
+            }
+            let settings = topic.update(|it| changes.apply(it)).await?;
+            Ok(Json(settings.into_keywords()))
         })?)
     }
 

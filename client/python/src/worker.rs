@@ -9,7 +9,7 @@ use crate::queue::Queue;
 use posthaste::{Delivery, JobEnd, Withdrawal, WorkEvent, WorkOptions};
 use pyo3::prelude::*;
 use std::collections::BTreeMap;
-use std::mem::take;
+use std::mem::{replace, take};
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -38,6 +38,15 @@ impl Job {
 
     fn fail(&self, reason: String) -> Result<(), Error> {
         self.finish(JobEnd::Failed(reason))
+    }
+
+    fn retry(&self, delay: Span, reason: String) -> Result<(), Error> {
+        self.finish(JobEnd::RetryAfter(delay.0, reason))
+    }
+
+    /// Sets `Message.cancelled`.
+    fn cancel(&self) {
+        self.state.is_cancelled.store(true, Ordering::Relaxed);
     }
 
     fn reject(&self, reason: String) -> Result<(), Error> {
@@ -82,6 +91,7 @@ struct Shared {
     stop: Notify,
     /// Cancels all jobs, without a grace period.
     is_aborted: watch::Sender<bool>,
+    capacity: watch::Sender<usize>,
 }
 
 impl Shared {
@@ -184,10 +194,10 @@ pub(crate) struct Worker {
 #[pymethods]
 impl Worker {
     #[new]
-    #[pyo3(signature = (queue, *, concurrency = 1, lease = None, backoff = None, grace = None, until_empty = false))]
+    #[pyo3(signature = (queue, capacity = None, *, concurrency = 1, lease = None, backoff = None, grace = None, until_empty = false))]
     fn new(
-        py: Python<'_>,
-        queue: &Queue,
+        queue: PyRef<'_, Queue>,
+        capacity: Option<usize>,
         concurrency: usize,
         lease: Option<Span>,
         backoff: Option<(Span, Span)>,
@@ -196,8 +206,11 @@ impl Worker {
     ) -> PyResult<Self> {
         let shared = Arc::<Shared>::default();
         let observer = Arc::clone(&shared);
-        let mut options =
-            WorkOptions::default().concurrency(concurrency).on_event(move |it| observer.log(it));
+        shared.capacity.send_replace(capacity.unwrap_or(concurrency));
+        let mut options = WorkOptions::default()
+            .concurrency(concurrency)
+            .capacity(shared.capacity.subscribe())
+            .on_event(move |it| observer.log(it));
         if let Some(lease) = lease {
             options = options.lease(lease.0);
         }
@@ -210,6 +223,7 @@ impl Worker {
         if until_empty {
             options = options.until_empty();
         }
+        options.validate().map_err(Error::from)?;
         let (name, running) = (Arc::clone(&queue.name), EndOnDrop(Arc::clone(&shared)));
         let call = queue.connection.get().spawn(move |session, mut reply| {
             // The worker's last long poll would outlive it and delay `close`. With `until_empty` the polls are short,
@@ -243,7 +257,7 @@ impl Worker {
                 reply.send(result);
             }
         })?;
-        Ok(Self { shared: ProcessLocal::new(shared), call: Py::new(py, call)? })
+        Ok(Self { shared: ProcessLocal::new(shared), call: Py::new(queue.py(), call)? })
     }
 
     /// Completes when there are events to take.
@@ -259,6 +273,12 @@ impl Worker {
     fn take_events(&self) -> Result<Events, Error> {
         let mut mailbox = lock(&self.shared.get()?.mailbox);
         Ok(Events { ended: mailbox.has_ended, ..take(&mut mailbox.events).unwrap_or_default() })
+    }
+
+    /// Receives only while fewer messages are held.
+    fn set_capacity(&self, capacity: usize) -> Result<(), Error> {
+        self.shared.get()?.capacity.send_if_modified(|it| replace(it, capacity) != capacity);
+        Ok(())
     }
 
     /// Begins a graceful shutdown.

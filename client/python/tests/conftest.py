@@ -3,6 +3,7 @@ import sys
 import textwrap
 
 import pytest
+from support import Module
 
 
 @pytest.fixture
@@ -34,3 +35,19 @@ def python():
     for process in processes:
         with process:
             process.kill()
+
+
+@pytest.fixture
+def module(tmp_path):
+    """Starts a module in the test's folder."""
+    processes = []
+
+    def start(*arguments):
+        processes.append(Module(arguments, tmp_path / f"{len(processes)}.log"))
+        return processes[-1]
+
+    yield start
+    for process in processes:
+        with process:
+            process.kill()
+        print(process.args, process.output()[-4_000:], sep="\n")

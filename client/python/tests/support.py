@@ -1,5 +1,8 @@
 import asyncio
 import functools
+import re
+import subprocess
+import sys
 import time
 from pathlib import Path
 
@@ -19,3 +22,24 @@ def counts(queue):
 
 def in_event_loop(test):
     return functools.wraps(test)(lambda *args, **kwargs: asyncio.run(test(*args, **kwargs)))
+
+
+def dead_letters(queue):
+    """The reasons of the messages in a dead-letter queue."""
+    return [queue.failure(it)["reason"] for it in queue.browse()]
+
+
+class Module(subprocess.Popen):
+    """`python -m`, with its output in a file."""
+
+    def __init__(self, arguments, log):
+        self.output = log.read_text
+        with log.open("ab") as file:
+            super().__init__([sys.executable, "-m", *arguments], cwd=log.parent, stdout=file, stderr=file)
+
+    def expect(self, pattern):
+        """Waits for output that matches, and returns its groups."""
+        until(lambda: self.poll() is not None or re.search(pattern, self.output()))
+        found = re.search(pattern, self.output())
+        assert found, f"exited without {pattern!r}"
+        return found.groups()

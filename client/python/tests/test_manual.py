@@ -62,8 +62,7 @@ def test_both_apis_have_the_same_methods_and_defaults(name):
     def methods(api):
         public = ((name, inspect.signature(it)) for name, it in inspect.getmembers(api) if name[0] != "_")
         return {
-            name: [(it.name, it.kind, it.default) for it in signature.parameters.values() if it.name != "time_limit"]
-            for name, signature in public
+            name: [(it.name, it.kind, it.default) for it in signature.parameters.values()] for name, signature in public
         }
 
     assert methods(getattr(posthaste, name)) == methods(getattr(posthaste, "Async" + name))

@@ -132,7 +132,7 @@ def test_an_exit_completes_sends_and_does_not_wait_for_daemon_threads(posthaste_
     assert process.wait() == 0 and counts(queue) == (300, 0, 0)
 
 
-def test_after_fork_a_blocking_client_works_and_inherited_calls_fail_clearly(queue, python):
+def test_after_fork_clients_work_and_inherited_calls_fail_clearly(queue, python):
     process = python("""
         queue = posthaste.connect().queue("jobs")
         inherited = asyncio.run(posthaste.connect().__aenter__())
@@ -140,15 +140,15 @@ def test_after_fork_a_blocking_client_works_and_inherited_calls_fail_clearly(que
             pending = [queue.enqueue("parent") for _ in range(200)]
             if os.fork() == 0:
                 queue.send("child")
-                for call in (pending[-1].result, lambda: asyncio.run(inherited.queues())):
-                    try:
-                        call()
-                    except posthaste.ClosedError as error:
-                        print(error)
+                assert asyncio.run(inherited.queues())
+                try:
+                    pending[-1].result()
+                except posthaste.ClosedError as error:
+                    print(error)
                 sys.exit()
             assert os.wait()[1] == 0
     """)
-    assert process.stdout.read().count("cannot be used after fork()") == 40
+    assert process.stdout.read().count("cannot be used after fork()") == 20
     assert process.wait() == 0 and counts(queue) == (20 * 201, 0, 0)
 
 

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import ctypes
 import signal
-import sys
 import threading
 
 import pytest
@@ -99,12 +98,6 @@ def generator(_):
 def test_a_handler_that_cannot_run_costs_no_delivery(queue, reason, handler):
     with pytest.raises(TypeError, match="handler"):
         queue.work(handler, until_empty=True)
-    assert_requeued_uncounted(queue)
-
-
-def test_an_exit_in_a_handler_ends_the_worker(queue, reason):
-    with pytest.raises(SystemExit):
-        queue.work(lambda _: sys.exit(3))
     assert_requeued_uncounted(queue)
 
 

@@ -1,0 +1,70 @@
+"""The exceptions by which a handler judges its message, and the reason that a dead letter records."""
+
+import os
+import traceback
+from collections.abc import Iterator
+
+from . import _native
+from ._errors import InvalidArgumentError
+from ._types import Duration
+
+DELAY_SECONDS_MAX = 12 * 60 * 60
+# Leaves room for the place within the 512 bytes that a dead letter keeps.
+_EXCEPTION_BYTES_MAX = 300
+_LIBRARY_PATHS = (os.path.dirname(os.__file__) + os.sep, os.path.dirname(__file__) + os.sep, "<frozen")
+
+
+class Reject(Exception):
+    """Raised by a handler to fail its message without a retry. A dead letter keeps the text."""
+
+    __module__ = "posthaste"
+
+
+class Retry(Exception):
+    """Raised by a handler to fail its message, and to choose the delay before the next attempt."""
+
+    __module__ = "posthaste"
+
+    def __init__(self, delay: Duration, reason: str = "") -> None:
+        super().__init__(delay, reason)
+        self.seconds, self.reason = _native.seconds(delay), reason
+        if self.seconds > DELAY_SECONDS_MAX:
+            raise InvalidArgumentError(f"a retry delay of {delay!r} exceeds 12h; send a new message with delay= or at=")
+
+    def __str__(self) -> str:
+        return self.reason or f"after {self.seconds:g}s"
+
+
+def decisive(error: BaseException) -> BaseException:
+    """The exception that decides a job's end, which may be within a group."""
+    return max(_leaves(error), key=lambda it: (isinstance(it, Reject), isinstance(it, Retry)))
+
+
+def reason_of(error: BaseException) -> str:
+    """The exception, the last frame of the application, and where it was raised if that is in a library."""
+    text = "".join(traceback.format_exception_only(error)).strip()
+    reason = text.encode(errors="backslashreplace")[:_EXCEPTION_BYTES_MAX]
+    frames = traceback.extract_tb(error.__traceback__)
+    own = [it for it in frames if not it.filename.startswith(_LIBRARY_PATHS)]
+    own = [it for it in own if f"-packages{os.sep}" not in it.filename] or own
+    places = (f" (in {it.name}, line {it.lineno} of {it.filename})" for it in own[-1:] + frames[-1:])
+    return (reason + "".join(dict.fromkeys(places)).encode(errors="backslashreplace")).decode(errors="ignore")
+
+
+def time_limit_seconds(time_limit: Duration | None) -> float | None:
+    seconds = None if time_limit is None else _native.seconds(time_limit)
+    if seconds == 0:
+        raise InvalidArgumentError("time_limit must be greater than zero, or None")
+    return seconds
+
+
+def time_limit_error(seconds: float) -> TimeoutError:
+    return TimeoutError(f"the job exceeded its time limit of {seconds:g}s")
+
+
+def _leaves(error: BaseException) -> Iterator[BaseException]:
+    if isinstance(error, BaseExceptionGroup):
+        for member in error.exceptions:
+            yield from _leaves(member)
+    else:
+        yield error

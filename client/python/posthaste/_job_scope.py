@@ -1,0 +1,94 @@
+"""The work that a handler has begun. Its job succeeds only when all of that has."""
+
+import asyncio
+import concurrent.futures
+import inspect
+import time
+from collections import deque
+from collections.abc import AsyncGenerator, Awaitable, Generator, Iterable
+from contextvars import ContextVar
+from typing import Self
+
+from . import _sends
+from ._errors import FailedPreconditionError
+
+
+class HandlerError(TypeError):
+    """The handler cannot process any message, so the worker ends instead of failing them all."""
+
+
+class JobScope:
+    def __init__(self) -> None:
+        self.open_transactions: set[object] = set()
+        self._sends: deque[_sends.Send] = deque()
+        self._is_open = True
+
+    @staticmethod
+    def current() -> "JobScope | None":
+        # A background task inherits the variable, and may outlive the job.
+        scope = _current.get()
+        return scope if scope and scope._is_open else None
+
+    def __enter__(self) -> Self:
+        self._token = _current.set(self)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._is_open = False
+        _current.reset(self._token)
+
+    def finish(self, result: object) -> None:
+        """Waits for the futures that the handler has returned and the sends that it has enqueued."""
+        for item in _items(result):
+            while isinstance(item, concurrent.futures.Future):
+                item = item.result()
+            _check_has_run(item)
+        while not self._is_finished():
+            time.sleep(_sends.POLL_SECONDS)
+
+    async def finish_async(self, result: object) -> None:
+        await _await_all(result)
+        while not self._is_finished():
+            await asyncio.sleep(_sends.POLL_SECONDS)
+
+    def _is_finished(self) -> bool:
+        self._is_open = False
+        while self._sends and self._sends[0].call.done():
+            if error := self._sends.popleft().unseen_error():
+                raise error
+        if self.open_transactions:
+            raise FailedPreconditionError(
+                "the handler began a transaction that has not committed; call or await commit(), or call discard()"
+            )
+        return not self._sends
+
+
+def track(send: _sends.Send) -> None:
+    """Makes the process, and the current job if there is one, wait for a send."""
+    _sends.watch(send)
+    if scope := JobScope.current():
+        scope._sends.append(send)
+
+
+async def _await_all(result: object) -> None:
+    for item in _items(result):
+        if isinstance(item, concurrent.futures.Future):
+            item = asyncio.wrap_future(item)
+        if inspect.isawaitable(item):
+            await _await_all(await item)
+        else:
+            _check_has_run(item)
+
+
+def _items(result: object) -> Iterable[object]:
+    return () if result is None else result if isinstance(result, list | tuple | set) else [result]
+
+
+def _check_has_run(result: object) -> None:
+    if isinstance(result, Awaitable | Generator | AsyncGenerator):
+        if inspect.iscoroutine(result):
+            result.close()
+        raise HandlerError(f"the handler returned {result!r}, which has not run; it must finish before it returns")
+
+
+_current: ContextVar[JobScope | None] = ContextVar("posthaste_job_scope", default=None)

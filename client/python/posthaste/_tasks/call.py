@@ -1,0 +1,59 @@
+"""One call of a task, and the hooks around it."""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import Any, TypeAlias
+
+from .._errors import FailedPreconditionError
+
+NAME_HEADER = "task"
+
+
+@dataclass(slots=True)
+class TaskCall:
+    """A call that is being sent or run."""
+
+    name: str
+    queue: str
+    args: Sequence[Any]
+    kwargs: dict[str, Any]
+    headers: dict[str, str]
+    id: str = ""
+    """The id of its message. In a send hook it is set once the send has succeeded, and never for a follow-up."""
+    attempt: int = 0
+    """The number of the delivery, from 1. It is 0 in a send hook."""
+    # Encoded for the way to the supervisor. `None` unless the task is running.
+    _follow_ups: list[str] | None = field(default=None, init=False, repr=False)
+
+
+Hook: TypeAlias = Callable[[TaskCall], AbstractContextManager[object]]
+
+running_call: ContextVar[TaskCall] = ContextVar("posthaste_call")
+
+
+def current_call() -> TaskCall:
+    """The call for which the current task is running."""
+    if call := running_call.get(None):
+        return call
+    raise FailedPreconditionError("no task is running here; send the task, and run it with a worker or run_tasks()")
+
+
+def within(hooks: Sequence[Hook], call: TaskCall) -> AbstractContextManager[None]:
+    return _nested(hooks, call) if hooks else nullcontext()
+
+
+@contextmanager
+def _nested(hooks: Sequence[Hook], call: TaskCall) -> Iterator[None]:
+    failure = None
+    with hooks[0](call):
+        try:
+            with within(hooks[1:], call):
+                yield
+        except BaseException as error:
+            failure = error
+            raise
+    # The hook has suppressed it, which would confirm a send or a job that has failed.
+    if failure is not None:
+        raise failure

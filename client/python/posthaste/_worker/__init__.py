@@ -1,0 +1,1 @@
+"""Runs the handlers of a worker, in threads or as coroutines. The Rust worker receives, extends and settles."""

@@ -1,0 +1,143 @@
+"""The manual's page on tasks works as printed, with real FastAPI and Django applications."""
+
+import http.client
+import json
+import re
+import shlex
+import sys
+
+import pytest
+from support import DOCS, counts, until
+
+PAGE = (DOCS / "guide/tasks.md").read_text()
+FILES = dict(re.findall(r"^```python (\S+)\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL))
+WORKER, DJANGO_WORKER = (shlex.split(it) for it in re.findall(r"python -m (posthaste worker .*)", PAGE))
+
+TRACING = """
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider, export
+provider = TracerProvider()
+exporter = export.ConsoleSpanExporter(out=open("spans", "a"), formatter=lambda it: it.to_json(None) + "\\n")
+provider.add_span_processor(export.SimpleSpanProcessor(exporter))
+trace.set_tracer_provider(provider)
+"""
+TRACED_API = """
+import shop.hooks
+from opentelemetry.instrumentation.fastapi import FastAPIInstrumentor
+FastAPIInstrumentor.instrument_app(api)
+"""
+TRACED_SITE = """
+from opentelemetry.instrumentation.django import DjangoInstrumentor
+DjangoInstrumentor().instrument()
+application = get_wsgi_application()
+"""
+DJANGO_TESTS = """
+import asyncio, datetime, posthaste, posthaste.django
+from django.contrib.auth.models import User
+from django.tasks import signals, task
+from django.test import TestCase
+from django.utils import timezone
+from posthaste.testing import Cluster, run_tasks
+from .tasks import welcome
+seen = []
+
+@task(takes_context=True)
+async def record(context, value):
+    seen.append((value, context.attempt, context.task_result.id == posthaste.current_call().id))
+
+class Tests(TestCase):
+    def setUp(self):
+        self.enterContext(self.enterContext(Cluster()).as_default())
+
+    def test_what_the_backend_declares(self):
+        record.using(priority=-100).enqueue("low")
+        record.using(run_after=timezone.now() + datetime.timedelta(days=30)).enqueue("later")
+        asyncio.run(record.aenqueue(value=(1, 2)))
+        result = record.using(priority=100).enqueue("high")
+        run_tasks(posthaste.django.app)
+        self.assertEqual(seen, [(it, 1, True) for it in ("high", [1, 2], "low")])
+        self.assertFalse(record.get_backend().supports_get_result)
+        self.assertRaises(NotImplementedError, result.refresh)
+        self.assertRaises(TypeError, record.enqueue, timezone.now())
+
+    def test_signals_and_errors(self):
+        states = []
+        receiver = lambda task_result, **_: states.append(task_result.status)
+        for signal in (signals.task_enqueued, signals.task_started, signals.task_finished):
+            signal.connect(receiver)
+        welcome.enqueue(User.objects.create_user("ann").id)
+        welcome.enqueue(0)
+        self.assertRaises(User.DoesNotExist, run_tasks, posthaste.django.app)
+        self.assertEqual(states, "READY READY RUNNING SUCCESSFUL RUNNING FAILED".split())
+"""
+
+
+def append(folder, files):
+    for name, text in files.items():
+        (folder / name).parent.mkdir(exist_ok=True)
+        with (folder / name).open("a") as file:
+            file.write(text)
+
+
+def succeeds(process):
+    return process.wait() == 0
+
+
+def request(server, method, path):
+    connection = http.client.HTTPConnection(*server.expect(r"running on http://(\S+) "))
+    connection.request(method, path)
+    return connection.getresponse().status
+
+
+def assert_trace(folder, *names):
+    """Each span is a descendant of the one before it."""
+    until(lambda: all(f'"name": "{it}"' in (folder / "spans").read_text() for it in names))
+    spans = {it["context"]["span_id"]: it for it in map(json.loads, (folder / "spans").read_text().splitlines())}
+    chain = [next(it for it in spans.values() if it["name"] == names[-1])]
+    while parent := spans.get(chain[0]["parent_id"]):
+        chain.insert(0, parent)
+    assert [it["name"] for it in chain if it["name"] in names] == list(names)
+    assert len({it["context"]["trace_id"] for it in chain}) == 1
+
+
+def test_the_tasks_of_the_manual_run_and_type_check(client, module, tmp_path):
+    append(tmp_path, FILES | {"shop/__init__.py": ""})
+    assert succeeds(module("send")) and succeeds(module("pytest", "test_shop.py"))
+    module(*WORKER).expect("(?s)charging, attempt 1.*invoice for order 17")
+    until(lambda: counts(client.queue("mail")) == (0, 0, 1))
+    assert succeeds(module("mypy", "--strict", "shop", "send.py", "test_shop.py"))
+
+
+def test_one_trace_spans_a_fastapi_request_and_its_tasks(posthaste_cluster, module, tmp_path):
+    append(tmp_path, FILES)
+    append(tmp_path, {"shop/__init__.py": TRACING, "shop/api.py": TRACED_API})
+    posthaste_cluster.kill(1)
+    server = module("uvicorn", "shop.api:api", "--port=0")
+    server.expect("startup complete")
+    posthaste_cluster.start(1)
+    worker = module("posthaste", "worker", "shop.hooks:app", "--processes=1")
+    worker.expect("serving")
+    assert request(server, "POST", "/orders/17") == 200
+    worker.expect("(?s)charge runs for acme.*invoice for order 17")
+    steps = [f"{step} shop.tasks.{task}" for task in ("charge", "send_invoice") for step in ("send", "process")]
+    assert_trace(tmp_path, "POST /orders/{order_id}", *steps)
+
+
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="Django 6 needs Python 3.12")
+def test_one_trace_spans_a_django_request_and_its_task(posthaste_cluster, module, tmp_path, monkeypatch):
+    assert succeeds(module("django", "startproject", "mysite", "."))
+    append(tmp_path, FILES)
+    rest = {
+        "settings.py": "INSTALLED_APPS += ['mysite']" + TRACING,
+        "urls.py": "from .views import sign_up\nurlpatterns += [path('users/<name>', sign_up)]",
+        "wsgi.py": TRACED_SITE,
+        "tests.py": DJANGO_TESTS,
+    }
+    append(tmp_path / "mysite", rest)
+    monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "mysite.settings")
+    assert succeeds(module("django", "migrate"))
+    server = module("uvicorn", "mysite.wsgi:application", "--interface=wsgi", "--port=0")
+    assert request(server, "GET", "/users/ann") == 200
+    module(*DJANGO_WORKER).expect("welcome, ann")
+    assert_trace(tmp_path, "GET users/<name>", "send mysite.tasks.welcome", "process mysite.tasks.welcome")
+    module("django", "test", "mysite").expect(r"Ran 2 tests.*\s+OK")

@@ -1,0 +1,44 @@
+"""An enqueued send is stored or reported, however its process ends normally."""
+
+import pytest
+from support import counts, until
+
+PRELUDE = """
+import atexit, multiprocessing
+sys.stderr = sys.stdout
+def blocking():
+    queue = posthaste.connect(timeout=60).queue("jobs")
+    return [queue.enqueue(bytes(2048)) for _ in range(1000)]
+async def coroutine(lingers):
+    queue = (await posthaste.connect(timeout=60)).queue("jobs")
+    futures = [await queue.enqueue(bytes(2048)) for _ in range(1000)]
+    if lingers:
+        await asyncio.wait(futures)
+    return futures
+"""
+ENDINGS = [
+    "blocking()",
+    "kept = blocking(); sys.exit()",
+    "asyncio.run(coroutine(False))",
+    "kept = asyncio.run(coroutine(True))",
+    "threading.Thread(target=blocking).start()",
+    "multiprocessing.get_context('fork').Process(target=blocking).start()",
+    "atexit.register(blocking)",
+]
+
+
+@pytest.mark.parametrize("ending", ENDINGS)
+def test_a_process_completes_its_sends(queue, python, ending):
+    process = python(PRELUDE + ending)
+    assert (process.stdout.read(), process.wait(), counts(queue)) == ("", 0, (1000, 0, 0))
+
+
+@pytest.mark.parametrize("ending", ENDINGS)
+def test_a_process_reports_its_failed_sends(queue, python, ending):
+    queue.update(max_messages=999, overflow="reject")
+    assert "1 enqueued send(s) to queue jobs failed: QuotaExceededError" in python(PRELUDE + ending).stdout.read()
+
+
+def test_a_running_process_reports_them_too(queue, caplog):
+    queue.enqueue(bytes(20 << 20))
+    until(lambda: "TooLargeError" in caplog.text)

@@ -1,0 +1,227 @@
+"""`python -m posthaste worker`, with real processes."""
+
+import os
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+from support import counts, dead_letters, until
+
+import posthaste
+from posthaste.testing import Cluster
+
+TASKS = """
+import ctypes, os, posthaste, signal, subprocess, sys, time
+app = posthaste.App(timeout=60)
+
+@app.task(name="run", queue="jobs", retries=1, backoff=(0, 0))
+def run(code):
+    exec(code)
+
+limited = app.task(run, name="limited", queue="jobs", retries=0, time_limit=1)
+other = app.task(run, name="other", queue="other")
+"""
+HANGS = "print('pids', os.getpid(), subprocess.Popen(['/bin/sleep', '600']).pid, '.'); ctypes.PyDLL(None).sleep(600)"
+
+
+def call(task, *args):
+    return posthaste.NewMessage({"args": args}, headers={"task": task})
+
+
+def has_ended(pid):
+    try:
+        os.kill(int(pid), 0)
+        # In a container, nobody may reap an orphan.
+        return os.path.exists("/proc") and ") Z " in Path(f"/proc/{pid}/stat").read_text()
+    except (ProcessLookupError, FileNotFoundError):
+        return True
+
+
+@pytest.fixture
+def worker(module, tmp_path):
+    def start(*flags, more=""):
+        (tmp_path / "new").write_text(TASKS + more)
+        (tmp_path / "new").replace(tmp_path / "tasks.py")
+        return module("posthaste", "worker", "tasks:app", "--processes=1", *flags)
+
+    return start
+
+
+def test_each_failure_is_charged_to_its_call(client, queue, worker):
+    failures = {
+        "ZeroDivisionError: division by zero (in <module>": call("run", "1 / 0"),
+        "SystemExit: 2": call("run", "sys.exit(2)"),
+        "exited with code 3": call("run", "os._exit(3)"),
+        "killed by signal 9": call("run", "os.fork() and os.kill(os.getpid(), 9); time.sleep(600)"),
+        "Retry: busy": call("run", "raise posthaste.Retry(0, 'busy')"),
+        "cannot send the follow-ups": call("run", "run.options(queue='x' * 300).follow_up('')"),
+        "Reject: no stock": call("run", "raise posthaste.Reject('no stock')"),
+        "time limit of 1s": call("limited", HANGS),
+        "decode the arguments of `run`: ValueError": call("run", {"$date": "never"}),
+        'expected {"args"': posthaste.NewMessage({"code": ""}, headers={"task": "run"}),
+        "no header `task`": "{}",
+    }
+    sound = call("run", "os.fork() and print('sound', posthaste.current_call().attempt)")
+    queue.send_many([it for failure in failures.values() for it in [failure, *[sound] * 5]])
+    process = worker()
+    until(lambda: counts(queue) == (0, 0, 0))
+    dead = client.queue("jobs.dead")
+    found = list(zip(dead_letters(dead), dead.browse()))
+    assert [it.attempt for text in failures for reason, it in found if text in reason] == [2] * 6 + [1] * 5
+    assert process.output().count("sound 1") == 55
+    until(lambda: all(map(has_ended, process.expect(r"pids (\d+) (\d+) "))))
+
+
+def test_a_task_chooses_its_delay_and_an_idle_process_may_die(queue, worker):
+    queue.send_many([call("run", "print('pid', os.getpid(), '.'); raise posthaste.Retry('1h')")])
+    [pid] = (process := worker()).expect(r"pid (\d+) ")
+    until(lambda: counts(queue) == (0, 0, 1))
+    os.kill(int(pid), signal.SIGKILL)
+    until(lambda: has_ended(pid))
+    queue.send_many([call("run", "print('in attempt', posthaste.current_call().attempt)")])
+    assert process.expect(r"in attempt (\d)") == ("1",) and counts(queue)[2] == 1
+
+
+def test_a_rolling_deployment_loses_no_call(client, queue, worker):
+    queue.send_many([call("new"), call("changed", 1)])
+    old = worker(more="app.task(lambda: None, name='changed', retries=0)")
+    old.expect("unknown task `new`")
+    old.expect("`changed` does not match")
+    until(lambda: counts(queue) == (0, 0, 2))
+    old.terminate()
+    new = worker(more="for name in ('new', 'changed'): app.task(lambda _=0: print('ran'), name=name, retries=0)")
+    until(lambda: counts(queue) == (0, 0, 0))
+    assert new.output().count("ran\n") == 2 and not client.queue("jobs.dead").browse()
+
+
+def test_a_task_that_stays_unknown_is_kept_with_that_reason(client, queue, worker):
+    worker().expect("serving")
+    assert queue.describe()["settings"]["max_deliveries"] == 24
+    queue.update(max_deliveries=1)
+    queue.send_many([call("new")])
+    until(lambda: counts(queue) == (0, 0, 0))
+    assert dead_letters(client.queue("jobs.dead"))[0].startswith("unknown task `new`")
+
+
+def test_a_stop_of_all_processes_lets_the_running_task_finish(queue, worker):
+    code = "for pid in (os.getpid(), os.getppid()): os.kill(pid, signal.SIGTERM)\ntime.sleep(1); other.follow_up('')"
+    queue.send_many([call("run", code)] * 2)
+    process = worker(more="import atexit; atexit.register(print, 'exit handler')")
+    assert process.wait() == 0 and counts(queue) == (1, 0, 0) and process.output().count("exit handler") == 2
+
+
+@pytest.mark.parametrize("ending", ["grace", "second signal", "kill", "lost lease"])
+def test_no_process_outlives_its_worker_or_its_lease(queue, worker, ending):
+    queue.send_many([call("run", HANGS)])
+    process = worker("--lease=5s", "--grace=" + ("100ms" if ending == "grace" else "1h"))
+    pids = process.expect(r"pids (\d+) (\d+) ")
+    {"kill": process.kill, "lost lease": queue.purge}.get(ending, process.terminate)()
+    if ending == "second signal":
+        process.expect("stopping")
+        process.terminate()
+    until(lambda: all(map(has_ended, pids)))
+    if ending in ("grace", "second signal"):
+        assert process.wait() == 0 and queue.receive()[0].attempt == 1
+
+
+def test_prefetched_calls_do_not_wait_behind_a_long_task(queue, worker):
+    quick = [call("run", "")] * 100
+    queue.send_many([*quick, call("run", HANGS), *quick])
+    worker().expect("pids")
+    until(lambda: counts(queue) == (100, 1, 0))
+
+
+def test_a_busy_queue_starves_no_other(client, worker):
+    for name in "abc":
+        client.queue(name).send_many([call("run", "time.sleep(1.1)")] * 1_000)
+    worker("--queues=a,b,c")
+    until(lambda: all(sum(counts(client.queue(it))) < 1_000 for it in "abc"))
+
+
+def test_follow_ups_wait_for_room(client, queue, worker):
+    full = client.queue("other")
+    full.create(max_messages=1, overflow="reject")
+    full.send("x")
+    queue.send_many([call("limited", "other.follow_up('')")])
+    worker("--queues=jobs").expect("cannot send the follow-ups of call .* yet")
+    full.purge()
+    until(lambda: counts(queue) == (0, 0, 0))
+    assert counts(full) == (1, 0, 0)
+
+
+def test_a_worker_waits_for_its_cluster_and_sets_schedules(posthaste_cluster, queue, worker):
+    posthaste_cluster.kill(1)
+    process = worker(more="@app.task(queue='jobs', cron='* * * * * *', tz='Asia/Tokyo')\ndef tick(): print('ticked')")
+    process.expect("waiting for the cluster")
+    posthaste_cluster.start(1)
+    process.expect("ticked")
+    worker().expect("posthaste schedule delete jobs task.tasks.tick")
+    assert [it["tz"] for it in queue.schedules()] == ["Asia/Tokyo"]
+
+
+def test_a_worker_needs_no_permission_to_manage(worker, tmp_path):
+    with Cluster(secure=True) as cluster, cluster.as_default():
+        subprocess.check_call(["posthaste", "user", "add", "w", "--receive", "jobs", "--out", tmp_path / "pass"])
+        posthaste.connect().queue("jobs").send_many([call("run", "print('ran')")])
+        os.environ["POSTHASTE_PASS"] = str(tmp_path / "pass")
+        worker("--queues=jobs").expect("(?s)cannot set up the dead-letter queue.*ran\n")
+        assert worker().wait() == 1
+
+
+def test_a_worker_that_cannot_start_says_why(queue, worker, module):
+    for start, code, expected in [
+        (lambda: worker("--processes=0"), 2, "1 to 1024"),
+        (lambda: worker("--lease=soon"), 2, "soon"),
+        (lambda: worker(more="app = posthaste.App()"), 2, "has no tasks"),
+        (lambda: module("posthaste", "worker", "tasks.py"), 2, "shop.tasks:app"),
+        (lambda: module("posthaste", "worker", "absent.tasks"), 2, "no module `absent.tasks`"),
+        (lambda: module("posthaste", "worker", "tasks:run"), 2, "no posthaste.App named `run`"),
+        (lambda: worker(more="app.task(lambda: None, name='t', cron='often')"), 1, "cannot schedule the task `t`"),
+        (lambda: worker(more="assert 'worker' in sys.argv"), 1, "cannot load `tasks:app`"),
+    ]:
+        assert (process := start()).wait() == code and expected in process.output()
+
+
+CHAIN = """
+@app.task(name="step", queue="jobs", retries=1, backoff=(0, 0), time_limit=5)
+def step(number, code):
+    last.follow_up(number)
+    exec(code)
+
+@app.task(name="last", queue="other", retries=0)
+async def last(number):
+    last.options(queue="results").follow_up([number, posthaste.current_call().attempt])
+"""
+
+
+def test_each_sound_task_commits_its_follow_up_once_while_workers_and_nodes_are_killed(worker):
+    total, rounds = 20_000, 8
+    faults = ["sys.exit(2)", "os._exit(0)", "os.kill(os.getpid(), 9)", "ctypes.string_at(0)", "time.sleep(600)"]
+    bad = {number: faults[index % len(faults)] for index, number in enumerate(range(7, total, 1_000))}
+    with Cluster(3) as cluster, cluster.as_default(), cluster.connect(timeout=120) as client:
+        jobs, results = client.queue("jobs"), client.queue("results")
+        results.create()
+        workers = [worker("--processes=2", "--lease=8s", more=CHAIN) for _ in range(2)]
+        for round in range(rounds):
+            numbers = range(total * round // rounds, total * (round + 1) // rounds)
+            jobs.send_many([call("step", it, bad.get(it, "")) for it in numbers])
+            until(lambda numbers=numbers: counts(results)[0] > numbers.start)
+            assert workers[0].poll() is None
+            workers.pop(0).kill()
+            victims = [1, 2, 3] if round == rounds // 2 else [client.leader()]
+            for action in (cluster.kill, cluster.start):
+                for node in victims:
+                    action(node)
+            workers.append(worker("--processes=2", "--lease=8s", more=CHAIN))
+        until(lambda: counts(jobs) == counts(client.queue("other")) == (0, 0, 0))
+
+        found = []
+        while batch := results.receive(4096, lease="1h"):
+            found += [it.json()["args"][0] for it in batch]
+        assert sorted(number for number, _ in found) == [it for it in range(total) if it not in bad]
+        assert sorted(it.json()["args"][0] for it in client.queue("jobs.dead").browse()) == list(bad)
+        assert not client.queue("other.dead").browse()
+        redelivered = sum(attempt > 1 for _, attempt in found)
+        print(f"{len(found)} results, of which {redelivered} needed another delivery")
+        assert redelivered > 0
