@@ -15,10 +15,11 @@ import tempfile
 import time
 import uuid
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-TASKS = 6_000
+TASKS = 5_000
 WARM_UP = 1_000
 PASSES = 5
 CELERY = "celery -A tasks:app worker -c 2 --without-gossip --without-mingle --without-heartbeat"
@@ -60,10 +61,16 @@ def declare(system: str, address: str, queue: str) -> tuple[Any, Callable[[], ob
     return app, dramatiq.actor(job, broker=app, queue_name=queue).send
 
 
+def fill() -> None:
+    send()
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda _: send(), range(TASKS - 1)))
+
+
 def measure(command: list[str], address: str) -> float:
     with tempfile.NamedTemporaryFile() as file:
         os.environ.update(BENCH=f"{command[0]} {address} bench-{uuid.uuid4()}", BENCH_PROGRESS=file.name)
-        subprocess.check_call([sys.executable, "-c", "from tasks import *\nfor _ in range(TASKS): send()"])
+        subprocess.check_call([sys.executable, "-c", "import tasks; tasks.fill()"])
         times = []
         with subprocess.Popen([sys.executable, "-m", *command], stdout=sys.stderr) as worker:
             for target in (WARM_UP, TASKS):

@@ -1,16 +1,26 @@
 """An enqueued send is stored or reported, however its process ends normally."""
 
+import contextlib
+import signal
+import subprocess
+
 import pytest
 from support import counts, until
 
 PRELUDE = """
 import atexit, multiprocessing
 sys.stderr = sys.stdout
+def stall():
+    for node in sys.argv[1:]:
+        os.kill(int(node), signal.SIGSTOP)
+        print("stalled")
 def blocking():
-    queue = posthaste.connect(timeout=60).queue("jobs")
+    queue = posthaste.connect(timeout=60).__enter__().queue("jobs")
+    stall()
     return [queue.enqueue(bytes(2048)) for _ in range(1000)]
 async def coroutine(lingers):
     queue = (await posthaste.connect(timeout=60)).queue("jobs")
+    stall()
     futures = [await queue.enqueue(bytes(2048)) for _ in range(1000)]
     if lingers:
         await asyncio.wait(futures)
@@ -28,8 +38,13 @@ ENDINGS = [
 
 
 @pytest.mark.parametrize("ending", ENDINGS)
-def test_a_process_completes_its_sends(queue, python, ending):
-    process = python(PRELUDE + ending)
+def test_a_process_completes_its_sends(posthaste_cluster, queue, python, ending):
+    node = posthaste_cluster._processes[1]
+    process = python(PRELUDE + ending, str(node.pid))
+    assert process.stdout.readline() == "stalled\n"
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        process.wait(0.5)
+    node.send_signal(signal.SIGCONT)
     assert (process.stdout.read(), process.wait(), counts(queue)) == ("", 0, (1000, 0, 0))
 
 
