@@ -21,7 +21,7 @@ from typing import Any
 
 TASKS = 5_000
 WARM_UP = 1_000
-PASSES = 5
+PASSES = 3
 CELERY = "celery -A tasks:app worker -c 2 --without-gossip --without-mingle --without-heartbeat"
 WORKERS = {
     "posthaste": "posthaste worker tasks:app --processes 2",

@@ -72,9 +72,11 @@ def test_calls_and_workers_cooperate_with_gevent(queue, python):
 @in_event_loop
 async def test_an_event_of_threading_stops_an_asyncio_worker(queue):
     queue.send("x")
+    stop, blocking_waits = threading.Event(), []
+    stop.wait = lambda *_: blocking_waits.append(stop)
     async with posthaste.connect() as client:
-        await client.queue("jobs").work(lambda _: stop.set(), stop=(stop := threading.Event()))
-    assert counts(queue) == (0, 0, 0)
+        await client.queue("jobs").work(lambda _: stop.set(), stop=stop)
+    assert counts(queue) == (0, 0, 0) and not blocking_waits
 
 
 @pytest.mark.parametrize("connect", ["connect", "connect_async"])
