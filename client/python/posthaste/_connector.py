@@ -4,6 +4,7 @@ import asyncio
 import atexit
 import copy
 import os
+import sys
 import threading
 import weakref
 from collections.abc import Sequence
@@ -18,7 +19,8 @@ from ._waiting import block_on, result_of
 class Connector:
     test_cluster: ClassVar["Connector | None"] = None
     """Takes the calls of all apps, and of clients without an explicit address."""
-    is_test_running: ClassVar[bool] = False
+    needs_test_cluster: ClassVar[bool | None] = None
+    """Whether the current pytest test may send tasks only to a test cluster."""
 
     _connection: _native.Connection | None
     _dialling: asyncio.Task[_native.Connection] | None
@@ -85,10 +87,10 @@ class Connector:
     def _effective(self) -> "Connector":
         if self._is_closed:
             raise _closed()
-        if self._is_for_app and Connector.is_test_running and not Connector.test_cluster:
+        if self._is_for_app and not Connector.test_cluster and _needs_test_cluster():
             raise FailedPreconditionError(
                 "this test would send a task to a real cluster; request the fixture `posthaste_cluster`, or mark the "
-                "test with `posthaste_external`"
+                "test with `posthaste_external`; without pytest, use Cluster.as_default()"
             )
         return self._redirected()
 
@@ -123,6 +125,13 @@ class Connector:
         self._lock = threading.RLock()
         self._connection = self._dialling = self._redirect = None
         _connectors.add(self)
+
+
+def _needs_test_cluster() -> bool:
+    if Connector.needs_test_cluster is not None:
+        return Connector.needs_test_cluster
+    # Django's own test runner has no public sign that it is running.
+    return hasattr(getattr(sys.modules.get("django.test.utils"), "_TestState", None), "saved_data")
 
 
 def _closed() -> ClosedError:

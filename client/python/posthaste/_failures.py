@@ -27,7 +27,7 @@ class Retry(Exception):
 
     def __init__(self, delay: Duration, reason: str = "") -> None:
         super().__init__(delay, reason)
-        self.seconds, self.reason = _native.seconds(delay), reason
+        self.seconds, self.reason = _native.seconds(delay), str(reason)
         if self.seconds > DELAY_SECONDS_MAX:
             raise InvalidArgumentError(f"a retry delay of {delay!r} exceeds 12h; send a new message with delay= or at=")
 

@@ -15,9 +15,9 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
-    Connector.is_test_running = not item.get_closest_marker("posthaste_external")
+    Connector.needs_test_cluster = not item.get_closest_marker("posthaste_external")
     yield
-    Connector.is_test_running = False
+    Connector.needs_test_cluster = None
 
 
 @pytest.fixture(autouse=True)

@@ -8,7 +8,6 @@ import logging
 import os
 import threading
 import time
-from collections import deque
 from typing import Any, NamedTuple
 
 from ._native import Call
@@ -39,7 +38,7 @@ class _Watcher:
     def reset(self) -> None:
         self._lock = threading.RLock()
         # Bounded by the backpressure of `enqueue`.
-        self._sends: deque[Send] = deque()
+        self._sends: list[Send] = []
         self._is_running = False
 
     def watch(self, send: Send) -> None:
@@ -55,8 +54,8 @@ class _Watcher:
     def report_failures(self) -> None:
         done: list[Send] = []
         with self._lock:
-            for _ in range(len(self._sends)):
-                send = self._sends.popleft()
+            sends, self._sends = self._sends, []
+            for send in sends:
                 (done if send.call.done() else self._sends).append(send)
         _log_failures(done)
 

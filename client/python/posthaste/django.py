@@ -6,6 +6,7 @@
 import dataclasses
 import functools
 import importlib
+import inspect
 import os
 import socket
 import sys
@@ -78,11 +79,12 @@ class Backend(BaseTaskBackend):
             if known := self._app._tasks.get(task.module_path):
                 return known
 
-            # With the function's signature, a call for another version of it is left to a worker that has that one.
-            @functools.wraps(functools.partial(task.func, None) if task.takes_context else task.func)
             def run(*args: object, **kwargs: object) -> object:
                 return self._run(task, args, kwargs)
 
+            # With the function's signature, a call for another version of it is left to a worker that has that one.
+            function = functools.partial(task.func, None) if task.takes_context else task.func
+            vars(run)["__signature__"] = inspect.signature(function, follow_wrapped=False)
             # A task of another backend may come here through `using`, but the worker must not serve its queue.
             queue = task.queue_name if task.queue_name in self.queues else min(self.queues, default=task.queue_name)
             retries, time_limit = self.options.get("RETRIES", 0), self.options.get("TIME_LIMIT", "10m")

@@ -45,6 +45,10 @@ seen = []
 async def record(context, value):
     seen.append((value, context.attempt, context.task_result.id == posthaste.current_call().id))
 
+class Unprepared(TestCase):
+    def test_no_task_reaches_the_real_cluster(self):
+        self.assertRaisesRegex(posthaste.FailedPreconditionError, "as_default", welcome.enqueue, 1)
+
 class Tests(TestCase):
     def setUp(self):
         self.enterContext(self.enterContext(Cluster()).as_default())
@@ -140,4 +144,4 @@ def test_one_trace_spans_a_django_request_and_its_task(posthaste_cluster, module
     assert request(server, "GET", "/users/ann") == 200
     module(*DJANGO_WORKER).expect("welcome, ann")
     assert_trace(tmp_path, "GET users/<name>", "send mysite.tasks.welcome", "process mysite.tasks.welcome")
-    module("django", "test", "mysite").expect(r"Ran 2 tests.*\s+OK")
+    module("django", "test", "mysite").expect(r"Ran 3 tests.*\s+OK")

@@ -83,6 +83,26 @@ def test_a_task_chooses_its_delay_and_an_idle_process_may_die(queue, worker):
     assert process.expect(r"in attempt (\d)") == ("1",) and counts(queue)[2] == 1
 
 
+def test_a_task_can_terminate_its_own_forks(queue, worker):
+    code = "import multiprocessing as m; p = m.get_context('fork').Process(target=time.sleep, args=[5]); p.start(); "
+    queue.send_many([call("run", code + "p.terminate(); p.join(); print('code', p.exitcode, '.')")])
+    assert worker().expect(r"code (\S+) ") == ("-15",)
+
+
+def test_a_follow_up_that_cannot_be_built_fails_only_its_call(queue, worker):
+    queue.send_many([call("limited", "run.options(queue=chr(0xDCFF)).follow_up('')")])
+    worker().expect("is not retried: cannot send the follow-ups")
+
+
+def test_a_redriven_call_has_its_retries_again(client, queue, worker):
+    queue.send_many([call("run", "1 / 0")])
+    process = worker()
+    until(lambda: queue.describe()["dead_lettered_total"] == 1)
+    client.queue("jobs.dead").redrive()
+    until(lambda: queue.describe()["dead_lettered_total"] == 2)
+    assert process.output().count("raised an exception") == 4
+
+
 def test_a_rolling_deployment_loses_no_call(client, queue, worker):
     queue.send_many([call("new"), call("changed", 1)])
     old = worker(more="app.task(lambda: None, name='changed', retries=0)")

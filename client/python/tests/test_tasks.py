@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import enum
+import functools
 import subprocess
 import sys
 from datetime import UTC, date, datetime, time, timedelta
@@ -37,6 +38,17 @@ def test_arguments_arrive_with_their_types(app, record, seen):
     record.send(values)
     asyncio.run(record.send_async(self={"all": values}))
     assert run_tasks(app) == 2 and repr(seen) == repr([values, {"all": values}])
+
+
+def test_a_decorator_may_supply_arguments_and_a_module_may_be_reloaded(app, seen):
+    def supply(function):
+        return functools.wraps(function)(lambda *args: function(seen, *args))
+
+    module = {"__name__": "shop", "app": app, "supply": supply}
+    for version in (1, 2):
+        exec(f"@app.task\n@supply\ndef add(into, value): into.append(value * {version})", module)  # noqa: S102
+    module["add"].send(21)
+    assert run_tasks(app) == 1 and seen == [42]
 
 
 def test_bad_declarations_and_calls_are_refused(app, record, queue):

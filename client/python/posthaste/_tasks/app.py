@@ -70,9 +70,9 @@ class App:
         if function is None:
             return functools.partial(self.task, **options)
         task = Task(self, function, options)
-        if self._tasks.setdefault(task.name, task) is not task:
+        if task.name in self._tasks and not _is_redefinition(function, self._tasks[task.name]._function):
             raise InvalidArgumentError(f"there already is a task `{task.name}`; give this one another name=")
-        self._queues[task.queue] = None
+        self._tasks[task.name], self._queues[task.queue] = task, None
         return task
 
     def around_send(self, hook: H) -> H:
@@ -90,7 +90,9 @@ class Task(Generic[P, R]):
     """A function that can also be sent to a worker; see `App.task`."""
 
     def __init__(self, app: App, function: Callable[P, R], options: TaskOptions) -> None:
-        self._app, self._function, self._signature = app, function, inspect.signature(function)
+        self._app, self._function = app, function
+        # A decorator may supply some of the arguments itself.
+        self._signature = inspect.signature(function, follow_wrapped=False)
         functools.update_wrapper(self, function, updated=())
         self.name = options.get("name") or _default_name(function)
         self.queue = options.get("queue", "default")
@@ -172,6 +174,11 @@ class Task(Generic[P, R]):
     def _encode(self, call: TaskCall) -> tuple[str, SendOptions]:
         body = codec.encode({"args": list(call.args), "kwargs": call.kwargs})
         return body, self._options | {"headers": call.headers | {NAME_HEADER: self.name}}
+
+
+def _is_redefinition(new: Callable[..., object], old: Callable[..., object]) -> bool:
+    """As after a reload. Lambdas and closures share their names without being the same."""
+    return "<" not in getattr(new, "__qualname__", "<") and _default_name(new) == _default_name(old)
 
 
 def _default_name(function: Callable[..., object]) -> str:

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import functools
 import logging
 import marshal
 import os
@@ -22,9 +23,7 @@ log = logging.getLogger("posthaste")
 
 def main(path: str, descriptor: str, supervisor: str) -> None:
     _native.exit_with_parent(int(supervisor))
-    # A service manager may signal all processes. Unlike SIG_IGN, a handler is not inherited by a task's programs.
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        signal.signal(number, lambda *_: None)
+    _ignore_stop_signals()
     os.set_inheritable(int(descriptor), False)
     with socket.socket(fileno=int(descriptor)) as channel:
         app = load_app(path)
@@ -33,6 +32,26 @@ def main(path: str, descriptor: str, supervisor: str) -> None:
         except (ConnectionError, EOFError):
             # The supervisor has died, and an exit would end the watchdog before it kills what tasks have left behind.
             os.killpg(0, signal.SIGKILL)
+
+
+def _ignore_stop_signals() -> None:
+    """A service manager may signal all processes. The programs and forks of a task must not inherit this."""
+    numbers = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
+
+    def ignore(*_: object) -> None:
+        """Unlike SIG_IGN, a handler does not survive `exec`."""
+
+    def restore() -> None:
+        for number in numbers:
+            if signal.getsignal(number) is ignore:
+                signal.signal(number, signal.SIG_DFL)
+        unblock()
+
+    for number in numbers:
+        signal.signal(number, ignore)
+    block = functools.partial(signal.pthread_sigmask, signal.SIG_BLOCK, numbers)
+    unblock = functools.partial(signal.pthread_sigmask, signal.SIG_UNBLOCK, numbers)
+    os.register_at_fork(before=block, after_in_parent=unblock, after_in_child=restore)
 
 
 def _serve(app: App, channel: socket.socket) -> None:

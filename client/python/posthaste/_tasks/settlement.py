@@ -49,8 +49,8 @@ async def commit(
                 return job.succeed()
             except LeaseLostError:
                 return
-            except Error as error:
-                if not error.retryable and error.effect == "none":
+            except (Error, ValueError) as error:
+                if not isinstance(error, Error) or (not error.retryable and error.effect == "none"):
                     return fail(job, message, task, Outcome("failed", f"cannot send the follow-ups: {error}"))
                 if time.monotonic() > warn_at:
                     log.warning("cannot send the follow-ups of call %s yet: %s", message.id, error)

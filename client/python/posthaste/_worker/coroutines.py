@@ -26,7 +26,8 @@ async def wait_for_cluster(call: Callable[[], Awaitable[T]], stop: asyncio.Event
         try:
             return await call()
         except Error as error:
-            if error.code not in ("unavailable", "outcome_unknown"):
+            # A new cluster supports all calls only once all of its nodes have started.
+            if error.code not in ("unavailable", "outcome_unknown", "unsupported"):
                 raise
             log.warning("waiting for the cluster: %s", error)
         await asyncio.sleep(RECONNECT_SECONDS)
