@@ -93,7 +93,11 @@ impl QueueModel {
                 || if Some(&other.name) == name && !other.is_topic {
                     self.keeps_dropped() && other.redrive_at.is_some()
                 } else {
-                    other.messages.values().any(|it| it.sent_to == queue || it.source == queue)
+                    !is_its_room
+                        && other
+                            .messages
+                            .values()
+                            .any(|it| it.sent_to == queue || it.source == queue)
                 }
         };
         let is_fallback =
