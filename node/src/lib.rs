@@ -77,3 +77,5 @@ pub use server::{
 // `WriteCreditFuture` was called `Room` in earlier releases.
 #[doc(hidden)]
 pub use WriteCreditFuture as Room;
+#[doc(hidden)]
+pub use server::bootstrap;

@@ -36,6 +36,7 @@ mod service;
 mod streams;
 pub mod tape;
 mod topics;
+mod volumes;
 mod workload_kind;
 mod world;
 

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-pytest.register_assert_rewrite("support", "containers", "proxies", "topics")
+pytest.register_assert_rewrite("support", "containers", "helm_release", "proxies", "topics")
 
 from cluster import Balancer, Cluster, connect
 from support import PROTOCOL, Queue

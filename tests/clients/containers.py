@@ -42,6 +42,8 @@ class Spec:
     group: int
     volume_path: str
     is_root_read_only: bool = False
+    folder: str = "/"
+    empty_folders: tuple[str, ...] = ()
     # The default of Docker.
     grace_seconds: int = 10
 
@@ -71,14 +73,15 @@ class Container:
 
     def command(self, words: list[str]) -> list[str]:
         spec = self.spec
-        variables = {"PATH": "/run/programs", "HOSTNAME": self.name} | spec.variables
+        variables = {"PATH": "/run/programs:/usr/bin:/bin", "HOSTNAME": self.name} | spec.variables
         user = ["setpriv", f"--reuid={spec.user}", f"--regid={spec.group}", "--clear-groups", "--no-new-privs"]
         steps = [
             ["hostname", self.name],
             ["mkdir", "-p", spec.volume_path],
             ["mount", "--bind", str(self.volume), spec.volume_path],
             *([["mount", "-o", "remount,bind,ro", "/"]] if spec.is_root_read_only else []),
-            ["cd", "/"],
+            *(["mount", "-t", "tmpfs", "none", it] for it in spec.empty_folders),
+            ["cd", spec.folder],
             ["exec", *user, "env", "-i", *map("=".join, variables.items()), *words],
         ]
         script = "; ".join(map(shlex.join, steps))
@@ -89,9 +92,9 @@ class Container:
             command = self.command(self.spec.entrypoint + self.spec.arguments)
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
-    def run(self, *words: str) -> str:
+    def run(self, *words: str, stdin: str = "") -> str:
         """Like `docker exec`."""
-        return subprocess.check_output(self.command(list(words)), stdin=subprocess.DEVNULL, text=True, timeout=60)
+        return subprocess.check_output(self.command(list(words)), input=stdin, text=True, timeout=60)
 
     def is_ready(self, port: int) -> bool:
         assert self.process and self.process.poll() is None, self.log.read_text()

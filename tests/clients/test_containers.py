@@ -1,4 +1,4 @@
-"""The image, compose.yaml and kubernetes.yaml do what docs/guide/containers.md says."""
+"""The image and compose.yaml do what docs/guide/containers.md says."""
 
 import dataclasses
 import os
@@ -14,7 +14,7 @@ import pytest
 import yaml
 from botocore.config import Config
 from cluster import PROGRAMS, probe, run, until
-from containers import NETWORK, PACKAGE, image, stop, with_engine
+from containers import PACKAGE, image, stop, with_engine
 from manual import ROOT, block
 from support import Queue, bodies
 
@@ -158,102 +158,3 @@ def test_compose_serves_sqs_and_the_console_on_each_published_port(engine, is_se
     if not is_secured:
         with pytest.raises(urllib.error.HTTPError, match="403"):
             urllib.request.urlopen(urllib.request.Request("http://localhost:9324/queues", headers={"Host": "rebound.example"}))
-
-
-class Kubernetes:
-    """Applies kubernetes.yaml in a namespace. Only full names resolve, as for a client in another one."""
-
-    def __init__(self, engine, namespace, secret):
-        objects = yaml.safe_load_all((PACKAGE / "kubernetes.yaml").read_text())
-        self.objects = {(it["kind"], it["metadata"]["name"]): it for it in objects}
-        self.namespace, self.secret, domain = namespace, secret, f"{namespace}.svc.cluster.local"
-        stateful = self.objects["StatefulSet", "posthaste"]["spec"]
-        self.pod, labels = stateful["template"]["spec"], stateful["template"]["metadata"]["labels"]
-        [self.container] = self.pod["containers"]
-        self.ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
-        self.pods = [engine.create(f"posthaste-{number}", self.spec()) for number in range(stateful["replicas"])]
-        for (kind, name), service in self.objects.items():
-            if kind != "Service":
-                continue
-            service = service["spec"]
-            assert service["selector"].items() <= labels.items()
-            if name == stateful["serviceName"]:
-                assert service["clusterIP"] == "None" and service["publishNotReadyAddresses"]
-                for pod in self.pods:
-                    engine.resolve(f"{pod.name}.{name}.{domain}", pod.address)
-                    engine.resolve(f"{name}.{domain}", pod.address)
-            else:
-                assert "publishNotReadyAddresses" not in service
-                [port] = service["ports"]
-                engine.resolve(f"{name}.{domain}", f"{NETWORK}.1")
-                engine.forward((f"{NETWORK}.1", port["port"]), lambda port=port: self.endpoints(port["targetPort"]))
-
-    def spec(self):
-        container, context, spec = self.container, self.pod["securityContext"], image()
-        assert container["image"] == TAG and container["resources"]["limits"]["memory"] and "command" not in container
-        assert not self.pod["enableServiceLinks"] and self.pod["terminationGracePeriodSeconds"] >= 25
-        [mount] = container["volumeMounts"]
-        return dataclasses.replace(
-            spec, arguments=container["args"], variables=spec.variables | self.variables(), volume_path=mount["mountPath"],
-            user=context["runAsUser"], group=context["runAsGroup"], grace_seconds=self.pod["terminationGracePeriodSeconds"],
-            is_root_read_only=container["securityContext"]["readOnlyRootFilesystem"],
-        )
-
-    def variables(self):
-        variables = {}
-        for source in self.container["envFrom"]:
-            if "configMapRef" in source:
-                variables |= self.objects["ConfigMap", source["configMapRef"]["name"]]["data"]
-            else:
-                assert source["secretRef"] == {"name": "posthaste", "optional": True}
-                variables |= self.secret
-        for variable in self.container["env"]:
-            if "value" in variable:
-                variables[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], variable["value"])
-            else:
-                assert variable["valueFrom"] == {"fieldRef": {"fieldPath": "metadata.namespace"}}
-                variables[variable["name"]] = self.namespace
-        return variables
-
-    def start(self, pod):
-        pod.apply_fs_group(self.pod["securityContext"]["fsGroup"])
-        pod.start()
-
-    def passes(self, pod, kind):
-        request = self.container[kind]["httpGet"]
-        assert not pod.process or not pod.process.poll(), pod.log.read_text()
-        return probe(pod.address, self.ports[request["port"]], request["path"]) == 200
-
-    def endpoints(self, port):
-        return [(pod.address, self.ports[port]) for pod in self.pods if self.passes(pod, "readinessProbe")]
-
-
-@open_and_secured
-@with_engine
-def test_kubernetes_serves_another_namespace_and_starts_a_pod_again(engine, is_secured):
-    literals = dict(re.findall(r"--from-literal=(\w+)=(\S+)", block("containers.md", "Kubernetes", "sh")))
-    assert "POSTHASTE_SECRET" in literals
-    secret = literals | {"POSTHASTE_SECRET": run("posthasted", "secret").strip()}
-    cluster = Kubernetes(engine, "shop", secret if is_secured else {})
-    pods = cluster.pods
-    cluster.start(pods[0])
-    until(lambda: cluster.passes(pods[0], "livenessProbe"))
-    assert cluster.endpoints("http") == []
-    for pod in pods[1:]:
-        cluster.start(pod)
-    until(lambda: len(cluster.endpoints("http")) == 3)
-
-    def queue():
-        address = "posthaste-http.shop.svc.cluster.local:9324"
-        return use(f"https://{address}", pods[0]) if is_secured else use(f"http://{address}")
-
-    queue().send("boots")
-    pods[2].process.terminate()
-    until(lambda: len(cluster.endpoints("http")) == 2)
-    queue().send("hats")
-    assert pods[2].process.wait(pods[2].spec.grace_seconds) == 0
-    cluster.start(pods[2])
-    until(lambda: cluster.passes(pods[2], "readinessProbe"))
-    assert bodies(queue().receive()) == ["boots", "hats"]
-    native = ADMINISTRATOR if is_secured else ["posthaste"]
-    assert "orders" in pods[2].run(*native, "--nodes", "posthaste.shop.svc.cluster.local:7400", "list")

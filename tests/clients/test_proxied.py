@@ -151,3 +151,21 @@ def test_a_signature_may_leave_out_the_payload_and_have_its_time_in_date(secured
     claimed = signed(secured, url) | {"X-Amz-Content-SHA256": "UNSIGNED-PAYLOAD"}
     assert "SignatureDoesNotMatch" in ask(secured, "/", CREATE + "2", claimed)[1]
     assert "RequestExpired" in ask(secured, "/", CREATE, dated | {"Date": "Mon, 01 Jan 2001 00:00:00 GMT"})[1]
+
+
+def test_the_audit_log_has_every_administrative_request_with_its_user_and_caller(secured):
+    sqs = secured.connect(secured.admin_keys)
+    headers = TLS_ENDED | {"Authorization": f"Bearer {secured.posthaste('pass', 'token').strip()}", "X-Forwarded-For": "192.0.2.7"}
+    for number in range(50):
+        url = sqs.create_queue(QueueName=f"audited-{number}")["QueueUrl"]
+        sqs.send_message(QueueUrl=url, MessageBody="boots")
+        assert ask(secured, f"/queues/audited-{number}/purge", "{}", headers)[0] == 200
+        sqs.delete_queue(QueueUrl=url)
+
+    def numbers(pattern, *nodes):
+        return {int(it) for node in nodes for it in re.findall(pattern, secured.log(node))}
+
+    until(lambda: numbers(r"admin requested DeleteQueue .*/audited-(\d+) from 127.0.0.1:\d+: 200", 1) == set(range(50)))
+    assert len(numbers(r"admin requested POST /queues/audited-(\d+)/purge from 192.0.2.7 through", 1)) == 50
+    until(lambda: len(numbers(r'admin deletes "audited-(\d+)"', *secured.NODES)) == 50)
+    assert "SendMessage" not in secured.log(1)

@@ -30,6 +30,8 @@ pub(super) struct AgreementState {
     /// The highest cluster level that this member supports. While this is unset, the member never raises the level, and
     /// accepts any level that the build knows.
     own_level: Option<u16>,
+    /// The operator's limit on raises. Unlike `own_level`, it does not restrict what this member can apply.
+    level_hold: Option<u16>,
     /// The highest supported cluster level that each other member last reported.
     levels: BTreeMap<NodeId, u16>,
     /// The version of the state machine on each connected member.
@@ -47,6 +49,7 @@ impl AgreementState {
         Self {
             agreed: Agreement::of_release(limits),
             own_level: None,
+            level_hold: None,
             levels: BTreeMap::new(),
             machine_versions: BTreeMap::new(),
             appended: None,
@@ -69,6 +72,10 @@ impl<S: StateMachine> Engine<S> {
         } else {
             self.agreeing.levels.insert(node, level);
         }
+    }
+
+    pub(crate) fn hold_level(&mut self, level: Option<u16>) {
+        self.agreeing.level_hold = level;
     }
 
     pub(crate) fn note_machine_version(&mut self, node: NodeId, version: Option<u8>) {
@@ -116,8 +123,9 @@ impl<S: StateMachine> Engine<S> {
 
     fn member_level(&self, node: NodeId, now: Micros) -> MemberLevel {
         let is_own = node == self.raft.node();
+        let hold = self.agreeing.level_hold.unwrap_or(u16::MAX).max(self.agreeing.agreed.level);
         let level = match is_own {
-            true => self.agreeing.own_level,
+            true => self.agreeing.own_level.map(|level| level.min(hold)),
             false => self.agreeing.levels.get(&node).copied(),
         };
         MemberLevel { node, level, is_there: is_own || self.raft.is_near(node, now) }

@@ -142,12 +142,33 @@ impl Raft {
 
     fn plan_steps(&self, change: &Change, now: Micros) -> Result<Planned, ChangeError> {
         let next = self.membership().changed(change)?;
+        self.check_displaces_no_live_member(&next, now)?;
         for node in next.incoming() {
             if !self.membership().is_voter(*node) {
                 self.check_caught_up(*node, now)?;
             }
         }
         Ok(self.plan(next))
+    }
+
+    /// A new member may take over the address of one that the same change removes, but not while that one responds.
+    fn check_displaces_no_live_member(
+        &self,
+        next: &Membership,
+        now: Micros,
+    ) -> Result<(), ChangeError> {
+        let current = self.membership();
+        let is_live = |node| node == self.settings.node || self.is_near(node, now);
+        let is_claimed = |address: &str| {
+            let mut added = next.members().iter().filter(|it| !current.contains(it.node));
+            !address.is_empty() && added.any(|it| it.address == address)
+        };
+        match current.members().iter().find(|it| is_live(it.node) && is_claimed(&it.address)) {
+            Some(live) => {
+                Err(ChangeError::AddressTaken { address: live.address.clone(), node: live.node })
+            }
+            None => Ok(()),
+        }
     }
 
     fn check_caught_up(&self, node: NodeId, now: Micros) -> Result<(), ChangeError> {

@@ -37,6 +37,8 @@ const MEMORY_REPORT_INTERVAL: Micros = Micros::from_millis(150);
 pub struct Setup {
     /// The highest feature level to agree to; by default the newest.
     pub level_max: u16,
+    /// As a leader, raises the feature level no further than this, so that an older build can still open the log.
+    pub level_hold: Option<u16>,
     /// Whether the members compare their states, which they do by default.
     pub compares_states: bool,
     /// See [`Replica::set_adaptive_timeout`].
@@ -53,6 +55,7 @@ impl Default for Setup {
     fn default() -> Self {
         Self {
             level_max: LEVEL_MAX,
+            level_hold: None,
             compares_states: true,
             is_timeout_adaptive: None,
             memory_bytes: None,
@@ -202,6 +205,7 @@ impl<S: StateMachine> Replica<S> {
         let node = self.raft().node();
         self.remember_vouched(setup.log_positions);
         self.note_level(node, setup.level_max);
+        self.engine.hold_level(setup.level_hold);
         self.log_repair.is_enabled = setup.level_max >= LEVEL_LOG_REPAIR;
         self.set_time_servers(setup.time_servers);
         if setup.compares_states {

@@ -72,12 +72,17 @@ impl Store {
     /// # Errors
     /// [`StorageError::NotEmpty`] if there is an identity or a log; [`StorageError::Disk`].
     pub fn format(disk: &mut impl Disk, identity: &Identity) -> Result<(), StorageError> {
-        create_log(disk, &Owner::of(identity.whose()), |file, len| {
-            let is_header =
-                file == FileName::Segment(SEGMENT_FIRST) && len <= SEGMENT_HEADER_BYTES as u64;
-            is_header || matches!(file, FileName::IdentityTemporary | FileName::Vote)
-        })?;
+        create_log(disk, &Owner::of(identity.whose()), Self::is_left_by_format)?;
         write_identity(disk, identity)
+    }
+
+    /// Whether an interrupted [`format`](Self::format) can have left this file.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_left_by_format(file: FileName, len: u64) -> bool {
+        let is_header =
+            file == FileName::Segment(SEGMENT_FIRST) && len <= SEGMENT_HEADER_BYTES as u64;
+        is_header || matches!(file, FileName::IdentityTemporary | FileName::Vote)
     }
 
     /// An empty log that consists of the first segment's header.

@@ -1,6 +1,7 @@
 //! Finds out which service of Amazon a request is for, authenticates it, and hands it to `sqs` or `sns`. Next: `aws` for
 //! what they share.
 
+use crate::audit::{AuditLine, is_administrative_action};
 use crate::aws::call::Call;
 use crate::aws::error::{Error, Kind, Result};
 use crate::aws::input::Value;
@@ -12,8 +13,8 @@ use crate::exchange::{Rejection, Request, Response, header, is_signed};
 use crate::gateway::Gateway;
 use crate::{rest, sns, sqs};
 use engine::wire::access::ACCESS_KEY_PREFIX;
-use hyper::Method;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderName, HeaderValue};
+use hyper::{Method, StatusCode};
 use tokio::time::Instant;
 
 static TARGET_HEADER: HeaderName = HeaderName::from_static("x-amz-target");
@@ -142,7 +143,37 @@ async fn serve(
         input,
         began,
     };
-    Ok(perform(&call).await?.finish(id))
+    let audit = is_administrative_action(action).then(|| begin_audit_line(&call)).flatten();
+    let output = perform(&call).await;
+    if let Some(line) = audit {
+        line.end(output.as_ref().map_or_else(|error| error.kind.status(), |_| StatusCode::OK));
+    }
+    Ok(output?.finish(id))
+}
+
+fn begin_audit_line(call: &Call<'_>) -> Option<Box<AuditLine>> {
+    let names = [
+        "QueueUrl",
+        "QueueName",
+        "SourceArn",
+        "TaskHandle",
+        "TopicArn",
+        "SubscriptionArn",
+        "ResourceArn",
+        "Name",
+    ];
+    // All of them, so that a parameter which the action ignores cannot hide the real one.
+    let subjects = names
+        .into_iter()
+        .filter_map(|name| Some(format!(" {name}={:.600}", call.input.text(name).ok()??)));
+    let (action, path, subjects) =
+        (call.action, call.request.uri().path(), String::from_iter(subjects));
+    AuditLine::begin(
+        call.gateway,
+        call.caller,
+        call.request,
+        format_args!("{action:.100} {path}{subjects}"),
+    )
 }
 
 async fn perform<'a>(call: &Call<'a>) -> Result<Output<'a>> {

@@ -424,10 +424,10 @@ fn version_findings(agreement: &AgreementStatus) -> Vec<Finding> {
     let older = agreement.holding_back().filter(|member| member.is_there);
     let older = older.map(|member| {
         let what = format!(
-            "node {} runs an older build, which holds back the cluster's feature level",
+            "node {} runs an older build or has --hold-feature-level, which holds back the cluster's feature level",
             member.node
         );
-        Later.new_finding(what, "upgrade it to the same version as the other nodes")
+        Later.new_finding(what, "upgrade it to the same version as the other nodes, and remove the hold once you will not roll back")
     });
     older.collect()
 }

@@ -117,7 +117,7 @@ impl Gateway {
     /// Delays a request until a new cluster has agreed on its protocol level, and the node has applied its definitions.
     pub(crate) async fn await_level_agreement(&self) {
         let is_starting = || {
-            *self.node.level.borrow() < LEVEL_OPERATIONS
+            *self.node.level.borrow() < LEVEL_OPERATIONS && !self.node.is_member_down()
                 || self.resources.lifecycle.definitions_state() == DefinitionsState::Pending
         };
         if is_starting() {

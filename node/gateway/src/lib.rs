@@ -17,6 +17,7 @@ extern crate madsim_tokio as tokio;
 
 mod account;
 mod accounts;
+mod audit;
 mod aws;
 mod aws_dispatch;
 mod budget;

@@ -8,6 +8,7 @@ use engine::queue::{Queues, Reply};
 use engine::replica::{Effect, Event, Input, Replica};
 use engine::time::{Micros, Now};
 use engine::timekeeping::Timeline;
+use engine::wire::client::{ClusterView, Health};
 use server::Observer;
 use server::monitor::leader_commit_in;
 use std::sync::Arc;
@@ -17,6 +18,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 const CLOCK_UPDATE_INTERVAL: Micros = Micros::from_millis(250);
+
+/// Members that start together connect within this time.
+const MEMBER_DOWN_AFTER: Duration = Duration::from_secs(2);
 
 type Inspection = Box<dyn FnOnce(Now, &Replica<Queues>) + Send>;
 
@@ -38,6 +42,7 @@ struct LoopState {
     is_open: AtomicBool,
     is_removed: AtomicBool,
     is_leader_link_down: AtomicBool,
+    is_member_down: AtomicBool,
     leader_commit: AtomicU64,
     bytes_moved_at_us: AtomicU64,
     distance_allowance_us: AtomicU64,
@@ -50,6 +55,8 @@ struct Publisher {
     timeline: watch::Sender<Timeline>,
     clock: watch::Sender<Option<(Instant, u64)>>,
     clock_due: Micros,
+    /// Since when there has been a leader, and an unreachable member.
+    unreachable_since: Option<Instant>,
     facts: Arc<LoopState>,
     inspections: mpsc::Receiver<Inspection>,
 }
@@ -58,8 +65,16 @@ struct Publisher {
 pub(crate) fn new_view_and_observer() -> (NodeView, Box<dyn Observer>) {
     let (inspections, pending) = mpsc::channel(bounds::INSPECTIONS_MAX.get());
     let (access, level, timeline, clock, clock_due, facts) = Default::default();
-    let publisher =
-        Publisher { access, level, timeline, clock, clock_due, facts, inspections: pending };
+    let publisher = Publisher {
+        access,
+        level,
+        timeline,
+        clock,
+        clock_due,
+        facts,
+        inspections: pending,
+        unreachable_since: None,
+    };
     let view = NodeView {
         access: publisher.access.subscribe(),
         level: publisher.level.subscribe(),
@@ -96,6 +111,11 @@ impl NodeView {
     /// Whether the node receives messages from a leader but cannot connect to it.
     pub(crate) fn is_leader_link_down(&self) -> bool {
         self.facts.is_leader_link_down.load(Ordering::Relaxed)
+    }
+
+    /// Whether the cluster has been running without one of its members, so that its feature level cannot rise.
+    pub(crate) fn is_member_down(&self) -> bool {
+        self.facts.is_member_down.load(Ordering::Relaxed)
     }
 
     /// The highest commit index that the node has heard from a leader.
@@ -136,6 +156,16 @@ impl Observer for Publisher {
         if let Effect::Event(Event::Removed { .. }) = effect {
             self.facts.is_removed.store(true, Ordering::Relaxed);
         }
+    }
+
+    fn on_view(&mut self, view: &ClusterView) {
+        let is_unreachable =
+            view.leader.is_some() && view.nodes.iter().any(|it| it.health == Health::Unreachable);
+        self.unreachable_since =
+            is_unreachable.then(|| self.unreachable_since.unwrap_or_else(Instant::now));
+        let is_down =
+            self.unreachable_since.is_some_and(|since| since.elapsed() >= MEMBER_DOWN_AFTER);
+        self.facts.is_member_down.store(is_down, Ordering::Relaxed);
     }
 
     fn on_leader_link(&mut self, is_up: bool) {

@@ -188,7 +188,8 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let (done, mut disk_done) = mpsc::unbounded_channel();
     let mut shutdown = ports.shutdown;
     let claims = Arc::new(ports.claims);
-    let levels = Arc::new(ProtocolLevels::with_max_level(options.level_max));
+    let levels =
+        Arc::new(ProtocolLevels::with_max_level(options.level_max).held_at(options.level_hold));
     let own_settings = claims.restore_initial_settings(&mut config.limits);
     let clock = Clock::new(ports.clock, options.clock_error);
     let (identity, window, seed) = (config.identity.clone(), ports.window, ports.seed);
@@ -198,6 +199,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let (disk, settings) = (ports.disk, config.clone());
     let mut setup = Box::<Setup>::default();
     setup.level_max = dialling.levels.max;
+    setup.level_hold = options.level_hold;
     // A released machine has no name, and may have got by with snapshots whose bytes differ.
     setup.compares_states = dialling.machine.name != MachineName::Unnamed;
     setup.is_timeout_adaptive = options.is_timeout_adaptive;

@@ -11,6 +11,8 @@ pub struct RunOptions {
     /// The highest protocol level that the node supports; upgrade tests use it to imitate older builds. See
     /// [`engine::agreement`].
     pub level_max: u16,
+    /// Keeps the cluster from rising above this feature level while this node is a member.
+    pub level_hold: Option<u16>,
     /// Time servers, `host` or `host:port`, in any order. Without any, the time is derived from a majority of the
     /// members' wall clocks.
     pub time_servers: Vec<String>,
@@ -48,6 +50,7 @@ impl Default for RunOptions {
     fn default() -> Self {
         Self {
             level_max: LEVEL_MAX,
+            level_hold: None,
             time_servers: Vec::new(),
             clock_error: None,
             security: None,

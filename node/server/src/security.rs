@@ -366,12 +366,22 @@ impl Security {
         connected.map_err(|error| {
             let here = keys.fingerprint.clone();
             match TlsError::of(&error) {
+                _ if is_name_mismatch(&error) => TlsHandshakeError::OtherNode,
                 TlsError::OtherAuthority => TlsHandshakeError::OtherSecret { here },
                 TlsError::NoTls => TlsHandshakeError::NoTls { here },
                 TlsError::Other => TlsHandshakeError::Io(error),
             }
         })
     }
+}
+
+/// The name is checked only once the certificate's authority is trusted.
+fn is_name_mismatch(error: &io::Error) -> bool {
+    use rustls::CertificateError::{NotValidForName, NotValidForNameContext};
+    matches!(
+        error.get_ref().and_then(|error| error.downcast_ref()),
+        Some(rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }))
+    )
 }
 
 fn begins_tls(first: &[u8]) -> bool {
@@ -403,6 +413,8 @@ pub(crate) enum TlsHandshakeError {
          the fingerprint {here}"
     )]
     OtherSecret { here: String },
+    #[error("the node at that address has the same secret, but another node id or cluster id")]
+    OtherNode,
     #[error("the peer does not use TLS; give it the cluster secret with the fingerprint {here}")]
     NoTls { here: String },
     #[error(transparent)]

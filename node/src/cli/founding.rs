@@ -1,23 +1,21 @@
-//! The member flags of `start`: they bootstrap the cluster at the first start, and give current addresses at later
-//! ones.
+//! The member flags of `start`: they let an empty node bootstrap or join the cluster, and give current addresses at
+//! later starts.
 //!
 //! Next: `server::bootstrap`, which decides whether a data directory may be created.
 
 use super::Failure;
 use super::addresses::{check_no_loopback_mix, has_host_name, is_local_host, parse_address};
 use super::init::{Member, check_members};
-use super::secure::SecretArgs;
 use crate::disk::{DirectoryError, FileDisk};
-use crate::security::{Secret, Security};
 use crate::settings::MergedSettings;
 use engine::ids::{ClusterId, NodeId};
+use engine::state_machine::MachineName;
 use engine::storage::Identity;
 use engine::storage::disk::FileName;
 use server::bootstrap::{
-    DataDirectory, DirectoryMismatchRefusal, Founding, FoundingError, GROUP, identity_if_any,
+    ClusterSelector, DataDirectory, GROUP, InitialState, Plan, identity_if_any,
 };
 use server::program::program;
-
 use server::shell::{quoted, variable};
 use std::path::Path;
 use std::str::FromStr;
@@ -47,7 +45,7 @@ pub(super) fn look_up(name: &str, settings: &MergedSettings) -> Option<(String, 
     Some((format!("{}: {key}", settings.place_of(key)?), text?))
 }
 
-/// With these flags, `start` creates a missing data directory once all founders are up. At later starts they give the
+/// With these flags, `start` bootstraps or joins if its directory is empty. At later starts they give the
 /// members' current addresses.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(next_help_heading = "Members")]
@@ -56,8 +54,8 @@ pub(super) struct BootstrapArgs {
     /// prints it.
     #[arg(long, value_name = "NAME")]
     cluster: Option<ClusterName>,
-    /// An initial member and its address; repeat the flag or use commas. The same on every node. At later starts, the
-    /// current address of a member that has moved.
+    /// A member and its address; repeat the flag or use commas. List all members, in the same way on every node. At
+    /// later starts, it also gives the current address of a member that has moved.
     #[arg(long = "member", value_name = "N=HOST:PORT", value_delimiter = ',')]
     members: Vec<Member>,
     /// Which of the members this is [default: the one whose host is this machine].
@@ -107,9 +105,13 @@ impl ClusterName {
 
     /// Whether a cluster has this name, whoever its members are.
     fn matches_cluster(&self, cluster: ClusterId) -> bool {
+        self.selector().matches(cluster)
+    }
+
+    fn selector(&self) -> ClusterSelector {
         match self {
-            Self::Id(id) => *id == cluster,
-            Self::Name(name) => cluster.0[..8] == name_hash(name),
+            Self::Id(id) => ClusterSelector::Id(*id),
+            Self::Name(_) => ClusterSelector::NamedLike(self.id(&[])),
         }
     }
 }
@@ -214,12 +216,17 @@ impl Founders {
     /// The error that would prevent a first start, if `data` holds no node yet.
     pub(super) fn check_directory(&self, data: &Path) -> Option<String> {
         let is_first = !data.join(FileName::Identity.to_string()).exists();
-        let cluster = is_first.then(|| self.cluster_id(data))?;
+        let cluster = is_first.then(|| self.required_name(data))?;
         cluster.err().map(|error| error.to_string())
     }
 
-    /// The id of the cluster that is being bootstrapped.
-    fn cluster_id(&self, data: &Path) -> Result<ClusterId, Failure> {
+    /// An id with the cluster's name, if the flags give a name.
+    pub(super) fn name_id(&self) -> Option<ClusterId> {
+        self.name.as_ref().filter(|it| matches!(it, ClusterName::Name(_))).map(|it| it.id(&[]))
+    }
+
+    /// The cluster's name, if the flags suffice for a first start.
+    fn required_name(&self, data: &Path) -> Result<&ClusterName, Failure> {
         let (Some(name), [(some_node, address), others @ ..]) = (&self.name, &self.members[..])
         else {
             return Err(format!(
@@ -231,36 +238,7 @@ impl Founders {
         if others.is_empty() {
             return Err(lone_founder_message(data, *some_node, address).into());
         }
-        let cluster = name.id(&self.members);
-        Identity::founder(cluster, GROUP, *some_node, self.members.clone()).check_founders()?;
-        Ok(cluster)
-    }
-
-    /// Creates the node's directory with the consent of all founders. `None` if `stop` completes first.
-    pub(super) async fn bootstrap_cluster(
-        &self,
-        data: &Path,
-        secret: &SecretArgs,
-        listen: Option<&str>,
-        stop: impl Future,
-    ) -> Result<Option<DataDirectory>, Failure> {
-        let identity = self.identity(data)?;
-        let founding = Founding::new(data, identity.clone())?;
-        secret.store_secret(data)?;
-        let security =
-            Secret::of(data)?.map(|secret| Security::new(&secret, &identity, false)).transpose()?;
-        let founded = founding.listen(listen, security).await?;
-        let founded = tokio::select! {
-            biased;
-            _ = stop => return Ok(None),
-            founded = founded => founded,
-        };
-        match founded {
-            Err(FoundingError::DirectoryLost(DirectoryMismatchRefusal { by, address })) => {
-                Err(lost_directory_message(data, &identity, by, &address).into())
-            }
-            founded => Ok(Some(founded?)),
-        }
+        Ok(name)
     }
 
     /// Opens the directory if it holds a node, which must belong to the named cluster. Members are not compared: the
@@ -285,6 +263,16 @@ impl Founders {
     /// The addresses that the flags give for this node and for the others.
     pub(super) fn member_addresses(&self, identity: &Identity) -> Result<MemberAddresses, Failure> {
         let node = identity.node;
+        // A node that has joined under a new id keeps its place in the list, where that id may stand for another host.
+        if let Some((listed, _)) =
+            self.members.iter().find(|(_, address)| *address == identity.address)
+            && *listed != node
+            && self.address.as_ref().is_none_or(|address| *address == identity.address)
+            && self.find_own_node_id().is_ok_and(|own| own == *listed)
+            && identity.members.len() < 2
+        {
+            return Ok(MemberAddresses { own: Some(identity.address.clone()), others: Vec::new() });
+        }
         let (own, others): (Vec<_>, Vec<_>) =
             self.members.iter().cloned().partition(|(member, _)| *member == node);
         if let Some(address) = &self.address {
@@ -314,19 +302,22 @@ impl Founders {
         }
     }
 
-    fn identity(&self, data: &Path) -> Result<Identity, Failure> {
-        let cluster = self.cluster_id(data)?;
-        let node = match self.node {
-            Some(node) => node,
-            None => self.find_own_node_id()?,
-        };
+    /// What the node may do with its empty directory.
+    pub(super) fn plan(&self, data: &Path, initial: InitialState) -> Result<Plan, Failure> {
+        let name = self.required_name(data)?;
+        let node = self.find_own_node_id()?;
         if let Some(address) = &self.address {
             self.check_own_address(node, address)?;
         }
-        Ok(Identity::founder(cluster, GROUP, node, self.members.clone()))
+        let founder = Identity::founder(name.id(&self.members), GROUP, node, self.members.clone());
+        Ok(Plan::new(founder, name.selector(), MachineName::Queues, initial))
     }
 
+    /// This node's number in the list.
     fn find_own_node_id(&self) -> Result<NodeId, Failure> {
+        if let Some(node) = self.node {
+            return Ok(node);
+        }
         if let Some(address) = &self.address
             && let Some((node, _)) = self.members.iter().find(|(_, member)| member == address)
         {
@@ -346,7 +337,7 @@ impl Founders {
         match here[..] {
             [(node, _)] => Ok(*node),
             [] => Err("no member address belongs to this machine; select the member with --node N, or correct --member. To \
-                 add a node to an existing cluster, use `join`"
+                 add a node to an existing cluster, add it to the member list of all nodes, or use `join`"
                 .into()),
             _ => {
                 let nodes: Vec<_> = here.iter().map(|(node, _)| node.to_string()).collect();
@@ -355,29 +346,6 @@ impl Founders {
             }
         }
     }
-}
-
-fn lost_directory_message(
-    data: &Path,
-    identity: &Identity,
-    by: NodeId,
-    remembered_at: &str,
-) -> String {
-    let (node, address, shown) = (identity.node, &identity.address, data.display());
-    let others = identity.members.iter().filter(|(other, _)| *other != node);
-    let others: Vec<&str> = others.map(|(_, address)| address.as_str()).collect();
-    format!(
-        "node {node} has lost its data directory: there is no node in {shown}, but node {by} at {remembered_at} \
-         remembers one. Nothing was made. If a volume should be there, mount it and start again. If the old directory \
-         is gone for good, run\n\n  posthaste --nodes {nodes} members remove {node}\n\nand let this machine come back \
-         as a new node, once, by\n\n  {program} join --data {data} --address {address} --cluster-address {nodes}\n\n\
-         From then on it is started as before. If a majority of the directories is lost, that cannot work: then there \
-         is `{program} recover-from-lost-quorum`.",
-        nodes = quoted(others.join(",")),
-        program = program(),
-        data = quoted(data),
-        address = quoted(address),
-    )
 }
 
 fn lone_founder_message(data: &Path, node: NodeId, address: &str) -> String {
@@ -459,7 +427,6 @@ mod tests {
         assert!(wrong[1].contains("`0.0.0.0` is a wildcard address"), "{wrong:#?}");
         let wrong = read(&[("POSTHASTE_CLUSTER", "orders")]).unwrap_err();
         assert!(wrong[0].contains("needs both --cluster"), "{wrong:?}");
-        let id = "01020304-0506-0708-443e-f5be4c17ee8e";
         let home = tempfile::tempdir().unwrap();
         for (variables, expected) in [
             (vec![("POSTHASTE_MEMBERS", LIST)], "needs both --cluster"),
@@ -467,10 +434,6 @@ mod tests {
             (
                 vec![("POSTHASTE_CLUSTER", "a"), ("POSTHASTE_MEMBERS", "1=a:1")],
                 "single-node cluster",
-            ),
-            (
-                vec![("POSTHASTE_CLUSTER", id), ("POSTHASTE_MEMBERS", LIST)],
-                "are not the initial members",
             ),
         ] {
             let founders = read(&variables).unwrap().unwrap();

@@ -25,6 +25,7 @@ mod pages;
 mod pass;
 mod recover;
 mod restore;
+mod restore_at_start;
 mod salvage;
 mod secret;
 mod secure;

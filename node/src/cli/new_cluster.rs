@@ -7,7 +7,7 @@ use crate::security::Secret;
 use engine::ids::{ClusterId, GroupId, NodeId};
 use engine::state_machine::MachineName;
 use engine::storage::Identity;
-use server::bootstrap::generate_cluster_id;
+use server::bootstrap::successor_cluster_id;
 use server::program::program;
 use server::shell::quoted;
 use std::fmt::Display;
@@ -71,7 +71,9 @@ impl NewCluster {
             return Err("this node does not know its own address; give --address HOST:PORT".into());
         }
         let members = vec![(node, address)];
-        let identity = Identity::founder(generate_cluster_id(&members)?, group, node, members);
+        let old = self.confirm_cluster.expect("the operator has confirmed it");
+        let identity =
+            Identity::founder(successor_cluster_id(old, &members)?, group, node, members);
         // A secured cluster stays secured, and existing credentials files stay valid.
         Ok((data::create(&self.data, Secret::of(from)?.as_ref())?, identity))
     }

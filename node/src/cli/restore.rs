@@ -179,7 +179,7 @@ impl Source {
     }
 }
 
-fn read_up_to(file: &File, len: usize) -> io::Result<Bytes> {
+pub(super) fn read_up_to(file: &File, len: usize) -> io::Result<Bytes> {
     let mut bytes = Vec::new();
     file.take(len as u64).read_to_end(&mut bytes).map(|_| Bytes::from(bytes))
 }

@@ -2,6 +2,8 @@
 //! exists.
 
 use super::Failure;
+use super::addresses::parse_dial_address;
+use super::secure::SecretArgs;
 use crate::security::Secret;
 use std::process::ExitCode;
 
@@ -10,11 +12,22 @@ use std::process::ExitCode;
 /// Give it to each initial member at its first start, in POSTHASTE_SECRET or by --secret-file. Whoever has it may do
 /// everything.
 #[derive(Debug, clap::Args)]
-pub(super) struct NewSecret {}
+pub(super) struct NewSecret {
+    /// Instead, print the administrator's credentials file for the given secret, with these nodes in it.
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = parse_dial_address)]
+    admin_pass: Vec<String>,
+    #[command(flatten)]
+    given: SecretArgs,
+}
 
 impl NewSecret {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
-        say!("{}", *Secret::mint()?.line());
+        if self.admin_pass.is_empty() {
+            say!("{}", *Secret::mint()?.line());
+        } else {
+            let secret = self.given.read()?.ok_or("--admin-pass needs the cluster's secret; give --secret-file FILE, or set POSTHASTE_SECRET")?;
+            say!("{}", secret.administrator(self.admin_pass)?.to_text().trim_end());
+        }
         Ok(ExitCode::SUCCESS)
     }
 }

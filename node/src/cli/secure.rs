@@ -8,11 +8,11 @@ mod replace;
 mod watch;
 
 use super::{BOLD_STYLE, Failure, data};
-use crate::security::{Secret, Security};
+use crate::security::{Secret, SecretError, Security};
 use crate::settings::MergedSettings;
 pub(super) use check::{check, open_with_a_secret, open_with_certificates};
 use engine::storage::Identity;
-use replace::RotationStep;
+use replace::{NEW_SECRET_COMMENT, OLD_SECRET_COMMENT, RotationStep};
 use server::bootstrap::{load_security, node_addresses};
 use server::program::program;
 use server::shell::{quoted, variable};
@@ -44,21 +44,40 @@ impl SecretArgs {
         Ok(self.read_all()?.into_iter().next())
     }
 
-    /// Stores the secret, if one is given, in a new directory.
+    /// Stores the given secrets in a directory that holds no node yet. A second one is part of a rotation in progress.
     pub(super) fn store_secret(&self, data: &Path) -> Result<(), Failure> {
-        Ok(self.read()?.map_or(Ok(()), |secret| secret.keep(data))?)
+        let Some((secrets, note)) = self.read_with_note()? else { return Ok(()) };
+        Ok(Secret::keep_all(&secrets, note, data)?)
+    }
+
+    /// Fails if secrets are given, and the directory has none of them.
+    pub(super) fn check_is_stored(&self, data: &Path) -> Result<(), Failure> {
+        let (given, stored) = (self.read_all()?, Secret::all_of(data)?);
+        if given.is_empty() || given.iter().any(|given| stored.iter().any(|it| it.is(given))) {
+            return Ok(());
+        }
+        Err(SecretError::Other { file: data.join("secret").display().to_string() }.into())
     }
 
     fn read_all(&self) -> Result<Vec<Secret>, Failure> {
-        let Some(file) = &self.secret_file else {
-            let Some(text) = variable(SECRET_ENV_VAR) else { return Ok(Vec::new()) };
-            let secrets = Secret::all_in(text.as_bytes());
-            return Ok(secrets.map_err(|error| format!("{SECRET_ENV_VAR}: {error}"))?);
+        Ok(self.read_with_note()?.map(|(secrets, _)| secrets).unwrap_or_default())
+    }
+
+    /// The given secrets, and the comment that says how far their rotation is.
+    fn read_with_note(&self) -> Result<Option<(Vec<Secret>, &'static str)>, Failure> {
+        let (source, text) = match (&self.secret_file, variable(SECRET_ENV_VAR)) {
+            (Some(file), _) => {
+                let shown = file.display().to_string();
+                let text =
+                    std::fs::read(file).map_err(|error| format!("cannot read {shown}: {error}"))?;
+                (shown, Zeroizing::new(text))
+            }
+            (None, Some(text)) => (SECRET_ENV_VAR.to_owned(), Zeroizing::new(text.into_bytes())),
+            (None, None) => return Ok(None),
         };
-        let shown = file.display();
-        let text = std::fs::read(file).map_err(|error| format!("cannot read {shown}: {error}"))?;
-        let secrets = Secret::all_in(&Zeroizing::new(text));
-        Ok(secrets.map_err(|error| format!("{shown}: {error}"))?)
+        let secrets = Secret::all_in(&text).map_err(|error| format!("{source}: {error}"))?;
+        let is_switched = String::from_utf8_lossy(&text).contains(OLD_SECRET_COMMENT);
+        Ok(Some((secrets, if is_switched { OLD_SECRET_COMMENT } else { NEW_SECRET_COMMENT })))
     }
 }
 
@@ -90,7 +109,14 @@ pub(super) struct SecureArgs {
 impl SecureArgs {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
         if let Some(step) = self.replace {
-            return step.run_rotation_step(&self.data, self.given.read_all()?);
+            let mut given = self.given.read_all()?;
+            // In a container, the environment has the secret with which the node was started.
+            if self.given.secret_file.is_none()
+                && let Some(active) = Secret::of(&self.data)?
+            {
+                given.retain(|it| !it.is(&active));
+            }
+            return step.run_rotation_step(&self.data, given);
         }
         let (_locked, identity) = data::open(&self.data)?;
         let data = self.data.display();

@@ -5,6 +5,7 @@
 use super::definitions_file::DefinitionsFile;
 use super::founding::{self, BootstrapArgs, Founders, MemberAddresses};
 use super::log::start_log;
+use super::restore_at_start::{RestoreArgs, RestoreSource};
 use super::secure::{self, SecretArgs, set_up_security, watch};
 use super::signals::stop_signal;
 use super::{Failure, data, runtime};
@@ -14,9 +15,11 @@ use crate::settings::{
     ThreadSettings, TimeSettings,
 };
 use crate::{DataDirectory, MachinePorts, Observer, Ports};
+use client::Options;
 use engine::state_machine::MachineName;
 use engine::storage::Identity;
 use gateway::{DefinitionsState, Lifecycle};
+use server::bootstrap::{Admission, EmptyDirectory, InitialState};
 use server::program::program;
 use server::task::AbortOnDrop;
 use std::env;
@@ -35,7 +38,8 @@ const CONFIG_VARIABLE: &str = "POSTHASTE_CONFIG";
 /// Run a node until it is told to stop.
 ///
 /// SIGTERM and SIGINT stop it, and a leader first transfers leadership; a crash at any moment is safe too. The data
-/// directory is created by `init` or `join`, or by the first start with --cluster and --member.
+/// directory is created by `init` or `join`, or by a start with --cluster and --member. That command serves for the
+/// node's whole life: with an empty directory it bootstraps the cluster, or joins it if it exists.
 ///
 /// A node whose address has changed is started with --address, or with a --member for each node that has moved.
 ///
@@ -51,6 +55,8 @@ pub(super) struct StartArgs {
     check: bool,
     #[command(flatten)]
     founding: BootstrapArgs,
+    #[command(flatten)]
+    restore: RestoreArgs,
 }
 
 /// The flags that `start` and `join` share.
@@ -63,6 +69,10 @@ pub(super) struct RunArgs {
     /// node applies a new file once, before it becomes ready, and deletes nothing.
     #[arg(long, value_name = "FILE")]
     definitions: Option<PathBuf>,
+    /// Keep the cluster at or below this feature level, so that an upgrade can be rolled back. The level rises once no
+    /// member has this setting.
+    #[arg(long, value_name = "LEVEL", value_parser = clap::value_parser!(u16).range(1..))]
+    hold_feature_level: Option<u16>,
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
@@ -101,11 +111,17 @@ pub(super) struct ValidatedSettings {
     lifecycle: Lifecycle,
     pub(super) places: MemberAddresses,
     definitions: Option<DefinitionsFile>,
+    level_hold: Option<u16>,
 }
 
 impl From<RunArgs> for StartArgs {
     fn from(run_args: RunArgs) -> Self {
-        Self { run_args, check: false, founding: BootstrapArgs::default() }
+        Self {
+            run_args,
+            check: false,
+            founding: BootstrapArgs::default(),
+            restore: RestoreArgs::default(),
+        }
     }
 }
 
@@ -113,10 +129,15 @@ impl StartArgs {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
         let gathered = self.run_args.merge_settings();
         let founders = self.founding.read(|name| founding::look_up(name, &gathered));
+        let founders = founders.and_then(|founders| {
+            let source =
+                self.restore.read(&gathered, founders.as_ref().and_then(Founders::name_id));
+            Ok((founders, source.map_err(|error| vec![error])?))
+        });
         if self.check {
-            return self.run_args.check(&gathered, founders);
+            return self.run_args.check(&gathered, founders.map(|(founders, _)| founders));
         }
-        let founders =
+        let (founders, source) =
             founders.map_err(|errors| combine_errors([errors, gathered.check()].concat()))?;
         let how_to_get_a_directory =
             "make one with `init` or `join`, or by naming the cluster with --cluster and --member";
@@ -125,7 +146,7 @@ impl StartArgs {
             let mut stop = Box::pin(stop_signal()?);
             let opened = match founders {
                 None => Some(data::open_to_serve(&setup.data)?),
-                Some(founders) => setup.open_or_bootstrap(&founders, &mut stop).await?,
+                Some(founders) => setup.open_or_create(&founders, source, &mut stop).await?,
             };
             let Some(directory) = opened else { return Ok(ExitCode::SUCCESS) };
             setup.serve(directory, stop).await
@@ -217,6 +238,7 @@ impl RunArgs {
             lifecycle.set_definitions_state(DefinitionsState::Pending);
         }
         let secret = self.secret.or_configured(&gathered);
+        let level_hold = self.hold_feature_level.or(gathered.startup.hold_feature_level);
         let MergedSettings { settings, memory, threads, http, time, security, .. } = gathered;
         misspelt_variable_warnings().for_each(|line| tracing::warn!("{line}"));
         let data = settings.data.clone().ok_or_else(|| {
@@ -240,6 +262,7 @@ impl RunArgs {
             secured: Arc::default(),
             lifecycle,
             places: MemberAddresses::default(),
+            level_hold,
             definitions,
         })
     }
@@ -271,28 +294,51 @@ fn combine_errors(errors: Vec<String>) -> Failure {
 }
 
 impl ValidatedSettings {
-    /// Opens the node's directory, or creates it with the consent of all founders. `None` if `stop` completes first.
-    async fn open_or_bootstrap(
+    /// Opens the node's directory, or fills an empty one as the other members allow. `None` if `stop` completes first.
+    async fn open_or_create(
         &mut self,
         founders: &Founders,
+        mut source: Option<RestoreSource>,
         stop: impl Future,
     ) -> Result<Option<DataDirectory>, Failure> {
         self.start_metrics_endpoint()?;
-        if let Some(directory) = founders.open_existing(&self.data)? {
+        let data = &self.data;
+        source.iter().try_for_each(|source| source.prepare(data))?;
+        if let Some(directory) = founders.open_existing(data)? {
             self.places = founders.member_addresses(directory.identity())?;
             return Ok(Some(directory));
         }
-        founders
-            .bootstrap_cluster(&self.data, &self.secret, self.settings.listen.as_deref(), stop)
-            .await
+        let plan = founders.plan(
+            data,
+            source.as_ref().map_or(InitialState::Empty, RestoreSource::initial_state),
+        )?;
+        let listed = plan.provisional_identity().clone();
+        let (empty, first_start) = EmptyDirectory::open(data, plan)?;
+        self.secret.store_secret(data)?;
+        source.iter_mut().try_for_each(|source| source.examine(data, &listed))?;
+        let first_start = first_start.with_secrets(&Secret::all_of(data)?)?;
+        let offer = || source.as_mut()?.offer(data);
+        let admission =
+            first_start.listen(self.settings.listen.as_deref(), Options::default(), offer).await?;
+        let admission = tokio::select! {
+            biased;
+            _ = stop => return Ok(None),
+            admission = admission => admission?,
+        };
+        Ok(Some(match admission {
+            Admission::Member(identity) => empty.initialise(identity)?,
+            Admission::Restore => source.expect("it has made an offer").restore(
+                data,
+                empty.into_disk(),
+                listed.address,
+            )?,
+        }))
     }
 
     fn load_security(&self, identity: &Identity) -> Result<Option<Security>, Failure> {
         match (Secret::of(&self.data)?, self.secret.read()?) {
             (None, Some(_)) => return Err(secure::open_with_a_secret(&self.data)),
-            // This only verifies the given secret: the call fails unless the directory already has it.
-            (Some(_), Some(given)) => given.keep(&self.data)?,
-            (Some(_), None) => {}
+            (Some(_), _) => self.secret.check_is_stored(&self.data)?,
             (None, None) => {
                 if self.security.own_files() != OwnFiles::default() {
                     return Err(secure::open_with_certificates(&self.data));
@@ -400,6 +446,10 @@ impl ValidatedSettings {
         options.is_timeout_adaptive = Some(self.settings.election_timeout.is_none());
         options.memory_bytes = memory_bytes;
         options.threads = threads;
+        options.level_hold = self.level_hold;
+        if let Some(level) = self.level_hold {
+            tracing::info!("holding the feature level at {level} or below");
+        }
         let ended = server::spawn(config, ports, options).await;
         ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))?;
         tracing::info!("stopped");

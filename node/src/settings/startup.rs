@@ -1,6 +1,7 @@
 //! The settings that only the command line reads: a node's definitions, its place in its cluster, and its secret's file.
 
 use super::quantities::{deserialize_string_list, deserialize_string_or_number};
+
 use serde::{Deserialize, Deserializer};
 use std::path::PathBuf;
 
@@ -12,6 +13,13 @@ use std::path::PathBuf;
 pub struct StartupSettings {
     /// As `--definitions`.
     pub definitions: Option<PathBuf>,
+    /// As `--hold-feature-level`.
+    #[serde(deserialize_with = "deserialize_level")]
+    pub hold_feature_level: Option<u16>,
+    /// As `--restore-backup`.
+    pub restore_backup: Option<PathBuf>,
+    /// As `--restore-volumes`.
+    pub restore_volumes: Option<String>,
     /// As `--cluster`.
     pub cluster: Option<String>,
     /// As `--member`.
@@ -27,7 +35,8 @@ pub struct StartupSettings {
 }
 
 impl StartupSettings {
-    pub(super) const KEYS: [&'static str; 1] = ["definitions"];
+    pub(super) const KEYS: [&'static str; 4] =
+        ["definitions", "hold_feature_level", "restore_backup", "restore_volumes"];
     /// The keys whose environment variables are not named after them, and are read by the command line.
     pub(super) const FILE_KEYS: [&'static str; 5] =
         ["cluster", "member", "node", "address", "secret_file"];
@@ -35,6 +44,9 @@ impl StartupSettings {
     pub(super) fn or(self, lower: Self) -> Self {
         Self {
             definitions: self.definitions.or(lower.definitions),
+            hold_feature_level: self.hold_feature_level.or(lower.hold_feature_level),
+            restore_backup: self.restore_backup.or(lower.restore_backup),
+            restore_volumes: self.restore_volumes.or(lower.restore_volumes),
             cluster: self.cluster.or(lower.cluster),
             member: self.member.or(lower.member),
             node: self.node.or(lower.node),
@@ -46,4 +58,12 @@ impl StartupSettings {
 
 fn deserialize_node<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
     deserialize_string_or_number(from, "a node id, like 1").map(Some)
+}
+
+fn deserialize_level<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u16>, D::Error> {
+    let text = deserialize_string_or_number(from, "a feature level, like 9")?;
+    match text.trim().parse() {
+        Ok(level @ 1..) => Ok(Some(level)),
+        _ => Err(serde::de::Error::custom(format!("`{text}` is not a feature level, like 9"))),
+    }
 }

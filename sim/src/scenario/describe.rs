@@ -124,6 +124,9 @@ impl fmt::Display for Fault {
             Self::DiskMisdirect { node } => write!(f, "misdirect a write on n{node} to a wrong offset"),
             Self::DiskLies { node, lies } => write!(f, "make n{node}'s disk {} fsync", if lies { "ignore" } else { "honour" }),
             Self::DiskVanish { node } => write!(f, "erase n{node}'s disk"),
+            Self::VolumeLoss { node } => write!(f, "give n{node} an empty volume"),
+            Self::VolumeReturn { node } => write!(f, "give n{node} one of its earlier volumes"),
+            Self::Send => f.write_str("send a message"),
             Self::LowerBound { ref name, value } => write!(f, "lower the limit {name} to {value}"),
             Self::PeerLinks { round_trip_ms, bytes_per_second, node } => {
                 let links = node.map_or("between nodes".to_owned(), |node| format!("of n{node}"));

@@ -33,7 +33,7 @@ pub(super) enum FaultClass {
 const EXCLUSIONS: &[(Ingredient, &[Ingredient], &str)] = {
     use FaultClass::*;
     use Ingredient::{Applications, Embedded, Faults, Workload, World as In};
-    use WorkloadKind::{Definitions, Liveness, Locks, Map, Operations, Pipeline, Tour};
+    use WorkloadKind::{Definitions, Liveness, Locks, Map, Operations, Pipeline, Tour, Volumes};
     &[
         (
             Workload(Operations),
@@ -95,6 +95,21 @@ const EXCLUSIONS: &[(Ingredient, &[Ingredient], &str)] = {
             Embedded,
             &[Faults(Membership), Faults(PerformanceModel)],
             "the simulator sees only the ports of an embedded node, so it cannot count its work, or replace it",
+        ),
+        (
+            Workload(Volumes),
+            &[In(World::Lockstep), In(World::Gateway), In(World::Processes)],
+            "it starts whole nodes on empty simulated disks; the test of the Helm chart does so with real processes",
+        ),
+        (
+            Workload(Volumes),
+            &[Workload(Operations), Workload(Tour), Applications, Embedded],
+            "their checkers take a machine for one node, and here its node id changes",
+        ),
+        (
+            Workload(Volumes),
+            &[Faults(Corruption), Faults(Upgrades), Faults(PerformanceModel)],
+            "their budgets take a machine for one node too",
         ),
         (
             In(World::Processes),
@@ -188,6 +203,7 @@ impl Fault {
             | Self::WrongTime { .. }
             | Self::Outage { .. }
             | Self::DecideOnTime { .. } => FaultClass::Clocks,
+            Self::VolumeLoss { .. } | Self::VolumeReturn { .. } => FaultClass::Membership,
             Self::OldBuild { .. } => FaultClass::Upgrades,
             Self::PeerLinks { .. }
             | Self::ClientLinks { .. }
@@ -195,6 +211,7 @@ impl Fault {
             | Self::WorkPrice { .. } => FaultClass::PerformanceModel,
             Self::Rejoin { .. }
             | Self::Heal
+            | Self::Send
             | Self::Restart { .. }
             | Self::Resume { .. }
             | Self::DiskFree { .. }
@@ -261,21 +278,21 @@ mod tests {
 
     #[test]
     fn exactly_the_listed_pairs_are_never_generated() {
-        use WorkloadKind::{Contract, Locks, Map, Operations, Tour};
+        use WorkloadKind::{Contract, Locks, Map, Operations, Tour, Volumes};
         let mut runs = Vec::new();
         for world in [World::Lockstep, World::Madsim, World::Gateway] {
-            for (seed, workload) in
-                (0..1_500).zip([Operations, Tour, Contract, Map, Locks].into_iter().cycle())
+            for (seed, workload) in (0..1_800)
+                .zip([Operations, Tour, Contract, Map, Locks, Volumes].into_iter().cycle())
             {
                 runs.extend(
-                    world.draw_with(seed / 5, &[workload]).map(|it| ingredients(world, &it)),
+                    world.draw_with(seed / 6, &[workload]).map(|it| ingredients(world, &it)),
                 );
             }
         }
         let corrupted = crate::scenario::corruption::CORRUPTION_SEEDS.take(20);
         runs.extend(corrupted.map(|it| ingredients(World::Lockstep, &Scenario::from_seed(it))));
         let all = distinct(runs.iter().flatten().copied());
-        assert_eq!(all.len(), 3 + 13 + 10, "worlds, workloads and classes of faults: {all:?}");
+        assert_eq!(all.len(), 3 + 14 + 10, "worlds, workloads and classes of faults: {all:?}");
         let mut wrong = Vec::new();
         for (at, &one) in all.iter().enumerate() {
             for &other in &all[at + 1..] {

@@ -356,6 +356,18 @@ pub enum Fault {
         /// The share of the calls that are meant to be dropped. Some complete first.
         percent: u8,
     },
+    /// In the lockstep world with the workload `operations`: the first client sends one more message to `q0`.
+    Send,
+    /// With the workload `volumes`: the machine loses power, and its volume is exchanged for an empty one.
+    VolumeLoss {
+        /// The number of the affected machine.
+        node: u64,
+    },
+    /// As [`Fault::VolumeLoss`], but the machine gets back one of the volumes that it has lost.
+    VolumeReturn {
+        /// The number of the affected machine.
+        node: u64,
+    },
 }
 
 /// A kind of disk operation.
@@ -530,9 +542,11 @@ impl Fault {
             Self::OneWay { from, to } => vec![*from, *to],
             Self::CutPair { one, other } => vec![*one, *other],
             Self::Chain { nodes } | Self::TimeServer { nodes, .. } => nodes.clone(),
-            Self::Ambush { .. } | Self::StrikeLeader { .. } | Self::Heal | Self::CrashAll => {
-                Vec::new()
-            }
+            Self::Ambush { .. }
+            | Self::StrikeLeader { .. }
+            | Self::Heal
+            | Self::CrashAll
+            | Self::Send => Vec::new(),
             Self::LowerBound { .. } | Self::Workload { .. } | Self::CancelCalls { .. } => {
                 Vec::new()
             }
@@ -569,6 +583,8 @@ impl Fault {
             | Self::CorruptLastWrite { node, .. }
             | Self::DiskLies { node, .. }
             | Self::OldBuild { node, .. }
+            | Self::VolumeLoss { node }
+            | Self::VolumeReturn { node }
             | Self::DiskVanish { node } => vec![*node],
         }
     }

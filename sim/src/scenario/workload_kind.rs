@@ -37,11 +37,13 @@ pub enum WorkloadKind {
     Map,
     /// Embedded nodes that compete for a lock in a replicated map.
     Locks,
+    /// A producer, on nodes that all have one start command, and whose volumes are lost and return.
+    Volumes,
 }
 
 impl WorkloadKind {
     pub(crate) const fn is_application(self) -> bool {
-        !matches!(self, Self::Operations | Self::Tour) && !self.is_embedded()
+        !matches!(self, Self::Operations | Self::Tour | Self::Volumes) && !self.is_embedded()
     }
 
     pub(crate) const fn is_embedded(self) -> bool {

@@ -119,10 +119,14 @@ impl Runner {
                 | Fault::DiskError { .. }
                 | Fault::DiskFull { .. }
         );
-        match self {
-            Self::Lockstep | Self::Madsim => false,
-            Self::StateMachine => is_of_engine || matches!(fault, Fault::Ambush { .. }),
-            Self::Processes => is_of_engine || needs_simulation,
+        match (self, fault) {
+            (_, Fault::Send) => !matches!(self, Self::Lockstep),
+            (_, Fault::VolumeLoss { .. } | Fault::VolumeReturn { .. }) => {
+                !matches!(self, Self::Madsim)
+            }
+            (Self::Lockstep | Self::Madsim, _) => false,
+            (Self::StateMachine, _) => is_of_engine || matches!(fault, Fault::Ambush { .. }),
+            (Self::Processes, _) => is_of_engine || needs_simulation,
         }
     }
 }

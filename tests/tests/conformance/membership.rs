@@ -92,6 +92,20 @@ fn a_node_is_added_as_a_learner_by_one_plain_entry() {
     assert!(solo.matched().contains(&(4, 2)), "and gets the log");
 }
 
+#[test]
+fn a_member_is_replaced_at_its_own_address_only_while_it_is_silent() {
+    let mut solo = with_learner();
+    let replace = automatic(vec![Step::Remove(NodeId(4)), add("four")]);
+    let taken = ChangeError::AddressTaken { address: "four".into(), node: NodeId(4) };
+    assert_eq!(solo.change(&replace), Err(taken));
+    for _ in 0..20 {
+        solo.wait(20);
+        all_match(&mut solo, &[2, 3]);
+    }
+    solo.change(&replace).expect("it is silent");
+    assert_eq!(parts(solo.raft.membership()), (vec![1, 2, 3], vec![], vec![5]));
+}
+
 /// Case: promote. Only a learner that keeps up becomes a voter, by way of a joint membership.
 #[test]
 fn a_learner_is_promoted_once_it_keeps_up() {

@@ -153,6 +153,13 @@ impl Command {
         is_of_queue.then(|| Self::decode(bytes).ok())?
     }
 
+    /// Decodes a command that deletes messages by id; `None` for any other.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn deletion(bytes: &[u8]) -> Option<Self> {
+        bytes.starts_with(&[TAG_DELETE]).then(|| Self::decode(bytes).ok())?
+    }
+
     /// If the bytes encode a send: the id and queue name of its first message.
     #[inline]
     pub(in crate::queue) fn first_message_id_and_queue(bytes: &[u8]) -> Option<(MessageId, &[u8])> {

@@ -9,8 +9,10 @@ use crate::codec::shape::Shape;
 use crate::error::Error;
 use crate::handle::unexpected;
 use client::{Client, Cluster, NodeId};
+use server::published::Published;
 use server::task::AbortOnDrop;
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -20,7 +22,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Starts the task of a node whose key type has enums. Its first command precedes all of the node's user.
 pub(crate) async fn declare_key_type(
     client: &Client,
-    node: NodeId,
+    node: Arc<Published<NodeId>>,
     shape: Shape,
 ) -> Option<AbortOnDrop> {
     let map = UntypedMap::new(client.clone()).ok().filter(|_| shape != Shape::Any)?;
@@ -30,12 +32,12 @@ pub(crate) async fn declare_key_type(
 }
 
 /// Declares again whenever the members change.
-async fn keep_declaring(map: UntypedMap, node: NodeId, shape: Shape) {
+async fn keep_declaring(map: UntypedMap, node: Arc<Published<NodeId>>, shape: Shape) {
     let ids = |view: &Cluster| Vec::from_iter(view.nodes.iter().map(|it| it.node));
     loop {
         let (mut view, mut delay) = (map.client().nodes(), RETRY_DELAY_MIN);
         let members = ids(&view);
-        while declare(&map, node, &shape).await.is_err() {
+        while declare(&map, node.get(), &shape).await.is_err() {
             tokio::time::sleep(delay).await;
             delay = RETRY_DELAY_MAX.min(2 * delay);
         }

@@ -56,7 +56,8 @@ pub struct Builder<M>(Settings, PhantomData<fn() -> M>);
 impl<M: Replicable> Builder<M> {
     /// If the directory holds no node yet, bootstraps a cluster as member number `node`, counted from 1. `founders` has
     /// the `host:port` of each, in the order of their numbers, and is the same on all. The cluster serves once all of them
-    /// have been up together. At later starts, a changed address says that this member has moved.
+    /// have been up together. If it exists already, the node joins it under a new number, in place of its former self.
+    /// At later starts, a changed address says that this member has moved.
     pub fn founder(mut self, node: u64, founders: &[String]) -> Self {
         self.0.first_start = Some(FirstStart::Found {
             node: NodeId(node),
@@ -199,16 +200,16 @@ async fn start(settings: Settings, build: Build) -> Started {
     {
         tracing::warn!(
             "node {} cannot be reached at its address {address}; if it has moved, start it with `address`",
-            node.id
+            node.lifecycle.id.get()
         );
     }
     let Some(hooks) = build.hooks else { return Ok((node, client, None)) };
     // A restored map leaves its old tokens behind only with the newest version, which a single member agrees on at once.
-    if node.id != NodeId(1) && client.nodes().nodes.len() == 1 {
+    if node.lifecycle.id.get() != NodeId(1) && client.nodes().nodes.len() == 1 {
         let agreed = node.link.agreed_version.wait_for(|it| (it == build.version).then_some(()));
         let _in_time = timeout(SOLE_UPGRADE_TIMEOUT, agreed).await;
     }
-    let declaring = declare_key_type(&client, node.id, (hooks.key_shape)()).await;
+    let declaring = declare_key_type(&client, node.lifecycle.id.clone(), (hooks.key_shape)()).await;
     Ok((node, client, declaring))
 }
 

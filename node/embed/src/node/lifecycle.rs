@@ -18,6 +18,8 @@ pub(super) const NODE_PANICKED: &str = "the node has panicked";
 
 /// What a node shares with its handle.
 pub(super) struct Lifecycle {
+    /// Changes once, if an initial member has to join instead.
+    pub(super) id: Arc<Published<NodeId>>,
     pub(super) monitor: Monitor,
     /// Makes the node's loop turn.
     pub(super) wake: Arc<Notify>,
@@ -28,10 +30,12 @@ pub(super) struct Lifecycle {
 }
 
 impl Lifecycle {
-    pub(super) fn new() -> (Arc<Self>, Monitored) {
+    pub(super) fn new(node: NodeId) -> (Arc<Self>, Monitored) {
         let (wake, is_stop_requested, has_ended, result) = Default::default();
         let (monitor, monitored) = Monitor::new(Arc::clone(&wake));
-        (Arc::new(Self { monitor, wake, is_stop_requested, has_ended, result }), monitored)
+        let id = Arc::<Published<_>>::default();
+        id.set(node);
+        (Arc::new(Self { id, monitor, wake, is_stop_requested, has_ended, result }), monitored)
     }
 
     pub(super) async fn stop_requested(self: Arc<Self>) {
@@ -77,7 +81,6 @@ impl Drop for EndOnDrop {
 
 /// A node that has been started, and may not have opened its log yet.
 pub(super) struct Launched {
-    pub(super) id: NodeId,
     pub(super) link: Arc<Link>,
     pub(super) lifecycle: Arc<Lifecycle>,
     /// Ends the node at once when it is dropped.

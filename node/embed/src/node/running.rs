@@ -34,7 +34,7 @@ pub struct Node<M> {
 
 impl<M> fmt::Debug for Node<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Node").field("id", &self.inner.id).finish_non_exhaustive()
+        f.debug_struct("Node").field("id", &self.inner.lifecycle.id.get()).finish_non_exhaustive()
     }
 }
 
@@ -56,10 +56,10 @@ impl<M: Replicable> Node<M> {
         }
     }
 
-    /// This member's number.
+    /// This member's number. A `founder` that finds its cluster running gets a new one when it joins.
     #[must_use]
     pub fn id(&self) -> NodeId {
-        self.inner.id
+        self.inner.lifecycle.id.get()
     }
 
     /// The node's metrics and readiness, for the program's own HTTP server.
@@ -85,7 +85,12 @@ impl<M: Replicable> Node<M> {
     /// # Errors
     /// As [`Handle::query`].
     pub async fn catch_up(&self) -> Result<(), Error> {
-        Ok(self.client().read_barrier(self.id()).await?)
+        let (id, client) = (self.id(), self.client());
+        Ok(tokio::select! {
+            biased;
+            id = self.inner.lifecycle.id.wait_for(|it| (it != id).then_some(it)) => client.read_barrier(id).await,
+            done = client.read_barrier(id) => done,
+        }?)
     }
 
     /// A [`read`](Self::read) that is linearizable, on the leader or on a follower.

@@ -30,7 +30,7 @@ pub(super) async fn launch(
     let machine = open(&host, build, settings.bounds())
         .map_err(|error| StartError::Machine(error.to_string()))?;
     let (link, (lifecycle, monitored), (close, closed)) =
-        (machine.link(), Lifecycle::new(), oneshot::channel());
+        (machine.link(), Lifecycle::new(identity.node), oneshot::channel());
     tokio::spawn(work(link.clone(), lifecycle.wake.clone(), host.stream("worker"), close));
     tokio::spawn(report_leadership(host.clone(), lifecycle.clone()));
     let stall_timeout = Duration::from_micros(settings.bounds().stall_timeout.0);
@@ -39,7 +39,7 @@ pub(super) async fn launch(
         AbortOnDrop(tokio::spawn(lifecycle.clone().supervise(node, closed, stall_timeout)));
     let options = Options { timeout: Options::default().timeout, ..host.cluster().options() };
     let endpoint = Endpoint { addresses: vec![identity.address], options, secret };
-    Ok((Launched { id: identity.node, link, lifecycle, _runner: Box::new(runner) }, endpoint))
+    Ok((Launched { link, lifecycle, _runner: Box::new(runner) }, endpoint))
 }
 
 fn open(host: &Host, mut build: Build, bounds: Bounds) -> Result<Hosted, StoreError> {

@@ -1,6 +1,6 @@
 //! Bootstrap, leadership and the node's life cycle, on real nodes.
 
-use crate::hosts::{Hosts, impatient, leader_of, until};
+use crate::hosts::{Hosts, impatient, leader_of, transfer_to, until};
 use crate::{Change, Sum};
 use embed::{Handle, replicate};
 use std::collections::BTreeMap;
@@ -21,10 +21,25 @@ async fn a_majority_that_has_lost_its_directories_acknowledges_nothing() {
     let wiped = [hosts.start::<Sum<1>>(1, 3).await, hosts.start(2, 3).await];
     assert!(impatient(&wiped[0]).command(Change::Add(1)).await.unwrap_err().has_no_effect());
 
-    let _survivor = hosts.start::<Sum<1>>(3, 3).await;
-    for node in wiped {
-        let error = node.serve().await.to_string();
-        assert!(error.contains("`joining`") && !error.contains("posthasted"), "{error}");
+    let survivor = hosts.start::<Sum<1>>(3, 3).await;
+    assert!(impatient(&survivor).command(Change::Add(1)).await.unwrap_err().has_no_effect());
+    assert!((1..=2).all(|node| !hosts.data(node).join("identity").exists()));
+}
+
+#[tokio::test]
+async fn an_initial_member_that_has_lost_its_directory_returns_under_a_new_id() {
+    let hosts = Hosts::new();
+    let mut nodes = hosts.three::<embed::ReplicatedMap<u8, u8>>().await;
+    nodes[0].insert(1, 5).await.unwrap();
+    nodes.remove(0).stop().await.unwrap();
+    std::fs::remove_dir_all(hosts.data(1)).unwrap();
+    for _ in 0..2 {
+        let node = hosts.start::<embed::ReplicatedMap<u8, u8>>(1, 3).await;
+        until("it has caught up", async || node.catch_up().await.is_ok()).await;
+        assert_eq!(node.id().0, 4);
+        transfer_to(&node).await;
+        assert_eq!(node.get(1).await.unwrap().unwrap().value, 5);
+        node.stop().await.unwrap();
     }
 }
 

@@ -27,6 +27,7 @@ mod users;
 
 pub(crate) use parameters::Parameters;
 
+use crate::audit::{AuditLine, is_administrative_route};
 use crate::aws::names::AWS_ACCOUNT_ID;
 use crate::exchange::{Rejection, Request, Response, respond};
 use crate::gateway::Gateway;
@@ -128,7 +129,7 @@ pub(crate) async fn answer(gateway: &Gateway, request: &Request, is_page: bool) 
             openapi_document(proxy::base_path(request)),
         ));
     }
-    let Some((_, _, names, body, handler)) =
+    let Some((_, template, names, body, handler)) =
         ROUTES.iter().find(|route| route.0 == method && matches_template(route.1, path))
     else {
         return Ok(no_route_response(method, path, is_page));
@@ -145,7 +146,12 @@ pub(crate) async fn answer(gateway: &Gateway, request: &Request, is_page: bool) 
         "topics" => body.check_right_on_topic(&caller, queue.name()).await?,
         _ => body.check_right(&caller, &queue).await?,
     }
-    handler(Call {
+    let audit = is_administrative_route(method, template)
+        .then(|| {
+            AuditLine::begin(gateway, &caller, request, format_args!("{method} {}", request.uri()))
+        })
+        .flatten();
+    let answer = handler(Call {
         gateway,
         request,
         caller: &caller,
@@ -154,7 +160,11 @@ pub(crate) async fn answer(gateway: &Gateway, request: &Request, is_page: bool) 
         parameters,
         body: request.body(),
     })
-    .await
+    .await;
+    if let Some(line) = audit {
+        line.end(answer.as_ref().map_or_else(|rejection| rejection.status, Response::status));
+    }
+    answer
 }
 
 /// The OpenAPI document of a listener that is reached below `base`.

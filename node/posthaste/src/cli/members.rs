@@ -267,7 +267,13 @@ impl Context<'_> {
         let old = NodeId(args.old);
         let (new, is_added) = match args.new {
             ReplacementNode::Node(node) => (node, false),
-            ReplacementNode::Address(address) => self.find_or_reserve_member(&address).await?,
+            ReplacementNode::Address(address) => match self.find_or_reserve_member(&address).await?
+            {
+                (node, false) if node == old => {
+                    return self.replace_at_same_address(old, address, &args.end).await;
+                }
+                found => found,
+            },
         };
         if old == new {
             return Err(Failure::Usage(format!("node {old} cannot replace itself")));
@@ -277,6 +283,32 @@ impl Context<'_> {
         self.change_and_print(ChangeRequest::Change(change))
             .await
             .map_err(|it| Failure::of_step(it, is_added))
+    }
+
+    /// Removes a member that has lost its directory, and registers a new one in its place.
+    async fn replace_at_same_address(
+        &self,
+        old: NodeId,
+        address: String,
+        end: &JointConsensusArgs,
+    ) -> Outcome {
+        let members = self.client.members().await?;
+        if members.member(old).is_some_and(MemberStatus::is_in_touch) {
+            return Err(Failure::Usage(format!(
+                "node {old} is running at {address}; stop it first, or give the address of another node"
+            )));
+        }
+        if end.stay_joint {
+            return Err(Failure::Usage(
+                "--stay-joint needs a replacement at another address".to_owned(),
+            ));
+        }
+        let join = self.join_command(&address, false);
+        let value = json!({"address": address, "join": join});
+        let steps = vec![Step::Remove(old), Step::Add { address, claim: None, is_joining: true }];
+        self.change_and_print(ChangeRequest::Change(Change { steps, ..Change::default() })).await?;
+        self.printer.print_note(&value, &format!("Start the node with an empty directory, by its bootstrap command or by:\n\n  {join}\n"));
+        Ok(())
     }
 
     /// The id of the member at this address, and whether it had to be added for a node that will join there.
@@ -440,7 +472,9 @@ fn describe_member_blocking_upgrade(
 ) -> String {
     match level {
         _ if !is_there => format!("node {node} does not answer; start it, or remove it"),
-        Some(level) => format!("node {node} supports only level {level}; upgrade it"),
+        Some(level) => format!(
+            "node {node} allows only level {level}; upgrade it, or remove its --hold-feature-level"
+        ),
         None => format!("node {node} has not reported its feature level yet"),
     }
 }

@@ -77,10 +77,12 @@ fn purges_and_configuration_changes_are_audited_and_anonymous_clients_are_counte
     run_ok_as_user(&admin, &["send", "q", "x"]);
     run_ok_as_user(&admin, &["queue", "set", "q", "--max-messages", "5"]);
     run_ok_as_user(&admin, &["purge", "q"]);
+    as_user(&admin, &["delete", "q", "00000000-0000-0000-0000-000000000001"]);
     let shop = cluster.file("shop");
     let node = cluster.process(NodeId(1));
     node.wait_for_line("admin configures \"q\" from 127.0.0.1:");
     node.wait_for_line("admin purges \"q\" from 127.0.0.1:");
+    node.wait_for_line("admin deletes ");
     // A denied command must not be logged as done.
     run_ok_as_user(&admin, &["user", "add", "shop", "--send", "q", "--out", &shop]);
     assert!(!as_user(&shop, &["purge", "q"]).status.success());

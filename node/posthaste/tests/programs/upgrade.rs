@@ -104,6 +104,35 @@ fn upgrade_under_load(release: &Release) {
     });
 }
 
+#[tokio::test]
+#[ignore = "builds the releases: `.ci/run upgrades`"]
+async fn an_upgrade_with_a_hold_serves_on_all_nodes_and_is_rolled_back_and_then_finalised() {
+    let release = RELEASES.iter().rfind(|it| it.level < LEVEL_MAX).unwrap();
+    let (released, new) = (Build::released(release), Build::new());
+    let mut cluster = Cluster::init_with_binary(&released.server, free_addresses(3));
+    cluster.start_all(FLAGS);
+    let client = cluster.connect().await;
+    let via = |build: &Build| ClientKind::Posthaste(build.posthaste.clone());
+    let traffic = Traffic::begin(
+        &cluster,
+        &[(ClientKind::Library, via(&released)), (via(&released), via(&new))],
+    );
+    let hold = format!("--hold-feature-level={}", release.level);
+    let held = &[FLAGS, &[&hold]].concat()[..];
+    for (build, flags) in [(&new, held), (&released, FLAGS), (&new, held), (&new, FLAGS)] {
+        for node in 1..=3 {
+            until("the level is the old one", async || {
+                client.agreement().await.unwrap().agreement.level == release.level
+            })
+            .await;
+            restart_node_with_build(&mut cluster, &client, node, build, flags).await;
+        }
+    }
+    assert_states_are_confirmed(&client, &[1, 2, 3]).await;
+    assert_downgrade_fails_after_level_raise(&mut cluster, &client, &released).await;
+    traffic.finish(&client).await;
+}
+
 /// Waits until each of `nodes` has found its state equal to that of a majority. No node may report a divergence.
 async fn assert_states_are_confirmed(client: &Client, nodes: &[u64]) {
     let (since, start) = (client.members().await.unwrap().last_index, Instant::now());

@@ -2,6 +2,7 @@
 //!
 //! Never creates a missing directory unasked: only an operator, or all other initial members, know whether it was lost.
 
+use super::decision::NAME_BYTES;
 use super::error::SetupError;
 use crate::clock::SystemClock;
 use crate::config::NodeConfig;
@@ -23,7 +24,7 @@ pub const GROUP: GroupId = GroupId(0);
 #[derive(Debug)]
 pub struct DataDirectory {
     disk: FileDisk,
-    pub(super) claims: DirectoryIdRegistry,
+    claims: DirectoryIdRegistry,
     identity: Identity,
 }
 
@@ -159,8 +160,25 @@ pub fn founder_identity(
 
 /// A random id for a new cluster of these members.
 pub fn generate_cluster_id(members: &[(NodeId, String)]) -> Result<ClusterId, SetupError> {
+    cluster_id_with_prefix(&[], members)
+}
+
+/// A random id for a cluster that is restored from `old`, and keeps its name.
+pub fn successor_cluster_id(
+    old: ClusterId,
+    members: &[(NodeId, String)],
+) -> Result<ClusterId, SetupError> {
+    cluster_id_with_prefix(&old.0[..NAME_BYTES], members)
+}
+
+fn cluster_id_with_prefix(
+    prefix: &[u8],
+    members: &[(NodeId, String)],
+) -> Result<ClusterId, SetupError> {
     loop {
-        let id = ClusterId::mint(entropy()?.to_le_bytes(), GROUP, members);
+        let mut random = entropy()?.to_le_bytes();
+        random[..prefix.len()].copy_from_slice(prefix);
+        let id = ClusterId::mint(random, GROUP, members);
         // Retry until the id is a valid version 4 UUID (RFC 9562), as one in 64 is: some programs accept no other.
         let uuid = uuid::Uuid::from_bytes(id.0);
         if uuid.get_version() == Some(uuid::Version::Random)
@@ -200,7 +218,7 @@ pub(super) fn clear_directory_ids(path: &Path) -> Result<(), ClaimError> {
         .map_err(|error| ClaimError::Io { file: path.display().to_string(), error })
 }
 
-fn storage_error(path: &Path, error: StorageError) -> SetupError {
+pub(super) fn storage_error(path: &Path, error: StorageError) -> SetupError {
     SetupError::Storage { path: path.display().to_string(), error }
 }
 

@@ -80,8 +80,8 @@ pub enum SetupError {
     /// The directory has a node's id, but not its identity.
     #[error(
         "incomplete data directory: {file} exists, but the identity file is missing. Restore the whole directory; if \
-         that is impossible, move it aside and keep it until the cluster is verified. Then start again for \
-         instructions on rejoining, or see `posthasted salvage --help` if no other node has the data"
+         that is impossible, move it aside and keep it until the cluster is verified. Then start again to \
+         rejoin, or see `posthasted salvage --help` if no other node has the data"
     )]
     IdentityLost {
         /// The file with the directory's id.

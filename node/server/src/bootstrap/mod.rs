@@ -1,23 +1,25 @@
-//! The one way to a node's data directory, for `posthasted` and for embedded nodes: open it, found a cluster, join one,
-//! or restore a backup. Each ends in a [`DataDirectory`], whose ports `driver` runs on.
+//! The one way to a node's data directory, for `posthasted` and for embedded nodes: open it, bootstrap a cluster, join
+//! one, or restore it. Each ends in a [`DataDirectory`], whose ports `driver` runs on.
+//!
+//! A node with an empty directory and a member list chooses by itself. `decision` has the rules, `first_start` applies
+//! them, and `roll_call` talks to the other members.
 
+mod decision;
 mod directory;
+mod empty_directory;
 mod error;
-#[cfg(not(feature = "sim"))]
-mod founding;
+mod first_start;
 mod join;
 mod restore;
-#[cfg(not(feature = "sim"))]
 mod roll_call;
 
+pub use decision::{ClusterSelector, InitialState, Plan};
 pub use directory::{
     DataDirectory, GROUP, founder_identity, generate_cluster_id, identity_if_any, load_security,
-    node_addresses, read_identity,
+    node_addresses, read_identity, successor_cluster_id,
 };
+pub use empty_directory::EmptyDirectory;
 pub use error::SetupError;
-#[cfg(not(feature = "sim"))]
-pub use founding::{Founding, FoundingError};
+pub use first_start::{Admission, FirstStart};
 pub use join::JoinRequest;
 pub use restore::{Restore, term_before_restart};
-#[cfg(not(feature = "sim"))]
-pub use roll_call::DirectoryMismatchRefusal;

@@ -1,6 +1,6 @@
 //! Creates the directory of a new cluster of one node from a backup.
 
-use super::directory::{DataDirectory, clear_directory_ids, generate_cluster_id};
+use super::directory::{DataDirectory, clear_directory_ids, successor_cluster_id};
 use crate::Failure;
 use crate::disk::FileDisk;
 use crate::disk::claims::set_machine;
@@ -39,8 +39,12 @@ impl Restore<'_> {
         let term = term_before_restart(fencing_epoch, header.meta.last.term, is_custom)?;
         let node = restored_node(header);
         let members = vec![(node, address.to_owned())];
-        let identity =
-            Identity::founder(generate_cluster_id(&members)?, header.group, node, members);
+        let identity = Identity::founder(
+            successor_cluster_id(header.cluster, &members)?,
+            header.group,
+            node,
+            members,
+        );
         let mut disk = FileDisk::create(data)?;
         // The secret comes before the node, so that no interruption leaves one that is unsecured.
         secret.map_or(Ok(()), |secret| secret.keep(data))?;

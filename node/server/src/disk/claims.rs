@@ -22,6 +22,8 @@
 mod diverged;
 mod files;
 mod machine;
+mod provisional;
+mod store;
 
 use crate::config::GivenAddresses;
 use crate::log;
@@ -32,13 +34,9 @@ use engine::raft::{Claim, LogPosition};
 use engine::storage::Identity;
 use engine::wire::client::DirectoryIds;
 use engine::wire::encode;
-use files::{
-    ADDRESS_FILE, MACHINE, MEMBER_LOG_POSITIONS, NodeDirectory, OWN_DIRECTORY_ID,
-    PEER_DIRECTORY_IDS, SETTINGS,
-};
+use files::{MEMBER_LOG_POSITIONS, NodeDirectory, PEER_DIRECTORY_IDS, SETTINGS};
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -46,7 +44,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 pub use diverged::divergence_of;
 pub use files::ClaimError;
 #[doc(hidden)]
+pub use files::METADATA_FILES;
+#[doc(hidden)]
 pub use machine::{OtherMachine, custom_machine_of, set_machine};
+#[doc(hidden)]
+pub use store::MetadataStore;
 
 /// How many peers' directory ids (claims) are remembered. Beyond this the lowest node numbers, the likeliest to be
 /// gone, are dropped.
@@ -116,7 +118,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// The random id (claim) of this node's data directory, and the first directory id that each peer presented.
 #[derive(Debug, Default)]
 pub struct DirectoryIdRegistry {
-    /// This node's directory and its id; `None` in a simulation, where no directory is ever recreated.
+    /// This node's directory and its id; `None` in simulations that never recreate a directory.
     own: Option<(Claim, NodeDirectory)>,
     known: Mutex<BTreeMap<NodeId, Claim>>,
     /// Held while a new peer is recorded, so that `known` is not locked during a write. True once the node has stopped.
@@ -144,8 +146,14 @@ impl DirectoryIdRegistry {
     /// # Errors
     /// See [`read_or_make_claim`].
     pub fn open(data: &Path, identity: &Identity) -> Result<Self, ClaimError> {
-        let (home, address) = (NodeDirectory::for_directory(data, identity), &identity.address);
-        if let Ok(Some(claim)) = NodeDirectory::without_node_id(data).read_directory_id(address) {
+        Self::open_in(data.into(), identity)
+    }
+
+    #[doc(hidden)]
+    pub fn open_in(store: MetadataStore, identity: &Identity) -> Result<Self, ClaimError> {
+        let (home, address) =
+            (NodeDirectory::for_directory(store.clone(), identity), &identity.address);
+        if let Ok(Some(claim)) = NodeDirectory::without_node_id(store).read_directory_id(address) {
             // The node has just joined with this directory id (claim). Rewrite the file to bind it to the new node id.
             home.write_directory_id(claim, address)?;
         }
@@ -208,7 +216,7 @@ impl DirectoryIdRegistry {
 
     /// False in a simulation.
     pub(crate) fn is_on_disk(&self) -> bool {
-        self.own.is_some()
+        self.own.as_ref().is_some_and(|(_, home)| matches!(home.store, MetadataStore::Directory(_)))
     }
 
     /// Resets the replicated settings in `limits` to those of the directory's first start, and returns the values that
@@ -233,21 +241,7 @@ impl DirectoryIdRegistry {
     /// # Errors
     /// A file cannot be deleted, or the directory cannot be synced.
     pub fn clear(data: &Path) -> io::Result<()> {
-        for kind in [
-            OWN_DIRECTORY_ID,
-            PEER_DIRECTORY_IDS,
-            MEMBER_LOG_POSITIONS,
-            SETTINGS,
-            ADDRESS_FILE,
-            MACHINE,
-            files::DIVERGED,
-        ] {
-            match fs::remove_file(data.join(kind.name)) {
-                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-                Ok(()) | Err(_) => {}
-            }
-        }
-        File::open(data)?.sync_all()
+        MetadataStore::from(data).remove(&METADATA_FILES)
     }
 
     /// The directory ids for a handshake with `callee`: this node's own, and the one that it expects `callee` to have.
@@ -256,7 +250,7 @@ impl DirectoryIdRegistry {
         Some(DirectoryIds { caller: *caller, callee: self.known_id(callee) })
     }
 
-    fn known_id(&self, peer: NodeId) -> Option<Claim> {
+    pub(crate) fn known_id(&self, peer: NodeId) -> Option<Claim> {
         lock(&self.known).get(&peer).copied()
     }
 

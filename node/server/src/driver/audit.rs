@@ -54,7 +54,7 @@ impl fmt::Display for AuditEvent<'_> {
             },
             Self::Ask(Ask::Move { node, address }) => write!(f, "moves node {node} to {address}"),
             Self::Ask(Ask::Time(request)) => write!(f, "adjusts the log time: {request:?}"),
-            Self::Ask(_) => f.write_str("changes settings of the cluster"),
+            Self::Ask(ask) => write!(f, "changes settings of the cluster: {ask:?}"),
         }
     }
 }
@@ -108,7 +108,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
 
     fn write_audit_line(&mut self, connection: ConnectionId, deed: &dyn fmt::Display) {
         let name = name_of(self.clients.principal(connection), self.replica.access());
-        self.clients.audit(self.now.monotonic, connection, &format_args!("{name} {deed}"));
+        self.clients.audit(connection, &format_args!("{name} {deed}"));
     }
 }
 

@@ -197,7 +197,10 @@ impl Service for QueueService {
             };
             return Some(format!("{does} {queue:?}"));
         }
-        match Command::of_queue(command)? {
+        match Command::of_queue(command).or_else(|| Command::deletion(command))? {
+            Command::Delete { queue, ids } => {
+                Some(format!("deletes {} messages of {queue:?}", ids.len()))
+            }
             Command::Purge { queue } => Some(format!("purges {queue:?}")),
             Command::Configure { queue, .. } => Some(format!("configures {queue:?}")),
             _ => None,

@@ -46,9 +46,7 @@ pub(crate) struct Clients {
     /// The earliest time at which a client can reach [`IDLE_TIMEOUT_AT_CONNECTION_LIMIT`].
     silent_when_full_at: Micros,
     log_limit: LogLimit,
-    /// A separate rate limit for audit lines, so that they cannot crowd out the log lines about refusals.
-    audit_limit: LogLimit,
-    /// A separate rate limit for login lines, so that they cannot crowd out the audit lines about changes.
+    /// A separate rate limit for login lines, so that they cannot crowd out the lines about refusals.
     login_limit: LogLimit,
     calls: Vec<Slot>,
     /// The indices of the free slots in `calls`.
@@ -142,7 +140,6 @@ impl Clients {
             silent_at: Micros::ZERO,
             silent_when_full_at: Micros::ZERO,
             log_limit: LogLimit::default(),
-            audit_limit: LogLimit::default(),
             login_limit: LogLimit::default(),
             calls: Vec::new(),
             vacant: Vec::new(),
@@ -245,12 +242,10 @@ impl Clients {
         }
     }
 
-    /// Writes a client's action to the audit log.
-    pub(crate) fn audit(&mut self, now: Micros, connection: ConnectionId, deed: &impl Display) {
+    /// Writes a client's change to the audit log, without a rate limit.
+    pub(crate) fn audit(&self, connection: ConnectionId, deed: &impl Display) {
         let Some(client) = self.connections.get(&connection) else { return };
-        if let Some(suppressed) = self.audit_limit.try_admit_line(now) {
-            tracing::info!(target: "audit", suppressed, "{} from {}", Escaped(deed), client.address);
-        }
+        tracing::info!(target: "audit", suppressed = 0, "{} from {}", Escaped(deed), client.address);
     }
 
     /// The number of unauthenticated clients.

@@ -25,7 +25,7 @@ use engine::ids::{GroupId, NodeId};
 use engine::state_machine::MachineName;
 use engine::storage::Identity;
 use engine::wire::access::{Denial, read_denial};
-use engine::wire::client::{Caller, DirectoryIds, Greeting, Hello, MachineBuild, Refusal, Welcome};
+use engine::wire::client::{Caller, Greeting, Hello, MachineBuild, Refusal, Welcome};
 use engine::wire::peer::ACK_STILL_RECEIVING;
 use engine::wire::{self, TailCheck};
 use rand::rngs::Xoshiro256PlusPlus;
@@ -273,10 +273,14 @@ impl Dialer {
     async fn shake_hands(&self, stream: &mut Wire) -> Result<(Welcome, Option<u8>), DialError> {
         let DialerContext { identity, claims, levels, machine, .. } = &self.shared;
         let (cluster, to) = (identity.cluster, self.callee.node);
-        let hello = Hello { protocol_max: levels.max, ..hello_for_peer(to, identity) };
-        let (greeting, tail) =
-            initiate_handshake(stream, &hello, claims.directory_ids_for(to)).await?;
+        let (protocol_min, protocol_max) = (levels.cluster_level(), levels.announced());
+        let hello = Hello { protocol_min, protocol_max, ..hello_for_peer(to, identity) };
+        let ids = claims.directory_ids_for(to).map(|ids| wire::encode(&ids).into());
+        let (greeting, tail) = initiate_handshake(stream, &hello, ids).await?;
         match greeting {
+            Greeting::Refused(Refusal::Protocol { max: level, .. }) if level < protocol_min => {
+                Err(DialError::TooOld { level, agreed: protocol_min })
+            }
             Greeting::Refused(refusal) => Err(DialError::Refused(refusal)),
             Greeting::Welcome(welcome) => {
                 let Welcome { cluster: theirs, node, protocol: level, .. } = welcome;
@@ -360,11 +364,10 @@ pub(crate) fn hello_for_peer(to: NodeId, identity: &Identity) -> Hello {
 pub(crate) async fn initiate_handshake(
     stream: &mut Wire,
     hello: &Hello,
-    acquaintance: Option<DirectoryIds>,
+    tail: Option<Bytes>,
 ) -> Result<(Greeting, Bytes), DialError> {
-    let tail: Vec<Bytes> = acquaintance.iter().map(|said| wire::encode(said).into()).collect();
     let mut bytes = BytesMut::new();
-    wire::write_frame(&mut bytes, hello, &tail, TailCheck::Frame);
+    wire::write_frame(&mut bytes, hello, tail.as_slice(), TailCheck::Frame);
     stream.write_all(&bytes).await?;
     stream.flush().await?;
     let mut reader = FrameReader::new(stream);

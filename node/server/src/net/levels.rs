@@ -2,6 +2,7 @@
 //!
 //! Owns the connections' copy of the cluster's level. The driver sets it; `listener` and `dialer` read it.
 
+use crate::log;
 use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
 use engine::wire::client::{Hello, Refusal};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -13,6 +14,8 @@ pub(crate) struct ProtocolLevels {
     pub(crate) max: u16,
     /// The protocol level that the cluster has agreed on.
     agreed: AtomicU16,
+    /// The highest level that the operator lets this node announce to peers.
+    hold: AtomicU16,
 }
 
 impl Default for ProtocolLevels {
@@ -23,7 +26,26 @@ impl Default for ProtocolLevels {
 
 impl ProtocolLevels {
     pub(crate) fn with_max_level(max: u16) -> Self {
-        Self { max, agreed: AtomicU16::new(LEVEL_MIN) }
+        Self { max, agreed: AtomicU16::new(LEVEL_MIN), hold: AtomicU16::new(u16::MAX) }
+    }
+
+    pub(crate) fn held_at(self, level: Option<u16>) -> Self {
+        Self { hold: AtomicU16::new(level.unwrap_or(u16::MAX)), ..self }
+    }
+
+    /// The level that peers learn. Leaders of all releases raise the cluster's level no further.
+    pub(crate) fn announced(&self) -> u16 {
+        self.max.min(self.hold.load(Ordering::Relaxed))
+    }
+
+    /// A hold below the cluster's level comes too late, and must not cut this node off.
+    fn raise_hold(&self, level: u16) {
+        let hold = self.hold.fetch_max(level, Ordering::Relaxed);
+        if hold < level {
+            log::warn!(
+                "cannot hold feature level {hold}: the cluster is at level {level} already, which is held instead"
+            );
+        }
     }
 
     pub(crate) fn cluster_level(&self) -> u16 {
@@ -31,6 +53,7 @@ impl ProtocolLevels {
     }
 
     pub(crate) fn set_agreed(&self, level: u16) {
+        self.raise_hold(level);
         self.agreed.store(level, Ordering::Relaxed);
     }
 
@@ -43,6 +66,12 @@ impl ProtocolLevels {
     /// an older node cannot decode what the members send and store.
     pub(crate) fn negotiate_with_peer(&self, hello: &Hello) -> Result<u16, Refusal> {
         self.highest_common_level(hello, self.cluster_level())
+    }
+
+    /// Applies the hold to the `common` level with a peer of this cluster, whose hello has the cluster's level as its minimum.
+    pub(crate) fn apply_hold(&self, hello: &Hello, common: u16) -> u16 {
+        self.raise_hold(hello.protocol_min);
+        common.min(self.announced())
     }
 
     fn highest_common_level(&self, hello: &Hello, min: u16) -> Result<u16, Refusal> {
@@ -60,6 +89,16 @@ mod tests {
     fn hello(protocol_min: u16, protocol_max: u16) -> Hello {
         let hello = Hello::new(Caller::Client { cluster: None });
         Hello { protocol_min, protocol_max, ..hello }
+    }
+
+    #[test]
+    fn a_hold_limits_peers_but_not_clients_and_yields_to_a_cluster_that_is_past_it() {
+        let levels = ProtocolLevels::with_max_level(5).held_at(Some(2));
+        assert_eq!((levels.announced(), levels.apply_hold(&hello(1, 5), 5)), (2, 2));
+        assert_eq!(levels.negotiate_with_client(&hello(1, 5)), Ok(5));
+        assert_eq!(levels.apply_hold(&hello(3, 5), 5), 3);
+        levels.set_agreed(4);
+        assert_eq!(levels.announced(), 4);
     }
 
     #[test]

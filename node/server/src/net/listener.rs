@@ -356,6 +356,7 @@ fn admit(
             if !is_other || *from == NodeId::ZERO || address.len() > PEER_ADDRESS_BYTES_MAX {
                 return Err(Refusal::NotAMember { caller: *from, cluster: *cluster });
             }
+            let protocol = levels.apply_hold(hello, protocol);
             Ok((protocol, CallerKind::Peer { from: *from, address: address.clone() }))
         }
     }

@@ -29,8 +29,8 @@ fn check_certificates(files: &OwnFiles) -> Result<(), Failure> {
     Ok(())
 }
 
-fn check_secret(data: Option<&Path>, given: &SecretArgs, files: &OwnFiles) -> Result<(), Failure> {
-    let given = given.read()?;
+fn check_secret(data: Option<&Path>, args: &SecretArgs, files: &OwnFiles) -> Result<(), Failure> {
+    let given = args.read()?;
     let Some(data) = data.filter(|data| data.join("identity").exists()) else { return Ok(()) };
     let kept = match Secret::all_of(data) {
         // The check may run as a different user from the node's, without permission to read the secret.
@@ -39,13 +39,11 @@ fn check_secret(data: Option<&Path>, given: &SecretArgs, files: &OwnFiles) -> Re
     };
     match given {
         Some(_) if kept.is_empty() => Err(open_with_a_secret(data)),
-        Some(given) if !kept.iter().any(|kept| kept.is(&given)) => {
-            Err(SecretError::Other { file: data.join("secret").display().to_string() }.into())
-        }
+        Some(_) => args.check_is_stored(data),
         None if kept.is_empty() && *files != OwnFiles::default() => {
             Err(open_with_certificates(data))
         }
-        Some(_) | None => Ok(()),
+        None => Ok(()),
     }
 }
 

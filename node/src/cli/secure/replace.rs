@@ -11,8 +11,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 /// Comments that mark the inactive secret in the file.
-const NEW_SECRET_COMMENT: &str = "is used after `--replace switch`";
-const OLD_SECRET_COMMENT: &str = "is accepted until `--replace end`";
+pub(super) const NEW_SECRET_COMMENT: &str = "is used after `--replace switch`";
+pub(super) const OLD_SECRET_COMMENT: &str = "is accepted until `--replace end`";
 
 /// A step of the rotation.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]

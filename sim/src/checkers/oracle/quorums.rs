@@ -98,7 +98,7 @@ fn describe_voter_sets(membership: &Membership) -> String {
 }
 
 /// Whether `is_for` holds for a majority of each voter set. Does not reuse the engine's count, which is under test.
-fn has_quorum(membership: &Membership, is_for: impl Fn(NodeId) -> bool) -> bool {
+pub(crate) fn has_quorum(membership: &Membership, is_for: impl Fn(NodeId) -> bool) -> bool {
     let is_majority = |voters: &[NodeId]| {
         let count = voters.iter().filter(|voter| is_for(**voter)).count();
         2 * count > voters.len()

@@ -2,7 +2,7 @@
 
 use crate::checkers::outcome::RunStats;
 use crate::scenario::WorkloadKind::{
-    self, Contract, Generated, Liveness, Locks, Map, Operations, Schedules, Tour,
+    self, Contract, Generated, Liveness, Locks, Map, Operations, Schedules, Tour, Volumes,
 };
 use crate::scenario::World::{self, Gateway, Lockstep, Madsim};
 use crate::scenario::corruption::CORRUPTION_SEEDS;
@@ -39,7 +39,7 @@ pub(super) const SOURCES: &[(World, Family, u64)] = &[
     (Lockstep, Family::Performance, 3),
     (Lockstep, Family::Corruption, 3),
     (Lockstep, Family::Workload(Contract), 4),
-    (Lockstep, Family::Workload(Generated), 8),
+    (Lockstep, Family::Workload(Generated), 7),
     (Lockstep, Family::Workload(Liveness), 4),
     (Madsim, Family::Dense(Focus::Queues), 2),
     (Madsim, Family::Dense(Focus::Topics), 3),
@@ -51,6 +51,7 @@ pub(super) const SOURCES: &[(World, Family, u64)] = &[
     (Madsim, Family::Workload(Schedules), 2),
     (Madsim, Family::Workload(Map), 2),
     (Madsim, Family::Workload(Locks), 1),
+    (Madsim, Family::Workload(Volumes), 1),
     (Gateway, Family::Ordinary, 5),
     (Gateway, Family::Workload(Tour), 3),
     (Gateway, Family::Workload(Contract), 3),
@@ -70,8 +71,10 @@ impl Family {
     /// The processor time of a run, in lockstep events.
     pub(super) const fn cost(self, world: World, counts: &RunStats) -> u64 {
         match self {
-            // The simulator sees few events of an embedded node.
-            Self::Workload(own) if own.is_embedded() => counts.simulated_us / 700,
+            // The simulator sees few events of these nodes.
+            Self::Workload(own) if own.is_embedded() || matches!(own, Volumes) => {
+                counts.simulated_us / 700
+            }
             _ => counts.events * event_cost(world),
         }
     }

@@ -32,7 +32,8 @@ pub(super) fn run<'a>(workload: WorkloadKind, user: &'a User<'_>, batch: u32) ->
         | WorkloadKind::Tour
         | WorkloadKind::Contract
         | WorkloadKind::Map
-        | WorkloadKind::Locks => {
+        | WorkloadKind::Locks
+        | WorkloadKind::Volumes => {
             unreachable!("`{workload}` is no application")
         }
     }

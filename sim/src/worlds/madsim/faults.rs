@@ -5,6 +5,7 @@
 //! Next: `scenario::cuts` for the links that a fault cuts, `damage` for disks.
 
 use super::machine::{Machine, ProcessState};
+use super::volume::Volumes;
 use super::world::{SharedWorld, kind};
 use crate::hardware::damage::Decay;
 use crate::scenario::Fault;
@@ -147,6 +148,8 @@ impl Faults {
                 self.with_machine(node, |it| it.set_ignores_syncs(lies))
             }
             Fault::DiskVanish { node } => self.wipe_disk(node),
+            Fault::VolumeLoss { node } => self.swap_volume(node, false),
+            Fault::VolumeReturn { node } => self.swap_volume(node, true),
             _ => unreachable!("{fault:?} is no primitive fault"),
         }
         Vec::new()
@@ -205,6 +208,21 @@ impl Faults {
             self.kill(node);
             self.with_machine(node, Machine::wipe_disk);
         }
+    }
+
+    fn swap_volume(&mut self, node: u64, is_return: bool) {
+        let mut world = self.shared.lock();
+        if !Volumes::may_swap(&world.volumes, node_index(node), world.now_us()) {
+            return;
+        }
+        let place = match world.volumes[node_index(node)].detached.len() as u64 {
+            _ if !is_return => None,
+            0 => return,
+            count => Some(world.machine(node).stream.between(0, count - 1) as usize),
+        };
+        drop(world);
+        self.crash(node);
+        self.shared.lock().swap_volume(node, place);
     }
 
     /// Cuts the power. Unsynced writes are at risk even if the process is already dead. A disk that ignores syncs also

@@ -31,15 +31,17 @@ mod process;
 mod restore;
 mod service;
 mod stranger;
+mod supervised;
 mod tcp_faults;
 mod time_servers;
+mod volume;
 mod watcher;
 mod work;
 mod world;
 
 use crate::checkers::outcome::Outcome;
 use crate::history::{CommittedLog, History};
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, WorkloadKind};
 use crate::sweep;
 use crate::trace::Trace;
 use ::madsim::runtime::Runtime;
@@ -80,6 +82,10 @@ pub fn run_traced(scenario: &Scenario, trace: Trace) -> Run {
         |outcome| Run { outcome, history: History::default(), log: CommittedLog::default() };
     if scenario.has_applications() {
         return without_history(contract::run(scenario, None, trace));
+    }
+    if scenario.runs(WorkloadKind::Volumes) {
+        let outcome = simulate(scenario.clone(), |scenario| supervised::run(scenario, trace));
+        return without_history(outcome.unwrap_or_else(|message| panic!("{message}")));
     }
     if scenario.workloads()[0].is_embedded() {
         let run = EMBEDDED_RUNNER.get().expect("`map` and `locks` run only in the program `sim`");

@@ -8,6 +8,7 @@ use super::cancellation::Cancellations;
 use super::flow_control::SendWindows;
 use super::hosts::address;
 use super::machine::Machine;
+use super::volume::Volumes;
 use crate::checkers::oracle::committed::CommitTracker;
 use crate::checkers::oracle::digests::Digests;
 use crate::checkers::oracle::leaders::Leaders;
@@ -58,6 +59,8 @@ pub(super) struct World {
     pub(super) physics: PerformanceModel,
     origin: Instant,
     pub(super) machines: Vec<Machine>,
+    /// Those of each machine; empty unless the workload is `volumes`.
+    pub(super) volumes: Vec<Volumes>,
     pub(super) is_healed: bool,
     /// The highest cluster level (protocol version) that any node knows the members to have agreed on.
     pub(super) agreed: u16,
@@ -125,6 +128,7 @@ impl SharedWorld {
             scenario,
             origin: Instant::now(),
             machines,
+            volumes: Vec::new(),
             is_healed: false,
             agreed: LEVEL_MIN,
             committed: CommitTracker::new(Membership::founding(founders)),
@@ -226,6 +230,15 @@ impl World {
     /// use no old builds, because those have no gateway.
     pub(super) fn supported_level(&self, node: NodeId, life: u64) -> u16 {
         if self.has_gateways { LEVEL_MAX } else { self.scenario.level(node, life) }
+    }
+
+    /// Gives a stopped machine the detached volume at `place`, or else an empty one.
+    pub(super) fn swap_volume(&mut self, node: u64, place: Option<usize>) {
+        let (now_us, at) = (self.now_us(), node_index(node));
+        let is_bootstrapped = Volumes::is_bootstrapped(&self.volumes);
+        self.volumes[at].swap(place, &mut self.machines[at].disk, now_us, is_bootstrapped);
+        let volume = self.volumes[at].attached.to_string();
+        self.trace_text(Party::Node(node), format_args!("gets {volume}"));
     }
 
     /// The machines of the newest committed membership.

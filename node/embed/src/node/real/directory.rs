@@ -10,38 +10,51 @@ use bytes::Bytes;
 use client::{Client, MachineName, NodeId, Options};
 use engine::backup::check_with_state;
 use engine::storage::{Identity, StorageError};
-use server::bootstrap::{Founding, FoundingError, Restore, founder_identity};
-use server::clock::SystemClock;
-use server::disk::FileDisk;
+use server::bootstrap::{
+    self, Admission, ClusterSelector, EmptyDirectory, InitialState, Plan, Restore,
+    founder_identity, load_security,
+};
 use server::monitor::Phase;
 use server::security::{Secret, Security};
-use server::{DataDirectory, MachinePorts, Monitor, NodeConfig, NodeError, SetupError};
+use server::{DataDirectory, Monitor, NodeError, SetupError};
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
 
 pub(super) enum Directory {
-    Ready(DataDirectory),
-    /// It needs the consent of all initial members.
-    Founding(Founding),
+    Ready(Box<DataDirectory>, Option<Security>),
+    /// The listed members decide whether it gets this identity, or joins under another.
+    Empty(Identity, Box<(EmptyDirectory, bootstrap::FirstStart)>),
 }
 
 impl Directory {
     pub(super) async fn prepare(settings: &Settings, build: Build) -> Result<Self, StartError> {
         let (data, secret) = (&settings.data, settings.secret.as_ref());
+        let ready = |directory: DataDirectory| {
+            let security = load_security(data, directory.identity())?;
+            Ok(Self::Ready(Box::new(directory), security))
+        };
         let first_start = match (DataDirectory::open(data), &settings.first_start) {
-            (Ok(directory), _) => return reopen(directory, settings, build).map(Self::Ready),
+            (Ok(directory), _) => return ready(reopen(directory, settings, build)?),
             (Err(error), Some(first_start)) if holds_no_node(&error) => first_start.clone(),
             (Err(error), _) => return Err(error.into()),
         };
-        Ok(Self::Ready(match first_start {
+        ready(match first_start {
             FirstStart::Found { node, founders } => {
                 keep_secret(data, secret)?;
                 if founders.len() > 1 {
-                    return Ok(Self::Founding(Founding::new(
-                        data,
-                        founder_identity(build.name, node, founders)?,
-                    )?));
+                    let founder = founder_identity(build.name, node, founders)?;
+                    let plan = Plan::new(
+                        founder.clone(),
+                        ClusterSelector::Any,
+                        build.machine_name(),
+                        InitialState::Empty,
+                    );
+                    let (empty, first_start) = EmptyDirectory::open(data, plan)?;
+                    let first_start = first_start.with_secrets(&Secret::all_of(data)?)?;
+                    // The administrator's credentials file exists as soon as the node is started.
+                    load_security(data, &founder)?;
+                    return Ok(Self::Empty(founder, Box::new((empty, first_start))));
                 }
                 DataDirectory::init(data, build.name, node, founders)?
             }
@@ -68,41 +81,39 @@ impl Directory {
                 });
                 restored.await.expect(NODE_PANICKED)?
             }
-        }))
+        })
     }
 
     pub(super) fn identity(&self) -> &Identity {
         match self {
-            Self::Ready(directory) => directory.identity(),
-            Self::Founding(founding) => founding.identity(),
+            Self::Ready(directory, _) => directory.identity(),
+            Self::Empty(founder, _) => founder,
         }
     }
 
-    /// At a first start, this waits for the other initial members.
-    pub(super) async fn into_ports(
+    /// At a first start, this waits for the other members.
+    pub(super) async fn open(
         self,
         settings: &Settings,
-        security: Option<Security>,
         monitor: &Monitor,
-    ) -> Result<(NodeConfig, MachinePorts<FileDisk, SystemClock>), NodeError> {
-        let Identity { node, address, .. } = self.identity().clone();
-        let directory = match self {
-            Self::Ready(directory) => Ok(directory),
-            Self::Founding(founding) => {
-                let founded = founding.listen(settings.listen.as_deref(), security).await?;
-                monitor.phase().set(Phase::Bootstrapping);
-                founded.await
-            }
+    ) -> Result<(DataDirectory, Option<Security>), NodeError> {
+        let (empty, first_start) = match self {
+            Self::Ready(directory, security) => return Ok((*directory, security)),
+            Self::Empty(_, parts) => *parts,
         };
-        directory.and_then(|it| Ok(it.into_ports(Box::pin(std::future::pending()))?)).map_err(
-            |error| match error {
-                FoundingError::DirectoryLost(refusal) => {
-                    NodeError::Forgetful { node, address, by: refusal.by }
-                }
-                FoundingError::Setup(error) => NodeError::Disk { reason: error.to_string() },
-            },
-        )
+        let admission =
+            first_start.listen(settings.listen.as_deref(), Options::default(), || None).await?;
+        monitor.phase().set(Phase::Bootstrapping);
+        let Admission::Member(identity) = admission.await.map_err(disk_error)? else {
+            unreachable!("it offers nothing to restore")
+        };
+        let security = load_security(&settings.data, &identity).map_err(disk_error)?;
+        Ok((empty.initialise(identity).map_err(disk_error)?, security))
     }
+}
+
+pub(super) fn disk_error(error: impl std::error::Error) -> NodeError {
+    NodeError::Disk { reason: error.to_string() }
 }
 
 fn reopen(

@@ -10,10 +10,9 @@ use crate::disk::StoreError;
 use crate::host::{Build, Hosted};
 use crate::storage::{self, Place, Storage};
 use client::Options;
-use directory::Directory;
-use server::bootstrap::load_security;
+use directory::{Directory, disk_error};
 use server::monitor::Monitored;
-use server::security::{Secret, Security};
+use server::security::Secret;
 use server::{NodeError, RunOptions, memory};
 use std::io;
 use std::sync::Arc;
@@ -34,37 +33,39 @@ pub(super) async fn launch(
 ) -> Result<(Launched, Endpoint), StartError> {
     let directory = Directory::prepare(&settings, build).await?;
     let identity = directory.identity().clone();
-    let security = load_security(&settings.data, &identity)?;
-    let options = Options { cluster: Some(identity.cluster), ..Options::default() };
+    let cluster = matches!(directory, Directory::Ready(..)).then_some(identity.cluster);
+    let options = Options { cluster, ..Options::default() };
     let endpoint = Endpoint {
         addresses: vec![identity.address],
         options,
         secret: Secret::of(&settings.data)?,
     };
-    let (lifecycle, monitored) = Lifecycle::new();
+    let (lifecycle, monitored) = Lifecycle::new(identity.node);
     let (machine, closed) = start_worker(&settings, build, lifecycle.wake.clone()).await?;
     let (link, shared) = (machine.link(), lifecycle.clone());
     let stall_timeout = Duration::from_micros(settings.bounds().stall_timeout.0);
     let runner = NodeThread::spawn(move || {
-        let node = run(settings, (shared.clone(), monitored), directory, security, machine);
+        let node = run(settings, (shared.clone(), monitored), directory, machine);
         shared.supervise(node, closed, stall_timeout)
     });
     let runner = Box::new(runner.await.map_err(StartError::Thread)?);
-    Ok((Launched { id: identity.node, link, lifecycle, _runner: runner }, endpoint))
+    Ok((Launched { link, lifecycle, _runner: runner }, endpoint))
 }
 
 async fn run(
     settings: Settings,
     (lifecycle, monitored): (Arc<Lifecycle>, Monitored),
     directory: Directory,
-    security: Option<Security>,
     machine: Hosted,
 ) -> Result<(), NodeError> {
-    let (mut config, ports) = tokio::select! {
+    let (directory, security) = tokio::select! {
         biased;
-        ports = directory.into_ports(&settings, security.clone(), &lifecycle.monitor) => ports?,
+        opened = directory.open(&settings, &lifecycle.monitor) => opened?,
         () = lifecycle.clone().stop_requested() => return Ok(()),
     };
+    lifecycle.id.set(directory.identity().node);
+    let (mut config, ports) =
+        directory.into_ports(Box::pin(std::future::pending())).map_err(disk_error)?;
     config.listen = settings.listen.clone().unwrap_or(config.listen);
     let mut options = RunOptions::default();
     options.security = security;

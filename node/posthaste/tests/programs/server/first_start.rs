@@ -2,9 +2,9 @@
 
 use crate::support::{
     LEASE, Process, assert_contains, connect_to, free_addresses, posthaste, run, stderr_of,
-    stderr_of_failure, stdout_of_success, wait_for_feature_level,
+    stderr_of_failure, stdout_of_success, until, wait_for_feature_level,
 };
-use client::Client;
+use client::{Client, NodeId};
 use node::security::Secret;
 use std::path::Path;
 use tempfile::TempDir;
@@ -62,12 +62,14 @@ impl Machines {
     }
 }
 
-/// Asserts that the node refuses to recreate its directory, names the remedy and exits.
-fn assert_refuses_to_start(node: &mut Process) {
-    node.wait_for_line("has lost its data directory");
-    node.wait_for_line("members remove");
-    node.wait_for_line("posthasted join");
-    assert_eq!(node.wait().code(), Some(1));
+async fn wait_for_voters(client: &Client, expected: &[u64]) {
+    until("the voters are as expected", async || {
+        client.members().await.is_ok_and(|it| {
+            it.under_way().is_none()
+                && it.membership.voters().map(|node| node.0).eq(expected.iter().copied())
+        })
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -89,26 +91,109 @@ async fn one_command_line_initialises_nodes_on_first_start_and_restarts_them_lat
 }
 
 #[tokio::test]
-async fn a_wiped_founder_is_not_reinitialised_and_rejoins_as_a_new_node() {
+async fn a_wiped_node_replaces_its_former_self_with_or_without_the_operator() {
     let machines = Machines::new();
+    let (mut nodes, client) = (machines.start_all(), machines.connect().await);
+    client.queue(QUEUE).send("boots".into(), Default::default()).await.unwrap();
+    let (all, address) = (machines.addresses.join(","), &*machines.addresses[0]);
+    let members = |command: &[&str]| posthaste(&[&["--nodes", &all, "members"], command].concat());
+    assert_contains(
+        &stderr_of_failure(2, &members(&["replace", "1", address])),
+        "node 1 is running",
+    );
+    for (id, command) in [(4, &[][..]), (5, &["remove", "4"]), (6, &["replace", "5", address])] {
+        nodes[0].kill();
+        machines.wipe(1);
+        until("the command succeeds", async || members(command).status.success()).await;
+        nodes[0] = machines.start(1);
+        wait_for_voters(&client, &[2, 3, id]).await;
+    }
+    assert_eq!(client.queue(QUEUE).receive(1, LEASE).await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_longer_list_adds_members_although_it_gives_the_id_of_a_replacement_to_another_host() {
+    let (mut machines, addresses) = (Machines::new(), free_addresses(5));
+    machines.addresses = addresses[..3].to_vec();
+    let (mut nodes, client) = (machines.start_all(), machines.connect().await);
+    nodes[2].kill();
+    machines.wipe(3);
+    nodes[2] = machines.start(3);
+    wait_for_voters(&client, &[1, 2, 4]).await;
+    machines.addresses = addresses;
+    drop(nodes);
+    let _nodes = Vec::from_iter((1..=5).map(|node| machines.start(node)));
+    wait_for_voters(&client, &[1, 2, 4, 5, 6]).await;
+    until("node 4 leads", async || client.transfer(Some(NodeId(4))).await.is_ok()).await;
+    assert_eq!(client.nodes().nodes[2].address, machines.addresses[2]);
+}
+
+#[tokio::test]
+async fn empty_nodes_join_a_restored_one_and_an_interrupted_restore_is_repeated() {
+    let mut machines = Machines::new();
     let mut nodes = machines.start_all();
     machines.connect().await.queue(QUEUE).send("boots".into(), Default::default()).await.unwrap();
+    let backup = machines.home.path().join("backup").to_str().unwrap().to_owned();
+    stdout_of_success(&posthaste(&["--nodes", &machines.addresses[0], "backup", &backup]));
+    for is_interrupted in [false, true] {
+        nodes.clear();
+        (1..=3).for_each(|node| machines.wipe(node));
+        let data = machines.data(1);
+        stdout_of_success(&run(&[
+            "restore",
+            &backup,
+            "--data",
+            &data,
+            "--address",
+            &machines.addresses[0],
+        ]));
+        if is_interrupted {
+            machines.flags = vec![format!("--restore-backup={backup}")];
+            ["identity", "claim"]
+                .map(|name| std::fs::remove_file(format!("{data}/{name}")))
+                .into_iter()
+                .for_each(Result::unwrap);
+            assert_eq!(
+                machines.start(1).wait().code(),
+                Some(1),
+                "files of unknown origin are kept"
+            );
+            std::fs::write(format!("{data}/restoring"), "").unwrap();
+        }
+        nodes.extend((1..=3).map(|node| machines.start(node)));
+        let client = machines.connect().await;
+        wait_for_voters(&client, &[4, 5, 6]).await;
+        assert_eq!(client.queue(QUEUE).browse(None, 9).await.unwrap().len(), 1);
+    }
+    // The restore setting is still there, and the first member still has the file.
     nodes[0].kill();
     machines.wipe(1);
-    for _ in 0..2 {
-        assert_refuses_to_start(&mut machines.start(1));
-        assert!(!Path::new(&machines.data(1)).join("identity").exists(), "nothing was made");
-    }
+    nodes[0] = machines.start(1);
+    wait_for_voters(&machines.connect().await, &[5, 6, 7]).await;
+}
 
-    let others = machines.addresses[1..].join(",");
-    stdout_of_success(&posthaste(&["--nodes", &others, "members", "remove", "1"]));
-    let (data, address) = (machines.data(1), &machines.addresses[0]);
-    let join = ["join", "--data", &data, "--address", address, "--cluster-address", &others];
-    let mut joined = Process::start(&join, &[]);
-    joined.wait_for_line("promoted: node 4 ");
-    joined.kill();
-    // The node restarts with its original command line, although it has rejoined as node 4.
-    machines.start(1).wait_for_line("log recovered node=4 ");
+#[tokio::test]
+async fn one_member_with_a_hold_keeps_the_feature_level_from_rising() {
+    let mut machines = Machines::new();
+    let _others = [machines.start(2), machines.start(3)];
+    machines.flags = vec!["--hold-feature-level=9".to_owned()];
+    let (held, client) = (machines.start(1), machines.connect().await);
+    let level = async || client.agreement().await.unwrap().agreement.level;
+    until("the level has risen", async || level().await > 1).await;
+    for node in [1, 2].map(NodeId) {
+        until("it leads", async || client.transfer(Some(node)).await.is_ok()).await;
+        client.queue(QUEUE).send("boots".into(), Default::default()).await.unwrap();
+        let status = client.agreement().await.unwrap();
+        assert_eq!((status.agreement.level, status.members[0].level), (9, Some(9)));
+    }
+    drop(held);
+    let released = Process::start(&machines.arguments(1), &[]);
+    wait_for_feature_level(&client).await;
+    drop(released);
+    machines.wipe(1);
+    let late = machines.start(1);
+    late.wait_for_line("cannot hold feature level 9");
+    wait_for_voters(&client, &[2, 3, 4]).await;
 }
 
 #[test]
@@ -126,7 +211,9 @@ fn secured_founders_reject_unsecured_peers_and_still_detect_a_wiped_directory() 
     let mut nodes = machines.start_all();
     nodes[0].kill();
     machines.wipe(1);
-    assert_refuses_to_start(&mut machines.start(1));
+    machines
+        .start(1)
+        .wait_for_line("node 1 has lost its data directory, and is replaced by node 4");
 }
 
 #[test]
@@ -136,12 +223,15 @@ fn a_wiped_majority_of_founders_waits_for_the_intact_one_instead_of_founding_a_n
     machines.wipe(1);
     machines.wipe(2);
     // The two wiped nodes are a majority, and could found a new cluster without the third.
-    let mut wiped = [machines.start(1), machines.start(2)];
+    let wiped = [machines.start(1), machines.start(2)];
     for node in &wiped {
         node.wait_for_line("waiting for node 3");
     }
     let _third = machines.start(3);
-    wiped.iter_mut().for_each(assert_refuses_to_start);
+    for (number, node) in (1..).zip(&wiped) {
+        node.wait_for_line("has no reachable leader to admit this node");
+        assert!(!Path::new(&machines.data(number)).join("identity").exists());
+    }
 }
 
 /// A data directory that contains only the `claim` file (the directory id) has two possible causes: an interrupted
@@ -167,9 +257,9 @@ fn an_interrupted_first_start_resumes_but_a_node_that_lost_its_identity_is_not_r
     lost.wait_for_line("the identity file is missing");
     assert_eq!(lost.wait().code(), Some(1));
 
-    // Node 3 is down, but node 2 remembers this directory id.
+    // The others have accepted this directory id.
     put_back(&early);
-    let _second = machines.start(2);
+    let _others = [machines.start(2), machines.start(3)];
     machines.start(1).wait_for_line("log recovered node=1 ");
 }
 

@@ -1,4 +1,4 @@
-//! The metadata files that a node keeps beside the engine's files: their formats, and how each is replaced atomically.
+//! The metadata files that a node keeps beside the engine's files: their names and formats.
 //!
 //! ```text
 //!  claim: the directory's own claim, and the address of its node
@@ -47,6 +47,7 @@
 //! The checksum is seeded with cluster, node and group, like that of a flush. A joining node has no number yet; until
 //! it gets one, its claim uses the seed of node 0 of cluster 0.
 
+use super::store::MetadataStore;
 use engine::agreement::ReplicatedSettings;
 use engine::ids::{ClusterId, GroupId, LogIndex, NodeId};
 use engine::raft::{Claim, LogPosition};
@@ -55,9 +56,7 @@ use engine::storage::Identity;
 use engine::storage::format::Owner;
 use engine::wire::{decode, encode};
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
-use std::path::{Path, PathBuf};
+use std::io::{self, ErrorKind};
 
 /// The name, magic bytes and repair advice of one of a node's metadata files.
 #[derive(Clone, Copy, Debug)]
@@ -105,6 +104,16 @@ pub(super) const DIVERGED: MetadataFile = MetadataFile {
     magic: *b"PHD",
     remedy: "the node does not start while this file exists",
 };
+/// The names of all metadata files.
+pub const METADATA_FILES: [&str; 7] = [
+    OWN_DIRECTORY_ID.name,
+    PEER_DIRECTORY_IDS.name,
+    MEMBER_LOG_POSITIONS.name,
+    SETTINGS.name,
+    ADDRESS_FILE.name,
+    MACHINE.name,
+    DIVERGED.name,
+];
 /// The format version of all the metadata files.
 pub(super) const VERSION: u8 = 1;
 /// The length of a file's header: checksum, magic and version.
@@ -154,29 +163,29 @@ pub enum ClaimError {
 /// A data directory, and the node to which it belongs.
 #[derive(Debug)]
 pub(super) struct NodeDirectory {
-    data: PathBuf,
+    pub(super) store: MetadataStore,
     pub(super) owner: Owner,
 }
 
 impl NodeDirectory {
-    pub(super) fn for_directory(data: &Path, identity: &Identity) -> Self {
+    pub(super) fn for_directory(store: impl Into<MetadataStore>, identity: &Identity) -> Self {
         let owner = Owner::new(identity.cluster, identity.group, identity.node);
-        Self { data: data.to_owned(), owner }
+        Self { store: store.into(), owner }
     }
 
     /// The directory of a joining node that has no node id yet.
-    pub(super) fn without_node_id(data: &Path) -> Self {
+    pub(super) fn without_node_id(store: impl Into<MetadataStore>) -> Self {
         let owner = Owner::new(ClusterId::default(), GroupId(0), NodeId::ZERO);
-        Self { data: data.to_owned(), owner }
+        Self { store: store.into(), owner }
     }
 
     pub(super) fn path_of(&self, kind: MetadataFile) -> String {
-        self.data.join(kind.name).display().to_string()
+        self.store.path_of(kind.name)
     }
 
     /// Reads a file's content; `None` if the file does not exist.
     fn read(&self, kind: MetadataFile) -> Result<Option<Vec<u8>>, ClaimError> {
-        let mut bytes = match fs::read(self.data.join(kind.name)) {
+        let mut bytes = match self.store.read(kind.name) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(ClaimError::Io { file: self.path_of(kind), error }),
@@ -201,13 +210,7 @@ impl NodeDirectory {
     pub(super) fn write(&self, kind: MetadataFile, content: &[u8]) -> io::Result<()> {
         let covered = [&kind.magic, &[VERSION][..], content].concat();
         let checksum = self.owner.checksum(&covered).to_le_bytes();
-        let temporary = self.data.join(format!("{}.tmp", kind.name));
-        let mut file = File::create(&temporary)?;
-        crate::platform::ownership::chown_to_directory_owner(&temporary);
-        file.write_all(&[&checksum, &covered[..]].concat())?;
-        file.sync_all()?;
-        fs::rename(&temporary, self.data.join(kind.name))?;
-        File::open(&self.data)?.sync_all()
+        self.store.write(kind.name, [&checksum, &covered[..]].concat())
     }
 
     fn damaged_file_error(&self, kind: MetadataFile, reason: String) -> ClaimError {
@@ -235,13 +238,12 @@ impl NodeDirectory {
         if let Some(claim) = self.read_directory_id(address)? {
             return Ok(claim);
         }
-        let mut claim = [0; 16];
-        getrandom::fill(&mut claim).map_err(|error| ClaimError::Io {
-            file: self.path_of(OWN_DIRECTORY_ID),
-            error: io::Error::other(error),
-        })?;
-        self.write_directory_id(Claim(claim), address)?;
-        Ok(Claim(claim))
+        let claim = self
+            .store
+            .generate_id()
+            .map_err(|error| ClaimError::Io { file: self.path_of(OWN_DIRECTORY_ID), error })?;
+        self.write_directory_id(claim, address)?;
+        Ok(claim)
     }
 
     pub(super) fn read_peer_directory_ids(&self) -> Result<BTreeMap<NodeId, Claim>, ClaimError> {

@@ -1,9 +1,10 @@
 //! Tests of the directory id (claim) files on a real file system, intact and damaged.
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
-use super::files::VERSION;
+use super::files::{ADDRESS_FILE, OWN_DIRECTORY_ID, VERSION};
 use super::*;
 use engine::ids::{ClusterId, GroupId, LogIndex, Term};
+use std::fs;
 
 const CALLER: NodeId = NodeId(2);
 const ORIGINAL_ADDRESS: &str = "a:1";
@@ -227,7 +228,7 @@ fn a_hanging_write_holds_up_only_the_handshakes_of_new_peers_and_one_thread() {
         assert_eq!(claims.verify_peer(CALLER, directory_ids(7, None)).await, Ok(()));
         assert_eq!(claims.directory_ids_for(NodeId(3)).unwrap().callee, None);
         let other_work = timeout(Duration::from_secs(10), tokio::task::spawn_blocking(|| ())).await;
-        let _reader = File::open(&fifo).unwrap();
+        let _reader = fs::File::open(&fifo).unwrap();
         fs::remove_file(&fifo).unwrap();
         assert!(other_work.is_ok(), "the retries hold all blocking threads");
         assert_eq!(new_peer().await, Ok(()));
