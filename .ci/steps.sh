@@ -161,6 +161,7 @@ step_sweeps() {
     sweep lockstep 100 30 --workload liveness
     sweep madsim 0 20 --workload map
     sweep madsim 0 20 --workload locks
+    sweep madsim 0 20 --workload volumes
     sweep gateway 0 20 --workload tour
     "$programs/sim" explore --seed 0 --jobs 1 --runs 400 --no-shrink --corpus "$scratch/corpus"
 }
@@ -169,7 +170,14 @@ step_sweeps() {
 
 step_deployments() { CI=true POSTHASTE_PROGRAMS=$programs bash tests/clients/run deployments; }
 
+step_kubernetes() {
+    with_tool helm kubernetes-helm=4.2.0 with_tool kubectl kubernetes-client=1.34.3 with_tool etcd etcd \
+        with_tool kube-apiserver kubernetes-server=1.34.3 env CI=true "POSTHASTE_PROGRAMS=$programs" bash tests/clients/run kubernetes
+}
+
 step_console() { PROGRAMS=$programs bash tests/console/run; }
+
+step_playground() { SIM=$programs/sim tests/playground/run; }
 
 step_alerts() { CI=true POSTHASTE_PROGRAMS=$programs bash tests/monitoring/run; }
 
@@ -196,6 +204,8 @@ step_corruption() {
 }
 
 step_schedules() { sweep madsim 20 200 --workload schedules; }
+
+step_volumes() { sweep madsim 20 280 --workload volumes; }
 
 step_embedded() { FAULTS=100 real_tests --test embed -- processes:: --show-output; }
 

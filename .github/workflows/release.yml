@@ -71,6 +71,21 @@ jobs:
       - run: tar -xf target/packages/*.tar.gz -C target --strip-components 1 && target/bin/posthasted demo
       - run: PYTHON=python3.11 client/python/tests/run target/packages/*.whl -k manual
 
+  playground:
+    needs: ci
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: sim/playground/build
+      - uses: actions/upload-artifact@v7
+        with:
+          name: posthaste-${{ github.ref_name }}-playground
+          path: target/playground/site
+          if-no-files-found: error
+
   macos:
     needs: ci
     runs-on: macos-15

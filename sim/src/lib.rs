@@ -23,11 +23,15 @@
 //! | `worlds` | run a scenario, and inject its faults | [`lockstep`], `madsim`, `processes`, [`damage_budget`] |
 //! | `search` | finds and shrinks failures | [`corpus`], [`shrink`], [`determinism`], [`watchdog`], [`mutants`] |
 //! | `report`, `harness` | explain a run; test typed state machines | [`report`] |
-//! | `check`, `bench`, `cli` | the model checker, measurements, and the command line | [`check`], [`bench`](mod@bench), [`cli`] |
+//! | `check`, `bench`, `cli`, `playground` | the model checker, measurements, the command line, and runs for the browser | [`check`], [`bench`](mod@bench), [`cli`] |
+
+#![cfg_attr(target_family = "wasm", allow(unused, reason = "much is only for the command line"))]
 
 pub mod bench;
+#[cfg(not(target_family = "wasm"))]
 pub mod check;
 mod checkers;
+#[cfg(not(target_family = "wasm"))]
 pub mod cli;
 mod compat;
 #[cfg(test)]
@@ -36,6 +40,8 @@ mod hardware;
 #[doc(hidden)]
 pub mod harness;
 pub mod history;
+#[doc(hidden)]
+pub mod playground;
 pub mod report;
 pub mod scenario;
 mod search;

@@ -28,6 +28,7 @@ mod model_check;
 mod moves;
 mod operations;
 mod physics;
+mod playground;
 mod queue_model;
 mod raft;
 mod recordings;

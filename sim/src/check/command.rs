@@ -4,7 +4,8 @@
 
 use super::profile::AnyProfile;
 use super::{Bounds, End, Limits, Progress, Report, Witness, run_within, seconds};
-use crate::support::terminal::{print_line, spinner};
+use crate::support::progress::spinner;
+use crate::support::terminal::print_line;
 use clap::Args;
 use serde_json::json;
 use std::io::IsTerminal;

@@ -18,7 +18,8 @@ mod workloads;
 
 use crate::checkers::outcome::Outcome;
 use crate::scenario::Scenario;
-use crate::support::terminal::{print_line, progress_bar, threads};
+use crate::support::progress::progress_bar;
+use crate::support::terminal::{print_line, threads};
 use crate::worlds::read_scenario;
 use clap::Args;
 use serde_json::json;

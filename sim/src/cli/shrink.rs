@@ -5,7 +5,7 @@ use crate::checkers::outcome::Outcome;
 use crate::scenario::Scenario;
 use crate::search::shrink::apart::{self, ScenarioSubprocess};
 use crate::search::shrink::{self, Progress, Search, Target};
-use crate::support::terminal::spinner;
+use crate::support::progress::spinner;
 use clap::Args;
 use serde_json::json;
 use std::path::{Path, PathBuf};

@@ -26,29 +26,46 @@ pub struct Caption {
 
 /// Renders the HTML report of a run.
 #[must_use]
-pub fn page(caption: &Caption, outcome: &Outcome, mut recording: Recording) -> String {
-    let (rule, explanation, at_us, about) = match &outcome.verdict {
-        Verdict::Ok => (None, String::new(), None, Vec::new()),
-        Verdict::Safety(violation) | Verdict::Liveness(violation) => {
-            let (what, about) = (violation.explanation.clone(), violation.about.clone());
-            (outcome.verdict.oracle(), what, Some(violation.at_us), about)
-        }
-        Verdict::Crash { message } => (outcome.verdict.oracle(), message.clone(), None, Vec::new()),
-    };
-    recording.choose_operations(&about);
-    let signs: Vec<_> = NodeEventKind::ALL
-        .iter()
-        .map(|sign| json!({ "name": sign, "letter": sign.meaning().0, "means": sign.meaning().1 }))
-        .collect();
-    let data = json!({
-        "caption": caption,
-        "verdict": { "word": outcome.verdict.word(), "rule": rule, "explanation": explanation,
-                     "at_us": at_us, "about": about },
-        "counts": outcome.counts,
-        "signs": signs,
-        "run": recording,
-    });
-    TEMPLATE.replacen(DATA_PLACEHOLDER, &data.to_string().replace('<', "\\u003c"), 1)
+pub fn page(caption: &Caption, outcome: &Outcome, recording: Recording) -> String {
+    let data = serde_json::to_string(&PageData::new(caption, outcome, recording))
+        .expect("all keys are strings");
+    TEMPLATE.replacen(DATA_PLACEHOLDER, &data.replace('<', "\\u003c"), 1)
+}
+
+/// The argument of the template's `showRun`.
+#[derive(Serialize)]
+pub(crate) struct PageData {
+    #[serde(flatten)]
+    summary: serde_json::Value,
+    run: Recording,
+}
+
+impl PageData {
+    pub(crate) fn new(caption: &Caption, outcome: &Outcome, mut recording: Recording) -> Self {
+        let (rule, explanation, at_us, about) = match &outcome.verdict {
+            Verdict::Ok => (None, String::new(), None, Vec::new()),
+            Verdict::Safety(violation) | Verdict::Liveness(violation) => {
+                let (what, about) = (violation.explanation.clone(), violation.about.clone());
+                (outcome.verdict.oracle(), what, Some(violation.at_us), about)
+            }
+            Verdict::Crash { message } => {
+                (outcome.verdict.oracle(), message.clone(), None, Vec::new())
+            }
+        };
+        recording.choose_operations(&about);
+        let signs = NodeEventKind::ALL.map(|sign| {
+            let (letter, means) = sign.meaning();
+            json!({ "name": sign, "letter": letter, "means": means })
+        });
+        let summary = json!({
+            "caption": caption,
+            "verdict": { "word": outcome.verdict.word(), "rule": rule, "explanation": explanation,
+                         "at_us": at_us, "about": about },
+            "counts": outcome.counts,
+            "signs": signs,
+        });
+        Self { summary, run: recording }
+    }
 }
 
 #[cfg(test)]

@@ -70,6 +70,11 @@ impl Recording {
 
     /// Processes the next step of the trace.
     pub fn read(&mut self, step: Step) {
+        self.read_within(step, STEPS_BEFORE_FOCUS_MAX, STEPS_MAX);
+    }
+
+    /// As [`read`](Self::read), with other limits on the window.
+    pub(crate) fn read_within(&mut self, step: Step, before_focus_max: usize, steps_max: usize) {
         self.end_us = step.at_us;
         match &step.what {
             TraceEventKind::Applies(_) => return,
@@ -97,11 +102,11 @@ impl Recording {
             | TraceEventKind::Hears { .. } => {}
         }
         if step.at_us > self.focus_us {
-            if self.steps.len() == STEPS_MAX {
+            if self.steps.len() == steps_max {
                 self.left_out[1] += 1;
                 return;
             }
-        } else if self.steps.len() == STEPS_BEFORE_FOCUS_MAX {
+        } else if self.steps.len() == before_focus_max {
             let gone = self.steps.pop_front().expect("it is full");
             self.left_out[0] += 1;
             self.apply_evicted_step(&gone);

@@ -4,6 +4,8 @@ pub(crate) mod bounds;
 pub(crate) mod difference;
 pub(crate) mod fixed_hash;
 pub mod line_parser;
+#[cfg(not(target_family = "wasm"))]
+pub(crate) mod progress;
 #[doc(hidden)]
 pub mod releases;
 pub mod streams;

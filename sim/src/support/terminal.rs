@@ -1,7 +1,6 @@
-//! Helpers shared by all subcommands: printing, progress bars, and the number of threads.
+//! Helpers shared by all subcommands: printing, and the number of threads.
 
-use indicatif::{ProgressBar, ProgressStyle};
-use std::io::{IsTerminal, Write};
+use std::io::Write;
 
 /// The requested number of threads, or one per processor.
 pub(crate) fn threads(jobs: Option<usize>) -> usize {
@@ -11,24 +10,6 @@ pub(crate) fn threads(jobs: Option<usize>) -> usize {
 /// Prints a line; returns false if standard output is closed.
 pub(crate) fn print_line(line: &str) -> bool {
     writeln!(std::io::stdout(), "{line}").is_ok()
-}
-
-pub(crate) fn progress_bar(seeds: u64) -> ProgressBar {
-    if !std::io::stderr().is_terminal() {
-        return ProgressBar::hidden();
-    }
-    let style = ProgressStyle::with_template("{bar:40} {pos}/{len} seeds, {per_sec}, {eta} {msg}");
-    ProgressBar::new(seeds).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
-}
-
-/// A spinner on a terminal; hidden elsewhere.
-pub(crate) fn spinner(template: &str) -> ProgressBar {
-    if !std::io::stderr().is_terminal() {
-        return ProgressBar::hidden();
-    }
-    let style = ProgressStyle::with_template(template);
-    ProgressBar::new_spinner()
-        .with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()))
 }
 
 /// Rounds to two decimal places, for JSON output.

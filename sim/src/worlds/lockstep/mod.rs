@@ -27,6 +27,7 @@ use crate::scenario::tape::{Recorder, Tape};
 use crate::sweep;
 use crate::trace::Trace;
 use crate::workloads::contract::Workload;
+use engine::ids::LogIndex;
 
 pub use queues::judge::judge_again;
 
@@ -56,6 +57,11 @@ pub fn run_scenario(scenario: &Scenario) -> Outcome {
 /// As [`run_scenario`].
 #[must_use]
 pub fn run_traced(scenario: &Scenario, trace: Trace) -> Run {
+    run_with_losses(scenario, trace).0
+}
+
+/// As [`run_traced`], with the committed entries that a violation has lost.
+pub(crate) fn run_with_losses(scenario: &Scenario, trace: Trace) -> (Run, Vec<LogIndex>) {
     run(scenario, trace, &Recorder::default())
 }
 
@@ -64,7 +70,7 @@ pub fn run_traced(scenario: &Scenario, trace: Trace) -> Run {
 #[must_use]
 pub fn record(scenario: &Scenario) -> (Outcome, Tape) {
     let recorder = Recorder::new();
-    let run = || run(scenario, Trace::hash_only(), &recorder).outcome;
+    let run = || run(scenario, Trace::hash_only(), &recorder).0.outcome;
     (sweep::outcome_catching_panic(scenario.seed, run), recorder.tape())
 }
 
@@ -72,10 +78,10 @@ pub fn record(scenario: &Scenario) -> (Outcome, Tape) {
 #[doc(hidden)]
 #[must_use]
 pub fn run_applications(scenario: &Scenario, workload: Workload) -> Outcome {
-    queues::run(scenario, Some(workload), Trace::hash_only(), &Recorder::default()).outcome
+    queues::run(scenario, Some(workload), Trace::hash_only(), &Recorder::default()).0.outcome
 }
 
-fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run {
+fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> (Run, Vec<LogIndex>) {
     queues::run(
         scenario,
         scenario.has_applications().then(|| Workload::of(scenario)),

@@ -16,7 +16,7 @@ use crate::worlds::lockstep::node::node_index;
 use crate::worlds::lockstep::world::{CheckResult, World, kind};
 use engine::api::{Response, Token};
 use engine::hlc::Hlc;
-use engine::ids::NodeId;
+use engine::ids::{MessageId, NodeId};
 use engine::queue::{Command, Message, ReceiveMode, Reply};
 use engine::replica::Replica;
 
@@ -25,6 +25,20 @@ pub(super) const OPERATOR_CLIENT_ID: u64 = u64::MAX;
 
 /// The queue reserved for the probe client, which checks at the end that the cluster serves requests.
 const PROBE_QUEUE: &str = "probe";
+
+/// The client number in the ids of the messages of `Fault::Send`. No scenario has so many clients.
+const EXTRA_SENDER: u64 = 9_999;
+
+fn small_message(id: MessageId, from: &str, to: &str) -> Message {
+    Message {
+        id,
+        from: from.to_owned(),
+        to: to.to_owned(),
+        sent_at: Hlc::ZERO,
+        headers: Vec::new(),
+        body: body_of(id, 16),
+    }
+}
 
 fn address_of(actor: u64) -> Address {
     if actor == OPERATOR_CLIENT_ID { Address::Operator } else { Address::Client(actor) }
@@ -191,18 +205,18 @@ impl World<'_, QueueTest> {
         Ok(())
     }
 
+    pub(super) fn send_extra_message(&mut self) {
+        let Some(client) = self.own.clients.first_mut() else { return };
+        self.own.extra_sends += 1;
+        let message = small_message(mint(EXTRA_SENDER, self.own.extra_sends), "user", "q0");
+        client.submit(Command::Send { messages: vec![message] });
+        self.wake_after(1, 0);
+    }
+
     /// Starts the probe: a fresh client that sends a message and receives it, to show that the cluster serves clients.
     pub(super) fn send_probe(&mut self) {
         let client = self.own.clients.len() as u64;
-        let id = mint(client, 1);
-        let message = Message {
-            id,
-            from: "probe".to_owned(),
-            to: PROBE_QUEUE.to_owned(),
-            sent_at: Hlc::ZERO,
-            headers: Vec::new(),
-            body: body_of(id, 16),
-        };
+        let message = small_message(mint(client, 1), "probe", PROBE_QUEUE);
         let queue = PROBE_QUEUE.to_owned();
         let script = vec![
             Command::Send { messages: vec![message] },

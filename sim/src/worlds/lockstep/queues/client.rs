@@ -157,6 +157,11 @@ impl Client {
         client
     }
 
+    /// Adds a command to those that the workload generates.
+    pub(super) fn submit(&mut self, command: Command) {
+        self.script.push_back((Request::from(command).into(), ReadTarget::Leader));
+    }
+
     /// Starts no new operations; unanswered commands are still retried.
     pub(super) fn stop_generating(&mut self) {
         self.is_generating = false;

@@ -36,6 +36,7 @@ impl World<'_, QueueTest> {
             }
             Fault::DiskMisdirect { node } => self.misdirect(node),
             Fault::DiskLies { node, lies } => self.node(node).drive.set_syncs_ignored(lies),
+            Fault::Send => self.send_extra_message(),
             Fault::DiskVanish { node } => self.wipe_disk(node),
             other => unreachable!("already applied to a link or a machine: {other:?}"),
         }

@@ -49,7 +49,7 @@ use bytes::BytesMut;
 use client::{Client, ClientOutput};
 use engine::agreement::LEVEL_MAX;
 use engine::api::{Response, Token};
-use engine::ids::NodeId;
+use engine::ids::{LogIndex, NodeId};
 use engine::queue::{Queues, Reply};
 use engine::raft::Message;
 use engine::record::Record;
@@ -103,6 +103,7 @@ struct QueueTest {
     wakes: HashMap<u64, u64, DeterministicHash>,
     wishes: Vec<ClientOutput>,
     history: History,
+    extra_sends: u64,
     time_servers: TimeServers,
     /// Pending event-triggered faults: the events that each make the simulator partition a leader off, and whether that
     /// leader's followers also lose power briefly.
@@ -131,13 +132,13 @@ struct QueueTest {
     told: LastTraced,
 }
 
-/// Runs a scenario to its end, and checks the whole run.
+/// Runs a scenario to its end, and checks the whole run. Also returns the committed entries that the last leader lacks.
 pub(super) fn run(
     scenario: &Scenario,
     workload: Option<Workload>,
     trace: Trace,
     recorder: &Recorder,
-) -> Run {
+) -> (Run, Vec<LogIndex>) {
     let _lowered = scenario.apply_lowered_bounds();
     let applications = workload.map(|it| Applications::new(scenario, it, trace.is_read()));
     let clients = (0..scenario.workload.clients)
@@ -152,6 +153,7 @@ pub(super) fn run(
         wakes: HashMap::default(),
         wishes: Vec::new(),
         history: History::default(),
+        extra_sends: 0,
         time_servers: TimeServers::of_scenario(scenario),
         ambush: (VecDeque::new(), false),
         ambushed: None,
@@ -194,7 +196,23 @@ pub(super) fn run(
     coverage.pairs.merge(&world.own.judge.model().queues.pairs);
     coverage.merge(world.own.timeliness.coverage());
     let outcome = world.outcome(result, counts, coverage);
-    Run { outcome, history: world.own.history, log: world.committed.log().clone() }
+    let lost = if outcome.verdict.is_ok() { Vec::new() } else { lost_entries(&world) };
+    (Run { outcome, history: world.own.history, log: world.committed.log().clone() }, lost)
+}
+
+/// A leader overwrites the committed entries of earlier terms that it does not have.
+fn lost_entries(world: &World<'_, QueueTest>) -> Vec<LogIndex> {
+    let rafts = world.nodes.iter().filter_map(|node| Some(node.replica.as_ref()?.raft()));
+    let Some(leader) = rafts.filter(|it| it.is_leader()).max_by_key(|it| it.term()) else {
+        return Vec::new();
+    };
+    let entries = (1..).map(LogIndex).zip(world.committed.log().entries());
+    let earlier =
+        entries.filter(|(index, entry)| *index > leader.base().index && entry.term < leader.term());
+    earlier
+        .filter(|(index, entry)| leader.term_at(*index) != Some(entry.term))
+        .map(|(index, _)| index)
+        .collect()
 }
 
 impl SimulationTest for QueueTest {

@@ -1,0 +1,30 @@
+// What a user can do to one node. Each action is a fault of `sim::scenario::Fault`.
+
+const SLOW_DISK_US = 150_000;
+const CLOCK_JUMP_MS = 5_000;
+
+/** @typedef {{ label: string, fault: Fault, isRepair?: boolean }} Action */
+
+/**
+ * The same five kinds of action for each node; where a fault is in effect, its repair takes its place.
+ * @param {number} node
+ * @param {NodeState} state
+ * @param {TimedFault[]} earlier The faults up to now.
+ * @returns {Action[]}
+ */
+export function nodeActions(node, state, earlier) {
+  const isSlow = earlier.findLast((it) => it.fault === "disk_slow" && it.node === node)?.by_us;
+  /** @type {(label: string, fault: string, fields?: object) => Action} */
+  const inject = (label, fault, fields = { node }) => ({ label, fault: { fault, ...fields } });
+  /** @type {typeof inject} */
+  const repair = (...parts) => ({ ...inject(...parts), isRepair: true });
+  return [
+    state.role === "down" ? repair("Restart", "restart") : inject("Crash", "crash"),
+    state.deaf_to ? repair("Reconnect", "rejoin") : inject("Isolate", "partition", { group: [node] }),
+    isSlow ? repair("Fast disk", "disk_slow", { node, by_us: 0 }) : inject("Slow disk", "disk_slow", { node, by_us: SLOW_DISK_US }),
+    inject("Corrupt disk", "disk_corruption", { node, how: "bit" }),
+    Math.abs(state.clock_ms) >= CLOCK_JUMP_MS / 2
+      ? repair("Fix clock", "clock_repair")
+      : inject("Skew clock", "clock_jump", { node, by_ms: CLOCK_JUMP_MS }),
+  ];
+}

@@ -1,0 +1,39 @@
+// Text from a link or a run reaches the page only as text nodes, never as markup.
+
+/**
+ * Typed as an input, whose properties are all that the page uses of any control.
+ * @param {string} id
+ */
+export const byId = (id) => /** @type {HTMLInputElement} */ (document.getElementById(id));
+
+/**
+ * Leaves equal text alone, so that screen readers do not repeat it.
+ * @param {Element} element
+ * @param {string | number} text
+ */
+export function setText(element, text) {
+  if (element.textContent !== String(text)) element.textContent = String(text);
+}
+
+/**
+ * @template {keyof HTMLElementTagNameMap} Tag
+ * @param {Tag} tag
+ * @param {Partial<HTMLElementTagNameMap[Tag]>} [properties]
+ */
+export const create = (tag, properties) => Object.assign(document.createElement(tag), properties);
+
+/**
+ * Shows an error or a notice at the top of the page, or hides it if the text is empty.
+ * @param {"error" | "notice"} id
+ * @param {string} text
+ */
+export function showBanner(id, text) {
+  const banner = byId(id), charactersMax = 600;
+  // A parser's error quotes its line, which can be long, and ends with the cause.
+  setText(banner, text.length > charactersMax ? `${text.slice(0, charactersMax / 2)} … ${text.slice(-charactersMax / 2)}` : text);
+  banner.hidden = !text;
+  if (text) banner.scrollIntoView({ block: "nearest" });
+}
+
+/** @param {unknown} error */
+export const showError = (error) => showBanner("error", error instanceof Error ? error.message : String(error));

@@ -1,0 +1,163 @@
+//! One run for the playground, as JSON in and out. Next: `sim/playground`, which has the page.
+//!
+//! The page keeps no simulator alive. Each action adds a fault to the scenario, which then runs again from its start.
+
+use crate::checkers::outcome::Outcome;
+use crate::history::{self, History};
+use crate::report::page::{Caption, PageData};
+use crate::report::recording::Recording;
+use crate::scenario::{Scenario, TimedFault, WorkloadKind, World};
+use crate::trace::Trace;
+use crate::worlds::lockstep;
+use engine::ids::LogIndex;
+use engine::queue;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The steps that are kept around the focus. The page asks again when it leaves them.
+const STEPS_MAX: usize = 24_000;
+
+#[derive(Deserialize)]
+struct Request {
+    source: Source,
+    #[serde(default)]
+    add: Vec<TimedFault>,
+    /// The end of the run by default.
+    focus_us: Option<u64>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Source {
+    /// The seed is text, because JavaScript's numbers are too small.
+    Seed(String, WorkloadKind),
+    File(String),
+}
+
+#[derive(Serialize)]
+struct Response<'a> {
+    scenario: String,
+    faults: &'a [TimedFault],
+    /// `None` after a panic.
+    hash: Option<String>,
+    can_send: bool,
+    messages: Option<MessageCounts>,
+    page: PageData,
+}
+
+/// The times at which the counts of distinct messages rise.
+#[derive(Default, Serialize)]
+struct MessageCounts {
+    acknowledged_us: Vec<u64>,
+    delivered_us: Vec<u64>,
+    /// Acknowledged messages that are not in the last leader's log.
+    lost: usize,
+}
+
+/// A valid request. Clones share what has been recorded.
+#[derive(Clone)]
+pub struct Session {
+    scenario: Scenario,
+    recording: Arc<Mutex<Recording>>,
+}
+
+impl Session {
+    /// The error is a message for the page's user.
+    pub fn new(request: &[u8]) -> Result<Self, String> {
+        let Request { source, add, focus_us } =
+            serde_json::from_slice(request).map_err(|error| error.to_string())?;
+        let mut scenario = match source {
+            Source::File(text) => Scenario::parse_for(&text, World::Lockstep)?,
+            Source::Seed(text, workload) => {
+                let seed =
+                    text.trim().parse().map_err(|_| format!("`{text}` is not a seed, like 109"))?;
+                World::Lockstep.draw_with(seed, &[workload])?
+            }
+        };
+        if i64::try_from(scenario.seed).is_err() {
+            return Err(format!("the seed is {}; it must be at most {}", scenario.seed, i64::MAX));
+        }
+        for timed in add {
+            let earlier = scenario.faults.iter().rposition(|it| it.at_ms <= timed.at_ms);
+            scenario.faults.insert(earlier.map_or(0, |at| at + 1), timed);
+        }
+        scenario.check().map_err(|error| error.to_string())?;
+        let recording = Recording::new(scenario.machines(), focus_us.unwrap_or(u64::MAX));
+        Ok(Self { scenario, recording: Arc::new(Mutex::new(recording)) })
+    }
+
+    #[must_use]
+    pub fn run(&self) -> String {
+        let recording = self.recording.clone();
+        let trace = Trace::read_by(Box::new(move |step| {
+            recording.lock().unwrap_or_else(PoisonError::into_inner).read_within(
+                step,
+                STEPS_MAX / 2,
+                STEPS_MAX,
+            );
+        }));
+        let (run, lost) = lockstep::run_with_losses(&self.scenario, trace);
+        let messages =
+            (!self.scenario.has_applications()).then(|| MessageCounts::of(&run.history, &lost));
+        self.response(&run.outcome, Some(format!("{:016x}", run.outcome.trace_hash)), messages)
+    }
+
+    /// The response for a panic hook, since WebAssembly cannot unwind.
+    #[must_use]
+    pub fn panicked(&self, message: String) -> String {
+        self.response(&Outcome::crashed(self.scenario.seed, message), None, None)
+    }
+
+    fn response(
+        &self,
+        outcome: &Outcome,
+        hash: Option<String>,
+        messages: Option<MessageCounts>,
+    ) -> String {
+        let scenario = &self.scenario;
+        let mut recording = self.recording.lock().unwrap_or_else(PoisonError::into_inner);
+        let recording = std::mem::replace(&mut *recording, Recording::new(0, 0));
+        let caption = Caption {
+            name: format!("seed {}", scenario.seed),
+            replay: String::new(),
+            healed_us: scenario.healed_us(),
+        };
+        let response = Response {
+            scenario: scenario.to_short_text(),
+            faults: &scenario.faults,
+            hash,
+            can_send: !scenario.has_applications() && scenario.workload.clients > 0,
+            messages,
+            page: PageData::new(&caption, outcome, recording),
+        };
+        serde_json::to_string(&response).expect("all keys are strings")
+    }
+}
+
+impl MessageCounts {
+    fn of(history: &History, lost: &[LogIndex]) -> Self {
+        let (mut counts, mut acknowledged, mut delivered) =
+            (Self::default(), BTreeMap::new(), BTreeSet::new());
+        let mut commands =
+            Vec::from_iter(history.operations.iter().filter(|it| it.command.is_some()));
+        commands.sort_by_key(|it| it.returned_us);
+        for operation in commands {
+            let history::Outcome::Replied { index, reply, messages } = &operation.outcome else {
+                continue;
+            };
+            let sent = match queue::Outcome::of(reply) {
+                Some(queue::Outcome::Sent(all)) => all.iter().map(|it| it.sent).collect(),
+                _ => operation.sent().to_vec(),
+            };
+            let new =
+                sent.iter().filter(|it| acknowledged.insert(it.receipt.position, *index).is_none());
+            counts.acknowledged_us.extend(new.map(|_| operation.returned_us));
+            let new = messages.iter().filter(|id| delivered.insert(**id));
+            counts.delivered_us.extend(new.map(|_| operation.returned_us));
+        }
+        counts.lost =
+            acknowledged.values().filter(|index| lost.binary_search(index).is_ok()).count();
+        counts
+    }
+}
