@@ -23,12 +23,13 @@ test("100 seeds have equal trace hashes natively and in the browser", async (t) 
     for (const seed of seeds) hashes.push((await sim("replay", seed, "--workload", workload, "--quiet"))[0].trace_hash);
     return hashes;
   };
-  const all = [];
+  const all = [], differing = [];
   for (const [workload, first, count] of RANGES) {
     const seeds = Array.from({ length: count }, (_, at) => String(first + at));
     const [web, native] = await Promise.all([inBrowser(seeds, workload), natively(seeds, workload)]);
-    assert.deepEqual(seeds.filter((_, at) => web[at] !== native[at]), [], `seeds of ${workload} that differ`);
+    differing.push(...seeds.filter((_, at) => web[at] !== native[at]).map((seed) => `${seed} of ${workload}`));
     all.push(...web);
   }
+  assert.deepEqual(differing, []);
   assert.equal(new Set(all).size, 100);
 });
