@@ -585,18 +585,18 @@ impl Messages {
     }
 
     pub(crate) fn discard(self, garbage: &mut Garbage) {
-        self.known.discard(garbage);
-        self.queued.discard(garbage);
-        self.dead_letters.discard(garbage);
-        self.entries.discard(garbage);
-        self.moved.discard(garbage);
-        self.extras.discard(garbage);
-        self.sharing.discard(garbage);
-        self.subjects.discard(garbage);
-        self.urgencies.discard(garbage);
-        self.causes.discard(garbage);
-        self.pending.discard(garbage);
-        self.copies_of_entry.discard(garbage);
+        self.known.discard::<24>(garbage);
+        self.queued.discard::<20>(garbage);
+        self.dead_letters.discard::<40>(garbage);
+        self.entries.discard::<24>(garbage);
+        self.moved.discard::<8>(garbage);
+        self.extras.discard::<56>(garbage);
+        self.sharing.discard::<16>(garbage);
+        self.subjects.discard::<16>(garbage);
+        self.urgencies.discard::<24>(garbage);
+        self.causes.discard::<24>(garbage);
+        self.pending.discard::<8>(garbage);
+        self.copies_of_entry.discard::<4>(garbage);
         garbage.add(self.lapsed);
     }
 

@@ -147,13 +147,16 @@ impl<T: Clone + Default> Column<T> {
         self.kept.is_empty()
     }
 
-    pub(crate) fn discard(self, garbage: &mut Garbage)
+    /// Freeing is charged by `VALUE_BYTES`, a value's size on 64-bit platforms. With the actual size, a simulated run
+    /// would depend on the width of pointers.
+    pub(crate) fn discard<const VALUE_BYTES: usize>(self, garbage: &mut Garbage)
     where
         T: Discardable,
     {
-        garbage.add_blocks(self.chunks, |it| it.as_deref().map_or(0, size_of_val));
+        const { assert!(usize::BITS != 64 || size_of::<T>() == VALUE_BYTES) };
+        garbage.add_blocks(self.chunks, |it| it.as_ref().map_or(0, |_| CHUNK_LEN * VALUE_BYTES));
         garbage.add_blocks(self.kept, |kept| match kept {
-            FrozenChunk::Copy(chunk) => size_of_val(&**chunk),
+            FrozenChunk::Copy(_) => CHUNK_LEN * VALUE_BYTES,
             FrozenChunk::Unchanged | FrozenChunk::Absent => 0,
         });
     }

@@ -112,12 +112,13 @@ impl<T: Clone + Default + PartialEq> SparseColumn<T> {
         self.dense.unfreeze_incrementally(budget) & self.sparse.unfreeze_incrementally(budget)
     }
 
-    pub(crate) fn discard(self, garbage: &mut Garbage)
+    /// See [`Column::discard`].
+    pub(crate) fn discard<const VALUE_BYTES: usize>(self, garbage: &mut Garbage)
     where
         T: Discardable,
     {
-        self.dense.discard(garbage);
-        self.sparse.discard(garbage);
+        self.dense.discard::<VALUE_BYTES>(garbage);
+        self.sparse.discard::<8>(garbage);
     }
 }
 
