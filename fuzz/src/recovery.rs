@@ -472,6 +472,15 @@ fn check_recovered_state(
         let is_index = matches!(damaged.file, FileName::Index(_));
         damaged.file != FileName::Vote && (!is_index || recovered_again.damaged.contains(damaged))
     });
+    // The replacement of a last segment skips a sequence number. After another segment without a header, no number is
+    // expected, and the same gap is reported where it begins.
+    let is_header = |it: &storage::Damaged| it.damage == storage::Damage::SegmentHeader;
+    let first = expected.damaged.windows(2).rposition(|pair| {
+        matches!((pair[0].file, pair[1].file), (FileName::Segment(a), FileName::Segment(b)) if a + 1 == b)
+            && pair.iter().all(is_header)
+            && recovered_again.damaged.iter().all(|it| it.file != pair[1].file)
+    });
+    first.into_iter().for_each(|first| _ = expected.damaged.remove(first + 1));
     // A wholly damaged last segment was replaced by a new one, which records that data is missing.
     for (damaged, again) in expected.damaged.iter_mut().zip(&recovered_again.damaged) {
         if damaged.damage == storage::Damage::SegmentHeader && damaged.file == again.file {
