@@ -31,6 +31,7 @@ use engine::ids::{MessageId, NodeId};
 use engine::limits;
 use engine::queue::{Command, Message, Query, Reply, Sent};
 use engine::raft::ChangeRequest;
+use engine::sequence_id::SequenceId;
 use engine::state_machine::MachineName;
 use engine::wire::client::NodeStatus;
 use std::future::Future;
@@ -278,6 +279,17 @@ impl Client {
     #[must_use]
     pub fn mint_id(&self) -> MessageId {
         self.shared.entropy.message_id()
+    }
+
+    /// Generates ids for messages that are about to be sent together, in this order. Several cost a cluster less memory
+    /// than as many of [`mint_id`](Self::mint_id).
+    #[doc(hidden)]
+    pub fn mint_ids(&self, count: usize) -> impl Iterator<Item = MessageId> {
+        let first = (2..=SequenceId::ORDINALS.into())
+            .contains(&count)
+            .then(|| self.shared.entropy.sequence_id());
+        (0..count)
+            .map(move |steps| first.map_or_else(|| self.mint_id(), |it| it.plus(steps).encode()))
     }
 
     /// Sends messages atomically, to any queues. Returns one result per message, in order.

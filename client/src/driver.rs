@@ -7,6 +7,7 @@
 //! answered.
 //! Next: `sequenced` for commands, `unsequenced` for requests outside the session, `peers` for the connections.
 
+mod batch_ids;
 mod denial;
 mod sequenced;
 mod unsequenced;

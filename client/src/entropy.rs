@@ -9,6 +9,7 @@
 //! duplicate. The operating system's entropy differs in each copy.
 
 use engine::ids::MessageId;
+use engine::sequence_id::SequenceId;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -83,9 +84,24 @@ impl Entropy {
         }
     }
 
-    /// A fresh message id: a version 4 UUID. While the random keys are unchanged, its first half is a bijection of a
-    /// counter, so one client never generates the same id twice.
+    /// A fresh id for a single message. It is no sequence id, since a range of one costs more than an id.
     pub(crate) fn message_id(&self) -> MessageId {
+        loop {
+            let id = self.random_uuid();
+            if SequenceId::decode(id).is_none() {
+                return id;
+            }
+        }
+    }
+
+    /// The first id of a fresh sequence.
+    pub(crate) fn sequence_id(&self) -> SequenceId {
+        SequenceId::from_random(self.random_uuid())
+    }
+
+    /// A version 4 UUID. While the random keys are unchanged, its first half is a bijection of a counter, so one client
+    /// never generates the same twice.
+    fn random_uuid(&self) -> MessageId {
         let count = self.counter.fetch_add(1, Ordering::Relaxed);
         let (keys, moment) = self.keys_and_age_ns();
         let high = splitmix64_mix(keys[0].wrapping_add(count.wrapping_mul(SPLITMIX64_INCREMENT)));

@@ -8,11 +8,13 @@ use crate::withdrawal::Withdrawal;
 use bytes::Bytes;
 use engine::api::{AskError, BackupAnswer, BackupRequest};
 use engine::ids::NodeId;
-use engine::queue::{Command, Message, Operation, Reply};
+use engine::queue::{Action, Command, Message, Operation, Put, Reply, Transaction};
 use engine::raft::ChangeRequest;
+use engine::sequence_id::SequenceId;
 use engine::time::Micros;
 use engine::wire::client::{Answer, Call, NodeStatus};
 use engine::wire::operator::{AdminRequest, AdminResponse};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -112,12 +114,45 @@ pub(crate) enum Payload {
     /// A send whose message ids the client generated and never reuses, so the cluster need not remember them for
     /// deduplication; see `transient`.
     Transient(Vec<Message>),
+    /// A plain send to one queue, with [generated](IdOrigin::Generated) ids. Its reply has no ids, so if the driver
+    /// replaces them, it sets `first_id`.
+    Generated {
+        messages: Vec<Message>,
+        first_id: Arc<OnceLock<SequenceId>>,
+    },
     /// A send with options, whose messages have no `sent_at` timestamp yet.
-    Unstamped(Box<Operation>),
+    Unstamped(Box<Operation>, IdOrigin),
     /// A transaction, whose messages have no `sent_at` timestamp yet. Its caller may have to repeat it.
-    Transaction(std::sync::Arc<engine::queue::Transaction>),
+    Transaction(Arc<Transaction>, IdOrigin),
     /// An already encoded command: any other operation, or a command taken over from an expired session.
     Encoded(Bytes),
+}
+
+/// Where the ids of a command's messages come from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum IdOrigin {
+    /// The client has generated all, and the caller learns them only from the result. So the driver may replace them.
+    Generated,
+    /// The caller has chosen at least one.
+    Chosen,
+}
+
+impl Payload {
+    /// The queue or topic of each message whose id the driver may replace.
+    pub(crate) fn generated_id_destinations(&self) -> impl Iterator<Item = &str> {
+        let message = move |at| match self {
+            Self::Generated { messages, .. } => messages.get(at),
+            Self::Unstamped(operation, IdOrigin::Generated) => match &operation.action {
+                Action::Send(messages) => messages.get(at).map(|it: &(Message, _)| &it.0),
+                _ => None,
+            },
+            Self::Transaction(steps, IdOrigin::Generated) => {
+                steps.put.get(at).map(|it: &Put| &it.message)
+            }
+            _ => None,
+        };
+        (0_usize..).map_while(message).map(|it: &Message| it.to.as_str())
+    }
 }
 
 /// An idempotent request, which needs no session or sequence number.

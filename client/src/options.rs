@@ -20,7 +20,7 @@ pub struct Options {
     /// The only cluster to talk to; `None` accepts whichever cluster answers first.
     pub cluster: Option<ClusterId>,
     /// Seeds ids and jitter. `None`, the default, asks the operating system; only a simulation gives a seed, as two
-    /// clients with one seed generate the same message ids.
+    /// clients with one seed may generate the same message ids.
     pub seed: Option<u64>,
     /// The wall clock, in milliseconds since 1970-01-01 UTC. Provides the `sent_at` timestamps of messages until a node
     /// has reported the cluster time.

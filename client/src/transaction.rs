@@ -4,7 +4,7 @@
 use crate::api::{Answer, Client};
 use crate::error::{client_closed_error, unexpected};
 use crate::filter::cache::Policies;
-use crate::handover::{Payload, ReplySize};
+use crate::handover::{IdOrigin, Payload, ReplySize};
 use crate::message::{Handle, NewMessage};
 use crate::queue::{
     QueueError, REPLY_ITEMS_PER_MESSAGE, Received, encoded_send_bytes_max, outcome_of,
@@ -44,17 +44,20 @@ pub struct Transaction {
     client: Client,
     /// The steps so far, or the error of the first that is wrong.
     steps: Result<queue::Transaction, QueueError>,
+    ids: IdOrigin,
 }
 
 impl Client {
     /// Begins an empty transaction. It may have 4,096 settlements and 4,096 messages.
     pub fn transaction(&self) -> Transaction {
-        Transaction { client: self.clone(), steps: Ok(queue::Transaction::default()) }
+        let steps = Ok(queue::Transaction::default());
+        Transaction { client: self.clone(), steps, ids: IdOrigin::Generated }
     }
 
     pub(crate) async fn submit_transaction(
         &self,
         transaction: Arc<queue::Transaction>,
+        ids: IdOrigin,
     ) -> Result<Answer, QueueError> {
         let settle = transaction.settle.iter().map(|(queue, ..)| queue.len());
         let put = transaction.put.iter().map(|put| {
@@ -63,7 +66,7 @@ impl Client {
         });
         let bytes_max = settle.chain(put).map(|bytes| bytes + STEP_FIXED_BYTES).sum();
         let reply = ReplySize::Items(1 + REPLY_ITEMS_PER_MESSAGE * transaction.put.len());
-        Ok(self.submit_payload(Payload::Transaction(transaction), bytes_max, reply).await?)
+        Ok(self.submit_payload(Payload::Transaction(transaction, ids), bytes_max, reply).await?)
     }
 }
 
@@ -122,7 +125,8 @@ impl Transaction {
     /// inputs are delivered again.
     pub async fn commit(self) -> Result<Vec<Published>, QueueError> {
         let client = self.client.clone();
-        let (mut steps, deadline) = (Arc::new(self.finish()?), Instant::now() + client.timeout());
+        let (steps, ids) = self.finish()?;
+        let (mut steps, deadline) = (Arc::new(steps), Instant::now() + client.timeout());
         choose_subscriptions(&mut steps, |topic| client.policy_cache().find(topic));
         let acks = client.shared.worker_leases.begin_acks(
             steps
@@ -133,7 +137,7 @@ impl Transaction {
                 .map(|(index, it)| (index, it.0.as_str(), Handle(it.1))),
         );
         loop {
-            let mut answer = client.submit_transaction(Arc::clone(&steps)).await?;
+            let mut answer = client.submit_transaction(Arc::clone(&steps), ids).await?;
             let result = read_committed(&steps, &mut answer).await;
             let Some(topic) =
                 topic_with_changed_policies(&result).filter(|_| Instant::now() < deadline)
@@ -152,8 +156,8 @@ impl Transaction {
         }
     }
 
-    pub(crate) fn finish(self) -> Result<queue::Transaction, QueueError> {
-        self.steps
+    pub(crate) fn finish(self) -> Result<(queue::Transaction, IdOrigin), QueueError> {
+        Ok((self.steps?, self.ids))
     }
 
     fn put(
@@ -163,6 +167,9 @@ impl Transaction {
         options: SendOptions,
         put: fn(queue::Message, SendOptions) -> Put,
     ) -> Self {
+        if message.id.is_some() {
+            self.ids = IdOrigin::Chosen;
+        }
         self.steps = self.steps.and_then(|mut steps| {
             if !(1..=limits::TOPIC_NAME_BYTES_MAX).contains(&to.len()) {
                 let place = format!("message {}", steps.put.len() + 1);

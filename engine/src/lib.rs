@@ -41,6 +41,8 @@ pub mod replica;
 mod restorer;
 #[doc(hidden)]
 pub mod salvage;
+#[doc(hidden)]
+pub mod sequence_id;
 pub mod session;
 mod snapshot_state;
 pub mod state_machine;

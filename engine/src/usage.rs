@@ -23,6 +23,12 @@ pub mod weight {
     pub const GROUPED_MESSAGE_EXTRA_BYTES: u64 = 160;
     /// The accounted size of an id that is kept for deduplication after its message has left the queue.
     pub const DEDUP_ID_BYTES: u64 = 40;
+    /// The accounted size of a range of sequence ids, from their send on. Since level 10.
+    pub const ID_RANGE_BYTES: u64 = 80;
+    /// The additional accounted size of a range whose messages are unevenly spaced, not counting its gaps.
+    pub const ID_GAPS_OVERHEAD_BYTES: u64 = 48;
+    /// The accounted size of each gap between the messages of such a range.
+    pub const ID_GAP_BYTES: u64 = 2;
     /// The accounted size of a dropped message, in the budget for those.
     pub const DROPPED_MESSAGE_BYTES: u64 = 256;
     /// The accounted size of a deduplication key.

@@ -5,6 +5,7 @@ mod delivery;
 mod dropped;
 mod failures;
 mod full;
+mod id_ranges;
 mod jobs;
 mod lasting;
 mod room;

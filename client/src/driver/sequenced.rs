@@ -5,10 +5,11 @@
 //! is not known beforehand. So it is estimated from recent receives, and an answer that turns out too large is fetched
 //! in parts. Next: `session` for the window, which decides what is sent again.
 
+use super::batch_ids::BatchIds;
 use super::{Driver, Session};
 use crate::error::compat::rejection_for_denial;
 use crate::error::{Rejected, Unknown};
-use crate::handover::{CommandCall, Payload, WaitingCaller};
+use crate::handover::{CommandCall, IdOrigin, Payload, WaitingCaller};
 use crate::peers::LinkId;
 use crate::protocol::{MachineProtocol, QueueProtocol, TypedProtocol};
 use crate::session::{CommandOutcome, OutcomeAtExpiry, ResponseEffect, Window};
@@ -20,7 +21,9 @@ use engine::limits;
 use engine::limits::bounds::gateway::ANSWER_BYTES_TARGET;
 use engine::limits::bounds::network::{BLOCK_BYTES_TARGET, BLOCK_ITEMS_MAX, BLOCKS_IN_FLIGHT_MAX};
 use engine::probes::BATCH_GROWN;
-use engine::queue::{Action, Command, Invalid, Outcome, Refusal, Reply};
+use engine::queue::{Action, Command, Invalid, Message, Outcome, Refusal, Reply};
+use engine::sequence_id::SequenceId;
+use engine::time::Now;
 use engine::wire::client::{Call, ClientFrame};
 use engine::wire::operator::AdminRequest;
 use std::time::Duration;
@@ -95,6 +98,7 @@ impl Driver {
                 .min(BLOCK_BYTES_TARGET.get() + extra_bytes)
                 .max(self.waiting.front().map_or(0, |call| call.bytes_max)),
         );
+        let mut ids = self.plan_ids(count_max, BLOCK_BYTES_TARGET.get() + extra_bytes);
         let mut callers = Vec::with_capacity(count_max.min(self.waiting.len()));
         let (mut items, mut receives, mut large) = (0, 0, Vec::new());
         while callers.len() < count_max
@@ -119,32 +123,65 @@ impl Driver {
             );
             items += reply_items;
             receives += usize::from(caller.is_receiver);
-            match payload {
-                Payload::Encoded(command) => builder.push(&command),
-                Payload::Unstamped(mut operation) => {
-                    if let Action::Send(messages) = &mut operation.action {
-                        messages.iter_mut().for_each(|(m, _)| m.sent_at = self.clock.stamp(now));
-                    }
-                    builder.push_with(|out| operation.encode_into(out));
-                }
-                Payload::Transaction(transaction) => builder
-                    .push_with(|out| transaction.encode_with_times(|_| self.clock.stamp(now), out)),
-                Payload::Transient(mut messages) => {
-                    messages.iter_mut().for_each(|m| m.sent_at = self.clock.stamp(now));
-                    builder
-                        .push_with(|out| Command::encode_send_with_transient_ids(&messages, out));
-                }
-                Payload::Fresh(mut command) => {
-                    if let Command::Send { messages } = &mut command {
-                        messages.iter_mut().for_each(|m| m.sent_at = self.clock.stamp(now));
-                    }
-                    builder.push_with(|out| command.encode_into(out));
-                }
-            }
+            builder.push_with(|out| self.encode(payload, &mut ids, now, out));
             callers.push(caller);
         }
         window.push_block(builder, callers);
         self.large_commands.push_back(large);
+    }
+
+    /// Draws the sequences for a block of at most `count_max` commands and about `bytes_max` bytes.
+    fn plan_ids(&self, count_max: usize, bytes_max: usize) -> BatchIds {
+        let mut bytes = 0;
+        let calls = self.waiting.iter().take(count_max).take_while(|call| {
+            // `bytes_max` overstates a small command, by less than this factor.
+            let fits = bytes <= 4 * bytes_max;
+            bytes += call.bytes_max;
+            fits
+        });
+        BatchIds::new(calls.flat_map(|it| it.payload.generated_id_destinations()), &self.entropy)
+    }
+
+    /// Encodes a command, with the final ids and timestamps of its messages.
+    fn encode(&mut self, payload: Payload, ids: &mut BatchIds, now: Now, out: &mut Vec<u8>) {
+        let Self { clock, entropy, .. } = self;
+        let mut id_and_time = |message: &Message, origin| {
+            let id = (origin == IdOrigin::Generated).then(|| ids.take(&message.to, 1, entropy));
+            (id.flatten().map_or(message.id, SequenceId::encode), clock.stamp(now))
+        };
+        match payload {
+            Payload::Encoded(command) => out.extend_from_slice(&command),
+            Payload::Unstamped(mut operation, origin) => {
+                if let Action::Send(messages) = &mut operation.action {
+                    messages
+                        .iter_mut()
+                        .for_each(|(m, _)| (m.id, m.sent_at) = id_and_time(m, origin));
+                }
+                operation.encode_into(out);
+            }
+            Payload::Transaction(steps, origin) => {
+                steps.encode_with_ids_and_times(|it| id_and_time(it, origin), out);
+            }
+            Payload::Generated { mut messages, first_id } => {
+                let first = ids.take(&messages[0].to, messages.len(), entropy);
+                for (steps, message) in messages.iter_mut().enumerate() {
+                    message.id = first.map_or(message.id, |it| it.plus(steps).encode());
+                    message.sent_at = clock.stamp(now);
+                }
+                first.into_iter().for_each(|first| _ = first_id.set(first));
+                Command::Send { messages }.encode_into(out);
+            }
+            Payload::Transient(mut messages) => {
+                messages.iter_mut().for_each(|m| m.sent_at = clock.stamp(now));
+                Command::encode_send_with_transient_ids(&messages, out);
+            }
+            Payload::Fresh(mut command) => {
+                if let Command::Send { messages } = &mut command {
+                    messages.iter_mut().for_each(|m| m.sent_at = clock.stamp(now));
+                }
+                command.encode_into(out);
+            }
+        }
     }
 
     /// Piggybacks a request for the cluster time on a call, if a refresh is due and the node's build supports it.

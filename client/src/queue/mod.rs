@@ -305,7 +305,6 @@ impl Queue {
     async fn submit(&self, action: Action, options: CallOptions) -> Result<Answer, QueueError> {
         check_queue(&self.name).map_err(invalid)?;
         let reply = match &action {
-            Action::Send(messages) => ReplySize::Items(REPLY_ITEMS_PER_MESSAGE * messages.len()),
             Action::Receive { max, .. } => {
                 ReplySize::Deliveries(REPLY_ITEMS_PER_MESSAGE * *max as usize)
             }
@@ -317,19 +316,10 @@ impl Queue {
         };
         let operation =
             Operation::new(&self.name, action).provided(self.precondition).with(options);
-        let (bytes_max, payload) = if let Action::Send(messages) = &operation.action {
-            let bytes_max = self.name.len()
-                + messages
-                    .iter()
-                    .map(|(it, options)| encoded_send_bytes_max(it, options))
-                    .sum::<usize>();
-            (bytes_max, Payload::Unstamped(Box::new(operation)))
-        } else {
-            let mut bytes = Vec::with_capacity(OPERATION_USUAL_BYTES + self.name.len());
-            operation.encode_into(&mut bytes);
-            (bytes.len(), Payload::Encoded(bytes.into()))
-        };
-        Ok(self.client.submit_payload(payload, bytes_max, reply).await?)
+        let mut bytes = Vec::with_capacity(OPERATION_USUAL_BYTES + self.name.len());
+        operation.encode_into(&mut bytes);
+        let len = bytes.len();
+        Ok(self.client.submit_payload(Payload::Encoded(bytes.into()), len, reply).await?)
     }
 
     fn decode_outcome(&self, reply: Reply) -> Result<(Outcome, Vec<OutcomeDetail>), QueueError> {

@@ -1,20 +1,22 @@
 //! Sends. Messages without options use the compact encoding, which every feature level accepts.
 
-use super::{Queue, QueueError, check_bounds, outcome_of};
+use super::{Queue, QueueError, REPLY_ITEMS_PER_MESSAGE, check_bounds, outcome_of};
 use crate::api::Client;
 use crate::error::{client_closed_error, invalid, unexpected};
+use crate::handover::{IdOrigin, Payload, ReplySize};
 use crate::message::{NewMessage, check_queue, encoded_bytes_max};
 use engine::limits;
 use engine::queue::{
-    Accepted, Action, CallOptions, Message, Outcome, Precondition, Reply, SendOptions,
+    Accepted, Action, Message, Operation, Outcome, Precondition, Reply, SendOptions,
 };
+use std::sync::Arc;
 
 /// Upper bound on the encoded size of a message's send options, excluding its group and deduplication key.
 const OPTIONS_FIXED_BYTES: usize = 9 * 9 + 2;
 
 impl Queue {
-    /// Lets the cluster forget a generated id as soon as its message leaves the queue, which saves memory at high
-    /// rates. Do not send again under such an id. It applies to sends in which no message has an id or options.
+    /// Lets the cluster forget a generated id as soon as its message leaves the queue, which saves memory with
+    /// single sends. Do not send again under such an id. It applies to sends in which no message has an id or options.
     #[must_use]
     pub fn with_transient_ids(self) -> Self {
         Self { has_transient_ids: true, ..self }
@@ -45,26 +47,43 @@ impl Queue {
         messages: Vec<(NewMessage, SendOptions)>,
     ) -> Result<impl Future<Output = Result<Vec<Accepted>, QueueError>> + use<>, QueueError> {
         let count = messages.len();
-        let is_transient = self.has_transient_ids && messages.iter().all(|it| it.0.id.is_none());
+        let are_generated = messages.iter().all(|it| it.0.id.is_none());
+        let origin = if are_generated { IdOrigin::Generated } else { IdOrigin::Chosen };
         let each = messages.into_iter().map(|(message, options)| {
             Ok((self.client.prepare_with_options(&self.name, message, &options)?, options))
         });
         let messages: Vec<_> = each.collect::<Result<_, QueueError>>()?;
+        check_queue(&self.name).map_err(invalid)?;
         // The reply to the compact encoding has no ids.
-        let mut ids = Vec::new();
+        let (mut ids, mut first_id) = (Vec::new(), None);
         let answer = if self.precondition == Precondition::None && Action::is_plain_send(&messages)
         {
-            check_queue(&self.name).map_err(invalid)?;
             ids.extend(messages.iter().map(|it| it.0.id));
-            self.client
-                .submit_send(messages.into_iter().map(|it| it.0).collect(), is_transient)
-                .await?
+            let messages = Vec::from_iter(messages.into_iter().map(|it| it.0));
+            if are_generated && !self.has_transient_ids {
+                let bytes_max = messages.iter().map(encoded_bytes_max).sum();
+                let first_id = Arc::clone(first_id.insert(Arc::default()));
+                let payload = Payload::Generated { messages, first_id };
+                self.client.submit_payload(payload, bytes_max, ReplySize::Items(count)).await?
+            } else {
+                self.client.submit_send(messages, are_generated).await?
+            }
         } else {
-            self.submit(Action::Send(messages), CallOptions::default()).await?
+            let bytes = messages.iter().map(|(it, options)| encoded_send_bytes_max(it, options));
+            let bytes_max = self.name.len() + bytes.sum::<usize>();
+            let send =
+                Operation::new(&self.name, Action::Send(messages)).provided(self.precondition);
+            let reply = ReplySize::Items(REPLY_ITEMS_PER_MESSAGE * count);
+            let payload = Payload::Unstamped(Box::new(send), origin);
+            self.client.submit_payload(payload, bytes_max, reply).await?
         };
         let queue = self.name.clone();
         Ok(async move {
-            match answer.await.map_err(client_closed_error)??.0 {
+            let reply = answer.await.map_err(client_closed_error)??.0;
+            if let Some(first) = first_id.and_then(|it| it.get().copied()) {
+                ids.iter_mut().enumerate().for_each(|(steps, id)| *id = first.plus(steps).encode());
+            }
+            match reply {
                 Reply::SentOne(sent) if ids.len() == 1 => Ok(vec![Accepted { id: ids[0], sent }]),
                 Reply::SentMany(sent) if ids.len() == sent.len() => {
                     Ok(ids.into_iter().zip(sent).map(|(id, sent)| Accepted { id, sent }).collect())

@@ -5,6 +5,7 @@
 
 use crate::api::{Answer, Client};
 use crate::filter::cache::Policies;
+use crate::handover::IdOrigin;
 use crate::queue::QueueError;
 use crate::transaction::{read_committed, topic_with_changed_policies};
 use engine::queue::{Published, Transaction};
@@ -27,6 +28,7 @@ pub(super) struct Pipeline {
 #[derive(Debug)]
 struct InFlight {
     transaction: Arc<Transaction>,
+    ids: IdOrigin,
     answer: Answer,
     deadline: Instant,
     caller: oneshot::Sender<PublishResult>,
@@ -43,15 +45,16 @@ impl Pipeline {
     pub(super) async fn submit(
         &self,
         client: &Client,
-        transaction: Transaction,
+        (transaction, ids): (Transaction, IdOrigin),
     ) -> Result<oneshot::Receiver<PublishResult>, QueueError> {
         let (mut transaction, deadline) =
             (Arc::new(transaction), Instant::now() + client.timeout());
         let policies = self.policies.lock().await;
-        let answer = submit_with_choice(client, &mut transaction, &policies).await?;
+        let answer = submit_with_choice(client, &mut transaction, ids, &policies).await?;
         let (caller, result) = oneshot::channel();
         // The task ends only with its runtime, and the caller then learns that the client is closed.
-        let _followed = self.in_flight.send(InFlight { transaction, answer, deadline, caller });
+        let _followed =
+            self.in_flight.send(InFlight { transaction, ids, answer, deadline, caller });
         Ok(result)
     }
 }
@@ -59,12 +62,13 @@ impl Pipeline {
 async fn submit_with_choice(
     client: &Client,
     transaction: &mut Arc<Transaction>,
+    ids: IdOrigin,
     policies: &Policies,
 ) -> Result<Answer, QueueError> {
     for put in &mut Arc::make_mut(transaction).put {
         put.publish = Some(policies.choose(&put.message));
     }
-    client.submit_transaction(Arc::clone(transaction)).await
+    client.submit_transaction(Arc::clone(transaction), ids).await
 }
 
 impl InFlight {
@@ -103,7 +107,7 @@ async fn follow(
         for mut publish in refused {
             let again = async {
                 read.clone()?;
-                submit_with_choice(&client, &mut publish.transaction, &policies).await
+                submit_with_choice(&client, &mut publish.transaction, publish.ids, &policies).await
             };
             match again.await {
                 Ok(answer) => repeated.push_back(InFlight { answer, ..publish }),

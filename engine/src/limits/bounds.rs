@@ -26,6 +26,8 @@ crate::bounds! {
     /// Each send in the previous entry adds two to it. So entries stay quick to apply after a busy period, yet ids are
     /// removed faster than they are added.
     FORGET_PER_ADVANCE_MIN: u64 = 4_096, lowest 1;
+    /// The most ranges of one sequence of ids, which a lookup has to search. Further ids are remembered one by one.
+    RANGES_PER_SEQUENCE_MAX: usize = 16, lowest 1;
     /// The base budget for removing expired deduplication keys, call ids or stored receive results while one log entry
     /// is applied. Each such item that the entry adds raises the budget by one.
     FORGOTTEN_PER_ENTRY_MAX: usize = 1_024, lowest 1;

@@ -48,6 +48,12 @@ impl Features {
         Self { reordering, operations, calls, contract, dropped }
     }
 
+    /// Whether sequence ids are remembered in ranges.
+    #[inline]
+    pub(crate) fn has_id_ranges(self) -> bool {
+        self.has_level(LEVEL_DROPPED_MESSAGES)
+    }
+
     /// Whether a request that was introduced at `level` can be applied.
     #[inline]
     pub(crate) fn has_level(self, level: u16) -> bool {

@@ -7,6 +7,7 @@ use super::step::{NodeEventKind, Topic, TraceEventKind};
 use crate::history::request::Request;
 use crate::history::{Action, Outcome};
 use crate::scenario::Fault;
+use crate::scenario::tape::ask::Id;
 use crate::scenario::tape::{OperatorAction, step_text};
 use engine::access::AccessChange;
 use engine::api::{Rejection, Response, Shortage};
@@ -253,9 +254,8 @@ pub fn block(bytes: &[u8]) -> String {
 
 /// Formats a simulated client's message id as `client/ordinal`.
 pub(super) fn id(id: MessageId) -> String {
-    let (client, ordinal) = id.0.split_at(8);
-    let number = |half: &[u8]| half.iter().fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte));
-    format!("{}/{}", number(client), number(ordinal))
+    let Id { client, ordinal } = Id::of(id);
+    format!("{client}/{ordinal}")
 }
 
 /// Describes a client's request.
@@ -453,6 +453,8 @@ mod tests {
         assert_eq!(block(&builder.finish()), "commands 3 to 4 of session 7");
         assert_eq!(block(b"no block"), "a malformed batch");
         assert_eq!(id(mint(2, 300)), "2/300");
+        let in_sequence = Id { client: 2, ordinal: 2_000_000_300 };
+        assert_eq!(id(in_sequence.minted()), "2/2000000300");
     }
 
     #[test]

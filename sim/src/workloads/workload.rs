@@ -23,7 +23,7 @@ pub use crate::scenario::tape::ask::{
 
 use crate::history::request::{PlannedRequest, Request};
 use crate::scenario::tape::ReadTarget;
-use crate::scenario::tape::ask::REORDER_BUFFER_NUMBER_BASE;
+use crate::scenario::tape::ask::{REORDER_BUFFER_NUMBER_BASE, SEQUENCE_ORDINAL_MIN};
 use crate::scenario::tape::spec::RequestSpec;
 use crate::scenario::{Workload, dense};
 use crate::support::fixed_hash::DeterministicHash;
@@ -62,6 +62,8 @@ pub struct Generator {
     stream: Stream,
     blocks: u64,
     minted: u64,
+    /// What is added to the ordinals of ids that may be sent again; in some runs it makes them sequence ids.
+    ordinal_base: u64,
     sent: VecDeque<(u64, Id)>,
     held: VecDeque<(String, LeaseRef)>,
     receipts: VecDeque<(MessageId, Position)>,
@@ -101,7 +103,8 @@ pub fn is_intact(id: MessageId, body: &[u8]) -> bool {
 
 /// Whether `command` is a send that has only single-use ids, and so may mark them as transient.
 pub(crate) fn has_single_use_ids(command: &Command) -> bool {
-    let is_single_use = |id: MessageId| id.0[8..] >= SINGLE_USE_ORDINAL_MIN.to_be_bytes()[..];
+    let is_single_use =
+        |id| (SINGLE_USE_ORDINAL_MIN..SEQUENCE_ORDINAL_MIN).contains(&Id::of(id).ordinal);
     matches!(command, Command::Send { messages } if messages.iter().all(|it| is_single_use(it.id)))
 }
 
@@ -125,6 +128,10 @@ impl Generator {
             stream: Stream::decision(seed, "operation", [client, 0]),
             blocks: 0,
             minted: 0,
+            ordinal_base: match Stream::new(seed, "sequence ids").one_in(3) {
+                true => SEQUENCE_ORDINAL_MIN,
+                false => 0,
+            },
             sent: VecDeque::new(),
             held: VecDeque::new(),
             receipts: VecDeque::new(),
@@ -398,10 +405,10 @@ impl Generator {
             // Pick a message id that belongs to a random client, possibly this one; that client may not have sent it
             // yet.
             let client = self.stream.between(0, self.workload.clients.max(1) - 1);
-            Id { client, ordinal: self.stream.between(0, self.minted) }
+            Id { client, ordinal: self.ordinal_base + self.stream.between(0, self.minted) }
         } else {
             self.minted += 1;
-            Id { client: self.client, ordinal: self.minted }
+            Id { client: self.client, ordinal: self.ordinal_base + self.minted }
         };
         self.remember_id(queue, id);
         MessageToSend { queue, id, bytes }

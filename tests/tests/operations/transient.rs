@@ -1,6 +1,7 @@
 //! Transient message ids, which no client resends, are not kept for deduplication after their messages are removed,
 //! even when mixed with ordinary ids.
 
+use super::id_ranges::batch;
 use engine::agreement::LEVEL_OPERATIONS;
 use engine::bound::lowered::LoweredBoundsGuard;
 use engine::limits::Limits;
@@ -53,8 +54,12 @@ fn a_transient_id_counts_while_its_message_waits_and_takes_no_room_afterwards() 
 fn step(queues: &mut CheckedQueues, at: u64, (kind, queue, count): (u8, usize, u32)) {
     let (queue, numbers) = (["a", "b", "dead"][queue], at * 1_000..at * 1_000 + u64::from(count));
     match kind {
-        0..4 => drop(send_transient(queues, queue, numbers)),
-        4..7 => queues.send_all(queue, numbers),
+        0..3 => drop(send_transient(queues, queue, numbers)),
+        4 | 5 => {
+            let sizes = (0..count as usize).map(|it| it * usize::from(kind == 5));
+            drop(queues.apply(&Command::Send { messages: batch(queue, (at, 0), sizes) }));
+        }
+        3 | 6 => queues.send_all(queue, numbers),
         7 => drop(queues.apply(&take(queue, count))),
         8 => drop(queues.lease(queue, count, 2)),
         9 => drop(queues.apply(&Command::Purge { queue: queue.into() })),

@@ -16,6 +16,7 @@ use super::topic::{SUBJECT_HEADER, check_topic_name};
 use super::views::headers_of;
 use crate::encoding::{self, reader::Reader};
 use crate::hlc::Hlc;
+use crate::ids::MessageId;
 use crate::limits;
 use crate::state_machine::read_value;
 use alloc::format;
@@ -158,11 +159,22 @@ impl Transaction {
 
     /// Like [`encode_into`](Self::encode_into), with the `sent_at` of each message from `sent_at`.
     pub fn encode_with_times(&self, mut sent_at: impl FnMut(&Message) -> Hlc, out: &mut Vec<u8>) {
+        self.encode_with_ids_and_times(|message| (message.id, sent_at(message)), out);
+    }
+
+    /// Like [`encode_with_times`](Self::encode_with_times), and also replaces the ids.
+    #[doc(hidden)]
+    pub fn encode_with_ids_and_times(
+        &self,
+        mut id_and_time: impl FnMut(&Message) -> (MessageId, Hlc),
+        out: &mut Vec<u8>,
+    ) {
         out.extend_from_slice(&PREFIX);
         encoding::encode_into(&(self.put.len() as u64, &self.settle, self.once), out);
         for put in &self.put {
-            let Message { id, from, to, sent_at: _, headers, body } = &put.message;
-            encoding::encode_into(&(id, from, to, sent_at(&put.message), headers, body), out);
+            let Message { id: _, from, to, sent_at: _, headers, body } = &put.message;
+            let (id, sent_at) = id_and_time(&put.message);
+            encoding::encode_into(&(id, from, to, sent_at, headers, body), out);
             encoding::encode_into(&(&put.options, put.terms()), out);
         }
     }

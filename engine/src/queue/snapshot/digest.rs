@@ -47,6 +47,10 @@ impl State {
         if self.features.dropped {
             hashed.update_encoded(&self.dropped.ledger);
         }
+        for range in self.id_ranges.iter() {
+            hashed.update_u64s([]);
+            range.write(&mut hashed.bytes);
+        }
         let ids = self.queues_in_snapshot();
         hashed.update_u64s([ids.len() as u64]);
         for queue in ids {

@@ -57,9 +57,10 @@
 //! and topic ends with its `Removals` and its `TopicRouting`, each key with its text, each subscription with its
 //! `Replay`, and each `Extension` with what is `Pending`. `OptionalMessageFields` are longer.
 //!
-//! Version 9 is written from level 10 on. After the number of schedules it has the `Ledger` of dropped messages. A
-//! queue begins with its `Namespace`, so dropped queues follow the topics, and ends with its tolerated `Volume`. A dead
-//! letter ends with the cause of its last drop, and whether it is an undated copy.
+//! Version 9 is written from level 10 on. After the number of schedules it has the `Ledger` of dropped messages and
+//! the number of `IdRange`s, which follow the schedules, oldest first. A queue begins with its `Namespace`, so dropped
+//! queues follow the topics, and ends with its tolerated `Volume`. A dead letter ends with the cause of its last drop,
+//! and whether it is an undated copy.
 //!
 //! Numbers without a size are bincode's varints. A queue has the count of messages that have left it, how many of those
 //! were dropped and dead-lettered, and its limits (0 or an empty name for none). Queues are ordered and numbered by

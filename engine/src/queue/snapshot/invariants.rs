@@ -33,6 +33,7 @@ impl State {
         // has no extra records.
         assert!(held == self.leases.len() as u64, "held_is_leased_or_delayed");
         self.check_dedup_table(unremembered + self.unremembered_publications, self.check_copies());
+        self.id_ranges.check_invariants();
         self.subscriptions.check_invariants(&self.queues);
         self.schedules.check_invariants();
         self.check_drop_schedule();

@@ -51,6 +51,7 @@ impl Snapshots {
         state.calls.done.freeze();
         state.calls.receives.freeze();
         state.dedup.remembered.freeze();
+        state.id_ranges.freeze();
         state.leases.freeze(state.token_last);
     }
 
@@ -116,6 +117,7 @@ impl Snapshots {
 /// Frees up to `chunks_max` of the chunk copies that were kept for a snapshot. Returns whether all are freed.
 fn free_snapshot_copies(state: &mut State, mut chunks_max: usize) -> bool {
     state.dedup.remembered.thaw();
+    state.id_ranges.thaw(&mut state.garbage);
     state.leases.thaw(&mut state.garbage);
     state.send_keys.records.thaw(&mut state.garbage);
     state.calls.done.thaw(&mut state.garbage);

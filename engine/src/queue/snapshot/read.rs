@@ -30,6 +30,7 @@ use crate::queue::state::subscribers::TopicCounters;
 use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable};
 use crate::queue::store::extension::{Extension, Pending, Role};
 use crate::queue::store::holds::LeaseOrDelay;
+use crate::queue::store::id_range::IdRange;
 use crate::queue::store::key::{IdScope, MessageKey, PerQueueIdParams};
 use crate::queue::store::message::{
     ATTEMPTS_MAX, DeadLetter, MessageState, NO_SLOT, OptionalMessageFields, QueueId, QueuedMessage,
@@ -55,6 +56,7 @@ pub(super) struct HeaderCounts {
     pub(super) receives: u64,
     pub(super) subscriptions: u64,
     pub(super) schedules: u64,
+    pub(super) id_ranges: u64,
     pub(super) sends_since_forgetting: u64,
 }
 
@@ -123,6 +125,7 @@ impl State {
         }
         if version >= VERSION_WITH_DROPPED_MESSAGES {
             (self.features.dropped, self.dropped.ledger) = (true, read_ledger(reader)?);
+            counts.id_ranges = reader.number(u32::MAX.into(), "the number of id ranges")?;
         }
         self.token_last = LeaseToken(reader.number(COUNTER_MAX, "the last token")?);
         counts.sends_since_forgetting = reader.number(COUNTER_MAX, "the latest sends")?;
@@ -141,6 +144,15 @@ impl State {
                 .iter()
                 .all(|name| (1..=limits::NAME_BYTES_MAX).contains(&name.len()));
         reader.check(is_valid && self.schedules.insert(it), "a schedule is invalid or duplicated")
+    }
+
+    pub(super) fn read_id_range(
+        &mut self,
+        reader: &mut SnapshotReader<'_>,
+    ) -> Result<(), RestoreError> {
+        let range = IdRange::read(reader)?;
+        let is_valid = range.stamp.0 <= STAMP_MAX && self.id_ranges.restore(range);
+        reader.check(is_valid, "a range of ids is invalid, or overlaps another")
     }
 
     fn read_namespace(&self, reader: &mut SnapshotReader<'_>) -> Result<Namespace, RestoreError> {

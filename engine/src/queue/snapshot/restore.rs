@@ -222,6 +222,8 @@ impl IncrementalRestore {
             (&mut counts.subscriptions, reader.try_read(is_end, |it| new.read_subscription(it))?)
         } else if counts.schedules > 0 {
             (&mut counts.schedules, reader.try_read(is_end, |it| new.read_schedule(it))?)
+        } else if counts.id_ranges > 0 {
+            (&mut counts.id_ranges, reader.try_read(is_end, |it| new.read_id_range(it))?)
         } else {
             return Ok(Some(Stage::Done));
         };

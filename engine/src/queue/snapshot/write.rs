@@ -18,6 +18,7 @@ use crate::queue::snapshot::format::{
 use crate::queue::state::State;
 use crate::queue::state::calls::QueueDeletionTable;
 use crate::queue::state::catalog::QueueHeader;
+use crate::queue::state::id_ranges::RangeNumber;
 use crate::queue::state::meta::SortKey;
 use crate::queue::state::schedules::Schedule;
 use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable, Expiry};
@@ -121,6 +122,7 @@ enum Stage {
     /// The subscriptions, continuing in the topic with this index in name order after this id.
     Subscriptions(usize, u64),
     Schedules,
+    IdRanges,
     /// Everything is written; the copy-on-write data kept for the snapshot can be freed.
     Done,
 }
@@ -146,6 +148,8 @@ pub(crate) struct SnapshotWriter {
     subscriptions: u64,
     /// The schedules that are still to be written.
     schedules: Vec<Arc<Schedule>>,
+    /// The next range of ids to write, and how many are left.
+    id_ranges: (RangeNumber, u64),
     /// The encoded fields that levels 9 and 10 add to the header.
     contract_fields: Option<Vec<u8>>,
     /// The publications that are written as gone; see `State::publications_of_purged_copies`.
@@ -216,12 +220,14 @@ impl SnapshotWriter {
             replayed_last: state.subscriptions.replayed_last,
             subscriptions: state.subscriptions.topic_of.len() as u64,
             schedules: state.schedules.iter().cloned().collect(),
+            id_ranges: (state.id_ranges.first_number(), state.id_ranges.len()),
             contract_fields: state.features.contract.then(|| {
                 let schedules = (state.schedules.counters, state.schedules.iter().len() as u64);
                 let mut fields =
                     encoding::encode(&(state.outage, &state.losses, &state.definitions, schedules));
                 if state.features.dropped {
-                    encoding::encode_into(&state.dropped.ledger, &mut fields);
+                    let ranges = state.id_ranges.len();
+                    encoding::encode_into(&(state.dropped.ledger, ranges), &mut fields);
                 }
                 fields
             }),
@@ -299,6 +305,7 @@ impl SnapshotWriter {
                     self.write_subscription(ordinal, after, out)
                 }
                 Stage::Schedules => self.write_schedule(out),
+                Stage::IdRanges => self.write_id_range(state, out),
                 Stage::Done => return true,
             };
         }
@@ -379,9 +386,16 @@ impl SnapshotWriter {
     }
 
     fn write_schedule(&mut self, out: &mut Vec<u8>) -> Stage {
-        let Some(schedule) = self.schedules.pop() else { return Stage::Done };
+        let Some(schedule) = self.schedules.pop() else { return Stage::IdRanges };
         encoding::encode_into(&schedule, out);
         Stage::Schedules
+    }
+
+    fn write_id_range(&mut self, state: &State, out: &mut Vec<u8>) -> Stage {
+        let (number, left @ 1..) = self.id_ranges else { return Stage::Done };
+        state.id_ranges.get(number).write(out);
+        self.id_ranges = (number.wrapping_add(1), left - 1);
+        Stage::IdRanges
     }
 
     fn collect_first_message(&mut self, state: &State, queue: usize) -> Stage {

@@ -4,7 +4,7 @@
 //! at least the dedup window after its send unless it is transient. Below level 8, if too many ids of removed messages
 //! are remembered, the oldest are forgotten early. Never iterates the table; its hash is the same on every node.
 //! A dropped message stays in the table, through which compaction finds it, but holds its id only for the window.
-//! Next: `store::key` for how keys are derived, `verbs::send` for the caller.
+//! Next: `id_ranges` for the window of sequence ids, `store::key` for how keys are derived, `verbs::send` for the caller.
 
 use super::dropped::Dropped;
 use crate::agreement::ReplicatedSettings;

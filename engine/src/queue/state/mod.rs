@@ -14,6 +14,7 @@ pub(crate) mod dropped;
 pub(crate) mod drops;
 pub(crate) mod gaps;
 pub(crate) mod groups;
+pub(crate) mod id_ranges;
 pub(crate) mod leases;
 pub(crate) mod losses;
 pub(crate) mod meta;
@@ -46,6 +47,7 @@ pub(crate) struct State {
     pub(crate) queues: catalog::Catalog,
     pub(crate) messages: Messages,
     pub(crate) dedup: dedup::Dedup,
+    pub(crate) id_ranges: id_ranges::IdRanges,
     pub(crate) dead_letters: dead_letters::DeadLetterIndex,
     pub(crate) leases: leases::Leases,
     pub(crate) send_keys: send_keys::DeduplicationKeys,
@@ -102,6 +104,7 @@ impl State {
             queues: catalog::Catalog::new(scope),
             messages: Messages::new(),
             dedup,
+            id_ranges: id_ranges::IdRanges::default(),
             dead_letters: dead_letters::DeadLetterIndex::default(),
             leases: leases::Leases::new(),
             send_keys: send_keys::DeduplicationKeys::new(),
@@ -141,6 +144,7 @@ impl State {
     pub(crate) fn discard(self, garbage: &mut Garbage) -> catalog::QueueList {
         self.messages.discard(garbage);
         self.dedup.discard(garbage);
+        self.id_ranges.discard(garbage);
         self.dead_letters.discard(garbage);
         self.leases.discard(garbage);
         self.send_keys.discard(garbage);

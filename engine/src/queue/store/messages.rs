@@ -100,6 +100,8 @@ pub(crate) struct Messages {
     pending: SparseColumn<Option<Arc<Pending>>>,
     /// For each record in `entries`: how many copies of its publications were ever made.
     copies_of_entry: Column<u32>,
+    /// That count for the latest entry, if its record was freed. The entry may still publish more, under a new record.
+    copies_of_freed_entry: (LogIndex, u32),
     /// The messages whose last lease has ended but can still be settled, by log position.
     pub(crate) lapsed: BTreeMap<Position, Slot>,
     /// The log entry that holds the latest message or relocated body; `None` once its record is freed.
@@ -494,9 +496,12 @@ impl Messages {
         entry.known -= 1;
         if entry.known == 0 {
             assert!(entry.is_entry_run() || entry.live_bytes() == 0, "a live entry is referenced");
-            self.latest.take_if(|(_, latest)| *latest == LatestEntryLocation::Entry(entry_number));
+            let latest = self.latest.take_if(|it| it.1 == LatestEntryLocation::Entry(entry_number));
             self.run_latest.take_if(|run| *run == entry_number);
-            if self.copies_of_entry.find(entry_number).is_some() {
+            if let Some(count @ 1..) = self.copies_of_entry.find(entry_number).copied() {
+                if let Some((index, _)) = latest {
+                    self.copies_of_freed_entry = (index, count);
+                }
                 self.copies_of_entry.put(entry_number, 0);
             }
             if self.entry_numbers.free(entry_number) {

@@ -8,6 +8,7 @@ mod extras;
 pub(crate) mod garbage;
 pub(crate) mod holds;
 pub(crate) mod id_expiry;
+pub(crate) mod id_range;
 pub(crate) mod key;
 pub(crate) mod message;
 pub(crate) mod messages;

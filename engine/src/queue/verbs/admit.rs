@@ -57,6 +57,7 @@ impl State {
     pub(super) fn state_size_usage(&self, sessions_bytes: u64) -> PoolUse {
         let calls = self.calls.done.weight() + self.calls.receives.weight();
         let records = self.retained_removed_id_count() * weight::DEDUP_ID_BYTES
+            + self.id_ranges.state_bytes()
             + self.send_keys.state_bytes()
             + self.schedules.state_bytes()
             + calls * weight::CALL_RECORD_BYTES;
@@ -69,7 +70,8 @@ impl State {
 
     #[inline]
     fn message_id_usage(&self) -> PoolUse {
-        PoolUse::new(Pool::Ids, self.retained_removed_id_count(), self.quotas.ids)
+        let used = self.retained_removed_id_count() + self.id_ranges.len();
+        PoolUse::new(Pool::Ids, used, self.quotas.ids)
     }
 
     fn dedup_key_usage(&self) -> PoolUse {

@@ -9,6 +9,7 @@ use crate::ids::{MessageId, Position};
 use crate::queue::protocol::operation::SendOptions;
 use crate::queue::protocol::views::{MessageView, SentMessageView};
 use crate::queue::state::State;
+use crate::queue::store::id_range::SequenceKey;
 use crate::queue::store::key::MessageIdMask;
 use crate::queue::store::message::{QueueId, Slot};
 use crate::queue::store::slab::StateVersion;
@@ -36,11 +37,17 @@ impl State {
             .filter(is_duplicate)
     }
 
-    fn find_scoped_id(&self, sent: &SentMessageView<'_>) -> Option<Slot> {
-        let key = self.queues.id_scope().mask_for_queue(sent.queue_name()).key_for_id(sent.id());
+    fn find_scoped_id(&self, sent: &SentMessageView<'_>) -> Option<Position> {
+        let mask = self.queues.id_scope().mask_for_queue(sent.queue_name());
         self.dedup
-            .find(&self.messages, &self.dropped, key)
+            .find(&self.messages, &self.dropped, mask.key_for_id(sent.id()))
             .filter(|slot| !self.is_purged_and_id_expired(*slot))
+            .map(|slot| self.messages.position(slot))
+            .or_else(|| self.find_in_id_ranges(mask, sent.id()))
+    }
+
+    fn find_in_id_ranges(&self, mask: MessageIdMask, id: MessageId) -> Option<Position> {
+        Some(self.id_ranges.find(SequenceKey::new(mask, id)?)?.position)
     }
 
     /// The position of the message that a send, or a publish to `topic`, would duplicate by key or id. Call it only once
@@ -58,11 +65,21 @@ impl State {
         let by_key = key.zip(scope).and_then(|((key, _), scope)| {
             self.send_keys.receipt_of(&self.queues, scope, key, self.now)
         });
-        let by_id = || match topic {
-            Some(topic) => self.find_publication(topic, sent.id()),
-            None => self.find_scoped_id(sent).or_else(|| self.find_global_id_duplicate(sent)),
-        };
-        by_key.map(|receipt| receipt.position).or_else(|| Some(self.messages.position(by_id()?)))
+        let position = |slot| self.messages.position(slot);
+        by_key.map(|receipt| receipt.position).or_else(|| match topic {
+            Some(topic) => self
+                .find_in_id_ranges(self.queues[topic].mask, sent.id())
+                .or_else(|| self.find_publication(topic, sent.id()).map(position)),
+            None => self
+                .find_scoped_id(sent)
+                .or_else(|| self.find_global_id_duplicate(sent).map(position)),
+        })
+    }
+
+    /// The key under which an id belongs in a range; `None` if it is remembered on its own.
+    #[inline]
+    pub(super) fn sequence_key(&self, mask: MessageIdMask, id: MessageId) -> Option<SequenceKey> {
+        SequenceKey::new(mask, id).filter(|_| self.features.has_id_ranges())
     }
 
     /// Whether a slot only waits to be freed: its message was purged and its id is outside the dedup window.

@@ -57,7 +57,11 @@ impl State {
         route: &Route,
     ) -> Sent {
         let (sent, options) = (&put.sending.sent, &put.sending.options);
-        let key = self.queues[topic].mask.key_for_id(sent.id());
+        let mask = self.queues[topic].mask;
+        let (key, in_sequence) = (mask.key_for_id(sent.id()), self.sequence_key(mask, sent.id()));
+        if let Some(receipt) = in_sequence.and_then(|it| self.id_ranges.find(it)) {
+            return Sent { receipt, duplicate: true };
+        }
         let vacant = match self.dedup.entry(&self.messages, &self.dropped, key) {
             Entry::Vacant(vacant) => vacant,
             Entry::Occupied(known) => {
@@ -67,7 +71,13 @@ impl State {
         let publication =
             self.messages.insert_publication(context, context.offset + sent.offset, sent.len, key);
         vacant.insert(publication);
-        self.dedup.add_to_window(publication);
+        let receipt = self.messages.receipt(publication);
+        if in_sequence.is_some_and(|it| self.id_ranges.try_add(it, receipt)) {
+            self.messages[publication].set_in_dedup_window(false);
+            self.unremembered_publications += 1;
+        } else {
+            self.dedup.add_to_window(publication);
+        }
         self.queues[topic].topic_mut().counters.published_total += 1;
         let original = Original {
             publication,
@@ -76,7 +86,6 @@ impl State {
             urgency: Urgency::new(options.priority, options.ttl_millis, self.now),
             due: (options.delay_millis > 0).then(|| self.now.after_millis(options.delay_millis)),
         };
-        let receipt = self.messages.receipt(publication);
         for to in &route.matches {
             if to.is_deferred {
                 self.queues[to.topic].topic_mut().replay_mut(to.subscription).owed += 1;

@@ -170,9 +170,11 @@ impl State {
         // Before ids are scoped per queue, a duplicate send must not create its target queue.
         let queue =
             self.queues.id_scope().is_per_queue().then(|| self.find_or_create_send_queue(sent.to));
-        let key = queue
-            .map_or(MessageIdMask::IDENTITY, |queue| self.queues[queue].mask)
-            .key_for_id(sent.id());
+        let mask = queue.map_or(MessageIdMask::IDENTITY, |queue| self.queues[queue].mask);
+        let (key, in_sequence) = (mask.key_for_id(sent.id()), self.sequence_key(mask, sent.id()));
+        if let Some(receipt) = in_sequence.and_then(|it| self.id_ranges.find(it)) {
+            return Sent { receipt, duplicate: true };
+        }
         let vacant = match self.dedup.entry(&self.messages, &self.dropped, key) {
             Entry::Vacant(vacant) => vacant,
             Entry::Occupied(known) => {
@@ -185,19 +187,17 @@ impl State {
         vacant.insert(slot);
         let queue = queue.unwrap_or_else(|| self.find_or_create_send_queue(sent.to));
         self.message_count += 1;
+        let CommandContext { term, index, log_time: stamp, offset: _ } = context;
+        let receipt = Receipt { position: Position { index, offset }, term, stamp };
         self.enqueue(queue, slot, &sent, options);
-        if is_transient {
+        if is_transient || in_sequence.is_some_and(|it| self.id_ranges.try_add(it, receipt)) {
             let message = &mut self.messages[slot];
             message.set_in_dedup_window(false);
             self.queues[message.queue].unremembered += 1;
         } else {
             self.dedup.add_to_window(slot);
         }
-        let CommandContext { term, index, log_time: stamp, offset: _ } = context;
-        Sent {
-            receipt: Receipt { position: Position { index, offset }, term, stamp },
-            duplicate: false,
-        }
+        Sent { receipt, duplicate: false }
     }
 
     /// Puts a message that was just stored into its queue, or that queue's reorder buffer.

@@ -60,12 +60,13 @@ impl State {
         }
         self.send_keys.free_expired(&mut self.queues, log_time, &self.messages.work);
         self.finish_step();
-        self.calls.done.free_expired(self.retry_time(), &self.messages.work, drop);
+        let retry_time = self.retry_time();
+        self.calls.done.free_expired(retry_time, &self.messages.work, drop);
         self.calls.receives.free_expired(log_time, &self.messages.work, drop);
-        let budget =
-            self.dedup.id_expiry_budget(self.retry_time(), self.retained_removed_id_count());
+        self.id_ranges.free_expired(retry_time, self.dedup.window_millis(), &self.messages.work);
+        let budget = self.dedup.id_expiry_budget(retry_time, self.retained_removed_id_count());
         if budget > 0 {
-            self.forget_ids(self.retry_time(), budget);
+            self.forget_ids(retry_time, budget);
         }
         if self.dropped.count > 0 {
             self.discard_due_dropped();
@@ -101,10 +102,16 @@ impl State {
     pub(crate) fn next_deadline(&self) -> Option<Hlc> {
         let (hold, excess) = (self.leases.next_deadline(), self.drops.next_deadline());
         let excess = excess.filter(|at| !self.are_all_drops_suspended(*at));
-        let [ids, done] = [self.dedup.deadline(&self.messages), self.calls.done.cleanup_deadline()]
-            .map(|at| Some(self.timeline.retry_deadline(at?, self.dedup.window_millis())));
-        let forgetting =
-            [ids, self.send_keys.cleanup_deadline(), done, self.calls.receives.cleanup_deadline()];
+        let window_millis = self.dedup.window_millis();
+        let [ids, ranges, done] = [
+            self.dedup.deadline(&self.messages),
+            self.id_ranges.cleanup_deadline(window_millis),
+            self.calls.done.cleanup_deadline(),
+        ]
+        .map(|at| Some(self.timeline.retry_deadline(at?, window_millis)));
+        let (keys, receives) =
+            (self.send_keys.cleanup_deadline(), self.calls.receives.cleanup_deadline());
+        let forgetting = [ids, ranges, keys, done, receives];
         let forgetting = forgetting.into_iter().flatten().min().filter(|_| self.features.calls);
         let replay = self.next_replay().map(|_| Hlc::ZERO);
         let discard = if self.dropped.count > 0 { self.next_discard_deadline() } else { None };

@@ -313,26 +313,31 @@ async fn send_lines(client: &Client, sending: &Sending, printer: Printer) -> Out
     let mut tally = LineOutcomes { printer, ..LineOutcomes::default() };
     let progress = printer.progress(None);
     let mut pending: VecDeque<PendingLine<'_>> = VecDeque::new();
-    let mut number = 0;
+    let (mut number, mut ready) = (0, Vec::new());
     while !tally.is_over || !pending.is_empty() {
+        let room = PENDING_MAX - pending.len();
         tokio::select! {
             biased;
             (number, id, answer) = await_oldest(&mut pending), if !pending.is_empty() => {
                 tally.record_answer(number, id, answer);
                 progress.inc(1);
             }
-            line = lines.recv(), if !tally.is_over && pending.len() < PENDING_MAX => match line {
-                None => tally.is_over = true,
-                Some(Err(error)) => tally.stop_reading(error),
-                Some(Ok(body)) => {
-                    number += 1;
-                    let id = client.mint_id();
-                    match sender.enqueue(id, body).await {
-                        Ok(answer) => pending.push_back((number, id, answer)),
-                        Err(error) => tally.record_answer(number, id, Err(error)),
+            count = lines.recv_many(&mut ready, room), if !tally.is_over && room > 0 => {
+                tally.is_over = count == 0;
+                for (line, id) in ready.drain(..).zip(client.mint_ids(count)) {
+                    match line {
+                        _ if tally.is_over => break,
+                        Err(error) => tally.stop_reading(error),
+                        Ok(body) => {
+                            number += 1;
+                            match sender.enqueue(id, body).await {
+                                Ok(answer) => pending.push_back((number, id, answer)),
+                                Err(error) => tally.record_answer(number, id, Err(error)),
+                            }
+                        }
                     }
                 }
-            },
+            }
         }
     }
     progress.finish_and_clear();

@@ -26,6 +26,7 @@ mod dropped;
 mod embedded;
 mod fake_cluster;
 mod full;
+mod generated_ids;
 mod https;
 mod intact_copies;
 mod interactive;

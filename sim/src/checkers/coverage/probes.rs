@@ -16,6 +16,10 @@ pub(crate) const KEY_AT_DEADLINE: Probe =
 pub(crate) const SETTLED_AT_DEADLINE: Probe = Probe("a lease is settled exactly at its deadline");
 pub(crate) const SETTLED_OVERDUE: Probe = Probe("an overdue lease is settled before it is ended");
 pub(crate) const SUBSCRIBER_ISOLATED: Probe = Probe("an isolating topic skips a full subscriber");
+pub(crate) const ID_RANGE_UNEVEN: Probe = Probe("a range of ids has messages of different sizes");
+pub(crate) const ID_RANGE_INTERRUPTED: Probe = Probe("a sequence of ids needs another range");
+pub(crate) const ID_RANGE_RETRIED: Probe =
+    Probe("an id of a range is sent again after its message has left");
 const OF_MODEL: &[Probe] = &[
     HOLD_AT_DEADLINE,
     EXPIRED_AT_DEADLINE,
@@ -23,6 +27,9 @@ const OF_MODEL: &[Probe] = &[
     SETTLED_AT_DEADLINE,
     SETTLED_OVERDUE,
     SUBSCRIBER_ISOLATED,
+    ID_RANGE_UNEVEN,
+    ID_RANGE_INTERRUPTED,
+    ID_RANGE_RETRIED,
 ];
 
 /// The features below this are outcomes and slow events.

@@ -14,6 +14,7 @@ mod commands;
 mod dropped;
 mod expiry;
 mod failures;
+mod id_ranges;
 mod journal;
 mod leaps;
 mod lifecycle;
@@ -105,6 +106,7 @@ pub struct QueueModel {
     rooms: BTreeMap<QueueNumber, QueueNumber>,
     ids: HashMap<DedupKey, RememberedMessageId, DeterministicHash>,
     window: VecDeque<(Hlc, DedupKey)>,
+    id_ranges: id_ranges::IdRanges,
     /// Limit on remembered ids of messages that have left their queues.
     gone_max: u64,
     deadlines: BTreeSet<(Hlc, Position, QueueNumber)>,
@@ -146,6 +148,7 @@ impl QueueModel {
             rooms: BTreeMap::new(),
             ids: HashMap::default(),
             window: VecDeque::new(),
+            id_ranges: id_ranges::IdRanges::default(),
             gone_max: u64::MAX,
             deadlines: BTreeSet::new(),
             letters: BTreeMap::new(),
@@ -211,16 +214,22 @@ impl QueueModel {
                 break;
             }
             self.window.pop_front();
-            let known = self.ids.get_mut(&name).expect("ids in the window are known");
-            known.is_in_window = false;
-            self.topics.ids_beyond_window +=
-                u64::from(known.is_waiting && self.queues[known.queue].is_topic);
-            if !known.is_waiting {
-                self.ids.remove(&name);
-            }
+            self.leave_window(name);
         }
         self.window_len_before = self.window.len();
+        self.free_expired_id_ranges();
         self.discard_due_dropped();
+    }
+
+    /// From now on `ids` has this id only while its message is queued.
+    fn leave_window(&mut self, name: DedupKey) {
+        let known = self.ids.get_mut(&name).expect("ids in the window are known");
+        known.is_in_window = false;
+        self.topics.ids_beyond_window +=
+            u64::from(known.is_waiting && self.queues[known.queue].is_topic);
+        if !known.is_waiting {
+            self.ids.remove(&name);
+        }
     }
 
     fn has_too_many_removed_ids(&self) -> bool {

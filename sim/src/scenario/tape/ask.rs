@@ -12,6 +12,7 @@ use core::fmt;
 use core::str::FromStr;
 use engine::ids::MessageId;
 use engine::queue::{Command, ReceiveMode, Retention};
+use engine::sequence_id::SequenceId;
 
 /// The queue number of the reorder buffer of `q0`; the buffer of `qN` has this number plus N.
 pub(crate) const REORDER_BUFFER_NUMBER_BASE: u64 = 1 << 63;
@@ -105,11 +106,35 @@ pub struct Id {
     pub ordinal: u64,
 }
 
+/// The ordinals from this one on stand for sequence ids.
+pub(crate) const SEQUENCE_ORDINAL_MIN: u64 = 2_000_000_000;
+/// The number of ids that share a sequence.
+const SEQUENCE_LEN: u64 = 32;
+/// A sequence begins here, so that its ordinals wrap around.
+const SEQUENCE_START: u16 = SequenceId::ORDINALS - 4;
+
 impl Id {
     /// The id as it is sent to nodes.
     #[must_use]
     pub fn minted(self) -> MessageId {
-        mint(self.client, self.ordinal)
+        let Some(number) = self.ordinal.checked_sub(SEQUENCE_ORDINAL_MIN) else {
+            return mint(self.client, self.ordinal);
+        };
+        // The fields avoid the fixed bits of a sequence id.
+        let first =
+            mint(self.client << 16, (number / SEQUENCE_LEN) << 28 | u64::from(SEQUENCE_START));
+        SequenceId::from_random(first).plus((number % SEQUENCE_LEN) as usize).encode()
+    }
+
+    /// The inverse of [`minted`](Self::minted).
+    pub(crate) fn of(id: MessageId) -> Self {
+        let sequence = SequenceId::decode(id);
+        let bits = u128::from_be_bytes(sequence.map_or(id, |it| it.prefix).0);
+        let (client, ordinal) = ((bits >> 64) as u64, bits as u64);
+        let Some(sequence) = sequence else { return Self { client, ordinal } };
+        let steps = sequence.ordinal.wrapping_sub(SEQUENCE_START) % SequenceId::ORDINALS;
+        let first = SEQUENCE_ORDINAL_MIN + (ordinal << 2 >> 30) * SEQUENCE_LEN;
+        Self { client: client >> 16, ordinal: first + u64::from(steps) }
     }
 
     pub(super) fn read(words: &mut Words<'_>) -> Result<Self, String> {

@@ -42,8 +42,12 @@ impl Messages {
     /// Takes the offset for the next copy of a publication; `None` if its entry has none left.
     pub(crate) fn take_copy_offset(&mut self, publication: Slot) -> Option<u32> {
         let entry = self.known[publication].entry;
-        let count = Some(self.copies_of_entry.find(entry).copied().unwrap_or(0));
-        let count = count.filter(|count| *count < ENTRY_COPIES_END)?;
+        let count = match (self.copies_of_entry.find(entry), self.copies_of_freed_entry) {
+            (Some(count @ 1..), _) => *count,
+            (_, (index, count)) if index == self.entries[entry].index => count,
+            _ => 0,
+        };
+        let count = Some(count).filter(|count| *count < ENTRY_COPIES_END)?;
         self.copies_of_entry.put(entry, count + 1);
         Some(COPY_OFFSET_FIRST + count)
     }

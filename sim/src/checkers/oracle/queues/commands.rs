@@ -145,9 +145,8 @@ impl QueueModel {
         options: &SendOptions,
         ids: IdRetention,
     ) -> Sent {
-        let own =
-            self.queue_number(&message.to).and_then(|to| self.ids.get(&(message.id, Some(to))));
-        if let Some(&RememberedMessageId { receipt, .. }) = own {
+        let own = self.queue_number(&message.to).and_then(|to| self.receipt_of_id(message.id, to));
+        if let Some(receipt) = own {
             self.find_or_create(&message.to);
             return Sent { receipt, duplicate: true };
         }
@@ -169,7 +168,7 @@ impl QueueModel {
         };
         self.ids.insert(name, known);
         if known.is_in_window {
-            self.window.push_back((receipt.stamp, name));
+            self.enter_window(name, receipt);
         }
         let at = room.unwrap_or(queue);
         self.insert(at, receipt.position, QueuedMessage::new(name, receipt, len, options));

@@ -255,6 +255,7 @@ impl QueueModel {
             &self.pools;
         let queues: u64 = self.queues_and_topics().map(|it| self.bytes_without_keys(*it)).sum();
         let records = keys.total_weight()
+            + self.id_ranges.state_bytes
             + (calls.total_weight() + receives.total_weight()) * weight::CALL_RECORD_BYTES;
         let used =
             queues + self.removed_id_count() * weight::DEDUP_ID_BYTES + records + sessions_bytes;
@@ -306,10 +307,9 @@ impl QueueModel {
         options: &SendOptions,
     ) -> Option<Receipt> {
         let by_key = self.numbers.get(&message.to).and_then(|queue| self.find_key(*queue, options));
-        let own =
-            self.queue_number(&message.to).and_then(|to| self.ids.get(&(message.id, Some(to))));
-        let by_id = own.or_else(|| self.find_duplicate_by_global_id(message));
-        by_key.map(|it| it.sent.receipt).or(by_id.map(|it| it.receipt))
+        let own = self.queue_number(&message.to).and_then(|to| self.receipt_of_id(message.id, to));
+        let by_id = own.or_else(|| Some(self.find_duplicate_by_global_id(message)?.receipt));
+        by_key.map(|it| it.sent.receipt).or(by_id)
     }
 
     /// Like [`admit_message`](Self::admit_message), for a publish, which needs room in every queue that it reaches.
@@ -376,7 +376,8 @@ impl QueueModel {
         }
         let ids_max = self.pools.ids_max.min(REMEMBERED_IDS_MAX.get());
         if ids == IdRetention::DedupWindow {
-            self.check(PoolUse::new(Pool::Ids, self.removed_id_count(), ids_max), || None)?;
+            let used = self.removed_id_count() + self.id_ranges.len();
+            self.check(PoolUse::new(Pool::Ids, used, ids_max), || None)?;
         }
         if options.key.is_some() {
             let (used, max) = (queue.map_or(0, |queue| self.key_count(queue)), KEYS_MAX.get());

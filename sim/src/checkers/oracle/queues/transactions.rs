@@ -230,11 +230,8 @@ impl QueueModel {
     /// The earlier publish that has the key or the id of this one, if any.
     pub(super) fn find_earlier_publish(&self, put: &Put) -> Option<Accepted> {
         let (topic, id) = (self.topics.by_name[&put.message.to].queue, put.message.id);
-        let by_id = |known: &RememberedMessageId| Accepted {
-            id,
-            sent: Sent { receipt: known.receipt, duplicate: true },
-        };
-        self.find_key(topic, &put.options).or_else(|| self.ids.get(&(id, Some(topic))).map(by_id))
+        let by_id = |receipt| Accepted { id, sent: Sent { receipt, duplicate: true } };
+        self.find_key(topic, &put.options).or_else(|| self.receipt_of_id(id, topic).map(by_id))
     }
 
     fn publish(&mut self, put: &Put, receipt: Receipt, route: &Route) -> Accepted {
@@ -252,7 +249,6 @@ impl QueueModel {
         let known =
             RememberedMessageId { receipt, queue: topic, is_waiting: false, is_in_window: true };
         self.ids.insert(name, known);
-        self.window.push_back((receipt.stamp, name));
         let original = QueuedMessage::new(name, receipt, encoded_len(message), options);
         let due = (options.delay_millis > 0).then(|| self.now.after_millis(options.delay_millis));
         let mut owed_by = Vec::new();
@@ -281,6 +277,7 @@ impl QueueModel {
             };
             self.add_copy(copy, 0, (queue, receipt.position), None);
         }
+        self.enter_window(name, receipt);
         Accepted { id: message.id, sent: Sent { receipt, duplicate: false } }
     }
 

@@ -452,7 +452,8 @@ mod tests {
     use std::path::Path;
 
     /// The calls that no scenario makes, with the reason.
-    const EXEMPT: [(&str, &str); 3] = [
+    const EXEMPT: [(&str, &str); 4] = [
+        ("wake_filter.rs", "it is no call to a cluster; every connection of a node awaits it"),
         ("compat/", "deprecated aliases"),
         ("typed.rs", "the simulated services of `embed` make them"),
         ("machine.rs", "only tests on real nodes make them"),
