@@ -6,6 +6,7 @@
 
 use crate::pass::Pass;
 use crate::tls::{HandshakeFailure, MIN_BYTES_PROVING_LIVENESS, ProgressReportingStream, Wire};
+use crate::wake_filter::WakeFilter;
 use bytes::{Buf, Bytes, BytesMut};
 use engine::ids::ClusterId;
 use engine::limits::bounds::network as bounds;
@@ -37,6 +38,8 @@ pub(crate) const TIMEOUT_EXTRA_ROUND_TRIPS: u32 = 4;
 #[derive(Debug)]
 pub(crate) struct Connection<S = ProgressReportingStream> {
     stream: S,
+    /// Most turns of a client concern only one of its connections.
+    readable: WakeFilter,
     inbound: BytesMut,
     /// The size of the next read buffer.
     read_bytes: usize,
@@ -239,6 +242,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         let (read_bytes, outbound) = (READ_BYTES_MIN, BytesMut::new());
         Self {
             stream,
+            readable: WakeFilter::new(),
             inbound,
             read_bytes,
             outbound,
@@ -284,9 +288,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// The connection has failed or closed; frames read before that are in `frames`.
     pub(crate) fn poll_frames(
         &mut self,
-        cx: &mut Context<'_>,
+        task: &Context<'_>,
         frames: &mut Vec<Frame>,
     ) -> Result<(), String> {
+        let Some(cx) = &mut self.readable.context_if_woken(task) else { return Ok(()) };
         for reads in 1..=bounds::CLIENT_READS_PER_TURN.get() {
             bounds::CLIENT_READS_PER_TURN.note(reads);
             while let Some(frame) =
@@ -294,7 +299,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             {
                 frames.push(frame);
             }
-            self.reserve_read_buffer();
+            reserve_read_buffer(&mut self.inbound, self.read_bytes);
             let before = self.inbound.len();
             let read = pin!(self.stream.read_buf(&mut self.inbound)).poll(cx);
             self.has_heard |= read_proves_liveness(before, &self.inbound);
@@ -317,15 +322,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
         cx.waker().wake_by_ref();
         Ok(())
-    }
-
-    /// Allocates a new read buffer only when the current one is nearly used up: frames share its memory, so it cannot
-    /// be reused while one of them is alive.
-    fn reserve_read_buffer(&mut self) {
-        let missing = wire::missing_bytes(&self.inbound);
-        if self.inbound.capacity() - self.inbound.len() < missing.max(self.read_bytes / 4) {
-            self.inbound.reserve(missing.max(self.read_bytes));
-        }
     }
 
     /// Writes and flushes as much as the stream takes.
@@ -356,6 +352,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             self.is_flushed = true;
         }
         Ok(())
+    }
+}
+
+/// Allocates a new read buffer only when the current one is nearly used up: frames share its memory, so it cannot be
+/// reused while one of them is alive.
+fn reserve_read_buffer(inbound: &mut BytesMut, read_bytes: usize) {
+    let missing = wire::missing_bytes(inbound);
+    if inbound.capacity() - inbound.len() < missing.max(read_bytes / 4) {
+        inbound.reserve(missing.max(read_bytes));
     }
 }
 

@@ -72,6 +72,7 @@ mod transient;
 mod typed;
 mod unfinished;
 mod users;
+mod wake_filter;
 mod withdrawal;
 mod worker;
 
@@ -141,6 +142,8 @@ pub use topic::{Subscribed, Topic};
 pub use transaction::Transaction;
 #[doc(hidden)]
 pub use typed::CancelOnDrop;
+#[doc(hidden)]
+pub use wake_filter::poll_when_woken;
 #[doc(hidden)]
 pub use withdrawal::Withdrawal;
 #[doc(hidden)]

@@ -183,17 +183,24 @@ impl<S: StateMachine> Replica<S> {
             Input::Addresses(addresses) => self.note_places(addresses),
             Input::ResponseBudget(budget) => self.set_response_budget(budget),
         }
-        outputs.extend(effects.drain(..).map(|effect| match effect {
+        if !effects.is_empty() {
+            outputs.extend(effects.drain(..).map(|effect| self.output_of(effect)));
+        }
+        self.driven.effects = buffer;
+        if is_turn {
+            self.add_periodic_outputs(now, outputs);
+        }
+    }
+
+    #[inline]
+    fn output_of(&self, effect: Effect<S::Reply>) -> Output<S::Reply> {
+        match effect {
             Effect::Disk(job) => Output::Disk(job),
             Effect::Send { to, message } => {
                 Output::Send { to, packet: self.packet(PeerMessage::Raft(message)) }
             }
             Effect::Respond { token, response } => Output::Respond { token, response },
             Effect::Event(event) => Output::Event(event),
-        }));
-        self.driven.effects = buffer;
-        if is_turn {
-            self.add_periodic_outputs(now, outputs);
         }
     }
 
@@ -246,14 +253,16 @@ impl<S: StateMachine> Replica<S> {
         for (to, message) in core::mem::take(&mut self.log_repair.outbox) {
             outputs.push(Output::Send { to, packet: self.packet(PeerMessage::LogRepair(message)) });
         }
-        outputs.extend(self.take_time_effects().into_iter().map(|effect| match effect {
-            TimeEffect::Send { to, message } => {
-                Output::Send { to, packet: self.packet(PeerMessage::Time(message)) }
-            }
-            TimeEffect::AskServer { server, packet } => {
-                Output::TimeRequest { server, datagram: packet }
-            }
-        }));
+        for effect in self.take_time_effects() {
+            outputs.push(match effect {
+                TimeEffect::Send { to, message } => {
+                    Output::Send { to, packet: self.packet(PeerMessage::Time(message)) }
+                }
+                TimeEffect::AskServer { server, packet } => {
+                    Output::TimeRequest { server, datagram: packet }
+                }
+            });
+        }
         if let Some((bytes, to)) = self.driven.memory_bytes.zip(self.raft().leader())
             && to != self.raft().node()
             && now.monotonic >= self.driven.report_memory_at

@@ -313,8 +313,7 @@ impl Dialer {
         let (mut reader, writer) = tokio::io::split(stream);
         tokio::select! {
             biased;
-            () = outbound.wait_until_aborted() => {}
-            () = self.shared.edge.inbox.closed() => {}
+            () = self.shared.edge.wait_until_dropped(outbound) => {}
             () = self.wait_for_end(&mut reader, silence_max) => {}
             _ = outbound.write_to(writer, &window, self.shared.edge.wakes.as_ref()) => {}
         }

@@ -11,7 +11,7 @@
 mod executor;
 
 use crate::net::connection::Inbound;
-use crate::net::outbound::DeferredWakes;
+use crate::net::outbound::{DeferredWakes, Outbound};
 use crate::task::AbortOnDrop;
 use engine::limits::bounds::network as bounds;
 use executor::{EdgeThread, Executor};
@@ -97,6 +97,18 @@ impl Edge {
         task: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
         self.executor.spawn(task)
+    }
+
+    /// Completes when a connection of this edge has to end: it is aborted, or the node stops.
+    pub(crate) async fn wait_until_dropped(&self, outbound: &Outbound) {
+        client::poll_when_woken(async {
+            tokio::select! {
+                biased;
+                () = outbound.wait_until_aborted() => {}
+                () = self.inbox.closed() => {}
+            }
+        })
+        .await;
     }
 
     /// Has this edge watch a socket in place of the edge that did.

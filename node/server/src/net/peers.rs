@@ -43,6 +43,9 @@ pub(crate) struct Peers {
     /// The last known addresses of non-members.
     strangers: BTreeMap<NodeId, NonMember>,
     dialers: u64,
+    /// Whether it is known that no peer has an `until`, and that each has its `task`. They save a search in every turn.
+    are_all_members: bool,
+    are_all_started: bool,
     /// A peer counts as reachable if it was heard within this time, plus `allowance`.
     heard_within: Micros,
     /// The time added to timeouts for the network latency to the other voters.
@@ -108,6 +111,8 @@ impl Peers {
             peers: BTreeMap::new(),
             strangers: BTreeMap::new(),
             dialers: 0,
+            are_all_members: true,
+            are_all_started: true,
             heard_within: config.election_timeout + config.election_timeout,
             allowance: Micros::ZERO,
             begun_at: now,
@@ -140,6 +145,7 @@ impl Peers {
         for (node, peer) in &mut self.peers {
             if !self.address_book.is_member(*node) && peer.until.is_none() {
                 peer.until = Some(now + NON_MEMBER_GRACE);
+                self.are_all_members = false;
                 departed.push((*node, peer.places[0].clone()));
             }
         }
@@ -195,6 +201,8 @@ impl Peers {
     /// Registers a dialer for a node, replacing any earlier one.
     fn register_dialer(&mut self, node: NodeId, places: Vec<String>, until: Option<Micros>) {
         self.dialers += 1;
+        self.are_all_started = false;
+        self.are_all_members &= until.is_none();
         let peer = Peer {
             places,
             rival: None,
@@ -212,6 +220,9 @@ impl Peers {
 
     /// Starts the dialers that do not run yet.
     pub(crate) fn start_dialers(&mut self, mut start: impl FnMut(DialTarget) -> AbortOnDrop) {
+        if std::mem::replace(&mut self.are_all_started, true) {
+            return;
+        }
         for (node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.task.is_none()) {
             peer.task = Some(start(DialTarget {
                 dialer: peer.dialer,
@@ -224,11 +235,17 @@ impl Peers {
 
     /// Stops dialling non-members whose grace period is over.
     pub(crate) fn expire(&mut self, now: Micros) {
-        self.peers.retain(|_, peer| peer.until.is_none_or(|until| until > now));
+        if !self.are_all_members {
+            self.peers.retain(|_, peer| peer.until.is_none_or(|until| until > now));
+            self.are_all_members = self.next_expiry().is_none();
+        }
     }
 
     /// The next time at which [`expire`](Self::expire) has a dialer to stop.
     pub(crate) fn next_expiry(&self) -> Option<Micros> {
+        if self.are_all_members {
+            return None;
+        }
         self.peers.values().filter_map(|peer| peer.until).min()
     }
 

@@ -90,8 +90,7 @@ impl Shared {
         let write = outbound.write_to(&mut writer, &window, edge.wakes.as_ref());
         let ended = tokio::select! {
             biased;
-            () = outbound.wait_until_aborted() => Ok(()),
-            () = edge.inbox.closed() => Ok(()),
+            () = edge.wait_until_dropped(&outbound) => Ok(()),
             ended = read => ended,
             ended = write => ended.map_err(ConnectionError::from),
         };
@@ -143,14 +142,15 @@ impl Shared {
                 continue;
             }
             let room = self.peer_room.acquire(&frames).await;
-            let messages: Result<Vec<_>, _> = frames
-                .drain(..)
-                .map(|frame| {
-                    read_peer_message(self.checksum_seed, self.node.identity.group, &frame)
-                })
-                .collect();
-            let messages = Inbound::Messages { from, messages: messages?, room };
-            if inbox.send(messages).await.is_err() {
+            let mut messages = Vec::with_capacity(frames.len());
+            for frame in frames.drain(..) {
+                messages.push(read_peer_message(
+                    self.checksum_seed,
+                    self.node.identity.group,
+                    &frame,
+                )?);
+            }
+            if inbox.send(Inbound::Messages { from, messages, room }).await.is_err() {
                 break;
             }
         }

@@ -145,7 +145,10 @@ impl Shared {
                 None => keepalive.during(self.proposal_room.reserve(bytes)).await,
             };
             let room = self.client_room.acquire(&frames).await;
-            let calls = frames.drain(..).map(DecodedFrame::read).collect::<Result<_, _>>()?;
+            let mut calls = Vec::with_capacity(frames.len());
+            for frame in frames.drain(..) {
+                calls.push(DecodedFrame::read(frame)?);
+            }
             frames.shrink_to(FRAMES_KEPT_MAX);
             let mut upload = upload.take().map(|it| it.memory);
             if self.proposal_room.undercounts(bytes) {
