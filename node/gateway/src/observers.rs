@@ -7,6 +7,7 @@ use engine::replica::{Effect, Input, Replica};
 use engine::time::Now;
 use engine::wire::client::ClusterView;
 use server::Observer;
+use server::metrics::LoopTime;
 
 struct CombinedObserver(Vec<Box<dyn Observer>>);
 
@@ -34,6 +35,10 @@ impl Observer for CombinedObserver {
 
     fn on_leader_link(&mut self, is_up: bool) {
         self.0.iter_mut().for_each(|observer| observer.on_leader_link(is_up));
+    }
+
+    fn on_loop_time(&mut self, loop_time: LoopTime) {
+        self.0.iter_mut().for_each(|observer| observer.on_loop_time(loop_time));
     }
 
     fn on_turn(&mut self, now: Now, replica: &Replica<Queues>) {

@@ -30,4 +30,12 @@ impl ClockPort for SystemClock {
     fn steady(&mut self) -> Option<std::time::Duration> {
         crate::platform::unadjusted_time()
     }
+
+    #[cfg(not(feature = "sim"))]
+    fn take_scheduler_delay(&mut self) -> Micros {
+        thread_local!(static TAKEN: std::cell::Cell<Micros> = const { std::cell::Cell::new(Micros::ZERO) });
+        let total = crate::platform::scheduler_delay().unwrap_or_default();
+        let total = Micros(u64::try_from(total.as_micros()).unwrap_or(u64::MAX));
+        total.since(TAKEN.replace(total))
+    }
 }

@@ -18,6 +18,7 @@ mod damage;
 mod divergence;
 mod holders;
 mod links;
+mod loop_timer;
 mod losses;
 mod memory;
 mod metadata_saver;
@@ -223,6 +224,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let inputs_max = bounds::TURN_INPUTS_MAX.get();
     let mut batches = Vec::with_capacity(inputs_max);
     let mut reports = Vec::with_capacity(inputs_max);
+    let mut shutdown = pin!(client::poll_when_woken(shutdown));
     let mut timer = pin!(sleep_until(Instant::now()));
     let mut is_asked_to_stop = false;
     let DialerContext { claims, identity, .. } = &driver.dialling;
@@ -275,6 +277,9 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
         }
         let turn = driver.run_turn();
         edges.wake_writers();
+        if driver.service.is_observed() {
+            driver.clock.end_turn();
+        }
         if let Err(error) = turn {
             if driver.replica.diverged_at().is_some() {
                 drop(driver.replica);
@@ -473,6 +478,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
 
     fn begin_turn(&mut self) {
         self.now = self.clock.now();
+        if self.service.is_observed() {
+            self.service.on_loop_time(self.clock.begin_turn(self.now));
+        }
         let steady = self.clock.steady_now();
         self.handle(Input::SteadyClock(steady));
         self.handle(Input::ResponseBudget(self.clients.response_budget()));

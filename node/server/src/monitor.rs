@@ -126,7 +126,7 @@ pub struct Monitored {
     phase: Arc<Published<Phase>>,
     pub(crate) wake: Arc<Notify>,
     probes: mpsc::Receiver<oneshot::Sender<Report>>,
-    recorder: Recorder,
+    pub(crate) recorder: Recorder,
     leader_commit: LogIndex,
     pub(crate) is_leader_link_up: bool,
 }

@@ -4,6 +4,7 @@
 //! Next: `disk` and `clock` for the real ones.
 
 use crate::disk::claims::DirectoryIdRegistry;
+use crate::metrics::LoopTime;
 use crate::monitor::{Monitor, Monitored};
 use engine::api::Token;
 use engine::engine::Status;
@@ -52,6 +53,12 @@ pub trait ClockPort: Send + 'static {
     fn steady(&mut self) -> Option<Duration> {
         None
     }
+
+    /// How long the calling thread has waited for a processor since its last call. Only metrics use it.
+    #[doc(hidden)]
+    fn take_scheduler_delay(&mut self) -> Micros {
+        Micros::ZERO
+    }
 }
 
 /// Callbacks that observe a node, for the simulator's oracles and for metrics.
@@ -83,6 +90,12 @@ pub trait Observer: Send + 'static {
     #[doc(hidden)]
     fn on_leader_link(&mut self, is_up: bool) {
         let _ = is_up;
+    }
+
+    /// Called before each iteration of the driver's loop.
+    #[doc(hidden)]
+    fn on_loop_time(&mut self, loop_time: LoopTime) {
+        let _ = loop_time;
     }
 
     /// Called after each iteration of the driver's loop, once its effects are performed; the replica may be inspected.

@@ -6,6 +6,7 @@ use engine::queue::{Queues, Reply};
 use engine::replica::{Effect, Input, Replica};
 use engine::time::Now;
 use server::Observer;
+use server::metrics::LoopTime;
 use server::metrics::Recorder;
 use tokio::sync::{mpsc, oneshot};
 
@@ -50,6 +51,10 @@ impl Observer for RecordingObserver {
 
     fn on_effect(&mut self, now: Now, effect: &Effect<Reply>) {
         self.recorder.on_effect(now, effect);
+    }
+
+    fn on_loop_time(&mut self, loop_time: LoopTime) {
+        self.recorder.on_loop_time(loop_time);
     }
 
     fn on_turn(&mut self, now: Now, replica: &Replica<Queues>) {

@@ -1,7 +1,7 @@
 //! Nodes whose system calls `strace` delays. The `durability` step of CI runs these tests.
 
 use crate::advice::{bodies, drain, finding, send_each};
-use crate::metrics::wait_for_body_prefix;
+use crate::metrics::{get, wait_for_body_prefix};
 use crate::support::{
     Cluster, Process, assert_contains, free_addresses, wait_for_feature_level, wait_for_view,
 };
@@ -117,4 +117,30 @@ async fn the_doctor_names_the_disks_that_hold_up_an_election_while_all_nodes_run
     assert!(!all.contains("start more nodes") && !all.contains("members replace"), "{all}");
     drop(delays);
     assert_eq!(drain(&client, QUEUE).await, bodies(0..1));
+}
+
+#[tokio::test]
+#[ignore = "needs strace"]
+async fn slow_commits_are_attributed_to_the_disks_of_the_nodes_that_are_slow() {
+    let (mut cluster, metrics) = (Cluster::init(3), free_addresses(3));
+    for (node, at) in (1..).zip(&metrics) {
+        cluster.start_node(NodeId(node), &["--metrics", at, "--election-timeout", "2s"]);
+    }
+    let client = cluster.connect().await;
+    wait_for_feature_level(&client).await;
+    let leader = cluster.leader(&client).await;
+    let followers = [0, 1].map(|step| NodeId((leader.0 + step) % 3 + 1));
+    let slow = |node: NodeId, cause: &str| -> u64 {
+        let name = format!(r#"posthaste_slow_commit_duration_seconds_count{{cause="{cause}"}} "#);
+        let page = get(&metrics[node.0 as usize - 1], "/metrics").1;
+        page.lines().find_map(|it| it.strip_prefix(&name)).unwrap().parse().unwrap()
+    };
+    let counts = || [slow(leader, "network"), slow(followers[0], "disk"), slow(leader, "disk")];
+
+    let (before, _delays) = (counts(), followers.map(|it| delay_fsyncs(&mut cluster, it, 200)));
+    send_each(&client, 0..10).await;
+    let (between, _delay) = (counts(), delay_fsyncs(&mut cluster, leader, 200));
+    send_each(&client, 10..20).await;
+    assert!(between[0] > before[0] + 5 && between[1] > before[1] + 5, "{before:?}, {between:?}");
+    assert!(counts()[2] > between[2] + 5, "{between:?}, {:?}", counts());
 }

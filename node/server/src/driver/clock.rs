@@ -1,5 +1,7 @@
 //! The clock readings that the engine gets.
 
+use super::loop_timer::LoopTimer;
+use crate::metrics::LoopTime;
 use crate::ports::ClockPort;
 use engine::time::{Micros, Now};
 use std::time::Duration;
@@ -18,6 +20,7 @@ pub(super) struct Clock<C> {
     steady: Micros,
     /// Overrides the `ClockPort`'s bound on the error of the wall clock.
     wall_error: Option<Micros>,
+    loop_timer: LoopTimer,
     port: C,
 }
 
@@ -25,7 +28,15 @@ impl<C: ClockPort> Clock<C> {
     pub(super) fn new(mut port: C, wall_error: Option<Micros>) -> Self {
         let port_origin = port.since_boot();
         let (origin, lag, steady) = (Instant::now(), Micros::ZERO, Micros::ZERO);
-        Self { origin, port_origin, lag, steady, wall_error, port }
+        Self {
+            origin,
+            port_origin,
+            lag,
+            steady,
+            wall_error,
+            loop_timer: LoopTimer::default(),
+            port,
+        }
     }
 
     pub(super) fn now(&mut self) -> Now {
@@ -42,6 +53,15 @@ impl<C: ClockPort> Clock<C> {
         let read = self.port.steady().or_else(|| self.port.since_boot());
         self.steady = self.steady.max(micros(read.unwrap_or_else(|| self.origin.elapsed())));
         self.steady
+    }
+
+    /// Returns how the loop has spent its time up to `now`.
+    pub(super) fn begin_turn(&mut self, now: Now) -> LoopTime {
+        self.loop_timer.begin_turn(now.monotonic, &mut self.port)
+    }
+
+    pub(super) fn end_turn(&mut self) {
+        self.loop_timer.end_turn(micros(self.origin.elapsed()) + self.lag, &mut self.port);
     }
 
     /// Converts an engine deadline to an instant on tokio's timer clock.

@@ -3,6 +3,7 @@
 //!
 //! There are two services: the built-in queues, and any embedded machine. Next: `driver`, which is the same for both.
 
+use crate::metrics::LoopTime;
 use crate::monitor::Monitored;
 use crate::ports::Observer;
 use crate::security::Security;
@@ -85,6 +86,12 @@ pub(crate) trait Service: Send + 'static {
     fn describe_for_audit(_command: &[u8]) -> Option<String> {
         None
     }
+
+    /// Whether anything observes the node.
+    fn is_observed(&self) -> bool;
+
+    /// See [`Observer::on_loop_time`].
+    fn on_loop_time(&mut self, loop_time: LoopTime);
 
     /// See [`Observer::on_open`].
     fn on_open(&mut self, _status: &Status) {}
@@ -243,6 +250,14 @@ impl Service for QueueService {
         }
     }
 
+    fn is_observed(&self) -> bool {
+        self.0.is_some()
+    }
+
+    fn on_loop_time(&mut self, loop_time: LoopTime) {
+        self.0.iter_mut().for_each(|it| it.on_loop_time(loop_time));
+    }
+
     fn on_turn(&mut self, now: Now, replica: &Replica<Queues>) {
         if let Some(observer) = &mut self.0 {
             observer.on_turn(now, replica);
@@ -287,6 +302,14 @@ impl<M: StateMachine<Reply: Send> + Send + 'static> Service for MachineService<M
 
     fn on_leader_link(&mut self, is_up: bool) {
         self.monitored.iter_mut().for_each(|it| it.is_leader_link_up = is_up);
+    }
+
+    fn is_observed(&self) -> bool {
+        self.monitored.is_some()
+    }
+
+    fn on_loop_time(&mut self, loop_time: LoopTime) {
+        self.monitored.iter_mut().for_each(|it| it.recorder.on_loop_time(loop_time));
     }
 
     fn on_turn(&mut self, now: Now, replica: &Replica<M>) {

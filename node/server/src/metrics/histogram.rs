@@ -1,8 +1,7 @@
 //! A histogram of durations with fixed buckets. It has no lock, since only the node's loop writes it.
 
 use engine::time::Micros;
-use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
-use prometheus_client::metrics::MetricType;
+use prometheus_client::encoding::{MetricEncoder, NoLabelSet};
 use std::fmt;
 
 /// The inclusive upper bounds of the buckets, from a fast SSD to a disk that stalls.
@@ -25,17 +24,11 @@ impl Histogram {
     }
 
     /// Writes the histogram in seconds.
-    pub(super) fn encode(
-        &self,
-        encoder: &mut DescriptorEncoder<'_>,
-        name: &str,
-        meaning: &str,
-    ) -> fmt::Result {
+    pub(super) fn encode(&self, metric: &mut MetricEncoder<'_>) -> fmt::Result {
         let seconds = |micros: u64| micros as f64 / 1e6;
         let bounds = BOUNDS_MICROS.into_iter().map(seconds).chain([f64::INFINITY]);
         let buckets = Vec::from_iter(bounds.zip(self.counts));
         let (sum, count) = (seconds(self.sum_micros), self.counts.iter().sum());
-        let mut metric = encoder.encode_descriptor(name, meaning, None, MetricType::Histogram)?;
         metric.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
     }
 

@@ -4,6 +4,7 @@
 //! units are part of the name. Next: `sample` and `queues` for the lists of metrics, `recorder` for what is measured on
 //! the node's loop.
 
+mod commits;
 mod encoding;
 mod histogram;
 mod queues;
@@ -11,6 +12,8 @@ mod recorder;
 mod sample;
 mod watches;
 
+#[doc(hidden)]
+pub use commits::LoopTime;
 pub use recorder::Recorder;
 pub use sample::Sample;
 

@@ -2,6 +2,7 @@
 //!
 //! Next: `queues` for the metrics of queues and topics, `engine::api` for what is counted.
 
+use super::commits::{CAUSES, CommitTimes, LoopTime};
 use super::encoding::{Metric, describe, write_value};
 use super::histogram::Histogram;
 use super::queues::QueuesSample;
@@ -19,11 +20,14 @@ use engine::timekeeping::ClusterTime;
 use engine::usage::{Pool, PoolUse, Usage};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::metrics::MetricType;
 use std::fmt;
 
 /// The name and help text of the metric of refused connections.
 #[rustfmt::skip] // As the tables below.
 const REFUSED_CONNECTIONS: (&str, &str) = ("posthaste_refused_connections_total", "connections that were denied access");
+#[rustfmt::skip] // As the tables below.
+const SLOW_COMMITS: (&str, &str) = ("posthaste_slow_commit_duration_seconds", "batches that took over 10 ms to commit, or on a follower to become durable, by the cause that took the most time");
 #[rustfmt::skip] // As the tables below.
 const BUILD_INFO: (&str, &str) = ("posthaste_build_info", "always 1; its label is the version of the node's program");
 
@@ -37,7 +41,8 @@ pub struct Sample {
     log_bytes: u64,
     flushes: u64,
     fsyncs: Histogram,
-    commits: Histogram,
+    commits: CommitTimes,
+    loop_time: LoopTime,
     uptime: Micros,
     level: u16,
     timeout: TimeoutStatus,
@@ -74,7 +79,8 @@ impl Sample {
             log_bytes,
             flushes: recorder.flushes,
             fsyncs: recorder.fsyncs,
-            commits: recorder.commits,
+            commits: recorder.commits.times,
+            loop_time: recorder.loop_time,
             uptime: now.monotonic,
             level: replica.agreement().level,
             timeout: replica.raft().timeout_status(),
@@ -118,6 +124,8 @@ impl Sample {
             ("posthaste_election_timeout_microseconds", "the shortest election timeout in force", Some(self.timeout.election_timeout.0)),
             ("posthaste_round_trip_microseconds", "the round trip to the farthest voter", self.timeout.farthest().map(|(_, round_trip)| round_trip.0)),
             ("posthaste_flushes_total", "disk flushes; with group commit, one flush covers many messages", Some(self.flushes)),
+            ("posthaste_loop_busy_microseconds_total", "time that the event loop has spent in turns", Some(self.loop_time.busy.0)),
+            ("posthaste_loop_descheduled_microseconds_total", "time that the event loop has waited for a processor; measured only on Linux", Some(self.loop_time.descheduled.0)),
             ("posthaste_last_index", "last entry in the log", Some(status.last_index.0)),
             ("posthaste_durable_index", "last entry that is durable on the node", Some(status.durable_index.0)),
             ("posthaste_commit_index", "last entry that the node knows to be committed", Some(status.commit_index.0)),
@@ -157,7 +165,7 @@ impl Sample {
     #[rustfmt::skip] // As above.
     fn histograms(&self) -> [(&'static str, &'static str, &Histogram); 2] {
         [
-            ("posthaste_commit_duration_seconds", "on the leader: time from appending a batch of commands until a majority has it on disk", &self.commits),
+            ("posthaste_commit_duration_seconds", "on the leader: time from appending a batch of commands until a majority has it on disk", &self.commits.all),
             ("posthaste_fsync_duration_seconds", "time from submitting a batch of disk writes until it is durable", &self.fsyncs),
         ]
     }
@@ -197,7 +205,17 @@ impl Collector for Sample {
             value.map_or(Ok(()), |value| metric.encode_gauge(&value))?;
         }
         for (name, meaning, histogram) in self.histograms() {
-            histogram.encode(&mut encoder, name, meaning)?;
+            histogram.encode(&mut encoder.encode_descriptor(
+                name,
+                meaning,
+                None,
+                MetricType::Histogram,
+            )?)?;
+        }
+        let (name, meaning) = SLOW_COMMITS;
+        let mut metric = encoder.encode_descriptor(name, meaning, None, MetricType::Histogram)?;
+        for (cause, histogram) in CAUSES.into_iter().zip(&self.commits.slow) {
+            histogram.encode(&mut metric.encode_family(&[("cause", cause)])?)?;
         }
         let (name, meaning) = BUILD_INFO;
         let (mut metric, kind) = describe(&mut encoder, name, meaning)?;

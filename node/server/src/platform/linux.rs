@@ -5,10 +5,12 @@ use rustix::fs::Advice;
 use rustix::io::{Errno, ioctl_fionread};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
+use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -47,6 +49,15 @@ pub fn unadjusted_time() -> Option<Duration> {
     // back.
     let (awake, all) = (read_clock(ClockId::Monotonic)?, read_clock(ClockId::Boottime)?);
     Some(read_clock(ClockId::MonotonicRaw)? + all.saturating_sub(awake))
+}
+
+/// How long this thread has ever waited in a run queue, if the kernel counts that.
+pub fn scheduler_delay() -> Option<Duration> {
+    thread_local!(static STATISTICS: Option<File> = File::open("/proc/thread-self/schedstat").ok());
+    let mut line = [0; 64];
+    let len = STATISTICS.with(|file| file.as_ref()?.read_at(&mut line, 0).ok())?;
+    let nanos = str::from_utf8(&line[..len]).ok()?.split(' ').nth(1)?;
+    nanos.parse().ok().map(Duration::from_nanos)
 }
 
 fn read_clock(clock: ClockId) -> Option<Duration> {

@@ -48,6 +48,11 @@ pub fn unadjusted_time() -> Option<Duration> {
     None
 }
 
+/// POSIX does not tell how long a thread has waited for a processor.
+pub fn scheduler_delay() -> Option<Duration> {
+    None
+}
+
 /// Fails: there is neither `/proc` nor `/sys`.
 pub fn read_kernel_file(_path: &Path) -> io::Result<String> {
     Err(needs_linux())

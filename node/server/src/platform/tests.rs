@@ -33,3 +33,24 @@ fn unread_bytes_never_count_as_read_when_the_reader_closes_the_pipe() {
     assert!((0..100_000_000).any(|_| is_pipe_closed(&writer).unwrap()));
     assert_eq!(unread_pipe_bytes(&writer), (!IS_PORTABLE).then_some(3));
 }
+
+#[test]
+fn a_thread_that_competes_for_a_processor_has_a_scheduler_delay() {
+    let Some(before) = scheduler_delay() else {
+        return assert!(read_kernel_file("/proc/thread-self/schedstat".as_ref()).is_err());
+    };
+    let is_delayed = std::sync::atomic::AtomicBool::new(false);
+    let order = std::sync::atomic::Ordering::Relaxed;
+    std::thread::scope(|scope| {
+        for _ in 0..2 * std::thread::available_parallelism().unwrap().get() {
+            scope.spawn(|| {
+                while !is_delayed.load(order) {
+                    std::hint::spin_loop();
+                }
+            });
+        }
+        let has_grown = (0..10_000_000).any(|_| scheduler_delay().unwrap() > before);
+        is_delayed.store(true, order);
+        assert!(has_grown);
+    });
+}

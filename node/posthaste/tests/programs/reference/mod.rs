@@ -87,7 +87,7 @@ async fn the_page_of_metrics_is_current_and_has_all_that_a_node_shows() {
     let page = "# Metrics\n\n\
         A node that was started with `--metrics` shows these at `/metrics`, and leaves out those whose values it does not know.\n\
         Names that end in `_total` are counters, those in `_duration_seconds` are histograms, and all others are gauges. Those of a\n\
-        queue have the label `queue`, those of a topic `topic`, those of a pool `pool`, and refused connections `reason`.\n\
+        queue have the label `queue`, those of a topic `topic`, those of a pool `pool`, slow commits `cause`, and refused connections `reason`.\n\
         [Monitoring](../guide/monitoring.md) has the alerts and the dashboard.\n"
         .to_owned()
         + &table(["metric", "meaning"], rows);
