@@ -41,6 +41,12 @@ impl Counters {
     }
 }
 
+/// The resident memory of the largest server.
+pub fn resident_mib_max(cluster: &Cluster) -> Result<f64> {
+    let mut each = cluster.pids().map(|pid| named(&format!("/proc/{pid}/status"), "VmRSS:"));
+    each.try_fold(0.0, |most, kib| Ok(f64::max(most, kib? / 1_024.0)))
+}
+
 fn column(text: &str, index: usize) -> Result<f64> {
     Ok(text
         .split_whitespace()

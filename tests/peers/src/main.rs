@@ -54,8 +54,19 @@ enum Command {
         /// Messages a second
         #[arg(long, value_delimiter = ',', default_value = "100,1000,10000,30000", value_parser = value_parser!(u64).range(1..=1_000_000))]
         rates: Vec<u64>,
+        /// Consumers, each with a connection of its own
+        #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..=64))]
+        consumers: u16,
         /// Measured time of a sample
         #[arg(long = "for", default_value = "1m", value_parser = parse_duration)]
+        duration: Duration,
+        #[command(flatten)]
+        comparison: Comparison,
+    },
+    /// Measure the rate and the memory with a producer and four consumers together at full speed
+    Sustained {
+        /// Measured time of a sample
+        #[arg(long = "for", default_value = "30m", value_parser = parse_duration)]
         duration: Duration,
         #[command(flatten)]
         comparison: Comparison,
@@ -94,7 +105,7 @@ struct Comparison {
 
 fn parse_duration(text: &str) -> Result<Duration> {
     let duration = humantime::parse_duration(text)?;
-    ensure!((1..=600).contains(&duration.as_secs()), "expected 1s to 10m");
+    ensure!((1..=3_600).contains(&duration.as_secs()), "expected 1s to 1h");
     Ok(duration)
 }
 
@@ -120,10 +131,13 @@ async fn run(command: Command) -> Result<()> {
         Command::Receive { messages, comparison } => {
             comparison.run([Workload::Receive { messages }]).await?
         }
-        Command::Delivery { rates, duration, comparison } => {
+        Command::Delivery { rates, consumers, duration, comparison } => {
             comparison
-                .run(rates.into_iter().map(|rate| Workload::Delivery { rate, duration }))
+                .run(rates.into_iter().map(|rate| Workload::Delivery { rate, consumers, duration }))
                 .await?;
+        }
+        Command::Sustained { duration, comparison } => {
+            comparison.run([Workload::Sustained { duration }]).await?
         }
         Command::Failover(comparison) => comparison.run([Workload::Failover]).await?,
         Command::Floor(Setup { passes, dir }) => {

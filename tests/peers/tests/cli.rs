@@ -22,7 +22,8 @@ fn each_load_gives_a_sample_and_leaves_no_data() {
     for (load, metric) in [
         ("send --shapes 2x4", "messages_per_s"),
         ("receive --messages 1000", "messages_per_s"),
-        ("delivery --rates 100 --for 1s", "messages_per_s"),
+        ("delivery --rates 100 --consumers 2 --for 1s", "messages_per_s"),
+        ("sustained --for 1s", "commits"),
         ("failover", "gap_ms"),
     ] {
         let line = run(directory.path(), load, &["--passes=1", &system]).unwrap();

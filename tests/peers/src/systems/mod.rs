@@ -8,6 +8,7 @@ mod rabbitmq;
 mod valkey;
 
 use crate::cluster::{Cluster, output_of};
+use crate::sample::Metrics;
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use std::path::PathBuf;
@@ -31,6 +32,10 @@ pub trait System {
     async fn count(&self, node: usize) -> Result<u64>;
     async fn producer(&self, node: usize) -> Result<Box<dyn Producer>>;
     async fn consumer(&self, node: usize) -> Result<Box<dyn Consumer>>;
+    /// Counters with which the servers explain their own latency.
+    fn diagnostics(&self) -> Result<Metrics> {
+        Ok(Metrics::new())
+    }
 }
 
 #[async_trait(?Send)]

@@ -1,28 +1,37 @@
-//! Posthaste, with the defaults of the server and of the client library.
+//! Posthaste, with the defaults of the server and of the client library, and with metrics.
 
 use super::{BATCH, Consumer, Handler, Message, Producer, QUEUE, System};
 use crate::cluster::{Cluster, NODES, output_of};
+use crate::sample::Metrics;
 use anyhow::{Context, Result, ensure};
 use async_trait::async_trait;
 use client::{Client, NewMessage, Options, Queue};
 use engine::queue::{QueueSettings, ReceiveMode, SendOptions, Settled, Settlement};
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-pub struct Posthaste([String; NODES]);
+pub struct Posthaste {
+    addresses: [String; NODES],
+    metrics: [String; NODES],
+}
 
 pub async fn start(program: &Path, cluster: &mut Cluster) -> Result<Posthaste> {
-    let (system, mut id) = (Posthaste(cluster.addresses()), "new".to_owned());
+    let metrics = cluster.peer_ports.map(|port| format!("127.0.0.1:{port}"));
+    let (system, mut id) =
+        (Posthaste { addresses: cluster.addresses(), metrics }, "new".to_owned());
     for node in 0..NODES {
         let (data, mut init) = (cluster.path(node, "data"), Command::new(program));
         init.args(["init", "--cluster", &id, &format!("--node={}", node + 1), "--data"]).arg(&data);
-        let output = output_of(
-            init.args((1..).zip(&system.0).map(|(id, address)| format!("--member={id}={address}"))),
-        )?;
+        let output = output_of(init.args(
+            (1..).zip(&system.addresses).map(|(id, address)| format!("--member={id}={address}")),
+        ))?;
         id = output.lines().find_map(|it| it.strip_prefix("cluster ")).map_or(id, str::to_owned);
-        cluster.spawn(node, Command::new(program).args(["start", "--data"]).arg(data))?;
+        let start = ["start", "--metrics", &system.metrics[node], "--data"];
+        cluster.spawn(node, Command::new(program).args(start).arg(data))?;
     }
     cluster
         .retry(async || {
@@ -34,7 +43,7 @@ pub async fn start(program: &Path, cluster: &mut Cluster) -> Result<Posthaste> {
 
 impl Posthaste {
     async fn connect(&self, node: usize) -> Result<Client> {
-        Ok(Client::connect(&self.0[node..=node], Options::default()).await?)
+        Ok(Client::connect(&self.addresses[node..=node], Options::default()).await?)
     }
 }
 
@@ -60,6 +69,36 @@ impl System for Posthaste {
             acks: JoinSet::new(),
         }))
     }
+
+    /// The term, and the leader's slow commits. An older server reports only the term.
+    fn diagnostics(&self) -> Result<Metrics> {
+        let pages: Vec<_> = self.metrics.iter().map(|it| scrape(it)).collect::<Result<_>>()?;
+        let leader = pages.iter().find(|it| it.get("posthaste_is_leader") == Some(&1.0));
+        let page = leader.context("there is no leader")?;
+        let mut all = vec![("elections".to_owned(), page.get("posthaste_term").copied())];
+        all.push(("commits".into(), page.get("posthaste_commit_duration_seconds_count").copied()));
+        for cause in ["loop", "scheduling", "disk", "network"] {
+            let within = |seconds| {
+                let name = "posthaste_slow_commit_duration_seconds_bucket";
+                page.get(&format!(r#"{name}{{le="{seconds}",cause="{cause}"}}"#))
+            };
+            for (millis, seconds) in [(10, "0.01"), (100, "0.1")] {
+                let count = within("+Inf").zip(within(seconds)).map(|(all, faster)| all - faster);
+                all.push((format!("commits_over_{millis}_ms_by_{cause}"), count));
+            }
+        }
+        Ok(all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
+    }
+}
+
+/// A node's metrics, by their names with labels.
+fn scrape(address: &str) -> Result<Metrics> {
+    let (mut stream, mut page) = (TcpStream::connect(address)?, String::new());
+    stream.set_read_timeout(Some(Duration::from_secs(10)))?;
+    write!(stream, "GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
+    stream.read_to_string(&mut page)?;
+    let samples = page.lines().filter_map(|line| line.rsplit_once(' '));
+    Ok(samples.filter_map(|(name, value)| Some((name.into(), value.parse().ok()?))).collect())
 }
 
 #[async_trait(?Send)]

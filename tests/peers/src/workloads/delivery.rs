@@ -1,13 +1,15 @@
-//! An open-loop load: messages arrive at a fixed rate, while a consumer waits for them.
+//! An open-loop load: messages arrive at a fixed rate, while consumers wait for them.
 //!
 //! Latency counts from the time at which a message was due, not from its send. So a stall counts against every message
 //! that it delays, which avoids coordinated omission.
 
-use super::{MessageSource, WARM_UP};
+use super::{MessageSource, WARM_UP, connect_consumers};
 use crate::sample::{Latencies, Metrics, OFFERED_RATE, THROUGHPUT};
 use crate::systems::System;
 use anyhow::Result;
+use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use std::cell::RefCell;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
@@ -98,29 +100,33 @@ pub(super) async fn run(
     system: &dyn System,
     source: &MessageSource,
     rate: u64,
+    consumers: u16,
     duration: Duration,
 ) -> Result<Metrics> {
     let leader = system.leader().await?;
-    let (producer, mut consumer) = (system.producer(leader).await?, system.consumer(leader).await?);
+    let producer = system.producer(leader).await?;
+    let mut consumers = connect_consumers(system, leader, consumers).await?;
     let arrivals = Arrivals { start: Instant::now(), rate };
-    let mut tally = Tally::new(arrivals, duration);
-    let mut due = arrivals.pace(tally.measured.end);
+    let tally = RefCell::new(Tally::new(arrivals, duration));
+    let mut due = arrivals.pace(tally.borrow().measured.end);
     let due = stream::poll_fn(|context| due.poll_recv(context)).flat_map(stream::iter).map(Ok);
     let produce = due.try_for_each_concurrent(IN_FLIGHT_MAX, |_| producer.send(source.next()));
-    let consume = async {
-        while tally.undelivered() > 0 {
-            consumer
-                .receive(&mut |body| {
-                    source.number_of(body).map(|it| tally.record(it, Instant::now()))
-                })
-                .await?;
+    let mut consumers = FuturesUnordered::from_iter(consumers.iter_mut().map(async |consumer| {
+        let mut handle = |body: &[u8]| {
+            source.number_of(body).map(|it| tally.borrow_mut().record(it, Instant::now()))
+        };
+        while tally.borrow().undelivered() > 0 {
+            consumer.receive(&mut handle).await?;
         }
-        Ok(())
-    };
+        anyhow::Ok(())
+    }));
+    // Only the consumer of the last message ends.
+    let consume = consumers.try_next();
     let both = async { tokio::try_join!(produce, consume) };
     // Running out of time is a result: the system cannot sustain this rate.
     tokio::time::timeout(WARM_UP + duration + DRAIN_TIME, both).await.ok().transpose()?;
-    Ok(tally.finish(Instant::now()))
+    drop(consumers);
+    Ok(tally.into_inner().finish(Instant::now()))
 }
 
 #[cfg(test)]

@@ -2,11 +2,12 @@
 
 mod delivery;
 mod failover;
+mod sustained;
 mod throughput;
 
 use crate::cluster::Cluster;
 use crate::sample::Metrics;
-use crate::systems::{Kind, Message, System};
+use crate::systems::{Consumer, Kind, Message, System};
 use anyhow::{Context, Result, bail, ensure};
 use std::cell::Cell;
 use std::fmt;
@@ -20,14 +21,15 @@ const WARM_UP: Duration = Duration::from_secs(1);
 pub enum Workload {
     Send { shape: Shape, duration: Duration },
     Receive { messages: u64 },
-    Delivery { rate: u64, duration: Duration },
+    Delivery { rate: u64, consumers: u16, duration: Duration },
+    Sustained { duration: Duration },
     Failover,
 }
 
 impl Workload {
     pub fn check_support(self, kind: Kind) -> Result<()> {
         match (self, kind) {
-            (Self::Receive { .. } | Self::Delivery { .. }, Kind::Etcd) => {
+            (Self::Receive { .. } | Self::Delivery { .. } | Self::Sustained { .. }, Kind::Etcd) => {
                 bail!("etcd has no consumers; remove it from --systems")
             }
             (Self::Failover, Kind::Valkey) => bail!(
@@ -40,7 +42,9 @@ impl Workload {
     /// The measured time, or zero if it depends on the system.
     pub fn duration(self) -> Duration {
         match self {
-            Self::Send { duration, .. } | Self::Delivery { duration, .. } => duration,
+            Self::Send { duration, .. }
+            | Self::Delivery { duration, .. }
+            | Self::Sustained { duration } => duration,
             Self::Receive { .. } | Self::Failover => Duration::ZERO,
         }
     }
@@ -59,12 +63,41 @@ impl Workload {
             Self::Receive { messages } => {
                 throughput::receive(system, cluster, source, messages).await
             }
-            Self::Delivery { rate, duration } => {
-                delivery::run(system, source, rate, duration).await
+            Self::Delivery { rate, consumers, duration } => {
+                with_diagnostics(system, delivery::run(system, source, rate, consumers, duration))
+                    .await
+            }
+            Self::Sustained { duration } => {
+                with_diagnostics(system, sustained::run(system, cluster, source, duration)).await
             }
             Self::Failover => failover::run(system, cluster, source).await,
         }
     }
+}
+
+async fn connect_consumers(
+    system: &dyn System,
+    node: usize,
+    count: u16,
+) -> Result<Vec<Box<dyn Consumer>>> {
+    let mut consumers = Vec::new();
+    for _ in 0..count {
+        consumers.push(system.consumer(node).await?);
+    }
+    Ok(consumers)
+}
+
+/// Adds by how much the system's own counters have grown during a load.
+async fn with_diagnostics(
+    system: &dyn System,
+    load: impl Future<Output = Result<Metrics>>,
+) -> Result<Metrics> {
+    let (before, mut metrics) = (system.diagnostics()?, load.await?);
+    for (name, after) in system.diagnostics()? {
+        let growth = after - before.get(&name).unwrap_or(&0.0);
+        metrics.insert(name, growth);
+    }
+    Ok(metrics)
 }
 
 impl fmt::Display for Workload {
@@ -74,7 +107,13 @@ impl fmt::Display for Workload {
                 write!(f, "send, {} x {}", shape.connections, shape.in_flight)
             }
             Self::Receive { messages } => write!(f, "receive {messages}"),
-            Self::Delivery { rate, .. } => write!(f, "delivery, {rate} a second"),
+            Self::Delivery { rate, consumers: 1, .. } => write!(f, "delivery, {rate} a second"),
+            Self::Delivery { rate, consumers, .. } => {
+                write!(f, "delivery, {rate} a second to {consumers} consumers")
+            }
+            Self::Sustained { duration } => {
+                write!(f, "sustained for {}", humantime::format_duration(*duration))
+            }
             Self::Failover => f.write_str("failover"),
         }
     }
