@@ -451,16 +451,21 @@ impl Client {
         are_minted: bool,
     ) -> Result<Answer, CallError> {
         let (count, bytes_max) = (messages.len(), messages.iter().map(encoded_bytes_max).sum());
-        let payload = match are_minted
+        let payload = self.send_payload(messages, are_minted);
+        self.submit_payload(payload, bytes_max, ReplySize::Items(count)).await
+    }
+
+    /// Minted ids become transient, if the cluster supports that.
+    pub(crate) fn send_payload(&self, messages: Vec<Message>, are_minted: bool) -> Payload {
+        match are_minted
             && self.shared.transient.poll_cluster_support(
-                count,
+                messages.len(),
                 &self.shared.ports.asks,
                 self.timeout,
             ) {
             true => Payload::Transient(messages),
             false => Payload::Fresh(Command::Send { messages }),
-        };
-        self.submit_payload(payload, bytes_max, ReplySize::Items(count)).await
+        }
     }
 
     pub(crate) async fn submit_payload(
@@ -531,7 +536,8 @@ async fn send_to_driver<T>(
         Err(mpsc::error::TrySendError::Closed(_)) => return Err(Rejected::Closed.into()),
         Err(mpsc::error::TrySendError::Full(call)) => call,
     };
-    match tokio::time::timeout(timeout, port.send(call)).await {
+    // Boxed, so that this rare wait does not enlarge the future of every call.
+    match Box::pin(tokio::time::timeout(timeout, port.send(call))).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) => Err(Rejected::Closed.into()),
         Err(_) => {

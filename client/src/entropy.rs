@@ -10,15 +10,20 @@
 
 use engine::ids::MessageId;
 use engine::sequence_id::SequenceId;
+use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 const SPLITMIX64_INCREMENT: u64 = 0x9e37_79b9_7f4a_7c15;
 /// How long the generator uses its random keys before it fetches new ones from the operating system. A fetch takes up
-/// to a microsecond, which would be half of a busy client's CPU time per message. A mostly idle client fetches keys for
+/// to a microsecond, which would be half of a busy client's CPU time per message. A mostly idle thread fetches keys for
 /// every id.
 const RNG_RESEED_INTERVAL: Duration = Duration::from_millis(1);
+
+thread_local! {
+    /// Shared by the clients of a thread, so that many slow ones need no more system calls than one fast one.
+    static THREAD_KEYS: Cell<Option<OsKeys>> = const { Cell::new(None) };
+}
 
 /// A source of ids and jitter. One per client.
 #[derive(Debug)]
@@ -30,7 +35,8 @@ pub(crate) struct Entropy {
 #[derive(Debug)]
 enum Source {
     Seeded([u64; 2]),
-    System(Mutex<OsKeys>),
+    /// This client's own keys, which are combined with [`THREAD_KEYS`].
+    System(OsKeys),
 }
 
 /// The generator's random keys, fetched from the operating system.
@@ -69,7 +75,11 @@ impl Entropy {
             Some(seed) => {
                 Source::Seeded([splitmix64_mix(seed), splitmix64_mix(seed ^ SPLITMIX64_INCREMENT)])
             }
-            None => Source::System(Mutex::new(OsKeys::generate()?)),
+            None => {
+                // An earlier simulated run on this thread must not influence this client.
+                THREAD_KEYS.set(Some(OsKeys::generate()?));
+                Source::System(OsKeys::generate()?)
+            }
         };
         Ok(Self { source, counter: AtomicU64::new(0) })
     }
@@ -78,8 +88,11 @@ impl Entropy {
     fn keys_and_age_ns(&self) -> ([u64; 2], u64) {
         match &self.source {
             Source::Seeded(keys) => (*keys, 0),
-            Source::System(drawn) => {
-                drawn.lock().unwrap_or_else(PoisonError::into_inner).fresh_keys_and_age()
+            Source::System(own) => {
+                let mut shared = THREAD_KEYS.get().unwrap_or(*own);
+                let (keys, age_ns) = shared.fresh_keys_and_age();
+                THREAD_KEYS.set(Some(shared));
+                ([0, 1].map(|at| keys[at].wrapping_add(splitmix64_mix(own.keys[at]))), age_ns)
             }
         }
     }
@@ -137,7 +150,7 @@ mod tests {
     /// Simulates a copy of the process, as after a virtual machine snapshot.
     fn copy(original: &Entropy) -> Entropy {
         let Source::System(drawn) = &original.source else { panic!("seeded on purpose") };
-        let source = Source::System(Mutex::new(*drawn.lock().unwrap()));
+        let source = Source::System(*drawn);
         Entropy { source, counter: AtomicU64::new(original.counter.load(Ordering::Relaxed)) }
     }
 
@@ -158,6 +171,22 @@ mod tests {
         drawn.at = drawn.at.checked_sub(RNG_RESEED_INTERVAL).unwrap();
         let before = drawn.keys;
         assert_ne!(drawn.fresh_keys_and_age().0, before);
+    }
+
+    #[test]
+    fn the_clients_of_a_thread_share_one_reseed_but_not_their_keys() {
+        let clients = [(); 2].map(|()| Entropy::new(None).unwrap());
+        let keys_with = |keys, at| {
+            THREAD_KEYS.set(Some(OsKeys { keys, at }));
+            clients.each_ref().map(|it| it.keys_and_age_ns().0)
+        };
+        let unexpired = Instant::now() + Duration::from_secs(3_600);
+        let [first, second] = keys_with([1, 2], unexpired);
+        assert_ne!(first, second);
+        assert_eq!(keys_with([1, 2], unexpired), [first, second]);
+        let reseeded = keys_with([1, 2], Instant::now() - RNG_RESEED_INTERVAL);
+        assert!(reseeded[0] != first && reseeded[1] != second);
+        assert_ne!(THREAD_KEYS.get().unwrap().keys, [1, 2]);
     }
 
     #[test]

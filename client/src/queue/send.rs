@@ -5,14 +5,20 @@ use crate::api::Client;
 use crate::error::{client_closed_error, invalid, unexpected};
 use crate::handover::{IdOrigin, Payload, ReplySize};
 use crate::message::{NewMessage, check_queue, encoded_bytes_max};
+use engine::ids::MessageId;
 use engine::limits;
 use engine::queue::{
     Accepted, Action, Message, Operation, Outcome, Precondition, Reply, SendOptions,
 };
-use std::sync::Arc;
+use engine::sequence_id::SequenceId;
+use std::sync::{Arc, OnceLock};
 
 /// Upper bound on the encoded size of a message's send options, excluding its group and deduplication key.
 const OPTIONS_FIXED_BYTES: usize = 9 * 9 + 2;
+
+type Prepared = (Message, SendOptions);
+/// Where the background task leaves the first of the sequence ids with which it has replaced the generated ones.
+type FirstId = Option<Arc<OnceLock<SequenceId>>>;
 
 impl Queue {
     /// Lets the cluster forget a generated id as soon as its message leaves the queue, which saves memory with
@@ -28,7 +34,19 @@ impl Queue {
         message: NewMessage,
         options: SendOptions,
     ) -> Result<Accepted, QueueError> {
-        Ok(self.send_many(vec![(message, options)]).await?[0])
+        // Unlike `send_many`, this allocates no lists of options, ids and results.
+        let (id, first_id, submitted) = {
+            let origin = origin_of([&message]);
+            let message = self.client.prepare_with_options(&self.name, message, &options)?;
+            check_queue(&self.name).map_err(invalid)?;
+            let id = message.id;
+            let (payload, bytes_max, reply) = self.command_for([(message, options)], origin);
+            (id, first_id_of(&payload), self.client.submit_payload(payload, bytes_max, reply))
+        };
+        match submitted.await?.await.map_err(client_closed_error)??.0 {
+            Reply::SentOne(sent) => Ok(Accepted { id: sent_id(&first_id, 0, id), sent }),
+            reply => Ok(accepted_of(reply, &self.name, &[id], &first_id)?[0]),
+        }
     }
 
     /// Atomically sends messages to this queue, ignoring their `to`. Each may have up to 64 headers, 2 MiB in total. A
@@ -46,55 +64,89 @@ impl Queue {
         &self,
         messages: Vec<(NewMessage, SendOptions)>,
     ) -> Result<impl Future<Output = Result<Vec<Accepted>, QueueError>> + use<>, QueueError> {
-        let count = messages.len();
-        let are_generated = messages.iter().all(|it| it.0.id.is_none());
-        let origin = if are_generated { IdOrigin::Generated } else { IdOrigin::Chosen };
+        let origin = origin_of(messages.iter().map(|it| &it.0));
         let each = messages.into_iter().map(|(message, options)| {
             Ok((self.client.prepare_with_options(&self.name, message, &options)?, options))
         });
         let messages: Vec<_> = each.collect::<Result<_, QueueError>>()?;
         check_queue(&self.name).map_err(invalid)?;
-        // The reply to the compact encoding has no ids.
-        let (mut ids, mut first_id) = (Vec::new(), None);
-        let answer = if self.precondition == Precondition::None && Action::is_plain_send(&messages)
-        {
-            ids.extend(messages.iter().map(|it| it.0.id));
-            let messages = Vec::from_iter(messages.into_iter().map(|it| it.0));
-            if are_generated && !self.has_transient_ids {
-                let bytes_max = messages.iter().map(encoded_bytes_max).sum();
-                let first_id = Arc::clone(first_id.insert(Arc::default()));
-                let payload = Payload::Generated { messages, first_id };
-                self.client.submit_payload(payload, bytes_max, ReplySize::Items(count)).await?
-            } else {
-                self.client.submit_send(messages, are_generated).await?
-            }
-        } else {
-            let bytes = messages.iter().map(|(it, options)| encoded_send_bytes_max(it, options));
-            let bytes_max = self.name.len() + bytes.sum::<usize>();
-            let send =
-                Operation::new(&self.name, Action::Send(messages)).provided(self.precondition);
-            let reply = ReplySize::Items(REPLY_ITEMS_PER_MESSAGE * count);
-            let payload = Payload::Unstamped(Box::new(send), origin);
-            self.client.submit_payload(payload, bytes_max, reply).await?
-        };
+        let ids = Vec::from_iter(messages.iter().map(|it| it.0.id));
+        let (payload, bytes_max, reply) = self.command_for(messages, origin);
+        let first_id = first_id_of(&payload);
+        let answer = self.client.submit_payload(payload, bytes_max, reply).await?;
         let queue = self.name.clone();
         Ok(async move {
             let reply = answer.await.map_err(client_closed_error)??.0;
-            if let Some(first) = first_id.and_then(|it| it.get().copied()) {
-                ids.iter_mut().enumerate().for_each(|(steps, id)| *id = first.plus(steps).encode());
-            }
-            match reply {
-                Reply::SentOne(sent) if ids.len() == 1 => Ok(vec![Accepted { id: ids[0], sent }]),
-                Reply::SentMany(sent) if ids.len() == sent.len() => {
-                    Ok(ids.into_iter().zip(sent).map(|(id, sent)| Accepted { id, sent }).collect())
-                }
-                reply => match outcome_of(reply, |refusal| QueueError::Refused { queue, refusal })?
-                {
-                    (Outcome::Sent(accepted), _) if accepted.len() == count => Ok(accepted),
-                    (other, _) => Err(unexpected(&other).into()),
-                },
-            }
+            accepted_of(reply, &queue, &ids, &first_id)
         })
+    }
+
+    /// The payload of a send, an upper bound on its size, and the size of its reply.
+    fn command_for<M>(&self, messages: M, origin: IdOrigin) -> (Payload, usize, ReplySize)
+    where
+        M: AsRef<[Prepared]> + IntoIterator<Item = Prepared>,
+    {
+        let all = messages.as_ref();
+        if self.precondition != Precondition::None || !Action::is_plain_send(all) {
+            let bytes = all.iter().map(|(it, options)| encoded_send_bytes_max(it, options));
+            let bytes_max = self.name.len() + bytes.sum::<usize>();
+            let reply = ReplySize::Items(REPLY_ITEMS_PER_MESSAGE * all.len());
+            let send = Operation::new(&self.name, Action::Send(Vec::from_iter(messages)));
+            return (
+                Payload::Unstamped(Box::new(send.provided(self.precondition)), origin),
+                bytes_max,
+                reply,
+            );
+        }
+        let messages = Vec::from_iter(messages.into_iter().map(|it| it.0));
+        let (count, bytes_max) = (messages.len(), messages.iter().map(encoded_bytes_max).sum());
+        let are_generated = matches!(origin, IdOrigin::Generated);
+        let payload = if are_generated && !self.has_transient_ids {
+            Payload::Generated { messages, first_id: Arc::default() }
+        } else {
+            self.client.send_payload(messages, are_generated)
+        };
+        (payload, bytes_max, ReplySize::Items(count))
+    }
+}
+
+fn origin_of<'a>(messages: impl IntoIterator<Item = &'a NewMessage>) -> IdOrigin {
+    if messages.into_iter().all(|it| it.id.is_none()) {
+        IdOrigin::Generated
+    } else {
+        IdOrigin::Chosen
+    }
+}
+
+fn first_id_of(payload: &Payload) -> FirstId {
+    if let Payload::Generated { first_id, .. } = payload { Some(first_id.clone()) } else { None }
+}
+
+/// The id under which the message at this position of a send has left, if it was prepared with `prepared`.
+fn sent_id(first_id: &FirstId, at: usize, prepared: MessageId) -> MessageId {
+    first_id.as_ref().and_then(|it| it.get()).map_or(prepared, |first| first.plus(at).encode())
+}
+
+/// Decodes the reply to a send. That to the compact encoding has no ids.
+fn accepted_of(
+    reply: Reply,
+    queue: &str,
+    ids: &[MessageId],
+    first_id: &FirstId,
+) -> Result<Vec<Accepted>, QueueError> {
+    let accepted = |(at, sent)| Accepted { id: sent_id(first_id, at, ids[at]), sent };
+    match reply {
+        Reply::SentOne(sent) if ids.len() == 1 => Ok(vec![accepted((0, sent))]),
+        Reply::SentMany(sent) if ids.len() == sent.len() => {
+            Ok(sent.into_iter().enumerate().map(accepted).collect())
+        }
+        reply => {
+            match outcome_of(reply, |refusal| QueueError::Refused { queue: queue.into(), refusal })?
+            {
+                (Outcome::Sent(accepted), _) if accepted.len() == ids.len() => Ok(accepted),
+                (other, _) => Err(unexpected(&other).into()),
+            }
+        }
     }
 }
 
