@@ -5,6 +5,7 @@
 mod cluster;
 mod counters;
 mod floor;
+mod jitter;
 mod plot;
 mod sample;
 mod systems;
@@ -73,6 +74,15 @@ enum Command {
     },
     /// Kill the leader, and measure the longest gap between confirmed sends
     Failover(Comparison),
+    /// Measure a follower's catch-up with a backlog, and a restart of all nodes
+    #[command(mut_arg("systems", |it| it.default_value("posthaste")))]
+    Recovery {
+        /// Messages in the backlog
+        #[arg(long, value_delimiter = ',', default_value = "1000000,10000000", value_parser = value_parser!(u64).range(1..=10_000_000))]
+        messages: Vec<u64>,
+        #[command(flatten)]
+        comparison: Comparison,
+    },
     /// Measure this machine's synced writes, disk bandwidth and loopback round trips
     Floor(Setup),
     /// Print the medians and ranges of saved samples as Markdown
@@ -140,6 +150,11 @@ async fn run(command: Command) -> Result<()> {
             comparison.run([Workload::Sustained { duration }]).await?
         }
         Command::Failover(comparison) => comparison.run([Workload::Failover]).await?,
+        Command::Recovery { messages, comparison } => {
+            comparison
+                .run(messages.into_iter().map(|messages| Workload::Recovery { messages }))
+                .await?
+        }
         Command::Floor(Setup { passes, dir }) => {
             let mut samples = Vec::new();
             for pass in 1..=passes {

@@ -61,7 +61,8 @@ impl Latencies {
     }
 
     pub fn metrics(&self) -> Metrics {
-        let quantiles = [(P50, 0.5), (P99, 0.99), ("latency_p99_9_ms", 0.999)];
+        let quantiles =
+            [(P50, 0.5), (P99, 0.99), ("latency_p99_9_ms", 0.999), ("latency_max_ms", 1.0)];
         quantiles
             .map(|(name, quantile)| (name.into(), self.0.value_at_quantile(quantile) as f64 / 1e3))
             .into()

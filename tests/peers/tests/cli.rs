@@ -23,8 +23,10 @@ fn each_load_gives_a_sample_and_leaves_no_data() {
         ("send --shapes 2x4", "messages_per_s"),
         ("receive --messages 1000", "messages_per_s"),
         ("delivery --rates 100 --consumers 2 --for 1s", "messages_per_s"),
+        ("delivery --rates 50 --for 1s", "wakeup_latency_max_ms"),
         ("sustained --for 1s", "commits"),
         ("failover", "gap_ms"),
+        ("recovery --messages 1000", "catch_up_s"),
     ] {
         let line = run(directory.path(), load, &["--passes=1", &system]).unwrap();
         let sample: serde_json::Value = serde_json::from_str(&line).unwrap();
@@ -54,6 +56,7 @@ fn bad_input_is_refused_with_its_reason() {
         ("send --shapes 0x1", "as in 16x64"),
         ("send --systems nats=./missing", "add its server to PATH"),
         ("failover --systems valkey", "elects no leader"),
+        ("recovery --systems nats", "give --systems posthaste"),
         ("floor --dir missing", "cannot write to --dir"),
         ("table /dev/null", "has no samples"),
     ] {

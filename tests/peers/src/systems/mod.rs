@@ -36,6 +36,16 @@ pub trait System {
     fn diagnostics(&self) -> Result<Metrics> {
         Ok(Metrics::new())
     }
+    fn restartable(&self) -> Option<&dyn Restartable> {
+        None
+    }
+}
+
+pub trait Restartable {
+    /// Starts a node on its existing data.
+    fn start_node(&self, cluster: &mut Cluster, node: usize) -> Result<()>;
+    /// Fails unless `node` stores every message that `other` does.
+    fn check_caught_up(&self, node: usize, other: usize) -> Result<()>;
 }
 
 #[async_trait(?Send)]

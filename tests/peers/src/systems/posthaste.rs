@@ -1,6 +1,6 @@
 //! Posthaste, with the defaults of the server and of the client library, and with metrics.
 
-use super::{BATCH, Consumer, Handler, Message, Producer, QUEUE, System};
+use super::{BATCH, Consumer, Handler, Message, Producer, QUEUE, Restartable, System};
 use crate::cluster::{Cluster, NODES, output_of};
 use crate::sample::Metrics;
 use anyhow::{Context, Result, ensure};
@@ -9,20 +9,21 @@ use client::{Client, NewMessage, Options, Queue};
 use engine::queue::{QueueSettings, ReceiveMode, SendOptions, Settled, Settlement};
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
 pub struct Posthaste {
+    program: PathBuf,
     addresses: [String; NODES],
     metrics: [String; NODES],
 }
 
 pub async fn start(program: &Path, cluster: &mut Cluster) -> Result<Posthaste> {
     let metrics = cluster.peer_ports.map(|port| format!("127.0.0.1:{port}"));
-    let (system, mut id) =
-        (Posthaste { addresses: cluster.addresses(), metrics }, "new".to_owned());
+    let system = Posthaste { program: program.into(), addresses: cluster.addresses(), metrics };
+    let mut id = "new".to_owned();
     for node in 0..NODES {
         let (data, mut init) = (cluster.path(node, "data"), Command::new(program));
         init.args(["init", "--cluster", &id, &format!("--node={}", node + 1), "--data"]).arg(&data);
@@ -30,8 +31,7 @@ pub async fn start(program: &Path, cluster: &mut Cluster) -> Result<Posthaste> {
             (1..).zip(&system.addresses).map(|(id, address)| format!("--member={id}={address}")),
         ))?;
         id = output.lines().find_map(|it| it.strip_prefix("cluster ")).map_or(id, str::to_owned);
-        let start = ["start", "--metrics", &system.metrics[node], "--data"];
-        cluster.spawn(node, Command::new(program).args(start).arg(data))?;
+        system.start_node(cluster, node)?;
     }
     cluster
         .retry(async || {
@@ -88,6 +88,32 @@ impl System for Posthaste {
             }
         }
         Ok(all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
+    }
+
+    fn restartable(&self) -> Option<&dyn Restartable> {
+        Some(self)
+    }
+}
+
+impl Restartable for Posthaste {
+    fn start_node(&self, cluster: &mut Cluster, node: usize) -> Result<()> {
+        let start = ["start", "--metrics", &self.metrics[node], "--data"];
+        let data = cluster.path(node, "data");
+        cluster.spawn(node, Command::new(&self.program).args(start).arg(data))
+    }
+
+    fn check_caught_up(&self, node: usize, other: usize) -> Result<()> {
+        let (goal, page) = (scrape(&self.metrics[other])?, scrape(&self.metrics[node])?);
+        let applied = |page: &Metrics| {
+            page.get("posthaste_applied_index").copied().context("a node is starting")
+        };
+        ensure!(applied(&page)? >= applied(&goal)?, "server {node} has not applied all entries");
+        // A snapshot has no message bodies; they are fetched afterwards.
+        ensure!(
+            page.get("posthaste_missing_entries") == Some(&0.0),
+            "server {node} lacks message bodies"
+        );
+        Ok(())
     }
 }
 

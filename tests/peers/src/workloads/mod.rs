@@ -2,13 +2,16 @@
 
 mod delivery;
 mod failover;
+mod recovery;
 mod sustained;
 mod throughput;
 
 use crate::cluster::Cluster;
+use crate::jitter::JitterMeter;
 use crate::sample::Metrics;
 use crate::systems::{Consumer, Kind, Message, System};
 use anyhow::{Context, Result, bail, ensure};
+use futures_util::TryStreamExt;
 use std::cell::Cell;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
@@ -24,6 +27,7 @@ pub enum Workload {
     Delivery { rate: u64, consumers: u16, duration: Duration },
     Sustained { duration: Duration },
     Failover,
+    Recovery { messages: u64 },
 }
 
 impl Workload {
@@ -35,6 +39,9 @@ impl Workload {
             (Self::Failover, Kind::Valkey) => bail!(
                 "Valkey runs without Sentinel, and elects no leader; remove it from --systems"
             ),
+            (Self::Recovery { .. }, kind) if !matches!(kind, Kind::Posthaste) => {
+                bail!("only Posthaste's nodes can be restarted; give --systems posthaste")
+            }
             _ => Ok(()),
         }
     }
@@ -45,7 +52,7 @@ impl Workload {
             Self::Send { duration, .. }
             | Self::Delivery { duration, .. }
             | Self::Sustained { duration } => duration,
-            Self::Receive { .. } | Self::Failover => Duration::ZERO,
+            Self::Receive { .. } | Self::Failover | Self::Recovery { .. } => Duration::ZERO,
         }
     }
 
@@ -71,8 +78,20 @@ impl Workload {
                 with_diagnostics(system, sustained::run(system, cluster, source, duration)).await
             }
             Self::Failover => failover::run(system, cluster, source).await,
+            Self::Recovery { messages } => recovery::run(system, cluster, source, messages).await,
         }
     }
+}
+
+async fn send_backlog(
+    system: &dyn System,
+    node: usize,
+    source: &MessageSource,
+    messages: u64,
+) -> Result<()> {
+    let producer = system.producer(node).await?;
+    let backlog = futures_util::stream::iter((0..messages).map(Ok));
+    backlog.try_for_each_concurrent(1_024, |_| producer.send(source.next())).await
 }
 
 async fn connect_consumers(
@@ -87,12 +106,14 @@ async fn connect_consumers(
     Ok(consumers)
 }
 
-/// Adds by how much the system's own counters have grown during a load.
+/// Adds the machine's jitter during a load, and by how much the system's own counters have grown.
 async fn with_diagnostics(
     system: &dyn System,
     load: impl Future<Output = Result<Metrics>>,
 ) -> Result<Metrics> {
-    let (before, mut metrics) = (system.diagnostics()?, load.await?);
+    let (before, jitter) = (system.diagnostics()?, JitterMeter::start());
+    let mut metrics = load.await?;
+    metrics.extend(jitter.finish());
     for (name, after) in system.diagnostics()? {
         let growth = after - before.get(&name).unwrap_or(&0.0);
         metrics.insert(name, growth);
@@ -115,6 +136,7 @@ impl fmt::Display for Workload {
                 write!(f, "sustained for {}", humantime::format_duration(*duration))
             }
             Self::Failover => f.write_str("failover"),
+            Self::Recovery { messages } => write!(f, "recovery of {messages}"),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Closed-loop loads: a caller makes its next call when the last one has returned.
 
-use super::{MessageSource, WARM_UP, check_stored};
+use super::{MessageSource, WARM_UP, check_stored, send_backlog};
 use crate::cluster::Cluster;
 use crate::counters::Counters;
 use crate::sample::{Latencies, Metrics, THROUGHPUT};
@@ -74,9 +74,7 @@ pub(super) async fn receive(
     messages: u64,
 ) -> Result<Metrics> {
     let leader = system.leader().await?;
-    let producer = system.producer(leader).await?;
-    let backlog = futures_util::stream::iter((0..messages).map(Ok));
-    backlog.try_for_each_concurrent(1_024, |_| producer.send(source.next())).await?;
+    send_backlog(system, leader, source, messages).await?;
     cluster.sync_disk()?;
     let mut consumer = system.consumer(leader).await?;
     let (mut is_missing, mut missing) = (vec![true; messages as usize], messages);
