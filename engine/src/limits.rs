@@ -141,7 +141,8 @@ pub const CONNECTION_OUTBOUND_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The maximum number of client connections to one node; further ones are refused.
 pub const CLIENT_CONNECTIONS_MAX: usize = 10_000;
 /// Bytes of new entries that trigger the next snapshot. If the last snapshot is larger, its size applies instead, so
-/// that snapshots never cost more than the log itself.
+/// that snapshots never cost more than the log itself. With this default, a busy node defers a large snapshot by up to
+/// five seconds.
 pub const SNAPSHOT_LOG_BYTES: u64 = 64 * 1024 * 1024;
 /// The maximum size of a snapshot chunk, both in a network message and in a disk write.
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 1024 * 1024;

@@ -100,7 +100,7 @@ pub struct Settings {
     #[arg(long, value_name = "SIZE", help_heading = "Limits")]
     pub waiting_bytes_max: Option<Size>,
     /// Bytes of log after which a snapshot is taken and older log can be deleted; raised to the snapshot's size if that
-    /// is larger [default: 64MiB].
+    /// is larger. With the default, a busy node may wait for up to 256MiB [default: 64MiB].
     #[arg(long, value_name = "SIZE", help_heading = "Limits")]
     pub snapshot_log_bytes: Option<Size>,
     /// Bytes of a snapshot in one message to a node that lags [default: 1MiB].

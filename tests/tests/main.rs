@@ -43,6 +43,7 @@ mod scripts;
 mod scrub;
 mod sessions;
 mod small_disk;
+mod snapshot_deferral;
 mod snapshot_pace;
 mod state_snapshots;
 mod test_your_app;

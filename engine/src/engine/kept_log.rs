@@ -45,7 +45,7 @@ impl<S: StateMachine> Engine<S> {
         self.raft.joiners(self.turned_at).filter(|joiner| {
             let usual = self
                 .snapshots
-                .interval_bytes(&self.limits)
+                .interval_bytes_max(&self.limits)
                 .saturating_mul(LAG_SNAPSHOT_INTERVALS_MAX);
             let beyond =
                 self.snapshots.log_sizes.bytes_after(joiner.needs_after).saturating_sub(usual);

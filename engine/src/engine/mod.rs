@@ -10,7 +10,7 @@
 //! | the ticks of schedules | `leader_commands` |
 //! | short turns | `turn` |
 //! | operators' requests | `change` (members and leader), `agreement` (levels and settings), `backups` |
-//! | a short log | `snapshots` with `pace`, `install`, `kept_log`, `referenced`, `reclaim`, `relocation` |
+//! | a short log | `snapshots` with `pace` and `snapshot_deferral`, `install`, `kept_log`, `referenced`, `reclaim`, `relocation` |
 //! | missing entries | `repair`, `repair_server`, `repair_count`, `log_repair` |
 //! | clocks, disks and links | `stamping`, `leaps`, `fitness`, `space`, `links` |
 //! | memory | `memory` |
@@ -51,6 +51,7 @@ mod repair;
 mod repair_count;
 mod repair_server;
 mod response_budget;
+mod snapshot_deferral;
 mod snapshots;
 mod space;
 mod stamping;

@@ -10,6 +10,7 @@
 use super::kept_log::LogSizes;
 use super::pace::Pace;
 use super::referenced::ArchiveChanges;
+use super::snapshot_deferral::{self, LogGrowth};
 use super::{Effect, Effects, Engine};
 use crate::checksum::RunningChecksum;
 use crate::encoding;
@@ -227,9 +228,9 @@ impl Snapshots {
         limits.snapshot_log_bytes.max(self.newest_bytes)
     }
 
-    fn is_due(&self, applied_index: LogIndex, limits: &Limits) -> bool {
-        let is_worth_it = self.applied_bytes >= self.interval_bytes(limits);
-        is_worth_it || self.wanted.is_some_and(|wanted| wanted <= applied_index)
+    /// The same if each snapshot is deferred as long as possible.
+    pub(super) fn interval_bytes_max(&self, limits: &Limits) -> u64 {
+        self.interval_bytes(limits).max(snapshot_deferral::log_bytes_max(limits, self.newest_bytes))
     }
 }
 
@@ -320,7 +321,7 @@ impl<S: StateMachine> Engine<S> {
         if !self.live.is_purging() {
             self.snapshots.purge = None;
             if self.raft.is_leader() {
-                self.relocation.begin(2 * self.snapshots.interval_bytes(&self.limits));
+                self.relocation.begin(2 * self.snapshots.interval_bytes_max(&self.limits));
             }
         }
     }
@@ -340,7 +341,21 @@ impl<S: StateMachine> Engine<S> {
     fn is_snapshot_due(&self, newest: LogIndex) -> bool {
         let by_backup = self.backups.wants_snapshot(newest);
         self.snapshot_obstacle().is_none()
-            && by_backup.unwrap_or_else(|| self.snapshots.is_due(self.applied_index, &self.limits))
+            && by_backup.unwrap_or_else(|| self.is_snapshot_requested() || self.is_log_too_long())
+    }
+
+    fn is_snapshot_requested(&self) -> bool {
+        self.snapshots.wanted.is_some_and(|wanted| wanted <= self.applied_index)
+    }
+
+    fn is_log_too_long(&self) -> bool {
+        let bytes = self.snapshots.applied_bytes;
+        let is_deferred = |newest: &SnapshotMeta| {
+            let log = LogGrowth { bytes, from: newest.stamp, to: self.applied_stamp };
+            snapshot_deferral::is_deferred(&self.limits, newest.bytes, log)
+        };
+        bytes >= self.snapshots.interval_bytes(&self.limits)
+            && !self.raft.snapshot().is_some_and(is_deferred)
     }
 
     /// The error of the last snapshot, until another attempt makes sense.
