@@ -30,6 +30,10 @@ const FIXED: &[(&str, &str)] = &[
         "DEFINED_PARTS_MAX PARTS_PER_REQUEST_MAX",
     ),
     (
+        "the suite `snapshot_deferral` reaches it at its real value",
+        "DEFERRAL_MILLIS_MAX DEFERRED_LOG_BYTES_MAX",
+    ),
+    (
         "a setting that scenarios lower in their table `engine`",
         "BODY_BYTES_MAX WAITING_REQUESTS_MAX",
     ),
