@@ -5,7 +5,7 @@
 //! receives with `pull` and `ack`, which work at every feature level.
 
 use crate::block_on;
-use crate::support::{Cluster, KillOnDrop, TEST_TIMEOUT, connect_to, enqueue};
+use crate::support::{Cluster, KillOnDrop, TEST_TIMEOUT, connect_to, enqueue, until};
 use client::{Client, ReceiveOptions};
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Write};
@@ -189,7 +189,20 @@ impl QueueClient {
         let posthaste = RunningCli::start(program, &arguments, &self.nodes);
         let mut tally = TrafficStats::begin();
         while self.check_next_message(&mut tally, posthaste.next()["body"].as_str().unwrap()) {}
+        // The program prints a message before it acknowledges it.
+        block_on(self.until_empty());
+        drop(posthaste.child);
+        assert_eq!(posthaste.lines.recv().ok(), None, "{}: doubled", self.queue);
         tally
+    }
+
+    async fn until_empty(&self) {
+        let client = connect_to(&self.nodes, None).await;
+        until("all messages are acknowledged", async || {
+            let queues = client.list().await.unwrap();
+            queues.iter().any(|it| it.name == self.queue && it.available + it.leased == 0)
+        })
+        .await;
     }
 
     /// Checks that a message has the next number, and counts it. Returns false for the end marker.
