@@ -177,7 +177,7 @@ impl EarlyExpiryOracle {
         for Expiry { queue, since, at, millis } in expiries {
             let between = gains.iter().filter(|gain| *since < gain.at && gain.at <= *at);
             let counted = between.filter(|gain| gain.released_at.is_none_or(|it| it > *at));
-            let gained_millis: u64 = counted.map(|gain| gain.millis).sum();
+            let gained_millis: u64 = counted.map(|gain| gain.millis_after(*since)).sum();
             if gained_millis > 0 && at.millis() - since.millis() < millis + gained_millis {
                 let explanation = format!(
                     "something in {queue:?} expired at {at}, by a limit of {millis} ms since {since}; {gained_millis} ms \
@@ -222,4 +222,14 @@ struct LogTimeJump {
     at: Hlc,
     millis: u64,
     released_at: Option<Hlc>,
+}
+
+impl LogTimeJump {
+    /// The part of the jump that lies after `since`. An idle timeout can start at a time that no entry has.
+    fn millis_after(&self, since: Hlc) -> u64 {
+        let rest = self.at.millis() - since.millis();
+        engine::probes::Probe("a postponed check of an idle queue falls within a time jump")
+            .hit_if(rest < self.millis);
+        self.millis.min(rest)
+    }
 }
