@@ -47,6 +47,7 @@ probes! {
     SNAPSHOT_SKIPPED: "recovery finds a snapshot that the log does not continue",
     LOG_REPAIRED: "a corrupt log is repaired without a leader",
     LOG_ADOPTED: "an intact node takes over entries from corrupt ones",
+    LOG_REPLACED_IN_NEW_TERM: "a repair replaces entries with those of a former leader",
     STRANDED_READ: "entries behind a hole are read for a repair",
     BODIES_RELOCATED: "compaction relocates message bodies",
     APPLIED_FROM_DISK: "entries are read from disk to be applied",

@@ -499,8 +499,15 @@ module raft {
       node.role != Leader and log.last().term <= node.term,
       not(node.log.has(log.last())),
       isPrefixIn(log.last().term),
-      // It replaces entries only as the leader of its term would.
-      log.has(node.log.last()) or isPrefixIn(node.term),
+      // It replaces entries only as the leader of its term would, or a former one whose term is later than theirs.
+      or {
+        log.has(node.log.last()),
+        isPrefixIn(node.term),
+        and {
+          log.has(node.log.at(node.matched)),
+          history.logs.keys().exists(term => node.log.last().term < term and term < node.term and isPrefixIn(term)),
+        },
+      },
       update(n, { ...node, role: Follower }.withLog(log)),
     }
   }

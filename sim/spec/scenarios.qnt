@@ -96,6 +96,11 @@ module scenarios {
     oneCommit.then(write(1)).then(elect(2, [3])).then(write(2)).then(commitOn(2, [3]))
       .then(repair(2, nodes.get(1).log).fail())
 
+  /// Node 1 gives up its uncommitted entry 2 for that of a later leader, although that leader's term is over.
+  run aRepairFromAFormerLeaderReplacesEntriesOfEarlierTermsTest =
+    oneCommit.then(write(1)).then(elect(2, [3])).then(write(2)).then(commitOn(2, [3])).then(adoptTerm(1, 3))
+      .then(repair(1, nodes.get(2).log)).then(elect(1, [3])).expect(safety)
+
   /// Node 3 has heard the voters that its log names, but its lost write had made nodes 4 and 5 voters.
   run anUncertainWriteIsKeptWhileAChangeOfVotersIsMissingTest =
     initWith(1.to(5), THREE).then(elect(1, [2, 3])).then(write(1)).then(commitOn(1, [2, 3]))

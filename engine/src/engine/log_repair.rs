@@ -27,11 +27,17 @@ impl<S: StateMachine> Engine<S> {
         &mut self,
         now: Now,
         target: &LogOutline,
+        is_electable: bool,
         records: Vec<Record>,
         effects: &mut Effects<S>,
     ) -> bool {
-        let has_grown =
-            self.raft.append_repaired(target, records, now.monotonic, &mut self.outputs);
+        let has_grown = self.raft.append_repaired(
+            target,
+            is_electable,
+            records,
+            now.monotonic,
+            &mut self.outputs,
+        );
         self.process_raft_outputs(now, effects);
         has_grown
     }

@@ -11,12 +11,13 @@ mod server;
 use super::{Effect, Effects, Replica};
 use crate::agreement::LEVEL_LOG_REPAIR;
 use crate::ids::{LogIndex, LogPosition, NodeId};
-use crate::raft::{Body, LogOutline, Member, Message};
+use crate::raft::{Body, LogOutline, Member, Membership, Message};
 use crate::record::Record;
 use crate::state_machine::StateMachine;
 use crate::storage::Stranded;
 use crate::time::{Micros, Now};
 use crate::wire::peer::{LogRepairBody, LogRepairMessage};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,6 +39,8 @@ pub(super) struct LogRepair {
     pub(super) due_at: Option<Micros>,
     own_log: Option<LogOutline>,
     peer_log: Option<LogOutline>,
+    /// For each voter, the end of the latest log that it has asked for since there was a leader.
+    requested_ends: BTreeMap<NodeId, LogPosition>,
     /// The rest of this pass, from its end.
     attempts: Vec<(Goal, NodeId)>,
     in_flight: Option<(Goal, NodeId)>,
@@ -49,10 +52,22 @@ pub(super) struct LogRepair {
     repaired: u64,
 }
 
+impl LogRepair {
+    /// Whether a quorum would vote for a log with this end. A peer asks only for logs that reach its own.
+    fn is_electable(&self, me: NodeId, membership: &Membership, end: LogPosition) -> bool {
+        let would_vote =
+            |node| node == me || self.requested_ends.get(&node).is_some_and(|it| *it <= end);
+        !membership.incoming().is_empty() && membership.quorum_value(would_vote)
+    }
+}
+
 impl<S: StateMachine> Replica<S> {
     pub(super) fn continue_log_repair(&mut self, now: Now, effects: &mut Effects<S>) {
         self.update_own_log();
         let (repair, raft) = (&mut self.log_repair, self.engine.raft());
+        if raft.leader().is_some() && !repair.requested_ends.is_empty() {
+            repair.requested_ends.clear();
+        }
         let lacks_log = raft.leader().is_none() && (raft.is_healing() || repair.peer_log.is_some());
         let lacks_record = self.engine.next_missing_record(LogIndex::ZERO).is_some();
         if !repair.is_enabled || !(lacks_log || lacks_record) || self.engine.failure().is_some() {
@@ -154,6 +169,14 @@ impl<S: StateMachine> Replica<S> {
         Some(log)
     }
 
+    fn is_electable(&self, log: &LogOutline) -> bool {
+        self.log_repair.is_electable(self.raft().node(), self.raft().membership(), log.last())
+    }
+
+    fn first_to_repair(&self, log: &LogOutline) -> Option<LogIndex> {
+        self.raft().first_to_repair(log, self.is_electable(log))
+    }
+
     fn complete_outline(&self, log: &mut LogOutline) {
         let current = self.raft().outline();
         let former = self.store.stranded.outlines().iter().rev().chain(&self.log_repair.own_log);
@@ -170,7 +193,7 @@ impl<S: StateMachine> Replica<S> {
     ) -> bool {
         let Some(log) = self.log_of(goal) else { return false };
         let (first, count) = match goal {
-            Goal::OwnLog | Goal::PeerLog => (self.raft().first_to_repair(&log), u32::MAX),
+            Goal::OwnLog | Goal::PeerLog => (self.first_to_repair(&log), u32::MAX),
             Goal::MissingRecord => {
                 (self.engine.next_missing_record(self.log_repair.missing_from), 1)
             }
@@ -213,9 +236,13 @@ impl<S: StateMachine> Replica<S> {
         match body {
             _ if self.failure().is_some() => {}
             LogRepairBody::Request { first, count } => {
+                if self.raft().membership().is_voter(from) {
+                    let end = self.log_repair.requested_ends.entry(from).or_default();
+                    *end = log.last().max(*end);
+                }
                 let known = self.log_repair.peer_log.as_ref().map(LogOutline::last);
                 if log.last() > known.unwrap_or_default().max(self.raft().vouched())
-                    && self.raft().first_to_repair(&log).is_some()
+                    && self.first_to_repair(&log).is_some()
                 {
                     self.log_repair.peer_log = Some(log.clone());
                 }
@@ -244,9 +271,9 @@ impl<S: StateMachine> Replica<S> {
         let learners = own_log.iter_mut().chain(peer_log);
         let has_learned = learners.filter_map(|it| it.learn_from(log).then_some(())).count() > 0;
         for goal in [Goal::OwnLog, Goal::PeerLog] {
-            if let Some(target) = self.log_of(goal)
-                && self.engine.append_repaired(now, &target, records.clone(), &mut self.scratch)
-            {
+            let Some(target) = self.log_of(goal) else { continue };
+            let (is_electable, records) = (self.is_electable(&target), records.clone());
+            if self.engine.append_repaired(now, &target, is_electable, records, &mut self.scratch) {
                 return true;
             }
         }
@@ -261,5 +288,22 @@ impl<S: StateMachine> Replica<S> {
             self.engine.take_missing_record(now, record, &mut self.scratch);
         }
         is_wanted || has_learned
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::Term;
+
+    #[test]
+    fn a_log_is_electable_once_a_quorum_has_asked_for_no_later_one() {
+        let end = |term| LogPosition { term: Term(term), index: LogIndex(9) };
+        let requested_ends = BTreeMap::from([(NodeId(2), end(3)), (NodeId(3), end(4))]);
+        let repair = LogRepair { requested_ends, ..LogRepair::default() };
+        let five = Membership::new((1..=5).map(NodeId).collect());
+        let verdicts = [3, 4, 5].map(|term| repair.is_electable(NodeId(1), &five, end(term)));
+        assert_eq!(verdicts, [false, true, true]);
+        assert!(!repair.is_electable(NodeId(1), &Membership::default(), end(5)));
     }
 }
