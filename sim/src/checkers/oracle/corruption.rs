@@ -4,7 +4,7 @@ use engine::ids::NodeId;
 use engine::replica::Event;
 use engine::storage::disk::FileName;
 use engine::storage::format::{FLUSH_ALIGNMENT, FlushHeader, Owner, Place};
-use engine::storage::{Damaged, Inspection};
+use engine::storage::{Damage, Damaged, Inspection};
 
 use super::{Rule, Violation};
 use crate::hardware::disk::{FileDamageKind, SimDisk};
@@ -91,13 +91,27 @@ pub(crate) fn check_start(
     disk: &SimDisk,
     found: &[Damaged],
 ) -> Result<(), Violation> {
+    let found = found.iter().filter(|it| !is_gap_before_corrupt_segment(disk, it));
     // These are overwritten in place, so a power loss can tear them. Both are redundant.
-    let mut files = found.iter().map(|it| it.file).filter(|file| match file {
+    let mut files = found.map(|it| it.file).filter(|file| match file {
         FileName::Vote => !disk.may_be_torn(*file),
         FileName::Index(_) => false,
         _ => true,
     });
     files.try_for_each(|file| check_is_injected(at_us, node, disk, file))
+}
+
+/// Recovery deletes an empty last segment with a corrupt header as torn. The next start misses a flush after the one before.
+fn is_gap_before_corrupt_segment(disk: &SimDisk, report: &Damaged) -> bool {
+    let (FileName::Segment(number), Damage::FlushShort { .. }) = (report.file, report.damage)
+    else {
+        return false;
+    };
+    let is_injured =
+        |number| disk.injuries().contains(&(FileName::Segment(number), FileDamageKind::Bytes));
+    engine::probes::Probe("a corrupt last segment is reported at the end of the one before")
+        .hit_if(is_injured(number + 1) && !is_injured(number));
+    is_injured(number + 1)
 }
 
 /// Checks that what a running node reports was injected.
