@@ -161,3 +161,24 @@ fn check_is_injected(
     let what = format!("node {node} reports corruption in {place}, where none was injected");
     Err(Violation::new(Rule::Recovery, at_us, what))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether a node may report this of segment 4, if only the segment `corrupted` was.
+    fn may_report(damage: Damage, corrupted: u64) -> bool {
+        let mut disk = SimDisk::new();
+        disk.miss_write(FileName::Segment(corrupted));
+        let report = Damaged { file: FileName::Segment(4), offset: 0, damage };
+        check_start(0, NodeId(1), &disk, &[report]).is_ok()
+    }
+
+    #[test]
+    fn a_later_corruption_explains_only_a_missing_flush_directly_before_it() {
+        assert!(may_report(Damage::FlushShort { sequence: 1 }, 5));
+        assert!(!may_report(Damage::FlushShort { sequence: 1 }, 6));
+        assert!(!may_report(Damage::SegmentHeader, 5));
+        assert!(may_report(Damage::SegmentHeader, 4));
+    }
+}

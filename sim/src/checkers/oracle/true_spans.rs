@@ -174,19 +174,7 @@ impl EarlyExpiryOracle {
         let start = log.entries().iter().find(has_timeline);
         let Some(start) = start.map(|entry| entry.stamp) else { return Ok(()) };
         let gains = self.find_log_time_jumps(log, start);
-        for Expiry { queue, since, at, millis } in expiries {
-            let between = gains.iter().filter(|gain| *since < gain.at && gain.at <= *at);
-            let counted = between.filter(|gain| gain.released_at.is_none_or(|it| it > *at));
-            let gained_millis: u64 = counted.map(|gain| gain.millis_after(*since)).sum();
-            if gained_millis > 0 && at.millis() - since.millis() < millis + gained_millis {
-                let explanation = format!(
-                    "something in {queue:?} expired at {at}, by a limit of {millis} ms since {since}; {gained_millis} ms \
-                     of that were a leap and no true time, and nobody has released it"
-                );
-                return Err(Violation::new(Rule::NothingLost, at_us, explanation));
-            }
-        }
-        Ok(())
+        expiries.iter().try_for_each(|expiry| check_expiry(at_us, expiry, &gains))
     }
 
     /// The large forward jumps of log time relative to true time since the timestamp `start`.
@@ -217,6 +205,21 @@ impl EarlyExpiryOracle {
     }
 }
 
+fn check_expiry(at_us: u64, expiry: &Expiry, gains: &[LogTimeJump]) -> Result<(), Violation> {
+    let Expiry { queue, since, at, millis } = expiry;
+    let between = gains.iter().filter(|gain| *since < gain.at && gain.at <= *at);
+    let counted = between.filter(|gain| gain.released_at.is_none_or(|it| it > *at));
+    let gained_millis: u64 = counted.map(|gain| gain.millis_after(*since)).sum();
+    if gained_millis > 0 && at.millis() - since.millis() < millis + gained_millis {
+        let explanation = format!(
+            "something in {queue:?} expired at {at}, by a limit of {millis} ms since {since}; {gained_millis} ms \
+             of that were a leap and no true time, and nobody has released it"
+        );
+        return Err(Violation::new(Rule::NothingLost, at_us, explanation));
+    }
+    Ok(())
+}
+
 /// A large forward jump of log time that does not correspond to elapsed true time.
 struct LogTimeJump {
     at: Hlc,
@@ -231,5 +234,32 @@ impl LogTimeJump {
         engine::probes::Probe("a postponed check of an idle queue falls within a time jump")
             .hit_if(rest < self.millis);
         self.millis.min(rest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether a limit of 80 ms may end at `at`, if log time jumped from 1,000 to 9,000 ms.
+    fn may_expire(since: u64, at: u64, released_at: Option<u64>) -> bool {
+        let [since, at, end] = [since, at, 9_000].map(Hlc::from_millis);
+        let released_at = released_at.map(Hlc::from_millis);
+        let jump = LogTimeJump { at: end, millis: 8_000, released_at };
+        check_expiry(0, &Expiry { queue: "q".to_owned(), since, at, millis: 80 }, &[jump]).is_ok()
+    }
+
+    #[test]
+    fn a_jump_does_not_count_towards_an_age_until_it_is_released() {
+        assert!(!may_expire(970, 9_049, None));
+        assert!(may_expire(970, 9_050, None));
+        assert!(!may_expire(970, 9_010, Some(9_011)));
+        assert!(may_expire(970, 9_010, Some(9_010)));
+    }
+
+    #[test]
+    fn a_timeout_that_starts_within_a_jump_lasts_its_whole_time_after_it() {
+        assert!(!may_expire(5_000, 9_079, None));
+        assert!(may_expire(5_000, 9_080, None));
     }
 }
