@@ -124,7 +124,7 @@ impl History {
             }));
         }
         let outages = &Vec::from_iter(scenario.outages_ms().map(|(from, to)| Span { from, to }));
-        let has_wrong_clocks = scenario.has_clock_faults();
+        let has_wrong_clocks = scenario.has_wrong_time();
         checker::check(&self.0, Conditions { outages, has_wrong_clocks, expects_leap_second })
             .map(drop)
     }

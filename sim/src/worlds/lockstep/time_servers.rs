@@ -15,6 +15,8 @@ const NTP_EPOCH_US: u64 = 2_208_988_800_000_000;
 const POLL_INTERVAL: Micros = Micros::from_millis(700);
 /// The most time servers that a node accepts.
 const SERVERS_MAX: u64 = 8;
+/// The checkers' tolerances cover a server's error up to this.
+const TOLERATED_ERROR_US: u64 = 150_000;
 
 /// The NTP leap indicator for an inserted leap second: the month's last minute has 61 seconds.
 const LEAP_INSERTED: u8 = 0x40;
@@ -106,6 +108,20 @@ impl TimeServers {
         !self.lie.1 && lying <= self.servers.len().saturating_sub(1) / 2
     }
 
+    /// Whether the cluster may follow a server that is far off, or be unable to agree on the time because of it.
+    pub(crate) fn can_mislead(&self) -> bool {
+        let is_far_off = |it: &Behaviour| match it {
+            Behaviour::Lying { ahead_us } | Behaviour::Jumping { ahead_us, .. } => {
+                ahead_us.unsigned_abs() > TOLERATED_ERROR_US
+            }
+            Behaviour::Right { .. } | Behaviour::Silent | Behaviour::Refusing => false,
+        };
+        let can_mislead = !self.is_majority_correct() && self.servers.iter().any(is_far_off);
+        engine::probes::Probe("wrong time servers excuse the durations of a run")
+            .hit_if(can_mislead);
+        can_mislead
+    }
+
     /// A server's reply to a request that arrives at `at_us`.
     pub(crate) fn answer(
         &self,
@@ -151,6 +167,13 @@ impl TimeServers {
     }
 }
 
+impl Scenario {
+    /// Whether a fault, or the time servers that the seed draws, can make log time wrong.
+    pub(crate) fn has_wrong_time(&self) -> bool {
+        self.has_clock_faults() || TimeServers::of_scenario(self).can_mislead()
+    }
+}
+
 fn draw_behaviour(stream: &mut Stream) -> Behaviour {
     let right = stream.skewed_signed(0, 3_900);
     let little = stream.skewed_signed(8_000, 60_000);
@@ -179,5 +202,16 @@ mod tests {
             (80..120).contains(&with_some) && sound > 40 && sound < with_some,
             "{with_some} {sound}"
         );
+    }
+
+    #[test]
+    fn a_server_misleads_only_if_it_is_far_off_and_not_outvoted() {
+        let can_mislead = |servers: &[Behaviour]| {
+            TimeServers { servers: servers.to_vec(), ..TimeServers::from_seed(0) }.can_mislead()
+        };
+        let right = Behaviour::Right { ahead_us: 0 };
+        let [near, far] = [-150_000, -150_001].map(|ahead_us| Behaviour::Lying { ahead_us });
+        assert!(can_mislead(&[far]) && can_mislead(&[far, Behaviour::Silent]));
+        assert!(!can_mislead(&[near]) && !can_mislead(&[far, right, right]));
     }
 }

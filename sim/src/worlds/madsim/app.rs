@@ -131,10 +131,11 @@ impl Simulation {
         }
     }
 
-    /// Whether a clock of this run goes wrong. A lease may then end earlier or later than it should.
+    /// Whether a clock of this run goes wrong, or a time server that is not outvoted. A lease may then end earlier or later
+    /// than it should.
     #[must_use]
     pub fn has_clock_faults(&self) -> bool {
-        self.scenario.has_clock_faults()
+        self.scenario.has_wrong_time()
     }
 
     /// Adds your program, on its own machine. During the fault phase its process is occasionally killed at an await and

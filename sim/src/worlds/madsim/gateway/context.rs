@@ -9,6 +9,7 @@ use crate::worlds::real_nodes::lock;
 use crate::worlds::real_nodes::pause::pause_us;
 use client::Pass;
 use engine::record::EntryKind;
+use engine::timekeeping::TimeChange;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// How often a client checks whether the run has reached the phase it waits for, in microseconds.
@@ -123,7 +124,17 @@ impl Context {
             })
         });
         let entries = world.committed.log().entries().iter().zip(&world.applied_us);
-        let noops = entries.filter(|(entry, _)| entry.kind == EntryKind::Noop);
+        let mut has_served = false;
+        let outages = entries.filter(|(entry, _)| {
+            // A step before a leader's first commands belongs to the outage that its election ended.
+            let is_late_step =
+                has_served && matches!(entry.time_change(), Some(TimeChange::Step { .. }));
+            engine::probes::Probe("a leader sets its log time after it has served clients")
+                .hit_if(is_late_step);
+            let is_outage = is_late_step || entry.kind == EntryKind::Noop;
+            has_served = !is_outage && (has_served || entry.kind == EntryKind::Commands);
+            is_outage
+        });
         FaultSummary {
             nodes: world.scenario.nodes,
             calm_until_us: first_disallowed_fault_us(&world, |fault| {
@@ -139,8 +150,9 @@ impl Context {
             } else {
                 TIME_SERVER_WAIT_US
             },
-            are_clocks_sound: !world.injected.iter().any(|(_, fault)| fault.is_clock_fault()),
-            outages_us: noops.map(|(_, at_us)| *at_us).collect(),
+            are_clocks_sound: !world.injected.iter().any(|(_, fault)| fault.is_clock_fault())
+                && !world.time_servers.can_mislead(),
+            outages_us: outages.map(|(_, at_us)| *at_us).collect(),
             has_greedy_caller,
             stops: stops.collect(),
         }

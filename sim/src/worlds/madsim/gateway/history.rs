@@ -304,7 +304,7 @@ pub(super) struct FaultSummary {
     /// Until this time, a new leader may still be waiting for a faulty time server.
     pub(super) time_known_us: u64,
     pub(super) are_clocks_sound: bool,
-    /// When a leader took office, or resumed after a stall.
+    /// When a leader took office, resumed after a stall, or set its log time.
     pub(super) outages_us: Vec<u64>,
     pub(super) has_greedy_caller: bool,
     pub(super) stops: Vec<GracefulShutdown>,
