@@ -10,12 +10,14 @@ use crate::worlds::real_nodes::pause::pause_us;
 use client::Pass;
 use engine::record::EntryKind;
 use engine::timekeeping::TimeChange;
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// How often a client checks whether the run has reached the phase it waits for, in microseconds.
 const POLL_INTERVAL_US: u64 = 50_000;
-/// Upper bound on the network round trips of one call: the gateway may connect, open a session, read a queue's settings
-/// and retry.
+/// The network round trips allowed for one call, and again for each concurrent change of settings. The gateway may
+/// connect, open a session, and read a queue's settings or a topic's filters.
 const CALL_ROUND_TRIPS_MAX: u64 = 8;
 /// Upper bound on the size of a request and its response together, in bytes.
 const CALL_BYTES_MAX: u64 = 8_000;
@@ -38,6 +40,7 @@ pub(super) struct State {
     pub(super) phase: Phase,
     /// The number of calls started so far.
     pub(super) calls: usize,
+    pub(super) setting_changes_us: BTreeMap<usize, Range<u64>>,
     /// The nodes whose latest health check succeeded.
     pub(super) ready: Vec<u64>,
     pub(super) has_greedy_caller: bool,
@@ -75,6 +78,7 @@ impl Context {
             history: History { limits, calls: Vec::new(), probes: Vec::new() },
             phase: Phase::SettingUp,
             calls: 0,
+            setting_changes_us: BTreeMap::new(),
             ready: Vec::new(),
             has_greedy_caller: false,
             crowd_violation: None,
@@ -115,6 +119,7 @@ impl Context {
     /// A summary of the faults injected so far, which decides which guarantees are checked.
     pub(super) fn fault_summary(&self) -> FaultSummary {
         let has_greedy_caller = self.lock().has_greedy_caller;
+        let setting_changes_us = self.lock().setting_changes_us.clone();
         let world = self.shared.lock();
         let stops = world.machines.iter().flat_map(|machine| {
             machine.stops.iter().map(|stop| GracefulShutdown {
@@ -145,6 +150,7 @@ impl Context {
             })
             .min(world.scenario.healed_us()),
             slowness_us: self.slowness_us,
+            setting_changes_us,
             time_known_us: if world.time_servers.are_all_healthy() {
                 0
             } else {

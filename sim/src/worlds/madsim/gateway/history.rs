@@ -3,7 +3,9 @@
 //! Plain data, independent of the types of the code under test. Next: `sdk`, which records it, and `judge`, which reads
 //! it.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 
 /// The timestamp of an event that never happens.
 pub(super) const NEVER_US: u64 = u64::MAX;
@@ -190,6 +192,18 @@ impl Action {
     pub(super) const fn stores_messages(&self) -> bool {
         matches!(self, Self::Send(_) | Self::Topic(TopicAction::Publish(_)))
     }
+
+    pub(super) const fn changes_settings(&self) -> bool {
+        match self {
+            Self::CreateQueue | Self::DeleteQueue | Self::SetAttribute(_) => true,
+            Self::Topic(action) => !matches!(action, TopicAction::Publish(_)),
+            Self::Send(_)
+            | Self::Receive { .. }
+            | Self::Settle(..)
+            | Self::Purge
+            | Self::Describe => false,
+        }
+    }
 }
 
 /// The result of a call: a response that the client does not retry.
@@ -301,6 +315,8 @@ pub(super) struct FaultSummary {
     pub(super) steady_until_us: u64,
     /// Extra time allowed for an answer because of slow links, disks or processing.
     pub(super) slowness_us: u64,
+    /// When each call that changes settings was in progress, by its number.
+    pub(super) setting_changes_us: BTreeMap<usize, Range<u64>>,
     /// Until this time, a new leader may still be waiting for a faulty time server.
     pub(super) time_known_us: u64,
     pub(super) are_clocks_sound: bool,

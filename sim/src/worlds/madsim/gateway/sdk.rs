@@ -5,7 +5,7 @@
 use super::super::world::kind;
 use super::context::Context;
 use super::history::{
-    Action, Attempt, AttemptResult, Call, Invocation, Reply, SECOND_US, TestQueue,
+    Action, Attempt, AttemptResult, Call, Invocation, NEVER_US, Reply, SECOND_US, TestQueue,
 };
 use super::http::{Connection, Request, Response};
 use super::sqs::Protocol;
@@ -108,10 +108,15 @@ impl Sdk {
         action: Action,
         invocation: Option<Invocation>,
     ) -> Option<Reply> {
+        let began_us = self.context.now_us();
         let number = {
             let mut state = self.context.lock();
+            let number = state.calls;
             state.calls += 1;
-            state.calls - 1
+            if action.changes_settings() {
+                state.setting_changes_us.insert(number, began_us..NEVER_US);
+            }
+            number
         };
         let mut call =
             Call { number, queue, action, invocation, attempts: Vec::new(), reply: None };
@@ -141,7 +146,10 @@ impl Sdk {
         let reply = call.reply.clone();
         let what = || reply.as_ref().map_or("outcome unknown".to_owned(), Reply::to_string);
         self.trace(|| TraceEventKind::IsTold { operation: number, what: what() });
-        self.context.lock().history.calls.push(call);
+        let ended_us = self.context.now_us();
+        let mut state = self.context.lock();
+        state.setting_changes_us.entry(number).and_modify(|it| it.end = ended_us);
+        state.history.calls.push(call);
         reply
     }
 

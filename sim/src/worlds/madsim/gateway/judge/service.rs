@@ -42,6 +42,16 @@ fn is_unserved(call: &Call, attempt: &Attempt, limit_us: u64) -> bool {
         }
 }
 
+/// The extra time that slow links allow for an attempt. It starts again after each concurrent change of settings.
+fn slowness_us(conditions: &FaultSummary, call: &Call, attempt: &Attempt) -> u64 {
+    let concurrent = conditions.setting_changes_us.iter().filter(|(number, span_us)| {
+        // A node may finish a change after its client has given up.
+        let end_us = span_us.end.saturating_add(conditions.slowness_us);
+        **number != call.number && span_us.start <= attempt.ended_us && attempt.began_us <= end_us
+    });
+    conditions.slowness_us * (1 + concurrent.count() as u64)
+}
+
 /// When a node first reported ready after its process started at `life_us`.
 fn first_ready_us(probes: &[ReadinessProbe], node: u64, life_us: u64) -> u64 {
     let mut ready =
@@ -75,12 +85,17 @@ pub(in super::super) fn check_served(
         && began_us >= first_ready_us(probes, node, life_us)
         && is_accepting
         && (has_majority || attempt.end == AttemptResult::Broken);
-    let limit_us = conditions.slowness_us
+    let slowness_us = slowness_us(conditions, call, attempt);
+    let limit_us = slowness_us
         + conditions.time_known_us.saturating_sub(began_us)
         + if out > 0 { SHUTDOWN_RESPONSE_US_MAX } else { RESPONSE_US_MAX };
     let usual_us = limit_us - conditions.time_known_us.saturating_sub(began_us);
     engine::probes::Probe("a response is late while a leader may wait for a faulty time server")
         .hit_if(is_promised && usual_us < limit_us && is_unserved(call, attempt, usual_us));
+    let undisturbed_us = limit_us - slowness_us + conditions.slowness_us;
+    engine::probes::Probe("a concurrent change of settings delays a call over slow links").hit_if(
+        is_promised && undisturbed_us < limit_us && is_unserved(call, attempt, undisturbed_us),
+    );
     if !is_promised || !is_unserved(call, attempt, limit_us) {
         return Ok(());
     }
@@ -100,7 +115,7 @@ fn check_ready(
     attempt: &Attempt,
 ) -> Result<(), Violation> {
     let Some(written_us) = attempt.written_us else { return Ok(()) };
-    let limit_us = READY_RESPONSE_US_MAX + conditions.slowness_us;
+    let limit_us = READY_RESPONSE_US_MAX + slowness_us(conditions, call, attempt);
     let until_us = written_us + call.wait_us() + limit_us;
     let of_node = || probes.iter().filter(|probe| probe.node == attempt.node);
     let before = of_node().rfind(|probe| probe.ended_us <= attempt.began_us);

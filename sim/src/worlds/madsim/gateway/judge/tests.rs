@@ -3,6 +3,7 @@
 use super::super::history::*;
 use super::check;
 use crate::checkers::oracle::Rule;
+use std::collections::BTreeMap;
 
 const ANSWERED: AttemptResult = AttemptResult::Answered { status: 200, closes: false };
 const NUMBERED_INVOCATION: Option<Invocation> = Some(Invocation { id: 7, is_numbered: true });
@@ -45,6 +46,7 @@ impl Run {
         let probes = vec![ReadinessProbe { node: 1, began_us: 0, ended_us: 0, is_ready: true }];
         let conditions = FaultSummary {
             slowness_us: 0,
+            setting_changes_us: BTreeMap::new(),
             nodes: 3,
             calm_until_us: NEVER_US,
             steady_until_us: 0,
@@ -385,6 +387,17 @@ fn a_node_that_is_cut_off_does_not_go_on_saying_ready() {
         run.fail(100, 5_000, AttemptResult::GaveUp);
         run.probe(3_000, is_doctored);
     });
+}
+
+#[test]
+fn only_a_concurrent_change_of_settings_gives_a_call_its_round_trips_again() {
+    for (change_us, limit_ms) in [(1_000_000..1_100_000, 2_000), (0..400_000, 1_500)] {
+        assert_detects(TestQueue::Standard, Rule::ReadyServes, |run, is_doctored| {
+            run.conditions.slowness_us = 500_000;
+            run.conditions.setting_changes_us.insert(9, change_us.clone());
+            run.fail(1_000, limit_ms + u64::from(is_doctored), AttemptResult::GaveUp);
+        });
+    }
 }
 
 #[test]
