@@ -123,9 +123,13 @@ impl Candidates {
             chosen = self.read_next(disk, owner)?;
         }
         let Self { all, damaged, .. } = self;
-        let is_usable = chosen.is_some() || is_whole_without(log);
         let is_overtaken = first_segment > SEGMENT_FIRST
             && newest.as_ref().is_some_and(|(_, saved)| saved.index >= log.entries().first());
+        // Without its first header, a compacted log seems to start at entry 1, which no node may have any more.
+        let is_compacted = is_overtaken && log.entries().slot(LogIndex(1)).is_none();
+        probes::Probe("a compacted log has lost its first header and ends before its snapshots")
+            .hit_if(chosen.is_none() && is_whole_without(log) && is_compacted);
+        let is_usable = chosen.is_some() || is_whole_without(log) && !is_compacted;
         let refusal = (!is_usable && !is_overtaken && log.last_flush().is_none())
             .then(|| refusal(log, damaged.first(), all.is_empty().then_some(first_segment)));
         probes::Probe("recovery starts from a snapshot although no flush is left")

@@ -17,6 +17,7 @@
 //! | a last segment that resets the log and has no whole flush | the power failed while a leader's snapshot was installed | continues with the old log and its snapshot |
 //! | a snapshot that the log does not continue | the same, a little earlier | leaves the snapshot alone; it is deleted with the next one |
 //! | a damaged or renamed snapshot, and an older one that the log continues, or a log from its first entry | nothing is lost | starts from the older one |
+//! | a compacted log that ends before all snapshots | damaged: its end is gone | starts with the newest snapshot alone |
 //! | a damaged or missing snapshot, and no other usable one | the state before the log is missing | starts with another whole snapshot alone, or with nothing, and is sent what it lacks |
 //! | nothing intact in a last segment that is longer than its header, or no flush in any segment | the log's end is gone, with its term and vote | starts with what is left and with what `vote` says; without a whole `vote` it refuses, as it could vote twice |
 //! | no valid flush after damage in an earlier segment | the log's end is gone, and how far this node had vouched for entries | the same, but a cluster's only member refuses |
