@@ -56,6 +56,8 @@ pub mod weight {
     pub const PENDING_COPIES_OVERHEAD_BYTES: u64 = 64;
     /// The accounted size of each replay in that list.
     pub const PENDING_COPY_BYTES: u64 = 8;
+    /// The accounted size of the delay that a dropped message keeps.
+    pub const DROPPED_DELAY_BYTES: u64 = 64;
     /// The accounted size of a subscription, not counting its texts, conditions and attributes.
     pub const SUBSCRIPTION_OVERHEAD_BYTES: u64 = 512;
     /// The accounted size of a subscription's condition, not counting its texts.

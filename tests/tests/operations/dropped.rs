@@ -98,6 +98,21 @@ fn a_restore_waits_for_room_and_leaves_what_is_dropped_meanwhile() {
 }
 
 #[test]
+fn a_restored_message_waits_for_the_rest_of_its_delay() {
+    let mut it = Subject::with(|it| it.retention.max_bytes = Some(1));
+    it.send_each(vec![plain().delayed(DAY), plain().delayed(LEASE)]);
+    it.queues.wait(DAY / 2);
+    it.act("q", Action::Update(Box::default()));
+    assert_eq!(it.restore(DroppedFilter::default()).count, 2);
+    let (numbers, held, _) = it.receive(9);
+    it.settle(held[0], Settlement::Acknowledge);
+    it.queues.wait(DAY / 2 - 100);
+    assert_eq!((numbers, it.receive(9).0), (vec![1], vec![]));
+    it.queues.wait(100);
+    assert_eq!(it.receive(9).0, [0]);
+}
+
+#[test]
 fn a_dropped_message_holds_its_id_only_for_the_window() {
     let mut it = Subject::with_dropped(1);
     it.subscribe("q", SeekTo::Now);

@@ -409,6 +409,7 @@ impl State {
         let fits = match extension.pending.as_deref() {
             Some(Pending::Copies { .. }) => self.queues[last.queue].is_topic(),
             Some(Pending::DeadLetter(..)) => state == MessageState::Delayed,
+            Some(Pending::Delay(_)) => self.queues[last.queue].is_dropped_queue(),
             None => true,
         };
         reader.check(fits, INCONSISTENT_MESSAGE_ERROR)?;

@@ -72,6 +72,7 @@ pub(super) fn read_extension(
     let is_pending_possible = pending.as_deref().is_none_or(|it| match it {
         Pending::Copies { owed_to, .. } => owed_to.len() <= limits::REPLAYS_MAX,
         Pending::DeadLetter(cause, urgency) => is_fit(cause) && is_urgency_possible(urgency),
+        Pending::Delay(_) => true,
     });
     let is_possible = cause.iter().all(is_fit)
         && is_pending_possible

@@ -50,6 +50,8 @@ pub(crate) enum Pending {
     Copies { due: Option<Hlc>, owed_to: Box<[u64]> },
     /// It is delayed until the queue that gets it as a dead letter has room. Its time to live is kept here meanwhile.
     DeadLetter(FailureCause, Urgency),
+    /// For a dropped message: when its producer's delay ends. Since level 10.
+    Delay(Hlc),
 }
 
 /// What snapshots and digests hold of the columns in this module.

@@ -66,7 +66,8 @@ impl State {
                 FailureCause::Rejected { .. } => DropCause::Rejected,
                 _ => DropCause::MaxDeliveries,
             };
-            return self.drop_hidden(slot, rule, Some(cause));
+            self.drop_hidden(slot, rule, Some(cause));
+            return;
         };
         let letter = if self.queues[from].is_reorder_buffer() {
             // A message leaving a reorder buffer was never delivered, and now enters the queue that it was sent to.

@@ -222,7 +222,7 @@ impl State {
     fn pending_copies(&self, slot: Slot) -> (Option<Hlc>, &[u64]) {
         match self.messages.pending(slot) {
             Some(Pending::Copies { due, owed_to }) => (*due, owed_to),
-            Some(Pending::DeadLetter(..)) | None => (None, &[]),
+            Some(Pending::DeadLetter(..) | Pending::Delay(_)) | None => (None, &[]),
         }
     }
 

@@ -9,10 +9,11 @@ use crate::queue::protocol::accounting::RemovalCause;
 use crate::queue::protocol::dropped::DropCause;
 use crate::queue::protocol::failure::FailureCause;
 use crate::queue::state::State;
-use crate::queue::store::extension::{CopyOf, Urgency};
+use crate::queue::store::extension::{CopyOf, Pending, Urgency};
 use crate::queue::store::holds::LeaseOrDelay;
 use crate::queue::store::message::{DeadLetter, MessageState, QueueId, QueuedMessage, Slot};
 use crate::queue::store::messages::Messages;
+use alloc::sync::Arc;
 
 impl State {
     /// Appends a message that was just sent.
@@ -42,7 +43,7 @@ impl State {
         self.on_message_available(queue);
     }
 
-    fn delay_new_message(&mut self, slot: Slot, until: Hlc) {
+    pub(super) fn delay_new_message(&mut self, slot: Slot, until: Hlc) {
         self.prepare_state_change(slot);
         self.start_lease_or_delay(LeaseOrDelay {
             position: self.messages.position(slot),
@@ -159,20 +160,31 @@ impl State {
 
     /// Drops a message that is in a queue, whatever its state.
     pub(super) fn drop_message(&mut self, slot: Slot, cause: DropCause) {
+        let is_scheduled = self.messages.is_scheduled(slot, &self.messages[slot]);
+        let delay = is_scheduled.then(|| self.leases.find(self.messages.position(slot))).flatten();
+        let due = delay.map(|it| it.until).filter(|due| *due > self.now);
         self.prepare_state_change(slot);
-        self.drop_hidden(slot, cause, None);
+        if self.drop_hidden(slot, cause, None)
+            && let Some(due) = due
+        {
+            self.change_extension(slot, |all| {
+                all.set_pending(slot, Some(Arc::new(Pending::Delay(due))))
+            });
+        }
     }
 
-    /// The only way for a rule to remove a message.
+    /// The only way for a rule to remove a message. Returns whether it is kept as a dropped message.
     pub(super) fn drop_hidden(
         &mut self,
         slot: Slot,
         cause: DropCause,
         failure: Option<FailureCause>,
-    ) {
-        if !self.keep_dropped(slot, cause, failure) {
+    ) -> bool {
+        let is_kept = self.keep_dropped(slot, cause, failure);
+        if !is_kept {
             self.destroy(slot, cause.as_removal());
         }
+        is_kept
     }
 
     /// Removes a message that is in a queue, whatever its state.

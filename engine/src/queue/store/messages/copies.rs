@@ -203,6 +203,7 @@ impl Messages {
                     + owed_to.len() as u64 * weight::PENDING_COPY_BYTES
             }
             Pending::DeadLetter(cause, _) => cause_bytes(cause),
+            Pending::Delay(_) => weight::DROPPED_DELAY_BYTES,
         };
         self.copy_of(slot).map_or(0, |_| weight::COPY_EXTRA_BYTES)
             + self.urgency(slot).map_or(0, |_| weight::URGENCY_BYTES)

@@ -13,6 +13,7 @@ use crate::queue::protocol::dropped::{
 };
 use crate::queue::protocol::response::RelocatedBodies;
 use crate::queue::state::State;
+use crate::queue::store::extension::Pending;
 use crate::queue::store::message::{QueueId, Slot};
 use crate::queue::verbs::settle::queue_position_before_entry;
 use alloc::vec::Vec;
@@ -117,8 +118,16 @@ impl State {
                 self.messages.dead_letter_source(slot).is_some_and(|it| it != to);
             let failure =
                 self.messages.failure_cause(slot).filter(|_| has_failed_elsewhere).cloned();
+            let pending = self.messages.pending(slot).cloned();
             self.uncount_dropped(slot);
             self.move_and_reset_deliveries(slot, to, failure);
+            if let Some(Pending::Delay(due)) = pending
+                && due > self.now
+            {
+                Probe("a restored message waits for the rest of its delay").hit();
+                self.messages.work.add_allowance(2);
+                self.delay_new_message(slot, due);
+            }
             self.accounts.update(&mut self.queues, &self.send_keys);
             progress.count += 1;
         }

@@ -96,6 +96,8 @@ impl QueueModel {
             all.totals.expired += 1;
             return;
         }
+        message.dropped_due =
+            message.holder.held_until().filter(|due| message.is_scheduled() && *due > self.now);
         (message.ttl, message.pending_ttl, message.pending_cause) = (None, None, None);
         (message.arrival, message.cause) = (self.now, failure.or(message.cause));
         all.place_last.offset += 1;
@@ -202,8 +204,12 @@ impl QueueModel {
         (message.attempts, message.first_delivered, message.holder) = (0, None, HoldState::Nobody);
         message.is_restored = true;
         message.cause = message.cause.filter(|_| message.source.is_some_and(|it| it != queue));
-        self.letters.insert(message.receipt.position, self.place_next);
+        let (position, due) = (message.receipt.position, message.dropped_due.take());
+        self.letters.insert(position, self.place_next);
         self.append_moved(queue, message, true);
+        if let Some(until) = due.filter(|due| *due > self.now) {
+            self.set_holder(queue, position, HoldState::Delay { until });
+        }
     }
 
     /// Compares the dropped messages of a node with those of the model.

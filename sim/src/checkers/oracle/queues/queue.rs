@@ -84,6 +84,8 @@ pub(super) struct QueuedMessage {
     pub(super) is_restored: bool,
     /// Whether it came as a copy without a delay of its own.
     pub(super) is_undated_copy: bool,
+    /// For a dropped message: the end of its producer's delay.
+    pub(super) dropped_due: Option<Hlc>,
 }
 
 impl QueuedMessage {
@@ -120,7 +122,15 @@ impl QueuedMessage {
             pending_ttl: None,
             is_restored: false,
             is_undated_copy: false,
+            dropped_due: None,
         }
+    }
+
+    /// Whether it waits for its producer's delay.
+    pub(super) fn is_scheduled(&self) -> bool {
+        matches!(self.holder, HoldState::Delay { .. })
+            && self.attempts == self.attempts_before
+            && !self.is_undated_copy
     }
 
     pub(super) fn counted_deliveries(&self) -> u32 {
@@ -149,6 +159,7 @@ impl QueuedMessage {
             + u64::from(self.due.is_some() || self.owed_count > 0)
                 * weight::PENDING_COPIES_OVERHEAD_BYTES
             + self.owed_count * weight::PENDING_COPY_BYTES
+            + u64::from(self.dropped_due.is_some()) * weight::DROPPED_DELAY_BYTES
     }
 }
 
@@ -297,10 +308,7 @@ impl Queue {
             HoldState::Receiver { .. } => add(&mut counts.leased, 1),
             HoldState::Delay { .. } => add(&mut counts.delayed, 1),
         }
-        if matches!(message.holder, HoldState::Delay { .. })
-            && message.attempts == message.attempts_before
-            && !message.is_undated_copy
-        {
+        if message.is_scheduled() {
             add(&mut counts.scheduled.0, 1);
             add(&mut counts.scheduled.1, message.len.into());
         }

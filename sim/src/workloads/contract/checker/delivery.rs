@@ -39,9 +39,7 @@ impl Queue<'_> {
         });
         let expires = ttl_ms.map_or(u64::MAX, |ttl| sent.to.saturating_add(ttl + CLOCK_ERROR_MS));
         for (at, it) in all.iter().enumerate() {
-            if it.receive.to + CLOCK_ERROR_MS < sent.from + message.delay_ms
-                && !(self.is_oversized(&message) && self.has(|it| matches!(it, Fact::Restores)))
-            {
+            if it.receive.to + CLOCK_ERROR_MS < sent.from + message.delay_ms {
                 return Err(format!("early: delivered at {} ms", it.receive.to));
             } else if it.receive.from > expires && !self.may_lag_behind(expires, it.receive.from) {
                 return Err(format!("expired: delivered at {} ms", it.receive.from));

@@ -34,7 +34,7 @@ impl Queue<'_> {
             && !all.iter().any(|it| self.may_hold_up_its_group(&it.send, send))
     }
 
-    pub(super) fn is_oversized(&self, message: &Item) -> bool {
+    fn is_oversized(&self, message: &Item) -> bool {
         self.settings()
             .any(|it| it.0 == self.name && it.2.max_bytes.is_some_and(|max| message.padding >= max))
     }
