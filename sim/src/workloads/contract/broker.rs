@@ -7,6 +7,7 @@ use engine::queue::{
     self, Action, DroppedFilter, DroppedStatus, Inquiry, LeaseRef, Message, QueueFlow, QueueInfo,
     RemovalCause, Target, TopicAction, TopicInquiry, TopicOperation, Transaction,
 };
+use engine::timekeeping::Timeline;
 use std::fmt;
 use std::pin::Pin;
 
@@ -40,8 +41,8 @@ pub(crate) enum Request {
         queue: &'static str,
         schedule: &'static str,
     },
-    /// By how many milliseconds an operator has set the clock back.
-    ClockCorrection,
+    /// The corrections of the cluster's clock.
+    Timeline,
     /// How many subscriptions of a topic are replaying.
     Replaying(&'static str),
     /// Applies a definitions file, as a starting node or as an operator does.
@@ -61,6 +62,7 @@ pub(crate) enum Answer {
     Dropped(Vec<(u64, u64)>, Option<DroppedFilter>),
     /// With their timestamps.
     Entries(Vec<(Entry, u64)>),
+    Timeline(Box<Timeline>),
     Counts {
         entered: u64,
         held: u64,
@@ -106,7 +108,7 @@ impl Request {
             Self::Entries(name) => {
                 Query(queue::Query::Browse { queue: name.into(), after: None, max: 4_096 })
             }
-            Self::Apply { .. } | Self::ClockCorrection => return None,
+            Self::Apply { .. } | Self::Timeline => return None,
         })
     }
 }
@@ -143,6 +145,7 @@ impl fmt::Display for Answer {
                 write!(f, "dropped items {:?}", Vec::from_iter(all.iter().map(|it| it.0)))
             }
             Self::Entries(all) => write!(f, "{} messages", all.len()),
+            Self::Timeline(it) => write!(f, "set back by {} ms", it.ahead_millis()),
             Self::Counts { held, delayed, .. } => {
                 write!(f, "{held} messages, {delayed} of them delayed")
             }

@@ -86,10 +86,10 @@ impl Native {
                 let it = client.queue(queue).schedule(schedule).describe().await?;
                 Answer::Done(it.sent_total + it.skipped_total)
             }
-            Request::ClockCorrection => client
+            Request::Timeline => client
                 .timeline_status(None)
                 .await
-                .map_or(Answer::Unavailable, |it| Answer::Done(it.timeline.ahead_millis())),
+                .map_or(Answer::Unavailable, |it| Answer::Timeline(it.timeline.into())),
             Request::Replaying(name) => {
                 Answer::Done(client.topic(name).describe().await?.info.replaying)
             }

@@ -5,7 +5,9 @@ use super::checker::facts::{Fact, Item, Name};
 use super::tick_checker::{Entry, Promise, Timetable};
 use super::user::{User, join_all, put};
 use engine::hlc::Hlc;
+use engine::probes::Probe;
 use engine::queue::{Action, Message, ScheduleAction, ScheduleSettings, TICK_HEADER};
+use engine::timekeeping::Timeline;
 
 /// The body of a marker is its index here.
 const MARKERS: [Entry; 4] = [Entry::Running, Entry::Changing, Entry::Stopped, Entry::Probe];
@@ -98,17 +100,26 @@ async fn mark(user: &User<'_>, to: Name, marker: Entry) {
 /// Waits until the schedule has caught up, which is never if it is stuck.
 async fn judge(user: &User<'_>, queue: Name, promise: Promise) -> Result<(), String> {
     loop {
-        let before = user.call(Request::ClockCorrection).await.answer;
+        let before = user.call(Request::Timeline).await.answer;
         for millis in [2_100, 300] {
             mark(user, queue, Entry::Probe).await;
             user.sleep(millis).await;
         }
         if let Answer::Entries(all) = user.call(Request::Entries(queue)).await.answer
-            && user.call(Request::ClockCorrection).await.answer == before
-            && let Answer::Done(set_back_ms) = before
-            && promise.check(&all, set_back_ms)?
+            && user.call(Request::Timeline).await.answer == before
+            && let Answer::Timeline(timeline) = before
+            && promise.check(&all, &corrections(&all, &timeline))?
         {
             return Ok(());
         }
     }
+}
+
+/// The offsets from UTC that the timestamps of these messages go through, after the initial offset of zero.
+fn corrections(all: &[(Entry, u64)], timeline: &Timeline) -> Vec<u64> {
+    let offsets = all.iter().map(|it| it.1 - timeline.utc(Hlc::from_millis(it.1)).millis());
+    let mut offsets = Vec::from_iter(offsets.skip_while(|it| *it == 0));
+    offsets.dedup();
+    Probe("a schedule's ticks span several corrections of the clock").hit_if(offsets.len() > 1);
+    offsets
 }

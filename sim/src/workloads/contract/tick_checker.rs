@@ -34,6 +34,16 @@ pub(super) struct Promise {
     pub(super) catch_up_ms: u64,
 }
 
+/// From the message at this index on, the clock is this far behind the timestamps.
+#[derive(Clone, Copy)]
+struct Correction {
+    at: usize,
+    offset_ms: u64,
+}
+
+/// Whether no tick is owed, or the index of the first wrong message and what is wrong with it.
+type Verdict = Result<bool, (usize, &'static str)>;
+
 impl Timetable {
     fn latest(self, up_to: u64) -> u64 {
         let on_day = |day| {
@@ -55,31 +65,34 @@ impl Timetable {
 
 impl Promise {
     /// Judges messages with their timestamps, and returns whether no tick is owed as of the last probe. An operator has
-    /// set the clock back by `set_back_ms`, at some moment before the last two probes.
-    pub(super) fn check(self, all: &[(Entry, u64)], set_back_ms: u64) -> Result<bool, String> {
-        let mut verdict = self.check_with_correction(all, all.len(), 0);
-        if set_back_ms > 0 {
-            let probes = (0..all.len()).filter(|at| all[*at].0 == Entry::Probe);
-            let each = (0..=probes.rev().nth(1).unwrap_or(0))
-                .map(|at| self.check_with_correction(all, at, set_back_ms));
-            // The moment that explains the most.
-            verdict = each
-                .max_by_key(|it| {
-                    it.as_ref().map_or_else(|(at, _)| (None, *at), |it| (Some(*it), 0))
-                })
-                .expect("not empty");
-        }
-        verdict.map_err(|(at, what)| {
+    /// set the clock behind the timestamps by each of `offsets_ms` in turn, at some moments before the last two probes.
+    pub(super) fn check(self, all: &[(Entry, u64)], offsets_ms: &[u64]) -> Result<bool, String> {
+        self.check_best_moments(all, &[], offsets_ms).map_err(|(at, what)| {
             format!("{what}: {:?}, with {self:?}", &all[at.saturating_sub(2)..=at])
         })
     }
 
-    fn check_with_correction(
+    /// Continues `placed` with corrections to the further offsets, at the moments that explain the most.
+    fn check_best_moments(
         self,
         all: &[(Entry, u64)],
-        corrected_at: usize,
-        set_back_ms: u64,
-    ) -> Result<bool, (usize, &'static str)> {
+        placed: &[Correction],
+        offsets_ms: &[u64],
+    ) -> Verdict {
+        let Some((&offset_ms, later)) = offsets_ms.split_first() else {
+            return self.check_with_corrections(all, placed);
+        };
+        let probes = (0..all.len()).filter(|at| all[*at].0 == Entry::Probe);
+        let first = placed.last().map_or(0, |it| it.at);
+        (first..=probes.rev().nth(1).unwrap_or(0))
+            .map(|at| [placed, &[Correction { at, offset_ms }]].concat())
+            .map(|placed| self.check_best_moments(all, &placed, later))
+            .max_by_key(|it| it.map_or_else(|(at, _)| (None, at), |it| (Some(it), 0)))
+            .expect("not empty")
+    }
+
+    fn check_with_corrections(self, all: &[(Entry, u64)], corrections: &[Correction]) -> Verdict {
+        let mut offset_ms = 0;
         let (mut sent, mut state, mut owed_after, mut probed) =
             (BTreeSet::new(), Entry::Changing, 0, 0);
         let latest_unsent = |sent: &BTreeSet<u64>, up_to| {
@@ -90,8 +103,14 @@ impl Promise {
             tick
         };
         for (at, &(entry, stamp)) in all.iter().enumerate() {
-            let now = if at < corrected_at { stamp } else { stamp - set_back_ms };
-            if at == corrected_at || entry == Entry::Running {
+            // A correction forward is like an outage.
+            let mut is_set_back = false;
+            for it in corrections.iter().filter(|it| it.at == at) {
+                is_set_back |= it.offset_ms > offset_ms;
+                offset_ms = it.offset_ms;
+            }
+            let now = stamp - offset_ms;
+            if is_set_back || entry == Entry::Running {
                 owed_after = now;
             }
             let Entry::Tick(tick) = entry else {
@@ -134,9 +153,9 @@ mod tests {
     #[test]
     fn each_rule_rejects_its_history() {
         let promise = Promise { timetable: Timetable::EverySeconds(1), catch_up_ms: 2_000 };
-        let check = |rest: &[(Entry, u64)], set_back_ms| {
+        let check = |rest: &[(Entry, u64)], offsets_ms: &[u64]| {
             let all = [&[(Running, 90_500), (Tick(91_000), 91_001)], rest].concat();
-            promise.check(&all, set_back_ms).map_or_else(|it| it, |it| it.to_string())
+            promise.check(&all, offsets_ms).map_or_else(|it| it, |it| it.to_string())
         };
         for (rest, expected) in [
             (&[(Tick(95_000), 96_500), (Tick(96_000), 96_501), (Probe, 96_999)][..], "true"),
@@ -148,12 +167,21 @@ mod tests {
             (&[(Tick(96_000), 96_500)], "missing"),
             (&[(Tick(94_000), 96_500)], "stale"),
         ] {
-            assert!(check(rest, 0).starts_with(expected), "{expected}: {}", check(rest, 0));
+            assert!(check(rest, &[]).starts_with(expected), "{expected}: {}", check(rest, &[]));
         }
-        assert_eq!(check(&[(Probe, 91_500), (Probe, 92_500)], 60_000), "false");
+        assert_eq!(check(&[(Probe, 91_500), (Probe, 92_500)], &[60_000]), "false");
         assert_eq!(
-            check(&[(Probe, 91_500), (Tick(32_000), 92_001), (Probe, 92_500)], 60_000),
+            check(&[(Probe, 91_500), (Tick(32_000), 92_001), (Probe, 92_500)], &[60_000]),
             "true"
         );
+
+        // Set back by a minute, and forward again.
+        let undone = |ticks: &[(Entry, u64)]| {
+            let rest = [&[(Tick(31_000), 91_500)], ticks, &[(Probe, 93_100), (Probe, 93_200)]];
+            check(&rest.concat(), &[60_000, 0])
+        };
+        assert_eq!(undone(&[(Tick(92_000), 93_001), (Tick(93_000), 93_001)]), "true");
+        assert!(undone(&[(Tick(93_000), 93_001)]).starts_with("missing"));
+        assert!(undone(&[(Tick(91_000), 93_001)]).starts_with("doubled"));
     }
 }

@@ -94,7 +94,7 @@ impl World<'_, QueueTest> {
         let replicas = self.nodes.iter().filter_map(|node| node.latest_replica());
         let newest = replicas.max_by_key(|replica| replica.applied_index());
         let result =
-            applications.wake(self.now_us, newest.map_or(0, |it| it.timeline().ahead_millis()));
+            applications.wake(self.now_us, newest.map(|it| *it.timeline()).unwrap_or_default());
         let steps = applications.steps.as_mut().map(std::mem::take).unwrap_or_default();
         let outputs = std::mem::take(&mut applications.outputs);
         steps

@@ -19,6 +19,7 @@ use engine::api::{CommandError, Rejection, Response};
 use engine::block::BlockBuilder;
 use engine::ids::{Sequence, SessionId};
 use engine::queue::{LeaseRef, Message, Outcome, Refusal, Reply, Settled};
+use engine::timekeeping::Timeline;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -36,8 +37,7 @@ struct Mailbox {
     now_ms: Cell<u64>,
     /// The end of the first sleep.
     wake_ms: Cell<Option<u64>>,
-    /// By how much an operator has set the cluster's clock back.
-    clock_correction_ms: Cell<u64>,
+    timeline: Cell<Timeline>,
     requests: RefCell<Vec<(Request, AnswerSlot)>>,
 }
 
@@ -111,11 +111,11 @@ impl Applications {
     ///
     /// # Errors
     /// They have ended, and their checker has a finding.
-    pub(super) fn wake(&mut self, now_us: u64, clock_correction_ms: u64) -> Result<(), Violation> {
+    pub(super) fn wake(&mut self, now_us: u64, timeline: Timeline) -> Result<(), Violation> {
         (0..self.connections.len()).for_each(|at| self.time_out(at, now_us));
         self.mailbox.now_ms.set(now_us / 1_000);
         self.mailbox.wake_ms.set(None);
-        self.mailbox.clock_correction_ms.set(clock_correction_ms);
+        self.mailbox.timeline.set(timeline);
         if !self.is_finished
             && let Poll::Ready(verdict) =
                 self.run.as_mut().poll(&mut Context::from_waker(Waker::noop()))
@@ -279,9 +279,7 @@ impl Broker for Mailbox {
         let slot = AnswerSlot::default();
         match request {
             Request::Apply { .. } => slot.set(Some(Answer::Refused)),
-            Request::ClockCorrection => {
-                slot.set(Some(Answer::Done(self.clock_correction_ms.get())))
-            }
+            Request::Timeline => slot.set(Some(Answer::Timeline(self.timeline.get().into()))),
             _ => self.requests.borrow_mut().push((request.clone(), Rc::clone(&slot))),
         }
         Box::pin(poll_fn(move |_| slot.take().map_or(Poll::Pending, Poll::Ready)))

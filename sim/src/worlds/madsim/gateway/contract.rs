@@ -50,7 +50,7 @@ impl Broker for Http {
             | Request::Entries(_)
             | Request::Dropped(..)
             | Request::Discards
-            | Request::ClockCorrection => {
+            | Request::Timeline => {
                 return self.native.call(request);
             }
             Request::Queue(name, Action::StartRedrive { to, per_second }) if stream.one_in(2) => {
