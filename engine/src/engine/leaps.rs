@@ -38,7 +38,7 @@ pub(super) struct LogTimeJumpState {
     /// (`LEVEL_WITH_TIME_EXCHANGE`). Set if log time was initialised, or taken from a peer's timestamps, before then,
     /// and this process has timestamped no commands since.
     is_provisional: bool,
-    /// Whether this process has seen a timestamp issued by another member.
+    /// Whether this process has seen a timestamp that another member issued after it had set its own log time.
     has_observed: bool,
     /// Whether this process has, as leader, timestamped an entry with client commands by its present log time.
     has_served: bool,
@@ -97,7 +97,9 @@ impl<S: StateMachine> Engine<S> {
 
     /// Records that log time is about to follow a stamp of another member, which may have arrived late.
     pub(super) fn note_peer_stamp(&mut self) {
-        self.leaps.has_observed = true;
+        // A term's first entry precedes its leader's jump, and entries of earlier terms may precede an outage.
+        let previous = self.raft.last_index().previous();
+        self.leaps.has_observed |= self.raft.term_at(previous) == Some(self.raft.term());
         if !self.cluster_supports_timekeeping() {
             // At this level such a stamp sets log time back, so a former leader's time is no better than any other's.
             crate::probes::Probe("a former leader follows a peer's timestamp without timekeeping")
@@ -193,6 +195,9 @@ impl<S: StateMachine> Engine<S> {
             return;
         }
         let log = self.log_time(now);
+        let lags = !self.leaps.has_observed && now.wall.since(log) > TOLERANCE;
+        crate::probes::Probe("a leader without timekeeping has seen only outdated timestamps")
+            .hit_if(lags && self.leaps.is_provisional && !self.cluster_supports_timekeeping());
         let target = match self.cluster_supports_timekeeping() {
             true => self.log_time_jump_target(now),
             false => Some(if self.leaps.has_observed { log } else { log.max(now.wall) }),

@@ -6,6 +6,7 @@
 use super::{Claim, ClusterTime, Report, Timekeeper, agree};
 use crate::ids::NodeId;
 use crate::limits::bounds::LEAP_MILLIS_MAX;
+use crate::probes::Probe;
 use crate::time::{Micros, Now};
 use alloc::vec::Vec;
 
@@ -69,12 +70,19 @@ impl Timekeeper {
         // The first server to answer is a lone one only if no other follows.
         let usable = self.servers.usable();
         let awaits_second = dissent.is_some() && self.servers.answering() < usable;
-        if is_early && (awaits_second || !cluster.is_known && usable > 0) {
+        let claim = dissent.map_or(cluster.claim, |walls| lesser(cluster.claim, walls, time));
+        // A leap second widens all claims alike, so their middle is still right.
+        let wall = self.servers.widen_near_leap(Claim::around(now.wall, now.wall_error));
+        let has_middle = claim.error() <= wall.error() + TOLERANCE;
+        Probe("a restarted member sets its log time while a leap second is announced")
+            .hit_if(has_middle && !is_exact(&claim, now));
+        // This member's own servers may still announce one.
+        let awaits_first = !cluster.is_known || !has_middle && self.servers.answering() == 0;
+        if is_early && (awaits_second || awaits_first && usable > 0) {
             return None;
         }
-        let claim = dissent.map_or(cluster.claim, |walls| lesser(cluster.claim, walls, time));
         // With voters missing, one wrong clock widens the claim, and its middle is half as wrong.
-        match is_exact(&claim, now) {
+        match has_middle {
             true => Some(claim.middle()),
             false => Some(claim.earliest).filter(|earliest| *earliest > time),
         }
