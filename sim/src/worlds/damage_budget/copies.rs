@@ -12,8 +12,11 @@ use engine::storage::format::{
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::hardware::damage::files_in_use;
-use crate::hardware::disk::{SimDisk, UnsyncedOutcome};
+use crate::hardware::disk::{Pending, SimDisk, UnsyncedOutcome};
 use crate::scenario::{CLUSTER, GROUP};
+
+/// The vote file starts with a checksum, a header, the term and the vote, of eight bytes each.
+const VOTE_BYTES: usize = 32;
 
 /// The segment and offset of a flush, which order it by age.
 type Location = (u64, u64);
@@ -69,6 +72,18 @@ fn intact_flush(owner: &Owner, place: Place, bytes: &[u8]) -> Option<Vec<LogPosi
         rest = &rest[head.len..];
     }
     rest.iter().all(|byte| *byte == 0).then_some(entries)
+}
+
+/// Whether a power failure has torn the term and vote in the vote file, or still can.
+pub(super) fn may_have_torn_vote(node: NodeId, disk: &SimDisk) -> bool {
+    let is_vote =
+        |it: &Pending| matches!(it, Pending::Write { file: FileName::Vote, offset: 0, .. });
+    let bytes = disk.contents(FileName::Vote).unwrap_or_default();
+    let is_intact =
+        bytes.get(..VOTE_BYTES).and_then(<[u8]>::split_first_chunk).is_some_and(|(sum, rest)| {
+            u64::from_le_bytes(*sum) == Owner::new(CLUSTER, GROUP, node).checksum(rest)
+        });
+    disk.pending().iter().any(is_vote) || disk.may_be_torn(FileName::Vote) && !is_intact
 }
 
 /// The corruption that a run has injected so far.

@@ -11,7 +11,7 @@ use engine::raft::{LogPosition, Membership};
 use engine::replica::Replica;
 use engine::storage::disk::FileName;
 
-use super::copies::{Copies, CorruptionLedger};
+use super::copies::{Copies, CorruptionLedger, may_have_torn_vote};
 use super::{
     LastWriteDamage, MachineFacts, RecoveredReplica, Refusal, StateToPreserve, last_position,
     may_damage,
@@ -181,6 +181,14 @@ impl<'a> Survey<'a> {
             }
     }
 
+    /// Whether the log is corrupt on this disk, and the vote file cannot stand in for it. Its node may then not start.
+    fn may_lose_both_votes(&self, disk: &SimDisk) -> bool {
+        let may_lose = disk.injuries().iter().any(|(file, _)| matches!(file, FileName::Segment(_)))
+            && may_have_torn_vote(self.victim.config.node, disk);
+        engine::probes::Probe("corruption hits a log beside a torn vote file").hit_if(may_lose);
+        may_lose
+    }
+
     /// See [`may_damage`].
     fn allows(&self, must_remember: bool) -> Result<(), Refusal> {
         may_damage(
@@ -195,7 +203,8 @@ impl<'a> Survey<'a> {
     /// Decides on damage that turns the victim's disk into `damaged`.
     pub(crate) fn permit(&self, how: Decay, damaged: &SimDisk) -> Result<Permit, String> {
         let must_remember = self.must_remember(how);
-        let may_not_start = matches!(how, Decay::Sectors | Decay::IdentityBit | Decay::VoteBit);
+        let may_not_start = matches!(how, Decay::Sectors | Decay::IdentityBit | Decay::VoteBit)
+            || self.may_lose_both_votes(damaged);
         let by_quorum = self.allows(must_remember).map_err(|it| it.to_string());
         let ledger =
             self.decide(by_quorum, (must_remember && !may_not_start).then_some(damaged))?;
@@ -206,6 +215,9 @@ impl<'a> Survey<'a> {
     pub(crate) fn permit_last_write(&self, damage: &LastWriteDamage) -> Result<Permit, String> {
         if !self.must_remember(Decay::Bit) {
             return Err("the node might not notice it".to_owned());
+        }
+        if self.may_lose_both_votes(self.victim.disk) {
+            return Err("the node might lose both copies of its vote".to_owned());
         }
         let is_copy = |it: &MachineFacts| it.has_all && self.membership.is_voter(it.node);
         let has_copy = !self.membership.is_joint()
