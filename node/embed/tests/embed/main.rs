@@ -10,6 +10,8 @@ mod admission;
 mod code_size;
 #[cfg(not(feature = "sim"))]
 mod generated;
+#[cfg(feature = "sim")]
+mod history;
 #[cfg(not(feature = "sim"))]
 mod hosts;
 #[cfg(not(feature = "sim"))]

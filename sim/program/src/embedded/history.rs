@@ -24,7 +24,7 @@ pub enum Call {
     Scan(Entries, u64),
     /// With its revision, or `None` if a condition has failed.
     Write(Write, Option<u64>),
-    /// A write without an answer, and the revisions that no answered write has.
+    /// A write without an answer, and the revisions that it may have.
     Unanswered(Write, Arc<BTreeSet<u64>>),
     /// Follows all answers. The writes that never took effect are placed after it.
     End,
@@ -74,8 +74,8 @@ impl Model for Map {
             Call::Get(key, entry) => map.entries.get(key) == entry.as_ref(),
             Call::Scan(entries, revision) => (&map.entries, map.revision) == (entries, *revision),
             Call::Write(write, revision) => map.write(write) == *revision,
-            Call::Unanswered(write, free) => {
-                map.has_ended || map.write(write).is_some_and(|it| free.contains(&it))
+            Call::Unanswered(write, possible) => {
+                map.has_ended || map.write(write).is_some_and(|it| possible.contains(&it))
             }
             Call::End => !std::mem::replace(&mut map.has_ended, true),
         };
@@ -175,30 +175,71 @@ impl History {
     pub fn check(&self) -> Result<(usize, usize), String> {
         self.answer(self.now(), Call::End);
         let Log { calls, watched, .. } = std::mem::take(&mut *self.log());
-        let mut free: BTreeSet<u64> = (1..=calls.len() as u64).collect();
         for (call, _) in calls.values() {
             if let Some(batch) = watched.iter().find(|batch| !batch.agrees_with(call)) {
                 return Err(format!("a watch contradicts {call:?}: {batch:?}"));
             }
-            if let Call::Write(_, Some(revision)) = call {
-                free.remove(revision);
-            }
         }
-        let free = Arc::new(free);
-        let operations =
-            Vec::from_iter(calls.into_iter().map(|(call_time, (mut op, return_time))| {
-                if let Call::Unanswered(_, revisions) = &mut op {
-                    *revisions = free.clone();
+        let revisions = Revisions::of(calls.values().map(|it| &it.0), &watched);
+        // Writes beyond the highest revision seen multiply the search, and are rarely needed to explain an answer.
+        let mut verdict = CheckResult::Unknown;
+        for beyond in [0, 2, calls.len() as u64] {
+            let operations = Vec::from_iter(calls.iter().map(|(&call_time, (op, return_time))| {
+                let (mut op, return_time) = (op.clone(), *return_time);
+                if let Call::Unanswered(write, possible) = &mut op {
+                    *possible = Arc::new(revisions.possible_for(write, beyond));
                 }
                 Operation::<Map> { client_id: None, call_time, return_time, op, metadata: None }
             }));
-        match check_operations_timeout(&operations, Duration::from_secs(120)) {
-            CheckResult::Ok => {
-                Ok((operations.len(), watched.iter().map(|it| it.changes.len()).sum()))
-            }
-            verdict => {
-                Err(format!("porcupine's verdict on {} calls is {verdict:?}", operations.len()))
+            verdict = check_operations_timeout(&operations, Duration::from_secs(120));
+            match verdict {
+                CheckResult::Ok => {
+                    return Ok((calls.len(), watched.iter().map(|it| it.changes.len()).sum()));
+                }
+                CheckResult::Illegal => {}
+                CheckResult::Unknown => break,
             }
         }
+        Err(format!("porcupine's verdict on {} calls is {verdict:?}", calls.len()))
+    }
+}
+
+/// What the answers reveal about revisions. It limits the search for the places of unanswered writes.
+#[derive(Default)]
+struct Revisions {
+    /// The revision of each value that was read or watched.
+    of_value: BTreeMap<u64, u64>,
+    /// Those of answered writes, and of the values seen.
+    taken: BTreeSet<u64>,
+    /// The highest in any answer.
+    highest: u64,
+}
+
+impl Revisions {
+    fn of<'a>(calls: impl Iterator<Item = &'a Call>, watched: &[Watched]) -> Self {
+        let mut all = Self::default();
+        for call in calls {
+            match call {
+                Call::Get(_, entry) => all.of_value.extend(*entry),
+                Call::Scan(entries, revision) => {
+                    all.of_value.extend(entries.values().copied());
+                    all.highest = all.highest.max(*revision);
+                }
+                Call::Write(_, revision) => all.taken.extend(*revision),
+                Call::Unanswered(..) | Call::End => {}
+            }
+        }
+        all.highest = all.of_value.values().chain(&all.taken).copied().fold(all.highest, u64::max);
+        let changes = watched.iter().flat_map(|it| &it.changes);
+        all.of_value.extend(changes.filter_map(|&(revision, _, value)| Some((value?, revision))));
+        all.taken.extend(all.of_value.values());
+        all
+    }
+
+    /// The revisions that an unanswered write may have, up to `beyond` the highest.
+    fn possible_for(&self, write: &Write, beyond: u64) -> BTreeSet<u64> {
+        let seen = write.then[0].1.and_then(|value| self.of_value.get(&value));
+        let is_possible = |it: &u64| seen.map_or(!self.taken.contains(it), |seen| seen == it);
+        (1..=self.highest + beyond).filter(is_possible).collect()
     }
 }
