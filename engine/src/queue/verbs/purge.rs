@@ -72,6 +72,11 @@ impl State {
             self.restart_age(first, self.now);
             self.update_group(queue, first);
         }
+        // The rebuilt indexes include the kept messages that were set aside because their expiry is suspended.
+        if self.suspended_up_to().is_some() && !kept.is_empty() {
+            crate::probes::Probe("a purge keeps messages while expiry is suspended").hit();
+            self.schedule_drop(queue);
+        }
         count
     }
 
