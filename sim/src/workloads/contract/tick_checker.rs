@@ -72,7 +72,7 @@ impl Promise {
         })
     }
 
-    /// Continues `placed` with corrections to the further offsets, at the moments that explain the most.
+    /// Continues `placed` with corrections to the further offsets, at the earliest moments that explain the most.
     fn check_best_moments(
         self,
         all: &[(Entry, u64)],
@@ -85,6 +85,7 @@ impl Promise {
         let probes = (0..all.len()).filter(|at| all[*at].0 == Entry::Probe);
         let first = placed.last().map_or(0, |it| it.at);
         (first..=probes.rev().nth(1).unwrap_or(0))
+            .rev()
             .map(|at| [placed, &[Correction { at, offset_ms }]].concat())
             .map(|placed| self.check_best_moments(all, &placed, later))
             .max_by_key(|it| it.map_or_else(|(at, _)| (None, at), |it| (Some(it), 0)))
