@@ -127,6 +127,15 @@ impl Undo {
                 offset <= at && at + earlier_len <= offset + len
             }
             (Self::Truncate { len, .. }, Self::Write { offset, .. }) => len <= offset,
+            // These store the file's length anew.
+            (Self::Write { offset, len, .. }, Self::Truncate { len: end, .. }) => {
+                engine::probes::Probe(
+                    "a durable write extends a file whose truncation failed to sync",
+                )
+                .hit_if(offset + len > *end);
+                offset + len > *end
+            }
+            (Self::Truncate { .. }, Self::Truncate { .. }) => true,
             _ => false,
         }
     }

@@ -51,6 +51,20 @@ fn a_dropped_write_becomes_durable_after_truncation_and_rewrite() {
 }
 
 #[test]
+fn a_dropped_truncation_does_not_undo_a_later_durable_change_of_length() {
+    let later =
+        [(write(FILE, 2, b"cc"), &b"aacc"[..]), (DiskOp::Truncate { file: FILE, len: 1 }, b"a")];
+    for (op, expected) in later {
+        let (mut disk, sync) = (disk_with(b"aabbbb"), DiskOp::Sync { file: FILE });
+        perform(&mut disk, &[DiskOp::Truncate { file: FILE, len: 2 }]);
+        disk.fail_after(0, false);
+        disk.perform(&sync).unwrap_err();
+        perform(&mut disk, &[op, sync]);
+        assert_eq!(contents_after_every_crash(&disk, FILE), contents_set(&[expected]));
+    }
+}
+
+#[test]
 fn a_power_failure_loses_keeps_or_tears_an_append_at_sectors() {
     let mut disk = disk_with(b"aaaaaa");
     perform(&mut disk, &[write(FILE, 6, b"bbbb")]);
