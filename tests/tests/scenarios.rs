@@ -150,6 +150,20 @@ fn a_leader_whose_disk_stalls_hands_leadership_over() {
     }
 }
 
+#[test]
+#[cfg_attr(debug_assertions, ignore = "long")]
+fn a_stall_of_all_disks_at_once_causes_no_election() {
+    let stall = |at_ms: u64| {
+        (1..=3)
+            .map(move |node| (at_ms, Fault::DiskSlow { node, by_us: 400_000 }))
+            .chain((1..=3).map(move |node| (at_ms + 100, Fault::DiskSlow { node, by_us: 0 })))
+    };
+    for seed in 0..30 {
+        let faults = (1_500..FAULTS_MS - 100).step_by(700).flat_map(stall).collect();
+        assert_eq!(run(&scenario(seed, 3, faults)).outcome.counts.leaders, 1, "seed {seed}");
+    }
+}
+
 /// All nodes lose power in the same instant, again and again, in the middle of whatever
 /// their disks are doing.
 #[test]

@@ -2,6 +2,7 @@
 //!
 //! Pure bookkeeping; sets no timer. Next: `timeout`, which does.
 
+use super::transfer::CommitRounds;
 use crate::disk_latency::DiskLatency;
 use crate::ids::{NodeId, Term};
 use crate::limits::{ELECTION_TIMEOUT_DEFAULT, ROUND_TRIP_MAX};
@@ -68,6 +69,7 @@ pub(super) struct Timing {
     /// How long it takes until a persist is durable or, on a leader, committed by the others. A leader is thus measured
     /// by their disks if those are faster.
     pub(super) persists: DiskLatency,
+    pub(super) commit_rounds: CommitRounds,
     pub(super) pre_vote: Option<PreVoteGrant>,
 }
 
@@ -89,6 +91,7 @@ impl Timing {
             stalled_at: None,
             membership_version: 0,
             persists: DiskLatency::default(),
+            commit_rounds: CommitRounds::default(),
             pre_vote: None,
         }
     }

@@ -8,13 +8,38 @@ use super::message::Body;
 use super::progress::{Flow, Progress};
 use super::role::{Role, Transfer};
 use super::{HealthFlags, Output, Raft, TransferError};
-use crate::ids::NodeId;
+use crate::ids::{LogIndex, NodeId};
 use crate::probes;
 use crate::time::Micros;
 use alloc::vec::Vec;
 
 /// Election timeouts between two automatic transfer attempts.
 const PAUSE_TIMEOUTS: u64 = 10;
+/// Commit rounds that prove the others' disks healthy. A stall of all disks can yield two: one just before it, and one
+/// at its end.
+const COMMIT_ROUNDS_MIN: u8 = 3;
+
+/// Counts how often the others have committed a leader's whole log since its own disk last stored an entry. A follower
+/// that is merely ahead proves nothing: its disk may have stalled one write later.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct CommitRounds {
+    durable_index: LogIndex,
+    /// The end of the log when the current round began.
+    goal: LogIndex,
+    completed: u8,
+}
+
+impl CommitRounds {
+    /// Called once per heartbeat.
+    fn update(&mut self, durable_index: LogIndex, commit_index: LogIndex, last_index: LogIndex) {
+        if durable_index != self.durable_index || commit_index <= durable_index {
+            *self = Self { durable_index, goal: last_index, completed: 0 };
+        } else if commit_index >= self.goal {
+            self.goal = last_index;
+            self.completed = self.completed.saturating_add(1);
+        }
+    }
+}
 
 impl Raft {
     /// Starts a transfer to `to`, or else to the best voter, and returns the target; `None` if that is this member. The
@@ -96,6 +121,8 @@ impl Raft {
 
     /// Starts an automatic transfer if this leader is unfit, or a fit follower ranks higher by disk space or priority.
     pub(super) fn hand_over_if_better(&mut self, now: Micros, out: &mut Vec<Output>) {
+        let (durable_index, last_index) = (self.log.durable_index(), self.log.last_index());
+        self.timing.commit_rounds.update(durable_index, self.commit_index, last_index);
         let pause = Micros(self.settings.election_timeout.0 * PAUSE_TIMEOUTS);
         let Role::Leader(role) = &self.role else { return };
         if role.transfer.is_some() || now < role.no_transfer_before {
@@ -112,10 +139,11 @@ impl Raft {
         let is_preferred = is_preferred
             && progress.is_caught_up(self.settings.election_timeout + self.disk_allowance(), now)
             && self.has_committed_in_term();
-        // When all disks become slow at once, the successor may just not have reported it yet.
-        let is_no_better = progress.match_index <= self.log.durable_index()
-            && self.handicap == HealthFlags::default()
-            && !self.are_reads_stalled;
+        // When all disks stall at once, the successor may just not have reported it yet.
+        let is_outpaced = progress.match_index > durable_index
+            && self.timing.commit_rounds.completed >= COMMIT_ROUNDS_MIN;
+        let is_no_better =
+            !is_outpaced && self.handicap == HealthFlags::default() && !self.are_reads_stalled;
         if (self.is_fit || is_no_better) && !is_preferred {
             return;
         }

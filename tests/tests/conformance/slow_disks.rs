@@ -141,8 +141,38 @@ fn a_leader_whose_disk_stalls_hands_over_only_to_a_follower_that_is_ahead_of_it(
     solo.propose();
     pass(&mut solo, 250, 1);
     assert_eq!((solo.raft.is_fit(), solo.raft.transferring_to()), (false, None));
-    pass(&mut solo, 20, 2);
+    pass(&mut solo, 40, 2);
     assert!(solo.raft.transferring_to().is_some());
+}
+
+/// All disks stall at once, after some followers have stored one entry more than the leader.
+#[test]
+fn a_leader_does_not_hand_over_while_the_others_cannot_commit_either() {
+    for (matches, last_index) in [([2, 1], 2), ([2, 1], 3), ([2, 2], 3)] {
+        let mut solo = SingleRaft::replicating(3, 1, &[]);
+        solo.is_disk_slow = true;
+        (1..last_index).for_each(|_| solo.propose());
+        for _ in 0..100 {
+            (2..).zip(matches).for_each(|(follower, index)| solo.hear(follower, matched(1, index)));
+            solo.wait(10);
+            assert_eq!(solo.raft.transferring_to(), None, "{matches:?} of {last_index}");
+        }
+        assert!(!solo.raft.is_fit());
+    }
+}
+
+#[test]
+fn a_leader_does_not_hand_over_if_its_disk_recovers_just_after_the_others() {
+    for stall_ms in (200..300).step_by(10) {
+        let mut solo = SingleRaft::replicating(3, 1, &[]);
+        solo.is_disk_slow = true;
+        solo.propose();
+        pass(&mut solo, 10, 2);
+        solo.propose();
+        pass(&mut solo, stall_ms, 2);
+        pass(&mut solo, 10, 3);
+        assert_eq!((solo.raft.is_fit(), solo.raft.transferring_to()), (false, None), "{stall_ms}");
+    }
 }
 
 #[test]
