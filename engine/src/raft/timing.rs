@@ -2,9 +2,8 @@
 //!
 //! Pure bookkeeping; sets no timer. Next: `timeout`, which does.
 
-use super::transfer::CommitRounds;
 use crate::disk_latency::DiskLatency;
-use crate::ids::{NodeId, Term};
+use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits::{ELECTION_TIMEOUT_DEFAULT, ROUND_TRIP_MAX};
 use crate::time::Micros;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -71,6 +70,33 @@ pub(super) struct Timing {
     pub(super) persists: DiskLatency,
     pub(super) commit_rounds: CommitRounds,
     pub(super) pre_vote: Option<PreVoteGrant>,
+}
+
+/// Counts how often the others have committed a leader's whole log since its own disk last stored an entry. A follower
+/// that is merely ahead proves nothing: its disk may have stalled one write later.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct CommitRounds {
+    durable_index: LogIndex,
+    /// The end of the log when the current round began.
+    goal: LogIndex,
+    pub(super) completed: u8,
+}
+
+impl CommitRounds {
+    /// Called once per heartbeat.
+    pub(super) fn update(
+        &mut self,
+        durable_index: LogIndex,
+        commit_index: LogIndex,
+        last_index: LogIndex,
+    ) {
+        if durable_index != self.durable_index || commit_index <= durable_index {
+            *self = Self { durable_index, goal: last_index, completed: 0 };
+        } else if commit_index >= self.goal {
+            self.goal = last_index;
+            self.completed = self.completed.saturating_add(1);
+        }
+    }
 }
 
 /// The first pre-vote that a member granted in a term, if its disk is slow.

@@ -8,7 +8,7 @@ use super::message::Body;
 use super::progress::{Flow, Progress};
 use super::role::{Role, Transfer};
 use super::{HealthFlags, Output, Raft, TransferError};
-use crate::ids::{LogIndex, NodeId};
+use crate::ids::NodeId;
 use crate::probes;
 use crate::time::Micros;
 use alloc::vec::Vec;
@@ -18,28 +18,6 @@ const PAUSE_TIMEOUTS: u64 = 10;
 /// Commit rounds that prove the others' disks healthy. A stall of all disks can yield two: one just before it, and one
 /// at its end.
 const COMMIT_ROUNDS_MIN: u8 = 3;
-
-/// Counts how often the others have committed a leader's whole log since its own disk last stored an entry. A follower
-/// that is merely ahead proves nothing: its disk may have stalled one write later.
-#[derive(Clone, Copy, Default, Debug)]
-pub(super) struct CommitRounds {
-    durable_index: LogIndex,
-    /// The end of the log when the current round began.
-    goal: LogIndex,
-    completed: u8,
-}
-
-impl CommitRounds {
-    /// Called once per heartbeat.
-    fn update(&mut self, durable_index: LogIndex, commit_index: LogIndex, last_index: LogIndex) {
-        if durable_index != self.durable_index || commit_index <= durable_index {
-            *self = Self { durable_index, goal: last_index, completed: 0 };
-        } else if commit_index >= self.goal {
-            self.goal = last_index;
-            self.completed = self.completed.saturating_add(1);
-        }
-    }
-}
 
 impl Raft {
     /// Starts a transfer to `to`, or else to the best voter, and returns the target; `None` if that is this member. The
