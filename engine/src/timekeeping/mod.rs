@@ -283,7 +283,7 @@ impl Timekeeper {
 
     /// Recomputes cluster time.
     pub(crate) fn refresh(&mut self, now: Now) {
-        self.agreed = (self.steady(now), self.agree(now, &self.voters));
+        self.agreed = (self.steady(now), self.agree(now, &self.voters, Micros::ZERO));
         self.dissent = self.agreed.1.and_then(|time| self.find_dissent(now, &self.voters, &time));
         self.is_stale = false;
     }
@@ -362,8 +362,9 @@ impl Timekeeper {
         self.is_stale = true;
     }
 
-    /// Combines the voters' claims. Each reports only its own: a relayed claim would count as an independent source.
-    fn agree(&self, now: Now, voters: &[NodeId]) -> Option<ClusterTime> {
+    /// Combines the voters' claims, each widened by `margin`. Each reports only its own: a relayed claim would count as an
+    /// independent source.
+    fn agree(&self, now: Now, voters: &[NodeId], margin: Micros) -> Option<ClusterTime> {
         let (steady, rate) = (self.steady(now), self.rate());
         let claim_of = |voter: &NodeId| {
             if *voter == self.node {
@@ -376,7 +377,9 @@ impl Timekeeper {
         let known = claims.iter().filter(|(_, is_known)| *is_known).count();
         let is_known = known > voters.len() / 2;
         let counting = claims.iter().filter(|(_, known)| *known || !is_known);
-        let counting: Vec<Claim> = counting.map(|(claim, _)| *claim).collect();
+        let widened =
+            |claim: &Claim| Claim::between(claim.earliest - margin, claim.latest + margin);
+        let counting: Vec<Claim> = counting.map(|(claim, _)| widened(claim)).collect();
         let count = |voters: usize| u32::try_from(voters).unwrap_or(u32::MAX);
         Some(ClusterTime {
             claim: agree(&counting, voters.len())?,

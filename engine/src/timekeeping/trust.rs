@@ -64,9 +64,17 @@ impl Timekeeper {
 
     /// How far a clock that stopped at `time` may leap: to what all witnesses have reached. `None` while they do not tell.
     pub(crate) fn leap_target(&self, now: Now, time: Micros) -> Option<Micros> {
-        let cluster = self.cluster_time(now)?;
+        let (cluster, dissent) = match self.cluster_time(now) {
+            Some(cluster) => (cluster, self.dissent(now)),
+            // Clocks that exceed their error bounds by a little are still far better than a timestamp from before an outage.
+            None => {
+                let rough = self.agree(now, &self.voters, Micros(TOLERANCE.0 / 2))?;
+                Probe("a restarted member sets its log time by clocks that only roughly agree")
+                    .hit();
+                (rough, self.find_dissent(now, &self.voters, &rough))
+            }
+        };
         let is_early = self.started_at.is_none_or(|at| now.monotonic.since(at) < SERVERS_TIMEOUT);
-        let dissent = self.dissent(now);
         // The first server to answer is a lone one only if no other follows.
         let usable = self.servers.usable();
         let awaits_second = dissent.is_some() && self.servers.answering() < usable;
