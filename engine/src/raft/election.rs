@@ -20,6 +20,7 @@ use super::role::{Candidate, PreCandidate, Role, Votes};
 use super::timing::PreVoteGrant;
 use super::{Output, Raft, Settings};
 use crate::ids::{LogIndex, LogPosition, NodeId, Term};
+use crate::probes::Probe;
 use crate::time::Micros;
 use alloc::vec::Vec;
 
@@ -34,8 +35,12 @@ impl Raft {
         let is_free = self.is_hard_state_durable() && self.awaited_candidate(now).is_none();
         // A candidate must persist its vote at once; with a stalled disk it would only disrupt the others.
         if self.may_campaign() && is_free && !self.is_disk_stalled(now) {
-            crate::probes::Probe("a member campaigns while its demotion or removal is uncommitted")
-                .hit_if(!self.membership().is_voter(self.settings.node));
+            let me = self.settings.node;
+            if !self.membership().is_voter(me) {
+                Probe("a member campaigns while its demotion or removal is uncommitted").hit();
+                Probe("a member campaigns after a cancelled promotion")
+                    .hit_if(!self.membership_at(self.commit_index).1.is_voter(me));
+            }
             self.become_pre_candidate(now, out);
         } else if self.may_campaign() && !is_free && self.role.candidacy().is_some() {
             self.restart_election_timer(now);
@@ -108,12 +113,12 @@ impl Raft {
 
     /// Whether this member may campaign: it is a voter and has every entry that it ever vouched for.
     ///
-    /// It counts as a voter until its demotion or removal is committed (thesis §4.2.2): it may be the only member with
-    /// that entry, so that the others need its vote and cannot get it.
+    /// It counts as a voter until its demotion or removal is committed (thesis §4.2.2), even if that cancels an
+    /// uncommitted promotion: it may be the only member with that entry, so that the others need its vote and cannot
+    /// get it.
     pub(super) fn may_campaign(&self) -> bool {
         let me = self.settings.node;
-        let (_, committed) = self.log.memberships().at(self.commit_index);
-        (self.membership().is_voter(me) || committed.is_voter(me))
+        self.log.memberships().since(self.commit_index).any(|it| it.is_voter(me))
             && !self.is_removed()
             && self.is_whole()
             && self.covers_uncertain_tail(self.log.last())

@@ -60,8 +60,16 @@ impl MembershipHistory {
 
     /// The membership in effect at `index`: the newest at or before it, or else the oldest known.
     pub(super) fn at(&self, index: LogIndex) -> &(LogIndex, Membership) {
-        let after = self.history.partition_point(|(made_at, _)| *made_at <= index);
-        &self.history[after.saturating_sub(1)]
+        &self.history[self.position_at(index)]
+    }
+
+    /// The membership in effect at `index`, and all later ones.
+    pub(super) fn since(&self, index: LogIndex) -> impl Iterator<Item = &Membership> {
+        self.history[self.position_at(index)..].iter().map(|(_, membership)| membership)
+    }
+
+    fn position_at(&self, index: LogIndex) -> usize {
+        self.history.partition_point(|(made_at, _)| *made_at <= index).saturating_sub(1)
     }
 
     pub(super) fn version(&self) -> u64 {
