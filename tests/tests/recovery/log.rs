@@ -420,6 +420,39 @@ fn a_missing_segment_is_a_hole_unless_there_is_nothing_after_it() {
 }
 
 #[test]
+fn a_log_opens_if_segments_are_missing_before_a_last_one_without_a_header() {
+    let mut writer = written_log(SEGMENT_BYTES_SMALL);
+    // A cluster's only member refuses to start without the end of its log.
+    let mut disk = SimDisk::new();
+    let members = (1..=3).map(|node| (NodeId(node), format!("localhost:{node}"))).collect();
+    Store::format(&mut disk, &Identity::founder(CLUSTER, GROUP, NODE, members)).unwrap();
+    writer.disk.set_contents(FileName::Identity, disk.bytes_of(FileName::Identity));
+
+    let last = writer.store.segments();
+    assert!(last >= 3);
+    // Not yet written, torn, and destroyed.
+    let lengths = [0, SEGMENT_HEADER_BYTES / 2, SEGMENT_HEADER_BYTES, SEGMENT_HEADER_BYTES * 4];
+    for (from, len) in (2..last).flat_map(|from| lengths.map(|len| (from, len))) {
+        let missing = (from..last).map(FileName::Segment);
+        let mut disk = writer.disk.with(writer.tail(), vec![0x5a; len]).without(missing);
+        let case = format!("no segments from {from} on, and {len} bytes in the last");
+        let (mut store, recovered) = open(&mut disk, SEGMENT_BYTES_SMALL).expect(&case);
+        assert_eq!(recovered.damaged[0].damage, Damage::MissingSegment, "{case}");
+        let State { hard_state, records } = writer.latest.clone();
+        assert_eq!(recovered.hard_state.term, hard_state.term, "{case}");
+        assert!(store.possibly_acknowledged() >= writer.latest.last(), "{case}");
+
+        // A leader sends the log again.
+        store.persist(Persist { io: IoId(1), hard_state, reset: None, records });
+        write_and_crash(&mut store, &mut disk);
+        let (store, recovered) = open(&mut disk, SEGMENT_BYTES_SMALL).expect(&case);
+        let indices = (1..=recovered.last_index.0).map(LogIndex);
+        let records = Vec::from_iter(indices.map(|index| read(&store, &mut disk, index).unwrap()));
+        assert_eq!(records, writer.latest.records, "{case}");
+    }
+}
+
+#[test]
 fn a_segment_that_lost_whole_flushes_has_a_hole_before_the_next() {
     let writer = written_log(SEGMENT_BYTES_SMALL);
     for (file, start) in writer.places.iter().filter(|(file, _)| *file != writer.tail()) {

@@ -200,9 +200,11 @@ impl<'a> Replay<'a> {
             }
         }
         if self.tail.is_damaged {
+            probes::Probe("a missing segment precedes a last one without a header")
+                .hit_if(self.tail.is_missing && self.tail.segment >= self.segments.first());
             let next =
                 SegmentHeader::new(self.owner, self.tail.segment + 1, last.next(), next_sequence);
-            close_damaged_tail(disk, &self.tail, &next, self.segments.first())?;
+            close_damaged_tail(disk, &self.tail, &next)?;
             self.begin_segment(next.segment, next.first_index, next.header_bytes() as u64);
             self.index = IndexDraft::begin(next.first_index, next_sequence);
         } else {
@@ -229,7 +231,7 @@ impl<'a> Replay<'a> {
                 ..Chain::default()
             },
             segments: Segments::one(first, LogIndex(1), 0),
-            tail: Tail { segment: first - 1, ..Tail::default() },
+            tail: Tail { segment: first - 1, is_missing: true, ..Tail::default() },
             removed_tail: RemovedTail::Unwritten,
             ends_with_gap: false,
             needs_peers: false,
@@ -301,6 +303,7 @@ impl<'a> Replay<'a> {
         let number = self.tail.segment + 1;
         self.note_damage(number, 0, Damage::MissingSegment);
         self.begin_segment(number, self.log.entries().end(), 0);
+        self.tail.is_missing = true;
         (self.chain.may_miss_flushes, self.chain.is_header_missing) = (true, true);
     }
 

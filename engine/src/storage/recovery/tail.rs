@@ -8,7 +8,7 @@ use crate::storage::disk::{Disk, DiskOp, FileName};
 use crate::storage::error::StorageError;
 use crate::storage::format::SegmentHeader;
 
-/// The last segment that has a header.
+/// The last segment that has a header, or that is missing.
 #[derive(Default)]
 pub(super) struct Tail {
     pub(super) segment: u64,
@@ -18,6 +18,8 @@ pub(super) struct Tail {
     /// Whether its last flush is damaged. The only proof that it was durable may be the torn data that is about to be
     /// truncated.
     pub(super) is_damaged: bool,
+    /// Whether it has no file. Such a tail is always closed, never continued.
+    pub(super) is_missing: bool,
 }
 
 /// Starts a new segment after a damaged tail. Only the data after a bad flush proves that it is damaged rather than
@@ -27,7 +29,6 @@ pub(super) fn close_damaged_tail(
     disk: &mut impl Disk,
     tail: &Tail,
     next: &SegmentHeader,
-    segment_first: u64,
 ) -> Result<(), StorageError> {
     probes::CORRUPT_TAIL_CLOSED.hit();
     let (file, len) = (FileName::Segment(next.segment), next.header_bytes() as u64);
@@ -35,7 +36,7 @@ pub(super) fn close_damaged_tail(
     // The old file may be longer. Its length is the evidence of damage until the new header is durable.
     perform_all(disk, &[DiskOp::Truncate { file, len }, DiskOp::Sync { file }])?;
     disk.perform(&DiskOp::SyncDirectory)?;
-    if next.segment > segment_first {
+    if !tail.is_missing {
         let (file, len) = (FileName::Segment(tail.segment), tail.bytes);
         perform_all(disk, &[DiskOp::Truncate { file, len }, DiskOp::Sync { file }])?;
     }
