@@ -130,7 +130,8 @@ impl<S: StateMachine> Engine<S> {
     /// The value that this member's log time should jump to; `None` without a trusted time source.
     fn log_time_jump_target(&self, now: Now) -> Option<Micros> {
         let (log, offset) = (self.log_time(now), self.utc_offset());
-        Some(log.max(self.time.leap_target(now, log - offset)? + offset))
+        let can_wait = !self.raft.is_leader() || !self.leaps.wait.is_over();
+        Some(log.max(self.time.leap_target(now, log - offset, can_wait)? + offset))
     }
 
     fn is_large_time_jump(&self, now: Now, target: Micros) -> bool {

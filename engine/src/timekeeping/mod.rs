@@ -296,11 +296,15 @@ impl Timekeeper {
         }
     }
 
-    /// Whether a majority of the voters, this member included, has recently reported its time.
+    /// Whether a majority of the voters, this member included, has recently reported its time. An answer that was read
+    /// after the next question was due does not count: this member was stalled, and the next answer will be more precise.
     pub(crate) fn has_majority_answered(&self, now: Now) -> bool {
         let (steady, rate) = (self.steady(now), self.rate());
-        let claims =
-            self.members.values().filter_map(|it| it.source.claim(steady, MEMBER_AGE_MAX, &rate));
+        let is_prompt = |member: &&Member| {
+            member.last_report.is_some_and(|([asked, read], _)| read.since(asked) <= ASK_EVERY)
+        };
+        let prompt = self.members.values().filter(is_prompt);
+        let claims = prompt.filter_map(|it| it.source.claim(steady, MEMBER_AGE_MAX, &rate));
         claims.count() + usize::from(self.voters.contains(&self.node)) > self.voters.len() / 2
     }
 
@@ -362,9 +366,9 @@ impl Timekeeper {
         self.is_stale = true;
     }
 
-    /// Combines the voters' claims, each widened by `margin`. Each reports only its own: a relayed claim would count as an
-    /// independent source.
-    fn agree(&self, now: Now, voters: &[NodeId], margin: Micros) -> Option<ClusterTime> {
+    /// The voters' claims that count, each widened by `margin`, and whether they come from time servers. Each voter reports
+    /// only its own: a relayed claim would count as an independent source.
+    fn voter_claims(&self, now: Now, voters: &[NodeId], margin: Micros) -> (Vec<Claim>, bool) {
         let (steady, rate) = (self.steady(now), self.rate());
         let claim_of = |voter: &NodeId| {
             if *voter == self.node {
@@ -379,7 +383,12 @@ impl Timekeeper {
         let counting = claims.iter().filter(|(_, known)| *known || !is_known);
         let widened =
             |claim: &Claim| Claim::between(claim.earliest - margin, claim.latest + margin);
-        let counting: Vec<Claim> = counting.map(|(claim, _)| widened(claim)).collect();
+        (counting.map(|(claim, _)| widened(claim)).collect(), is_known)
+    }
+
+    /// Combines the voters' claims, each widened by `margin`.
+    fn agree(&self, now: Now, voters: &[NodeId], margin: Micros) -> Option<ClusterTime> {
+        let (counting, is_known) = self.voter_claims(now, voters, margin);
         let count = |voters: usize| u32::try_from(voters).unwrap_or(u32::MAX);
         Some(ClusterTime {
             claim: agree(&counting, voters.len())?,

@@ -14,6 +14,8 @@ use alloc::vec::Vec;
 pub(crate) const TOLERANCE: Micros = Micros::from_secs(1);
 /// How long after its start a member waits for its time servers before it relies on wall clocks.
 const SERVERS_TIMEOUT: Micros = Micros::from_millis(1_500);
+/// A member waits for more precise answers if its leap would fall this far short of the likely time.
+const SHORTFALL_MAX: Micros = Micros::from_millis(250);
 
 /// The distance between two claims; zero if they overlap.
 pub(super) fn gap(one: &Claim, other: &Claim) -> Micros {
@@ -63,15 +65,17 @@ impl Timekeeper {
     }
 
     /// How far a clock that stopped at `time` may leap: to what all witnesses have reached. `None` while they do not tell.
-    pub(crate) fn leap_target(&self, now: Now, time: Micros) -> Option<Micros> {
-        let (cluster, dissent) = match self.cluster_time(now) {
-            Some(cluster) => (cluster, self.dissent(now)),
+    /// Unless it `can_wait`, imprecise answers have to do.
+    pub(crate) fn leap_target(&self, now: Now, time: Micros, can_wait: bool) -> Option<Micros> {
+        let (cluster, dissent, margin) = match self.cluster_time(now) {
+            Some(cluster) => (cluster, self.dissent(now), Micros::ZERO),
             // Clocks that exceed their error bounds by a little are still far better than a timestamp from before an outage.
             None => {
-                let rough = self.agree(now, &self.voters, Micros(TOLERANCE.0 / 2))?;
+                let margin = Micros(TOLERANCE.0 / 2);
+                let rough = self.agree(now, &self.voters, margin)?;
                 Probe("a restarted member sets its log time by clocks that only roughly agree")
                     .hit();
-                (rough, self.find_dissent(now, &self.voters, &rough))
+                (rough, self.find_dissent(now, &self.voters, &rough), margin)
             }
         };
         let is_early = self.started_at.is_none_or(|at| now.monotonic.since(at) < SERVERS_TIMEOUT);
@@ -89,12 +93,31 @@ impl Timekeeper {
         if is_early && (awaits_second || awaits_first && usable > 0) {
             return None;
         }
-        // With voters missing, one wrong clock widens the claim, and its middle is half as wrong.
-        match has_middle {
-            true => Some(claim.middle()),
-            false => Some(claim.earliest).filter(|earliest| *earliest > time),
+        // With voters missing, one wrong clock or one imprecise answer widens the claim, and its middle is half as wrong.
+        let likely = match earliest_overlap(&self.voter_claims(now, &self.voters, margin).0, &claim)
+        {
+            Some(overlap) => overlap.middle(),
+            None if has_middle => claim.middle(),
+            None => claim.earliest,
+        };
+        // The precise claim may be the wrong one.
+        let target = likely.min(claim.earliest + wall.error() + TOLERANCE);
+        if can_wait && likely.since(target) > SHORTFALL_MAX {
+            Probe("a restarted member waits for a more precise answer about the time").hit();
+            return None;
         }
+        Probe("a restarted member sets its log time by the most precise of agreeing claims")
+            .hit_if(!has_middle && target > time && target.since(claim.earliest) > TOLERANCE);
+        (has_middle || target > time).then_some(target)
     }
+}
+
+/// Among the parts of `claims` that lie `within` an interval: what the first to end has in common with all that overlap it.
+fn earliest_overlap(claims: &[Claim], within: &Claim) -> Option<Claim> {
+    let parts = claims.iter().filter_map(|claim| claim.meet(within));
+    let latest = parts.clone().map(|part| part.latest).min()?;
+    let earliest = parts.map(|part| part.earliest).filter(|earliest| *earliest <= latest).max()?;
+    Some(Claim::between(earliest, latest))
 }
 
 /// The earlier of two claims. But the log, which has reached `time`, refutes one that is before that, and bears out one
@@ -109,4 +132,22 @@ fn lesser(one: Claim, other: Claim, time: Micros) -> Claim {
 /// Whether a claim is about as narrow as the clocks that it comes from.
 pub(crate) fn is_exact(claim: &Claim, now: Now) -> bool {
     claim.error() <= now.wall_error + TOLERANCE
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn claim(earliest: u64, latest: u64) -> Claim {
+        Claim::between(Micros(earliest), Micros(latest))
+    }
+
+    #[test]
+    fn a_precise_claim_refines_a_wide_one_and_the_earlier_of_two_disagreeing_ones_counts() {
+        let (precise, all) = (claim(50, 52), claim(0, 1_000));
+        assert_eq!(earliest_overlap(&[claim(0, 100), precise], &all), Some(precise));
+        assert_eq!(earliest_overlap(&[claim(900, 902), precise], &all), Some(precise));
+        assert_eq!(earliest_overlap(&[claim(0, 2), precise], &claim(40, 60)), Some(precise));
+        assert_eq!(earliest_overlap(&[precise], &claim(60, 70)), None);
+    }
 }
