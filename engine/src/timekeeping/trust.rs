@@ -108,6 +108,8 @@ impl Timekeeper {
         }
         Probe("a restarted member sets its log time by the most precise of agreeing claims")
             .hit_if(!has_middle && target > time && target.since(claim.earliest) > TOLERANCE);
+        Probe("a precise claim keeps log time from jumping to the middle of a wide one")
+            .hit_if(has_middle && claim.middle().since(target).0 > claim.error().0 / 2);
         (has_middle || target > time).then_some(target)
     }
 }

@@ -79,9 +79,6 @@ pub struct TrueTime {
     /// The index of the membership that each node used in its last turn.
     memberships: BTreeMap<NodeId, LogIndex>,
     appended: BTreeMap<NodeId, LeaderProgress>,
-    /// For each node whose log time has jumped to cluster time since it started: how far the middle of that interval
-    /// was ahead of true time, in microseconds, until the node issues a timestamp.
-    jump_lead_us: BTreeMap<NodeId, u64>,
     /// How far the latest stamp of any leader was ahead of true time, microseconds.
     ahead_us: u64,
     /// True time less simulated time at that stamp, microseconds. It falls when a leap second repeats a second.
@@ -177,13 +174,6 @@ impl TrueTime {
             }
             self.clocks.claims.add(time.claim.error().0);
         }
-        if replica.is_log_time_settled() {
-            let lead_us =
-                || replica.cluster_time(now).map_or(0, |it| it.claim.middle().since(truth).0);
-            self.jump_lead_us.entry(node).or_insert_with(lead_us);
-        } else {
-            self.jump_lead_us.remove(&node);
-        }
         if raft.is_leader() { self.check_appended(moment, replica, is_excused) } else { Ok(()) }
     }
 
@@ -225,8 +215,6 @@ impl TrueTime {
             self.ahead_us.max(appended.ahead_us) + repeated_us + LOG_TIME_LEAD_TOLERANCE_US;
         let error_us = replica.cluster_time(moment.now).map_or(0, |time| time.claim.error().0);
         let own_lead_us = appended.ahead_us.saturating_sub(self.ahead_us);
-        // A jump need not append an entry, and the interval may have narrowed since.
-        let jump_lead_us = self.jump_lead_us.get(&raft.node()).copied().unwrap_or(0);
         for record in new.filter(|record| record.term() == appended.term) {
             self.spans.check_stamped_entry(moment, replica, record, was_settled)?;
             self.ahead_us = (record.hlc().millis() * 1_000).saturating_sub(moment.truth.0);
@@ -240,11 +228,7 @@ impl TrueTime {
                 "a leap second between two timestamps explains the lead of log time",
             )
             .hit_if(is_checked && self.ahead_us + repeated_us > allowed_us + 2 * error_us);
-            self.jump_lead_us.entry(raft.node()).and_modify(|it| *it = 0);
-            let is_ahead = is_checked && self.ahead_us > allowed_us + 2 * error_us;
-            engine::probes::Probe("a jump to a wider interval explains the lead of log time")
-                .hit_if(is_ahead && self.ahead_us <= jump_lead_us);
-            if is_ahead && self.ahead_us > jump_lead_us {
+            if is_checked && self.ahead_us > allowed_us + 2 * error_us {
                 let explanation = format!(
                     "entry {} is stamped {} us ahead of true time, and an earlier one {allowed_us} us at most",
                     record.index(),
