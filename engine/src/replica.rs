@@ -475,7 +475,8 @@ impl<S: StateMachine> Replica<S> {
 
     /// Records a reading, taken at `now`, of a clock that is never adjusted and keeps running during suspend. A driver
     /// calls this before its first step and at the start of every turn. Without these calls this member takes no part
-    /// in clock synchronisation, and as leader it timestamps entries by its wall clock.
+    /// in clock synchronisation, and as leader it timestamps entries by its wall clock. Nor can it then notice a suspend
+    /// that stops the monotonic clock, which would extend its read lease.
     pub fn note_steady(&mut self, now: Now, steady: Micros) {
         self.engine.note_steady(now, steady);
     }

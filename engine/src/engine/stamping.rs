@@ -59,6 +59,9 @@ impl TimestampErrorTracker {
 impl<S: StateMachine> Engine<S> {
     /// See [`Replica::note_steady`](crate::replica::Replica::note_steady).
     pub fn note_steady(&mut self, now: Now, steady: Micros) {
+        if self.time.has_monotonic_stopped(now, steady) {
+            self.raft.end_read_lease(now.monotonic);
+        }
         self.time.note_steady(now, steady);
     }
 

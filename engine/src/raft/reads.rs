@@ -150,6 +150,14 @@ impl Raft {
         now.since(*began_at) < Micros(timeout.0.saturating_sub(margin))
     }
 
+    /// Ends the lease, because more time has passed than the monotonic clock shows. The next round begins a new one.
+    pub(crate) fn end_read_lease(&mut self, now: Micros) {
+        crate::probes::Probe("a suspend ends a leader's read lease").hit_if(self.has_lease(now));
+        if let Role::Leader(role) = &mut self.role {
+            role.reads.begun.clear();
+        }
+    }
+
     /// A follower's turn: requests a read index for the waiting reads, or retries an unanswered request.
     pub(super) fn forward_reads(&mut self, now: Micros, out: &mut Vec<Output>) {
         let repeat_at = now + self.settings.heartbeat_interval;

@@ -50,6 +50,8 @@ const MEMBER_AGE_MAX: Micros = Micros::from_secs(10);
 const SMALL_DISPUTE: Micros = Micros::from_secs(2);
 /// Cluster time is recomputed at this interval, and aged in between.
 const AGREE_EVERY: Micros = Micros::from_millis(50);
+/// The steady clock may gain this much on the monotonic clock between two turns, by drift and by being read later.
+const READING_JITTER_MAX: Micros = Micros::from_millis(1);
 
 /// A member's report on its clocks.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
@@ -182,6 +184,11 @@ impl Timekeeper {
     pub(crate) fn set_servers(&mut self, intervals: impl IntoIterator<Item = Micros>) {
         self.servers = Servers::new(intervals);
         self.drift.forget();
+    }
+
+    /// Whether the monotonic clock has stood still since the last reading of the steady clock, as it may during a suspend.
+    pub(crate) fn has_monotonic_stopped(&self, now: Now, steady: Micros) -> bool {
+        self.is_kept() && steady.since(self.steady(now)) > READING_JITTER_MAX
     }
 
     /// Records the steady clock's reading at `now`.
