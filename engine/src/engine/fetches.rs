@@ -456,6 +456,10 @@ impl<S: StateMachine> Engine<S> {
         ));
     }
 
+    pub(super) fn is_fetching_for_apply(&self) -> bool {
+        self.fetches.is_applying
+    }
+
     pub(super) fn may_fetch_for_apply(&self, first: LogIndex) -> bool {
         !self.fetches.is_applying && !self.repair.is_missing(first)
     }

@@ -471,12 +471,18 @@ impl<S: StateMachine> Engine<S> {
             )
             .hit_if(age >= self.twice_election_timeout());
         }
+        crate::probes::Probe("a leader waits for two election timeouts to read an entry to apply")
+            .hit_if(
+                self.raft.is_leader()
+                    && self.is_fetching_for_apply()
+                    && self.read_wait(now) >= self.twice_election_timeout(),
+            );
         let cluster = self.time.cluster_time(now).map(|time| time.claim);
         let handicap = self.fitness.check_health(
             now,
             applied,
             commit,
-            self.twice_election_timeout() + self.read_monitor.latency.allowance(),
+            self.apply_timeout(),
             is_incomplete,
             cluster,
         );

@@ -14,7 +14,7 @@ const READ_TIMEOUT_MIN: Micros = Micros::from_secs(1);
 pub(super) struct ReadMonitor {
     /// Since when reads have been in flight without one completing.
     waiting_since: Option<Micros>,
-    pub(super) latency: DiskLatency,
+    latency: DiskLatency,
 }
 
 impl<S: StateMachine> Engine<S> {
@@ -30,8 +30,23 @@ impl<S: StateMachine> Engine<S> {
     }
 
     pub(super) fn are_reads_stalled(&self, now: Now) -> bool {
-        let ReadMonitor { waiting_since, latency } = &self.read_monitor;
-        let timeout = self.twice_election_timeout().max(READ_TIMEOUT_MIN) + latency.allowance();
-        waiting_since.is_some_and(|since| now.monotonic.since(since) >= timeout)
+        self.read_wait(now) >= self.read_timeout()
+    }
+
+    /// How long reads have been in flight without one completing.
+    pub(super) fn read_wait(&self, now: Now) -> Micros {
+        self.read_monitor.waiting_since.map_or(Micros::ZERO, |since| now.monotonic.since(since))
+    }
+
+    fn read_timeout(&self) -> Micros {
+        self.twice_election_timeout().max(READ_TIMEOUT_MIN) + self.read_monitor.latency.allowance()
+    }
+
+    /// How long applying may make no progress. If it waits for a read, that gets as long as any other.
+    pub(super) fn apply_timeout(&self) -> Micros {
+        if self.is_fetching_for_apply() {
+            return self.read_timeout();
+        }
+        self.twice_election_timeout() + self.read_monitor.latency.allowance()
     }
 }
