@@ -59,18 +59,13 @@ fn check_repeated_ids(
     sends.sort_by_key(|(_, message, Sent { receipt, duplicate })| {
         (message.id, &message.to, receipt.stamp, receipt.position, !duplicate)
     });
-    let pairs = || sends.windows(2).map(|pair| (pair[0], pair[1]));
-    let is_spread = |((_, one, _), (_, other, _)): &(Send<'_>, Send<'_>)| {
-        one.id == other.id && one.to != other.to
-    };
-    let spread: BTreeSet<MessageId> =
-        pairs().filter(is_spread).map(|((_, message, _), _)| message.id).collect();
-    for ((before, message, first), (operation, other, second)) in pairs() {
+    for pair in sends.windows(2) {
+        let ((before, message, first), (operation, other, second)) = (pair[0], pair[1]);
         let id = message.id;
         let is_repeated = (id, &message.to) != (other.id, &other.to)
             || first.receipt == second.receipt
             // Before ids were scoped per queue, a duplicate could get the receipt of a message in another queue.
-            || first.duplicate && spread.contains(&id);
+            || first.duplicate && was_sent_elsewhere(history, message, before.returned_us);
         if !is_repeated && first.receipt.stamp.after_millis(window_millis) >= second.receipt.stamp {
             let explanation = format!(
                 "message {id} has two receipts within the window of {window_millis} ms: {:?} and {:?}",
@@ -83,6 +78,16 @@ fn check_repeated_ids(
     Ok(())
 }
 
+/// Whether a send that began by `until_us` addressed the id of `message` to another queue. It need not have been answered.
+fn was_sent_elsewhere(history: &History, message: &Message, until_us: u64) -> bool {
+    let is_elsewhere = |other: &Message| other.id == message.id && other.to != message.to;
+    let mut earlier = history.operations.iter().filter(|it| it.invoked_us <= until_us);
+    let found = earlier.find(|operation| messages(operation).iter().any(is_elsewhere));
+    engine::probes::Probe("a duplicate gets the receipt of an unanswered send to another queue")
+        .hit_if(found.is_some_and(|operation| operation.reply().is_none()));
+    found.is_some()
+}
+
 type DeterministicMap<K, V> = HashMap<K, V, DeterministicHash>;
 
 /// An empty hash map with capacity for one item per operation of `history`.
@@ -93,13 +98,16 @@ fn map_sized_for<K, V>(history: &History) -> DeterministicMap<K, V> {
 /// One message of a send, with its result.
 type Send<'a> = (&'a Operation, &'a Message, &'a Sent);
 
+fn messages(operation: &Operation) -> &[Message] {
+    match &operation.action {
+        Action::Command(Command::Send { messages }) => messages,
+        Action::Command(_) | Action::Query(_) | Action::StaleQuery(_) => &[],
+    }
+}
+
 fn sends(history: &History) -> impl Iterator<Item = Send<'_>> {
     history.operations.iter().flat_map(|operation| {
-        let messages: &[Message] = match &operation.action {
-            Action::Command(Command::Send { messages }) => messages,
-            Action::Command(_) | Action::Query(_) | Action::StaleQuery(_) => &[],
-        };
-        let told = messages.iter().zip(operation.sent());
+        let told = messages(operation).iter().zip(operation.sent());
         told.map(move |(message, sent)| (operation, message, sent))
     })
 }
@@ -203,6 +211,8 @@ mod tests {
         // Queue `b` first reported the id as a duplicate, before ids were scoped per queue.
         let later = [("a", 1, false), ("b", 1, true), ("b", 2, false)];
         assert_eq!(check_sends_of_one_id(&later), Ok(()));
+        let too_late = [("b", 1, true), ("b", 2, false), ("a", 3, false)];
+        assert!(check_sends_of_one_id(&too_late).is_err(), "the receipt cannot be that of `a`");
         let twice = [("a", 1, false), ("b", 2, false), ("b", 3, false)];
         assert!(check_sends_of_one_id(&twice).is_err());
     }
