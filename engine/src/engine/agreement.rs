@@ -175,6 +175,13 @@ impl<S: StateMachine> Engine<S> {
         let levels = nodes.map(|node| self.member_level(node, now.monotonic));
         let spoken = levels.map(|it| it.level.filter(|_| it.is_there).unwrap_or(LEVEL_MIN));
         let level = spoken.min().unwrap_or(LEVEL_MIN);
+        // A leader that removes itself is no member any more, but it still writes and applies this entry.
+        let own = self.member_level(self.raft.node(), now.monotonic).level.unwrap_or(LEVEL_MIN);
+        crate::probes::Probe(
+            "a leader that removes itself supports a lower level than the members",
+        )
+        .hit_if(own < level);
+        let level = level.min(own);
         if level <= self.agreeing.agreed.level {
             return;
         }
