@@ -34,14 +34,13 @@ impl Timekeeper {
         voters: &[NodeId],
         time: &ClusterTime,
     ) -> Option<Claim> {
-        if !time.is_known {
-            return None;
-        }
         let reports = voters.iter().filter_map(|voter| self.last_report(now, *voter));
         let dissenting = reports.map(|(report, [_, wall])| {
             (!has_several_sources(&report) && gap(&wall, &time.claim) > TOLERANCE).then_some(wall)
         });
         let walls = dissenting.collect::<Option<Vec<_>>>()?;
+        Probe("wall clocks contradict a time server that at most half of the voters report")
+            .hit_if(!time.is_known && !walls.is_empty());
         // Wall clocks that differ among themselves still contradict the server, if all are on one side of it.
         agree(&walls, voters.len()).or_else(|| {
             let earliest = walls.iter().map(|wall| wall.earliest).min()?;
