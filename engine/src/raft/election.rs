@@ -32,6 +32,10 @@ impl Raft {
     #[cold]
     pub(super) fn on_election_timeout(&mut self, now: Micros, out: &mut Vec<Output>) {
         self.report_log_end(out);
+        if self.leaves_election_to_others(now) {
+            Probe("a former leader whose reads hang stays out of an election").hit();
+            return self.become_follower(self.term, None, now, out);
+        }
         let is_free = self.is_hard_state_durable() && self.awaited_candidate(now).is_none();
         // A candidate must persist its vote at once; with a stalled disk it would only disrupt the others.
         if self.may_campaign() && is_free && !self.is_disk_stalled(now) {
@@ -47,6 +51,12 @@ impl Raft {
         } else {
             self.become_follower(self.term, None, now, out);
         }
+    }
+
+    /// A leader that resigned because its reads hang has the longest log, and would beat every rival with a slower disk.
+    fn leaves_election_to_others(&self, now: Micros) -> bool {
+        let is_recent = |at| now.since(at) < CANDIDATE_WAIT_MAX;
+        self.are_reads_stalled && self.timing.resigned_at.is_some_and(is_recent)
     }
 
     /// The member that got this one's first pre-vote in this term, or this one as a candidate, while its election may

@@ -70,6 +70,8 @@ pub(super) struct Timing {
     pub(super) persists: DiskLatency,
     pub(super) commit_rounds: CommitRounds,
     pub(super) pre_vote: Option<PreVoteGrant>,
+    /// When this member last gave up leadership because its reads hung.
+    pub(super) resigned_at: Option<Micros>,
 }
 
 /// Counts how often the others have committed a leader's whole log since its own disk last stored an entry. A follower
@@ -119,6 +121,7 @@ impl Timing {
             persists: DiskLatency::default(),
             commit_rounds: CommitRounds::default(),
             pre_vote: None,
+            resigned_at: None,
         }
     }
 

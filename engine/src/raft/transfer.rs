@@ -168,6 +168,7 @@ impl Raft {
             && self.successor(now).and_then(|to| role.progress(to)).is_some_and(needs_disk)
             && self.can_others_elect(now);
         if is_stuck {
+            self.timing.resigned_at = Some(now);
             self.become_follower(self.term, None, now, out);
         }
         is_stuck
