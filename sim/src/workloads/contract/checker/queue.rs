@@ -36,6 +36,8 @@ pub(super) struct Arrival {
     /// Whether only a replay has to bring it.
     pub(super) is_replayed: bool,
     pub(super) copies_max: usize,
+    /// When its last copy was stored at the latest.
+    pub(super) stored_until: u64,
 }
 
 #[derive(Default)]
@@ -113,7 +115,9 @@ impl Queue<'_> {
         let sends = if may_forget { 1 + send.repeats } else { 1 };
         let copies_max = (usize::from(is_live) + replays) * sends;
         (is_certain, is_replayed) = (is_certain || is_replayed, is_replayed && !is_certain);
-        Arrival { send, is_certain: is_certain && send.is_confirmed, is_replayed, copies_max }
+        let stored_until = if may_forget { sent.to.max(send.repeated_until) } else { sent.to };
+        let is_certain = is_certain && send.is_confirmed;
+        Arrival { send, is_certain, is_replayed, copies_max, stored_until }
     }
 
     /// For how long a message is delayed here.
