@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 
 const MINUTE_MS: u64 = 60_000;
 const DAY_MS: u64 = 1_440 * MINUTE_MS;
-/// The days since 1970 on which summer time begins and ends in Berlin, from 2026 to 2028.
-const SUMMERS: [(u64, u64); 3] = [(20_541, 20_751), (20_905, 21_122), (21_269, 21_486)];
 /// How long after the leader's decision its entry may be timestamped.
 const STAMP_DELAY_MS: u64 = 10;
 
@@ -44,13 +42,22 @@ struct Correction {
 /// Whether no tick is owed, or the index of the first wrong message and what is wrong with it.
 type Verdict = Result<bool, (usize, &'static str)>;
 
+/// The days on which summer time begins and ends in Berlin, in the year of `day`: the last Sundays of March and October.
+/// Days count from 1970. Right from 1996 to 2099.
+fn summer_time(day: u64) -> (u64, u64) {
+    let years = (4 * day + 2) / 1_461;
+    let march_31 = (1_461 * years + 1) / 4 + 89 + u64::from(years % 4 == 2);
+    let sunday_up_to = |day: u64| day - (day + 4) % 7;
+    (sunday_up_to(march_31), sunday_up_to(march_31 + 214))
+}
+
 impl Timetable {
     fn latest(self, up_to: u64) -> u64 {
         let on_day = |day| {
-            let minutes = match SUMMERS.iter().find(|it| (it.0..=it.1).contains(&day)) {
-                Some((first, _)) if *first == day => 60,
-                Some(_) => 30,
-                None => 90,
+            let minutes = match summer_time(day) {
+                (first, _) if first == day => 60,
+                (first, last) if (first..=last).contains(&day) => 30,
+                _ => 90,
             };
             day * DAY_MS + minutes * MINUTE_MS
         };
@@ -184,5 +191,13 @@ mod tests {
         assert_eq!(undone(&[(Tick(92_000), 93_001), (Tick(93_000), 93_001)]), "true");
         assert!(undone(&[(Tick(93_000), 93_001)]).starts_with("missing"));
         assert!(undone(&[(Tick(91_000), 93_001)]).starts_with("doubled"));
+    }
+
+    #[test]
+    fn the_calendar_also_covers_years_to_which_only_a_wrong_clock_leads() {
+        let summers = [(20_177, 20_387), (20_541, 20_751), (20_905, 21_122), (21_269, 21_486)];
+        assert_eq!(summers.map(|(first, _)| summer_time(first)), summers);
+        let tick_of_2025_10_23 = 1_761_179_400_000;
+        assert_eq!(Timetable::HalfPastTwoInBerlin.latest(tick_of_2025_10_23), tick_of_2025_10_23);
     }
 }
