@@ -1,8 +1,8 @@
 //! Finds the intact copies on a disk without the engine's recovery, and remembers which were corrupted.
 //!
-//! A copy counts only if the whole flush around it is intact.
+//! A copy counts only if the whole flush around it is intact, and no later one has replaced the entry.
 
-use engine::ids::{LogIndex, NodeId};
+use engine::ids::{LogIndex, NodeId, Term};
 use engine::raft::LogPosition;
 use engine::record::Record;
 use engine::storage::disk::FileName;
@@ -26,6 +26,8 @@ type Location = (u64, u64);
 pub(super) struct Copies {
     /// The newest copy of each entry.
     entries: BTreeMap<LogPosition, Location>,
+    /// The terms of the entries that were not truncated, which only marks them as replaced.
+    current: BTreeMap<LogIndex, Term>,
     pub(super) snapshots: BTreeSet<LogIndex>,
 }
 
@@ -33,7 +35,7 @@ impl Copies {
     pub(super) fn on(node: NodeId, disk: &SimDisk, unsynced: &UnsyncedOutcome) -> Self {
         let (mut disk, mut copies) = (disk.clone(), Self::default());
         disk.crash_with(|_, _| unsynced.clone());
-        for (file, _) in files_in_use(&mut disk) {
+        for file in BTreeSet::from_iter(files_in_use(&mut disk).into_iter().map(|(file, _)| file)) {
             let bytes = disk.contents(file).unwrap_or_default();
             match file {
                 FileName::Segment(number) => copies.add_segment(node, number, &bytes),
@@ -56,6 +58,9 @@ impl Copies {
             for entry in intact_flush(&owner, place, &bytes[start..]).unwrap_or_default() {
                 let newest = self.entries.entry(entry).or_default();
                 *newest = (segment, place.offset).max(*newest);
+                if self.current.insert(entry.index, entry.term).is_some_and(|it| it != entry.term) {
+                    self.current.retain(|index, _| *index <= entry.index);
+                }
             }
         }
     }
@@ -117,7 +122,12 @@ impl CorruptionLedger {
 
     /// A copy that is older than a corrupted one does not count: its node may delete it at any time.
     pub(super) fn has_copy(&self, node: NodeId, copies: &Copies, entry: LogPosition) -> bool {
-        copies.entries.get(&entry) > self.entries.get(&entry).and_then(|it| it.get(&node))
+        let is_intact =
+            copies.entries.get(&entry) > self.entries.get(&entry).and_then(|it| it.get(&node));
+        let is_current = copies.current.get(&entry.index) == Some(&entry.term);
+        engine::probes::Probe("a truncated entry does not count as an intact copy")
+            .hit_if(is_intact && !is_current);
+        is_intact && is_current
     }
 
     /// Whether the cluster has to recover without an operator.
