@@ -312,7 +312,8 @@ impl Log {
     /// Drops the entries before `first`. Segments that hold no later ones become deletable.
     pub(super) fn purge(&mut self, first: LogIndex) {
         self.entries.forget_before(first);
-        self.segments.purge(self.entries.first());
+        let in_use = self.entries.slots().next().map(Slot::segment);
+        self.segments.purge(self.entries.first(), in_use);
     }
 
     /// Whether the log can do without its oldest segment, even after a crash.

@@ -119,8 +119,15 @@ impl Segments {
 
     /// Notes that the entries before `first` have left the log. All valid entries in earlier segments are below a
     /// segment's first index, so those segments are not needed once `first` reaches it.
-    pub(crate) fn purge(&mut self, first: LogIndex) {
+    ///
+    /// The segment that is `in_use` by the log's first entry stays anyway. After further corruption, a recovery may keep
+    /// entries that an earlier one had given up when it began the next segment.
+    pub(crate) fn purge(&mut self, first: LogIndex, in_use: Option<u64>) {
         while self.needed < self.last && self.first_index(self.needed + 1) <= first {
+            if in_use == Some(self.needed) {
+                crate::probes::Probe("recovery keeps entries that an earlier one gave up").hit();
+                break;
+            }
             self.needed += 1;
         }
     }
