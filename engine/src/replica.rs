@@ -277,7 +277,8 @@ impl<S: StateMachine> Replica<S> {
                 self.begin_compaction_read(effects);
                 self.poll_free_space(now, effects);
                 if !self.reads.is_empty() {
-                    self.engine.note_reads_in_flight(now);
+                    let entry_bytes = self.reads.values().map(PendingRead::entry_bytes).sum();
+                    self.engine.note_reads_in_flight(now, entry_bytes);
                 }
                 (self.is_turn_over, self.turn_work) = (true, self.engine.turn_work());
             }

@@ -9,17 +9,22 @@ use crate::time::{Micros, Now};
 
 /// One read may be of several megabytes, so it gets at least this long.
 const READ_TIMEOUT_MIN: Micros = Micros::from_secs(1);
+/// The throughput of a disk that is slow, but not stalled.
+const SLOW_READ_BYTES_PER_MILLI: u64 = 1_000;
 
 #[derive(Default, Debug)]
 pub(super) struct ReadMonitor {
     /// Since when reads have been in flight without one completing.
     waiting_since: Option<Micros>,
+    /// How many bytes of entries were being read at the end of the last turn with reads.
+    entry_bytes: u64,
     latency: DiskLatency,
 }
 
 impl<S: StateMachine> Engine<S> {
     /// At the end of a turn: some read job is in flight.
-    pub(crate) fn note_reads_in_flight(&mut self, now: Now) {
+    pub(crate) fn note_reads_in_flight(&mut self, now: Now, entry_bytes: u64) {
+        self.read_monitor.entry_bytes = entry_bytes;
         self.read_monitor.waiting_since.get_or_insert(now.monotonic);
     }
 
@@ -42,11 +47,11 @@ impl<S: StateMachine> Engine<S> {
         self.twice_election_timeout().max(READ_TIMEOUT_MIN) + self.read_monitor.latency.allowance()
     }
 
-    /// How long applying may make no progress. If it waits for a read, that gets as long as any other.
+    /// How long applying may make no progress. If it waits for large reads, it gets up to as long as any other read.
     pub(super) fn apply_timeout(&self) -> Micros {
-        if self.is_fetching_for_apply() {
-            return self.read_timeout();
-        }
-        self.twice_election_timeout() + self.read_monitor.latency.allowance()
+        let ReadMonitor { entry_bytes, latency, .. } = &self.read_monitor;
+        let awaited_bytes = if self.is_fetching_for_apply() { *entry_bytes } else { 0 };
+        let transfer = Micros::from_millis(awaited_bytes / SLOW_READ_BYTES_PER_MILLI);
+        (self.twice_election_timeout() + latency.allowance() + transfer).min(self.read_timeout())
     }
 }

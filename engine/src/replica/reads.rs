@@ -49,6 +49,11 @@ pub(super) struct RepairRead {
 }
 
 impl PendingRead {
+    /// Its size, if it is of whole entries.
+    pub(super) fn entry_bytes(&self) -> u64 {
+        if let Self::Entries(_, plan) = self { read_len(&plan.op()) } else { 0 }
+    }
+
     fn file(&self) -> FileName {
         match self {
             Self::Entries(_, plan) => plan.file(),

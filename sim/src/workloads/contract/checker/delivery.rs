@@ -21,7 +21,8 @@ impl Queue<'_> {
     }
 
     pub(super) fn check_deliveries(&self, arrival: &Arrival) -> Result<(), String> {
-        let Arrival { send: Send { message, span: sent, .. }, copies_max, .. } = *arrival;
+        let Arrival { send: Send { message, span: sent, .. }, copies_max, stored_until, .. } =
+            *arrival;
         let all = self.deliveries_of(&message);
         let acknowledged = all.iter().filter(|it| it.end == End::Acknowledged).count();
         if acknowledged > copies_max || copies_max == 0 && !all.is_empty() {
@@ -37,13 +38,9 @@ impl Queue<'_> {
             self.settings().all(|it| it.0 == self.name)
                 && !self.has(|it| matches!(it, Fact::Restores))
         });
-        let expiry = |stored: u64| {
-            ttl_ms.map_or(u64::MAX, |ttl| stored.saturating_add(ttl + CLOCK_ERROR_MS))
-        };
-        let expires = expiry(arrival.stored_until);
+        let expires =
+            ttl_ms.map_or(u64::MAX, |ttl| stored_until.saturating_add(ttl + CLOCK_ERROR_MS));
         for (at, it) in all.iter().enumerate() {
-            engine::probes::Probe("a repeated send is stored anew, with its own time to live")
-                .hit_if(it.receive.from > expiry(sent.to) && it.receive.from <= expires);
             if it.receive.to + CLOCK_ERROR_MS < sent.from + message.delay_ms {
                 return Err(format!("early: delivered at {} ms", it.receive.to));
             } else if it.receive.from > expires && !self.may_lag_behind(expires, it.receive.from) {

@@ -262,6 +262,19 @@ fn a_purge_frees_earlier_keys_and_no_ids() {
 }
 
 #[test]
+fn a_send_that_is_repeated_after_a_purge_has_a_new_time_to_live() {
+    for (is_keyed, at_ms, expected) in
+        [(true, 6_000, ""), (true, 7_000, "expired"), (false, 6_000, "expired")]
+    {
+        let message = Item { is_keyed, ttl_ms: Some(1_000), ..item(1) };
+        let send =
+            at(10, Fact::Sent { message, is_confirmed: true, repeats: 1, repeated_until: 5_000 });
+        let facts = vec![ack(5, 0), send, at(20, Fact::Discarded(None)), ack(at_ms, 1)];
+        assert_eq!(finding(NONE, item(0), facts), expected);
+    }
+}
+
+#[test]
 fn an_expiry_may_be_a_second_late_after_an_outage_near_a_leap_second() {
     let outage = &[Span { from: 100, to: 900 }][..];
     for (outages, expects_leap_second, at_ms, expected) in [
