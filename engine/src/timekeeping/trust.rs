@@ -66,35 +66,20 @@ impl Timekeeper {
     /// How far a clock that stopped at `time` may leap: to what all witnesses have reached. `None` while they do not tell.
     /// Unless it `can_wait`, imprecise answers have to do.
     pub(crate) fn leap_target(&self, now: Now, time: Micros, can_wait: bool) -> Option<Micros> {
-        let (cluster, dissent, margin) = match self.cluster_time(now) {
-            Some(cluster) => (cluster, self.dissent(now), Micros::ZERO),
-            // Clocks that exceed their error bounds by a little are still far better than a timestamp from before an outage.
-            None => {
-                let margin = Micros(TOLERANCE.0 / 2);
-                let rough = self.agree(now, &self.voters, margin)?;
-                Probe("a restarted member sets its log time by clocks that only roughly agree")
-                    .hit();
-                (rough, self.find_dissent(now, &self.voters, &rough), margin)
-            }
-        };
-        let is_early = self.started_at.is_none_or(|at| now.monotonic.since(at) < SERVERS_TIMEOUT);
-        // The first server to answer is a lone one only if no other follows.
-        let usable = self.servers.usable();
-        let awaits_second = dissent.is_some() && self.servers.answering() < usable;
-        let claim = dissent.map_or(cluster.claim, |walls| lesser(cluster.claim, walls, time));
+        let witnesses = self.witnesses(now)?;
+        let cluster = witnesses.cluster.claim;
+        let claim = witnesses.dissent.map_or(cluster, |walls| lesser(cluster, walls, time));
         // A leap second widens all claims alike, so their middle is still right.
         let wall = self.servers.widen_near_leap(Claim::around(now.wall, now.wall_error));
         let has_middle = claim.error() <= wall.error() + TOLERANCE;
         Probe("a restarted member sets its log time while a leap second is announced")
             .hit_if(has_middle && !is_exact(&claim, now));
-        // This member's own servers may still announce one.
-        let awaits_first = !cluster.is_known || !has_middle && self.servers.answering() == 0;
-        if is_early && (awaits_second || awaits_first && usable > 0) {
+        if self.awaits_servers(now, &witnesses, has_middle) {
             return None;
         }
         // With voters missing, one wrong clock or one imprecise answer widens the claim, and its middle is half as wrong.
-        let likely = match earliest_overlap(&self.voter_claims(now, &self.voters, margin).0, &claim)
-        {
+        let (claims, _) = self.voter_claims(now, &self.voters, witnesses.margin);
+        let likely = match earliest_overlap(&claims, &claim) {
             Some(overlap) => overlap.middle(),
             None if has_middle => claim.middle(),
             None => claim.earliest,
@@ -111,6 +96,38 @@ impl Timekeeper {
             .hit_if(has_middle && claim.middle().since(target).0 > claim.error().0 / 2);
         (has_middle || target > time).then_some(target)
     }
+
+    /// `None` while the voters do not agree even roughly.
+    fn witnesses(&self, now: Now) -> Option<Witnesses> {
+        if let Some(cluster) = self.cluster_time(now) {
+            return Some(Witnesses { cluster, dissent: self.dissent(now), margin: Micros::ZERO });
+        }
+        // Clocks that exceed their error bounds by a little are still far better than a timestamp from before an outage.
+        let margin = Micros(TOLERANCE.0 / 2);
+        let cluster = self.agree(now, &self.voters, margin)?;
+        Probe("a restarted member sets its log time by clocks that only roughly agree").hit();
+        Some(Witnesses { cluster, dissent: self.find_dissent(now, &self.voters, &cluster), margin })
+    }
+
+    /// Whether this member has just started, and an answer of its time servers may still change the target of a leap.
+    fn awaits_servers(&self, now: Now, witnesses: &Witnesses, has_middle: bool) -> bool {
+        let is_early = self.started_at.is_none_or(|at| now.monotonic.since(at) < SERVERS_TIMEOUT);
+        let (usable, answering) = (self.servers.usable(), self.servers.answering());
+        // They may announce a leap second, which would explain a wide claim.
+        let awaits_first = !witnesses.cluster.is_known || !has_middle && answering == 0;
+        // The first server to answer is a lone one only if no other follows.
+        let awaits_second = witnesses.dissent.is_some() && answering < usable;
+        is_early && (awaits_second || awaits_first && usable > 0)
+    }
+}
+
+/// What the voters say about the time, as the basis of a leap.
+struct Witnesses {
+    cluster: ClusterTime,
+    /// The time of the wall clocks, if they all contradict `cluster`.
+    dissent: Option<Claim>,
+    /// By how much each claim was widened so that they agree.
+    margin: Micros,
 }
 
 /// Among the parts of `claims` that lie `within` an interval: what the first to end has in common with all that overlap it.
