@@ -426,6 +426,11 @@ impl SimDisk {
         self.failure = Some(InjectedFailure { operations_before, is_full });
     }
 
+    /// Cancels the error of [`Self::fail_after`], and returns whether it was still pending.
+    pub(crate) fn cancel_failure(&mut self) -> bool {
+        self.failure.take().is_some()
+    }
+
     /// Sets whether syncs report success without making anything durable.
     pub fn set_sync_lying(&mut self, is_lying: bool) {
         self.is_sync_lying = is_lying;

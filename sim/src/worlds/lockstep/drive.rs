@@ -157,6 +157,10 @@ impl Drive {
     pub(super) fn clear_faults(&mut self) {
         self.disk.set_room(None);
         self.disk.mend();
+        // The job that was to fail may have ended earlier, on a full disk.
+        let was_pending = self.disk.cancel_failure();
+        engine::probes::Probe("an injected disk error is still pending when the faults end")
+            .hit_if(was_pending);
         self.faults = Faults::default();
         if self.is_lying {
             self.set_syncs_ignored(false);

@@ -30,7 +30,7 @@ use engine::limits::Limits;
 use engine::queue::Queues;
 use engine::raft::{LogPosition, Membership, Message};
 use engine::replica::driver::{Input, LinkEvent, Output, Packet, Setup};
-use engine::replica::{Effect, Replica};
+use engine::replica::{Effect, OpenError, Replica};
 use engine::state_machine::StateMachine;
 use engine::storage::Identity;
 use engine::storage::disk::JobDone;
@@ -288,7 +288,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Starts the process, if it does not run, with an empty state machine.
+    /// Starts the process, if it does not run, with an empty state machine. Returns the error if it refuses to start.
     ///
     /// # Errors
     /// [`Rule::Recovery`]: the node cannot open its own data directory, and no injected fault explains that.
@@ -297,9 +297,9 @@ impl<S: StateMachine> Node<S> {
         now_us: u64,
         scenario: &Scenario,
         machine: impl FnOnce(&Limits) -> S,
-    ) -> Result<(), Violation> {
+    ) -> Result<Option<OpenError>, Violation> {
         if self.replica.is_some() {
-            return Ok(());
+            return Ok(None);
         }
         self.life += 1;
         self.level = scenario.level(self.id, self.life);
@@ -333,12 +333,12 @@ impl<S: StateMachine> Node<S> {
                 self.drive.durable.recovered(terms);
                 self.replica = Some(replica);
                 self.remains = None;
-                Ok(())
+                Ok(None)
             }
             Err(error) => {
                 let excuse = excuses::check(now_us, self.id, &error, &self.drive.disk)?;
                 self.standstill = DownReason::Refuses(excuse);
-                Ok(())
+                Ok(Some(error))
             }
         }
     }

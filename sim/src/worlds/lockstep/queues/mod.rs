@@ -225,7 +225,10 @@ impl SimulationTest for QueueTest {
     fn start_node(world: &mut World<Self>, node: u64) -> CheckResult {
         let machine = &mut world.nodes[node_index(node)];
         let was_running = machine.replica.is_some();
-        machine.start(world.now_us, world.scenario, Queues::new)?;
+        if let Some(error) = machine.start(world.now_us, world.scenario, Queues::new)? {
+            world.trace_text(node, format_args!("refuses to start: {error}"));
+            return Ok(());
+        }
         if !was_running && let Some(replica) = &mut machine.replica {
             replica.set_time_servers(world.own.time_servers.intervals());
             world.schedule_turn(node);
