@@ -128,24 +128,31 @@ fn a_search_fails_with_the_states_that_it_has_not_reached() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "long")]
 fn the_failure_of_a_mutated_case_replays_from_its_printed_name() {
-    let search = || {
-        rare_sums()
-            .0
-            .sometimes("four", |it| it.0 == 4)
-            .invariant(|it| assert!(it.0 < 5))
-            .explore(0..2_000)
-    };
-    let report = *std::panic::catch_unwind(search).unwrap_err().downcast::<String>().unwrap();
-    // Otherwise this is the replay below.
-    if let Some((story, last)) = report.split_once("to run it again") {
+    // A third of the runs are plain seeds, so the first failure of a search need not be a mutated case.
+    for first in (0..20_000).step_by(2_000) {
+        let search = || {
+            rare_sums()
+                .0
+                .sometimes("four", |it| it.0 == 4)
+                .invariant(|it| assert!(it.0 < 5))
+                .explore(first..first + 2_000)
+        };
+        let report = *std::panic::catch_unwind(search).unwrap_err().downcast::<String>().unwrap();
+        if std::env::var_os("POSTHASTE_SEED").is_some() {
+            // This is the replay below, and the panic has printed its report.
+            return;
+        }
+        let (story, last) = report.split_once("to run it again").expect(&report);
         let name = last.split(['=', ' ']).rev().nth(2).unwrap();
-        assert!(name.contains('.'), "{report}");
-        let mut replay = std::process::Command::new(std::env::current_exe().unwrap());
-        let output = replay
-            .args(["mutated_case_replays", "--nocapture"])
-            .env("POSTHASTE_SEED", name)
-            .output()
-            .unwrap();
-        assert!(String::from_utf8_lossy(&output.stderr).contains(story), "{output:?}");
+        if name.contains('.') {
+            let output = std::process::Command::new(std::env::current_exe().unwrap())
+                .args(["mutated_case_replays", "--include-ignored", "--nocapture"])
+                .env("POSTHASTE_SEED", name)
+                .output()
+                .unwrap();
+            assert!(String::from_utf8_lossy(&output.stderr).contains(story), "{output:?}");
+            return;
+        }
     }
+    panic!("none of ten searches failed on a mutated case");
 }
