@@ -1,14 +1,18 @@
 """`python -m posthaste worker`, with real processes."""
 
+import asyncio
 import os
 import signal
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
-from support import counts, dead_letters, until
+from support import counts, dead_letters, in_event_loop, until
 
 import posthaste
+from posthaste._tasks.execution import Request
+from posthaste._tasks.process import PoolProcess
 from posthaste.testing import Cluster
 
 TASKS = """
@@ -81,6 +85,32 @@ def test_a_task_chooses_its_delay_and_an_idle_process_may_die(queue, worker):
     until(lambda: has_ended(pid))
     queue.send_many([call("run", "print('in attempt', posthaste.current_call().attempt)")])
     assert process.expect(r"in attempt (\d)") == ("1",) and counts(queue)[2] == 1
+
+
+@pytest.mark.parametrize("more", ["", "os.fork() or time.sleep(600)"], ids=["alone", "with a fork"])
+@in_event_loop
+async def test_a_process_that_died_idle_starts_no_call_however_late_that_is_noticed(tmp_path, monkeypatch, more):
+    (tmp_path / "tasks.py").write_text(TASKS + more)
+    monkeypatch.chdir(tmp_path)
+    for loop_iterations in range(8):
+        async with PoolProcess.start("tasks:app") as process:
+            os.kill(process._process.pid, signal.SIGKILL)
+            time.sleep(0.05)  # noqa: ASYNC251 - the event loop must not run while the process dies
+            for _ in range(loop_iterations):
+                await asyncio.sleep(0)
+            assert (await process.run(Request("id", "jobs", 1, {}, b""), None)).kind == "not_started"
+
+
+def test_a_crash_is_noticed_while_a_detached_fork_keeps_the_socket_open(queue, worker):
+    code = "if not os.fork(): os.setsid(); print('pids', os.getppid(), os.getpid(), '.')\ntime.sleep(600)"
+    queue.send_many([call("unlimited", code)])
+    process = worker(more="app.task(run, name='unlimited', queue='jobs', retries=0, time_limit=None)")
+    parent, fork = map(int, process.expect(r"pids (\d+) (\d+) "))
+    try:
+        os.kill(parent, signal.SIGKILL)
+        process.expect("killed by signal 9")
+    finally:
+        os.kill(fork, signal.SIGKILL)
 
 
 def test_a_task_can_terminate_its_own_forks(queue, worker):

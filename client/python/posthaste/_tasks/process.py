@@ -15,6 +15,8 @@ from .protocol import LENGTH_BYTES, Outcome, frame
 
 # Time for exit handlers, such as the one that exports spans.
 _EXIT_SECONDS_MAX = 3
+# Time for the killed forks of a dead process to close its socket. Only that close tells whether the request was read.
+_CLOSE_SECONDS_MAX = 1
 
 
 class PoolProcess:
@@ -55,7 +57,9 @@ class PoolProcess:
                 await process._end()
 
     async def run(self, request: Request, time_limit: float | None) -> Outcome:
-        if not self.is_usable:
+        # The socket of a process that died idle may end before the process is reaped.
+        if not self.is_usable or self._reader.at_eof():
+            self.kill()
             return Outcome("not_started")
         self._is_idle = False
         self._writer.write(frame(request))
@@ -98,7 +102,7 @@ class PoolProcess:
         await self._process.wait()
         self.kill()
         # A fork that has left the group may keep the socket open.
-        self._writer.transport.abort()
+        asyncio.get_running_loop().call_later(_CLOSE_SECONDS_MAX, self._writer.transport.abort)
 
     async def _end(self) -> None:
         try:
