@@ -8,7 +8,7 @@ use crate::sample::{Latencies, Metrics, OFFERED_RATE, THROUGHPUT};
 use crate::systems::System;
 use anyhow::Result;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use std::cell::RefCell;
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -96,6 +96,15 @@ impl Tally {
     }
 }
 
+/// Opts out of tokio's cooperative budget. With it, only 128 sends complete in each poll of this task, and all other
+/// confirmed ones are polled in vain. That quadratic work can keep the client from catching up after a stall.
+async fn send_each<F: Future<Output = Result<()>>>(
+    due: impl Stream,
+    mut send: impl FnMut() -> F,
+) -> Result<()> {
+    tokio::task::unconstrained(due.map(Ok).try_for_each_concurrent(IN_FLIGHT_MAX, |_| send())).await
+}
+
 pub(super) async fn run(
     system: &dyn System,
     source: &MessageSource,
@@ -109,8 +118,8 @@ pub(super) async fn run(
     let arrivals = Arrivals { start: Instant::now(), rate };
     let tally = RefCell::new(Tally::new(arrivals, duration));
     let mut due = arrivals.pace(tally.borrow().measured.end);
-    let due = stream::poll_fn(|context| due.poll_recv(context)).flat_map(stream::iter).map(Ok);
-    let produce = due.try_for_each_concurrent(IN_FLIGHT_MAX, |_| producer.send(source.next()));
+    let due = stream::poll_fn(|context| due.poll_recv(context)).flat_map(stream::iter);
+    let produce = send_each(due, || producer.send(source.next()));
     let mut consumers = FuturesUnordered::from_iter(consumers.iter_mut().map(async |consumer| {
         let mut handle = |body: &[u8]| {
             source.number_of(body).map(|it| tally.borrow_mut().record(it, Instant::now()))
@@ -133,6 +142,10 @@ pub(super) async fn run(
 mod tests {
     use super::*;
     use crate::sample::{P50, P99};
+    use futures_util::FutureExt;
+    use std::cell::Cell;
+    use std::future::poll_fn;
+    use tokio::sync::oneshot;
 
     /// Ten seconds at 1,000 a second. `delivery` maps the millisecond at which a message is due to that of its delivery.
     fn metrics_of(delivery: fn(u64) -> Option<u64>) -> [f64; 4] {
@@ -156,5 +169,26 @@ mod tests {
     #[test]
     fn undelivered_messages_count_with_their_age() {
         assert_eq!(metrics_of(|due| (due < 10_700).then_some(due)), [0.0, 200.0, 970.0, 300.0]);
+    }
+
+    #[tokio::test]
+    async fn sends_that_are_confirmed_together_are_polled_twice_each() -> Result<()> {
+        let (polls, unconfirmed) = (&Cell::new(0), RefCell::new(Vec::new()));
+        let send = || {
+            let (confirm, mut confirmation) = oneshot::channel();
+            let mut unconfirmed = unconfirmed.borrow_mut();
+            unconfirmed.push(confirm);
+            if unconfirmed.len() == IN_FLIGHT_MAX {
+                let all = std::mem::take(&mut *unconfirmed);
+                tokio::spawn(async { all.into_iter().try_for_each(|it| it.send(())) });
+            }
+            poll_fn(move |context| {
+                polls.set(polls.get() + 1);
+                confirmation.poll_unpin(context).map_err(Into::into)
+            })
+        };
+        send_each(stream::iter(0..IN_FLIGHT_MAX), send).await?;
+        assert!(polls.get() <= 2 * IN_FLIGHT_MAX, "{} polls", polls.get());
+        Ok(())
     }
 }
