@@ -482,6 +482,10 @@ impl<S: StateMachine> Replica<S> {
         self.engine.note_steady(now, steady);
     }
 
+    pub(crate) fn note_time_skipped(&mut self, now: Now) {
+        self.engine.note_time_skipped(now);
+    }
+
     /// Configures the time servers, with one polling interval for each.
     pub fn set_time_servers(&mut self, intervals: impl IntoIterator<Item = Micros>) {
         self.engine.set_time_servers(intervals);

@@ -45,6 +45,7 @@ mod sessions;
 mod small_disk;
 mod snapshot_deferral;
 mod snapshot_pace;
+mod stalls;
 mod state_snapshots;
 mod test_your_app;
 mod tidy;

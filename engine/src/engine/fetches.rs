@@ -114,8 +114,6 @@ pub(super) fn take_consecutive_range<'a>(
 #[derive(Debug)]
 pub(super) struct PendingBodyReads<R> {
     last_answer: u64,
-    /// The last response from before the latest outage, whose leases do not count as deliveries if they expire.
-    last_excused: u64,
     waiting: BTreeMap<u64, PendingResponse<R>>,
     /// The total size of the message bodies of pending responses.
     bytes: u64,
@@ -144,7 +142,6 @@ impl<R> Default for PendingBodyReads<R> {
     fn default() -> Self {
         Self {
             last_answer: 0,
-            last_excused: 0,
             waiting: BTreeMap::new(),
             bytes: 0,
             asked: BTreeMap::new(),
@@ -184,16 +181,10 @@ impl<R> PendingBodyReads<R> {
         new.for_each(|it| it.since = Some(now));
     }
 
-    /// Whether a response to commands has waited this long for its bodies, and no outage was marked since it began to.
-    pub(super) fn has_delivery_waited(&self, span: Micros, now: Micros) -> bool {
-        let unexcused = self.waiting.range(self.last_excused + 1..).map(|(_, it)| it);
-        unexcused
-            .take_while(|it| it.since.is_some_and(|since| now.since(since) >= span))
-            .any(|it| matches!(it.response, Response::Applied { .. }))
-    }
-
-    pub(super) fn note_outage(&mut self) {
-        self.last_excused = self.last_answer;
+    /// How long the oldest response has waited for its bodies.
+    pub(super) fn longest_wait(&self, now: Micros) -> Micros {
+        let since = self.waiting.values().next().and_then(|it| it.since);
+        since.map_or(Micros::ZERO, |since| now.since(since))
     }
 
     pub(super) fn limit_cache(&mut self, bytes_max: usize) {

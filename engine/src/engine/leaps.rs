@@ -7,7 +7,7 @@
 //! `timekeeping::trust` for how far it may leap.
 
 use super::Engine;
-use crate::agreement::{LEVEL_DELIVERY_CONTRACT, LEVEL_TIMELINE};
+use crate::agreement::LEVEL_TIMELINE;
 use crate::api::{AskError, Token};
 use crate::hlc::Hlc;
 use crate::limits::bounds::LEAP_MILLIS_MAX;
@@ -25,8 +25,6 @@ const EXPIRY_PAUSE_RECHECK_INTERVAL: Micros = Micros::from_secs(1);
 /// How many empty (tick) entries an idle leader appends per `LEAP_MILLIS_MAX`, so that the gap between two timestamps
 /// is not mistaken for an outage.
 const IDLE_TICKS_PER_TIME_JUMP_THRESHOLD: u64 = 3;
-/// A leader that is this late for a deadline of its state machine has not served clients either.
-const STALL_MILLIS: u64 = 1_000;
 
 /// A member's state for making log time (the clock behind entry timestamps) jump forward, as after a restart.
 #[derive(Debug, Default)]
@@ -239,18 +237,6 @@ impl<S: StateMachine> Engine<S> {
     pub(super) fn idle_tick_due(&self) -> Option<Hlc> {
         let every = LEAP_MILLIS_MAX.get() / IDLE_TICKS_PER_TIME_JUMP_THRESHOLD;
         self.cluster_supports_timeline().then(|| self.applied_stamp.after_millis(every))
-    }
-
-    /// Whether this leader has been frozen, or waiting for its disk, while a deadline passed; or cannot read the messages
-    /// that it has leased.
-    pub(super) fn has_stalled(&self, now: Now) -> bool {
-        let is_overdue = |at: Hlc| at.millis() + STALL_MILLIS < self.log_time(now).as_millis();
-        let has_missed_deadline = is_overdue(self.raft.last_stamp())
-            && self.machine.next_deadline().is_some_and(is_overdue);
-        let stall = Micros::from_millis(STALL_MILLIS);
-        (has_missed_deadline || self.bodies.has_delivery_waited(stall, now.monotonic))
-            && self.agreement().level >= LEVEL_DELIVERY_CONTRACT
-            && self.raft.transferring_to().is_none()
     }
 
     /// Proposes an operator's request to correct log time or to resume paused expiry. Answered when it is applied.

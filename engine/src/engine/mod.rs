@@ -12,7 +12,7 @@
 //! | operators' requests | `change` (members and leader), `agreement` (levels and settings), `backups` |
 //! | a short log | `snapshots` with `pace` and `snapshot_deferral`, `install`, `kept_log`, `referenced`, `reclaim`, `relocation` |
 //! | missing entries | `repair`, `repair_server`, `repair_count`, `log_repair` |
-//! | clocks, disks and links | `stamping`, `leaps`, `fitness`, `space`, `links` |
+//! | clocks, disks and links | `stamping`, `leaps`, `fitness`, `outages`, `space`, `links` |
 //! | memory | `memory` |
 //! | equal states | `state_checks` |
 //! | a machine beside the loop, or on disk | `detached`, `checkpoints` |
@@ -40,6 +40,7 @@ mod links;
 mod log_repair;
 mod lookahead;
 mod memory;
+mod outages;
 mod pace;
 mod propose;
 mod read;
@@ -102,6 +103,7 @@ use io::{Effects, ServeResult, not_leader, respond_all};
 #[doc(hidden)]
 pub use leader_commands::apply_leader_command;
 use leaps::LogTimeJumpState;
+use outages::OutageMonitor;
 use propose::Proposals;
 use read::ReadQueue;
 use read_stalls::ReadMonitor;
@@ -140,6 +142,7 @@ pub struct Engine<S: StateMachine> {
     changes: MembershipRequests,
     fitness: HealthMonitor,
     read_monitor: ReadMonitor,
+    outages: OutageMonitor,
     space: DiskSpaceState,
     agreeing: AgreementState,
     accessing: AccessState,
@@ -262,6 +265,7 @@ impl<S: StateMachine> Engine<S> {
             backups: Backups::default(),
             fitness: HealthMonitor::default(),
             read_monitor: ReadMonitor::default(),
+            outages: OutageMonitor::default(),
             space: DiskSpaceState::default(),
             agreeing: AgreementState::new(&config.limits),
             accessing: AccessState::default(),
@@ -584,24 +588,15 @@ impl<S: StateMachine> Engine<S> {
         effects.push(Effect::Event(Event::Role { role, term, leader }));
     }
 
-    /// Appends the no-op with which a leader begins its term, to commit the entries of earlier terms (Raft §5.4.2 and
-    /// §8). It also marks an outage for the state machine, so a leader repeats it after a stall.
-    fn append_noop_if_due(&mut self, now: Now) {
-        if self.raft.wants_first_entry() || self.has_stalled(now) {
-            self.bodies.note_outage();
-            let previous = self.previous_term_to_record();
-            self.append_entry_with_payload(now, EntryKind::Noop, |payload| {
-                payload.extend(previous.iter().flat_map(|term| term.0.to_le_bytes()));
-            });
+    /// Appends a tick to advance log time, if a deadline is due and no other entry is pending.
+    fn append_tick(&mut self, now: Now) {
+        if self.is_tick_due(now) {
+            self.append(now, RecordBuilder::default(), EntryKind::Tick);
         }
     }
 
-    /// Appends a tick to advance log time, if a deadline is due and no other entry is pending.
-    fn append_tick(&mut self, now: Now) {
-        let is_due = self.tick_deadline(now).is_some_and(|at| at <= now.monotonic);
-        if is_due && self.raft.last_index() == self.applied_index {
-            self.append(now, RecordBuilder::default(), EntryKind::Tick);
-        }
+    fn is_tick_due(&self, now: Now) -> bool {
+        self.tick_deadline(now).is_some_and(|at| at <= now.monotonic)
     }
 
     /// On a leader: when the next tick entry is due. This is the next log time deadline, converted to the monotonic

@@ -154,8 +154,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     fn append_batch_entry(&mut self, now: Now) {
-        // The term's no-op must come first, and a batch may fill up in the same turn in which this member was elected.
-        self.append_noop_if_due(now);
+        self.append_noop_before_batch(now);
         self.append_timestamp_error_bound(now);
         let expected_bytes = self.proposals.batch.payload_len();
         // Allocate with headroom, because a reallocation would copy the batch.

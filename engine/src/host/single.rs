@@ -127,6 +127,7 @@ impl<S: StateMachine, D: Disk> Host<S, D> {
     pub fn advance(&mut self, span: Micros) {
         self.now.monotonic = self.now.monotonic + span;
         self.now.wall = self.now.wall + span;
+        self.replica.note_time_skipped(self.now);
     }
 
     /// Passes one input to [`Replica::handle`], and collects the outputs.

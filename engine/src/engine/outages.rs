@@ -1,0 +1,92 @@
+//! The no-op entries that mark outages for the state machine: one begins each term, and others follow a leader's stalls.
+//!
+//! While a stall lasts, a no-op precedes each batch and replaces each tick, so no time limit runs out during it. A last
+//! one starts the grace period. Next: `queue::verbs::outage` for what follows from a mark.
+
+use super::Engine;
+use crate::agreement::LEVEL_DELIVERY_CONTRACT;
+use crate::hlc::Hlc;
+use crate::ids::LogIndex;
+use crate::record::EntryKind;
+use crate::state_machine::StateMachine;
+use crate::time::{Micros, Now};
+
+/// A leader that makes no progress for this long has stalled.
+const STALL: Micros = Micros::from_secs(1);
+
+#[derive(Default, Debug)]
+pub(super) struct OutageMonitor {
+    /// When a stall was last seen, if no no-op has been appended since.
+    unmarked_at: Option<Micros>,
+    /// When the last no-op was appended.
+    marked_at: Option<Micros>,
+    /// While commands wait: the applied index, and since when it has not moved.
+    unmoved: Option<(LogIndex, Micros)>,
+    /// No turn was expected before this time.
+    skipped_to: Micros,
+}
+
+impl<S: StateMachine> Engine<S> {
+    /// Notes that a test harness has moved the clocks to `now` in one jump, which is no freeze.
+    pub(crate) fn note_time_skipped(&mut self, now: Now) {
+        self.outages.skipped_to = now.monotonic;
+    }
+
+    /// At the start of a leader's turn. A no-op begins its term, to commit the entries of earlier terms (Raft §5.4.2 and
+    /// §8).
+    pub(super) fn append_noop_if_due(&mut self, now: Now) {
+        let was_frozen = self.was_frozen(now);
+        self.watch_for_stalls(now, was_frozen);
+        // Otherwise the mark waits for the next batch, to share its write: on a slow disk it would hold the batch up.
+        let is_due = |seen_at: Micros| {
+            was_frozen
+                || self.proposals.pending_request_count() == 0
+                    && self.raft.last_index() == self.applied_index
+                    && (now.monotonic.since(seen_at) >= STALL || self.is_tick_due(now))
+        };
+        self.append_noop_if(self.outages.unmarked_at.is_some_and(is_due), now);
+    }
+
+    /// A batch may fill up before the turn in which this member is elected, or wakes from a freeze.
+    pub(super) fn append_noop_before_batch(&mut self, now: Now) {
+        self.watch_for_stalls(now, self.was_frozen(now));
+        self.append_noop_if(self.outages.unmarked_at.is_some(), now);
+    }
+
+    fn append_noop_if(&mut self, has_stalled: bool, now: Now) {
+        let marks_stall = (has_stalled || self.has_missed_deadline(now))
+            && self.agreement().level >= LEVEL_DELIVERY_CONTRACT
+            && self.raft.transferring_to().is_none();
+        if marks_stall || self.raft.wants_first_entry() {
+            (self.outages.unmarked_at, self.outages.marked_at) = (None, Some(now.monotonic));
+            let previous = self.previous_term_to_record();
+            self.append_entry_with_payload(now, EntryKind::Noop, |payload| {
+                payload.extend(previous.iter().flat_map(|term| term.0.to_le_bytes()));
+            });
+        }
+    }
+
+    fn watch_for_stalls(&mut self, now: Now, was_frozen: bool) {
+        let (now, applied) = (now.monotonic, self.applied_index);
+        let has_commands = self.proposals.pending_request_count() > 0;
+        let is_reading = self.bodies.longest_wait(now) >= STALL;
+        let it = &mut self.outages;
+        let unmoved = it.unmoved.filter(|(index, _)| *index == applied);
+        it.unmoved = has_commands.then(|| unmoved.unwrap_or((applied, now)));
+        let is_blocked = it.unmoved.is_some_and(|(_, since)| now.since(since) >= STALL);
+        if (was_frozen || is_blocked || is_reading) && it.marked_at != Some(now) {
+            it.unmarked_at = Some(now);
+        }
+    }
+
+    /// Whether this leader's heartbeat is long overdue.
+    fn was_frozen(&self, now: Now) -> bool {
+        now.monotonic.since(self.raft.next_deadline().max(self.outages.skipped_to)) >= STALL
+    }
+
+    /// Whether a deadline has long passed without an entry. This also notices a suspend that stops the monotonic clock.
+    fn has_missed_deadline(&self, now: Now) -> bool {
+        let is_overdue = |at: Hlc| at.millis() + STALL.as_millis() < self.log_time(now).as_millis();
+        is_overdue(self.raft.last_stamp()) && self.machine.next_deadline().is_some_and(is_overdue)
+    }
+}
