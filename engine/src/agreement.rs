@@ -18,6 +18,7 @@
 //! | 8 | calls that are safe to repeat or to arrive late; returned deliveries; the sources of dead letters; watches can be taken back; a bound on the state, shares, and transient ids; holds after a leap of time; page checksums in long records; the name and version of a custom state machine; members compare their states |
 //! | 9 | the delivery contract; schedules, delivery dates and rejections; topics that isolate their subscribers; permissions on keys |
 //! | 10 | members repair their logs from each other without a leader; dropped messages are kept |
+//! | 11 | safe defaults: destructive commands have conditions; missed copies are kept; outages break no deadline |
 //!
 //! Owns the values. Next: `crate::engine::agreement` for when the level is raised, `wire::operator` for the related
 //! requests.
@@ -37,7 +38,7 @@ use core::ops::RangeInclusive;
 /// The cluster level (protocol and format version) that every build supports, and every cluster starts at.
 pub const LEVEL_MIN: u16 = 1;
 /// The highest cluster level (protocol and format version) that this build supports.
-pub const LEVEL_MAX: u16 = 10;
+pub const LEVEL_MAX: u16 = 11;
 
 /// The first cluster level (feature version) with replicated settings and per-queue message ids.
 pub const LEVEL_SETTINGS: u16 = 2;
@@ -85,6 +86,8 @@ pub(crate) const LEVEL_KEY_PERMISSIONS: u16 = 9;
 pub const LEVEL_DROPPED_MESSAGES: u16 = 10;
 /// Two builds of this level repair their logs from each other, whatever the cluster has agreed on.
 pub(crate) const LEVEL_LOG_REPAIR: u16 = 10;
+/// The feature level of release 0.2.0.
+pub const LEVEL_SAFE_DEFAULTS: u16 = 11;
 
 /// Settings that affect the behaviour of the replicated state machine, and so must be equal on every member.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]

@@ -1,5 +1,5 @@
 # An image with `posthasted` and `posthaste`. Build it from the top of the checkout:
-#     docker build -f node/package/Dockerfile -t posthaste -t posthaste:0.1.3 .
+#     docker build -f node/package/Dockerfile -t posthaste -t posthaste:0.2.0 .
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .

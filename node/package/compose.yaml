@@ -2,7 +2,7 @@
 #     docker compose -f node/package/compose.yaml up
 # They serve SQS, plain HTTP and the console at localhost:9324 to 9326. See docs/guide/containers.md.
 x-node: &node
-  image: posthaste:0.1.3
+  image: posthaste:0.2.0
   # node1 builds it.
   pull_policy: never
   command: ["start"]

@@ -93,7 +93,7 @@ spec:
                 topologyKey: kubernetes.io/hostname
       containers:
         - name: posthasted
-          image: posthaste:0.1.3
+          image: posthaste:0.2.0
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -194,7 +194,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: posthaste:0.1.3
+              image: posthaste:0.2.0
               securityContext:
                 allowPrivilegeEscalation: false
                 readOnlyRootFilesystem: true

@@ -2,7 +2,8 @@
 
 use crate::agreement::{
     LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS,
-    LEVEL_LEFTOVER_REORDER_BUFFERS, LEVEL_OPERATIONS, LEVEL_WITH_TIME_EXCHANGE,
+    LEVEL_LEFTOVER_REORDER_BUFFERS, LEVEL_OPERATIONS, LEVEL_SAFE_DEFAULTS,
+    LEVEL_WITH_TIME_EXCHANGE,
 };
 
 /// The queue features that are enabled. Restoring a snapshot sets all but `reordering`, which is set only
@@ -18,6 +19,8 @@ pub(crate) struct Features {
     pub(crate) contract: bool,
     /// Level 10: dropped messages are kept, and stored messages evict nothing.
     pub(crate) dropped: bool,
+    /// Level 11: the rules of release 0.2.0.
+    pub(crate) safe_defaults: bool,
 }
 
 /// When a queue is linked to its reorder buffer, the hidden queue that sorts its messages by send time.
@@ -45,7 +48,8 @@ impl Features {
         let calls = self.calls || level >= LEVEL_IDEMPOTENT_CALLS;
         let contract = self.contract || level >= LEVEL_DELIVERY_CONTRACT;
         let dropped = self.dropped || level >= LEVEL_DROPPED_MESSAGES;
-        Self { reordering, operations, calls, contract, dropped }
+        let safe_defaults = self.safe_defaults || level >= LEVEL_SAFE_DEFAULTS;
+        Self { reordering, operations, calls, contract, dropped, safe_defaults }
     }
 
     /// Whether sequence ids are remembered in ranges.
@@ -62,7 +66,8 @@ impl Features {
             LEVEL_OPERATIONS => self.operations,
             LEVEL_IDEMPOTENT_CALLS => self.calls,
             LEVEL_DELIVERY_CONTRACT => self.contract,
-            LEVEL_DROPPED_MESSAGES.. => self.dropped,
+            LEVEL_DROPPED_MESSAGES => self.dropped,
+            LEVEL_SAFE_DEFAULTS.. => self.safe_defaults,
         }
     }
 }

@@ -19,6 +19,7 @@ pub const RELEASES: &[Release] = &[
     Release { commit: "8162c28", level: 7 },
     Release { commit: "4555cf5e", level: 8 },
     Release { commit: "37e61c49", level: 9 },
+    Release { commit: "c48f5725", level: 10 },
 ];
 
 /// The releases from which an upgrade raises the feature level, oldest first.

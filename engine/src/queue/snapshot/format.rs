@@ -84,6 +84,8 @@ pub(crate) const VERSION_WITH_IDEMPOTENT_CALLS: u8 = 7;
 pub(crate) const VERSION_WITH_DELIVERY_CONTRACT: u8 = 8;
 /// The format version from level 10 on.
 pub(crate) const VERSION_WITH_DROPPED_MESSAGES: u8 = 9;
+/// The format version from level 11 on.
+pub(crate) const VERSION_WITH_SAFE_DEFAULTS: u8 = 10;
 
 /// The lowest two bits of the flags hold the message's state, encoded by `MessageState::bits`.
 pub(crate) const STATE_MASK: u8 = 0b11;

@@ -19,7 +19,7 @@ use crate::queue::protocol::accounting::TopicRouting;
 use crate::queue::protocol::message::Receipt;
 use crate::queue::protocol::settings::{Retention, Setting};
 use crate::queue::snapshot::format::{
-    VERSION_WITH_DELIVERY_CONTRACT, VERSION_WITH_DROPPED_MESSAGES,
+    VERSION_WITH_DELIVERY_CONTRACT, VERSION_WITH_DROPPED_MESSAGES, VERSION_WITH_SAFE_DEFAULTS,
 };
 use crate::queue::state::State;
 use crate::queue::state::meta::{Namespace, QueueHistory, QueueMeta};
@@ -85,7 +85,7 @@ impl State {
     ) -> Result<HeaderCounts, RestoreError> {
         *self = self.empty_with_same_limits(IdScope::default());
         let [version] = reader.array("its version")?;
-        if !(VERSION..=VERSION_WITH_DROPPED_MESSAGES).contains(&version) {
+        if !(VERSION..=VERSION_WITH_SAFE_DEFAULTS).contains(&version) {
             return Err(RestoreError::Version { version });
         }
         if version >= VERSION_WITH_PER_QUEUE_IDS {
@@ -127,6 +127,7 @@ impl State {
             (self.features.dropped, self.dropped.ledger) = (true, read_ledger(reader)?);
             counts.id_ranges = reader.number(u32::MAX.into(), "the number of id ranges")?;
         }
+        self.features.safe_defaults = version >= VERSION_WITH_SAFE_DEFAULTS;
         self.token_last = LeaseToken(reader.number(COUNTER_MAX, "the last token")?);
         counts.sends_since_forgetting = reader.number(COUNTER_MAX, "the latest sends")?;
         counts.queues = reader.number(u64::from(u32::MAX), "the number of queues")?;

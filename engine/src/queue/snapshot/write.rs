@@ -13,7 +13,7 @@ use crate::queue::features::Features;
 use crate::queue::protocol::message::Receipt;
 use crate::queue::protocol::settings::Retention;
 use crate::queue::snapshot::format::{
-    VERSION_WITH_DELIVERY_CONTRACT, VERSION_WITH_DROPPED_MESSAGES,
+    VERSION_WITH_DELIVERY_CONTRACT, VERSION_WITH_DROPPED_MESSAGES, VERSION_WITH_SAFE_DEFAULTS,
 };
 use crate::queue::state::State;
 use crate::queue::state::calls::QueueDeletionTable;
@@ -317,6 +317,7 @@ impl SnapshotWriter {
             None => out.push(VERSION),
             Some(PerQueueIdParams { secret, since }) => {
                 out.push(match self.features {
+                    Features { safe_defaults: true, .. } => VERSION_WITH_SAFE_DEFAULTS,
                     Features { dropped: true, .. } => VERSION_WITH_DROPPED_MESSAGES,
                     Features { contract: true, .. } => VERSION_WITH_DELIVERY_CONTRACT,
                     Features { calls: true, .. } => VERSION_WITH_IDEMPOTENT_CALLS,
