@@ -20,6 +20,8 @@ pub struct Config {
     pub identity: Identity,
     /// The node's keys; `None` in an open cluster.
     pub security: Option<Security>,
+    /// Whether the operator has declared that the disks of all nodes are encrypted.
+    pub has_encrypted_disks: bool,
     /// Additional host names of this machine, each `HOST` or `HOST:PORT`.
     pub host_names: Vec<String>,
     /// The URL under which callers reach the gateway; if `None`, it is derived from each request.
@@ -50,6 +52,7 @@ impl Config {
         Self {
             identity,
             security,
+            has_encrypted_disks: false,
             host_names: Vec::new(),
             public_url: None,
             trusted_proxies: Vec::new(),

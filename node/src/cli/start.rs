@@ -433,6 +433,7 @@ impl ValidatedSettings {
         if let Some(address) = &self.http.sqs {
             let mut http = gateway::Config::new(config.identity.clone(), security.clone());
             self.http.apply(&mut http);
+            http.has_encrypted_disks = self.security.encrypted_disks.unwrap_or_default();
             http.memory_bytes = memory_bytes;
             http.threads = threads.max(1);
             http.lifecycle = self.lifecycle;

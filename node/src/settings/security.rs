@@ -26,15 +26,22 @@ pub struct SecuritySettings {
     #[arg(value_name = "true|false", help_heading = "Security")]
     #[serde(deserialize_with = "deserialize_bool_or_string")]
     pub insecure: Option<bool>,
+    /// Declare that the disks of all nodes are encrypted, so that SQS and SNS may promise encryption at rest. Posthaste
+    /// itself encrypts no files.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_name = "true|false", help_heading = "Security")]
+    #[serde(deserialize_with = "deserialize_bool_or_string")]
+    pub encrypted_disks: Option<bool>,
 }
 
 impl SecuritySettings {
-    pub(super) const KEYS: [&'static str; 4] =
-        ["tls_certificate", "tls_key", "tls_clients_authority", "insecure"];
+    pub(super) const KEYS: [&'static str; 5] =
+        ["tls_certificate", "tls_key", "tls_clients_authority", "insecure", "encrypted_disks"];
 
     pub(super) fn keys_set(&self) -> impl Iterator<Item = &'static str> {
         let files = [&self.tls_certificate, &self.tls_key, &self.tls_clients_authority];
-        let is_set = files.map(Option::is_some).into_iter().chain([self.insecure.is_some()]);
+        let switches = [self.insecure, self.encrypted_disks].map(|switch| switch.is_some());
+        let is_set = files.map(Option::is_some).into_iter().chain(switches);
         Self::KEYS.into_iter().zip(is_set).filter_map(|(key, is_set)| is_set.then_some(key))
     }
 
@@ -44,6 +51,7 @@ impl SecuritySettings {
             tls_key: self.tls_key.or(lower.tls_key),
             tls_clients_authority: self.tls_clients_authority.or(lower.tls_clients_authority),
             insecure: self.insecure.or(lower.insecure),
+            encrypted_disks: self.encrypted_disks.or(lower.encrypted_disks),
         }
     }
 
