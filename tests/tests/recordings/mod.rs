@@ -1,31 +1,66 @@
-//! Replays recorded logs: every reply, digest and snapshot must match the recording byte for byte.
+//! Replays recordings: every reply, digest and snapshot must match byte for byte.
 //!
-//! There is one recording for each feature level. Each begins at level 1, and uses every command, operation and query,
-//! even at levels that do not support them yet. The file of a released level never changes: builds of one level
-//! compare their snapshots, and would stop each other. `RECORD_LEVEL=N cargo test --test suites recordings::` records a
-//! level that is not released yet.
+//! `level-N.txt` drives the queues alone. There is one for each feature level. Each begins at level 1, and uses every
+//! command, operation and query, even at levels that do not support them yet. `log-N.txt` drives a whole engine through
+//! outages and clock jumps, and ends with the raise to level 10. There is one for each level that a release had.
+//!
+//! The files of a released level never change: builds of one level compare their snapshots, and would stop each other.
+//! `RECORD_LEVEL=N cargo test --test suites recordings::` records both files of a level that is not released yet.
 
 mod draw;
+mod log;
 mod replay;
 
 use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
 use replay::{Player, SEPARATOR};
 use sim::releases::RELEASES;
 
+fn released_level_max() -> u16 {
+    RELEASES.iter().map(|it| it.level).max().expect("there is a release")
+}
+
+fn replay(path: &str, mut play: impl FnMut(&str) -> String) {
+    let text = std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{path}: {error}"));
+    for (number, line) in (1..).zip(text.lines()) {
+        let (step, recorded) = line.split_once(SEPARATOR).expect("a step and its answer");
+        assert_eq!(play(step), recorded, "{path}:{number}: {step:.200}");
+    }
+}
+
+fn replay_queues(level: u16) {
+    let mut player = Player::new();
+    replay(&format!("tests/recordings/level-{level}.txt"), |step| player.play(step));
+}
+
+fn replay_log(level: u16) {
+    let mut follower = log::Follower::new();
+    replay(&format!("tests/recordings/log-{level}.txt"), |step| follower.play(step));
+}
+
 #[test]
-fn every_level_answers_as_it_was_recorded() {
-    for level in LEVEL_MIN..=LEVEL_MAX {
-        let path = format!("tests/recordings/level-{level}.txt");
-        if std::env::var("RECORD_LEVEL").is_ok_and(|wanted| wanted == level.to_string()) {
-            assert!(RELEASES.iter().all(|it| it.level < level), "level {level} is released");
-            std::fs::write(&path, draw::record(level, level.into())).expect("a writable file");
+fn the_queues_of_released_levels_answer_as_recorded() {
+    (LEVEL_MIN..=released_level_max()).for_each(replay_queues);
+}
+
+#[test]
+fn the_logs_of_released_levels_apply_as_recorded() {
+    RELEASES.iter().for_each(|release| replay_log(release.level));
+}
+
+#[test]
+fn unreleased_levels_answer_as_recorded() {
+    let wanted = std::env::var("RECORD_LEVEL").ok().map(|it| it.parse::<u16>().expect("a level"));
+    let unreleased = released_level_max() + 1..=LEVEL_MAX;
+    if let Some(level) = wanted {
+        assert!(unreleased.contains(&level), "level {level} is released, or does not exist");
+        let files = [("level", draw::record(level, level.into())), ("log", log::record(level))];
+        for (name, text) in files {
+            std::fs::write(format!("tests/recordings/{name}-{level}.txt"), text)
+                .expect("a writable file");
         }
-        let mut player = Player::new();
-        for (number, line) in
-            (1..).zip(std::fs::read_to_string(&path).expect("a recording").lines())
-        {
-            let (step, recorded) = line.split_once(SEPARATOR).expect("a step and its answer");
-            assert_eq!(player.play(step), recorded, "{path}:{number}");
-        }
+    }
+    for level in unreleased {
+        replay_queues(level);
+        replay_log(level);
     }
 }
