@@ -145,8 +145,6 @@ impl Pass {
     }
 
     fn parse(bytes: &[u8]) -> Result<Self, String> {
-        // Some editors add an invisible byte order mark.
-        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
         let text = std::str::from_utf8(bytes).map_err(|_| "the file is not UTF-8".to_owned())?;
         // Keep only the parse error's message: the full error quotes the offending line, which may contain the token.
         let written: PassFile =

@@ -39,7 +39,7 @@ class Connector:
         self._is_for_app, self._is_explicit = is_for_app, bool(nodes)
         nodes = os.environ.get("POSTHASTE_NODES", "") if nodes is None else nodes
         credentials = os.environ.get("POSTHASTE_PASS") if credentials is None else credentials
-        self._addresses = nodes.replace(",", " ").split() if isinstance(nodes, str) else list(nodes)
+        self._addresses = ([nodes] if nodes.strip() else []) if isinstance(nodes, str) else list(nodes)
         self._credentials = os.path.abspath(credentials) if credentials else None
         self._timeouts = timeout, connect_timeout
         # Variables that were read during a test are that test's choice.

@@ -87,7 +87,7 @@ pub(crate) struct Connection {
 
 #[pyfunction]
 pub(crate) fn connect(
-    mut nodes: Vec<String>,
+    nodes: Vec<String>,
     credentials: Option<PathBuf>,
     timeout: Span,
     connect_timeout: Span,
@@ -95,6 +95,7 @@ pub(crate) fn connect(
     if timeout.0.is_zero() || connect_timeout.0.is_zero() {
         return Err(Error::invalid("timeout and connect_timeout must be greater than zero").into());
     }
+    let mut nodes = server::addresses::parse_nodes(&nodes.join(",")).map_err(Error::invalid)?;
     let options =
         Options { timeout: timeout.0, connect_timeout: connect_timeout.0, ..Options::default() };
     let connecting = async move {

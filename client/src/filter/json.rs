@@ -16,9 +16,15 @@ pub(super) enum Token<'a> {
     Scalar(&'a [u8]),
 }
 
+/// UTF-8 without the invisible mark that some programs put at its start.
+#[must_use]
+pub fn without_byte_order_mark(text: &[u8]) -> &[u8] {
+    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
+}
+
 /// The tokens of a text that begins with `opening`; `None` if it is not such JSON.
 pub(super) fn tokens(json: &[u8], opening: u8) -> Option<impl Iterator<Item = Token<'_>>> {
-    let mut rest = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json).trim_ascii_start();
+    let mut rest = without_byte_order_mark(json).trim_ascii_start();
     rest.first().filter(|first| **first == opening)?;
     serde_json::from_slice::<IgnoredAny>(rest).ok()?;
     let is_separator = |byte: &u8| byte.is_ascii_whitespace() || b"[],:".contains(byte);

@@ -16,6 +16,7 @@ mod tests;
 mod wildcard;
 
 pub use cache::PolicyCache;
+pub use json::without_byte_order_mark;
 
 use engine::queue::{BadValue, Filter, FilterScope, Message};
 use fields::Fields;

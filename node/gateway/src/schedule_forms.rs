@@ -3,16 +3,36 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use client::{Hlc, ScheduleInfo};
+use jiff::civil::DateTime;
+use jiff::fmt::temporal::Pieces;
 use serde_json::{Value, json};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
-/// Reads a time in RFC 3339, and returns its milliseconds since 1970, rounded up.
+/// Reads a date, and returns its milliseconds since 1970, rounded up.
 pub fn parse_date(text: &str) -> Result<u64, String> {
-    let time = OffsetDateTime::parse(text, &Rfc3339).map_err(|_| {
-        format!("invalid date `{text}`; write it like 2027-01-31T09:00:00Z or 2027-01-31T10:00:00+01:00 (%2B for + in a URL)")
-    })?;
-    Ok(((time.unix_timestamp_nanos() + 999_999) / 1_000_000).try_into().unwrap_or(0))
+    Ok(parse_date_nanos(text)?.div_ceil(1_000_000) as u64)
+}
+
+/// Reads a time with its offset from UTC, as in ISO 8601, or a day, which begins at midnight UTC. Returns nanoseconds
+/// since 1970, or 0 for any earlier time.
+pub(crate) fn parse_date_nanos(text: &str) -> Result<u128, String> {
+    let invalid = |why: &str| {
+        format!(
+            "invalid date `{text}`{why}; write it like 2027-01-31 (midnight UTC), 2027-01-31T09:00:00Z or \
+             2027-01-31T10:00:00+01:00 (%2B for + in a URL)"
+        )
+    };
+    // Git, `date` and databases print a space before the zone.
+    let joined = text.trim().replace(" +", "+").replace(" -", "-").replace(" UTC", "Z");
+    let pieces = Pieces::parse(&joined).map_err(|_| invalid(""))?;
+    let offset_seconds = match pieces.to_numeric_offset() {
+        Some(offset) => offset.seconds(),
+        None if pieces.time().is_none() && pieces.time_zone_annotation().is_none() => 0,
+        None => return Err(invalid(": it has no offset from UTC")),
+    };
+    // A `Timestamp` would end a day before the year 9999 does.
+    let local = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    let nanos = local.duration_since(DateTime::constant(1970, 1, 1, 0, 0, 0, 0)).as_nanos();
+    Ok((nanos - i128::from(offset_seconds) * 1_000_000_000).try_into().unwrap_or(0))
 }
 
 /// The field `body`, or `body_base64` if the body is not UTF-8.

@@ -1,6 +1,7 @@
 //! Topics and subscriptions as JSON, and conditions and starting points as text. Plain HTTP and the command line share
 //! these forms.
 
+use crate::schedule_forms::parse_date_nanos;
 use crate::setting_table::SettingTable;
 use client::{
     Client, Condition, FilterScope, QueueError, QueueFlow, QueueSettings, Refusal, SeekTo,
@@ -11,8 +12,6 @@ use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Position};
 use serde_json::{Value, json};
 use server::quantities::Span;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 /// Reads `INDEX.OFFSET`.
 #[must_use]
@@ -27,10 +26,7 @@ pub fn parse_position(text: &str) -> Option<Position> {
 /// What the forms are.
 pub fn parse_seek(text: &str) -> Result<SeekTo, String> {
     let ago = || Some(SeekTo::MillisAgo(text.parse::<Span>().ok()?.0.as_millis()));
-    let time = || {
-        let millis = OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp_nanos() / 1_000_000;
-        Some(SeekTo::UnixMillis(millis.try_into().unwrap_or(0)))
-    };
+    let time = || Some(SeekTo::UnixMillis((parse_date_nanos(text).ok()? / 1_000_000) as u64));
     let found = match text {
         "start" => Some(SeekTo::Start),
         "now" => Some(SeekTo::Now),
@@ -197,7 +193,7 @@ mod tests {
             ("42.160", SeekTo::Position(position)),
         ];
         known.into_iter().for_each(|(text, to)| assert_eq!(parse_seek(text), Ok(to)));
-        ["", "42", "yesterday", "2023-11-14"]
+        ["", "42", "yesterday", "2023-11-14T09:00"]
             .into_iter()
             .for_each(|it| assert!(parse_seek(it).is_err(), "{it}"));
     }

@@ -73,7 +73,7 @@ pub use ports::{
     ClockPort, DiskPort, FlowControlPort, MachinePorts, Observer, Ports, Shutdown,
     WallClockReading, WriteCreditFuture,
 };
-pub use text::{escape, program, quantities, shell, time_findings};
+pub use text::{addresses, escape, program, quantities, shell, time_findings};
 
 // `WriteCreditFuture` was called `Room` in earlier releases.
 #[doc(hidden)]

@@ -5,7 +5,9 @@
 
 use engine::wire::client::PEER_ADDRESS_BYTES_MAX;
 use server::address_book::host_of;
+use server::addresses::{List, parse_host_port};
 use std::net::{IpAddr, TcpListener};
+use std::str::FromStr;
 
 /// Checks the address of a member: that it has a host and a port, and that other machines can connect to it.
 ///
@@ -13,7 +15,7 @@ use std::net::{IpAddr, TcpListener};
 /// The address is malformed or names no single host; the message gives the remedy.
 pub fn parse_address(text: &str) -> Result<String, String> {
     let address = parse_dial_address(text)?;
-    let host = host_of(text);
+    let host = host_of(&address);
     if is_wildcard_or_multicast(host) {
         return Err(format!(
             "`{host}` is a wildcard address, which other nodes cannot connect to. Give this machine's host name or \
@@ -24,27 +26,35 @@ pub fn parse_address(text: &str) -> Result<String, String> {
 }
 
 /// Checks an address that only this machine dials: it needs a host and a port.
-pub(super) fn parse_dial_address(text: &str) -> Result<String, String> {
-    let form = |what: &str| format!("`{text}` {what}; write it as HOST:PORT, like 10.0.0.4:7400");
-    let Some((host, port)) = text.rsplit_once(':') else {
-        return Err(form("is not an address: it has no port"));
-    };
-    if text.contains("://") {
-        return Err(form("is a URL and not an address"));
-    }
-    let is_host = |c: char| c.is_alphanumeric() || "-_.:[]%".contains(c);
-    if host.is_empty() || !host.chars().all(is_host) && host != "*" {
-        return Err(form("is not an address: invalid host name"));
-    }
+fn parse_dial_address(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    let (_, port) = parse_host_port(text)?;
     if text.len() > PEER_ADDRESS_BYTES_MAX {
         return Err(format!("address too long: the limit is {PEER_ADDRESS_BYTES_MAX} bytes"));
     }
-    match port.parse::<u16>() {
-        Ok(0) => Err(format!(
+    if port == 0 {
+        return Err(format!(
             "port 0 in `{text}` is not allowed, because other nodes need a fixed port; choose one, like 7400"
-        )),
-        Ok(_) => Ok(text.to_owned()),
-        Err(_) => Err(form("is not an address: a port is a number from 1 to 65535")),
+        ));
+    }
+    Ok(text.to_owned())
+}
+
+/// An item of a flag that lists addresses which only this machine dials.
+#[derive(Clone, Debug)]
+pub(super) struct DialAddress(String);
+
+impl DialAddress {
+    pub(super) fn all(lists: Vec<List<Self>>) -> Vec<String> {
+        lists.into_iter().flatten().map(|it| it.0).collect()
+    }
+}
+
+impl FromStr for DialAddress {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        parse_dial_address(text).map(Self)
     }
 }
 

@@ -12,6 +12,7 @@ use engine::ids::{ClusterId, NodeId};
 use engine::state_machine::MachineName;
 use engine::storage::Identity;
 use engine::storage::disk::FileName;
+use server::addresses::{List, list_items};
 use server::bootstrap::{
     ClusterSelector, DataDirectory, GROUP, InitialState, Plan, identity_if_any,
 };
@@ -56,8 +57,8 @@ pub(super) struct BootstrapArgs {
     cluster: Option<ClusterName>,
     /// A member and its address; repeat the flag or use commas. List all members, in the same way on every node. At
     /// later starts, it also gives the current address of a member that has moved.
-    #[arg(long = "member", value_name = "N=HOST:PORT", value_delimiter = ',')]
-    members: Vec<Member>,
+    #[arg(long = "member", value_name = "N=HOST:PORT")]
+    members: Vec<List<Member>>,
     /// Which of the members this is [default: the one whose host is this machine].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     node: Option<u64>,
@@ -164,8 +165,8 @@ impl BootstrapArgs {
         if self.members.is_empty()
             && let Some((place, text)) = look_up(members)
         {
-            for member in text.split(',').map(str::trim).filter(|member| !member.is_empty()) {
-                self.members.extend(member.parse::<Member>().map_err(|error| note(&place, error)));
+            for member in list_items(&text) {
+                self.members.extend(member.parse().map_err(|error| note(&place, error)));
             }
         }
         if self.node.is_none()
@@ -179,7 +180,7 @@ impl BootstrapArgs {
         if self.address.is_none()
             && let Some((place, text)) = look_up(address)
         {
-            self.address = parse_address(text.trim()).map_err(|error| note(&place, error)).ok();
+            self.address = parse_address(&text).map_err(|error| note(&place, error)).ok();
         }
         if !errors.is_empty() {
             return Err(errors);
@@ -191,7 +192,7 @@ impl BootstrapArgs {
         let Self { cluster: name, members, node, address } = self;
         let node = node.map(NodeId);
         let mut members: Vec<_> =
-            members.into_iter().map(|member| (member.node, member.address)).collect();
+            members.into_iter().flatten().map(|member| (member.node, member.address)).collect();
         if members.is_empty() {
             return match (name, node, address) {
                 (None, None, None) => Ok(None),

@@ -8,6 +8,7 @@ use crate::security::Secret;
 use engine::ids::{ClusterId, NodeId};
 use engine::limits::VOTERS_MAX;
 use engine::storage::Identity;
+use server::addresses::List;
 use server::bootstrap::{GROUP, generate_cluster_id};
 use server::program::program;
 use server::shell::quoted;
@@ -33,7 +34,7 @@ pub(super) struct Init {
     node: u64,
     /// A member and where the others and the clients reach it; once for each, this one too.
     #[arg(long = "member", value_name = "N=HOST:PORT", required = true)]
-    members: Vec<Member>,
+    members: Vec<List<Member>>,
     /// Generate the secret of a secured cluster, which encrypts traffic and requires authentication. Prints how to give
     /// it to the other nodes.
     #[arg(long, conflicts_with = "secret_file")]
@@ -98,7 +99,11 @@ struct LoneFounderError {
 
 impl Init {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
-        let members = self.members.iter().map(|member| (member.node, member.address.clone()));
+        let members = self
+            .members
+            .iter()
+            .flat_map(|list| &list.0)
+            .map(|member| (member.node, member.address.clone()));
         let members = check_members(NodeId(self.node), members.collect())?;
         check_no_loopback_mix(members.iter().map(|(_, address)| address.as_str()))?;
         let cluster = match self.cluster {

@@ -4,7 +4,7 @@
 //! run resumes the first, and a wiped directory cannot be mistaken for the one that joined. Next: `start` for how the
 //! node runs, and `engine::raft::membership` for how the leader uses the claim.
 
-use super::addresses::{check_no_loopback_mix, parse_address, parse_dial_address};
+use super::addresses::{DialAddress, check_no_loopback_mix, parse_address};
 use super::signals::stop_signal;
 use super::start::RunArgs;
 use super::{Failure, data, runtime};
@@ -15,6 +15,7 @@ use client::{CallError, Client, MemberRole, Members, Options, Rejected};
 use engine::ids::NodeId;
 use engine::raft::ChangeError;
 use engine::storage::Identity;
+use server::addresses::List;
 use server::bootstrap::{DataDirectory, JoinRequest, identity_if_any};
 use server::program::program;
 use server::shell::quoted;
@@ -42,14 +43,8 @@ pub(super) struct Join {
     #[arg(required_unless_present = "config")]
     address: Option<String>,
     /// Members of the cluster to ask; one that answers is enough.
-    #[arg(
-        long = "cluster-address",
-        value_name = "HOST:PORT",
-        value_delimiter = ',',
-        required = true,
-        value_parser = parse_dial_address
-    )]
-    cluster_addresses: Vec<String>,
+    #[arg(long = "cluster-address", value_name = "HOST:PORT", required = true)]
+    cluster_addresses: Vec<List<DialAddress>>,
     /// Get the log and do not vote, until `posthaste members promote`.
     #[arg(long)]
     learner: bool,
@@ -60,6 +55,7 @@ pub(super) struct Join {
 impl Join {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
         let Self { address, cluster_addresses, learner, run_args } = self;
+        let cluster_addresses = DialAddress::all(cluster_addresses);
         let gathered = run_args.merge_settings();
         let address = address.map_or_else(|| configured_address(&gathered), Ok)?;
         let addresses = cluster_addresses.iter().chain([&address]);
@@ -97,7 +93,7 @@ fn configured_address(settings: &MergedSettings) -> Result<String, Failure> {
         let missing = "no address: give --address HOST:PORT, or `address` in the file of --config";
         return Err(settings.errors.first().map_or(missing.into(), |it| it.to_string().into()));
     };
-    Ok(parse_address(address.trim()).map_err(|error| format!("{place}: address: {error}"))?)
+    Ok(parse_address(address).map_err(|error| format!("{place}: address: {error}"))?)
 }
 
 /// Fails if the directory belongs to a node at another address.

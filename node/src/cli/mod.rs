@@ -56,6 +56,7 @@ pub use gateway::{
     topic_forms, warnings,
 };
 pub use pages::write_pages;
+pub use server::addresses::{flatten_lists, parse_nodes};
 #[doc(hidden)]
 pub use server::escape;
 #[doc(hidden)]

@@ -2,9 +2,10 @@
 //! exists.
 
 use super::Failure;
-use super::addresses::parse_dial_address;
+use super::addresses::DialAddress;
 use super::secure::SecretArgs;
 use crate::security::Secret;
+use server::addresses::List;
 use std::process::ExitCode;
 
 /// Print a new secret for a secured cluster.
@@ -14,8 +15,8 @@ use std::process::ExitCode;
 #[derive(Debug, clap::Args)]
 pub(super) struct NewSecret {
     /// Instead, print the administrator's credentials file for the given secret, with these nodes in it.
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = parse_dial_address)]
-    admin_pass: Vec<String>,
+    #[arg(long, value_name = "HOST:PORT")]
+    admin_pass: Vec<List<DialAddress>>,
     #[command(flatten)]
     given: SecretArgs,
 }
@@ -26,7 +27,10 @@ impl NewSecret {
             say!("{}", *Secret::mint()?.line());
         } else {
             let secret = self.given.read()?.ok_or("--admin-pass needs the cluster's secret; give --secret-file FILE, or set POSTHASTE_SECRET")?;
-            say!("{}", secret.administrator(self.admin_pass)?.to_text().trim_end());
+            say!(
+                "{}",
+                secret.administrator(DialAddress::all(self.admin_pass))?.to_text().trim_end()
+            );
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -1,6 +1,7 @@
 //! The text of a TOML file: its size, its encoding, its lines, and the problems that are found in it.
 
 use super::error::{Problem, check_none};
+use client::filter::without_byte_order_mark;
 use std::cell::RefCell;
 use std::io::{self, Read};
 
@@ -20,24 +21,17 @@ pub fn read_bounded(file: impl Read) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Decodes a file as UTF-8, allowing a byte order mark.
+/// Decodes a TOML file, which is UTF-8.
 ///
 /// # Errors
 /// The number of the invalid line, and a remedy.
 pub fn decode_text(bytes: &[u8]) -> Result<&str, (usize, String)> {
-    // Detect UTF-16: each Latin letter in it has a zero byte, which valid TOML never contains.
-    if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) || bytes.contains(&0) {
-        return Err((1, "the file is UTF-16 or binary; save it as UTF-8".to_owned()));
-    }
-    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-    std::str::from_utf8(bytes).map_err(|error| {
-        let at = error.valid_up_to();
-        let byte = bytes[at];
-        let reason = format!(
-            "the byte {byte:#04x} is not UTF-8 (the file may be Latin-1); save it as UTF-8"
-        );
-        (1 + bytes[..at].iter().filter(|byte| **byte == b'\n').count(), reason)
-    })
+    let bytes = without_byte_order_mark(bytes);
+    let valid = bytes.utf8_chunks().next().map_or("", |it| it.valid());
+    let text = valid.split('\0').next().unwrap_or(valid);
+    let Some(byte) = bytes.get(text.len()) else { return Ok(text) };
+    let reason = format!("the byte {byte:#04x} is not UTF-8 text; save it as UTF-8");
+    Err((1 + text.matches('\n').count(), reason))
 }
 
 /// The lines of a file that is being read, and the problems so far.

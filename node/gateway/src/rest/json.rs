@@ -13,7 +13,7 @@ pub(super) fn read<'a, S: DeserializeSeed<'a>>(
     body: &'a [u8],
     seed: S,
 ) -> Result<S::Value, Rejection> {
-    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let body = client::filter::without_byte_order_mark(body);
     let mut parser = serde_json::Deserializer::from_slice(if body.trim_ascii().is_empty() {
         b"{}"
     } else {

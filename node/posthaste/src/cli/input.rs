@@ -1,16 +1,17 @@
 //! Reads input as one message, or as one message per line.
 //!
 //! A whole message is read verbatim. Lines are text from any system: a byte order mark and the `\r` of CRLF are
-//! stripped, and UTF-16 or UTF-32 is refused with an error that names the encoding.
+//! stripped.
 
+use client::filter::without_byte_order_mark;
 use engine::limits::BODY_BYTES_MAX;
+use node::settings::Size;
+use rustix::fs::{FileType, fstat};
 use std::io::{self, BufRead, Read};
 use tokio::sync::mpsc;
 
-/// One byte over the body limit: enough to detect an oversized body, and a bound on endless input.
-const READ_BYTES_MAX: u64 = BODY_BYTES_MAX as u64 + 1;
-/// Bytes examined to detect UTF-16 without a byte order mark.
-const ENCODING_SNIFF_BYTES: usize = 64;
+/// More than the largest body with its line ending: enough to detect an oversized one, and a bound on endless input.
+const READ_BYTES_MAX: u64 = BODY_BYTES_MAX as u64 + 3;
 /// How many lines may be read ahead of their use.
 const READ_AHEAD_LINES: usize = 1_024;
 
@@ -21,8 +22,21 @@ pub(super) fn read_whole(input: impl Read) -> io::Result<Vec<u8>> {
     Ok(body)
 }
 
-/// Strips one trailing line ending, such as `echo` adds.
-pub(super) fn without_line_end(mut text: Vec<u8>) -> Vec<u8> {
+/// Reads all of standard input as one message body. Piped text loses the line ending that `echo` adds.
+pub(super) fn read_stdin_body() -> io::Result<Vec<u8>> {
+    let stdin = io::stdin().lock();
+    let is_file = FileType::from_raw_mode(fstat(&stdin)?.st_mode).is_file();
+    let body = read_whole(stdin)?;
+    Ok(if !is_file && is_text(&body) { without_line_end(body) } else { body })
+}
+
+/// Whether this is UTF-8 whose only control characters are white space and the escape of colours.
+fn is_text(bytes: &[u8]) -> bool {
+    let is_binary = |c: char| c.is_control() && !"\t\n\r\x1b".contains(c);
+    str::from_utf8(bytes).is_ok_and(|text| !text.contains(is_binary))
+}
+
+fn without_line_end(mut text: Vec<u8>) -> Vec<u8> {
     if text.ends_with(b"\n") {
         text.pop();
         if text.ends_with(b"\r") {
@@ -67,20 +81,21 @@ impl<R: BufRead> Lines<R> {
         if self.input.by_ref().take(READ_BYTES_MAX).read_until(b'\n', &mut line)? == 0 {
             return Ok(None);
         }
+        let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what);
         if line.len() as u64 == READ_BYTES_MAX && !line.ends_with(b"\n") {
-            self.input.skip_until(b'\n')?;
+            let limit = Size(BODY_BYTES_MAX.into());
+            return Err(invalid(&format!(
+                "it has no end within {limit}, the largest size of a message"
+            )));
         }
         if std::mem::take(&mut self.is_first) {
-            if let Some(name) = detect_utf16_or_utf32(&line) {
-                let what = format!(
-                    "standard input is {name}, which cannot be split into lines; save it as UTF-8, or send it as one \
-                     message with --file"
-                );
-                return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+            if line.contains(&0) {
+                return Err(invalid(
+                    "it has a zero byte, as UTF-16 and binary data do; save it as UTF-8, or send it as one message \
+                     with --file",
+                ));
             }
-            if let Some(rest) = line.strip_prefix("\u{feff}".as_bytes()) {
-                line = rest.to_vec();
-            }
+            line = without_byte_order_mark(&line).to_vec();
         }
         Ok(Some(without_line_end(line)))
     }
@@ -102,19 +117,6 @@ impl<R: BufRead> Iterator for Lines<R> {
         self.empty_count -= 1;
         Some(Ok(Vec::new()))
     }
-}
-
-/// Detects UTF-16 or UTF-32 at the start of a text, by the byte order mark or by every other byte being zero.
-fn detect_utf16_or_utf32(text: &[u8]) -> Option<&'static str> {
-    if text.starts_with(b"\xff\xfe\0\0") || text.starts_with(b"\0\0\xfe\xff") {
-        return Some("UTF-32");
-    }
-    if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
-        return Some("UTF-16");
-    }
-    let pairs = || text.chunks_exact(2).take(ENCODING_SNIFF_BYTES / 2);
-    let is_wide = |zero: usize| pairs().all(|pair| pair[zero] == 0 && pair[1 - zero] != 0);
-    (text.len() >= 2 && (is_wide(0) || is_wide(1))).then_some("UTF-16 without a byte order mark")
 }
 
 #[cfg(test)]
@@ -162,14 +164,5 @@ mod tests {
         assert_eq!(without_line_end(b"hello\r\n".to_vec()), b"hello");
         assert_eq!(without_line_end(b"hello\n\n".to_vec()), b"hello\n");
         assert_eq!(without_line_end(b"hello".to_vec()), b"hello");
-    }
-
-    #[test]
-    fn a_line_without_end_is_read_as_far_as_it_can_be_refused() {
-        let endless = io::repeat(b'x').take(2 * READ_BYTES_MAX).chain(&b"\nnext"[..]);
-        let lens: Vec<u64> = Lines::new(io::BufReader::new(endless))
-            .map(|line| line.unwrap().len() as u64)
-            .collect();
-        assert_eq!(lens, [READ_BYTES_MAX, 4]);
     }
 }

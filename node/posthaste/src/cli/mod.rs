@@ -236,7 +236,7 @@ fn parse_arguments() -> Result<Cli, clap::Error> {
         let what = format!("--nodes is empty; give an address like {DEFAULT_NODE_ADDRESS}");
         return Err(definition.error(clap::error::ErrorKind::ValueValidation, what));
     }
-    nodes.retain(|address| !address.is_empty());
+    *nodes = node::cli::flatten_lists(nodes);
     Ok(cli)
 }
 

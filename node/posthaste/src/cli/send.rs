@@ -4,7 +4,7 @@
 //! outcome, so that the user knows which lines to resend. Next: `input` for how input is read.
 
 use super::failure::{EXIT_IO_ERROR, EXIT_PARTIAL_SUCCESS};
-use super::input::{read_stdin_lines, read_whole, without_line_end};
+use super::input::{read_stdin_body, read_stdin_lines, read_whole};
 use super::output::{Printer, format_timestamp};
 use super::time::{annotate_error_bound, stamp_bounds};
 use super::values::{millis, parse_duration, parse_header, parse_id};
@@ -51,7 +51,7 @@ pub(super) struct PublishArgs {
 #[derive(Args, Debug, Default)]
 struct MessageArgs {
     /// Body of the message; `-` sends one message for each line of standard input, except empty lines at its end.
-    /// Without it, all of standard input is one message, without the trailing newline that `echo` adds
+    /// Without it, all of standard input is one message; piped text loses the final newline that `echo` adds
     body: Option<String>,
     /// File to send as the body, byte for byte; `-` for standard input
     #[arg(long, value_name = "FILE", conflicts_with = "body")]
@@ -71,7 +71,7 @@ struct MessageArgs {
     /// Deliver the message only after this long, like 30s or 10m; at most 14d
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     delay: Option<Duration>,
-    /// Deliver the message at this date, like 2027-01-31T09:00:00Z; at most 366 days ahead
+    /// Deliver the message at this date, like 2027-01-31T09:00:00Z or 2027-01-31 (midnight UTC); at most 366 days ahead
     #[arg(long, value_name = "DATE", value_parser = parse_date, conflicts_with = "delay")]
     at: Option<u64>,
     /// Group within which messages are delivered in order; see `queue create --grouped`
@@ -186,7 +186,7 @@ impl MessageArgs {
                 let usage = "no message given; give a body, --file FILE, or `-` for one message per line of standard input";
                 Err(Failure::Usage(usage.to_owned()))
             }
-            (None, None) => Ok(SendInput::One(without_line_end(read_whole(stdin.lock())?))),
+            (None, None) => Ok(SendInput::One(read_stdin_body()?)),
         }
     }
 

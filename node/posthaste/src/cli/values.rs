@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use engine::ids::MessageId;
 use node::cli::escape::Escaped;
+use node::cli::parse_nodes;
 use node::settings::{Size, Span};
 use std::time::Duration;
 
@@ -24,23 +25,14 @@ pub(super) fn parse_size(text: &str) -> Result<u64, String> {
 
 /// Reads `HOST:PORT`, also from a URL that says no more than that.
 pub(super) fn parse_address(text: &str) -> Result<String, String> {
-    let address = match text.trim().split_once("://") {
-        Some((_scheme, rest)) => rest.strip_suffix('/').unwrap_or(rest),
-        None => text.trim(),
-    };
-    let is_host = |host: &str| !host.is_empty() && !host.contains(['/', '@', ',', ' ']);
-    let is_address = address
-        .rsplit_once(':')
-        .is_some_and(|(host, port)| is_host(host) && port.parse::<u16>().is_ok());
-    if !is_address {
-        return Err(format!("`{text}` is not an address; write it like 127.0.0.1:7400"));
-    }
-    Ok(address.to_owned())
+    let [address] = <[String; 1]>::try_from(parse_nodes(text)?)
+        .map_err(|_| format!("`{text}` is not one address; write it like 127.0.0.1:7400"))?;
+    Ok(address)
 }
 
-/// Reads an item of a list of addresses. A spare comma leaves an empty item, which the caller drops.
+/// Reads what stands between two commas of a list of addresses: none, one, or several with spaces between them.
 pub(super) fn parse_listed_address(text: &str) -> Result<String, String> {
-    if text.trim().is_empty() { Ok(String::new()) } else { parse_address(text) }
+    Ok(parse_nodes(text)?.join(" "))
 }
 
 /// Reads the id of a message, a UUID.

@@ -6,6 +6,7 @@
 use crate::log;
 use crate::net::connection::Inbound;
 use crate::task::AbortOnDrop;
+use crate::text::addresses::parse_host_port;
 use client::resolver::Resolver;
 use engine::time::Micros;
 use engine::timekeeping::PACKET_BYTES;
@@ -74,8 +75,7 @@ pub(crate) fn poll_interval(name: &str) -> Micros {
 /// The host and the port of `host`, `host:port`, `::1` or `[::1]:123`.
 fn split(name: &str) -> (&str, Option<u16>) {
     let is_bare = name.parse::<Ipv6Addr>().is_ok();
-    let port = name.rsplit_once(':').filter(|_| !is_bare);
-    match port.and_then(|(host, port)| Some((host, port.parse().ok()?))) {
+    match parse_host_port(name).ok().filter(|_| !is_bare) {
         Some((host, port)) => (host.trim_matches(['[', ']']), Some(port)),
         None => (name.trim_matches(['[', ']']), None),
     }

@@ -1,5 +1,6 @@
 //! Parses and writes text for people.
 
+pub mod addresses;
 #[doc(hidden)]
 pub mod escape;
 pub mod program;

@@ -1,8 +1,9 @@
 //! Parses and formats human-readable quantities: durations, byte sizes and clock drift.
 //!
-//! `posthasted` and `posthaste` share this parser. Formatting round-trips, and uses the unit that gives the smallest
+//! Every interface shares these parsers. Formatting round-trips, and uses the unit that gives the smallest
 //! whole number.
 
+use super::addresses::list_items;
 use engine::time::Micros;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -10,70 +11,77 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// A human-readable duration: `500us`, `150ms`, `2s`, `10m`, `36h`, `7d`.
+/// A human-readable duration: `500us`, `150ms`, `2s`, `10m`, `1.5h`, `1h 30m`, `7d`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span(pub Micros);
 
-/// The unit suffixes and their multipliers. Formatting uses the first suffix listed for each unit.
-const SPAN_UNITS: [(&str, u64); 9] = [
-    ("us", 1),
-    ("µs", 1),
-    ("ms", 1_000),
-    ("s", 1_000_000),
-    ("m", MINUTE),
-    ("min", MINUTE),
-    ("h", HOUR),
-    ("d", DAY),
-    ("w", 7 * DAY),
-];
+/// The units that durations are formatted in.
+const SPAN_UNITS: [(&str, u64); 6] =
+    [("us", 1), ("ms", 1_000), ("s", 1_000_000), ("m", MINUTE), ("h", HOUR), ("d", DAY)];
 const MINUTE: u64 = 60_000_000;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 /// The longest duration that is formatted in hours instead of days: 24h, 48h and 72h, but 7d.
 const FORMAT_AS_HOURS_MICROS_MAX: u64 = 72 * HOUR;
 
-/// A human-readable byte size: `65536`, `500k`, `4M`, `4MiB`, `2GB`. As in GNU tools, `k`, `M`, `G` and `T` are powers
-/// of 1,024, with or without `iB`, and `kB`, `MB`, `GB` and `TB` are powers of 1,000. Units are case-insensitive.
+/// A human-readable byte size: `65536`, `500k`, `1.5G`, `512Mi`, `4MiB`, `2GB`. As in GNU tools, `k`, `M`, `G` and `T`
+/// are powers of 1,024, also with `i` or `iB`, and `kB`, `MB`, `GB` and `TB` are powers of 1,000. Units are
+/// case-insensitive, and a fraction of a byte is dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Size(pub u64);
 
 /// The unit suffixes and their multipliers. Formatting uses the first suffix listed for each unit.
-const SIZE_UNITS: [(&str, u64); 13] = [
+const SIZE_UNITS: [(&str, u64); 17] = [
     ("B", 1),
     ("kB", 1_000),
     ("KiB", 1 << 10),
     ("k", 1 << 10),
+    ("Ki", 1 << 10),
     ("MB", 1_000_000),
     ("MiB", 1 << 20),
     ("M", 1 << 20),
+    ("Mi", 1 << 20),
     ("GB", 1_000_000_000),
     ("GiB", 1 << 30),
     ("G", 1 << 30),
+    ("Gi", 1 << 30),
     ("TB", 1_000_000_000_000),
     ("TiB", 1 << 40),
     ("T", 1 << 40),
+    ("Ti", 1 << 40),
 ];
 
 /// Clock drift in parts per million, written as `500ppm`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Drift(pub u32);
 
-/// Splits `150ms` into its number and its unit.
-fn split(text: &str) -> Option<(u64, &str)> {
-    let text = text.trim();
-    let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-    let (number, unit) = text.split_at(digits);
-    Some((number.parse().ok()?, unit.trim_start()))
+/// Libraries for sizes do not fit: none reads `4M` as binary and `4MB` as decimal.
+fn parse_bytes(text: &str) -> Option<u64> {
+    let number = text.trim_end_matches(char::is_alphabetic);
+    let factor = match &text[number.len()..] {
+        "" => 1,
+        unit => SIZE_UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit))?.1,
+    };
+    let number = number.trim_end();
+    // Without a larger unit, the dot of `65.536` would be a thousands separator.
+    let (whole, fraction) = number.split_once('.').filter(|_| factor > 1).unwrap_or((number, ""));
+    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+    let scale = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+    let bytes = digits.checked_mul(factor.into())? / scale;
+    // Zero often means "no limit".
+    bytes.try_into().ok().filter(|_| bytes > 0 || digits == 0)
 }
 
-fn parse_quantity(
-    text: &str,
-    units: &[(&str, u64)],
-    is_unit: impl Fn(&str, &str) -> bool,
-) -> Option<u64> {
-    let (number, unit) = split(text)?;
-    let (_, factor) = units.iter().find(|(name, _)| is_unit(name, unit))?;
-    number.checked_mul(*factor)
+/// Whether `humantime` might read something else than was meant: `1M` as a month, `1 30m` as 130 minutes, and `0`, which
+/// could also be a position or a date.
+fn is_ambiguous_duration(text: &str) -> bool {
+    let is_digit = |c: char| c.is_ascii_digit();
+    let words = text.split_whitespace();
+    let splits_number = words
+        .clone()
+        .zip(words.skip(1))
+        .any(|(a, b)| a.ends_with(is_digit) && b.starts_with(is_digit));
+    text == "0" || text.contains('M') || splits_number
 }
 
 /// Writes a quantity in the largest of these units that leaves no fraction.
@@ -86,18 +94,12 @@ fn write_quantity(f: &mut fmt::Formatter<'_>, quantity: u64, units: &[(&str, u64
 impl FromStr for Span {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        // Units are case-sensitive: `M` might be months.
-        let parse = |part| parse_quantity(part, &SPAN_UNITS, |name, unit| name == unit);
-        // Several parts add up, as in `1h30m`.
-        let mut parts =
-            text.as_bytes().chunk_by(|a, b| !(a.is_ascii_alphabetic() && b.is_ascii_digit()));
-        let micros = parts
-            .try_fold(0_u64, |sum, part| sum.checked_add(parse(str::from_utf8(part).ok()?)?))
-            .filter(|_| !text.is_empty());
+        let duration = humantime::parse_duration(text).ok();
+        let micros = duration
+            .filter(|it| !is_ambiguous_duration(text) && it.subsec_nanos() % 1_000 == 0)
+            .and_then(|it| it.as_micros().try_into().ok());
         micros.map(|micros| Self(Micros(micros))).ok_or_else(|| {
-            format!(
-                "`{text}` is not a duration; write a whole number and its unit, like {SPAN_EXAMPLES}"
-            )
+            format!("`{text}` is not a duration; write a number and its unit, like {SPAN_EXAMPLES}")
         })
     }
 }
@@ -105,12 +107,8 @@ impl FromStr for Span {
 impl FromStr for Size {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let bytes = match split(text) {
-            Some((bytes, "")) => Some(bytes),
-            _ => parse_quantity(text, &SIZE_UNITS, |name, unit| name.eq_ignore_ascii_case(unit)),
-        };
-        bytes.map(Self).ok_or_else(|| {
-            format!("`{text}` is not a size; write a whole number of bytes, or with a unit, like {SIZE_EXAMPLES}")
+        parse_bytes(text.trim()).map(Self).ok_or_else(|| {
+            format!("`{text}` is not a size; write a number of bytes, or with a unit, like {SIZE_EXAMPLES}")
         })
     }
 }
@@ -118,8 +116,7 @@ impl FromStr for Size {
 impl FromStr for Drift {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let ppm = parse_quantity(text, &[("ppm", 1)], |name, unit| name == unit);
-        let ppm = ppm.and_then(|ppm| u32::try_from(ppm).ok());
+        let ppm = text.trim().strip_suffix("ppm").and_then(|ppm| ppm.trim_end().parse().ok());
         ppm.map(Self).ok_or_else(|| format!("`{text}` is not a clock drift; write it like 500ppm"))
     }
 }
@@ -191,7 +188,7 @@ impl Visitor<'_> for StringOrNumberVisitor<'_> {
     }
 }
 
-/// Reads a list of strings, or one comma-separated string.
+/// Reads a list of strings, or one string with commas or spaces between the items.
 #[doc(hidden)]
 pub fn deserialize_string_list<'de, D: Deserializer<'de>>(
     deserializer: D,
@@ -203,7 +200,7 @@ pub fn deserialize_string_list<'de, D: Deserializer<'de>>(
         Many(Vec<String>),
     }
     Ok(Some(match OneOrMany::deserialize(deserializer)? {
-        OneOrMany::One(text) => text.split(',').map(|part| part.trim().to_owned()).collect(),
+        OneOrMany::One(text) => list_items(&text).map(str::to_owned).collect(),
         OneOrMany::Many(texts) => texts,
     }))
 }
@@ -308,11 +305,32 @@ mod tests {
 
     #[test]
     fn an_invalid_quantity_is_refused_with_examples() {
-        for text in ["", "ms", "150", "1.5s", "-1s", "99999999999999999999s", "1M", "1 fortnight"] {
+        for text in [
+            "",
+            "ms",
+            "150",
+            "0",
+            "1 30m",
+            "500ns",
+            "-1s",
+            "99999999999999999999s",
+            "1M",
+            "1 fortnight",
+        ] {
             let error = text.parse::<Span>().unwrap_err();
             assert!(error.contains("like 150ms, 2s, 10m, 36h or 7d"), "{error}");
         }
-        for text in ["", "MiB", "1.5M", "1MX", "-1", "99999999999999999999", "99999999999T"] {
+        for text in [
+            "",
+            "MiB",
+            "65.536",
+            "0.0001k",
+            "1,5M",
+            "1MX",
+            "-1",
+            "99999999999999999999",
+            "99999999999T",
+        ] {
             let error = text.parse::<Size>().unwrap_err();
             assert!(error.contains("like 65536, 500k, 4M, 4MiB or 2GB"), "{error}");
         }

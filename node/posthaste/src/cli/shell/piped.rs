@@ -4,7 +4,6 @@ use super::inbox::{BATCH_MESSAGES_MAX, Inbox};
 use super::session::Session;
 use crate::cli::input::read_stdin_lines;
 use crate::cli::{Failure, Outcome};
-use engine::limits::BODY_BYTES_MAX;
 use serde_json::json;
 use std::io::{self, IsTerminal};
 use std::ops::ControlFlow;
@@ -48,10 +47,7 @@ fn go_on_without_reader(error: io::Error, inbox: &mut Inbox) -> Outcome {
 
 fn decode(line: io::Result<Vec<u8>>) -> Result<String, Failure> {
     let line = line.map_err(|error| Failure::Input(format!("cannot read the input: {error}")))?;
-    let refusal = |what: &str| Failure::Usage(format!("{what}; use `posthaste send --file`"));
-    // The reader cuts longer lines short.
-    if line.len() > BODY_BYTES_MAX as usize {
-        return Err(refusal(&format!("line too long: the limit is {BODY_BYTES_MAX} bytes")));
-    }
-    String::from_utf8(line).map_err(|_| refusal("the line is not UTF-8"))
+    String::from_utf8(line).map_err(|_| {
+        Failure::Usage("the line is not UTF-8; use `posthaste send --file`".to_owned())
+    })
 }

@@ -38,7 +38,7 @@ async fn a_line_that_is_too_long_is_refused_and_not_cut() {
     let cluster = FakeCluster::start().await;
     let text = format!("head -c {} /dev/zero | tr '\\0' x", engine::limits::BODY_BYTES_MAX);
     let line = format!("(printf 'send q '; {text}) | posthaste shell --as ann");
-    assert_contains(&run(&cluster, &line).await.expect_code(2).err, "line 1: line too long");
+    assert_contains(&run(&cluster, &line).await.expect_code(6).err, "no end within 16MiB");
     assert!(cluster.shared_state().bodies("q").is_empty());
 }
 

@@ -4,6 +4,7 @@ mod look;
 mod queue;
 mod receive;
 mod send;
+mod typed;
 
 use crate::fake_cluster::FakeCluster;
 use std::path::Path;

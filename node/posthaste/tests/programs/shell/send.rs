@@ -100,3 +100,32 @@ async fn a_send_with_an_unknown_outcome_can_be_retried_with_the_printed_id() {
         run(&cluster, "seq 1 3 | posthaste send lines - --timeout 500ms").await.expect_code(3);
     assert!(unknown.err.contains("line 1: ") && unknown.err.contains("--id "), "{}", unknown.err);
 }
+
+#[tokio::test]
+async fn only_piped_text_loses_its_last_line_ending() {
+    let cluster = FakeCluster::start().await;
+    let home = tempfile::tempdir().unwrap();
+    for (bytes, send) in [
+        (r"\377\330\r\n", "cat in | posthaste send q"),
+        (r"\010\n", "cat in | posthaste send q"),
+        (r"\377\n", "posthaste send q < in"),
+        (r"text\n", "posthaste send q < in"),
+    ] {
+        let line = format!(
+            "cd {} && printf '{bytes}' > in && {send} && posthaste receive q --take --raw | cmp - in",
+            home.path().display()
+        );
+        run(&cluster, &line).await.expect_code(0);
+    }
+}
+
+#[tokio::test]
+async fn a_line_without_end_is_an_error_after_16_mib() {
+    let cluster = FakeCluster::start().await;
+    let line = r"(echo first; tr '\0' x < /dev/zero) | timeout 60 posthaste send q -";
+    assert_contains(
+        &run(&cluster, line).await.expect_code(7).err,
+        "line 2: it has no end within 16MiB",
+    );
+    assert_eq!(cluster.shared_state().bodies("q"), ["first"]);
+}
