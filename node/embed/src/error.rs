@@ -39,6 +39,15 @@ pub enum Error {
         /// What does not fit.
         error: DecodeError,
     },
+    /// A command has taken effect, and its reply is not of this build's type.
+    #[error("the command has taken effect, and this error holds its reply: {error}")]
+    #[non_exhaustive]
+    UndecodableReply {
+        /// The reply as MessagePack. For a list's `pop_front` and `pop_back`, the item that was removed.
+        bytes: Vec<u8>,
+        /// What does not fit.
+        error: DecodeError,
+    },
     /// The reply to a query does not fit a frame.
     #[error("the reply is too large; request less data at a time")]
     ReplyTooLarge,
@@ -65,6 +74,7 @@ impl Error {
             | Self::Local(LocalError::Undecodable)
             | Self::UndecodableEntry { .. }
             | Self::OtherMachine { .. } => ErrorKind::Unsupported,
+            Self::UndecodableReply { .. } => ErrorKind::ReplyLost,
             Self::Refused(Refusal::StateFull { .. }) => ErrorKind::QuotaExceeded,
             Self::Refused(Refusal::Panicked(_))
             | Self::Map(MapError::TtlTooShort { .. })
@@ -83,7 +93,7 @@ impl Error {
     /// Whether the call had no effect and never will, so that it can be made again.
     #[must_use]
     pub fn has_no_effect(&self) -> bool {
-        !matches!(self, Self::Call(CallError::Unknown(_)))
+        !matches!(self, Self::Call(CallError::Unknown(_)) | Self::UndecodableReply { .. })
     }
 }
 

@@ -1,6 +1,6 @@
 //! The client of a typed machine.
 
-use crate::codec::{self, TypedReply};
+use crate::codec::{self, TypedReply, opaque::Opaque};
 use crate::disk::DiskMachine;
 use crate::error::{Error, Refusal};
 use crate::machine::Data;
@@ -105,7 +105,9 @@ impl<M: Replicable> Handle<M> {
             Error::Refused(Refusal::Undecodable(_)) => {
                 decode(request).err().map(codec::unencodable::<R>)
             }
-            Error::Call(_) => M::HOOKS.and_then(|it| (it.undecodable_entry)(request, reply)),
+            Error::Call(_) | Error::UndecodableReply { .. } => {
+                M::HOOKS.and_then(|it| (it.undecodable_entry)(request, reply))
+            }
             _ => None,
         };
         cause.unwrap_or(error)
@@ -136,10 +138,13 @@ pub(crate) fn own_reply<R: Data>(reply: &[u8]) -> Result<R, Error> {
     Err(Error::Call(Unknown::Reply { reason }.into()))
 }
 
-/// As [`own_reply`], for a command: one whose reply is too large has taken effect.
+/// As [`own_reply`], for a command: one whose reply is too large, or of another type, has taken effect.
 pub(crate) fn command_reply<R: Data>(reply: &[u8]) -> Result<R, Error> {
     own_reply(reply).map_err(|error| match error {
         Error::ReplyTooLarge => Error::Call(Unknown::ReplyForgotten.into()),
+        Error::Call(_) => {
+            own_reply::<Opaque>(reply).and_then(|it| it.decode_result::<R>()).err().unwrap_or(error)
+        }
         error => error,
     })
 }

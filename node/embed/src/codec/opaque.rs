@@ -25,6 +25,11 @@ impl Opaque {
             .map_err(|reason| DecodeError { type_name: type_name::<T>(), reason })
     }
 
+    /// Decodes what a command has returned. The state may no longer have it, so the error does.
+    pub(crate) fn decode_result<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        self.decode().map_err(|error| Error::UndecodableReply { bytes: self.0.to_vec(), error })
+    }
+
     pub(crate) fn bytes(&self) -> u64 {
         self.0.len() as u64
     }

@@ -115,14 +115,19 @@ impl<T: Data> Handle<ReplicatedList<T>> {
         self.command(ListCommand::PushBack(item)).await?.into_len()
     }
 
-    /// Removes the first item.
+    /// Removes the first item. If it is no `T`, [`Error::UndecodableReply`] holds it.
     pub async fn pop_front(&self) -> Result<Option<T>, Error> {
-        Ok(self.command(ListCommand::PopFront).await?.into_items()?.pop())
+        self.pop(ListCommand::PopFront).await
     }
 
-    /// Removes the last item.
+    /// Removes the last item, as [`pop_front`](Self::pop_front) does the first.
     pub async fn pop_back(&self) -> Result<Option<T>, Error> {
-        Ok(self.command(ListCommand::PopBack).await?.into_items()?.pop())
+        self.pop(ListCommand::PopBack).await
+    }
+
+    async fn pop(&self, command: ListCommand<Opaque>) -> Result<Option<T>, Error> {
+        let removed = self.cast::<ReplicatedList<Opaque>>().command(command).await?.into_items()?;
+        removed.first().map(Opaque::decode_result).transpose()
     }
 
     /// The number of items.
@@ -135,7 +140,8 @@ impl<T: Data> Handle<ReplicatedList<T>> {
         Ok(self.len().await? == 0)
     }
 
-    /// The `max` items from index `start` on, and at most 1,024.
+    /// The `max` items from index `start` on, or all that follow if they are fewer. Beyond 16 MiB it fails with
+    /// [`Error::ReplyTooLarge`].
     pub async fn items(&self, start: usize, max: usize) -> Result<Vec<T>, Error> {
         self.query(ListQuery::Items { start, max }).await?.into_items()
     }

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::ops::Range;
 
-const PAGE_ITEMS_MAX: usize = 1_024;
 /// What an item is taken to occupy besides its bytes.
 const ITEM_BYTES: u64 = 48;
 
@@ -86,9 +85,9 @@ impl Store<Opaque> {
     pub(super) fn query(&self, query: ListQuery) -> ListReply<Opaque> {
         match query {
             ListQuery::Len => ListReply::Len(self.items.len()),
-            ListQuery::Items { start, max } => ListReply::Items(
-                self.items.iter().skip(start).take(max.min(PAGE_ITEMS_MAX)).cloned().collect(),
-            ),
+            ListQuery::Items { start, max } => {
+                ListReply::Items(self.items.iter().skip(start).take(max).cloned().collect())
+            }
         }
     }
 }

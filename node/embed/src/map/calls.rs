@@ -54,8 +54,8 @@ impl<K: Data + Ord, V: Data> Handle<ReplicatedMap<K, V>> {
         self.watch_as(&MapQuery::Get { key }, MapReply::into_entry)
     }
 
-    /// The first `max` entries in a range of keys, and at most 1,024, without a sign of further ones. They must fit one
-    /// reply of 16 MiB. Prefer [`scan`](Self::scan).
+    /// The first `max` entries in a range of keys, or all if they are fewer, as of one revision. Beyond 16 MiB it fails
+    /// with [`Error::ReplyTooLarge`]; [`scan`](Self::scan) reads in pages.
     pub async fn range(
         &self,
         keys: impl RangeBounds<K>,

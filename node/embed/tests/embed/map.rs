@@ -24,6 +24,25 @@ fn brief(changes: Result<Vec<Change<char, u64>>, Error>) -> Vec<(u64, char, Opti
 }
 
 #[tokio::test]
+async fn a_long_range_is_returned_and_watched_in_full_or_fails() {
+    let hosts = Hosts::new();
+    let map = hosts.start::<ReplicatedMap<u32, String>>(1, 1).await;
+    let put_thousand = async |first: u32, bytes: usize| {
+        let puts = (first..first + 1_000).map(|key| Put(key, "x".repeat(bytes)));
+        map.commit(puts.fold(Transaction::new(), Transaction::then)).await.unwrap();
+    };
+    put_thousand(0, 1).await;
+    put_thousand(1_000, 1).await;
+    assert_eq!(map.range(.., 1_500).await.unwrap().len(), 1_500);
+    let mut watch = map.watch_range(.., 5_000);
+    assert_eq!(watch.next().await.unwrap().len(), 2_000);
+    put_thousand(2_000, 9_000).await;
+    assert_eq!(watch.next().await.unwrap().len(), 3_000);
+    put_thousand(3_000, 9_000).await;
+    assert_eq!(map.range(.., 5_000).await.map(|it| it.len()), Err(Error::ReplyTooLarge));
+}
+
+#[tokio::test]
 async fn a_transaction_takes_one_branch_and_one_revision_or_has_no_effect() {
     let hosts = Hosts::new();
     let map = hosts.start::<Map>(1, 1).await;

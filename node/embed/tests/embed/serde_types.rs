@@ -1,7 +1,10 @@
 //! Ordinary serde types work on real nodes, also through rolling upgrades, or are refused by name.
 
 use crate::hosts::{Hosts, transfer_to, until};
-use embed::{CommandContext, Handle, Machine, Node, Replicable, ReplicatedList, ReplicatedMap};
+use embed::{
+    CommandContext, Error, Handle, ListCommand, ListReply, Machine, Node, Replicable,
+    ReplicatedList, ReplicatedMap,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
@@ -73,6 +76,29 @@ async fn a_new_variant_in_a_list_stops_no_older_node() {
     .await;
     transfer_to(&old[0]).await;
     assert_eq!(new.pop_front().await, Ok(Some(Account::Closed)));
+}
+
+#[tokio::test]
+async fn a_removed_item_that_cannot_be_decoded_is_in_the_error() {
+    let hosts = Hosts::new();
+    let new = hosts.start::<ReplicatedList<Account>>(1, 1).await;
+    for _ in 0..3 {
+        new.push_back(Account::Closed).await.unwrap();
+    }
+    let old = Handle::<ReplicatedList<OldAccount>>::new(new.client().clone()).unwrap();
+    let bytes_in = |error: Error| {
+        assert!(!error.has_no_effect());
+        let Error::UndecodableReply { bytes, .. } = error else { panic!("{error:?}") };
+        bytes
+    };
+    for popped in [old.pop_front().await, old.pop_back().await] {
+        let item: Account = rmp_serde::from_slice(&bytes_in(popped.unwrap_err())).unwrap();
+        assert_eq!(item, Account::Closed);
+    }
+    let reply = bytes_in(old.command(ListCommand::PopFront).await.unwrap_err());
+    let reply: ListReply<Account> = rmp_serde::from_slice(&reply).unwrap();
+    assert_eq!(reply, ListReply::Items(vec![Account::Closed]));
+    assert_eq!(old.pop_front().await, Ok(None));
 }
 
 #[derive(Default, Serialize, Deserialize)]

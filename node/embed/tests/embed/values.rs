@@ -68,7 +68,7 @@ fn an_entry_expires_at_the_deadline_of_its_last_write() {
 }
 
 #[test]
-fn ranges_and_expiry_come_in_bounded_parts() {
+fn a_range_keeps_its_bounds_and_expiry_comes_in_bounded_parts() {
     let mut map = Map::default();
     (0..1_030).for_each(|key| insert(&mut map, key, Some(1)));
     assert_eq!(keys(&map, Excluded(3), Included(5), 9), [4, 5]);
@@ -76,7 +76,7 @@ fn ranges_and_expiry_come_in_bounded_parts() {
         keys(&map, Excluded(5), Excluded(5), 9).is_empty()
             && keys(&map, Included(9), Included(2), 9).is_empty()
     );
-    assert_eq!(keys(&map, Unbounded, Unbounded, usize::MAX).len(), 1_024);
+    assert_eq!(keys(&map, Unbounded, Unbounded, usize::MAX).len(), 1_030);
     map.advance(Hlc::from_millis(200));
     assert_eq!(
         (keys(&map, Unbounded, Unbounded, 9).len(), map.next_deadline()),
@@ -94,4 +94,18 @@ fn a_list_changes_at_both_ends() {
     assert_eq!(list.query(ListQuery::Items { start: 1, max: 9 }), ListReply::Items(vec![2, 3]));
     assert_eq!(list.apply(at(0), ListCommand::PopFront), ListReply::Items(vec![1]));
     assert_eq!(list.apply(at(0), ListCommand::PopBack), ListReply::Items(vec![3]));
+}
+
+#[test]
+fn a_range_and_the_items_of_a_list_are_as_many_as_were_asked_for() {
+    let (mut map, mut list) = (Map::default(), ReplicatedList::default());
+    for number in 0..3_000 {
+        insert(&mut map, number, None);
+        list.apply(at(100), ListCommand::PushBack(number));
+    }
+    for (max, end) in [(2_000, 2_001), (usize::MAX, 3_000)] {
+        let expected = Vec::from_iter(1..end);
+        assert_eq!(keys(&map, Included(1), Unbounded, max), expected);
+        assert_eq!(list.query(ListQuery::Items { start: 1, max }), ListReply::Items(expected));
+    }
 }

@@ -10,12 +10,15 @@ use crate::disk::StoreError;
 use crate::error::{MapError, Refusal};
 use crate::host::backend::unrestorable;
 use crate::machine::Data;
-use crate::map::keys::owned_range;
+use crate::map::keys::{in_range, owned_range};
 use crate::map::protocol::{MapCommand, MapQuery, MapReply, QUEUEING_VERSION};
 use engine::fencing::{epoch_start, restore_point};
 use engine::state_machine::CommandContext;
 use std::collections::BTreeMap;
 use std::mem::take;
+
+/// So many entries fit no reply, since the names of an entry's fields alone take more than 32 bytes.
+const ENTRIES_BEYOND_A_REPLY: usize = REPLY_BYTES_MAX / 32;
 
 impl<K: Data + Ord> Store<K, Opaque> {
     fn continue_after_restore(&mut self, revision: u64) {
@@ -61,7 +64,16 @@ impl<K: Data + Ord> BuiltIn for Store<K, Opaque> {
     }
 
     fn query_encoded(&self, query: &[u8]) -> Result<Vec<u8>, String> {
-        let reply = self.query(codec::decode_query(query)?);
+        let reply = match codec::decode_query(query)? {
+            // It borrows, so that a range which is far too large costs little.
+            MapQuery::Range { start, end, max } => {
+                let entries =
+                    in_range(&self.entries, (start, end)).take(max.min(ENTRIES_BEYOND_A_REPLY));
+                let page = entries.map(|(key, it)| (key, it.with_value(&it.value))).collect();
+                return Ok(codec::encode_reply(&MapReply::Page(page), REPLY_BYTES_MAX));
+            }
+            query => self.query(query),
+        };
         let encoded = codec::encode_reply(&reply, REPLY_BYTES_MAX);
         // The end of a lease can remove more keys than fit a reply. The watcher has to scan, as after a compaction.
         if let MapReply::Changes { changes, .. } = &reply

@@ -336,7 +336,8 @@ impl<K: Data + Ord> Store<K, Opaque> {
         match (query, &self.history) {
             (MapQuery::Get { key }, _) => MapReply::Found(self.entries.get(&key).cloned()),
             (MapQuery::Range { start, end, max }, _) => {
-                MapReply::Page(self.page(&(start, end), max, u64::MAX).entries)
+                let entries = in_range(&self.entries, (start, end)).take(max);
+                MapReply::Page(entries.map(|(key, entry)| (key.clone(), entry.clone())).collect())
             }
             (_, None) => MapReply::Refused(MapError::NotUpgraded),
             (MapQuery::Lease(id), _) => self.status(&id).unwrap_or_else(MapReply::Refused),
@@ -345,7 +346,7 @@ impl<K: Data + Ord> Store<K, Opaque> {
             }
             (MapQuery::Leases { start, end, from }, _) => self.page_of_leases(&(start, end), from),
             (MapQuery::Scan { start, end, max }, _) => {
-                MapReply::Scanned(self.page(&(start, end), max, PAGE_BYTES))
+                MapReply::Scanned(self.page(&(start, end), max))
             }
             (MapQuery::Changes { after, .. }, _) if after > self.revision => {
                 MapReply::Refused(MapError::FutureRevision { after, current: self.revision })
@@ -365,12 +366,12 @@ impl<K: Data + Ord> Store<K, Opaque> {
         }
     }
 
-    fn page(&self, keys: &KeyRange<K>, max: usize, bytes_max: u64) -> Page<K, Opaque> {
+    fn page(&self, keys: &KeyRange<K>, max: usize) -> Page<K, Opaque> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for (key, entry) in in_range(&self.entries, keys) {
             bytes += key_bytes(key) + entry.value.bytes();
             if entries.len() == max.min(PAGE_ENTRIES_MAX)
-                || bytes > bytes_max && !entries.is_empty()
+                || bytes > PAGE_BYTES && !entries.is_empty()
             {
                 return Page { entries, revision: self.revision, has_more: true };
             }
