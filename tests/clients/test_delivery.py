@@ -44,7 +44,7 @@ def test_a_poll_is_woken_by_the_end_of_a_delay_and_of_a_timeout(sqs):
 
 
 def test_a_messages_own_delay_replaces_the_queues(queue):
-    queue.set(DelaySeconds="900")
+    queue.set(DelaySeconds="900", MessageRetentionPeriod="60")
     queue.send("later"), queue.send("now", DelaySeconds=0)
     assert bodies(queue.receive()) == ["now"]
 

@@ -11,10 +11,36 @@ from support import INVALID, NO_QUEUE, PROTOCOL, Queue, bodies, entries, fails, 
 
 def test_a_new_queue_is_on_every_node_at_once_under_that_nodes_address(cluster, clients, queue):
     for node, sqs in clients.items():
-        found = sqs.get_queue_url(QueueName=queue.name, QueueOwnerAWSAccountId="123456789012")
+        found = sqs.get_queue_url(QueueName=queue.name, QueueOwnerAWSAccountId="000000000000")
         assert found["QueueUrl"] == f"{cluster.url(node)}/000000000000/{queue.name}"
     elsewhere = Queue(connect(cluster.url(2), region="eu-north-1"), queue.name)
     assert elsewhere.attributes()["QueueArn"] == f"arn:aws:sqs:eu-north-1:000000000000:{queue.name}"
+
+
+def test_another_account_has_no_queues(sqs, queue):
+    def foreign(text):
+        return text.replace("000000000000", "111122223333", 1)
+
+    dead, other = Queue.create(sqs), Queue(sqs, foreign(queue.url))
+    queue.send()
+    for call in [other.purge_queue, other.delete_queue, other.send, other.receive, other.attributes,
+                 lambda: other.set(DelaySeconds="1"),
+                 lambda: sqs.get_queue_url(QueueName=queue.name, QueueOwnerAWSAccountId="111122223333")]:
+        with fails(NO_QUEUE, "only the account 000000000000"):
+            call()
+    for source, destination in [(foreign(queue.arn), dead.arn), (queue.arn, foreign(dead.arn))]:
+        with fails("ResourceNotFoundException", "only the account 000000000000", 404):
+            sqs.start_message_move_task(SourceArn=source, DestinationArn=destination)
+    queue.set(RedrivePolicy=dead.as_target())
+    sources = json.dumps({"redrivePermission": "byQueue", "sourceQueueArns": [dead.arn]})
+    for name, value in [("RedrivePolicy", foreign(dead.as_target())), ("RedriveAllowPolicy", foreign(sources)),
+                        ("RedrivePolicy", dead.as_target().replace(":sqs:", ":sns:"))]:
+        with fails("InvalidAttributeValue", "the only account"):
+            queue.set(**{name: value})
+        for queue_name in [queue.name, "new"]:
+            with fails("InvalidAttributeValue", "the only account"):
+                sqs.create_queue(QueueName=queue_name, Attributes={name: value})
+    assert queue.counts() == (1, 0, 0)
 
 
 def test_names_follow_the_kind_of_queue(sqs):
@@ -67,7 +93,7 @@ def test_all_gives_the_defaults(sqs, queue):
         assert abs(int(attributes.pop(stamp)) - time.time()) < 120
     assert attributes == {
         "QueueArn": queue.arn, "VisibilityTimeout": "30", "DelaySeconds": "0", "ReceiveMessageWaitTimeSeconds": "0",
-        "MessageRetentionPeriod": "345600", "MaximumMessageSize": "1048576", "SqsManagedSseEnabled": "true",
+        "MessageRetentionPeriod": "345600", "MaximumMessageSize": "1048576", "SqsManagedSseEnabled": "false",
         "ApproximateNumberOfMessages": "0", "ApproximateNumberOfMessagesNotVisible": "0",
         "ApproximateNumberOfMessagesDelayed": "0",
     }
@@ -88,7 +114,8 @@ def test_all_gives_the_defaults(sqs, queue):
     ("KmsDataKeyReusePeriodSeconds", [60, 86400, ""], [59, 86401]),
     ("KmsMasterKeyId", ["alias/shop", ""], []),
     ("Policy", ['{ "Statement": [] }', ""], ["{"]),
-    ("RedriveAllowPolicy", ['{"redrivePermission": "allowAll"}', ""], ["all"]),
+    ("RedriveAllowPolicy", ['{"redrivePermission": "allowAll"}', ""],
+     ["all", '{"redrivePermission": "DenyAll"}', '{"redrivepermission": "denyAll"}', '{"sourceQueueArns": ["a"]}']),
     ("SqsManagedSseEnabled", ["false", "true"], ["perhaps"]),
     ("FifoQueue", ["true"], ["false"]),
     ("ContentBasedDeduplication", ["false", "true"], ["1"]),
@@ -126,6 +153,8 @@ def test_a_redrive_policy_needs_a_count_and_an_existing_target_of_the_same_kind(
             Queue.create(sqs, RedrivePolicy=policy)
     with fails(INVALID):
         queue.set(RedrivePolicy=queue.as_target())
+    with fails("InvalidAttributeValue", "It takes only deadLetterTargetArn and maxReceiveCount"):
+        queue.set(RedrivePolicy=dead.as_target().replace("{", '{"delay": 5, '))
 
 
 def test_a_change_through_one_node_counts_at_once_on_another(clients, queue):
@@ -140,6 +169,9 @@ def test_a_change_through_one_node_counts_at_once_on_another(clients, queue):
 
 def test_tags_are_added_replaced_and_removed(sqs):
     queue = Queue(sqs, sqs.create_queue(QueueName="tagged", tags={"a": "1", "b": "2"})["QueueUrl"])
+    sqs.create_queue(QueueName="tagged", tags={"a": "1"})
+    with fails("QueueAlreadyExists", "different tags"):
+        sqs.create_queue(QueueName="tagged", tags={"a": "2"})
     queue.tag_queue(Tags={"b": "<&>", "c": ""})
     assert queue.list_queue_tags()["Tags"] == {"a": "1", "b": "<&>", "c": ""}
     queue.untag_queue(TagKeys=["a", "b", "c", "never"])

@@ -1,5 +1,6 @@
 """A secured cluster: TLS, signatures, rights, and the end of keys."""
 
+import json
 import re
 import ssl
 import urllib.error
@@ -10,11 +11,20 @@ from botocore.auth import SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
-from cluster import Secured, connect, run, until
+from cluster import Cluster, Secured, connect, run, until
 from support import Queue, bodies, fails
 from topics import Topic, refused
 
 MISMATCH = ("SignatureDoesNotMatch", "posthaste pass aws", 403)
+DENY = {"Effect": "Deny", "Principal": {"AWS": "arn:aws:iam::000000000000:user/ann"}, "Action": "*"}
+
+
+def policy(statements):
+    return json.dumps({"Version": "2012-10-17", "Statement": statements})
+
+
+def deny_if(**conditions):
+    return DENY | {"Condition": conditions}
 
 
 @pytest.fixture(scope="module")
@@ -67,6 +77,72 @@ def test_sns_checks_signatures_and_needs_rights_on_the_topic(cluster, queue):
     subscriber.sns.unsubscribe(SubscriptionArn=subscription)
     with refused("posthaste pass aws", "SignatureDoesNotMatch", 403):
         cluster.connect((cluster.admin_keys[0], "0" * 64), service="sns").list_topics()
+
+
+def test_a_policy_may_deny_only_what_is_refused_anyway(cluster, sqs, queue):
+    sns = cluster.connect(cluster.admin_keys, service="sns")
+    topic, allow = Topic.create(sns), DENY | {"Effect": "Allow"}
+    for statements in [[allow], *([allow, deny_if(Bool={"aws:SecureTransport": it})] for it in ["false", False, ["false"]])]:
+        queue.set(Policy=policy(statements)), topic.set("Policy", policy(statements))
+    for statements in [
+        DENY, [allow, DENY], [DENY | {"Effect": "deny"}], [deny_if(Bool={"aws:SecureTransport": "true"})],
+        [deny_if(Bool={"aws:SecureTransport": ["false", "true"]})], [deny_if(Bool={"aws:MultiFactorAuthPresent": "false"})],
+    ]:
+        with fails("InvalidAttributeValue", "A Deny statement is not enforced"):
+            queue.set(Policy=policy(statements))
+        with fails("InvalidAttributeValue", "A Deny statement is not enforced"):
+            Queue.create(sqs, Policy=policy(statements))
+        with refused("A Deny statement is not enforced"):
+            topic.set("Policy", policy(statements))
+        with refused("A Deny statement is not enforced"):
+            Topic.create(sns, Policy=policy(statements))
+
+
+def test_encryption_needs_disks_that_are_declared_as_encrypted(cluster, sqs, queue, tmp_path):
+    wishes = [{"KmsMasterKeyId": "alias/shop"}, {"SqsManagedSseEnabled": "true"}]
+    for wish in wishes:
+        with fails("InvalidAttributeValue", "--encrypted-disks"):
+            queue.set(**wish)
+        with fails("InvalidAttributeValue", "--encrypted-disks"):
+            Queue.create(sqs, **wish)
+    with refused("--encrypted-disks"):
+        Topic.create(cluster.connect(cluster.admin_keys, service="sns"), **wishes[0])
+    assert queue.attributes()["SqsManagedSseEnabled"] == "false"
+    Queue.create(sqs, SqsManagedSseEnabled="false", KmsMasterKeyId="", KmsDataKeyReusePeriodSeconds="300")
+
+    with Secured(tmp_path, flags=lambda node: ["--encrypted-disks"]) as declared:
+        sqs = declared.connect(declared.admin_keys)
+        assert Queue.create(sqs).attributes()["SqsManagedSseEnabled"] == "true"
+        for wish in wishes:
+            assert Queue.create(sqs, **wish).attributes().items() >= wish.items()
+        Topic.create(declared.connect(declared.admin_keys, service="sns"), **wishes[0])
+
+
+def test_attributes_from_before_a_cluster_was_secured_stop_nothing(tmp_path):
+    stored = {"Policy": policy([DENY]), "KmsMasterKeyId": "alias/shop"}
+    with Cluster(tmp_path) as cluster:
+        connect(cluster.url(1)).create_queue(QueueName="old", Attributes=stored)
+        arn = Topic.create(connect(cluster.url(1), service="sns"), **stored).arn
+        for node in cluster.NODES:
+            cluster.kill(node)
+        for node in cluster.NODES:
+            run("posthasted", "secure", f"--data={tmp_path}/{node}", *[f"--secret-file={tmp_path}/1/secret"] * (node > 1))
+            cluster.start(node)
+        cluster.wait_until_ready()
+        cluster.way_in = f"--pass={tmp_path}/1/admin.pass"
+        (tmp_path / "authority.pem").write_text(cluster.posthaste("pass", "authority"))
+        keys = [word.split("=")[1] for word in cluster.posthaste("pass", "aws").split()]
+        sqs, sns = (connect(cluster.url(1, "https"), keys, verify=f"{tmp_path}/authority.pem", service=it) for it in ["sqs", "sns"])
+
+        queue, topic = Queue(sqs, sqs.create_queue(QueueName="old", Attributes=stored)["QueueUrl"]), Topic(sns, arn)
+        sns.create_topic(Name=topic.name, Attributes=stored)
+        queue.set(VisibilityTimeout="5", **stored), topic.set("DisplayName", "Old")
+        queue.set(Policy=policy([DENY, DENY | {"Effect": "Allow"}]))
+        topic.add(queue, RawMessageDelivery="true"), topic.send()
+        assert bodies(queue.receive()) == ["boots"]
+        with fails("InvalidAttributeValue", "A Deny statement is not enforced"):
+            queue.set(Policy=policy([DENY, DENY | {"Action": "sqs:PurgeQueue"}]))
+        queue.set(Policy="", KmsMasterKeyId="")
 
 
 def test_keys_end_with_their_token(cluster, queue):

@@ -108,13 +108,66 @@ def test_a_topic_shows_its_defaults_and_what_was_set(topic):
             topic.set(name, value)
 
 
+@pytest.mark.parametrize("name, accepted, unenforced", [
+    ("SignatureVersion", "1", "2"),
+    ("TracingConfig", "PassThrough", "Active"),
+    ("DeliveryPolicy", '{"http": {}}', '{"sqs": {}}'),
+    ("SQSSuccessFeedbackRoleArn", "", "role"),
+    ("SQSFailureFeedbackRoleArn", "", "role"),
+])
+def test_a_topic_refuses_what_would_have_no_effect(sns, name, accepted, unenforced):
+    topic = Topic.create(sns, **{name: accepted})
+    for call in [lambda: topic.set(name, unenforced), lambda: Topic.create(sns, **{name: unenforced})]:
+        with refused(f"Attributes Reason: {name}: "):
+            call()
+    assert topic.attributes().get(name, "") == accepted
+
+
+def test_a_subscription_and_a_publish_refuse_what_would_have_no_effect(sns, topic, queue):
+    arn = topic.add(queue)
+    for name, value in [
+        ("DeliveryPolicy", '{"throttlePolicy": {"maxReceivesPerSecond": 1}}'), ("SubscriptionRoleArn", "role"),
+        ("RedrivePolicy", Queue(None, "dead").as_target(3)),
+    ]:
+        with refused(f"Attributes Reason: {name}: "):
+            change(sns, arn, **{name: value})
+        with refused(f"Attributes Reason: {name}: "):
+            topic.add(Queue(None, "other"), **{name: value})
+    for name, value in [("PhoneNumber", "+15550100"), ("TargetArn", topic.arn + "-other")]:
+        with refused(f"Invalid parameter: {name}"):
+            topic.send(**{name: value})
+    assert queue.receive() == []
+
+
+def test_another_account_has_no_topics_subscriptions_or_queues(sns, topic, queue):
+    def foreign(arn):
+        return arn.replace(ACCOUNT, "111122223333", 1)
+
+    arn, other = topic.add(queue), Topic(sns, foreign(topic.arn))
+    for call in [other.send, other.delete_topic, other.attributes, other.list_subscriptions_by_topic,
+                 lambda: other.add(queue), lambda: sns.unsubscribe(SubscriptionArn=foreign(arn))]:
+        with refused(f"only the account {ACCOUNT}", "NotFound", 404):
+            call()
+    with refused(f"only the account {ACCOUNT}", "ResourceNotFound", 404):
+        sns.list_tags_for_resource(ResourceArn=other.arn)
+    for endpoint in [queue.arn, Queue(None, "other").arn]:
+        with refused("Endpoint: A queue's ARN must begin with"):
+            topic.subscribe(Protocol="sqs", Endpoint=foreign(endpoint))
+    with refused("RedrivePolicy: A queue's ARN must begin with"):
+        change(sns, arn, RedrivePolicy=json.dumps({"deadLetterTargetArn": foreign(Queue(None, "dead").arn)}))
+    topic.send("own")
+    assert [it["Message"] for it in envelopes(queue)] == ["own"]
+
+
 def test_tags_and_permissions_are_kept(sns, topic):
     def statements():
         return {it["Sid"]: it["Action"] for it in json.loads(topic.attributes()["Policy"])["Statement"]}
 
     tags = [{"Key": "a", "Value": "1"}, {"Key": "b", "Value": ""}]
     tagged = sns.create_topic(Name="tagged", Tags=tags[:1])["TopicArn"]
-    sns.create_topic(Name="tagged", Tags=[{"Key": "ignored", "Value": "1"}])
+    sns.create_topic(Name="tagged", Tags=tags[:1])
+    with refused("Topic already exists with different tags"):
+        sns.create_topic(Name="tagged", Tags=tags)
     sns.tag_resource(ResourceArn=tagged, Tags=tags[1:])
     assert sns.list_tags_for_resource(ResourceArn=tagged)["Tags"] == tags
     with refused("50", "TagLimitExceeded"):

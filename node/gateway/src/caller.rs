@@ -13,7 +13,7 @@ use crate::exchange::Request;
 use crate::lifecycle::Lifecycle;
 use crate::traffic::QueueTraffic;
 use client::{CallError, Client, QueueError, Rejected, Withdrawal};
-use engine::agreement::LEVEL_IDEMPOTENT_CALLS;
+use engine::agreement::{LEVEL_DELIVERY_CONTRACT, LEVEL_IDEMPOTENT_CALLS};
 use engine::hlc::Hlc;
 use engine::queue::Message;
 use engine::timekeeping::Timeline;
@@ -90,6 +90,11 @@ impl Caller {
     /// Whether the cluster's protocol level has topics, which came with the same level as call ids.
     pub(crate) fn supports_topics(&self) -> bool {
         self.supports_call_ids()
+    }
+
+    /// Whether the cluster's protocol level takes sends with a date.
+    pub(crate) fn supports_dates(&self) -> bool {
+        *self.resources.level.borrow() >= LEVEL_DELIVERY_CONTRACT
     }
 
     /// Converts a log timestamp or deadline to Unix time in milliseconds.

@@ -50,6 +50,7 @@ pub(crate) struct Login {
 pub(crate) struct Gateway {
     pub(crate) identity: Identity,
     pub(crate) security: Option<Security>,
+    pub(crate) has_encrypted_disks: bool,
     pub(crate) node: NodeView,
     pub(crate) environment: Arc<Environment>,
     /// Limits the memory of parsed REST send batches.
@@ -81,6 +82,7 @@ impl Gateway {
         Arc::new(Self {
             identity: config.identity.clone(),
             security: config.security.clone(),
+            has_encrypted_disks: config.has_encrypted_disks,
             node,
             environment: Arc::new(environment),
             parsed_bytes: tokio::sync::Semaphore::new(resources.budget.parsed_bytes_max),

@@ -10,12 +10,14 @@ use super::input::Value;
 use super::names::{self, AWS_ACCOUNT_ID, TokenCodec, escaped};
 use super::output::{Output, Protocol};
 use super::signature::Signature;
+use super::unenforced::{Protection, Resource, Unenforced};
 use crate::account::CALL_TIMEOUT;
 use crate::caller::Caller;
 use crate::exchange::Request;
 use crate::gateway::Gateway;
 use engine::ids::ClusterId;
 use hyper::StatusCode;
+use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 const ENTRIES_MAX: usize = 10;
@@ -61,6 +63,29 @@ impl<'a> Call<'a> {
 
     pub(crate) fn token_codec(&self, scope: &str) -> TokenCodec {
         TokenCodec::new(self.cluster, scope)
+    }
+
+    /// Refuses a change of attributes that adds one which is not enforced.
+    pub(crate) fn check_enforced(
+        &self,
+        resource: Resource,
+        before: &BTreeMap<String, String>,
+        after: &BTreeMap<String, String>,
+    ) -> Result<()> {
+        let protection = Protection {
+            is_secured: self.gateway.security.is_some(),
+            has_encrypted_disks: self.gateway.has_encrypted_disks,
+        };
+        protection.check_change(resource, before, after).map_err(
+            |Unenforced { name, reason, .. }| match resource {
+                Resource::Queue => Kind::InvalidAttributeValue.with_message(format!(
+                    "Invalid value for the parameter {name}. Reason: {reason}."
+                )),
+                Resource::Topic | Resource::Subscription => {
+                    Error::invalid_parameter(format_args!("Attributes Reason: {name}: {reason}"))
+                }
+            },
+        )
     }
 
     /// Whether an action lost a race with a change of settings, and has time to run again.

@@ -1,6 +1,7 @@
 //! Errors with Amazon's exact names, codes and messages, because clients match on them.
 
 use super::Service;
+use super::names::AWS_ACCOUNT_ID;
 use crate::exchange::{Rejection, truncate_middle};
 use client::{CallError, QueueError, Refusal, Rejected};
 use hyper::StatusCode;
@@ -187,6 +188,13 @@ impl Error {
         Kind::ResourceNotFoundException.with_message(format!(
             "The resource that you specified for the {parameter} parameter doesn't exist."
         ))
+    }
+
+    /// Says that what was not found belongs to another account.
+    pub(crate) fn in_other_account(self) -> Self {
+        let message = self.message.trim_end_matches('.');
+        self.kind
+            .with_message(format!("{message}. This cluster has only the account {AWS_ACCOUNT_ID}."))
     }
 
     pub(crate) fn concurrent_modification() -> Self {

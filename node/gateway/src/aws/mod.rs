@@ -16,6 +16,7 @@ pub(crate) mod output;
 pub(crate) mod permissions;
 pub(crate) mod signature;
 pub(crate) mod tags;
+pub(crate) mod unenforced;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Service {

@@ -43,6 +43,19 @@ pub(crate) fn queue_name_from_url_or_arn(text: &str, separator: char) -> Cow<'_,
     if last.contains('%') { percent_decode_str(last).decode_utf8_lossy() } else { last.into() }
 }
 
+/// Whether a queue's URL names another account. It need not name any.
+pub(crate) fn is_foreign_url(url: &str) -> bool {
+    url.trim_end_matches('/').rsplit('/').nth(1).is_some_and(|account| {
+        ![AWS_ACCOUNT_ID, ""].contains(&account) && account.bytes().all(|it| it.is_ascii_digit())
+    })
+}
+
+/// Whether a text is an ARN of anything but a queue of this account. All regions have the same queues.
+pub(crate) fn is_foreign_arn(text: &str) -> bool {
+    let parts = Vec::from_iter(text.split(':'));
+    text.starts_with("arn:") && !matches!(parts[..], [_, _, "sqs", _, AWS_ACCOUNT_ID, _])
+}
+
 pub(crate) fn uuid_of(random: [u8; 16]) -> Uuid {
     Builder::from_random_bytes(random).into_uuid()
 }

@@ -294,7 +294,7 @@ pub(crate) fn failure(
         return response;
     }
     let message = match error.kind {
-        Kind::QueueDoesNotExist => "The specified queue does not exist for this wsdl version.",
+        Kind::QueueDoesNotExist => &error.message.replacen('.', " for this wsdl version.", 1),
         _ => &error.message,
     };
     if protocol == Protocol::QueryWithJson {

@@ -66,11 +66,16 @@ fn one_or_many(call: &Call<'_>, parameter: &str, spell: impl Fn(&str) -> String)
 fn take_policy(attributes: &mut BTreeMap<String, String>) -> (Map<String, Value>, Vec<Value>) {
     let text = attributes.remove(POLICY).unwrap_or_default();
     let mut policy: Map<_, _> = serde_json::from_str(&text).unwrap_or_default();
-    let statements = match policy.remove("Statement") {
+    let statements = statements_of(policy.remove("Statement"));
+    (policy, statements)
+}
+
+/// The items of a policy's member `Statement`.
+pub(super) fn statements_of(member: Option<Value>) -> Vec<Value> {
+    match member {
         Some(Value::Array(statements)) => statements,
         single => Vec::from_iter(single),
-    };
-    (policy, statements)
+    }
 }
 
 fn store_policy(

@@ -15,6 +15,13 @@ pub(crate) fn add_required(call: &Call<'_>, tags: &mut BTreeMap<String, String>)
     add(call, tags)
 }
 
+/// Whether `tags` has all of the request's tags.
+pub(crate) fn are_present(call: &Call<'_>, tags: &BTreeMap<String, String>) -> Result<bool> {
+    let mut given = BTreeMap::new();
+    add(call, &mut given)?;
+    Ok(given.iter().all(|(key, value)| tags.get(key) == Some(value)))
+}
+
 pub(crate) fn add(call: &Call<'_>, tags: &mut BTreeMap<String, String>) -> Result<()> {
     // Other clients may have set more tags than SQS allows; those can still be changed.
     let count_max = TAGS_MAX.max(tags.len());

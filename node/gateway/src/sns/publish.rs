@@ -17,8 +17,18 @@ const ATTRIBUTES_MAX: usize = 30;
 const SUBJECT_CHARACTERS_MAX: usize = 100;
 
 pub(super) async fn publish<'a>(call: &Call<'a>) -> Result<Output<'a>> {
-    let has_target =
-        call.input.text("TopicArn")?.is_none() && call.input.text("TargetArn")?.is_some();
+    let given = |name| Ok::<_, Error>(call.input.text(name)?.filter(|it| !it.is_empty()));
+    if given("PhoneNumber")?.is_some() {
+        return Err(Error::invalid_parameter("PhoneNumber Reason: There is no SMS"));
+    }
+    let has_target = match (given("TopicArn")?, given("TargetArn")?) {
+        (Some(topic), Some(target)) if topic != target => {
+            return Err(Error::invalid_parameter(
+                "TargetArn Reason: Give TopicArn or TargetArn, not both",
+            ));
+        }
+        (_, target) => target.is_some(),
+    };
     let topic = arn::topic(call.input, if has_target { "TargetArn" } else { "TopicArn" })?;
     let cache = &call.caller.topics;
     let read = async || {

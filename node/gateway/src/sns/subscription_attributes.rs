@@ -12,6 +12,7 @@ use crate::aws::input::Value;
 use crate::aws::names::AWS_ACCOUNT_ID;
 use crate::aws::names::subscription_uuid;
 use crate::aws::permissions::is_json_object;
+use crate::aws::unenforced::Resource;
 use client::filter::Policy;
 use client::{Filter, FilterScope, Subscription, SubscriptionSettings, Target};
 
@@ -127,7 +128,9 @@ pub(super) fn check_are_equal(call: &Call<'_>, existing: &SubscriptionSettings) 
 
 pub(super) fn set(call: &Call<'_>, settings: &mut SubscriptionSettings) -> Result<()> {
     let [name, text] = ["AttributeName", "AttributeValue"].map(|it| call.input.text(it));
+    let before = settings.attributes.clone();
     write(settings, name?.unwrap_or_default(), text?.unwrap_or_default())?;
+    call.check_enforced(Resource::Subscription, &before, &settings.attributes)?;
     check_filter(settings)
 }
 

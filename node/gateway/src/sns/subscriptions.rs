@@ -9,6 +9,7 @@ use crate::aws::invocation::{
     update_outcome,
 };
 use crate::aws::output::Output;
+use crate::aws::unenforced::Resource;
 use crate::sqs;
 use client::{Subscription, SubscriptionSettings, SubscriptionsOf};
 
@@ -51,7 +52,10 @@ async fn try_subscribe(
     let is_same = |it: &Subscription| {
         it.topic == name && it.settings.pattern.is_none() && it.settings.conditions.is_empty()
     };
-    if let Some(existing) = of_queue.into_iter().find(is_same) {
+    let existing = of_queue.into_iter().find(is_same);
+    let stored = existing.as_ref().map(|it| it.settings.attributes.clone()).unwrap_or_default();
+    call.check_enforced(Resource::Subscription, &stored, &settings.attributes)?;
+    if let Some(existing) = existing {
         return subscription_attributes::check_are_equal(call, &existing.settings)
             .map(|()| existing.id);
     }

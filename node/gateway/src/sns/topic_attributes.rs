@@ -4,8 +4,10 @@ use crate::aws::call::Call;
 use crate::aws::error::{Error, Result};
 use crate::aws::names::AWS_ACCOUNT_ID;
 use crate::aws::permissions::{self, POLICY, is_json_object};
+use crate::aws::unenforced::Resource;
 use client::{TopicDescription, TopicSettings};
 use serde_json::json;
+use std::collections::BTreeMap;
 
 const FIFO: &str = "FifoTopic";
 const CONTENT_DEDUPLICATION: &str = "ContentBasedDeduplication";
@@ -78,7 +80,8 @@ pub(super) fn read<'a>(call: &Call<'_>, topic: &'a TopicDescription) -> Vec<(&'a
 /// The settings of a new topic with the request's attributes.
 pub(super) fn initial_settings(call: &Call<'_>) -> Result<TopicSettings> {
     let mut settings = TopicSettings::default();
-    write_initial(&mut settings, &call.input.pairs("Attributes")?).map(|()| settings)
+    write_initial(&mut settings, &call.input.pairs("Attributes")?)?;
+    call.check_enforced(Resource::Topic, &BTreeMap::new(), &settings.attributes).map(|()| settings)
 }
 
 /// Applies the attributes of a new topic, which may say whether it is FIFO.
@@ -124,7 +127,9 @@ pub(super) fn check_are_equal(call: &Call<'_>, topic: &TopicDescription) -> Resu
 
 pub(super) fn set(call: &Call<'_>, topic: &mut TopicDescription) -> Result<()> {
     let [name, text] = ["AttributeName", "AttributeValue"].map(|it| call.input.text(it));
-    write(&mut topic.settings, name?.unwrap_or_default(), text?.unwrap_or_default())
+    let before = topic.settings.attributes.clone();
+    write(&mut topic.settings, name?.unwrap_or_default(), text?.unwrap_or_default())?;
+    call.check_enforced(Resource::Topic, &before, &topic.settings.attributes)
 }
 
 pub(super) fn add_permission(call: &Call<'_>, topic: &mut TopicDescription) -> Result<()> {

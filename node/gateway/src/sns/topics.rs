@@ -51,7 +51,13 @@ async fn try_create(call: &Call<'_>, name: &str) -> Result<()> {
         ));
     }
     if let Some(existing) = if_found(describe(call, name).await)? {
-        return topic_attributes::check_are_equal(call, &existing);
+        topic_attributes::check_are_equal(call, &existing)?;
+        return match tags::are_present(call, &existing.settings.tags)? {
+            true => Ok(()),
+            false => Err(Error::invalid_parameter(
+                "Tags Reason: Topic already exists with different tags",
+            )),
+        };
     }
     let mut settings = topic_attributes::initial_settings(call)?;
     let is_fifo = topic_attributes::is_fifo(&settings);
@@ -99,7 +105,7 @@ pub(super) async fn change_tags<'a>(
     let name = arn::topic(call.input, "ResourceArn")?;
     let changed =
         change_settings(call, &name, &|topic| change(call, &mut topic.settings.tags)).await;
-    if_found(changed)?.ok_or_else(resource_not_found)?;
+    if_found(changed)?.ok_or_else(arn::resource_not_found)?;
     Ok(call.output())
 }
 
@@ -108,17 +114,13 @@ pub(super) async fn tags<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     let mut output = call.output();
     output.members(
         "Tags",
-        topic.ok_or_else(resource_not_found)?.settings.tags,
+        topic.ok_or_else(arn::resource_not_found)?.settings.tags,
         |output, (key, value)| {
             output.text("Key", &key);
             output.text("Value", &value);
         },
     );
     Ok(output)
-}
-
-fn resource_not_found() -> Error {
-    Kind::ResourceNotFoundException.with_message("Resource does not exist")
 }
 
 /// Changes the settings by compare-and-swap, so that concurrent changes through any nodes all take effect.

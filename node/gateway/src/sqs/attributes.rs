@@ -8,6 +8,7 @@ use crate::aws::error::{Error, Kind, Result};
 use crate::aws::input::Value;
 use crate::aws::names::queue_name_from_url_or_arn;
 use crate::aws::permissions::{POLICY, is_json_object};
+use crate::aws::unenforced::Resource;
 use client::{Description, QueueSettings};
 use engine::hlc::Hlc;
 use std::ops::RangeInclusive;
@@ -98,7 +99,7 @@ const COMMON_ATTRIBUTES: &[(&str, AttributeRule)] = &[
         KMS_KEY_REUSE_PERIOD.name,
         AttributeRule::Optional(|text| KMS_KEY_REUSE_PERIOD.parse(text).is_some()),
     ),
-    (MANAGED_ENCRYPTION, AttributeRule::Choice(["true", "false"])),
+    (MANAGED_ENCRYPTION, AttributeRule::Choice(["false", "true"])),
     ("PosthasteShareBytes", AttributeRule::Share),
 ];
 
@@ -166,6 +167,7 @@ fn value(call: &Call<'_>, queue: &Description, name: &str, rule: AttributeRule) 
     let QueueSettings { retention, attributes, .. } = &queue.settings;
     let kept = match (name, attributes.get(name)) {
         (MANAGED_ENCRYPTION, _) if attributes.contains_key(KMS_KEY) => Some("false".to_owned()),
+        (MANAGED_ENCRYPTION, None) => Some(call.gateway.has_encrypted_disks.to_string()),
         (_, None) if name == KMS_KEY_REUSE_PERIOD.name && attributes.contains_key(KMS_KEY) => {
             Some(KMS_KEY_REUSE_PERIOD.default.to_string())
         }
@@ -206,7 +208,13 @@ pub(super) fn initial_settings(call: &Call<'_>) -> Result<QueueSettings> {
 
 /// Applies the request's attributes.
 pub(super) fn set(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
-    write_all(settings, &call.input.pairs("Attributes")?, call.caller.supports_topics())
+    set_pairs(call, settings, &call.input.pairs("Attributes")?)
+}
+
+fn set_pairs(call: &Call<'_>, settings: &mut QueueSettings, pairs: &[(&str, &str)]) -> Result<()> {
+    let before = settings.attributes.clone();
+    write_all(settings, pairs, call.caller.supports_topics())?;
+    call.check_enforced(Resource::Queue, &before, &settings.attributes)
 }
 
 /// Applies attributes. With `delays_copies`, `DelaySeconds` holds for copies from topics too.
@@ -243,7 +251,7 @@ pub(super) fn first_conflicting_attribute<'a>(
 ) -> Result<Option<&'a str>> {
     let differs = |&(name, text): &(&str, &str)| {
         let mut changed = queue.clone();
-        if write(&mut changed.settings, name, text).is_err() {
+        if set_pairs(call, &mut changed.settings, &[(name, text)]).is_err() {
             return true;
         }
         match name {

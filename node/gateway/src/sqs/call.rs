@@ -20,6 +20,9 @@ impl<'a> Call<'a> {
     /// The queue's name, taken from the parameter `QueueUrl` or, without it, from the request's path.
     pub(super) fn queue_name(&self) -> Result<Cow<'a, str>> {
         let url = self.input.text("QueueUrl")?.unwrap_or(self.request.uri().path());
+        if names::is_foreign_url(url) {
+            return Err(Error::queue_not_found().in_other_account());
+        }
         let name = names::queue_name_from_url_or_arn(url, '/');
         match name.len() {
             0 => Err(Error::missing("QueueUrl")),

@@ -11,6 +11,7 @@ mod receive;
 mod send;
 mod settle;
 
+pub use crate::aws::unenforced::{Protection, Resource, Unenforced};
 pub use attributes::{accepted_values, writable_names, write_all as write_attributes};
 pub(crate) use queues::apply_delay_to_copies;
 pub use queues::check_redrive_target;

@@ -6,7 +6,7 @@ use crate::aws::Service;
 use crate::aws::call::Call;
 use crate::aws::error::{Error, Kind, Result};
 use crate::aws::invocation::{ChangeOutcome, change_outcome, with_retry_deduplication};
-use crate::aws::names::queue_name_from_url_or_arn;
+use crate::aws::names::{is_foreign_arn, queue_name_from_url_or_arn};
 use crate::aws::output::Output;
 use crate::fence;
 use client::{Description, Redrive, RedriveState};
@@ -83,7 +83,11 @@ pub(super) async fn cancel<'a>(call: &Call<'a>) -> Result<Output<'a>> {
 }
 
 async fn queue_from_arn_parameter(call: &Call<'_>, parameter: &str) -> Result<Arc<CachedQueue>> {
-    let name = queue_name_from_url_or_arn(call.input.required(parameter)?, ':');
+    let arn = call.input.required(parameter)?;
+    if is_foreign_arn(arn) {
+        return Err(Error::resource_not_found(parameter).in_other_account());
+    }
+    let name = queue_name_from_url_or_arn(arn, ':');
     call.find(&name).await?.ok_or_else(|| Error::resource_not_found(parameter))
 }
 

@@ -7,7 +7,9 @@ use crate::aws::input::Value;
 use crate::aws::invocation::{
     change_outcome, earlier_result_or, update_outcome, with_retry_deduplication,
 };
-use crate::aws::names::{SQS_NAME_BYTES_MAX, is_valid_sqs_name, queue_name_from_url_or_arn};
+use crate::aws::names::{
+    AWS_ACCOUNT_ID, SQS_NAME_BYTES_MAX, is_valid_sqs_name, queue_name_from_url_or_arn,
+};
 use crate::aws::output::Output;
 use crate::aws::{permissions, tags};
 use crate::fence;
@@ -44,15 +46,18 @@ pub(super) async fn create<'a>(call: &Call<'a>) -> Result<Output<'a>> {
             created => return created.map(|_| url_output(call, name)),
         }
     };
-    let Some(different) = attributes::first_conflicting_attribute(call, &known.description)? else {
-        return Ok(url_output(call, name));
+    let difference = match attributes::first_conflicting_attribute(call, &known.description)? {
+        Some(attribute) => format!("a different value for attribute {attribute}"),
+        None if !tags::are_present(call, &known.description.settings.tags)? => {
+            "different tags".to_owned()
+        }
+        None => return Ok(url_output(call, name)),
     };
     // Validate the attributes, so that an invalid one is not reported as a conflict with the existing queue.
     attributes::set(call, &mut known.description.settings.clone())
         .or_else(|_| attributes::initial_settings(call).map(drop))?;
-    let refusal = Kind::QueueNameExists.with_message(format!(
-        "A queue already exists with the same name and a different value for attribute {different}"
-    ));
+    let refusal = Kind::QueueNameExists
+        .with_message(format!("A queue already exists with the same name and {difference}"));
     ignore_refusal_if_already_applied(call, name, refusal).await.map(|()| url_output(call, name))
 }
 
@@ -116,6 +121,9 @@ fn allows_source(target: &QueueSettings, source: &str) -> bool {
 
 pub(super) async fn url<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     let name = call.input.required("QueueName")?;
+    if !matches!(call.input.text("QueueOwnerAWSAccountId")?, None | Some("" | AWS_ACCOUNT_ID)) {
+        return Err(Error::queue_not_found().in_other_account());
+    }
     call.find(name).await?.map(|_| url_output(call, name)).ok_or_else(Error::queue_not_found)
 }
 

@@ -25,6 +25,7 @@ struct SendRules {
     deduplicates_by_content: bool,
     deduplicates_by_group: bool,
     delay_seconds: u32,
+    supports_dates: bool,
     bytes_max: usize,
 }
 
@@ -35,7 +36,7 @@ struct Digests {
 }
 
 pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Output<'a>> {
-    let (rules, entries) = (SendRules::from_settings(&queue.settings), call.entries()?);
+    let (rules, entries) = (SendRules::new(call, &queue.settings), call.entries()?);
     let invocation = Invocation::from_call(call);
     let (count, mut bytes) = (entries.len(), 0);
     let (mut messages, mut valid, mut checked) =
@@ -86,13 +87,14 @@ pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Out
 }
 
 impl SendRules {
-    fn from_settings(settings: &QueueSettings) -> Self {
+    fn new(call: &Call<'_>, settings: &QueueSettings) -> Self {
         let is = |name, value| settings.attributes.get(name).is_some_and(|set| set == value);
         Self {
             is_fifo: settings.grouped,
             deduplicates_by_content: is(attributes::CONTENT_DEDUPLICATION, "true"),
             deduplicates_by_group: is(attributes::DEDUPLICATION_SCOPE, "messageGroup"),
             delay_seconds: DELAY_SECONDS_ATTRIBUTE.value_in(settings),
+            supports_dates: call.caller.supports_dates(),
             bytes_max: MAX_MESSAGE_SIZE_ATTRIBUTE.value_in(settings) as usize,
         }
     }
@@ -170,7 +172,13 @@ impl SendRules {
                 ));
             }
             message.headers.extend(group.map(Message::group_header));
-            return Ok(delayed(delay.unwrap_or(self.delay_seconds)));
+            return Ok(match delay.unwrap_or(self.delay_seconds) {
+                // The state machine gives the queue's delay to a send that has neither a delay nor a date.
+                0 if self.delay_seconds > 0 && self.supports_dates => {
+                    SendOptions::default().deliver_at(0)
+                }
+                seconds => delayed(seconds),
+            });
         };
         if let Some(delay @ 1..) = delay {
             return Err(Error::invalid_parameter_value(

@@ -224,7 +224,6 @@ async fn the_sns_requests_that_the_manual_lists_as_lenient_are_accepted() {
         tag() { echo "Tags.member.$1.Key=k&Tags.member.$1.Value=$2"; }
         attribute() { echo "Attributes.entry.1.key=$1&Attributes.entry.1.value=$2"; }
         sns CreateTopic -fd "Name=t.fifo&$(attribute FifoTopic true)&$(tag 1 first)&$(tag 2 last)"
-        sns CreateTopic -fd "Name=t.fifo&$(tag 1 other)"
         sns Subscribe -fd "TopicArn=$topic&Protocol=sqs&Endpoint=$queue.fifo" \
             -d "$(attribute RedrivePolicy "{\"deadLetterTargetArn\":\"$queue\"}")"
         sns AddPermission -fd "TopicArn=$topic&Label=l&AWSAccountId.member.1=1&ActionName.member.1=Unknown"

@@ -81,6 +81,7 @@ async fn run_node(shared: SharedWorld, node: u64) {
     let has_gateway = shared.lock().has_gateways;
     if has_gateway {
         let mut config = ::gateway::Config::new(config.identity.clone(), options.security.clone());
+        config.has_encrypted_disks = true;
         config.threads = shared.lock().scenario.gateway_edges();
         ports.window.get_or_insert_with(|| Arc::new(BandwidthLimit));
         ports = start_gateway(MachineHandle { shared: shared.clone(), node }, config)
