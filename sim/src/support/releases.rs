@@ -1,4 +1,4 @@
-//! The releases, from each of which rolling upgrades are tested: in the simulator, and on real processes.
+//! The releases, from each of which the simulator tests rolling upgrades. Real processes are upgraded from the last.
 
 use engine::agreement::LEVEL_MAX;
 use std::ops::Range;
@@ -25,6 +25,11 @@ pub const RELEASES: &[Release] = &[
 /// The releases from which an upgrade raises the feature level, oldest first.
 pub(crate) fn below_newest_level() -> &'static [Release] {
     &RELEASES[..RELEASES.partition_point(|release| release.level < LEVEL_MAX)]
+}
+
+/// Whether a build with this highest level takes part in the repair of logs without a leader.
+pub(crate) fn repairs_logs(level_max: u16) -> bool {
+    level_max >= 10
 }
 
 const SEEDS_PER_LEVEL: u64 = 1_000_000;

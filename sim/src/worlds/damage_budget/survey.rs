@@ -3,7 +3,6 @@
 //! Never asks what recovery would make of the corruption: a recovery that forgets entries would excuse itself. It is
 //! consulted only to learn that earlier corruption is repaired, where a false claim invites more faults.
 
-use engine::agreement::LEVEL_MAX;
 use engine::engine::Config;
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::queue::Queues;
@@ -19,6 +18,7 @@ use super::{
 use crate::checkers::oracle::committed::Committed;
 use crate::hardware::damage::Decay;
 use crate::hardware::disk::{SimDisk, UnsyncedOutcome};
+use crate::support::releases::repairs_logs;
 
 /// A node's log, as last seen while its process ran.
 #[derive(Clone, Copy, Default, Debug)]
@@ -247,7 +247,7 @@ impl<'a> Survey<'a> {
         } else {
             ledger.unreliable.insert(node);
         }
-        let can_repair = |it: &ObservedMachine| it.level == LEVEL_MAX && !it.ignores_syncs;
+        let can_repair = |it: &ObservedMachine| repairs_logs(it.level) && !it.ignores_syncs;
         let mut machines = self.others.iter().chain([&self.victim]);
         if ledger.unreliable.is_empty() && machines.all(can_repair) {
             let has_changed = self.committed.memberships().newest().0 > LogIndex::ZERO;

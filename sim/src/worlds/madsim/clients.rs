@@ -16,7 +16,7 @@ use crate::worlds::real_nodes::library::{self, LibraryCall};
 use crate::worlds::real_nodes::topics;
 use client::{CallError, Client, Options, ReadFrom, Rejected};
 use engine::access::ADMINISTRATOR;
-use engine::agreement::LEVEL_MAX;
+use engine::agreement::LEVEL_DELIVERY_CONTRACT;
 use engine::queue::{
     Action as QueueAction, Command, Message, Precondition, Put, Reply, Transaction,
 };
@@ -75,7 +75,7 @@ impl Caller for RecordingCaller {
         // On an older cluster the library makes two commands of these, and a call can be matched with only one.
         if let Request::Operation(it) = &call.request
             && matches!(it.action, QueueAction::RedriveAt { .. } | QueueAction::RemoveAt { .. })
-            && self.shared.lock().agreed < LEVEL_MAX
+            && self.shared.lock().agreed < LEVEL_DELIVERY_CONTRACT
         {
             return None;
         }

@@ -9,10 +9,11 @@ use crate::checkers::coverage::State;
 use crate::checkers::oracle::{Rule, Violation};
 use crate::scenario::tape::{Address, Kind, OperatorAction};
 use crate::scenario::{GROUP, IsolationTrigger};
+use crate::support::releases::repairs_logs;
 use crate::worlds::lockstep::node::{ClientRequest, Node, NodeInput, node_index};
 use crate::worlds::lockstep::world::{CheckResult, World, kind};
 use bytes::{Bytes, BytesMut};
-use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
+use engine::agreement::LEVEL_MIN;
 use engine::api::Response;
 use engine::ids::NodeId;
 use engine::queue::Reply;
@@ -133,7 +134,7 @@ impl World<'_, QueueTest> {
         let frame = take_frame(&mut bytes).ok().flatten().expect("a node has written it");
         let message = peer::read_peer_message(self.record_seed, GROUP, &frame);
         // A node that was rolled back meanwhile has new connections.
-        if self.node(to).level == LEVEL_MAX && self.handshake(NodeId(from), to) {
+        if repairs_logs(self.node(to).level) && self.handshake(NodeId(from), to) {
             let message = message.expect("a node has written it");
             self.queue_input(to, NodeInput::LogRepair(NodeId(from), message));
         }
