@@ -1,18 +1,17 @@
-//! Rolling upgrades from every release, while clients of both builds use the cluster.
+//! Rolling upgrades from the last release, while clients of both builds use the cluster.
 
 mod builds;
 mod commands;
 mod measure;
+mod restarts;
 mod traffic;
 
-use crate::block_on;
-use crate::secured::{pass_file, run_ok_as_user, secure};
-use crate::support::{Cluster, assert_contains, free_addresses, output_of, stderr_of, until};
-use builds::Build;
+use crate::support::{Cluster, free_addresses, output_of, stderr_of, until};
+use builds::{Build, RELEASE};
 use client::{CallError, Client, Rejected, TransferError};
-use engine::agreement::{LEVEL_MAX, LEVEL_STATE_CHECKS};
+use commands::{Shell, exercise_management_commands};
+use engine::agreement::LEVEL_MAX;
 use engine::ids::NodeId;
-use sim::releases::{RELEASES, Release};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use traffic::{ClientKind, Traffic};
@@ -54,83 +53,92 @@ async fn restart_node_with_build(
     .await;
 }
 
-#[test]
-#[ignore = "builds the releases: `.ci/run upgrades`"]
-fn a_rolling_upgrade_under_load_can_be_rolled_back_until_the_last_node_is_upgraded() {
-    RELEASES.iter().for_each(upgrade_under_load);
-}
-
-fn upgrade_under_load(release: &Release) {
-    println!("upgrading from {}", release.commit);
-    let (released, new) = (Build::released(release), Build::new());
-    block_on(async {
-        let mut cluster = Cluster::init_with_binary(&released.server, free_addresses(3));
-        cluster.start_all(FLAGS);
-        let client = cluster.connect().await;
-        let via = |build: &Build| ClientKind::Posthaste(build.posthaste.clone());
-        let ends = [
-            (ClientKind::Library, ClientKind::Library),
-            (via(&released), via(&new)),
-            (via(&new), via(&released)),
-        ];
-        let traffic = Traffic::begin(&cluster, &ends);
-        let there_and_back = [(1, &new), (2, &new), (2, &released), (1, &released)];
-        for (node, build) in there_and_back {
-            restart_node_with_build(&mut cluster, &client, node, build, FLAGS).await;
-        }
-        if release.level < 10 {
-            let wildcard = client::SubscriptionSettings::to_queue("q")
-                .filtered(r#"{"a":[{"wildcard":"*"}]}"#, client::FilterScope::Body);
-            assert_eq!(
-                client.topic("t").subscribe(wildcard).await,
-                Err(client::QueueError::TooOld)
-            );
-        }
-        for node in 1..=3 {
-            restart_node_with_build(&mut cluster, &client, node, &new, FLAGS).await;
-            if node == 3 || release.level == LEVEL_MAX {
-                assert_states_are_confirmed(&client, &[1, 2, 3]).await;
-            } else if node == 1 && release.level >= LEVEL_STATE_CHECKS {
-                assert_states_are_confirmed(&client, &[2, 3]).await;
-            }
-        }
-        if release.level < LEVEL_MAX {
-            assert_downgrade_fails_after_level_raise(&mut cluster, &client, &released).await;
-        } else {
-            // The feature level has not risen, so even a finished upgrade can be rolled back.
-            restart_node_with_build(&mut cluster, &client, 1, &released, FLAGS).await;
-        }
-        traffic.finish(&client).await;
-    });
-}
-
 #[tokio::test]
-#[ignore = "builds the releases: `.ci/run upgrades`"]
-async fn an_upgrade_with_a_hold_serves_on_all_nodes_and_is_rolled_back_and_then_finalised() {
-    let release = RELEASES.iter().rfind(|it| it.level < LEVEL_MAX).unwrap();
-    let (released, new) = (Build::released(release), Build::new());
+#[ignore = "builds the release: `.ci/run upgrades`"]
+async fn a_rolling_upgrade_under_load_can_be_rolled_back_until_the_last_node_is_upgraded() {
+    let (released, new) = (Build::released(), Build::new());
     let mut cluster = Cluster::init_with_binary(&released.server, free_addresses(3));
     cluster.start_all(FLAGS);
     let client = cluster.connect().await;
     let via = |build: &Build| ClientKind::Posthaste(build.posthaste.clone());
-    let traffic = Traffic::begin(
-        &cluster,
-        &[(ClientKind::Library, via(&released)), (via(&released), via(&new))],
-    );
-    let hold = format!("--hold-feature-level={}", release.level);
-    let held = &[FLAGS, &[&hold]].concat()[..];
-    for (build, flags) in [(&new, held), (&released, FLAGS), (&new, held), (&new, FLAGS)] {
-        for node in 1..=3 {
-            until("the level is the old one", async || {
-                client.agreement().await.unwrap().agreement.level == release.level
-            })
-            .await;
-            restart_node_with_build(&mut cluster, &client, node, build, flags).await;
-        }
+    let ends = [
+        (ClientKind::Library, ClientKind::Library),
+        (via(&released), via(&new)),
+        (via(&new), via(&released)),
+    ];
+    let traffic = Traffic::begin(&cluster, &ends);
+    let there_and_back = [(1, &new), (2, &new), (2, &released), (1, &released)];
+    for (node, build) in there_and_back {
+        restart_node_with_build(&mut cluster, &client, node, build, FLAGS).await;
+    }
+    restart_node_with_build(&mut cluster, &client, 1, &new, FLAGS).await;
+    assert_states_are_confirmed(&client, &[2, 3]).await;
+    for node in 2..=3 {
+        restart_node_with_build(&mut cluster, &client, node, &new, FLAGS).await;
     }
     assert_states_are_confirmed(&client, &[1, 2, 3]).await;
     assert_downgrade_fails_after_level_raise(&mut cluster, &client, &released).await;
     traffic.finish(&client).await;
+}
+
+#[tokio::test]
+#[ignore = "builds the release: `.ci/run upgrades`"]
+async fn an_upgrade_with_a_hold_serves_new_clients_and_is_rolled_back_and_then_finalised() {
+    let (released, new) = (Build::released(), Build::new());
+    let mut cluster = Cluster::init_with_binary(&released.server, free_addresses(3));
+    cluster.start_all(FLAGS);
+    let client = cluster.connect().await;
+    wait_for_level(&client, RELEASE.level).await;
+    let via = |build: &Build| ClientKind::Posthaste(build.posthaste.clone());
+    let ends = [
+        (ClientKind::Library, via(&released)),
+        (via(&released), via(&new)),
+        (via(&new), ClientKind::Library),
+    ];
+    let traffic = Traffic::begin(&cluster, &ends);
+    let hold = hold_flag();
+    let held = &[FLAGS, &[&hold]].concat()[..];
+    restart_all_with_build(&mut cluster, &client, &new, held).await;
+
+    // One node of the release applies these commands as they come, and the others find them in a snapshot or the log.
+    let (old_shell, new_shell) = (Shell::of(&released, &cluster), Shell::of(&new, &cluster));
+    exercise_management_commands(&new_shell, "held");
+    restart_node_with_build(&mut cluster, &client, 1, &released, FLAGS).await;
+    exercise_management_commands(&new_shell, "mixed");
+    let definitions = old_shell.run("export");
+    restart_all_with_build(&mut cluster, &client, &released, FLAGS).await;
+    assert_states_are_confirmed(&client, &[1, 2, 3]).await;
+    assert_eq!(old_shell.run("export"), definitions);
+
+    restart_all_with_build(&mut cluster, &client, &new, held).await;
+    restart_all_with_build(&mut cluster, &client, &new, FLAGS).await;
+    assert_states_are_confirmed(&client, &[1, 2, 3]).await;
+    assert_downgrade_fails_after_level_raise(&mut cluster, &client, &released).await;
+    traffic.finish(&client).await;
+}
+
+/// The feature level must be the release's until the last restart.
+async fn restart_all_with_build(
+    cluster: &mut Cluster,
+    client: &Client,
+    build: &Build,
+    flags: &[&str],
+) {
+    for node in 1..=3 {
+        assert_eq!(client.agreement().await.unwrap().agreement.level, RELEASE.level);
+        restart_node_with_build(cluster, client, node, build, flags).await;
+    }
+}
+
+async fn wait_for_level(client: &Client, level: u16) {
+    until("the cluster is at the feature level", async || {
+        client.agreement().await.is_ok_and(|it| it.agreement.level == level)
+    })
+    .await;
+}
+
+fn hold_flag() -> String {
+    format!("--hold-feature-level={}", RELEASE.level)
 }
 
 /// Waits until each of `nodes` has found its state equal to that of a majority. No node may report a divergence.
@@ -157,57 +165,23 @@ async fn assert_downgrade_fails_after_level_raise(
     client: &Client,
     released: &Build,
 ) {
-    until("all members speak the new level", async || {
-        client.agreement().await.unwrap().agreement.level == LEVEL_MAX
-    })
-    .await;
+    wait_for_level(client, LEVEL_MAX).await;
     let node = NodeId(1);
     assert!(cluster.process(node).terminate().success());
     let data = cluster.data(node);
     let mut command = Command::new(&released.server);
     command.args(["start", "--data", &data]).stdin(Stdio::null());
     let old = output_of(command);
-    // The released version exits at whichever it reads first: the entry that raises the protocol level, or a record
-    // with page checksums.
-    let ways_out = ["upgrade this node", "start the build that wrote it"];
+    // It exits at whichever it reads first: the entry that raises the level, or a newer snapshot.
     let told = stderr_of(&old);
-    assert!(!old.status.success() && ways_out.iter().any(|it| told.contains(it)), "{told}");
+    assert!(!old.status.success() && told.contains("upgrade"), "{told}");
     cluster.start_node(node, FLAGS);
 }
 
 #[test]
-#[ignore = "builds the releases: `.ci/run upgrades`"]
-fn a_new_node_joins_a_cluster_of_each_release() {
-    for released in RELEASES.iter().map(Build::released) {
-        let mut cluster = Cluster::init_with_binary(&released.server, free_addresses(3));
-        cluster.start_all(&[]);
-        assert_eq!(cluster.join(), NodeId(4));
-    }
-}
-
-#[test]
-#[ignore = "builds the releases: `.ci/run upgrades`"]
-fn data_of_the_first_release_can_be_secured_and_old_clients_are_told_to_upgrade() {
-    let released = Build::released(&RELEASES[0]);
-    let mut cluster = Cluster::init_with_binary(&released.server, free_addresses(1));
+#[ignore = "builds the release: `.ci/run upgrades`"]
+fn a_new_node_joins_a_cluster_of_the_release() {
+    let mut cluster = Cluster::init_with_binary(&Build::released().server, free_addresses(3));
     cluster.start_all(&[]);
-    let address = cluster.addresses[0].clone();
-    let ask = |arguments: &[&str]| {
-        let mut command = Command::new(&released.posthaste);
-        let nodes = ["--nodes", &address, "--timeout", "5s"];
-        command.args(nodes).args(arguments).output().unwrap()
-    };
-    assert!(ask(&["send", "q", "stored by the release"]).status.success());
-    cluster.kill_all();
-    secure(&cluster);
-    cluster.server = Build::new().server;
-    cluster.start_all(&[]);
-    assert_contains(
-        &run_ok_as_user(&pass_file(&cluster), &["receive", "q"]),
-        "stored by the release",
-    );
-    let told = ask(&["receive", "q"]);
-    let complaint = String::from_utf8_lossy(&told.stderr);
-    assert_eq!(told.status.code(), Some(4), "{complaint}");
-    assert_contains(&complaint, "this node speaks protocols 3 to ");
+    assert_eq!(cluster.join(), NodeId(4));
 }

@@ -1,11 +1,13 @@
-//! The programs of the build under test, and of each release, built from the repository's history.
+//! The programs of the build under test, and of the last release, built from the repository's history.
 
 use crate::support::SERVER;
-use sim::releases::Release;
+use sim::releases::{RELEASES, Release};
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+pub(super) const RELEASE: Release = RELEASES[RELEASES.len() - 1];
 
 /// The paths of the server and command-line binaries of one build.
 #[derive(Clone, Debug)]
@@ -20,11 +22,11 @@ impl Build {
         Self { server: SERVER.into(), posthaste }
     }
 
-    /// Builds a release in this build's profile, unless it is cached, and keeps only its programs.
-    pub(super) fn released(release: &Release) -> Self {
+    /// Builds the release in this build's profile, unless it is cached, and keeps only its programs.
+    pub(super) fn released() -> Self {
         let profile = if cfg!(debug_assertions) { "debug" } else { "release" };
         let home = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("releases");
-        let programs = home.join(release.commit).join(profile);
+        let programs = home.join(RELEASE.commit).join(profile);
         let build = Self { server: programs.join("node"), posthaste: programs.join("posthaste") };
         std::fs::create_dir_all(&programs).unwrap();
         // Other tests wait here until it is built.
@@ -33,11 +35,10 @@ impl Build {
         if !build.posthaste.exists() {
             print_uncaptured(&format!(
                 "building release {}, once: a minute or two",
-                release.commit
+                RELEASE.commit
             ));
-            // The releases share the builds of their dependencies.
             let (source, target) = (tempfile::tempdir().unwrap(), home.join("target"));
-            unpack(release.commit, source.path());
+            unpack(RELEASE.commit, source.path());
             compile(source.path(), &target);
             for program in ["node", "posthaste"] {
                 std::fs::copy(target.join(profile).join(program), programs.join("partial"))
@@ -72,10 +73,7 @@ fn unpack(commit: &str, source: &Path) {
 fn compile(source: &Path, target: &Path) {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.current_dir(source).env("CARGO_TARGET_DIR", target);
-    cargo.args(["build", "--quiet", "--locked", "--package=node"]);
-    // The first release has the command line in the client's package.
-    let has_own_package = source.join("node/posthaste").exists();
-    cargo.arg(if has_own_package { "--package=posthaste" } else { "--package=client" });
+    cargo.args(["build", "--quiet", "--locked", "--package=node", "--package=posthaste"]);
     cargo.args(["--bin=node", "--bin=posthaste"]);
     if cfg!(debug_assertions) {
         cargo.args(["--config=profile.dev.debug=false", "--config=profile.dev.incremental=false"]);

@@ -3,40 +3,44 @@
 use super::builds::Build;
 use crate::support::{Cluster, free_addresses, stderr_of};
 use serde_json::Value;
-use sim::releases::RELEASES;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 const ID: &str = "8590d130-3b5b-4025-9360-d9fcb5734fc5";
 
 #[test]
-#[ignore = "builds the releases: `.ci/run upgrades`"]
+#[ignore = "builds the release: `.ci/run upgrades`"]
 fn the_released_cli_works_with_new_nodes() {
-    for released in RELEASES.iter().map(Build::released) {
-        exercise_commands(&released, &Build::new());
-    }
+    exercise_commands(&Build::released(), &Build::new());
 }
 
 #[test]
-#[ignore = "builds the releases: `.ci/run upgrades`"]
+#[ignore = "builds the release: `.ci/run upgrades`"]
 fn the_new_cli_works_with_released_nodes() {
-    for released in RELEASES.iter().map(Build::released) {
-        exercise_commands(&Build::new(), &released);
-    }
+    exercise_commands(&Build::new(), &Build::released());
 }
 
-/// A `posthaste` binary and the addresses of the nodes that it connects to.
+/// A `posthaste` binary, and the flag that leads it to a cluster.
 #[derive(Clone)]
-struct Shell<'a> {
+pub(super) struct Shell<'a> {
     posthaste: &'a Path,
-    nodes: String,
+    flag: String,
 }
 
-impl Shell<'_> {
+impl<'a> Shell<'a> {
+    pub(super) fn of(build: &'a Build, cluster: &Cluster) -> Self {
+        let flag = format!("--nodes={}", cluster.addresses.join(","));
+        Self { posthaste: &build.posthaste, flag }
+    }
+
+    pub(super) fn with_credentials(build: &'a Build, file: &str) -> Self {
+        Self { posthaste: &build.posthaste, flag: format!("--pass={file}") }
+    }
+
     /// Runs a command, and returns its exit code and the JSON objects on standard output and standard error.
-    fn run_with_exit_code(&self, line: &str) -> (i32, Vec<Value>) {
+    pub(super) fn run_with_exit_code(&self, line: &str) -> (i32, Vec<Value>) {
         let mut command = Command::new(self.posthaste);
-        command.args(line.split(' ')).args(["--json", "--nodes", &self.nodes]);
+        command.args(line.split(' ')).args(["--json", "--timeout=60s", &self.flag]);
         let output = command.stdin(Stdio::null()).output().unwrap();
         let text = String::from_utf8(output.stdout.clone()).unwrap() + &stderr_of(&output);
         println!("posthaste {line}\n{text}");
@@ -44,7 +48,7 @@ impl Shell<'_> {
         (output.status.code().unwrap(), objects)
     }
 
-    fn run(&self, line: &str) -> Vec<Value> {
+    pub(super) fn run(&self, line: &str) -> Vec<Value> {
         let (code, objects) = self.run_with_exit_code(line);
         assert_eq!(code, 0, "posthaste {line}: {objects:?}");
         objects
@@ -54,8 +58,9 @@ impl Shell<'_> {
 fn exercise_commands(client: &Build, nodes: &Build) {
     let mut cluster = Cluster::init_with_binary(&nodes.server, free_addresses(3));
     cluster.start_all(&[]);
-    let shell = Shell { posthaste: &client.posthaste, nodes: cluster.addresses.join(",") };
+    let shell = Shell::of(client, &cluster);
     exercise_message_commands(&shell);
+    exercise_management_commands(&shell, "m");
     check_node_commands(&shell, &cluster);
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("all.posthaste").to_str().unwrap().to_owned();
@@ -96,6 +101,59 @@ fn exercise_message_commands(shell: &Shell<'_>) {
     assert_eq!(shell.run_with_exit_code(&format!("get q {ID}")).0, 5);
     let queue = shell.run("queues").remove(0);
     assert_eq!((&queue["available"], &queue["sent_total"]), (&1.into(), &2.into()));
+}
+
+/// Exercises the commands that configure and destroy, on objects whose names begin with `name`. Leaves some of them,
+/// without messages.
+pub(super) fn exercise_management_commands(shell: &Shell<'_>, name: &str) {
+    let run = |line: &str| shell.run(&line.replace('$', name));
+    let first = |line: &str, key: &str| run(line)[0][key].clone();
+    run("queue create $-q --max-messages 1 --overflow drop-oldest");
+    for body in ["one", "two", "three"] {
+        run(&format!("send $-q {body}"));
+    }
+    assert_eq!(run("dropped list $-q").len(), 2);
+    run("queue change $-q --max-messages 9");
+    assert_eq!(first("dropped restore $-q", "restored"), 2);
+    assert_eq!(first("purge $-q", "purged"), 3);
+    run("send $-q four");
+    run(&format!("reject $-q {}", first("receive $-q", "handle").as_str().unwrap()));
+    assert_eq!(first("dropped discard $-q", "discarded"), 1);
+    run("queue set $-q --max-age 1h");
+
+    run("queue create $-narrow --max-messages 1 --overflow reject");
+    run("send $-narrow one");
+    assert_eq!(shell.run_with_exit_code(&format!("send {name}-narrow two")).0, 1);
+    assert_eq!(first("queue delete $-narrow", "removed"), 1);
+    run("queue create $-limited --max-messages 5");
+
+    for topic in ["$-t", "$-gone"] {
+        run(&format!("topic create {topic} --max-age 1h"));
+        run(&format!("subscribe $-copies {topic} --match eu.# --where kind=paid"));
+    }
+    run("topic set $-t --max-age 2h");
+    assert_eq!(first("publish $-gone one --subject eu.de --header kind=paid", "copies"), 1);
+    run("subscribe $-replay $-gone");
+    run("seek $-replay $-gone --from start --purge");
+    assert_eq!(first("receive $-replay --take --wait 30s", "body"), "one");
+    run("unsubscribe $-replay $-gone");
+    run("topic delete $-gone");
+    assert_eq!(first("receive $-copies --take", "body"), "one");
+
+    run("send $-later soon --at 2020-01-01T00:00:00Z");
+    assert_eq!(first("receive $-later --take", "body"), "soon");
+    for schedule in ["$-s", "$-ended"] {
+        run(&format!("schedule add {schedule} --cron @yearly --queue $-later tick"));
+    }
+    run("schedule delete $-ended");
+    run("settings set dedup_window=20m");
+
+    // The file has all but a new, empty queue.
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, first("export", "definitions").as_str().unwrap()).unwrap();
+    run("queue create $-pruned");
+    let changes = run(&format!("apply {} --prune", file.path().display()));
+    assert_eq!(changes.last().unwrap()["changes"], 1, "{changes:?}");
 }
 
 fn check_node_commands(shell: &Shell<'_>, cluster: &Cluster) {

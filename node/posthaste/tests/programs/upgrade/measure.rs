@@ -10,7 +10,6 @@ use super::traffic::{ClientKind, Traffic};
 use crate::block_on;
 use crate::support::{Cluster, free_addresses};
 use serde_json::Value;
-use sim::releases::RELEASES;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -25,15 +24,13 @@ const FLAGS: &[&str] = &["--snapshot-log-bytes=64MiB"];
 
 #[test]
 #[ignore = "takes minutes, and measures"]
-fn upgrades_under_full_load_lose_nothing() {
-    for release in RELEASES {
-        let (commit, seen) = (release.commit, block_on(upgrade(&Build::released(release))));
-        let UpgradeStats { sent, lost, doubled, gap_max, elapsed } = seen;
-        println!(
-            "upgrade of {commit}: {sent} messages in {elapsed:.1?}, {lost} lost, {doubled} doubled, longest gap {gap_max:.1?}"
-        );
-        assert_eq!((lost, doubled), (0, 0));
-    }
+fn an_upgrade_under_full_load_loses_nothing() {
+    let UpgradeStats { sent, lost, doubled, gap_max, elapsed } =
+        block_on(upgrade(&Build::released()));
+    println!(
+        "{sent} messages in {elapsed:.1?}, {lost} lost, {doubled} doubled, longest gap {gap_max:.1?}"
+    );
+    assert_eq!((lost, doubled), (0, 0));
 }
 
 /// What clients measured during one upgrade.

@@ -1,8 +1,7 @@
 //! Traffic that goes on while nodes are replaced.
 //!
 //! Each queue has one sender and one receiver, and its messages are numbered: one that is lost, doubled or out of order
-//! shows as a wrong number. Either end is the client library or a `posthaste` of some build. The library
-//! receives with `pull` and `ack`, which work at every feature level.
+//! shows as a wrong number. Either end is the client library or a `posthaste` of some build.
 
 use crate::block_on;
 use crate::support::{Cluster, KillOnDrop, TEST_TIMEOUT, connect_to, enqueue, until};
