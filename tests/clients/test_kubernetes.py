@@ -258,7 +258,7 @@ def test_a_real_api_server_accepts_the_chart_and_each_helm_command_of_the_manual
         shell(f"kubectl create namespace {namespace}; kubectl label namespace {namespace} pod-security.kubernetes.io/warn=restricted")
     shell(f"helm lint --strict {CHART}")
     # Many fields of a StatefulSet are immutable.
-    for manifest in [shell("git show 37e61c49:node/package/kubernetes.yaml"), (PACKAGE / "kubernetes.yaml").read_text()]:
+    for manifest in [shell("git show c48f5725:node/package/kubernetes.yaml"), (PACKAGE / "kubernetes.yaml").read_text()]:
         shell(f"{apply} --namespace plain", manifest)
     everything = render(
         "monitoring.enabled=true,backup.reader=true,backup.existingClaim=own,antiAffinity.required=true,storage.className=fast",
