@@ -36,6 +36,7 @@ compile_error!(
 
 mod accounting;
 mod api;
+mod attempts;
 mod backup;
 mod compat;
 mod connection;

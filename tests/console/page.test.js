@@ -62,6 +62,7 @@ test("markup and script in a body, a header, a sender and a queue's name stay te
 
 test("redrive, give back, pause, limits and purge do what their confirmations say", async (t) => {
   await cluster.bury("jobs", "a", "b", "c");
+  await cluster.call("PATCH /queues/jobs", { overflow: "drop-oldest" });
   const page = await open(t, `${cluster.url}/#queue=jobs.dead`);
   await confirm(page, "Redrive", /Move 3 messages out of “jobs.dead”/, "Move");
   await says(page, "#settings", /Redrive completed: 3 of 3/);

@@ -85,7 +85,7 @@ test("browsing shows leases and delays page by page, and takes nothing", async (
 
 test("a queue is created, changed in part, purged and deleted", async () => {
   const limits = { max_age_ms: 9e6, max_bytes: 8e6, max_messages: 7, max_deliveries: 6, max_unused_ms: 5e6, share_bytes: 4e6 };
-  const unset = { abandon_after_ms: null, backoff: null, copy_delay_ms: 0, expired_to: null, keep_dropped_ms: null, overflow: "drop-oldest" };
+  const unset = { abandon_after_ms: null, backoff: null, copy_delay_ms: 0, expired_to: null, keep_dropped_ms: null, overflow: "reject" };
   const settings = { ...limits, ...unset, dead_letter: "life.dead", grouped: false, paused: false, tags: { team: "a" } };
   assert.deepEqual(await cluster.create("life", settings), settings);
   await call("PUT /queues/life", "", { status: 409 });
@@ -314,7 +314,7 @@ test("a queue passes on what expires, delays copies, and can be abandoned", asyn
 
 test("dropped messages are listed in pages, restored as room allows, and discarded", async () => {
   const path = "/queues/spill/dropped";
-  await cluster.create("spill", { max_messages: 1, keep_dropped: "1h" });
+  await cluster.create("spill", { max_messages: 1, overflow: "drop-oldest", keep_dropped: "1h" });
   await cluster.send("spill", "a", "bb", "c", "d", "e", "f", "g");
   const rejectOne = async () => call(`POST /queues/spill/reject?reason=torn&handle=${(await cluster.receive("spill"))[0].handle}`);
   await rejectOne();

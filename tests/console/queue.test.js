@@ -184,7 +184,7 @@ test("receivers are listed while they wait", async (t) => {
 });
 
 test("dropped messages are shown with their causes, and can be restored and discarded", async (t) => {
-  await cluster.create("spill", { max_messages: 1 });
+  await cluster.create("spill", { max_messages: 1, overflow: "drop-oldest" });
   await cluster.send("spill", ...Array.from({ length: 22 }, (_, at) => `hat ${at}`), "<b>boots</b>");
   await cluster.call(`POST /queues/spill/reject?reason=torn&handle=${(await cluster.receive("spill"))[0].handle}`);
   const page = await open(t, "spill", PHONE);

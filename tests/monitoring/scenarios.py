@@ -286,7 +286,7 @@ def workers_crash_on_every_message(cluster, recording):
 @scenario()
 def a_queue_overflows_and_a_subscriber_is_deleted(cluster, recording):
     cluster.start_all()
-    cluster.posthaste("queue", "create", "latest", "--max-messages=3")
+    cluster.posthaste("queue", "create", "latest", "--max-messages=3", "--overflow=drop-oldest")
     cluster.posthaste("queue", "create", "billing")
     cluster.posthaste("subscribe", "billing", "shop", "--outlive")
     recording.minutes(3, lambda: cluster.posthaste("publish", "shop", "a hat"))
@@ -296,6 +296,16 @@ def a_queue_overflows_and_a_subscriber_is_deleted(cluster, recording):
     cluster.posthaste("queue", "delete", "billing")
     recording.minutes(1, lambda: cluster.posthaste("publish", "shop", "a hat"))
     recording.expect("MessagesDropped", "TopicMissesCopies")
+
+
+@scenario()
+def dropped_messages_exceed_their_budget(cluster, recording):
+    begin(cluster, recording)
+    cluster.posthaste("settings", "set", "state_bytes_max=1MiB")
+    cluster.posthaste("queue", "create", "latest", "--max-bytes=1", "--overflow=drop-oldest")
+    recording.minutes(2)
+    recording.minutes(1, lambda: cluster.send("latest", 1_000))
+    recording.expect("MessagesDropped", "DroppedMessagesEvicted")
 
 
 @scenario()
@@ -317,7 +327,7 @@ def a_definitions_file_has_many_queues_and_a_limit_that_would_drop_messages(clus
     cluster.send("kept", 2)
     cluster.kill(1)
     file = cluster.home / "definitions.toml"
-    file.write_text("[queues]\nkept.max_messages = 1\n" + "".join(f"q{number} = {{}}\n" for number in range(1_000)))
+    file.write_text("[queues]\nkept = { max_messages = 1, overflow = 'drop-oldest' }\n" + "".join(f"q{number} = {{}}\n" for number in range(1_000)))
     cluster.start_all(f"--definitions={file}")
     cluster.wait_for(1, "has_unapplied_definitions")
     recording.minutes(12)

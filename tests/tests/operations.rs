@@ -1,6 +1,7 @@
 //! The guarantees of queue operations, one test each. Random mixes are compared with the reference model elsewhere.
 
 mod calls;
+mod consent;
 mod delivery;
 mod dropped;
 mod failures;
@@ -8,6 +9,7 @@ mod full;
 mod id_ranges;
 mod jobs;
 mod lasting;
+mod missed;
 mod room;
 mod transient;
 

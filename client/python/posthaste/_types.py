@@ -12,7 +12,7 @@ Duration: TypeAlias = float | timedelta | str
 """Seconds, a timedelta, or a string such as "5m"."""
 Settled: TypeAlias = Literal["done", "expired", "gone"]
 """The settlement took effect, the lease was lost, or the message has left the queue."""
-DropCause: TypeAlias = Literal["max_deliveries", "rejected", "size_limit", "max_age", "ttl", "idle_queue"]
+DropCause: TypeAlias = Literal["max_deliveries", "rejected", "size_limit", "max_age", "ttl", "idle_queue", "missed"]
 
 # Consumers in other languages cannot parse NaN.
 encode_json = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode

@@ -14,7 +14,7 @@ def texts(messages: list[posthaste.Message]) -> list[str]:
 
 
 def test_dropped_messages_are_listed_restored_and_discarded(client: posthaste.Client, queue: posthaste.Queue) -> None:
-    assert queue.update(max_messages=1, keep_dropped=3600)["keep_dropped"] == "1h"
+    assert queue.update(max_messages=1, overflow="drop-oldest", keep_dropped=3600)["keep_dropped"] == "1h"
     queue.send_many(["a", "b", "c"])
     queue.reject(*queue.receive(), reason="broken")
     a, b, c = queue.dropped(since="1h", until=datetime.now(UTC) + timedelta(hours=1))
@@ -46,7 +46,7 @@ def test_a_full_queue_rejects_sends_and_ends_a_restore_that_may_not_wait(queue: 
 async def test_a_restore_waits_for_room_until_its_client_is_closed(queue: posthaste.Queue) -> None:
     queue.send_many(["a", "b", "c", "d"])
     queue.reject(*queue.receive(4))
-    queue.update(max_messages=1)
+    queue.update(max_messages=1, overflow="drop-oldest")
     async with posthaste.connect() as client:
         jobs = client.queue(queue.name)
         assert await jobs.discard_dropped(id=(await jobs.dropped())[0].id) == 1

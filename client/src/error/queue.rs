@@ -63,6 +63,19 @@ pub enum QueueError {
     BadValue(#[from] BadValue),
 }
 
+impl QueueError {
+    /// Why the state of the cluster does not allow the call, if that is the error.
+    #[must_use]
+    pub fn refusal(&self) -> Option<Refusal> {
+        match self {
+            Self::Refused { refusal, .. }
+            | Self::TopicRefused { refusal, .. }
+            | Self::Aborted(refusal) => Some(*refusal),
+            _ => None,
+        }
+    }
+}
+
 impl From<CallError> for QueueError {
     fn from(error: CallError) -> Self {
         if compat::is_unsupported_by_cluster(&error) { Self::TooOld } else { Self::Call(error) }

@@ -2,8 +2,10 @@
 
 use super::{Queue, QueueError, check_bounds};
 use crate::api::{Client, millis};
+use crate::attempts::Attempts;
 use crate::error::{invalid, unexpected};
 use crate::message::{check_queue, decode};
+use engine::ids::Position;
 use engine::limits::{FAILURES_PER_READ_MAX, MESSAGES_PER_RECEIVE_MAX};
 use engine::queue::{
     Action, DroppedFilter, DroppedInfo, DroppedPage, DroppedProgress, DroppedStatus, Inquiry,
@@ -59,9 +61,21 @@ impl Client {
     /// Sets how long queues keep dropped messages by default, up to 100 years; zero keeps none. It also applies to
     /// the messages that are already kept. Needs the permission to administer.
     pub async fn set_keep_dropped(&self, retention: Duration) -> Result<(), QueueError> {
-        let mut command = Vec::new();
-        KeepDropped(millis(retention)).encode_into(&mut command);
-        self.submit_encoded(command, QueueError::Aborted).await.map(drop)
+        let (keep, mut attempts) = (KeepDropped(millis(retention)), Attempts::new(self, true));
+        loop {
+            let (mut command, has_level_11) = (Vec::new(), attempts.has_level_11);
+            match has_level_11 {
+                true => keep.encode_as_of(
+                    self.read_from_leader(Inquiry::DroppedStatus).await?.at,
+                    &mut command,
+                ),
+                false => keep.encode_into(&mut command),
+            }
+            match self.submit_encoded(command, QueueError::Aborted).await {
+                Err(error) if attempts.should_repeat(&error, has_level_11) => {}
+                done => return done.map(drop),
+            }
+        }
     }
 }
 
@@ -126,9 +140,13 @@ impl Queue {
     /// [`restore_dropped_with`](Self::restore_dropped_with).
     pub async fn discard_dropped_with(
         &self,
-        filter: DroppedFilter,
+        mut filter: DroppedFilter,
         on_progress: impl FnMut(&DroppedProgress) -> ControlFlow<()>,
     ) -> Result<DroppedProgress, QueueError> {
+        if filter.up_to.is_none() {
+            // So that a request which is delayed destroys nothing that is dropped meanwhile.
+            filter.up_to = Some(Position { index: self.read_index().await?, offset: u32::MAX });
+        }
         run_steps(filter, |it| self.discard_dropped_step(it), on_progress).await
     }
 

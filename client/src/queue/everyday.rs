@@ -6,7 +6,7 @@ use crate::freshness::ReadFrom;
 use crate::message::{Delivery, Handle, NewMessage, Order, ReceiveOptions, Stored};
 use crate::operate::OperateError;
 use engine::ids::{MessageId, Position};
-use engine::queue::{CallOptions, Precondition, Retention, Sent};
+use engine::queue::{CallOptions, Precondition, Sent};
 use std::time::Duration;
 
 impl Queue {
@@ -60,14 +60,6 @@ impl Queue {
         Ok(self.require_no_precondition("remove")?.delete_v1(&self.name, ids).await?)
     }
 
-    /// Removes all messages, including leased ones, and returns their number.
-    pub async fn purge(&self) -> Result<u64, QueueError> {
-        match self.require_no_precondition("purge") {
-            Ok(client) => Ok(client.purge_v1(&self.name).await?),
-            Err(_) => self.purge_as_operation().await,
-        }
-    }
-
     /// Looks a message up by id, if it is waiting or leased. [`Client::reader`] reads from other nodes than the leader.
     pub async fn get(&self, id: MessageId) -> Result<Option<Stored>, QueueError> {
         Ok(self.client.reader(ReadFrom::Leader).get(&self.name, id).await?.value)
@@ -81,13 +73,6 @@ impl Queue {
         max: usize,
     ) -> Result<Vec<Stored>, QueueError> {
         Ok(self.client.reader(ReadFrom::Leader).browse(&self.name, after, max).await?.value)
-    }
-
-    /// Replaces the queue's retention limits, and leaves its other settings unchanged. The queue and its dead-letter
-    /// queue are created if they do not exist. A limit of 0, an age beyond 100 years, a queue that would be its own
-    /// dead-letter queue, and a dead-letter queue without a limit of deliveries are rejected as invalid.
-    pub async fn set_retention(&self, retention: Retention) -> Result<(), QueueError> {
-        self.require_no_precondition("set_retention")?.configure_v1(&self.name, retention).await
     }
 
     /// Sets the order of delivery, and creates the queue if it does not exist. Needs cluster feature level 3. A window

@@ -1,8 +1,9 @@
-//! A handle on one queue: its creation, settings and deletion.
+//! A handle on one queue: its description and its redrives.
 //!
-//! Every call here is one [`Operation`] or [`Inquiry`], and needs cluster feature level 7. Next: `send`, `receive` and
-//! `settle` for messages, and `everyday` for the calls that work at every level.
+//! Every call here is one [`Operation`] or [`Inquiry`], and needs cluster feature level 7. Next: `change` for settings,
+//! `send`, `receive` and `settle` for messages, and `everyday` for the calls that work at every level.
 
+mod change;
 mod dropped;
 mod everyday;
 mod failures;
@@ -29,11 +30,10 @@ use engine::ids::{LogIndex, Position};
 use engine::limits;
 use engine::queue::{
     Action, CallId, CallOptions, Description, Inquiry, Lease, Operation, Outcome, OutcomeDetail,
-    Precondition, QueueFlow, QueueSettings, Redrive, Refusal, Reply, Target,
+    Overflow, Precondition, QueueFlow, Redrive, Refusal, Reply, Target,
 };
 use std::pin::Pin;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// Enough for a receive, or for settling one delivery, excluding the queue's name.
 const OPERATION_USUAL_BYTES: usize = 56;
@@ -69,6 +69,7 @@ pub struct Queue {
     precondition: Precondition,
     options: CallOptions,
     has_transient_ids: bool,
+    may_destroy: bool,
 }
 
 impl Client {
@@ -82,6 +83,7 @@ impl Client {
             precondition,
             options,
             has_transient_ids: false,
+            may_destroy: true,
         }
     }
 }
@@ -116,21 +118,6 @@ impl Queue {
     pub fn as_of(mut self, index: LogIndex) -> Self {
         self.options.as_of = Some(index);
         self
-    }
-
-    /// Makes [`set`](Self::set) restore the default values of the settings selected by the bit mask `tags`; see
-    /// [`CallOptions::resets`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_settings_reset(mut self, tags: u32) -> Self {
-        self.options.resets = tags;
-        self
-    }
-
-    /// Creates the queue; refused if it exists.
-    pub async fn create(&self, settings: QueueSettings) -> Result<(), QueueError> {
-        check_attributes_and_tags_size(&settings)?;
-        self.perform(Action::Create(Box::new(settings))).await.map(drop)
     }
 
     /// Reads the queue's counters and settings, linearizably; refused if it does not exist.
@@ -186,7 +173,20 @@ impl Queue {
     }
 
     async fn fetch_description(&self, inquiry: Inquiry) -> Result<Description, QueueError> {
-        let (outcome, details) = self.run_query(inquiry).await?;
+        self.read_description(inquiry).await?.1.ok_or_else(|| self.refusal_error(Refusal::NoQueue))
+    }
+
+    /// The log index of the answer, and the queue if it exists.
+    async fn read_description(
+        &self,
+        inquiry: Inquiry,
+    ) -> Result<(LogIndex, Option<Description>), QueueError> {
+        check_queue(&self.name).map_err(invalid)?;
+        let read = self.client.read_from_leader(inquiry).await?;
+        let (outcome, details) = match self.decode_outcome(read.value.0) {
+            Err(error) if error.refusal() == Some(Refusal::NoQueue) => return Ok((read.at, None)),
+            other => other?,
+        };
         let Outcome::Described(mut description) = outcome else {
             return Err(unexpected(&outcome).into());
         };
@@ -198,7 +198,11 @@ impl Queue {
                 _ => {}
             }
         }
-        Ok(*description)
+        let settings = &mut description.settings;
+        if settings.overflow == Overflow::Unset && settings.retention.has_size_limit() {
+            settings.overflow = Overflow::DropOldest;
+        }
+        Ok((read.at, Some(*description)))
     }
 
     /// The leases on the messages with these positions, at most 4,096. A lease's token and position form a
@@ -210,52 +214,6 @@ impl Queue {
             Outcome::Leases(leases) => Ok(leases),
             other => Err(unexpected(&other).into()),
         }
-    }
-
-    /// Replaces all settings; refused if the queue does not exist. A setting introduced at feature level 8 or later,
-    /// such as the queue's memory quota, is left unchanged if `settings` has its default value: only
-    /// [`update`](Self::update) resets it.
-    pub async fn set(&self, settings: QueueSettings) -> Result<(), QueueError> {
-        check_attributes_and_tags_size(&settings)?;
-        self.perform(Action::Update(Box::new(settings))).await.map(drop)
-    }
-
-    /// Changes some settings and returns the complete new settings. If another client changes them meanwhile, `change`
-    /// is called again.
-    pub async fn update(
-        &self,
-        mut change: impl FnMut(&mut QueueSettings),
-    ) -> Result<QueueSettings, QueueError> {
-        let deadline = Instant::now() + self.client.timeout();
-        loop {
-            let Description { mut settings, revision, .. } = self.describe().await?;
-            if matches!(self.precondition, Precondition::Revision(own) if own != revision) {
-                return Err(self.refusal_error(Refusal::Changed));
-            }
-            let set_before = settings.non_default_settings_mask();
-            change(&mut settings);
-            let unchanged = self.clone().provided(Precondition::Revision(revision));
-            let unchanged =
-                unchanged.with_settings_reset(set_before & !settings.non_default_settings_mask());
-            match unchanged.set(settings.clone()).await {
-                Err(QueueError::Refused { refusal: Refusal::Changed, .. })
-                    // Retry after a conflict. With `as_of` set, a retry can succeed only if the queue's revision has
-                    // changed.
-                    if Instant::now() < deadline && (self.options.as_of.is_none() || self.describe().await?.revision != revision) => {}
-                done => return done.map(|()| settings),
-            }
-        }
-    }
-
-    /// Deletes the queue, and returns the number of messages that it had; refused if it does not exist.
-    pub async fn delete(&self) -> Result<u64, QueueError> {
-        self.remove_all(Action::Delete).await
-    }
-
-    /// Like [`purge`](Self::purge), but always sent as an [`Operation`].
-    #[doc(hidden)]
-    pub async fn purge_as_operation(&self) -> Result<u64, QueueError> {
-        self.remove_all(Action::Purge).await
     }
 
     /// Starts to move the available messages to the queue `to`, or each back to the queue in which it failed.
@@ -275,16 +233,9 @@ impl Queue {
     }
 
     async fn perform_redrive_action(&self, action: Action) -> Result<Redrive, QueueError> {
-        match self.perform(action).await? {
-            (Outcome::Redrive(redrive), _) => Ok(redrive),
-            (other, _) => Err(unexpected(&other).into()),
-        }
-    }
-
-    async fn remove_all(&self, action: Action) -> Result<u64, QueueError> {
-        match self.perform(action).await? {
-            (Outcome::Removed(count), _) => Ok(count),
-            (other, _) => Err(unexpected(&other).into()),
+        match self.change(|_| Ok(action.clone())).await? {
+            Outcome::Redrive(redrive) => Ok(redrive),
+            other => Err(unexpected(&other).into()),
         }
     }
 
@@ -297,8 +248,16 @@ impl Queue {
     }
 
     async fn perform(&self, action: Action) -> Result<(Outcome, Vec<OutcomeDetail>), QueueError> {
+        self.perform_with(action, self.options).await
+    }
+
+    async fn perform_with(
+        &self,
+        action: Action,
+        options: CallOptions,
+    ) -> Result<(Outcome, Vec<OutcomeDetail>), QueueError> {
         self.decode_outcome(
-            self.submit(action, self.options).await?.await.map_err(client_closed_error)??.0,
+            self.submit(action, options).await?.await.map_err(client_closed_error)??.0,
         )
     }
 
@@ -344,16 +303,6 @@ pub(crate) fn outcome_of(
         (None, Reply::Invalid(why)) => Err(invalid(why).into()),
         (None, other) => Err(unexpected(&other).into()),
     }
-}
-
-fn check_attributes_and_tags_size(settings: &QueueSettings) -> Result<(), QueueError> {
-    let pairs = settings.attributes.iter().chain(&settings.tags);
-    let bytes: usize = pairs.map(|(name, value)| name.len() + value.len()).sum();
-    check_bounds(
-        "bytes of a queue's attributes and tags",
-        bytes.max(1),
-        limits::QUEUE_LABELS_BYTES_MAX,
-    )
 }
 
 fn check_bounds(what: &'static str, found: usize, max: usize) -> Result<(), QueueError> {

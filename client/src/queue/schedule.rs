@@ -56,7 +56,8 @@ impl Schedule {
     }
 
     async fn perform(&self, action: ScheduleAction) -> Result<(), QueueError> {
-        self.queue.perform(Action::Schedule { name: self.name.clone(), action }).await.map(drop)
+        let action = Action::Schedule { name: self.name.clone(), action };
+        self.queue.change(|_| Ok(action.clone())).await.map(drop)
     }
 }
 

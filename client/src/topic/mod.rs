@@ -2,12 +2,13 @@
 //!
 //! Next: `crate::transaction`, of which a publish is the simplest; `choice` and `pipeline` for filter policies.
 
+mod change;
 mod pipeline;
 mod policies;
 
 use crate::api::Client;
 use crate::error::{client_closed_error, unexpected};
-use crate::freshness::ReadFrom;
+use crate::freshness::{Read, ReadFrom};
 use crate::handover::{IdempotentRequest, Payload, ReplySize, ReplyWithBodies};
 use crate::message::{NewMessage, Stored};
 use crate::queue::{QueueError, REPLY_ITEMS_WITH_QUEUE_NAME, outcome_of};
@@ -15,13 +16,12 @@ use crate::reader::to_stored_message;
 use crate::transaction::Transaction;
 use engine::ids::Position;
 use engine::queue::{
-    CallId, Inquiry, Invalid, Outcome, Precondition, Published, QueueFlow, Refusal, Reply, SeekTo,
-    SendOptions, Subscription, SubscriptionSettings, SubscriptionsOf, Target, TopicAction,
+    CallId, Consent, Inquiry, Invalid, Outcome, Precondition, Published, QueueFlow, Refusal, Reply,
+    SeekTo, SendOptions, Subscription, SubscriptionSettings, SubscriptionsOf, Target, TopicAction,
     TopicDescription, TopicInfo, TopicInquiry, TopicOperation, TopicRouting, TopicSettings,
 };
 use pipeline::Pipeline;
 use std::sync::{Arc, OnceLock};
-use tokio::time::Instant;
 
 /// A cheap handle on one topic, which need not exist. Every call fails with a [`QueueError`].
 ///
@@ -42,6 +42,7 @@ pub struct Topic {
     name: String,
     precondition: Precondition,
     once: Option<CallId>,
+    may_destroy: bool,
     pipeline: Arc<OnceLock<Pipeline>>,
 }
 
@@ -60,7 +61,14 @@ impl Client {
     #[must_use]
     pub fn topic(&self, name: impl Into<String>) -> Topic {
         let (precondition, pipeline) = (Precondition::None, Arc::default());
-        Topic { client: self.clone(), name: name.into(), precondition, once: None, pipeline }
+        Topic {
+            client: self.clone(),
+            name: name.into(),
+            precondition,
+            once: None,
+            may_destroy: true,
+            pipeline,
+        }
     }
 
     /// All topics, ordered by name.
@@ -124,6 +132,13 @@ impl Client {
         &self,
         inquiry: Inquiry,
     ) -> Result<ReplyWithBodies, QueueError> {
+        Ok(self.read_from_leader(inquiry).await?.value)
+    }
+
+    pub(crate) async fn read_from_leader(
+        &self,
+        inquiry: Inquiry,
+    ) -> Result<Read<ReplyWithBodies>, QueueError> {
         self.check_has_queues()?;
         let (mut query, mut fallback) = (inquiry.encode(), inquiry.encode_for_level_9());
         loop {
@@ -132,8 +147,10 @@ impl Client {
                 from: ReadFrom::Leader,
                 caller,
             });
-            match (read.await?.value, fallback.take()) {
-                ((Reply::Invalid(Invalid::Undecodable), _), Some(older)) => query = older,
+            match (read.await?, fallback.take()) {
+                (Read { value: (Reply::Invalid(Invalid::Undecodable), _), .. }, Some(older)) => {
+                    query = older
+                }
                 (answer, _) => return Ok(answer),
             }
         }
@@ -148,7 +165,9 @@ impl Client {
         Ok(outcome_of(self.query_leader(inquiry).await?.0, refused)?.0)
     }
 
-    pub(crate) async fn submit_encoded(
+    /// Submits a command as it is, without the conditions that other calls add.
+    #[doc(hidden)]
+    pub async fn submit_encoded(
         &self,
         command: Vec<u8>,
         refused: impl FnOnce(Refusal) -> QueueError,
@@ -193,41 +212,10 @@ impl Topic {
         }
     }
 
-    /// Replaces all settings; refused if the topic does not exist. Without limits, its retained messages are removed.
-    pub async fn set(&self, settings: TopicSettings) -> Result<(), QueueError> {
-        self.perform(TopicAction::Update(Box::new(settings))).await.map(drop)
-    }
-
-    /// Changes some settings and returns the complete new settings. If another client changes the topic meanwhile,
-    /// `change` is called again.
-    pub async fn update(
-        &self,
-        mut change: impl FnMut(&mut TopicSettings),
-    ) -> Result<TopicSettings, QueueError> {
-        let deadline = Instant::now() + self.client.timeout();
-        loop {
-            let TopicDescription { mut settings, revision, .. } = self.describe().await?;
-            if matches!(self.precondition, Precondition::Revision(own) if own != revision) {
-                return Err(self.refusal_error(Refusal::Changed));
-            }
-            change(&mut settings);
-            match self
-                .clone()
-                .provided(Precondition::Revision(revision))
-                .set(settings.clone())
-                .await
-            {
-                Err(QueueError::TopicRefused { refusal: Refusal::Changed, .. })
-                    if Instant::now() < deadline => {}
-                done => return done.map(|()| settings),
-            }
-        }
-    }
-
-    /// Sets whether no subscriber can hold up publishers. A subscriber whose share is full then misses its copies, unless
-    /// it has a fallback, and a subscription that would make routing too costly is refused. Needs cluster level 9.
+    /// Sets whether no subscriber can hold up publishers. The copies for a subscriber that is full then become its dropped
+    /// messages, unless it has a fallback, and a subscription that would make routing too costly is refused. Needs cluster level 9.
     pub async fn isolate_subscribers(&self, is_on: bool) -> Result<(), QueueError> {
-        self.perform(TopicAction::Isolate(is_on)).await.map(drop)
+        self.perform_as_seen(|_| TopicAction::Isolate(is_on)).await
     }
 
     /// Whether the topic isolates its subscribers, and what did not reach them. Needs cluster level 9.
@@ -253,12 +241,6 @@ impl Topic {
             Outcome::Flow(flow) => Ok(*flow),
             other => Err(unexpected(&other).into()),
         }
-    }
-
-    /// Deletes the topic with its subscriptions and retained messages; refused if it does not exist. Copies that wait in
-    /// queues stay.
-    pub async fn delete(&self) -> Result<(), QueueError> {
-        self.perform(TopicAction::Delete).await.map(drop)
     }
 
     /// Returns up to `max` (1 to 4,096) retained messages in order. Starts after `after`, a [`Stored::place`].
@@ -345,7 +327,8 @@ impl Topic {
     /// Replaces the settings of a subscription. Its target has to stay the same.
     pub async fn change(&self, id: u64, settings: SubscriptionSettings) -> Result<(), QueueError> {
         self.client.check_filter(settings.filter.as_ref()).await?;
-        self.perform(TopicAction::Change { id, settings: Box::new(settings) }).await.map(drop)
+        self.perform_as_seen(|_| TopicAction::Change { id, settings: settings.clone().into() })
+            .await
     }
 
     /// Removes a subscription. The copies that it has made stay in their queue.
@@ -370,7 +353,11 @@ impl Topic {
             let problem = "its target is a topic, and replay supports only queues";
             return Err(engine::queue::BadValue::new(format!("subscription {id}"), problem).into());
         };
-        self.perform(TopicAction::Seek { id, queue, to, purge }).await.map(drop)
+        let seek = TopicAction::Seek { id, queue, to, purge };
+        match purge {
+            true => self.perform_as_seen(|_| seek.clone()).await,
+            false => self.perform(seek).await.map(drop),
+        }
     }
 
     fn transaction(&self, messages: Vec<(NewMessage, SendOptions)>) -> Transaction {
@@ -380,7 +367,16 @@ impl Topic {
     }
 
     async fn perform(&self, action: TopicAction) -> Result<Outcome, QueueError> {
+        self.perform_with(action, None).await
+    }
+
+    async fn perform_with(
+        &self,
+        action: TopicAction,
+        consent: Option<Consent>,
+    ) -> Result<Outcome, QueueError> {
         let mut operation = TopicOperation::new(&self.name, action);
+        operation.consent = consent;
         (operation.precondition, operation.once) = (self.precondition, self.once);
         operation.check()?;
         let mut bytes = Vec::new();

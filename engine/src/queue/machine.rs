@@ -251,10 +251,12 @@ impl Queues {
             {
                 return Reply::Invalid(Invalid::Undecodable);
             }
+            _ if !self.state.features.safe_defaults && needs_level_11(command) => {
+                return Reply::Invalid(Invalid::Undecodable);
+            }
             Err(reply) => return reply,
-            Ok(AcrossQueues::KeepDropped(KeepDropped(millis))) => {
-                self.state.dropped.ledger.keep_millis = Some(millis);
-                Ok(Outcome::Done)
+            Ok(AcrossQueues::KeepDropped(KeepDropped(millis), as_of)) => {
+                self.state.set_default_retention(millis, as_of).map(|()| Outcome::Done)
             }
             Ok(AcrossQueues::Parts(record)) => {
                 self.state.record_parts(&record);
@@ -291,14 +293,14 @@ enum AcrossQueues<'a> {
     Transaction(TransactionView<'a>),
     Topic(TopicOperation),
     Definitions(DefinitionsRecord),
-    KeepDropped(KeepDropped),
+    KeepDropped(KeepDropped, Option<LogIndex>),
     Parts(PartsRecord),
 }
 
 /// Decodes and checks such a command. The error is the reply that says what is wrong.
 fn decode_across_queues(command: &[u8], body_bytes_max: u32) -> Result<AcrossQueues<'_>, Reply> {
-    if let Some(it) = KeepDropped::decode(command) {
-        return it.check().map(|()| AcrossQueues::KeepDropped(it)).map_err(Reply::Invalid);
+    if let Some((it, as_of)) = KeepDropped::decode_with_index(command) {
+        return it.check().map(|()| AcrossQueues::KeepDropped(it, as_of)).map_err(Reply::Invalid);
     }
     let checked = match TransactionView::decode(command) {
         Some(it) => it.check(body_bytes_max).map(|()| AcrossQueues::Transaction(it)),
@@ -312,6 +314,11 @@ fn decode_across_queues(command: &[u8], body_bytes_max: u32) -> Result<AcrossQue
         },
     };
     checked.map_err(bad_value)
+}
+
+fn needs_level_11(command: &[u8]) -> bool {
+    KeepDropped::decode_with_index(command).is_some_and(|(_, as_of)| as_of.is_some())
+        || TopicOperation::decode(command).is_ok_and(|it| it.consent.is_some())
 }
 
 fn bad_value(bad: BadValue) -> Reply {

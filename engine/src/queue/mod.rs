@@ -96,6 +96,8 @@ pub use protocol::dropped::{
 };
 #[doc(hidden)]
 pub use protocol::dropped::{DroppedPage, KeepDropped, TrimDropped};
+
+pub use protocol::consent::Consent;
 pub use protocol::settings::Overflow;
 #[doc(hidden)]
 pub use {

@@ -64,11 +64,11 @@ impl SettingTable for QueueSettings {
         paused: Flag(paused),
         /// Drop messages this long after they arrived in the queue, like 30s, 5m or 48h
         max_age + "_ms": Duration(retention.max_age_millis),
-        /// Limit the total size of the messages, like 500k, 64M or 2G; by default the oldest are dropped
+        /// Limit the total size of the messages, like 500k, 64M or 2G; see overflow
         max_bytes: Size(retention.max_bytes),
-        /// Limit the number of messages; by default the oldest are dropped
+        /// Limit the number of messages; see overflow
         max_messages: Count(retention.max_messages),
-        /// At a size limit, `reject` new messages, or `drop-oldest` (the default)
+        /// At a size limit, `reject` new messages (the default), or `drop-oldest`
         overflow: Overflow(overflow),
         /// Deliver a message at most this many times
         max_deliveries: SmallCount(retention.max_deliveries),
@@ -164,7 +164,8 @@ impl SettingField<'_> {
             Self::SmallCount(it) => it.map(|count| count.to_string()),
             Self::Queue(it) => Option::clone(it),
             Self::Overflow(Overflow::Reject) => Some("reject".to_owned()),
-            Self::Overflow(_) => Some("drop-oldest".to_owned()),
+            Self::Overflow(Overflow::DropOldest) => Some("drop-oldest".to_owned()),
+            Self::Overflow(_) => None,
             Self::Backoff(it) => {
                 it.map(|it| format!("{}..{}", span(it.first_millis), span(it.max_millis)))
             }
@@ -178,7 +179,7 @@ impl SettingField<'_> {
             Self::Delay(it) => json!(it),
             Self::SmallCount(it) => json!(it),
             Self::Queue(it) => json!(it),
-            Self::Overflow(_) => json!(self.to_text()),
+            Self::Overflow(_) => json!(self.to_text().as_deref().unwrap_or("reject")),
             Self::Backoff(it) => {
                 it.map(|it| json!({"first_ms": it.first_millis, "max_ms": it.max_millis})).into()
             }

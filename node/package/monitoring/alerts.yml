@@ -324,6 +324,17 @@ groups:
             `posthaste queue show` has the limits of this queue of {{ $labels.job }}. Add workers, raise the limits, or
             give it a dead-letter queue; see docs/guide/queues.md.
 
+      - alert: PosthasteDroppedMessagesEvicted
+        expr: |
+          max by (job, queue) (posthaste_queue_evicted_messages and on (job, instance) posthaste_is_leader == 1)
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.queue }} has lost {{ $value }} dropped messages for good."
+          description: >-
+            The dropped messages of {{ $labels.job }} exceeded their budget, which `posthaste dropped list` shows. Restore
+            or discard them sooner, or add memory or disk; see docs/guide/dropped.md#retention-and-budget.
+
       - alert: PosthasteQueueLeftPaused
         expr: |
           max by (job, queue) (

@@ -3,16 +3,16 @@
 //! A change is safe to repeat, and succeeds if another client has just made it. So several nodes can apply one file at
 //! once.
 
-use super::cluster::{is_missing, refusal_of};
+use super::cluster::is_missing;
 use super::entries::Difference;
 use super::error::Error;
 use super::queue::{self, QueueDefinition};
 use super::schedule::ScheduleKey;
 use super::subscription::{subscribe_action, target_key};
 use client::{
-    AccessError, AskError, Client, OperateError, Order, Precondition, QueueError, QueueSettings,
-    Refusal, Rights, ScheduleSettings, SettingsChange, SubscriptionSettings, Target, TopicSettings,
-    User,
+    AccessError, AskError, Client, OperateError, Order, Precondition, Queue, QueueError,
+    QueueSettings, Refusal, Rights, ScheduleSettings, SettingsChange, SubscriptionSettings, Target,
+    Topic, TopicSettings, User,
 };
 use engine::access::{Denied, Right};
 use engine::queue::{Queues, TopicAction, TopicOperation};
@@ -37,6 +37,8 @@ pub struct Change {
     pub(super) note: Option<String>,
     /// The revision of the queue or topic that the change was planned for.
     pub(super) revision: Option<u64>,
+    /// Whether the user has allowed it to destroy messages.
+    pub(super) may_destroy: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,7 +97,6 @@ pub(super) enum Step {
     },
     Delete {
         target: Target,
-        with_messages: bool,
     },
     RemoveUser {
         name: String,
@@ -225,10 +226,10 @@ impl Change {
     pub(super) async fn perform_as_planned(&self, client: &Client) -> Result<bool, Error> {
         let done = match (&self.step, self.revision.map(Precondition::Revision)) {
             (Step::Queue { name, queue }, None) => {
-                client.queue(name).create(queue.settings.clone()).await
+                self.queue(client, name).create(queue.settings.clone()).await
             }
-            (Step::Queue { name, queue }, Some(unchanged)) => client
-                .queue(name)
+            (Step::Queue { name, queue }, Some(unchanged)) => self
+                .queue(client, name)
                 .provided(unchanged)
                 .update(|it| *it = queue.settings_over(it))
                 .await
@@ -244,12 +245,20 @@ impl Change {
         match done {
             Err(error)
                 if is_missing(&error)
-                    || matches!(refusal_of(&error), Some(Refusal::Exists | Refusal::Changed)) =>
+                    || matches!(error.refusal(), Some(Refusal::Exists | Refusal::Changed)) =>
             {
                 Ok(false)
             }
             done => Ok(done.map(|()| true)?),
         }
+    }
+
+    fn queue(&self, client: &Client, name: &str) -> Queue {
+        if self.may_destroy { client.queue(name) } else { client.queue(name).non_destructive() }
+    }
+
+    fn topic(&self, client: &Client, name: &str) -> Topic {
+        if self.may_destroy { client.topic(name) } else { client.topic(name).non_destructive() }
     }
 
     /// Makes the change, with one command that takes effect.
@@ -269,7 +278,7 @@ impl Change {
                 was_created(client.topic(topic.name()).create(TopicSettings::default()).await)?;
             }
             Step::Queue { name, queue: wanted } => {
-                let queue = client.queue(name);
+                let queue = self.queue(client, name);
                 if !(is_new && was_created(queue.create(wanted.settings.clone()).await)?) {
                     queue.update(|settings| *settings = wanted.settings_over(settings)).await?;
                 }
@@ -280,9 +289,9 @@ impl Change {
                 client.queue(name).set_order(order).await?;
             }
             Step::Topic { name, settings } => {
-                let topic = client.topic(name);
+                let topic = self.topic(client, name);
                 if !(is_new && was_created(topic.create(settings.clone()).await)?) {
-                    topic.set(settings.clone()).await?;
+                    topic.update(|it| it.clone_from(settings)).await?;
                 }
             }
             Step::Isolate { name, is_on } => client.topic(name).isolate_subscribers(*is_on).await?,
@@ -306,8 +315,11 @@ impl Change {
             Step::Unsubscribe { topic, id, .. } => {
                 if_found(client.topic(topic).unsubscribe(*id).await)?;
             }
-            Step::Delete { target, with_messages } => {
-                delete(client, target, *with_messages).await?;
+            Step::Delete { target: Target::Queue(name) } => {
+                if_found(self.queue(client, name).delete().await)?;
+            }
+            Step::Delete { target } => {
+                if_found(self.topic(client, target.name()).delete().await)?;
             }
             Step::RemoveUser { name } => ask(|| client.remove_user(name)).await?,
         }
@@ -332,7 +344,7 @@ impl fmt::Display for Change {
 /// `false` if the queue or topic exists already.
 fn was_created(created: Result<(), QueueError>) -> Result<bool, QueueError> {
     match created {
-        Err(error) if refusal_of(&error) == Some(Refusal::Exists) => Ok(false),
+        Err(error) if error.refusal() == Some(Refusal::Exists) => Ok(false),
         created => created.map(|()| true),
     }
 }
@@ -373,24 +385,6 @@ async fn put_user(
         }
     }
     ask(|| client.set_rights(name, rights.clone())).await
-}
-
-async fn delete(client: &Client, target: &Target, with_messages: bool) -> Result<(), Error> {
-    let (queue, topic) = (client.queue(target.name()), client.topic(target.name()));
-    let is_queue = matches!(target, Target::Queue(_));
-    let count = match is_queue {
-        _ if with_messages => None,
-        true => if_found(queue.describe().await)?.map(|it| queue::message_count(&it.info)),
-        false => if_found(topic.describe().await)?.map(|it| it.info.retained),
-    };
-    if let Some(count @ 1..) = count {
-        return Err(Error::Refused(
-            client::ErrorKind::FailedPrecondition,
-            holds_messages(target, count),
-        ));
-    }
-    if_found(if is_queue { queue.delete().await.map(drop) } else { topic.delete().await })?;
-    Ok(())
 }
 
 /// The refusal of a change that would delete messages.

@@ -211,18 +211,9 @@ where
     Ok(all)
 }
 
-pub(super) fn refusal_of(error: &QueueError) -> Option<Refusal> {
-    match error {
-        QueueError::Refused { refusal, .. } | QueueError::TopicRefused { refusal, .. } => {
-            Some(*refusal)
-        }
-        _ => None,
-    }
-}
-
 pub(super) fn is_missing(error: &QueueError) -> bool {
     matches!(
-        refusal_of(error),
+        error.refusal(),
         Some(Refusal::NoQueue | Refusal::NoTopic | Refusal::NoSubscription | Refusal::NoSchedule)
     )
 }

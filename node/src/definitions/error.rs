@@ -91,6 +91,12 @@ impl From<QueueError> for Error {
         match error {
             QueueError::Call(error) => Self::Call(error),
             QueueError::TooOld => Self::Level(error.to_string()),
+            _ if matches!(error.refusal(), Some(client::Refusal::HoldsMessages { .. })) => {
+                Self::Refused(
+                    error.kind(),
+                    format!("{error}; `posthaste apply --delete-messages` allows that"),
+                )
+            }
             _ => Self::Refused(error.kind(), error.to_string()),
         }
     }

@@ -129,7 +129,7 @@ impl Definitions {
         let needs_dropped = self.settings.keep_dropped_millis.is_some()
             || self.queues.values().any(|it| {
                 it.settings.keep_dropped_millis.is_some()
-                    || it.settings.overflow != Default::default()
+                    || it.settings.overflow == client::Overflow::Reject
             });
         if needs_dropped {
             LEVEL_DROPPED_MESSAGES

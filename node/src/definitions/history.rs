@@ -8,7 +8,7 @@ use super::error::Error;
 use super::file::Definitions;
 use super::schedule::ScheduleKey;
 use super::subscription::SubscriptionDefinition;
-use client::{Client, QueueSettings, Target, TopicSettings, User};
+use client::{Client, Overflow, QueueSettings, Target, TopicSettings, User};
 use engine::limits::PARTS_PER_REQUEST_MAX;
 use engine::queue::{Part, PartHistory, PartOwner, PartsRecord, Queues};
 use engine::state_machine::StateMachine;
@@ -194,9 +194,13 @@ fn route_part(all: &[SubscriptionDefinition]) -> (Part, u64) {
 /// For each part, the hashes of the definitions that the cluster matches.
 fn current_parts(cluster: &ClusterState) -> BTreeMap<Part, Vec<u64>> {
     let mut all = cluster.definitions.parts();
-    all.extend(
-        cluster.definitions.queues.iter().map(|(name, it)| queue_part(name, &it.settings, true)),
-    );
+    for (name, it) in &cluster.definitions.queues {
+        // A file that omits `paused` or `overflow` matches any value.
+        let mut without_policy = it.settings.clone();
+        without_policy.overflow = Overflow::Unset;
+        all.push(queue_part(name, &it.settings, true));
+        all.extend([true, false].map(|sets_paused| queue_part(name, &without_policy, sets_paused)));
+    }
     let subscriptions =
         Vec::from_iter(cluster.subscriptions.iter().map(SubscriptionDefinition::of));
     // Several on one route may be a replacement that another node has not finished.

@@ -127,7 +127,16 @@ impl<'a> Planner<'a> {
             _ => None,
         };
         let revision = target.and_then(|it| Some(self.cluster.details.get(&it)?.0));
-        self.changes.push(Change { action, step, line, differences, note: None, revision });
+        let may_destroy = self.options.delete_messages;
+        self.changes.push(Change {
+            action,
+            step,
+            line,
+            differences,
+            note: None,
+            revision,
+            may_destroy,
+        });
         self.changes.last_mut().expect("one was pushed")
     }
 
@@ -550,11 +559,17 @@ impl<'a> Planner<'a> {
         }
         let topics =
             cluster.topics.values().map(|it| (Target::Topic(it.name.clone()), it.retained));
-        let queues =
-            cluster.queues.values().map(|it| (Target::Queue(it.name.clone()), message_count(it)));
+        // The cluster refuses to delete the dropped messages of a queue that this list omits.
+        let dropped = BTreeMap::from_iter(cluster.dropped.queues.iter().cloned());
+        let queues = cluster.queues.values().map(|it| {
+            (
+                Target::Queue(it.name.clone()),
+                message_count(it) + dropped.get(&it.name).unwrap_or(&0),
+            )
+        });
         for (target, count) in topics.chain(queues).filter(|(it, _)| !named.contains(it)) {
             let note = self.check_loss(None, &target, count);
-            let step = Step::Delete { target, with_messages: self.options.delete_messages };
+            let step = Step::Delete { target };
             self.add(Action::Delete, None, step, Vec::new()).note = note;
         }
         for name in cluster.definitions.users.keys() {

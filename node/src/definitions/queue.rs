@@ -4,7 +4,7 @@ use super::attributes::{self, Attributes, AwsSettings, Tables};
 use super::declared;
 use super::entries::{Entries, quoted, span};
 use super::field::{Field, Parsed};
-use client::{Invalid, QueueInfo, QueueSettings, Refusal};
+use client::{Invalid, Overflow, QueueInfo, QueueSettings, Refusal};
 use engine::limits::QUEUE_LABELS_BYTES_MAX;
 use engine::queue::{
     Action, ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, Operation, Queues, Reply,
@@ -80,6 +80,12 @@ impl QueueDefinition {
         if !self.sets_paused {
             settings.paused = current.paused;
         }
+        settings.overflow = match (settings.overflow, current.overflow) {
+            (Overflow::Unset, Overflow::Unset) if settings.retention.has_size_limit() => {
+                Overflow::Reject
+            }
+            (Overflow::Unset, policy) | (policy, _) => policy,
+        };
         settings
     }
 

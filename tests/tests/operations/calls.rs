@@ -35,7 +35,7 @@ fn repeated(result: u64) -> Outcome {
 }
 
 impl Subject {
-    fn index(&self) -> LogIndex {
+    pub(super) fn index(&self) -> LogIndex {
         self.queues.feeder.context.index
     }
 

@@ -285,3 +285,15 @@ fn a_call_by_id_reaches_no_copy_in_another_queue() {
         }
     }
 }
+
+#[test]
+fn the_delay_of_an_sqs_queue_holds_for_every_send_without_a_delay_or_date() {
+    let mut it =
+        Subject::with(|it| drop(it.attributes.insert("DelaySeconds".into(), "600".into())));
+    it.send_each([plain(), plain().delayed(1_000), plain().deliver_at(0)]);
+    it.queues.send("q", 99);
+    for (millis, available) in [(1, 1), (1_000, 2), (598_000, 2), (1_000, 4)] {
+        it.queues.wait(millis);
+        assert_eq!(it.describe("q").expect("it exists").info.available, available);
+    }
+}

@@ -20,17 +20,17 @@ impl Subject {
         it
     }
 
-    fn dropped(&self, queue: &str) -> Vec<DroppedInfo> {
+    pub(super) fn dropped(&self, queue: &str) -> Vec<DroppedInfo> {
         let inquiry = Inquiry::Dropped { queue: queue.into(), filter: Box::default(), max: 256 };
         let Outcome::Dropped(page) = self.inquire(&inquiry) else { panic!("no page") };
         page.messages
     }
 
-    fn status(&self) -> DroppedStatus {
+    pub(super) fn status(&self) -> DroppedStatus {
         self.queues.feeder.machine.dropped_status().expect("level 10")
     }
 
-    fn restore(&mut self, filter: DroppedFilter) -> DroppedProgress {
+    pub(super) fn restore(&mut self, filter: DroppedFilter) -> DroppedProgress {
         let outcome =
             self.act("q", Action::RestoreDropped { filter: filter.into(), places: vec![0; 100] });
         let Outcome::DroppedProgress(progress) = outcome else { panic!("{outcome:?}") };
@@ -46,7 +46,7 @@ impl Subject {
 
 #[test]
 fn each_rule_keeps_what_it_drops() {
-    for &cause in DropCause::ALL {
+    for &cause in DropCause::ALL.iter().filter(|it| **it != DropCause::Missed) {
         let mut it = Subject::with(|it| match cause {
             DropCause::SizeLimit => it.retention.max_bytes = Some(1),
             DropCause::MaxAge => it.retention.max_age_millis = Some(LEASE),
@@ -191,4 +191,32 @@ fn a_client_of_level_9_gets_no_setting_that_it_cannot_decode() {
                 .len()
         });
     assert_eq!(counts, [2, 3]);
+}
+
+#[test]
+fn a_queue_that_is_created_again_does_not_shorten_the_retention_of_the_old_one() {
+    let mut it = Subject::with(|it| {
+        (it.keep_dropped_millis, it.abandon_after_millis) = (Some(30 * DAY), Some(LEASE));
+    });
+    it.send_each(vec![plain(); 10]);
+    it.queues.wait(4 * DAY);
+    assert_eq!(it.describe("q"), None);
+    it.act("q", Action::Create(settings(|it| it.retention.max_bytes = Some(1))));
+    it.send(plain());
+    it.queues.wait(DAY);
+    assert_eq!(it.dropped("q").len(), 11);
+}
+
+#[test]
+fn an_eviction_is_a_loss_of_its_queue() {
+    let mut it = Subject::with_dropped(5);
+    let mut trim = Vec::new();
+    TrimDropped(0).encode_into(&mut trim);
+    let feeder = &mut it.queues.feeder;
+    feeder.machine.apply_command(feeder.context, &trim).expect("it decodes");
+    it.queues.wait(1);
+    let restored = it.queues.restored();
+    let mut losses = restored.feeder.machine.recent_losses();
+    let loss = losses.find(|it| it.cause == engine::queue::LossCause::Evicted).expect("a loss");
+    assert_eq!((loss.name.as_str(), loss.count), ("q", 5));
 }

@@ -11,7 +11,7 @@ use engine::queue::{
     Precondition, Query, QueueSettings, Queues, ReceiveMode, Reply, SendOptions, Settlement,
     order_by_sent_at,
 };
-use engine::queue::{DropCause, DroppedFilter, Overflow};
+use engine::queue::{Consent, DropCause, DroppedFilter, Overflow};
 use engine::state_machine::{StateMachine, WatchOutcome};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -97,8 +97,24 @@ pub(super) fn draw(run: &Run, seed: u64) -> Command {
         let as_of = LogIndex((run.context.index.0 + 1).saturating_sub(stream.skewed(0, 30)));
         options.as_of = stream.one_in(2).then_some(as_of);
         options.is_detailed = !stream.one_in(4);
+        options.consent = consent(stream, run);
     }
     envelope::wrap(&Operation::new(name, action).provided(precondition).with(options))
+}
+
+/// Often for a command that the current level takes with one, and rarely below it.
+pub(super) fn consent(stream: &mut Stream, run: &Run) -> Option<Consent> {
+    let seen = LogIndex((run.context.index.0 + 1).saturating_sub(stream.skewed(0, 30)));
+    let end = Hlc::from_millis(run.context.log_time.millis() + stream.between(0, 2));
+    let consent = stream.pick(&[
+        Consent::NOTHING,
+        Consent::UpTo(seen),
+        Consent::UpTo(seen),
+        Consent::Until(end),
+    ]);
+    let is_taken =
+        run.agreement.is_some_and(|it| it.level >= engine::agreement::LEVEL_SAFE_DEFAULTS);
+    stream.one_in(if is_taken { 2 } else { 30 }).then_some(consent)
 }
 
 /// Whether a request uses the features of `LEVEL_IDEMPOTENT_CALLS`: often from that level on, rarely below it.
@@ -164,6 +180,7 @@ pub(super) fn changed(
     settings.unused_millis_max = stream.one_in(4).then(|| stream.pick(&[1, 20, 60, 1_000, 1_500]));
     settings.tags.insert("owner".into(), stream.below(3).to_string());
     settings.attributes.insert(stream.below(3).to_string(), "set".into());
+    settings.attributes.insert("DelaySeconds".into(), u8::from(stream.one_in(16)).to_string());
     let retention = &mut settings.retention;
     [retention.max_age_millis, retention.max_bytes, retention.max_messages] =
         [(100, 3), (600, 8), (10, 8)]
@@ -174,8 +191,13 @@ pub(super) fn changed(
     }
     settings.backoff =
         stream.one_in(8).then(|| Backoff::new(stream.pick(&[1, 5]), stream.pick(&[5, 30])));
-    settings.keep_dropped_millis = stream.one_in(8).then(|| stream.pick(&[0, 10, 100, 5_000]));
-    settings.overflow = if stream.one_in(12) { Overflow::Reject } else { Overflow::DropOldest };
+    settings.keep_dropped_millis =
+        stream.one_in(8).then(|| stream.pick(&[0, 10, 100, 5_000, 4 * 86_400_000]));
+    settings.overflow = if stream.one_in(12) {
+        Overflow::Reject
+    } else {
+        stream.pick(&[Overflow::Unset, Overflow::Unset, Overflow::Unset, Overflow::DropOldest])
+    };
     Box::new(settings)
 }
 

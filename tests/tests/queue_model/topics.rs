@@ -203,6 +203,7 @@ fn topic_operation(stream: &mut Stream, run: &Run) -> TopicOperation {
     };
     let mut it = TopicOperation::new(topic, action);
     (it.precondition, it.once) = (precondition(stream, run, &it.topic), call(stream));
+    it.consent = super::operations::consent(stream, run);
     it
 }
 

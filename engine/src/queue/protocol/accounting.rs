@@ -126,10 +126,13 @@ pub enum LossCause {
     Fallback,
     /// A schedule skipped ticks that were too late. The count is a lower bound.
     SkippedTick,
+    /// Dropped messages were destroyed before the end of their retention, for a budget. Since level 11.
+    Evicted,
 }
 
 impl LossCause {
-    pub(crate) const ALL: [Self; 10] = [
+    /// Those that the snapshots of level 9 have.
+    pub(crate) const OF_LEVEL_9: [Self; 10] = [
         Self::SizeLimit,
         Self::MaxAge,
         Self::TimeToLive,
@@ -160,6 +163,7 @@ impl LossCause {
             Self::Unroutable => "unroutable",
             Self::Fallback => "fallback",
             Self::SkippedTick => "skipped_tick",
+            Self::Evicted => "evicted",
         }
     }
 }
@@ -192,6 +196,7 @@ impl fmt::Display for Loss {
                 ("queue", "skipped at least", "whose scheduled time had passed")
             }
             LossCause::IdleQueue => ("queue", "was deleted with", "because no consumer used it"),
+            LossCause::Evicted => ("queue", "lost", "for good, to the budget for dropped messages"),
             LossCause::Missed => ("topic", "could not copy", "to a subscriber"),
             LossCause::Unroutable => ("topic", "got", "that no subscription matched"),
             LossCause::Fallback => ("topic", "sent", "to a fallback queue"),

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  the cluster's retention   | tag 14 | version 1 | milliseconds |
+//!  the same, as of an entry  | tag 14 | version 2 | milliseconds | log index |
 //!  a leader's disk budget    | 0 | bytes |
 //! ```
 //!
@@ -12,13 +13,14 @@ use super::failure::FailureCause;
 use super::invalid::{Invalid, check_millis};
 use super::message::Receipt;
 use crate::hlc::Hlc;
-use crate::ids::{MessageId, Position};
+use crate::ids::{LogIndex, MessageId, Position};
 use crate::{encoding, limits};
 use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
 const RETENTION_PREFIX: [u8; 2] = [14, 1];
+const RETENTION_PREFIX_WITH_INDEX: [u8; 2] = [14, 2];
 const DISK_BUDGET_TAG: u8 = 0;
 
 /// The rule that dropped a message. Part of the snapshot format.
@@ -37,6 +39,8 @@ pub enum DropCause {
     Rejected,
     /// The queue had no consumer for its idle timeout.
     IdleQueue,
+    /// It is a copy from a topic that the queue could not take. Since level 11.
+    Missed,
 }
 
 impl DropCause {
@@ -48,12 +52,17 @@ impl DropCause {
         Self::MaxDeliveries,
         Self::Rejected,
         Self::IdleQueue,
+        Self::Missed,
     ];
 
     /// The name in flags and JSON.
     #[must_use]
     pub fn name(self) -> &'static str {
-        if self == Self::IdleQueue { "idle_queue" } else { self.as_removal().name() }
+        match self {
+            Self::IdleQueue => "idle_queue",
+            Self::Missed => "missed",
+            _ => self.as_removal().name(),
+        }
     }
 
     pub(crate) fn as_removal(self) -> RemovalCause {
@@ -64,6 +73,7 @@ impl DropCause {
             Self::MaxDeliveries => RemovalCause::MaxDeliveries,
             Self::Rejected => RemovalCause::Rejected,
             Self::IdleQueue => RemovalCause::Purged,
+            Self::Missed => unreachable!("a missed copy never was in its queue"),
         }
     }
 }
@@ -182,10 +192,28 @@ impl KeepDropped {
         encoding::encode_into(&(RETENTION_PREFIX, self.0), out);
     }
 
+    /// Appends the encoding of a command that is refused if the retention was set after the log entry `as_of`. Since
+    /// level 11.
+    pub fn encode_as_of(&self, as_of: LogIndex, out: &mut Vec<u8>) {
+        encoding::encode_into(&(RETENTION_PREFIX_WITH_INDEX, self.0, as_of), out);
+    }
+
     /// `None` for any other command.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        encoding::decode("a retention", bytes.strip_prefix(&RETENTION_PREFIX)?).ok().map(Self)
+        Self::decode_with_index(bytes).map(|(it, _)| it)
+    }
+
+    pub(crate) fn decode_with_index(bytes: &[u8]) -> Option<(Self, Option<LogIndex>)> {
+        let (millis, as_of) = match bytes.split_first_chunk()? {
+            (&RETENTION_PREFIX, rest) => (encoding::decode("a retention", rest).ok()?, None),
+            (&RETENTION_PREFIX_WITH_INDEX, rest) => {
+                let (millis, as_of) = encoding::decode("a retention", rest).ok()?;
+                (millis, Some(as_of))
+            }
+            _ => return None,
+        };
+        Some((Self(millis), as_of))
     }
 
     pub(crate) fn check(self) -> Result<(), Invalid> {

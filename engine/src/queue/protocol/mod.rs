@@ -5,6 +5,7 @@
 
 pub(crate) mod accounting;
 pub(crate) mod calendar;
+pub(crate) mod consent;
 pub(crate) mod definitions;
 pub(crate) mod dropped;
 pub(crate) mod failure;

@@ -3,6 +3,7 @@
 //! Unlike [`Command`](crate::queue::Command) and [`Reply`](crate::queue::Reply), these types can grow. This module
 //! defines the requests. Next: `outcome` for the replies, `operation_codec` for the bytes, `verbs` for what each does.
 
+use super::consent::Consent;
 use super::dropped::DroppedFilter;
 use super::message::{LeaseRef, Message, ReceiveMode};
 use super::schedule::ScheduleAction;
@@ -63,6 +64,8 @@ pub struct CallOptions {
     /// defaults, with bits as in [`QueueSettings::non_default_settings_mask`]. Other tagged settings that the update
     /// omits keep their values.
     pub resets: u32,
+    /// What a deletion, a purge or a shorter retention of dropped messages may destroy; `None` for anything. Since level 11.
+    pub consent: Option<Consent>,
 }
 
 impl Operation {

@@ -8,6 +8,7 @@
 //!
 //! An operation's options are encoded in the precondition's field, under a tag that older builds refuse.
 
+use super::consent::Consent;
 use super::inquiry::Inquiry;
 use super::invalid::Invalid;
 use super::operation::{
@@ -17,9 +18,10 @@ use super::outcome::Description;
 use super::request::{
     CallParameters, LeaseSettlements, MessageWithOptions, Request, RequestKind, SendMessages,
 };
-use super::settings::Setting;
+use super::settings::{Overflow, Setting};
 use crate::agreement::{
     LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS,
+    LEVEL_SAFE_DEFAULTS,
 };
 use crate::encoding::{self, reader::Reader};
 use crate::ids::LogIndex;
@@ -64,6 +66,7 @@ enum TaggedOption {
     TimeToLive(u32, u64),
     /// The delivery date of the message with this ordinal in a send.
     DeliverAt(u32, u64),
+    Consent(Consent),
 }
 
 impl TaggedOption {
@@ -82,12 +85,13 @@ impl TaggedOption {
 
 impl CallOptions {
     fn to_tagged_options(self, action: &Action) -> Vec<TaggedOption> {
-        let Self { once, as_of, is_detailed, resets } = self;
+        let Self { once, as_of, is_detailed, resets, consent } = self;
         let mut all = Vec::new();
         all.extend(once.map(TaggedOption::Once));
         all.extend(as_of.map(TaggedOption::AsOf));
         all.extend(is_detailed.then_some(TaggedOption::Detailed));
         all.extend((resets != 0).then_some(TaggedOption::Resets(resets)));
+        all.extend(consent.map(TaggedOption::Consent));
         if let Action::Create(settings) | Action::Update(settings) = action {
             let tagged = settings.non_default_tagged_settings();
             all.extend(tagged.into_iter().map(TaggedOption::Setting));
@@ -153,6 +157,7 @@ impl EncodedCallParameters {
                 TaggedOption::AsOf(index) => options.as_of = Some(index),
                 TaggedOption::Detailed => options.is_detailed = true,
                 TaggedOption::Resets(tags) => options.resets = tags & Setting::ALL,
+                TaggedOption::Consent(consent) => options.consent = Some(consent),
                 TaggedOption::Setting(ref setting) => match action {
                     Action::Create(it) | Action::Update(it) => it.set(setting.clone()),
                     _ => return None,
@@ -315,14 +320,15 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
     let (queue, terms): (_, EncodedCallParameters) = encoding::decode("an operation", rest).ok()?;
     let has_tags = matches!(terms, EncodedCallParameters::WithOptions(..));
     let (precondition, options) = terms.into_precondition_and_options(&mut action)?;
-    let level =
-        required_cluster_level(&action).max(if options.resets & Setting::SINCE_LEVEL_10 != 0 {
-            LEVEL_DROPPED_MESSAGES
-        } else if has_tags {
-            LEVEL_IDEMPOTENT_CALLS
-        } else {
-            LEVEL_OPERATIONS
-        });
+    let level = required_cluster_level(&action).max(if options.consent.is_some() {
+        LEVEL_SAFE_DEFAULTS
+    } else if options.resets & Setting::SINCE_LEVEL_10 != 0 {
+        LEVEL_DROPPED_MESSAGES
+    } else if has_tags {
+        LEVEL_IDEMPOTENT_CALLS
+    } else {
+        LEVEL_OPERATIONS
+    });
     let verb = match action {
         // Sends that begin with `SEND_PREFIX` were handled above, so this one has a non-canonical variant tag.
         Action::Send(_) => return None,
@@ -399,6 +405,9 @@ fn required_cluster_level(action: &Action) -> u16 {
         | Action::Reject { .. }
         | Action::Schedule { .. } => LEVEL_DELIVERY_CONTRACT,
         Action::RestoreDropped { .. } | Action::DiscardDropped(_) => LEVEL_DROPPED_MESSAGES,
+        Action::Create(it) | Action::Update(it) if it.overflow == Overflow::DropOldest => {
+            LEVEL_SAFE_DEFAULTS
+        }
         Action::Create(it) | Action::Update(it)
             if it.non_default_settings_mask() & Setting::SINCE_LEVEL_10 != 0 =>
         {

@@ -340,6 +340,23 @@ pub enum Refusal {
         /// The maximum.
         max: u64,
     },
+    /// The call would destroy messages without its caller's consent. Since level 11, like all below.
+    #[error("this would destroy messages, live or dropped, that the command did not expect")]
+    HoldsMessages {
+        /// The log time of the refusal.
+        at: Hlc,
+    },
+    /// A topic would have both a filter policy, and another topic that forwards to it.
+    #[error(
+        "a filter policy cannot match messages that another topic forwards; use a subject pattern and header \
+         conditions instead, or subscribe to the other topic"
+    )]
+    FilterBehindForwarding,
+    /// New settings omit the queue's dead-letter queue.
+    #[error(
+        "the new limits omit its dead-letter queue; name it again, or remove it with an update"
+    )]
+    OmitsDeadLetterQueue,
 }
 
 /// The outcome for one message of a send.

@@ -14,9 +14,13 @@ use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
+use core::ops::RangeInclusive;
+
+/// The values that SQS allows.
+const SEND_DELAY_SECONDS: RangeInclusive<u64> = 0..=900;
 
 /// The limits of a queue. Age, byte and message limits apply to available messages: the excess is dropped, oldest
-/// first. A leased or delayed message is neither counted nor dropped until it returns to its old place, and since
+/// first, unless a size limit rejects sends instead; see [`Overflow`]. A leased or delayed message is neither counted nor dropped until it returns to its old place, and since
 /// level 10 its return evicts nothing. The ids of dropped messages are remembered.
 ///
 /// A message that returns after its last allowed delivery (by a nack with any delay, or because its lease expired)
@@ -80,8 +84,8 @@ pub struct QueueSettings {
     /// watch does not count as activity, so a waiting client sends a touch operation before the timer ends. Below level 8 only
     /// messages prevent the deletion, and neither settlements nor waiting count as activity.
     pub unused_millis_max: Option<u64>,
-    /// Metadata stored for gateways, such as the one for SQS; the engine never interprets it. At most 64 KiB together
-    /// with the tags.
+    /// Metadata stored for gateways, such as the one for SQS. At most 64 KiB together with the tags. The engine reads only
+    /// `DelaySeconds`; see [`send_delay_millis`](Self::send_delay_millis).
     pub attributes: BTreeMap<String, String>,
     /// User-defined labels; the engine never interprets them.
     pub tags: BTreeMap<String, String>,
@@ -113,11 +117,14 @@ pub struct QueueSettings {
 #[non_exhaustive]
 pub enum Overflow {
     /// The oldest available messages are dropped.
-    #[default]
     DropOldest,
     /// The send is rejected, and nothing is dropped. Leased messages count too, and the last accepted batch may exceed
     /// the limit.
     Reject,
+    /// No policy is named. A client keeps that of a queue which has one, and otherwise stores `Reject` with the first size
+    /// limit. A limit that is stored without a policy, as by releases up to 0.1.3, drops the oldest messages.
+    #[default]
+    Unset,
 }
 
 macro_rules! tagged_settings {
@@ -159,7 +166,7 @@ macro_rules! tagged_settings {
 
             /// Copies from `old` each tagged setting that is at its default in `self`, unless its bit is set in
             /// `resets`.
-            pub(crate) fn inherit_omitted_settings(&mut self, old: &Self, resets: u32) {
+            pub fn inherit_omitted_settings(&mut self, old: &Self, resets: u32) {
                 let named = self.non_default_settings_mask() | resets;
                 $(if named >> $tag & 1 == 0 {
                     self.$field.clone_from(&old.$field);
@@ -185,7 +192,22 @@ impl Setting {
     pub(crate) const SINCE_LEVEL_10: u32 = Self::ALL >> 5 << 5;
 }
 
+impl Retention {
+    /// Whether it limits the number or the total size of the messages.
+    #[must_use]
+    pub fn has_size_limit(&self) -> bool {
+        self.max_messages.or(self.max_bytes).is_some()
+    }
+}
+
 impl QueueSettings {
+    /// The delay of a send that has neither a delay nor a date, which SQS sets as `DelaySeconds`. Since level 11.
+    #[must_use]
+    pub fn send_delay_millis(&self) -> u64 {
+        let seconds = self.attributes.get("DelaySeconds").and_then(|it| it.parse::<u64>().ok());
+        seconds.filter(|it| SEND_DELAY_SECONDS.contains(it)).map_or(0, |it| it * 1_000)
+    }
+
     pub(in crate::queue) fn check(&self, queue: &str) -> Result<(), Invalid> {
         check_retention(queue, &self.retention)?;
         if self.share_bytes == Some(0) {

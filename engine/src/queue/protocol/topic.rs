@@ -2,10 +2,12 @@
 //!
 //! ```text
 //!  topic operation   | tag 11 | version 1 | the operation in bincode |
+//!  with a consent    | tag 11 | version 2 | the same | the consent |
 //! ```
 //!
 //! Next: `transaction` for publishing, `pattern` for subjects, `verbs::topics` for the effects.
 
+use super::consent::Consent;
 use super::invalid::{BadValue, Invalid};
 use super::message::Message;
 use super::operation::{CallId, Precondition};
@@ -24,6 +26,7 @@ use core::fmt;
 
 const TAG_TOPIC_OPERATION: u8 = 11;
 const PREFIX: [u8; 2] = [TAG_TOPIC_OPERATION, 1];
+const PREFIX_WITH_CONSENT: [u8; 2] = [TAG_TOPIC_OPERATION, 2];
 
 /// The header that holds a message's subject: up to 255 bytes of words, parted by dots.
 pub const SUBJECT_HEADER: &str = "posthaste:subject";
@@ -66,7 +69,7 @@ pub struct SubscriptionSettings {
     pub conditions: Vec<Condition>,
     /// Whether one of the conditions suffices. Otherwise all must hold.
     pub any_condition: bool,
-    /// A filter policy. Publishers evaluate it, so the subscription takes nothing that comes through another topic.
+    /// A filter policy. Publishers evaluate it, so no other topic may forward to this one.
     pub filter: Option<Filter>,
     /// The queue that gets the copy while the target does not exist.
     pub fallback: Option<String>,
@@ -130,7 +133,7 @@ pub enum SeekTo {
 }
 
 /// A change of one topic or of its subscriptions. Since level 8.
-#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct TopicOperation {
     /// The topic's name, 1 to 256 bytes.
@@ -141,6 +144,8 @@ pub struct TopicOperation {
     pub once: Option<CallId>,
     /// What to do.
     pub action: TopicAction,
+    /// What a deletion, the end of retention or a purge may destroy; `None` for anything. Since level 11.
+    pub consent: Option<Consent>,
 }
 
 /// What a [`TopicOperation`] does. An action on a subscription names its target too, so that rights can be checked
@@ -251,8 +256,8 @@ pub struct Subscription {
     pub settings: SubscriptionSettings,
     /// All copies that it ever made.
     pub copies_total: u64,
-    /// The matching messages that it could not copy: neither target nor fallback existed, or retention dropped them
-    /// before a replay came to them.
+    /// The matching messages that it could not copy: neither target nor fallback took them, or retention dropped them
+    /// before a replay came to them. The former are dropped messages of the target.
     pub missed_total: u64,
     /// While it replays: the place up to which it has gone through the retained messages.
     pub replayed_to: Option<Position>,
@@ -484,13 +489,21 @@ impl TopicOperation {
     /// An operation without a precondition or an idempotency key.
     #[must_use]
     pub fn new(topic: impl Into<String>, action: TopicAction) -> Self {
-        Self { topic: topic.into(), precondition: Precondition::None, once: None, action }
+        Self {
+            topic: topic.into(),
+            precondition: Precondition::None,
+            once: None,
+            action,
+            consent: None,
+        }
     }
 
     /// Appends this operation's encoding, as it is stored in a block of commands.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&PREFIX);
-        encoding::encode_into(self, out);
+        let Self { topic, precondition, once, action, consent } = self;
+        let prefix = if consent.is_some() { PREFIX_WITH_CONSENT } else { PREFIX };
+        encoding::encode_into(&(prefix, topic, precondition, once, action), out);
+        consent.iter().for_each(|it| encoding::encode_into(it, out));
     }
 
     /// Decodes an operation. Does not check its values against their limits.
@@ -498,8 +511,16 @@ impl TopicOperation {
     /// # Errors
     /// [`Invalid::Undecodable`].
     pub fn decode(bytes: &[u8]) -> Result<Self, Invalid> {
-        let rest = bytes.strip_prefix(&PREFIX).ok_or(Invalid::Undecodable)?;
-        encoding::decode("an operation on a topic", rest).map_err(|_| Invalid::Undecodable)
+        let what = "an operation on a topic";
+        let decoded = match bytes.split_first_chunk() {
+            Some((&PREFIX, rest)) => encoding::decode(what, rest).ok().map(|it| (it, None)),
+            Some((&PREFIX_WITH_CONSENT, rest)) => {
+                encoding::decode(what, rest).ok().map(|(it, consent)| (it, Some(consent)))
+            }
+            _ => None,
+        };
+        let ((topic, precondition, once, action), consent) = decoded.ok_or(Invalid::Undecodable)?;
+        Ok(Self { topic, precondition, once, action, consent })
     }
 
     /// Checks every name, pattern and size.

@@ -40,12 +40,15 @@ impl State {
             self.calls.receives.records().for_each(|record| hashed.update_encoded(record));
         }
         if self.features.contract {
-            hashed.update_encoded(&(self.outage, &self.losses, &self.definitions));
+            hashed.update_encoded(&(self.outage, &self.losses.by_cause, &self.definitions));
             hashed.update_encoded(&self.schedules.counters);
             self.schedules.iter().for_each(|it| hashed.update_encoded(it));
         }
         if self.features.dropped {
             hashed.update_encoded(&self.dropped.ledger);
+        }
+        if self.features.safe_defaults {
+            hashed.update_encoded(&(&self.losses.evicted, self.dropped.keep_set_in));
         }
         for range in self.id_ranges.iter() {
             hashed.update_u64s([]);

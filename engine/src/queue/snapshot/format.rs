@@ -62,6 +62,9 @@
 //! queues follow the topics, and ends with its tolerated `Volume`. A dead letter ends with the cause of its last drop,
 //! and whether it is an undated copy.
 //!
+//! Version 10 is written from level 11 on. After the number of `IdRange`s it has the tally of evictions, and the entry
+//! that last set the retention of dropped messages.
+//!
 //! Numbers without a size are bincode's varints. A queue has the count of messages that have left it, how many of those
 //! were dropped and dead-lettered, and its limits (0 or an empty name for none). Queues are ordered and numbered by
 //! name. Messages are in log order. Below level 8 those with remembered ids therefore come last.

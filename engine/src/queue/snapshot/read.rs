@@ -112,7 +112,7 @@ impl State {
         }
         if version >= VERSION_WITH_DELIVERY_CONTRACT {
             self.features.contract = true;
-            (self.outage, self.losses, self.definitions) =
+            (self.outage, self.losses.by_cause, self.definitions) =
                 reader.value("outages, losses and definitions")?;
             let latest = self.outage.jump.0.max(self.outage.ended.unwrap_or_default());
             reader.check(latest.0 <= STAMP_MAX, "an outage has an impossible time")?;
@@ -127,7 +127,10 @@ impl State {
             (self.features.dropped, self.dropped.ledger) = (true, read_ledger(reader)?);
             counts.id_ranges = reader.number(u32::MAX.into(), "the number of id ranges")?;
         }
-        self.features.safe_defaults = version >= VERSION_WITH_SAFE_DEFAULTS;
+        if version >= VERSION_WITH_SAFE_DEFAULTS {
+            self.features.safe_defaults = true;
+            (self.losses.evicted, self.dropped.keep_set_in) = reader.value("the evictions")?;
+        }
         self.token_last = LeaseToken(reader.number(COUNTER_MAX, "the last token")?);
         counts.sends_since_forgetting = reader.number(COUNTER_MAX, "the latest sends")?;
         counts.queues = reader.number(u64::from(u32::MAX), "the number of queues")?;

@@ -223,11 +223,19 @@ impl SnapshotWriter {
             id_ranges: (state.id_ranges.first_number(), state.id_ranges.len()),
             contract_fields: state.features.contract.then(|| {
                 let schedules = (state.schedules.counters, state.schedules.iter().len() as u64);
-                let mut fields =
-                    encoding::encode(&(state.outage, &state.losses, &state.definitions, schedules));
+                let mut fields = encoding::encode(&(
+                    state.outage,
+                    &state.losses.by_cause,
+                    &state.definitions,
+                    schedules,
+                ));
                 if state.features.dropped {
                     let ranges = state.id_ranges.len();
                     encoding::encode_into(&(state.dropped.ledger, ranges), &mut fields);
+                }
+                if state.features.safe_defaults {
+                    let added = (&state.losses.evicted, state.dropped.keep_set_in);
+                    encoding::encode_into(&added, &mut fields);
                 }
                 fields
             }),

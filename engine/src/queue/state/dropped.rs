@@ -1,11 +1,11 @@
 //! The accounts of dropped messages: their sizes and deadlines by queue.
 //!
 //! A queue's dropped messages are the dead letters of a hidden queue with the same name, its *dropped queue*, which
-//! exists while it has any. Only the [`Ledger`] is replicated; the rest is derived. Next: `verbs::dropped`.
+//! exists while it has any. Only the [`Ledger`] and `keep_set_in` are replicated; the rest is derived. Next: `verbs::dropped`.
 
 use super::queue::Queue;
 use crate::hlc::Hlc;
-use crate::ids::Position;
+use crate::ids::{LogIndex, Position};
 use crate::queue::protocol::dropped::{DroppedTotals, KeepDropped};
 use crate::queue::store::extension::Sharing;
 use crate::queue::store::garbage::Garbage;
@@ -69,6 +69,8 @@ fn retention_end(since: Hlc, millis: u64) -> Hlc {
 #[derive(Default, Debug)]
 pub(crate) struct Dropped {
     pub(crate) ledger: Ledger,
+    /// The log entry that last set the cluster's retention. Since level 11.
+    pub(crate) keep_set_in: LogIndex,
     /// The number of dropped messages whose ids are outside the dedup window.
     pub(crate) unremembered: u64,
     /// For each publication with copies that were ever dropped: their number.

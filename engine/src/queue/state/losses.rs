@@ -4,18 +4,27 @@ use crate::hlc::Hlc;
 use crate::limits::LOSSES_PER_CAUSE_MAX;
 use crate::queue::protocol::accounting::{Loss, LossCause};
 use alloc::vec::Vec;
-use bincode::{Decode, Encode};
 
 /// After a day without a loss, the count of a queue or topic begins anew.
 const QUIET_MILLIS: u64 = 24 * 60 * 60 * 1_000;
 
-/// For each cause: the total, and the queues or topics that were affected last, the latest first.
-#[derive(Clone, Default, Debug, Encode, Decode)]
-pub(crate) struct Losses([(u64, Vec<Loss>); LossCause::ALL.len()]);
+/// The total of one cause, and the queues or topics that were affected last, the latest first.
+type Tally = (u64, Vec<Loss>);
+
+/// A tally for each cause. The two fields are encoded apart.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Losses {
+    pub(crate) by_cause: [Tally; LossCause::OF_LEVEL_9.len()],
+    /// Since level 11.
+    pub(crate) evicted: Tally,
+}
 
 impl Losses {
     pub(crate) fn record(&mut self, cause: LossCause, name: &str, count: u64, now: Hlc) {
-        let (total, recent) = &mut self.0[cause as usize];
+        let (total, recent) = match cause {
+            LossCause::Evicted => &mut self.evicted,
+            _ => &mut self.by_cause[cause as usize],
+        };
         *total = total.saturating_add(count);
         let at = recent.iter().position(|it| it.name == name).unwrap_or_else(|| {
             recent.truncate(LOSSES_PER_CAUSE_MAX - 1);
@@ -32,16 +41,21 @@ impl Losses {
 
     /// Stops naming a queue or topic that a command has deleted, since no remedy applies to it any more.
     pub(crate) fn forget(&mut self, name: &str, is_topic: bool) {
-        for (_, recent) in &mut self.0 {
+        for (_, recent) in self.by_cause.iter_mut().chain([&mut self.evicted]) {
             recent.retain(|it| it.name != name || it.cause.is_of_topic() != is_topic);
         }
     }
 
     pub(crate) fn totals(&self) -> impl Iterator<Item = (LossCause, u64)> {
-        LossCause::ALL.into_iter().zip(self.0.iter().map(|(total, _)| *total))
+        let causes = LossCause::OF_LEVEL_9.into_iter().chain([LossCause::Evicted]);
+        causes.zip(self.tallies().map(|(total, _)| *total))
     }
 
     pub(crate) fn recent(&self) -> impl Iterator<Item = &Loss> {
-        self.0.iter().flat_map(|(_, recent)| recent)
+        self.tallies().flat_map(|(_, recent)| recent)
+    }
+
+    fn tallies(&self) -> impl Iterator<Item = &Tally> {
+        self.by_cause.iter().chain([&self.evicted])
     }
 }

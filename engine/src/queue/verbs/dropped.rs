@@ -7,12 +7,14 @@
 mod requests;
 
 use crate::hlc::Hlc;
-use crate::ids::Position;
+use crate::ids::{LogIndex, Position};
 use crate::limits::bounds::DROPS_PER_ENTRY_MAX;
 use crate::probes::Probe;
-use crate::queue::protocol::accounting::RemovalCause;
+use crate::queue::protocol::accounting::{LossCause, RemovalCause};
 use crate::queue::protocol::dropped::DropCause;
 use crate::queue::protocol::failure::FailureCause;
+use crate::queue::protocol::outcome::Refusal;
+use crate::queue::protocol::response::RefusalCause;
 use crate::queue::protocol::settings::QueueSettings;
 use crate::queue::state::State;
 use crate::queue::state::queue::QueueKind;
@@ -38,19 +40,7 @@ impl State {
             return false;
         }
         let (name, keep_millis) = (from.name.clone(), from.meta.keep_dropped_millis());
-        if keep_millis.unwrap_or(self.dropped.default_keep_millis()) == 0 {
-            self.dropped.ledger.totals.expired += 1;
-            return false;
-        }
-        let to = self.queues.find_or_add_dropped_queue(&name);
-        self.create_from_tombstone(to);
-        self.set_dropped_retention(to, keep_millis);
-
-        let ledger = &mut self.dropped.ledger;
-        let next = Position { offset: ledger.place_last.offset + 1, ..ledger.place_last };
-        let place = next.max(Position { index: self.index, offset: PLACE_OFFSET_FIRST });
-        (ledger.place_last, ledger.added) = (place, ledger.added + 1);
-
+        let Some((to, place)) = self.take_dropped_place(&name, keep_millis) else { return false };
         let before = self.messages.dead_letter_at(StateVersion::Now, slot);
         if let Some(copy) = self.messages.copy_of(slot)
             && self.messages.drop_cause(slot).is_none()
@@ -70,6 +60,58 @@ impl State {
         self.message_count -= 1;
         self.dropped.unremembered += u64::from(!self.messages[slot].is_in_dedup_window());
         true
+    }
+
+    /// The dropped queue and the place for the next message that a queue with this retention drops. `None` if it keeps
+    /// none, which counts the message as expired.
+    pub(super) fn take_dropped_place(
+        &mut self,
+        name: &str,
+        keep_millis: Option<u64>,
+    ) -> Option<(QueueId, Position)> {
+        if keep_millis.unwrap_or(self.dropped.default_keep_millis()) == 0 {
+            self.dropped.ledger.totals.expired += 1;
+            return None;
+        }
+        let to = self.queues.find_or_add_dropped_queue(name);
+        self.create_from_tombstone(to);
+        self.set_dropped_retention(to, keep_millis.or(self.inherited_retention(to)));
+
+        let ledger = &mut self.dropped.ledger;
+        let next = Position { offset: ledger.place_last.offset + 1, ..ledger.place_last };
+        let place = next.max(Position { index: self.index, offset: PLACE_OFFSET_FIRST });
+        (ledger.place_last, ledger.added) = (place, ledger.added + 1);
+        Some((to, place))
+    }
+
+    /// The retention of the dropped queue `id`, once its queue is given the retention `own`.
+    pub(super) fn retention_after_update(&self, id: QueueId, own: Option<u64>) -> Option<u64> {
+        let queue = self.queues.find(&self.queues[id].name);
+        let is_unset = queue.is_some_and(|it| self.queues[it].meta.keep_dropped_millis().is_some());
+        own.or(self.inherited_retention(id).filter(|_| !is_unset))
+    }
+
+    /// What a dropped queue keeps of the retention of an earlier queue with its name: that, if it exceeds the default.
+    fn inherited_retention(&self, id: QueueId) -> Option<u64> {
+        let millis = self.queues[id].meta.keep_dropped_millis()?;
+        (self.features.safe_defaults && millis > self.dropped.default_keep_millis())
+            .then_some(millis)
+    }
+
+    /// Sets the cluster's retention, unless another command has set it after the log entry `as_of`.
+    pub(crate) fn set_default_retention(
+        &mut self,
+        millis: u64,
+        as_of: Option<LogIndex>,
+    ) -> Result<(), RefusalCause> {
+        if as_of.is_some_and(|it| it < self.dropped.keep_set_in) {
+            return Err(Refusal::Changed.into());
+        }
+        self.dropped.ledger.keep_millis = Some(millis);
+        if self.features.safe_defaults {
+            self.dropped.keep_set_in = self.index;
+        }
+        Ok(())
     }
 
     /// A dropped queue has a copy of this setting, since it may outlive its queue.
@@ -139,6 +181,9 @@ impl State {
                 Probe("a dropped message is evicted for a budget").hit_if(expired.is_none());
                 let totals = &mut self.dropped.ledger.totals;
                 *if expired.is_some() { &mut totals.expired } else { &mut totals.evicted } += 1;
+                if expired.is_none() && self.features.safe_defaults {
+                    self.record_loss(id, LossCause::Evicted, 1);
+                }
                 self.remove(
                     self.queues[id].first().expect("it is not empty"),
                     RemovalCause::Deleted,

@@ -134,7 +134,8 @@ impl State {
             self.queues.wake_for_keepalive(id);
         }
         if let Some(dropped) = self.queues.find_dropped_queue(&self.queues[id].name) {
-            self.set_dropped_retention(dropped, settings.keep_dropped_millis);
+            let millis = self.retention_after_update(dropped, settings.keep_dropped_millis);
+            self.set_dropped_retention(dropped, millis);
         }
         self.set_limits(id, retention, dead_letter);
         self.queues.change_meta(id, |meta| meta.settings = Some(Arc::new(settings)));

@@ -7,6 +7,7 @@
 mod accounting;
 mod admit;
 mod age;
+mod consent;
 mod dead_letter;
 mod definitions;
 mod dropped;
@@ -40,11 +41,13 @@ use super::protocol::operation::{CallOptions, Precondition};
 use super::protocol::outcome::Refusal;
 use super::protocol::request::{Request, RequestKind};
 use super::protocol::response::{RefusalCause, Response};
+use super::protocol::schedule::ScheduleSettings;
 use super::state::{CommandPauseState, State};
 use super::store::message::QueueId;
 use crate::ids::Position;
 use crate::queue::protocol::accounting::RemovalCause;
 use crate::state_machine::CommandContext;
+use alloc::sync::Arc;
 use retention::MayMove;
 
 impl State {
@@ -87,6 +90,9 @@ impl State {
         options.as_of = options.as_of.filter(|as_of| *as_of < position.index);
         options.as_of.map_or(Ok(()), |as_of| self.refuse_if_changed_since(request, as_of))?;
         self.check_precondition(request)?;
+        if let Some(consent) = options.consent {
+            self.check_consent_on_queue(request, options.resets, consent)?;
+        }
         call.map_or(Ok(()), |_| {
             self.admit_call(matches!(request.verb, RequestKind::Purge | RequestKind::Delete))
         })?;
@@ -117,7 +123,15 @@ impl State {
                 Response::Settled(self.settle_with_reason(queue, leases, *settlement, reason))
             }
             RequestKind::Schedule { name: schedule, action } => {
+                let before = self.schedule_as_set(name, schedule);
                 self.change_schedule(name, schedule, action)?;
+                // A new revision stops a change that was made before this one, and arrives after it.
+                if self.features.safe_defaults
+                    && self.schedule_as_set(name, schedule) != before
+                    && let Some(queue) = self.queues.find(name)
+                {
+                    self.bump_revision(queue);
+                }
                 Response::Done
             }
             RequestKind::RemoveAt { id, position } => {
@@ -175,6 +189,12 @@ impl State {
                 Response::Done
             }
         })
+    }
+
+    /// A schedule's settings, and whether it runs.
+    fn schedule_as_set(&self, queue: &str, name: &str) -> Option<(Arc<ScheduleSettings>, bool)> {
+        let schedule = self.schedules.get(&(queue.into(), name.into()))?;
+        Some((schedule.settings.clone(), schedule.cursor.is_some()))
     }
 
     #[inline]

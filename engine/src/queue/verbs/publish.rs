@@ -5,6 +5,7 @@ use super::route::{Match, Route};
 use crate::hlc::Hlc;
 use crate::ids::{MessageId, Position};
 use crate::queue::protocol::accounting::LossCause;
+use crate::queue::protocol::dropped::DropCause;
 use crate::queue::protocol::message::Sent;
 use crate::queue::protocol::outcome::Published;
 use crate::queue::protocol::transaction::PutView;
@@ -13,6 +14,7 @@ use crate::queue::store::extension::{CopyOf, Pending, Sharing, Urgency};
 use crate::queue::store::message::{DeadLetter, QueueId, Slot};
 use crate::state_machine::CommandContext;
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use hashbrown::hash_table::Entry;
@@ -125,6 +127,10 @@ impl State {
             queue.and_then(|it| Some((it, self.new_copy(original, of, it, place)?)))
         else {
             self.count_misses(topic, subscription, 1);
+            if to.is_kept {
+                let name = String::from(self.target_name(&to));
+                self.keep_missed_copy(original, of, &name);
+            }
             return None;
         };
         self.queues[topic].topic_mut().count_copy(subscription);
@@ -136,6 +142,33 @@ impl State {
             .unwrap_or_else(|| self.now.after_millis(self.queues[queue].meta.copy_delay_millis()));
         self.append_copy(queue, slot, due);
         Some((queue, slot))
+    }
+
+    /// Makes a copy that is a dropped message of the queue `name`, which need not exist.
+    fn keep_missed_copy(&mut self, original: &Original, of: CopyOf, name: &str) -> Option<()> {
+        let own = self.queues.find(name).and_then(|it| self.queues[it].meta.keep_dropped_millis());
+        let offset = self.messages.take_copy_offset(of.publication)?;
+        let (list, place) = self.take_dropped_place(name, own)?;
+        // The copy's reference holds a tombstone, which gives it the key of its id.
+        let queue =
+            self.queues.find_including_deleted(name).unwrap_or_else(|| self.queues.add(name));
+        let mut letter = DeadLetter::new(place, 0, self.now, Some(queue));
+        letter.dropped = Some(DropCause::Missed);
+        let key = self.queues[queue].mask.key_for_id(original.id);
+        let slot = self.messages.insert_copy(of, (offset, key), list, letter);
+        if original.group != 0 {
+            self.messages.change_extras(slot, |extras| extras.group = original.group);
+        }
+        let priority = original.urgency.priority;
+        self.messages.set_urgency(slot, Urgency { priority, ..Urgency::default() });
+        let delay = original.due.filter(|due| *due > self.now).map(Pending::Delay);
+        self.messages.set_pending(slot, delay.map(Arc::new));
+        *self.dropped.copies.entry(of.publication).or_default() += 1;
+        self.dropped.unremembered += 1;
+        self.queues.mark_changed(list);
+        self.dead_letters.insert(&self.messages, &mut self.queues, slot);
+        self.queues[list].push_dead_letter(&mut self.messages, slot);
+        Some(())
     }
 
     fn retain(&mut self, original: &Original, subject: &[u8], route: &Route) {

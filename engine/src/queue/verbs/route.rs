@@ -4,7 +4,7 @@
 use crate::limits::bounds::COMMAND_WORK_MAX;
 use crate::queue::protocol::outcome::Refusal;
 use crate::queue::protocol::pattern;
-use crate::queue::protocol::topic::{FilterScope, SubscriptionSettings};
+use crate::queue::protocol::topic::{FilterScope, SubscriptionSettings, Target};
 use crate::queue::protocol::transaction::{PutView, TransactionView};
 use crate::queue::protocol::views::headers_of;
 use crate::queue::state::State;
@@ -21,6 +21,8 @@ pub(super) struct Match {
     pub(super) wrapped: bool,
     /// The queue that gets a copy; `None` if it is missed.
     pub(super) queue: Option<QueueId>,
+    /// Whether the copy is missed, and becomes a dropped message of the subscription's queue.
+    pub(super) is_kept: bool,
     pub(super) is_fallback: bool,
     /// Whether the subscription is replaying, and gets its copy when it comes to the retained message.
     pub(super) is_deferred: bool,
@@ -33,7 +35,8 @@ pub(super) struct Route {
     pub(super) topic: QueueId,
     /// In the order of the subscriptions' ids; no queue stands twice.
     pub(super) matches: Vec<Match>,
-    /// How many subscriptions of `topic` match, except that their filter policy cannot read the body.
+    /// How many subscriptions of `topic` match, except that their filter policy cannot read the body. Since level 11,
+    /// only those that lead to a topic.
     pub(super) unreadable: u64,
     /// The topics that retain the message, in the order of their names.
     pub(super) retained_by: Vec<QueueId>,
@@ -93,15 +96,15 @@ impl State {
         while let Some(topic) = next {
             for (id, subscriber, trying) in self.queues[topic].topic().candidates(subject) {
                 spend(work, trying.for_words(message.words.len()))?;
-                if topic == first
-                    && put.is_body_unreadable()
-                    && subscriber
-                        .settings
-                        .filter
-                        .as_ref()
-                        .is_some_and(|it| it.scope == FilterScope::Body)
-                {
-                    route.unreadable += u64::from(message.is_taken_by(id, subscriber, &[id]));
+                let is_undecided = subscriber.settings.filter.as_ref().is_some_and(|it| {
+                    topic != first || put.is_body_unreadable() && it.scope == FilterScope::Body
+                });
+                if is_undecided {
+                    // Nobody has evaluated the policy, so the copy can be neither delivered nor left out.
+                    let missed = self.match_of(topic, id, &subscriber.settings, |_| false);
+                    let may_match = message.is_taken_by(id, subscriber, &[id]);
+                    route.matches.extend((may_match && missed.is_kept).then_some(missed));
+                    route.unreadable += u64::from(may_match && !missed.is_kept && topic == first);
                     continue;
                 }
                 let is_replaying = subscriber.cursor.is_some();
@@ -130,9 +133,27 @@ impl State {
         route.matches.sort_unstable_by_key(|it| (it.queue, it.is_deferred, it.subscription));
         route.matches.dedup_by(|later, first| first.queue.is_some() && later.queue == first.queue);
         route.matches.sort_unstable_by_key(|it| it.subscription);
+        let kept = self.keep_one_missed_copy_per_queue(&mut route);
         route.retained_by.sort_unstable_by_key(|topic| &self.queues[*topic].name);
-        spend(work, (route.queues().count() + route.retained_by.len()) as u64)?;
+        spend(work, (route.queues().count() + kept + route.retained_by.len()) as u64)?;
         Ok(route)
+    }
+
+    /// A queue gets one copy at the most, delivered or dropped. Returns the number of those that are dropped.
+    fn keep_one_missed_copy_per_queue(&self, route: &mut Route) -> usize {
+        if !route.matches.iter().any(|it| it.is_kept) {
+            return 0;
+        }
+        let mut served = BTreeSet::from_iter(route.queues().map(|it| &*self.queues[it].name));
+        let delivered = served.len();
+        for it in route.matches.iter_mut().filter(|it| it.is_kept) {
+            it.is_kept = served.insert(self.target_name(it));
+        }
+        served.len() - delivered
+    }
+
+    pub(super) fn target_name(&self, of: &Match) -> &str {
+        self.queues[of.topic].topic().subscribers[&of.subscription].settings.target.name()
     }
 
     /// Leads to a subscription's target, or else to its fallback, if that exists and `takes` the copy.
@@ -151,6 +172,9 @@ impl State {
             subscription,
             wrapped: settings.wrapped,
             queue,
+            is_kept: queue.is_none()
+                && self.features.safe_defaults
+                && matches!(settings.target, Target::Queue(_)),
             is_fallback: queue != target,
             is_deferred: false,
         }

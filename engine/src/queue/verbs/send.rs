@@ -218,14 +218,25 @@ impl State {
         if let Some(SendOptions { priority, ttl_millis, .. }) = options {
             self.messages.set_urgency(slot, Urgency::new(*priority, *ttl_millis, self.now));
         }
-        if let Some(options) = options.filter(|options| options.delay_millis > 0) {
-            self.append_delayed(queue, slot, sent.len, self.now.after_millis(options.delay_millis));
+        if let delay_millis @ 1.. = self.delay_of_send(queue, options) {
+            self.append_delayed(queue, slot, sent.len, self.now.after_millis(delay_millis));
         } else if let Some(buffer) = self.active_reorder_buffer(queue) {
             return self.append_to_buffer(buffer, slot, sent);
         } else {
             self.append(queue, slot, sent.len);
         }
         self.note_new_message(queue, slot);
+    }
+
+    /// A message's own delay or date, or else the delay of its queue.
+    #[inline(always)]
+    fn delay_of_send(&self, queue: QueueId, options: Option<&SendOptions>) -> u64 {
+        let own = options.filter(|it| it.delay_millis > 0 || it.deliver_at_millis.is_some());
+        match (own, &self.queues[queue].meta.settings) {
+            (Some(own), _) => own.delay_millis,
+            (None, Some(settings)) if self.features.safe_defaults => settings.send_delay_millis(),
+            (None, _) => 0,
+        }
     }
 
     /// Finds or creates the queue of a send; `name` is UTF-8.

@@ -50,7 +50,7 @@ impl State {
         position: Position,
         operation: &TopicOperation,
     ) -> TopicResult {
-        let TopicOperation { topic: name, precondition, once, action } = operation;
+        let TopicOperation { topic: name, precondition, once, action, consent } = operation;
         // No UTF-8 has the byte 255, so these keys are apart from those of queues.
         let call = once
             .map(|it| self.queues.id_scope().hash_scoped(&[&it.0[..], &[u8::MAX]].concat(), name));
@@ -62,6 +62,7 @@ impl State {
         {
             return Err(Refusal::NoTopic.into());
         }
+        consent.map_or(Ok(()), |it| self.check_consent_on_topic(topic, action, it))?;
         call.map_or(Ok(()), |_| self.admit_call(*action == TopicAction::Delete))?;
         self.place_next = position;
         let outcome = self.dispatch_on_topic(name, topic, action)?;
@@ -218,6 +219,7 @@ impl State {
             self.check_room_for_filter(topic)?;
         }
         topic.map_or(Ok(()), |topic| self.check_isolation(topic, settings))?;
+        self.check_filter_and_forwarding(name, settings.filter.is_some(), Some(&settings.target))?;
         let from = self.check_seek(topic, settings, false, from)?;
         self.admit_growth()?;
 
@@ -266,6 +268,24 @@ impl State {
         }
     }
 
+    /// A publisher evaluates only the filter policies of the topic that it names. So this refuses a new policy in a topic
+    /// that gets forwarded messages, and a new `target` that is a topic with policies.
+    fn check_filter_and_forwarding(
+        &self,
+        topic: &str,
+        adds_filter: bool,
+        target: Option<&Target>,
+    ) -> Result<(), Refusal> {
+        let is_forwarded_to =
+            || self.subscriptions.leading_to(&Target::Topic(topic.into())).is_some();
+        let next = target.and_then(|it| self.queues.find_target(it)).map(|it| &self.queues[it]);
+        let has_filters = next.is_some_and(|it| it.is_topic() && !it.topic().filtered.is_empty());
+        match self.features.safe_defaults && (adds_filter && is_forwarded_to() || has_filters) {
+            true => Err(Refusal::FilterBehindForwarding),
+            false => Ok(()),
+        }
+    }
+
     /// Refuses a subscription by which its owner could make publishes to an isolating topic exceed their work.
     fn check_isolation(
         &self,
@@ -298,6 +318,7 @@ impl State {
         check_names(settings)?;
         if settings.filter.is_some() && old.settings.filter.is_none() {
             self.check_room_for_filter(topic)?;
+            self.check_filter_and_forwarding(&self.queues[topic].name, true, None)?;
         }
         if (&settings.pattern, &settings.conditions)
             != (&old.settings.pattern, &old.settings.conditions)

@@ -120,7 +120,13 @@ fn filter(call: &Call<'_>) -> Result<DroppedFilter, Rejection> {
         until: parameter(call, "until", str::parse)?,
     };
     let mut filter = selection.to_filter_at(call.gateway.now_millis());
-    let range = parameter(call, "place", parse_place)?.or(parameter(call, "after", parse_cursor)?);
+    let range =
+        match (parameter(call, "place", parse_place)?, parameter(call, "after", parse_cursor)?) {
+            (Some(_), Some(_)) => {
+                return Err(bad_request("give `place` or `after`, not both"));
+            }
+            (place, after) => place.or(after),
+        };
     (filter.after, filter.up_to) = range.unzip();
     Ok(filter)
 }

@@ -180,12 +180,8 @@ async fn try_update(
     change(call, &mut settings)?;
     check_dead_letter_queue(call, queue.name(), &settings).await?;
     let is_so_already = settings == known.description.settings;
-    let resets = known.description.settings.non_default_settings_mask()
-        & !settings.non_default_settings_mask();
-    let queue = queue
-        .provided(Precondition::Revision(known.description.revision))
-        .with_settings_reset(resets);
-    update_outcome(call, queue.set(settings).await, is_so_already)
+    let queue = queue.provided(Precondition::Revision(known.description.revision));
+    update_outcome(call, queue.update(|it| it.clone_from(&settings)).await.map(drop), is_so_already)
 }
 
 async fn ignore_refusal_if_already_applied(

@@ -32,7 +32,7 @@ pub(super) enum DroppedCommand {
 #[derive(Args, Debug)]
 #[group(requires = "queue")]
 struct FilterArgs {
-    /// Only this cause: max_deliveries, rejected, size_limit, max_age, ttl or idle_queue
+    /// Only this cause: max_deliveries, rejected, size_limit, max_age, ttl, idle_queue or missed
     #[arg(long, value_parser = parse_cause)]
     cause: Option<DropCause>,
     /// Only those dropped at or after this time: a duration before now like 2h, or an RFC 3339 date

@@ -32,9 +32,9 @@ pub(super) enum QueueCommand {
     Show(QueueNameArg),
     /// Replace a queue's limits; a limit that is omitted is removed
     ///
-    /// The limits on age, bytes and messages apply to available messages: the excess is dropped, oldest first. A leased
-    /// or delayed message is neither counted nor dropped until it is available again. To reject sends at a size limit
-    /// instead, use `queue change --overflow reject`.
+    /// A new limit on bytes or messages rejects sends; `queue change --overflow drop-oldest` makes it drop the oldest
+    /// messages instead. A queue that has such a limit keeps its policy. Only `queue change --unset dead-letter` removes a
+    /// dead-letter queue.
     ///
     /// After --max-deliveries failed deliveries, a message moves to the --dead-letter queue; without one it is dropped.
     Set(SetArgs),
@@ -53,7 +53,7 @@ pub(super) enum QueueCommand {
     /// The redrive runs in the cluster, and continues if this command is interrupted. It waits while a destination is
     /// at its size limit or memory quota. The delivery count and age of a moved message are reset.
     Redrive(RedriveArgs),
-    /// Delete a queue with its messages, settings and subscriptions
+    /// Delete a queue with its messages, live and dropped, and its settings and subscriptions
     Delete(QueueNameArg),
 }
 
@@ -84,9 +84,9 @@ pub(super) struct ChangeArgs {
     /// Deliver messages in log order, or in the order of sending
     #[arg(long, value_enum, group = "changes")]
     order: Option<OrderName>,
-    /// With --order sent-at: wait this long for messages that were sent earlier, 1ms to 1m
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "200ms", requires = "order")]
-    window: Duration,
+    /// With --order sent-at: wait this long for messages that were sent earlier, 1ms to 1m [default: 200ms]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "order")]
+    window: Option<Duration>,
 }
 
 #[derive(Args, Debug)]
@@ -186,6 +186,9 @@ async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome 
         // Ignore `paused` in the comparison: a script that creates its queues at every start must not fail because one
         // is paused.
         settings.paused |= existing.paused;
+        if settings.overflow == Overflow::Unset {
+            settings.overflow = existing.overflow;
+        }
         if existing != settings {
             let what = format!("queue `{}` exists with other settings", args.queue);
             return Err(Failure::Refused(
@@ -200,13 +203,9 @@ async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome 
 
 async fn change(client: &Client, args: ChangeArgs, printer: Printer) -> Outcome {
     let queue = client.queue(&args.queue);
+    let order = args.order.map(|it| it.with_window(args.window)).transpose()?;
     let settings = queue.update(|settings| args.settings.apply(settings)).await?;
-    if let Some(order) = args.order {
-        let order = if order == OrderName::Log {
-            Order::Log
-        } else {
-            Order::SentAt { window: args.window }
-        };
+    if let Some(order) = order {
         queue.set_order(order).await.map_err(Failure::of_later_step)?;
     }
     printer.print_warnings(warnings::of_queue(&args.queue, &settings));
@@ -214,6 +213,9 @@ async fn change(client: &Client, args: ChangeArgs, printer: Printer) -> Outcome 
 }
 
 async fn tag(client: &Client, args: TagArgs, printer: Printer) -> Outcome {
+    if let Some((key, _)) = args.tags.iter().find(|(key, _)| args.remove.contains(key)) {
+        return Err(Failure::Usage(format!("the tag `{key}` is both set and removed")));
+    }
     let change = |settings: &mut QueueSettings| {
         settings.tags.retain(|key, _| !args.remove.contains(key));
         settings.tags.extend(args.tags.iter().cloned());
@@ -285,7 +287,8 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
             .abandon_after_millis
             .map(|it| ("ends", format!("after {} without a consumer", span(it)))),
     );
-    rows.extend((settings.overflow == Overflow::Reject).then(|| ("overflow", "reject".to_owned())));
+    let overflow = value["overflow"].as_str().filter(|_| settings.overflow != Overflow::Unset);
+    rows.extend(overflow.map(|it| ("overflow", it.to_owned())));
     rows.extend(
         settings
             .keep_dropped_millis

@@ -6,12 +6,15 @@ use super::setting_flags::{SET, SettingFlags};
 use super::values::{escape, parse_duration};
 use super::{Failure, Outcome};
 use clap::Args;
-use client::{Client, Order};
+use client::{Client, ErrorKind, Order, Refusal};
 use engine::queue::{QueueInfo, QueueSettings, Retention};
 use engine::time::Micros;
+use node::cli::quoted;
 use node::settings::{Size, Span};
 use serde_json::{Value, json};
 use std::time::Duration;
+
+const WINDOW_DEFAULT: Duration = Duration::from_millis(200);
 
 #[derive(Args, Debug)]
 pub(super) struct SetArgs {
@@ -22,9 +25,9 @@ pub(super) struct SetArgs {
     /// Deliver messages in log order, or in the order of sending
     #[arg(long, value_enum, default_value = "log", value_name = "ORDER")]
     order: OrderName,
-    /// With --order sent-at: wait this long for messages that were sent earlier, 1ms to 1m
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "200ms")]
-    window: Duration,
+    /// With --order sent-at: wait this long for messages that were sent earlier, 1ms to 1m [default: 200ms]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    window: Option<Duration>,
 }
 
 /// The values of `--order`.
@@ -34,25 +37,45 @@ pub(super) enum OrderName {
     SentAt,
 }
 
+impl OrderName {
+    pub(super) fn with_window(self, window: Option<Duration>) -> Result<Order, Failure> {
+        match (self, window) {
+            (Self::Log, None) => Ok(Order::Log),
+            (Self::Log, Some(_)) => {
+                Err(Failure::Usage("--window needs --order sent-at".to_owned()))
+            }
+            (Self::SentAt, window) => {
+                Ok(Order::SentAt { window: window.unwrap_or(WINDOW_DEFAULT) })
+            }
+        }
+    }
+}
+
 pub(super) async fn set(client: &Client, args: SetArgs, printer: Printer) -> Outcome {
     let SetArgs { queue, limits, order, window } = args;
     let mut settings = QueueSettings::default();
     limits.apply(&mut settings);
-    let (by_sent_at, retention) = (order == OrderName::SentAt, settings.retention);
-    client.queue(&queue).set_retention(retention.clone()).await?;
+    let (order, retention) = (order.with_window(window)?, settings.retention);
+    let window = if let Order::SentAt { window } = order { Some(window) } else { None };
+    match client.queue(&queue).set_retention(retention.clone()).await {
+        Err(error) if error.refusal() == Some(Refusal::OmitsDeadLetterQueue) => {
+            let name = quoted(&queue);
+            let what = format!(
+                "queue `{queue}` has a dead-letter queue, which these limits omit; name it again, change only some \
+                 limits with `posthaste queue change`, or remove it with `posthaste queue change {name} --unset dead-letter`"
+            );
+            return Err(Failure::Refused(ErrorKind::FailedPrecondition, what));
+        }
+        done => done?,
+    }
     // Set the order only if needed: older clusters refuse `set_order`.
-    if by_sent_at {
-        client
-            .queue(&queue)
-            .set_order(Order::SentAt { window })
-            .await
-            .map_err(Failure::of_later_step)?;
-    } else if client.ordered_queues().await.map_err(Failure::of_later_step)?.contains_key(&queue) {
-        client.queue(&queue).set_order(Order::Log).await.map_err(Failure::of_later_step)?;
+    if window.is_some()
+        || client.ordered_queues().await.map_err(Failure::of_later_step)?.contains_key(&queue)
+    {
+        client.queue(&queue).set_order(order).await.map_err(Failure::of_later_step)?;
     }
     let mut value = json!({"queue": queue});
     add_limits(&retention, &mut value);
-    let window = by_sent_at.then_some(window);
     add_order(window, &mut value);
     let limits = describe_retention(&retention) + &describe_order(window);
     Ok(printer.print_result(&value, &format!("{} keeps: {limits}", escape(queue.as_bytes())))?)

@@ -1,6 +1,7 @@
 //! The flags for the settings of a queue or topic, generated from their table.
 
 use clap::builder::PossibleValuesParser;
+use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Args, Command, FromArgMatches};
 use node::cli::setting_table::{Setting, SettingField, SettingTable};
@@ -23,23 +24,27 @@ impl<S: SettingTable, const COMMAND: u8> SettingFlags<S, COMMAND> {
         S::SETTINGS.iter().filter(|it| COMMAND != SET || LIMITS.contains(&it.name))
     }
 
+    fn is_given(&self, setting: &Setting<S>) -> bool {
+        self.0.value_source(setting.name) == Some(ValueSource::CommandLine)
+    }
+
+    fn is_unset(&self, setting: &Setting<S>) -> bool {
+        COMMAND == CHANGE
+            && self
+                .0
+                .get_many::<String>("unset")
+                .into_iter()
+                .flatten()
+                .any(|it| it == flag(setting))
+    }
+
     /// Only `change` keeps the settings whose flags are omitted.
     pub(super) fn apply(&self, settings: &mut S) {
-        let is_unset = |setting| {
-            COMMAND != CHANGE
-                || self
-                    .0
-                    .get_many::<String>("unset")
-                    .into_iter()
-                    .flatten()
-                    .any(|it| it == flag(setting))
-        };
         for setting in Self::settings() {
             let field = (setting.field)(settings);
-            let is_given = self.0.value_source(setting.name) == Some(ValueSource::CommandLine);
-            match self.0.get_one::<String>(setting.name).filter(|_| is_given) {
+            match self.0.get_one::<String>(setting.name).filter(|_| self.is_given(setting)) {
                 Some(text) => field.parse(text).expect("clap has parsed it"),
-                None if is_unset(setting) => field.reset(),
+                None if COMMAND != CHANGE || self.is_unset(setting) => field.reset(),
                 None => {}
             }
         }
@@ -87,9 +92,16 @@ impl<S: SettingTable, const COMMAND: u8> Args for SettingFlags<S, COMMAND> {
     }
 }
 
-impl<S, const COMMAND: u8> FromArgMatches for SettingFlags<S, COMMAND> {
+impl<S: SettingTable, const COMMAND: u8> FromArgMatches for SettingFlags<S, COMMAND> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Ok(Self(matches.clone(), PhantomData))
+        let flags = Self(matches.clone(), PhantomData);
+        match Self::settings().find(|it| flags.is_given(it) && flags.is_unset(it)) {
+            Some(it) => Err(clap::Error::raw(
+                ErrorKind::ArgumentConflict,
+                format!("--{} is both set and unset", flag(it)),
+            )),
+            None => Ok(flags),
+        }
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -14,7 +14,7 @@ use node::cli::topic_forms::{
     condition_text, counters_json, description_json, subscription_json, with_settings,
 };
 use node::cli::topic_forms::{if_supported, with_routing};
-use node::cli::warnings;
+use node::cli::{quoted, warnings};
 use node::settings::{Size, Span};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -30,11 +30,11 @@ pub(super) enum TopicCommand {
     Create(CreateArgs),
     /// Show a topic's counters, settings and subscriptions
     Show(TopicNameArg),
-    /// Replace a topic's limits; without any, it retains nothing, and what it has retained is removed
+    /// Replace a topic's limits; without any it retains nothing, which is refused while it has messages
     Set(SetArgs),
     /// Change some limits of a topic, and keep the others
     Change(ChangeArgs),
-    /// Prevent subscribers from blocking publishers: a queue at its memory quota misses messages
+    /// Prevent subscribers from blocking publishers: the copies for a full queue become its dropped messages
     Isolate(IsolateArgs),
     /// Show the messages that a topic retains
     Browse(BrowseArgs),
@@ -98,11 +98,10 @@ pub(super) async fn run(client: &Client, command: TopicCommand, printer: Printer
     match command {
         TopicCommand::Create(args) => create(client, args, printer).await,
         TopicCommand::Show(TopicNameArg { topic }) => show(client, &topic, printer).await,
-        TopicCommand::Set(args) => {
-            update(client, &args.topic, |it| args.settings.apply(it), printer).await
-        }
+        TopicCommand::Set(args) => set(client, args, printer).await,
         TopicCommand::Change(args) => {
-            update(client, &args.topic, |it| args.settings.apply(it), printer).await
+            let settings = client.topic(&args.topic).update(|it| args.settings.apply(it)).await?;
+            print_retention(client, &args.topic, &settings, printer).await
         }
         TopicCommand::Isolate(IsolateArgs { topic, off }) => {
             client.topic(&topic).isolate_subscribers(!off).await?;
@@ -118,16 +117,29 @@ pub(super) async fn run(client: &Client, command: TopicCommand, printer: Printer
     }
 }
 
-async fn update(
+async fn set(client: &Client, SetArgs { topic, settings }: SetArgs, printer: Printer) -> Outcome {
+    match client.topic(&topic).non_destructive().update(|it| settings.apply(it)).await {
+        Err(error) if matches!(error.refusal(), Some(Refusal::HoldsMessages { .. })) => {
+            let what = format!(
+                "topic `{topic}` retains messages, which it would lose without a limit; to destroy them, run `posthaste \
+                 topic change {} --unset max-age --unset max-bytes --unset max-messages`",
+                quoted(&topic)
+            );
+            Err(Failure::Refused(ErrorKind::FailedPrecondition, what))
+        }
+        new => print_retention(client, &topic, &new?, printer).await,
+    }
+}
+
+async fn print_retention(
     client: &Client,
     topic: &str,
-    change: impl FnMut(&mut TopicSettings),
+    settings: &TopicSettings,
     printer: Printer,
 ) -> Outcome {
-    let settings = client.topic(topic).update(change).await?;
-    warn_of_size(client, &settings, printer).await;
-    let text = format!("retains {}", retention_text(&settings));
-    print_topic_result(printer, topic, with_settings(json!({}), &settings), &text)
+    warn_of_size(client, settings, printer).await;
+    let text = format!("retains {}", retention_text(settings));
+    print_topic_result(printer, topic, with_settings(json!({}), settings), &text)
 }
 
 fn print_topic_result(printer: Printer, topic: &str, mut value: Value, text: &str) -> Outcome {

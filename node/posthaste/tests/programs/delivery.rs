@@ -99,7 +99,7 @@ async fn what_a_slow_reader_leaves_is_given_back_uncounted() {
 #[tokio::test]
 async fn each_loss_is_in_the_log_the_findings_and_the_metrics_which_balance() {
     let mut node = Node::start().await;
-    let script = "p queue create q --max-messages 10; seq 25 | p send q -; p receive q --max 3 --take
+    let script = "p queue create q --max-messages 10 --overflow drop-oldest; seq 25 | p send q -; p receive q --max 3 --take
         p subscribe gone t --match a --outlive; p subscribe gone t --match b --outlive --fallback spare
         for subject in a b c; do p publish t hat --subject $subject; done";
     node.run(script, &[]).await;
@@ -198,9 +198,9 @@ async fn a_body_that_a_filter_cannot_read_is_reported() {
         p subscribe paid t --filter $policy --filter-body; p subscribe eu t --match eu --filter $policy --filter-body
         p publish t '{"kind":"paid","x":NaN}'; http /topics/t/messages -d '[]'
         p publish t '{"kind":"paid"}'; p publish t '{"kind":"open"}'
-        p topic show t --json | grep -q '"missed_total":[1-9]' || echo no counter
+        p dropped list paid --cause missed --bodies
         p doctor --json || true"#;
-    node.run(script, &["no counter", "could not copy 2 message(s)", "publish JSON objects"]).await;
+    node.run(script, &["NaN", "[]", "could not copy 2 message(s)", "publish JSON objects"]).await;
     assert_eq!([node.counts("all").await, node.counts("paid").await], [(4, 0), (1, 0)]);
     let page = || curl(&[&format!("http://{}/metrics", node.metrics)]);
     until("they are counted", async || page().contains("undelivered_total{cause=\"missed\"} 2"))

@@ -3,7 +3,7 @@
 use crate::delivery::Node;
 use crate::secured::{as_user, connect, curl, pass_file, run_ok_as_user, start_secured};
 use crate::support::*;
-use client::{DropCause, DroppedFilter, NodeId, ReceiveMode};
+use client::{DropCause, DroppedFilter, NodeId, Overflow, ReceiveMode};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -14,7 +14,10 @@ async fn the_library_pages_through_dropped_messages_and_a_restore_waits_for_room
     let body = |number: u32| number.to_string().into_bytes();
     send_all(&queue, (0..3_000).map(body)).await.unwrap();
     let sent = send_all(&queue, (3_000..6_000).map(body)).await.unwrap();
-    queue.update(|it| it.retention.max_messages = Some(1_500)).await.unwrap();
+    queue
+        .update(|it| (it.retention.max_messages, it.overflow) = (Some(1_500), Overflow::DropOldest))
+        .await
+        .unwrap();
     until("the excess is dropped", async || client.dropped_status().await.unwrap().kept == 4_500)
         .await;
     cluster.kill_all();
@@ -51,7 +54,7 @@ async fn the_command_line_lists_restores_and_discards_and_the_metrics_count_it()
     let node = Node::start().await;
     let id = node.client.mint_id();
     let script = format!(
-        "p queue create q --max-messages 1 --max-deliveries 1; p send q hat --id {id}
+        "p queue create q --max-messages 1 --overflow drop-oldest --max-deliveries 1; p send q hat --id {id}
         for body in a b c boots; do p send q $body; done; p nack q $(p receive q | cut -f1) --reason torn"
     );
     node.run(&script, &[]).await;
@@ -104,7 +107,7 @@ async fn a_restore_into_an_abandoned_queue_says_to_create_it() {
 async fn every_interface_names_the_size_limit_that_rejects_a_send() {
     for limit in ["--max-messages", "--max-bytes"] {
         let node = Node::start().await;
-        node.run("p queue create q --overflow reject", &["no effect without a size limit"]).await;
+        node.run("p queue create q --overflow reject", &[]).await;
         let script = format!("p queue change q {limit} 1; p subscribe q t; p send q hat");
         node.run(&script, &["overflow    reject"]).await;
         for send in [
@@ -136,8 +139,8 @@ async fn apply_needs_consent_only_for_what_drops_or_discards_messages() {
     node.run("seq 3 | p send q -", &[]).await;
     for (file, flags, expected) in [
         ("queues.q = {max_messages = 1, overflow = 'reject', keep_dropped = '1d'}", "", "exit 0"),
-        ("queues.q = {max_messages = 1}", "", "`max_messages` may drop"),
-        ("queues.q = {max_messages = 1}", "--delete-messages", "exit 0"),
+        ("queues.q = {max_messages = 1, overflow = 'drop-oldest'}", "", "`max_messages` may drop"),
+        ("queues.q = {max_messages = 1, overflow = 'drop-oldest'}", "--delete-messages", "exit 0"),
         ("queues.q = {keep_dropped = '1d'}", "", "2 messages that could be restored; `posthaste"),
         ("settings.keep_dropped = '1d'", "", "2 messages that could be restored; `posthaste"),
         ("queues.q = {keep_dropped = '9d'}", "", "exit 0"),
@@ -156,7 +159,11 @@ async fn each_command_needs_its_permission_and_changes_are_audited() {
     wait_for_feature_level(&connect(&cluster).await).await;
     let (admin, user) = (pass_file(&cluster), cluster.file("user"));
     let words = |line: &'static str| Vec::from_iter(line.split(' '));
-    for line in ["queue create q --max-bytes 1", "send q hat", "queue change q --unset max-bytes"] {
+    for line in [
+        "queue create q --max-bytes 1 --overflow drop-oldest",
+        "send q hat",
+        "queue change q --unset max-bytes",
+    ] {
         run_ok_as_user(&admin, &words(line));
     }
     run_ok_as_user(&admin, &["user", "add", "u", "--observe", "--out", &user]);

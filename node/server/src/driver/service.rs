@@ -205,6 +205,7 @@ impl Service for QueueService {
             return Some(format!("{does} {queue:?}"));
         }
         match Command::of_queue(command).or_else(|| Command::deletion(command))? {
+            noop if noop.is_noop() => None,
             Command::Delete { queue, ids } => {
                 Some(format!("deletes {} messages of {queue:?}", ids.len()))
             }

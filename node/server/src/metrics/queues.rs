@@ -28,6 +28,7 @@ pub(super) struct QueuesSample {
     /// The balance of each of `queues`, from cluster level 9 on.
     flows: Vec<Option<QueueFlow>>,
     losses: Vec<(LossCause, u64)>,
+    evictions: Vec<(String, u64)>,
     /// `None` below cluster level 10.
     dropped: Option<DroppedStatus>,
     pub(super) has_unapplied_definitions: bool,
@@ -46,6 +47,9 @@ const REMOVED: (&str, &str) = ("posthaste_queue_removed_total", "messages that l
 const UNDELIVERED: (&str, &str) = ("posthaste_undelivered_total", "messages of all queues and topics that were dropped, missed or unroutable, by the label `cause`");
 #[rustfmt::skip] // As the tables below.
 const RESTORABLE: (&str, &str) = ("posthaste_queue_restorable_messages", "dropped messages that the queue keeps; only for the 256 queues that keep most, and absent if 0");
+#[rustfmt::skip] // As the tables below.
+const EVICTED: (&str, &str) = ("posthaste_queue_evicted_messages", "dropped messages that the queue has lost to a budget; only for the 16 queues that lost one last, and for an hour after that");
+const EVICTED_SHOWN_MILLIS: u64 = 60 * 60 * 1_000;
 
 /// What a scrape knows of a queue besides its [`Summary`].
 struct QueueDetails {
@@ -85,6 +89,9 @@ impl QueuesSample {
             let routing = machine.routing(&topic.name).unwrap_or_default();
             (topic, fullest, routing)
         });
+        let evictions = machine.recent_losses().filter(|it| {
+            it.cause == LossCause::Evicted && now_millis < it.last.millis() + EVICTED_SHOWN_MILLIS
+        });
         Self {
             message_count: machine.message_count(),
             queue_count: machine.queue_count(),
@@ -93,6 +100,7 @@ impl QueuesSample {
             topics: topics.collect(),
             flows,
             losses: machine.loss_totals().collect(),
+            evictions: evictions.map(|it| (it.name.clone(), it.count)).collect(),
             dropped: machine.dropped_status(),
             has_unapplied_definitions: machine.has_unapplied_definitions(),
             blocked_schedules: machine.blocked_schedules().len() as u64,
@@ -127,6 +135,12 @@ impl QueuesSample {
             encoder,
             "queue",
             keeping.map(|(name, count)| (name, [(RESTORABLE.0, RESTORABLE.1, Some(*count))])),
+        )?;
+        let evictions = self.evictions.iter();
+        encode_labelled(
+            encoder,
+            "queue",
+            evictions.map(|(name, count)| (name, [(EVICTED.0, EVICTED.1, Some(*count))])),
         )?;
         if self.has_replayed_log { self.encode_causes(encoder) } else { Ok(()) }
     }

@@ -11,6 +11,7 @@ mod age;
 mod audit;
 mod calls;
 mod commands;
+mod consent;
 mod dropped;
 mod expiry;
 mod failures;
@@ -42,8 +43,8 @@ use crate::support::fixed_hash::DeterministicHash;
 use calls::CallScope;
 use engine::agreement::{
     Agreement, LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS,
-    LEVEL_LEFTOVER_REORDER_BUFFERS, LEVEL_MIN, LEVEL_OPERATIONS, LEVEL_SETTINGS,
-    LEVEL_WITH_TIME_EXCHANGE, ReplicatedSettings,
+    LEVEL_LEFTOVER_REORDER_BUFFERS, LEVEL_MIN, LEVEL_OPERATIONS, LEVEL_SAFE_DEFAULTS,
+    LEVEL_SETTINGS, LEVEL_WITH_TIME_EXCHANGE, ReplicatedSettings,
 };
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
@@ -314,6 +315,10 @@ impl QueueModel {
         self.level >= LEVEL_DROPPED_MESSAGES
     }
 
+    fn has_safe_defaults(&self) -> bool {
+        self.level >= LEVEL_SAFE_DEFAULTS
+    }
+
     fn has_contract(&self) -> bool {
         self.level >= LEVEL_DELIVERY_CONTRACT
     }
@@ -502,7 +507,8 @@ impl QueueModel {
                 Reply::Invalid(Invalid::Undecodable)
             }
             Request::Topic(it)
-                if matches!(it.action, TopicAction::Isolate(_)) && !self.has_contract() =>
+                if matches!(it.action, TopicAction::Isolate(_)) && !self.has_contract()
+                    || it.consent.is_some() && !self.has_safe_defaults() =>
             {
                 Reply::Invalid(Invalid::Undecodable)
             }

@@ -310,11 +310,7 @@ async fn housekeeping(user: &User<'_>) {
         let settings =
             SubscriptionSettings::to_queue("reader").matching(user.pick(&["*.*", "#"])).into();
         match user.pick(&[0, 1, 2, 3]) {
-            0 => user.record(
-                "scratch",
-                user.act("scratch", Action::Purge).await.reach(),
-                Fact::Discarded(None),
-            ),
+            0 => user.purge("scratch").await,
             1 => drop(user.act("reader", Action::Update(Box::default())).await),
             2 => drop(on_topic(TopicAction::Change { id: reader, settings }).await),
             _ => drop(on_topic(TopicAction::Update(Box::default())).await),

@@ -19,6 +19,10 @@ pub(crate) trait Broker {
     /// The true time, in milliseconds since 1970.
     fn utc_ms(&self) -> u64;
     fn sleep(&self, millis: u64) -> Task<'_>;
+    /// Whether a purge states what its caller has seen. An HTTP request cannot.
+    fn fences_purges(&self) -> bool {
+        true
+    }
     /// Makes one attempt.
     fn call<'a>(&'a self, request: &'a Request) -> Task<'a, Answer>;
 }

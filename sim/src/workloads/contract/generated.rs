@@ -10,6 +10,7 @@ use super::checker::facts::{End, Fact, Item, Name, Span};
 use super::user::{Delivery, User, join_all, limits_of};
 use engine::queue::{
     Action, Backoff, Overflow, QueueSettings, ScheduleAction, ScheduleSettings, SeekTo, Settlement,
+    TopicAction,
 };
 use std::cell::Cell;
 
@@ -62,6 +63,7 @@ enum Feature {
     // Since level 10.
     Restores,
     Rejection,
+    Isolation,
 }
 
 /// A main queue, and what belongs to it.
@@ -95,6 +97,9 @@ pub(super) async fn run(user: &User<'_>) {
     }
     for topic in graph.topics {
         user.create_topic(topic, Some(10_000)).await;
+        if graph.isolates() {
+            user.call(Request::Topic(topic, TopicAction::Isolate(true))).await;
+        }
     }
     for names in &QUEUES[..user.pick(&[1, 1, 2, 3])] {
         let service = graph.create_service(*names).await;
@@ -119,6 +124,11 @@ impl Graph<'_> {
     fn has(&self, feature: Feature) -> bool {
         self.features >> feature as u32 & 1 == 1
             && (self.user.uses_level_10 || (feature as u32) < Feature::Restores as u32)
+    }
+
+    /// Isolation matters only to a queue that can be full.
+    fn isolates(&self) -> bool {
+        self.has(Feature::Isolation) && (self.has(Feature::Quota) || self.has(Feature::Rejection))
     }
 
     /// Whether to use a feature this time.
@@ -167,6 +177,9 @@ impl Graph<'_> {
             user.create_queue_with_limits(name, it).await;
         }
         user.create_queue_with_limits(queue, settings.clone()).await;
+        if self.isolates() {
+            user.declare(queue, Fact::Isolated);
+        }
         for topic in self.topics.iter().filter(|_| !user.one_in(3)) {
             user.subscribe(queue, topic, user.pick(&[ALL, ALL, PAID, EUROPE]), SeekTo::Now).await;
         }
@@ -322,11 +335,7 @@ impl Graph<'_> {
                 user.act(queue, restore(user.pick(&[2, 100]))).await;
             }
             if self.uses(Feature::Purges, 6) {
-                user.record(
-                    queue,
-                    user.act(queue, Action::Purge).await.reach(),
-                    Fact::Discarded(None),
-                );
+                user.purge(queue).await;
             }
             if self.uses(Feature::Replays, 4) {
                 user.subscribe(

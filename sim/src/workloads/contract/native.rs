@@ -4,7 +4,10 @@ use super::broker::{Answer, Broker, Request, Task, item_of};
 use super::schedules::entry_of;
 use crate::support::runtime::time::{Instant, sleep};
 use client::{CallError, Client, Handle, NewMessage, Queue, QueueError, Topic};
-use engine::queue::{Action, Message, Refusal, ScheduleAction, Settled, TopicAction, Transaction};
+use engine::queue::{
+    Action, Message, Overflow, QueueSettings, Refusal, ScheduleAction, Settled, TopicAction,
+    Transaction,
+};
 use node::definitions::{Definitions, Error, PlanOptions, apply_at_start, plan, record_applied};
 use std::time::Duration;
 
@@ -108,6 +111,14 @@ fn new_message(Message { id, from, to, headers, body, .. }: Message) -> NewMessa
     NewMessage { id: Some(id), from, to, headers, body }
 }
 
+/// An application's size limits drop messages unless it says otherwise, as in the log.
+fn with_policy(mut settings: QueueSettings) -> QueueSettings {
+    if settings.overflow == Overflow::Unset {
+        settings.overflow = Overflow::DropOldest;
+    }
+    settings
+}
+
 async fn on_queue(queue: Queue, action: Action) -> Result<Answer, QueueError> {
     match action {
         Action::Send(all) => queue
@@ -125,8 +136,8 @@ async fn on_queue(queue: Queue, action: Action) -> Result<Answer, QueueError> {
         Action::Settle(all) => Ok(Answer::done_if(
             queue.settle(&[(Handle(all[0].0), all[0].1)]).await? == [Settled::Done],
         )),
-        Action::Create(settings) => queue.create(*settings).await.map(done),
-        Action::Update(settings) => queue.set(*settings).await.map(done),
+        Action::Create(settings) => queue.create(with_policy(*settings)).await.map(done),
+        Action::Update(settings) => queue.set(with_policy(*settings)).await.map(done),
         Action::Schedule { name, action } => match (queue.schedule(name), action) {
             (it, ScheduleAction::Set(settings)) => it.set(*settings).await.map(done),
             (it, ScheduleAction::Pause) => it.pause().await.map(done),
@@ -158,6 +169,7 @@ async fn on_topic(topic: Topic, action: TopicAction) -> Result<Answer, QueueErro
         TopicAction::Create(settings) => topic.create(*settings).await.map(done),
         TopicAction::Update(settings) => topic.set(*settings).await.map(done),
         TopicAction::Delete => topic.delete().await.map(done),
+        TopicAction::Isolate(is_on) => topic.isolate_subscribers(is_on).await.map(done),
         TopicAction::Subscribe { settings, from } => {
             Ok(Answer::Done(topic.subscribe_from(*settings, from).await?.id))
         }

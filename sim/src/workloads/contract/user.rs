@@ -218,6 +218,13 @@ impl<'a> User<'a> {
         self.call(Request::Queue(queue, action))
     }
 
+    /// However late one of its attempts arrives, a purge explains no loss of a message that was sent after it.
+    pub(super) async fn purge(&self, queue: Name) {
+        let reply = self.act(queue, Action::Purge).await;
+        let span = if self.broker.fences_purges() { reply.span } else { reply.reach() };
+        self.record(queue, span, Fact::Discarded(None));
+    }
+
     /// Creates a queue whose size limits no producer exceeds, so that they explain no loss.
     pub(super) async fn create_queue(&self, queue: Name, change: impl FnOnce(&mut QueueSettings)) {
         let mut it = QueueSettings::default();

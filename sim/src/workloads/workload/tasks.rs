@@ -346,8 +346,7 @@ impl Generator {
         it.tags.insert("by".to_owned(), self.client.to_string());
         it.share_bytes = settings.share_bytes;
         it.keep_dropped_millis = settings.keep_dropped_ms;
-        it.overflow =
-            if settings.rejects_overflow { Overflow::Reject } else { Overflow::DropOldest };
+        it.overflow = if settings.rejects_overflow { Overflow::Reject } else { Overflow::Unset };
         Box::new(it)
     }
 

@@ -17,10 +17,14 @@ pub(super) async fn perform(
     operation: Operation,
     wait: Duration,
 ) -> Result<(Reply, Vec<Message>), CallError> {
+    if is_change(&operation.action) {
+        let mut command = Vec::new();
+        operation.encode_into(&mut command);
+        return Ok((submit_as_drawn(client, command).await?, Vec::new()));
+    }
     let queue = client.queue(operation.queue).provided(operation.precondition);
     let queue = operation.options.once.into_iter().fold(queue, Queue::with_idempotency_key);
     let queue = operation.options.as_of.into_iter().fold(queue, Queue::as_of);
-    let queue = queue.with_settings_reset(operation.options.resets);
     if !wait.is_zero() {
         // The receive is sent even if the wait fails, so that each call is exactly one command in the log.
         let _ = queue.wait(wait).await;
@@ -29,6 +33,20 @@ pub(super) async fn perform(
     let outcome = run_action(&queue, operation.action, &mut all).await;
     let reply = reply(outcome, &receive_details(&all))?;
     Ok((reply, all.into_iter().map(|it| it.delivery.message).collect()))
+}
+
+/// Whether the library would add conditions to this action, and repeat it if they fail.
+fn is_change(action: &Action) -> bool {
+    use Action::{CancelRedrive, Create, Delete, Purge, StartRedrive, Update};
+    matches!(
+        action,
+        Purge | Create(_) | Update(_) | Delete | StartRedrive { .. } | CancelRedrive { .. }
+    )
+}
+
+/// Makes a call exactly one command in the log, with the conditions that the workload has drawn.
+pub(super) async fn submit_as_drawn(client: &Client, command: Vec<u8>) -> Result<Reply, CallError> {
+    reply(client.submit_encoded(command, QueueError::Aborted).await, &[])
 }
 
 /// Describes a queue. The library does not report the log index of the answer.
@@ -77,14 +95,6 @@ async fn run_action(
         Action::DiscardDropped(filter) => {
             Ok(Outcome::DroppedProgress(queue.discard_dropped_step(*filter).await?.into()))
         }
-        Action::Purge => queue.purge_as_operation().await.map(Outcome::Removed),
-        Action::Create(settings) => queue.create(*settings).await.map(|()| Outcome::Done),
-        Action::Update(settings) => queue.set(*settings).await.map(|()| Outcome::Done),
-        Action::Delete => queue.delete().await.map(Outcome::Removed),
-        Action::StartRedrive { to, per_second } => {
-            queue.redrive(to.as_deref(), per_second).await.map(Outcome::Redrive)
-        }
-        Action::CancelRedrive { id } => queue.cancel_redrive(id).await.map(Outcome::Redrive),
         other => unreachable!("no workload has {other:?}"),
     }
 }

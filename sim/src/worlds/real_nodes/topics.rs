@@ -2,7 +2,7 @@
 //!
 //! Next: `operations`, which does the same for queues.
 
-use super::operations::reply;
+use super::operations::{reply, submit_as_drawn};
 use client::{CallError, Client, Handle, QueueError, Stored, Subscribed, Topic};
 use engine::queue::{
     Browsed, Message, Outcome, Published, Reply, TopicAction, TopicInquiry, TopicOperation,
@@ -42,22 +42,20 @@ pub(super) async fn perform(
     client: &Client,
     operation: TopicOperation,
 ) -> Result<Reply, CallError> {
+    let mut command = Vec::new();
+    operation.encode_into(&mut command);
     let topic = client.topic(operation.topic).provided(operation.precondition);
     let topic = operation.once.into_iter().fold(topic, Topic::with_idempotency_key);
     let done = match operation.action {
         TopicAction::Create(settings) => topic.create(*settings).await,
-        TopicAction::Update(settings) => topic.set(*settings).await,
-        TopicAction::Delete => topic.delete().await,
-        TopicAction::Isolate(is_on) => topic.isolate_subscribers(is_on).await,
         TopicAction::Subscribe { settings, from } => {
             let outcome = |Subscribed { id, is_new, .. }| Outcome::Subscribed { id, is_new };
             return reply(topic.subscribe_from(*settings, from).await.map(outcome), &[]);
         }
-        TopicAction::Change { id, settings } => topic.change(id, *settings).await,
         TopicAction::Unsubscribe { id, .. } => topic.unsubscribe(id).await,
         TopicAction::Seek { id, to, purge: false, .. } => topic.seek(id, to).await,
-        TopicAction::Seek { id, to, purge: true, .. } => topic.purge_and_seek(id, to).await,
-        other => unreachable!("no workload has {other:?}"),
+        // The library would add conditions to the others.
+        _ => return submit_as_drawn(client, command).await,
     };
     reply(done.map(|()| Outcome::Done), &[])
 }

@@ -120,7 +120,7 @@ function settings(it) {
       it.paused && [tag("warn", "paused"), " "],
       `${format.size(it.bytes)} available; ${format.number(it.sent_total)} came in, ${format.number(it.dropped_total)} dropped. `,
       limits.length > 0 ? `Limits: ${limits.join(", ")}. ` : "No limits. ",
-      it.overflow === "reject" && "Sends are rejected at a size limit. ",
+      it.overflow === "reject" && (it.max_messages ?? it.max_bytes) !== null && "Sends are rejected at a size limit. ",
       it.keep_dropped_ms !== null && `Dropped messages are ${it.keep_dropped_ms ? `kept for ${span(it.keep_dropped_ms)}` : "not kept"}. `,
       it.backoff && `Redeliveries back off from ${span(it.backoff.first_ms)} to ${span(it.backoff.max_ms)}. `,
       h("span", { key: "dead" }, it.dead_letter && ["Dead letters go to ", queueLink(it.dead_letter), "."])),

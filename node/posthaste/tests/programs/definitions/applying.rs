@@ -41,6 +41,7 @@ async fn a_dry_run_shows_the_changes_that_apply_makes() {
     let changes = "\
 change queue `orders`
   max_messages = 9
+  overflow = \"reject\"
   max_deliveries = 8 (was 5)
   tags.team is removed (was \"shop\")
 change queue `orders`
@@ -127,7 +128,7 @@ async fn a_queue_that_gets_a_message_after_the_plan_is_not_deleted() {
         plan(&site.client, &file, options, std::time::Duration::ZERO).await.unwrap().changes;
     site.client.queue("b").send(NewMessage::default(), Default::default()).await.unwrap();
     let refused = changes[0].perform(&site.client).await.unwrap_err();
-    assert_contains(&refused.to_string(), "queue `b` holds 1 message");
+    assert_contains(&refused.to_string(), "queue `b`: this would destroy messages");
     assert_eq!(site.client.list().await.unwrap().len(), 2);
 }
 

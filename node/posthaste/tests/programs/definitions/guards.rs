@@ -17,7 +17,8 @@ async fn a_replay_is_not_ended_by_replacing_or_pruning_its_subscription() {
     let mut site = Site::open().await;
     let file = |patterns: &[&str]| {
         let table = |it| format!("[[subscriptions]]\ntopic = 't'\nqueue = 'q'\nmatch = '{it}'\n");
-        "topics.t.max_age = '1h'\nqueues.q.max_messages = 1\n".to_owned()
+        "topics.t.max_age = '1h'\nqueues.q = { max_messages = 1, overflow = 'drop-oldest' }\n"
+            .to_owned()
             + &String::from_iter(patterns.iter().map(table))
     };
     site.applied(&file(&["b.x"]), &[]);

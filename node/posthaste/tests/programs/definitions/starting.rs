@@ -61,7 +61,7 @@ fn a_wrong_file_is_refused_before_anything_starts() {
 async fn a_member_skips_and_reports_what_would_drop_messages_and_is_ready() {
     let mut site = Site::open().await;
     send_all(&site.client.queue("orders"), [""; 100]).await.unwrap();
-    let text = "queues.orders.max_messages = 1\nqueues.new = {}";
+    let text = "queues.orders = { max_messages = 1, overflow = 'drop-oldest' }\nqueues.new = {}";
     assert_contains(&stderr_of_failure(1, &site.apply(text, &[])), "--delete-messages");
     site.cluster.kill_all();
     let (file, metrics) = (site.cluster.file("shop.toml"), free_addresses(1).remove(0));

@@ -29,6 +29,7 @@ async fn a_million_drops_cause_no_rejection_and_spare_the_ten_of_another_queue()
 
         let mut settings = QueueSettings::default();
         settings.retention.max_messages = Some(BATCH);
+        settings.overflow = client::Overflow::DropOldest;
         flood.create(settings).await.unwrap();
         for batch in 0..=FLOOD / BATCH {
             let sent = send_all(&flood, (0..BATCH).map(|_| vec![7; BODY_BYTES])).await;

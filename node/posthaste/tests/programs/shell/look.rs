@@ -132,7 +132,8 @@ async fn a_membership_change_that_leaves_no_fault_tolerance_prints_a_warning() {
 
 #[tokio::test]
 async fn queue_limits_are_printed_in_the_units_in_which_they_were_given() {
-    let cluster = FakeCluster::start().await;
+    let (cluster, _client) = Cluster::with_client(1, &[]).await;
+    let run = async |cluster: &Cluster, script| sh(&cluster.addresses, script).await;
     let set = run(&cluster, "posthaste queue set q --max-age 48h --max-bytes 2GB").await;
     assert_eq!(set.out, "q keeps: 48h, 2GB\n", "{}", set.err);
     let set = run(&cluster, "posthaste queue set q --max-age 7d --max-bytes 2G --json").await;

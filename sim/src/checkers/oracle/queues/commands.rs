@@ -155,10 +155,17 @@ impl QueueModel {
         }
         let queue = self.find_or_create(&message.to);
         let name = (message.id, self.are_ids_per_queue.then_some(queue));
+        let seconds = self.queues[queue].settings.attributes.get("DelaySeconds");
+        let seconds =
+            seconds.filter(|_| self.has_safe_defaults()).and_then(|it| it.parse::<u64>().ok());
+        let delay_millis = match (options.delay_millis, options.deliver_at_millis, seconds) {
+            (0, None, Some(seconds @ ..=900)) => seconds * 1_000,
+            (own, ..) => own,
+        };
         let has_window =
             |room: &QueueNumber| self.queues[*room].settings.retention.max_age_millis.is_some();
         let room = self.rooms.get(&queue).copied().filter(has_window);
-        let room = room.filter(|_| options.delay_millis == 0);
+        let room = room.filter(|_| delay_millis == 0);
         self.queues[queue].touch(self.now);
         let known = RememberedMessageId {
             receipt,
@@ -174,8 +181,8 @@ impl QueueModel {
         self.insert(at, receipt.position, QueuedMessage::new(name, receipt, len, options));
         if room.is_some() {
             self.delay_for_reordering(at, &receipt, message.sent_at);
-        } else if options.delay_millis > 0 {
-            let until = self.now.after_millis(options.delay_millis);
+        } else if delay_millis > 0 {
+            let until = self.now.after_millis(delay_millis);
             self.set_holder(at, receipt.position, HoldState::Delay { until });
         }
         if room.is_none() {

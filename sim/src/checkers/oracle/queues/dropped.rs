@@ -1,7 +1,7 @@
 //! The reference model of dropped messages. They leave their queue as at level 9, and a copy goes into a plain list.
 
 use super::QueueModel;
-use super::queue::{HoldState, QueueNumber, QueuedMessage};
+use super::queue::{HoldState, Queue, QueueNumber, QueuedMessage};
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Position};
 use engine::limits::bounds::{DROPS_PER_ENTRY_MAX, MOVES_PER_ENTRY_MAX};
@@ -39,8 +39,24 @@ impl Dropped {
         self.lists.values().flat_map(|it| it.messages.values()).map(|it| &it.1)
     }
 
-    pub(super) fn set_retention(&mut self, name: &str, keep_millis: Option<u64>) {
-        self.lists.get_mut(name).into_iter().for_each(|it| it.keep_millis = keep_millis);
+    /// The log entry that dropped each message of a queue.
+    pub(super) fn arrivals(&self, name: &str) -> impl Iterator<Item = LogIndex> {
+        self.lists.get(name).into_iter().flat_map(|it| it.messages.keys()).map(|it| it.index)
+    }
+
+    /// With `inherits`, a queue without a retention of its own shortens none.
+    pub(super) fn set_retention(&mut self, name: &str, own: Option<u64>, inherits: bool) {
+        if let Some(list) = self.lists.get_mut(name) {
+            list.keep_millis =
+                own.or(list.keep_millis.filter(|it| inherits && *it > KEEP_MILLIS_DEFAULT));
+        }
+    }
+
+    /// Whether a change of a queue's own retention shortens that of its dropped messages.
+    pub(super) fn is_shortened(&self, name: &str, old: Option<u64>, new: Option<u64>) -> bool {
+        let millis = |it: Option<u64>| it.unwrap_or(KEEP_MILLIS_DEFAULT);
+        let kept = self.lists.get(name).map_or(0, |it| millis(it.keep_millis));
+        old.or(new).is_some() && millis(new) < kept
     }
 
     fn take(&mut self, name: &str, place: Position) -> QueuedMessage {
@@ -91,23 +107,48 @@ impl QueueModel {
         if !self.keeps_dropped() || queue.is_room || queue.is_topic {
             return;
         }
-        let all = &mut self.dropped;
-        if queue.settings.keep_dropped_millis == Some(0) {
+        message.dropped_due =
+            message.holder.held_until().filter(|due| message.is_scheduled() && *due > self.now);
+        message.cause = failure.or(message.cause);
+        self.keep(&queue.name.clone(), cause, message);
+    }
+
+    /// Keeps the copy that a subscription could not make, as a dropped message of its queue. `copy` still has the receipt
+    /// of the publish.
+    pub(super) fn keep_missed(
+        &mut self,
+        mut copy: QueuedMessage,
+        subscription: u64,
+        due: Option<Hlc>,
+    ) {
+        let name = self.topics.subscriptions[&subscription].settings.target.name().to_owned();
+        let queue = self.queue_number(&name).unwrap_or_else(|| {
+            self.queues.push(Queue::with_name(&name));
+            self.queues.len() - 1
+        });
+        self.number_copy(&mut copy, subscription, queue);
+        copy.dropped_due = due.filter(|due| *due > self.now);
+        self.keep(&name, DropCause::Missed, copy);
+    }
+
+    fn keep(&mut self, name: &str, cause: DropCause, mut message: QueuedMessage) {
+        let own =
+            self.numbers.get(name).and_then(|it| self.queues[*it].settings.keep_dropped_millis);
+        let (inherits, all) = (self.has_safe_defaults(), &mut self.dropped);
+        if own == Some(0) {
             all.totals.expired += 1;
             return;
         }
-        message.dropped_due =
-            message.holder.held_until().filter(|due| message.is_scheduled() && *due > self.now);
         (message.ttl, message.pending_ttl, message.pending_cause) = (None, None, None);
-        (message.arrival, message.cause) = (self.now, failure.or(message.cause));
+        message.arrival = self.now;
         all.place_last.offset += 1;
         all.place_last = all.place_last.max(Position { index: self.index, offset: 1 << 30 });
         all.added += 1;
-        let list = all.lists.entry(queue.name.clone()).or_default();
-        list.keep_millis = queue.settings.keep_dropped_millis;
+        let list = all.lists.entry(name.to_owned()).or_default();
         list.memory_bytes += weight::DROPPED_MESSAGE_BYTES + message.extra_bytes();
         list.disk_bytes += u64::from(message.len);
         list.messages.insert(all.place_last, (cause, message));
+        all.set_retention(name, own, inherits);
     }
 
     pub(crate) fn trim_dropped(&mut self, disk_bytes_max: u64) {

@@ -44,7 +44,9 @@ impl QueueModel {
         {
             self.queues[queue].resumed = (self.now, self.place_next);
         }
-        self.dropped.set_retention(&self.queues[queue].name, settings.keep_dropped_millis);
+        let Queue { name, settings: old, .. } = &self.queues[queue];
+        let inherits = self.has_safe_defaults() && old.keep_dropped_millis.is_none();
+        self.dropped.set_retention(name, settings.keep_dropped_millis, inherits);
         self.queues[queue].set_retention(&settings.retention);
         self.queues[queue].settings = settings.clone();
         self.register_timer(queue);

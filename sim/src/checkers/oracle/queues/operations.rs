@@ -9,8 +9,8 @@ use crate::checkers::coverage::probes::{KEY_AT_DEADLINE, SETTLED_AT_DEADLINE, SE
 use engine::ids::{LeaseToken, MessageId, Position};
 use engine::queue::{
     Accepted, Action, CallOptions, FailureCause, Invalid, LeaseRef, Message, Operation, Outcome,
-    OutcomeDetail, Precondition, Receipt, Refusal, RemovalCause, Reply, SendOptions, Sent, Settled,
-    Settlement,
+    OutcomeDetail, Overflow, Precondition, Receipt, Refusal, RemovalCause, Reply, SendOptions,
+    Sent, Settled, Settlement,
 };
 use engine::state_machine::CommandContext;
 use engine::usage::LimitReached;
@@ -57,6 +57,11 @@ fn needs_level_10(Operation { action, options, .. }: &Operation) -> bool {
         || matches!(action, Action::RestoreDropped { .. } | Action::DiscardDropped(_))
 }
 
+fn needs_level_11(Operation { action, options, .. }: &Operation) -> bool {
+    options.consent.is_some()
+        || matches!(action, Action::Create(it) | Action::Update(it) if it.overflow == Overflow::DropOldest)
+}
+
 /// The outcome of an operation that has no effect.
 pub(super) struct Refused(pub(super) Outcome);
 
@@ -79,6 +84,7 @@ impl QueueModel {
             || !self.level_supports_idempotent_calls() && needs_idempotent_calls_level(operation)
             || !self.has_contract() && needs_contract(action)
             || !self.keeps_dropped() && needs_level_10(operation)
+            || !self.has_safe_defaults() && needs_level_11(operation)
         {
             return Reply::Invalid(Invalid::Undecodable);
         }
@@ -106,6 +112,7 @@ impl QueueModel {
         if *precondition != Precondition::None {
             self.check_revision(queue?, *precondition)?;
         }
+        self.check_consent(operation)?;
         if options.once.is_some() && !matches!(action, Action::Receive { .. }) {
             self.admit_call(matches!(action, Action::Purge | Action::Delete))?;
         }

@@ -188,7 +188,17 @@ impl QueueModel {
         // A copy that is missed uses up a place too.
         let place = self.place_next;
         self.place_next.offset += 1;
-        let Some(queue) = queue else { return };
+        let Some(queue) = queue else {
+            if self.keeps_missed_copies(id) {
+                let due = copy.due.take();
+                self.keep_missed(
+                    QueuedMessage { owed_count: 0, subject: String::new(), ..copy },
+                    id,
+                    due,
+                );
+            }
+            return;
+        };
         self.pairs.add(Transition::Replayed, self.queues[queue].traits_of(&copy));
         (copy.arrival, copy.arrived_in, copy.subject) = (self.now, self.index, String::new());
         let due = copy.due.take();

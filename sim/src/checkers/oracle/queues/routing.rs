@@ -20,6 +20,8 @@ pub(super) struct Route {
     /// The subscriptions that make a copy, by ascending id, each with its queue.
     pub(super) copies: Vec<(u64, QueueNumber)>,
     pub(super) missed: Vec<u64>,
+    /// Those of `missed` whose copies become dropped messages, ascending.
+    pub(super) kept: Vec<u64>,
     /// The queues of the topics that retain the message, in the order of their names.
     pub(super) retained: Vec<QueueNumber>,
     pub(super) work: u64,
@@ -82,13 +84,14 @@ impl QueueModel {
                 if pattern.is_none_or(|it| it.contains(['*', '#']) || it == subject) {
                     route.work += work_of_trying(settings, subject);
                 }
-                let is_unreadable = choice.is_body_unreadable
-                    && settings.filter.as_ref().is_some_and(|it| it.scope == FilterScope::Body);
+                let is_undecided = settings.filter.as_ref().is_some_and(|it| {
+                    topic != message.to
+                        || choice.is_body_unreadable && it.scope == FilterScope::Body
+                });
                 let is_match = takes_subject(settings, subject)
                     && takes_headers(settings, &message.headers)
                     && (replayed_to.is_none() || self.has_contract())
-                    && (settings.filter.is_none()
-                        || topic == message.to && (is_unreadable || choice.chosen.contains(id)));
+                    && (settings.filter.is_none() || is_undecided || choice.chosen.contains(id));
                 let isolates = [topic, &message.to]
                     .iter()
                     .any(|it| self.topics.by_name[*it].isolates_subscribers);
@@ -98,7 +101,10 @@ impl QueueModel {
                     !is_skipped
                 };
                 match &settings.target {
-                    _ if !is_match || is_unreadable => {}
+                    _ if !is_match => {}
+                    _ if is_undecided => {
+                        route.missed.extend(self.keeps_missed_copies(*id).then_some(id))
+                    }
                     Target::Topic(next) if self.target_exists(&settings.target) => {
                         unvisited.extend(visited.insert(next).then_some(&**next));
                     }
@@ -113,10 +119,23 @@ impl QueueModel {
         let mut reached = BTreeSet::new();
         route.copies.retain(|(_, queue)| reached.insert(*queue));
         route.copies.sort_unstable();
+        route.missed.sort_unstable();
+        let mut served =
+            BTreeSet::from_iter(reached.iter().map(|it| self.queues[*it].name.as_str()));
+        let is_kept = |id: &u64| {
+            self.keeps_missed_copies(*id)
+                && served.insert(self.topics.subscriptions[id].settings.target.name())
+        };
+        route.kept = route.missed.iter().copied().filter(is_kept).collect();
         let topics = visited.into_iter().map(|name| &self.topics.by_name[name]);
         route.retained = topics.filter(|it| it.settings.retains()).map(|it| it.queue).collect();
-        route.work += (route.copies.len() + route.retained.len()) as u64;
+        route.work += (route.copies.len() + route.kept.len() + route.retained.len()) as u64;
         route
+    }
+
+    pub(super) fn keeps_missed_copies(&self, subscription: u64) -> bool {
+        let target = &self.topics.subscriptions[&subscription].settings.target;
+        self.has_safe_defaults() && matches!(target, Target::Queue(_))
     }
 
     /// The subscription's target if that is a queue that exists, or else its fallback if that exists.

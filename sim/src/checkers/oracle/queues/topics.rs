@@ -110,6 +110,7 @@ impl QueueModel {
         if *precondition != Precondition::None || !creates {
             self.check_topic(name, *precondition)?;
         }
+        self.check_consent_on_topic(it)?;
         if it.once.is_some() {
             self.admit_call(*action == TopicAction::Delete)?;
         }
@@ -240,6 +241,13 @@ impl QueueModel {
             self.check_room_for_filter(topic)?;
         }
         self.check_isolation(topic, settings)?;
+        settings.filter.iter().try_for_each(|_| self.check_not_forwarded_to(topic))?;
+        if let Target::Topic(next) = &settings.target
+            && self.has_safe_defaults()
+            && self.topics.subscriptions_of(next).any(|it| it.settings.filter.is_some())
+        {
+            return Err(Refusal::FilterBehindForwarding.into());
+        }
         let from = self.check_seek(topic, settings, from, false)?;
         self.check_state_size_limit()?;
         if !self.topics.by_name.contains_key(topic) {
@@ -265,6 +273,7 @@ impl QueueModel {
         refuse_reserved_names(new)?;
         if new.filter.is_some() && old.filter.is_none() {
             self.check_room_for_filter(topic)?;
+            self.check_not_forwarded_to(topic)?;
         }
         if new.pattern != old.pattern || new.conditions != old.conditions {
             self.check_isolation(topic, new)?;
@@ -311,6 +320,14 @@ impl QueueModel {
                 Err(Refusal::SubscriptionTooCostly)
             }
             _ => Ok(()),
+        }
+    }
+
+    fn check_not_forwarded_to(&self, topic: &str) -> Result<(), Refusal> {
+        let (mut all, target) = (self.topics.subscriptions.values(), Target::Topic(topic.into()));
+        match self.has_safe_defaults() && all.any(|it| it.settings.target == target) {
+            true => Err(Refusal::FilterBehindForwarding),
+            false => Ok(()),
         }
     }
 

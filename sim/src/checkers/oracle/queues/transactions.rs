@@ -252,7 +252,15 @@ impl QueueModel {
         let original = QueuedMessage::new(name, receipt, encoded_len(message), options);
         let due = (options.delay_millis > 0).then(|| self.now.after_millis(options.delay_millis));
         let mut owed_by = Vec::new();
+        // Copies are numbered in the order of their subscriptions.
+        let mut kept = route.kept.iter().copied().peekable();
+        let mut missed_before = |model: &mut Self, end: u64| {
+            while let Some(subscription) = kept.next_if(|it| *it < end) {
+                model.keep_missed(original.clone(), subscription, due);
+            }
+        };
         for &(subscription, queue) in &route.copies {
+            missed_before(self, subscription);
             if self.defers_copies(subscription, queue) {
                 self.topics.replays.entry(subscription).or_default().owed.insert(receipt.position);
                 self.journal_change(receipt.position, |_| MessageChange::Owed { queue });
@@ -267,6 +275,7 @@ impl QueueModel {
             let position = self.add_copy(copy, subscription, (queue, place), due);
             self.note_new_message(queue, position);
         }
+        missed_before(self, u64::MAX);
         route.missed.iter().for_each(|subscription| self.topics.count_copy(*subscription, false));
         for &queue in &route.retained {
             let copy = QueuedMessage {
@@ -290,16 +299,9 @@ impl QueueModel {
         due: Option<Hlc>,
     ) -> Position {
         copy.is_undated_copy = self.keeps_dropped() && due.is_none();
-        let published = copy.receipt.position;
-        let made = self.topics.copies_made.entry(published.index).or_default();
-        let position = Position { index: published.index, offset: COPY_OFFSET_FIRST + *made };
-        *made += 1;
-        *self.topics.copies_left.entry(published).or_default() += 1;
+        *self.topics.copies_left.entry(copy.receipt.position).or_default() += 1;
         self.ids.get_mut(&copy.name).expect("the publish has left its id").is_waiting = true;
-        let wrapped =
-            self.topics.subscriptions.get(&subscription).is_some_and(|it| it.settings.wrapped);
-        copy.origin = Some(Origin::new(published, subscription, wrapped));
-        (copy.receipt.position, copy.sent_to) = (position, Some(queue));
+        let position = self.number_copy(&mut copy, subscription, queue);
         let it = &self.queues[queue];
         copy.group =
             copy.group.filter(|_| it.settings.grouped || it.is_topic || self.has_contract());
@@ -309,6 +311,24 @@ impl QueueModel {
         if until > self.now {
             self.set_holder(queue, position, HoldState::Delay { until });
         }
+        position
+    }
+
+    /// Replaces the position of the publish by one of the copy's own, and returns that.
+    pub(super) fn number_copy(
+        &mut self,
+        copy: &mut QueuedMessage,
+        subscription: u64,
+        queue: QueueNumber,
+    ) -> Position {
+        let published = copy.receipt.position;
+        let made = self.topics.copies_made.entry(published.index).or_default();
+        let position = Position { index: published.index, offset: COPY_OFFSET_FIRST + *made };
+        *made += 1;
+        let wrapped =
+            self.topics.subscriptions.get(&subscription).is_some_and(|it| it.settings.wrapped);
+        copy.origin = Some(Origin::new(published, subscription, wrapped));
+        (copy.receipt.position, copy.sent_to) = (position, Some(queue));
         position
     }
 

@@ -117,6 +117,8 @@ pub(crate) enum Fact {
         ended_ms: u64,
         end: End,
     },
+    /// Its topics do not wait for it, so it may miss copies while it is full.
+    Isolated,
     /// The queue's dropped messages are restored now and then.
     Restores,
     /// At the end, the queue keeps this dropped message.

@@ -17,6 +17,7 @@ impl Queue<'_> {
             && !self.may_expire(send)
             && !self.may_have_failed_for_good(&send.message)
             && !self.is_oversized(&send.message)
+            && !(send.message.subject.is_some() && self.has(|it| matches!(it, Fact::Isolated)))
             && !self.may_be_evicted(send, all)
     }
 

@@ -5,6 +5,7 @@
 
 use super::client::ClientOutput;
 use crate::checkers::oracle::{Rule, Violation};
+use crate::history::request::Request::Operation;
 use crate::scenario::Scenario;
 use crate::support::streams::Stream;
 use crate::trace::TraceEventKind;
@@ -17,8 +18,8 @@ use crate::worlds::lockstep::time_servers::TimeServers;
 use bytes::Bytes;
 use engine::api::{CommandError, Rejection, Response};
 use engine::block::BlockBuilder;
-use engine::ids::{Sequence, SessionId};
-use engine::queue::{LeaseRef, Message, Outcome, Refusal, Reply, Settled};
+use engine::ids::{LogIndex, Sequence, SessionId};
+use engine::queue::{Action, LeaseRef, Message, Outcome, Refusal, Reply, Settled};
 use engine::timekeeping::Timeline;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -29,6 +30,8 @@ use std::task::{Context, Poll, Waker};
 pub(super) const APPLICATIONS_ID: u64 = u64::MAX - 2;
 /// The first pause before a refused call is retried, in microseconds. It doubles a few times.
 const RETRY_US: u64 = 4_000;
+/// The longest time for which an earlier attempt of a purge is still on its way.
+const LATE_US_MAX: u64 = 5_000_000;
 
 type AnswerSlot = Rc<Cell<Option<Answer>>>;
 
@@ -72,6 +75,8 @@ pub(super) struct Applications {
     timeout_us: u64,
     stream: Stream,
     requests: u64,
+    /// The latest log entry that has answered a command.
+    seen: LogIndex,
     pub(super) calls: u64,
     pub(super) answered: u64,
     /// What each connection has to send.
@@ -95,6 +100,7 @@ impl Applications {
             timeout_us: scenario.workload.request_timeout_ms * 1_000,
             stream: Stream::new(scenario.seed, "connections"),
             requests: 0,
+            seen: LogIndex::ZERO,
             calls: 0,
             answered: 0,
             outputs: Vec::new(),
@@ -124,6 +130,10 @@ impl Applications {
             return verdict.map_err(|what| Violation::new(Rule::Application, now_us, what));
         }
         for (request, slot) in self.mailbox.requests.take() {
+            if matches!(request, Request::Queue(_, Action::Purge)) && self.stream.one_in(2) {
+                let due_us = now_us + self.stream.between(0, LATE_US_MAX);
+                self.begin(request.clone(), AnswerSlot::default(), due_us);
+            }
             self.begin(request, slot, now_us);
         }
         (0..self.connections.len()).for_each(|at| self.send_if_due(at, now_us));
@@ -139,7 +149,13 @@ impl Applications {
         if let Some(steps) = &mut self.steps {
             steps.push((at as u64, TraceEventKind::Asks { operation, what: request.to_string() }));
         }
-        let request = request.for_queues().expect("the others are answered at once");
+        let mut request = request.for_queues().expect("the others are answered at once");
+        if let Operation(it) = &mut request
+            && it.action == Action::Purge
+        {
+            // As the client library does.
+            it.options.as_of = Some(self.seen);
+        }
         let (bytes, is_read) = (request.encode().into(), request.is_read());
         self.connections[at].call =
             Some(Call { operation, bytes, is_read, slot, attempt: None, attempts: 0, due_us });
@@ -221,8 +237,9 @@ impl Applications {
             Response::SessionOpened(id) => {
                 (*session, call.due_us) = (Some((id, Sequence(1))), now_us)
             }
-            Response::Applied { results, bodies, .. } => match &results[..] {
+            Response::Applied { index, results, bodies } => match &results[..] {
                 [Ok(reply)] => {
+                    self.seen = self.seen.max(index);
                     *session = session.map(|(id, sequence)| (id, sequence.next()));
                     self.end(at, decode(reply, &bodies));
                 }

@@ -43,6 +43,10 @@ impl Broker for Http {
         self.native.sleep(millis)
     }
 
+    fn fences_purges(&self) -> bool {
+        false
+    }
+
     fn call<'a>(&'a self, request: &'a Request) -> Task<'a, Answer> {
         let stream = &mut self.stream.borrow_mut();
         let encoded = match request {
@@ -230,6 +234,7 @@ fn on_topic(path: &str, action: &TopicAction) -> http::Request {
         TopicAction::Update(it) => {
             with_json("PATCH", path, &json!({"max_messages": it.max_messages}))
         }
+        TopicAction::Isolate(is_on) => with_json("PATCH", path, &json!({"isolate": is_on})),
         TopicAction::Delete => bare("DELETE", path.into()),
         TopicAction::Subscribe { settings, from } => with_json(
             "POST",

@@ -68,6 +68,7 @@ fn dead_letters_after(deliveries: u32, name: &str) -> Retention {
 async fn deliveries(client: &Client, name: &str) -> Result<(), Stop> {
     let (queue, dead) = (client.queue(name), client.queue(format!("{name}-dead")));
     queue.set_retention(Retention { max_messages: Some(1), ..dead_letters_after(1, name) }).await?;
+    queue.update(|it| it.overflow = client::Overflow::DropOldest).await?;
     queue.push(NewMessage::default().body("dropped")).await?;
     let receipt = queue.start_push(NewMessage::default().body("kept")).await?.await?.receipt;
     let loss = client.losses().await?.into_iter().find(|it| it.name == name);
@@ -140,6 +141,7 @@ async fn dropped_messages(client: &Client, name: &str) -> Result<(), Stop> {
     check("set_keep_dropped", 86_400_000, client.dropped_status().await?.keep_millis)?;
     check_without_faults("now_millis", true, client.now_millis().await?.is_some())?;
     queue.set_retention(Retention { max_messages: Some(1), ..Retention::default() }).await?;
+    queue.update(|it| it.overflow = client::Overflow::DropOldest).await?;
     for body in 0..4 {
         queue.push(NewMessage::default().body(vec![body])).await?;
     }
@@ -158,6 +160,12 @@ async fn dropped_messages(client: &Client, name: &str) -> Result<(), Stop> {
 
     let blocked = queue.restore_dropped_with(all, |_| ControlFlow::Break(())).await?;
     check("a restore into a full queue", (0, true), (blocked.count, blocked.is_blocked))?;
+    let spared = queue.clone().non_destructive().delete().await.map_err(|it| it.refusal());
+    check(
+        "non_destructive",
+        true,
+        matches!(spared, Err(Some(client::Refusal::HoldsMessages { .. }) | None)),
+    )?;
     queue.set_retention(Retention::default()).await?;
     check("restore_dropped", 1, queue.restore_dropped(second).await?)?;
     check("a repeated restore", 0, queue.restore_dropped(second).await?)?;

@@ -1,0 +1,119 @@
+//! What commands do about the flags that they are not given.
+
+use crate::delivery::Node;
+
+#[tokio::test]
+async fn a_new_size_limit_rejects_through_every_interface() {
+    let node = Node::start().await;
+    for (queue, script) in [
+        ("a", "p queue create a --max-messages 10; p queue create a --max-messages 10"),
+        ("b", "p queue set b --max-messages 10"),
+        ("c", "p queue create c; p queue change c --max-messages 10"),
+        ("d", r#"http /queues/d -X PUT -d '{"max_messages":10}'"#),
+        ("e", "echo 'queues.e.max_messages = 10' > f; p apply f; p apply f --dry-run --exit-code"),
+    ] {
+        let send = format!("seq 10 | p send {queue} -; ! p send {queue} hat; p queue show {queue}");
+        node.run(&format!("{script}; {send}"), &["is full", "overflow    reject", "dropped     0"])
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn a_queue_keeps_its_policy_unless_a_command_names_another() {
+    let node = Node::start().await;
+    node.run("p queue create q --overflow drop-oldest", &[]).await;
+    for script in [
+        "p queue change q --max-messages 1",
+        "p queue create q --max-messages 1",
+        "p queue set q --max-messages 2",
+        "echo 'queues.q.max_messages = 3' | p apply -",
+        r#"http /queues/q -X PATCH -d '{"max_bytes":9000}'"#,
+        "p export > f; p queue delete q; p apply f",
+    ] {
+        node.run(&format!("{script}; p queue show q"), &["overflow    drop-oldest"]).await;
+    }
+    node.run("p queue change q --unset overflow", &["overflow    reject"]).await;
+}
+
+#[tokio::test]
+async fn an_omitted_flag_removes_no_message_and_no_dead_letter_queue() {
+    let node = Node::start().await;
+    let script = "p topic create t --max-age 1h; p publish t hat; p queue create q --max-deliveries 3 --dead-letter d";
+    node.run(script, &[]).await;
+    for (command, kept, check, gone) in [
+        ("topic set t", "retained       1", "topic show t", "retained       0"),
+        ("queue set q --max-age 48h", "then to d", "queue show q", "3 deliveries\n"),
+    ] {
+        node.run(&format!("p {command} 2> error || echo exit $?; p {check}"), &["exit 1", kept])
+            .await;
+        let follow_advice = r"$(grep -o 'posthaste [^`]*--unset[^`]*' error)";
+        node.run(&format!("{follow_advice}; p {check}; p {command}"), &[gone]).await;
+    }
+}
+
+#[tokio::test]
+async fn pruning_spares_dropped_messages() {
+    let node = Node::start().await;
+    let script = "p queue create old --max-bytes 1 --overflow drop-oldest; p send old hat; echo 'queues.q = {}' > f";
+    node.run(script, &[]).await;
+    node.run("! p apply f --prune; p dropped list old", &["--delete-messages", "size_limit"]).await;
+    node.run("p apply f --prune --delete-messages", &["delete queue `old`"]).await;
+}
+
+#[tokio::test]
+async fn pruning_spares_a_message_that_arrives_after_the_plan() {
+    let node = Node::start().await;
+    node.run("p queue create old; p topic create old --max-age 1h", &[]).await;
+    let file = node::definitions::Definitions::parse(b"queues.q = {}").unwrap();
+    let mut options = node::definitions::PlanOptions::default();
+    options.prune = true;
+    let plan =
+        node::definitions::plan(&node.client, &file, options, Default::default()).await.unwrap();
+    node.run("p send old hat; p publish old hat", &[]).await;
+    for deletion in &plan.changes[1..3] {
+        let error = deletion.perform(&node.client).await.unwrap_err().to_string();
+        assert!(error.contains("--delete-messages"), "{error}");
+    }
+    node.run("p browse old; p topic browse old", &["hat"]).await;
+}
+
+#[tokio::test]
+async fn doctor_says_how_to_restore_a_missed_copy() {
+    let node = Node::start().await;
+    let advice = "`posthaste dropped restore QUEUE --cause missed`";
+    node.run("p subscribe q t --outlive; p publish t hat; p doctor || true", &[advice]).await;
+    node.run("p queue create q; p dropped restore q --cause missed; p receive q", &["hat"]).await;
+}
+
+#[tokio::test]
+async fn doctor_and_the_metrics_name_the_queue_and_the_number_of_evicted_messages() {
+    let node = Node::start().await;
+    let script =
+        "p settings set state_bytes_max=1MiB; p queue create q --max-bytes 1 --overflow drop-oldest
+        seq 2000 | p send q - > /dev/null; p send other hat";
+    node.run(script, &[]).await;
+    let count = node.client.dropped_status().await.unwrap().totals.evicted;
+    assert!(count > 1_000);
+    node.run("p doctor || true", &[&format!("queue `q` lost {count} message(s) for good")]).await;
+    let metric = format!(r#"posthaste_queue_evicted_messages{{queue="q"}} {count}"#);
+    let url = format!("http://{}/metrics", node.metrics);
+    crate::support::until("the metric has it", async || {
+        crate::secured::curl(&[&url]).contains(&metric)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn flags_that_contradict_each_other_are_refused() {
+    let node = Node::start().await;
+    node.run("p queue create q; p topic create t", &[]).await;
+    for (command, expected) in [
+        ("queue set q --window 5s", "needs --order sent-at"),
+        ("queue change q --order log --window 5s", "needs --order sent-at"),
+        ("queue change q --max-age 1h --unset max-age", "both set and unset"),
+        ("topic change t --max-age 1h --unset max-age", "both set and unset"),
+        ("queue tag q a=1 --remove a", "both set and removed"),
+    ] {
+        node.run(&format!("p {command} || echo exit $?"), &[expected, "exit 2"]).await;
+    }
+}

@@ -1,0 +1,66 @@
+//! Which messages a command of the reference model would destroy, and whether its caller has consented. Since level 11.
+
+use super::QueueModel;
+use super::queue::QueueNumber;
+use engine::ids::LogIndex;
+use engine::queue::{Action, Consent, Operation, Refusal, TopicAction, TopicOperation};
+
+/// The bit of `keep_dropped` among the settings that an update resets.
+const KEEP_DROPPED_BIT: u32 = 1 << 5;
+
+impl QueueModel {
+    pub(super) fn check_consent(&self, operation: &Operation) -> Result<(), Refusal> {
+        let Operation { action, queue: name, options, .. } = operation;
+        let queue = self.numbers.get(name).map(|it| &self.queues[*it]);
+        let victims = match action {
+            Action::Purge => self.arrivals_with_dropped(name),
+            Action::Delete if queue.is_some() => self.arrivals_with_dropped(name),
+            Action::Create(new) | Action::Update(new)
+                if queue.is_some() == matches!(action, Action::Update(_)) =>
+            {
+                let old = queue.and_then(|it| it.settings.keep_dropped_millis);
+                let kept = old.filter(|_| options.resets & KEEP_DROPPED_BIT == 0);
+                let is_shortened =
+                    self.dropped.is_shortened(name, old, new.keep_dropped_millis.or(kept));
+                self.dropped.arrivals(name).filter(|_| is_shortened).collect()
+            }
+            _ => Vec::new(),
+        };
+        self.refuse_beyond(options.consent, &victims)
+    }
+
+    pub(super) fn check_consent_on_topic(&self, it: &TopicOperation) -> Result<(), Refusal> {
+        let retained = || self.arrivals(self.topics.by_name[&it.topic].queue).collect();
+        let victims = match &it.action {
+            TopicAction::Delete => retained(),
+            TopicAction::Update(new) if !new.retains() => retained(),
+            TopicAction::Seek { queue, purge: true, .. } => self.arrivals_with_dropped(queue),
+            _ => Vec::new(),
+        };
+        self.refuse_beyond(it.consent, &victims)
+    }
+
+    /// The log entry that brought each message of a queue and its reorder buffer.
+    fn arrivals(&self, queue: QueueNumber) -> impl Iterator<Item = LogIndex> {
+        let both = self.rooms.get(&queue).copied().into_iter().chain([queue]);
+        both.flat_map(|it| self.queues[it].messages.values()).map(|it| it.arrived_in)
+    }
+
+    fn arrivals_with_dropped(&self, name: &str) -> Vec<LogIndex> {
+        let live = self.numbers.get(name).into_iter().flat_map(|it| self.arrivals(*it));
+        live.chain(self.dropped.arrivals(name)).collect()
+    }
+
+    fn refuse_beyond(&self, consent: Option<Consent>, victims: &[LogIndex]) -> Result<(), Refusal> {
+        let is_covered = |arrival: &LogIndex| match consent {
+            Some(Consent::UpTo(seen)) => *arrival <= seen,
+            Some(Consent::Until(end)) => self.now <= end,
+            None => true,
+        };
+        if victims.iter().all(is_covered) {
+            Ok(())
+        } else {
+            Err(Refusal::HoldsMessages { at: self.now })
+        }
+    }
+}
