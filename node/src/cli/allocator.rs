@@ -65,6 +65,9 @@ macro_rules! main_with_mimalloc {
             $crate::cli::AllocatorHooks::restart_if_mapped_memory_is_limited(&[
                 ("MIMALLOC_ARENA_EAGER_COMMIT", "0"),
                 ("MIMALLOC_PAGE_COMMIT_ON_DEMAND", "1"),
+                // By default both allocators reserve as much address space as they can get, and leave none for stacks.
+                ("MIMALLOC_ARENA_RESERVE", "32MiB"),
+                ("MALLOC_ARENA_MAX", "1"),
                 ("RUST_MIN_STACK", "1048576"),
             ]);
             let hooks = $crate::cli::AllocatorHooks {

@@ -1,7 +1,7 @@
 //! How the programs set up their allocator.
 #![cfg(target_os = "linux")]
 
-use crate::support::{Cluster, assert_contains, posthaste, stdout_of_success};
+use crate::support::{Cluster, assert_contains, free_addresses, posthaste, stdout_of_success};
 use engine::ids::NodeId;
 use node::cli::platform::IS_PORTABLE;
 
@@ -43,5 +43,18 @@ async fn a_limit_just_above_the_size_of_an_arena_leaves_room_for_threads() {
             .send(client::NewMessage::default(), Default::default())
             .await
             .unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_higher_limit_on_the_address_space_never_stops_a_start() {
+    let (mut cluster, ports) = (Cluster::init(1), free_addresses(2));
+    let flags = ["--threads", "8", "--http", &ports[0], "--metrics", &ports[1]];
+    for mib in [320, 384, 512, 1_056, 1_088, 1_152, 1_184, 1_216] {
+        let script = format!("ulimit -v {} && exec \"$0\" \"$@\"", mib << 10);
+        cluster.start_node_under(NodeId(1), &["sh", "-c", &script], &flags);
+        let queue = cluster.connect().await.queue("q");
+        queue.send(client::NewMessage::default(), Default::default()).await.unwrap();
+        cluster.kill_all();
     }
 }
