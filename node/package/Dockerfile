@@ -13,6 +13,7 @@ COPY --from=build /src/target/dist/notices/ /usr/share/doc/posthaste/
 USER posthaste
 VOLUME /var/lib/posthaste
 ENV POSTHASTE_DATA=/var/lib/posthaste POSTHASTE_LISTEN=0.0.0.0:7400 POSTHASTE_METRICS=0.0.0.0:7401
+# These addresses are beyond loopback, so a container needs POSTHASTE_SECRET or POSTHASTE_INSECURE=true.
 # A member of a cluster serves SQS, plain HTTP and the console with POSTHASTE_HTTP=0.0.0.0:9324.
 EXPOSE 7400 7401 9324
 ENTRYPOINT ["posthasted"]

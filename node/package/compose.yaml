@@ -1,4 +1,5 @@
 # Three nodes on one machine, each with a volume of its own:
+#     echo "POSTHASTE_SECRET=$(posthasted secret)" > node/package/.env
 #     docker compose -f node/package/compose.yaml up
 # They serve SQS, plain HTTP and the console at localhost:9324 to 9326. See docs/guide/containers.md.
 x-node: &node
@@ -14,8 +15,9 @@ x-node: &node
     POSTHASTE_CLUSTER: trial
     POSTHASTE_MEMBERS: 1=node1:7400,2=node2:7400,3=node3:7400
     POSTHASTE_HTTP: 0.0.0.0:9324
-    # Without one, the cluster is open.
-    POSTHASTE_SECRET: ${POSTHASTE_SECRET:-}
+    # One of these two must be set, in .env or the shell.
+    POSTHASTE_SECRET:
+    POSTHASTE_INSECURE:
 
 services:
   node1:

@@ -62,7 +62,7 @@ pub struct Settings {
     /// like 500ppm; the same on every node [default: off, no clock is trusted].
     #[arg(long, value_name = "DRIFT", help_heading = "Leadership")]
     pub read_leases: Option<Drift>,
-    /// How long a message id or a retried command is recognised; the same on every node
+    /// How long a message id or a retried command is recognised. A changed value is applied to the whole cluster
     /// [default: 10m].
     #[arg(long, value_name = "SPAN", help_heading = "Limits")]
     pub dedup_window: Option<Span>,
@@ -88,7 +88,8 @@ pub struct Settings {
     /// Largest segment file [default: 64MiB].
     #[arg(long, value_name = "SIZE", help_heading = "Limits")]
     pub segment_bytes_max: Option<Size>,
-    /// Maximum number of sessions; the least recently used one is evicted; the same on every node [default: 100000].
+    /// Maximum number of sessions; the least recently used one is evicted. A changed value is applied to the whole
+    /// cluster [default: 100000].
     #[arg(long, value_name = "COUNT", help_heading = "Limits")]
     #[serde(deserialize_with = "deserialize_number")]
     pub sessions_max: Option<usize>,
@@ -346,7 +347,8 @@ mod tests {
                 "snapshot_chunk_bytes is 2MiB, but it must be from 1KiB to 1MiB",
             ),
             ("reserve_bytes = \"1KiB\"", "reserve_bytes is 1KiB, but it must be from 1MiB to 1TiB"),
-            ("sessions_max = 0", "sessions_max is 0, but it must be at least 1"),
+            ("sessions_max = 0", "sessions_max is 0, but it must be from 1 to 100000"),
+            ("waiting_requests_max = 0", "waiting_requests_max is 0, but it must be at least 1"),
         ] {
             let settings = Settings::from_toml("node.toml", text).unwrap();
             assert_eq!(settings.apply(&mut config()).unwrap_err().to_string(), expected);

@@ -23,6 +23,7 @@ open_and_secured = pytest.mark.parametrize("is_secured", [False, True], ids=["op
 
 TAG = "posthaste:" + tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 ADMINISTRATOR = ["posthaste", "--pass", "/var/lib/posthaste/admin.pass"]
+INSECURE = {"POSTHASTE_INSECURE": "true"}
 
 
 def use(url, administered=None):
@@ -66,8 +67,9 @@ def listeners(container, host):
 @with_engine
 def test_the_image_alone_is_one_node_that_keeps_its_messages_through_a_restart(engine):
     command = block("containers.md", "One node for a test suite", "sh").splitlines()[0]
-    node = docker_run(engine, "alone")
-    publish(engine, node, re.fullmatch(r"docker run -p (\S+) posthaste", command)[1])
+    ports, name, value = re.fullmatch(r"docker run -p (\S+) -e (\w+)=(\S+) posthaste", command).groups()
+    node = docker_run(engine, "alone", {name: value})
+    publish(engine, node, ports)
     for sent in [["boots"], ["boots", "hats"]]:
         node.start()
         until(lambda: node.is_ready(9324))
@@ -80,8 +82,15 @@ def test_the_image_alone_is_one_node_that_keeps_its_messages_through_a_restart(e
 
 
 @with_engine
+def test_the_image_needs_a_secret_or_consent_to_be_open(engine):
+    node = docker_run(engine, "closed")
+    node.start()
+    assert node.process.wait(30) == 1 and "POSTHASTE_INSECURE=true" in node.log.read_text()
+
+
+@with_engine
 def test_the_image_with_the_argument_single_serves_native_clients_too(engine):
-    node = docker_run(engine, "alone", arguments=["single"])
+    node = docker_run(engine, "alone", INSECURE, arguments=["single"])
     publish(engine, node, "7400:7400")
     node.start()
     until(lambda: node.is_ready(9324))
@@ -102,16 +111,16 @@ def test_one_command_without_docker_serves_the_same_address(engine):
 @with_engine
 def test_the_image_with_the_variables_of_founders_runs_a_member_and_opens_no_other_port(engine):
     variables = {"POSTHASTE_CLUSTER": "trial", "POSTHASTE_MEMBERS": "1=node1:7400,2=node2:7400,3=node3:7400"}
-    nodes = [docker_run(engine, f"node{number}", variables) for number in (1, 2, 3)]
+    nodes = [docker_run(engine, f"node{number}", variables | INSECURE) for number in (1, 2, 3)]
     for node in nodes:
         node.start()
     until(lambda: all(node.is_ready(7401) for node in nodes))
     nodes[0].run("posthaste", "--nodes", "node2:7400", "send", "orders", "boots")
     assert listeners(nodes[0], "0.0.0.0") == {"7400", "7401"}
 
-    # A node that has its directory needs no variables.
+    # A node that has its directory needs no member list.
     stop(nodes[0])
-    nodes[0].spec = image()
+    nodes[0].spec = dataclasses.replace(image(), variables=image().variables | INSECURE)
     nodes[0].start()
     until(lambda: nodes[0].is_ready(7401))
     assert listeners(nodes[0], "0.0.0.0") == {"7400", "7401"}
@@ -121,7 +130,7 @@ def test_the_image_with_the_variables_of_founders_runs_a_member_and_opens_no_oth
 def test_the_image_makes_no_cluster_of_a_member_whose_volume_is_missing(engine):
     signs = {"POSTHASTE_ADDRESS": "node4:7400", "POSTHASTE_HTTP": "0.0.0.0:9324", "POSTHASTE_SECRET": run("posthasted", "secret")}
     for number, (name, value) in enumerate(signs.items()):
-        node = docker_run(engine, f"lost{number}", {name: value})
+        node = docker_run(engine, f"lost{number}", {name: value} | INSECURE)
         node.start()
         assert node.process.wait(30) == 1 and not (node.volume / "identity").exists()
 
@@ -130,9 +139,9 @@ def test_the_image_makes_no_cluster_of_a_member_whose_volume_is_missing(engine):
 @with_engine
 def test_compose_serves_sqs_and_the_console_on_each_published_port(engine, is_secured):
     secret = run("posthasted", "secret").strip() if is_secured else ""
-    text = (PACKAGE / "compose.yaml").read_text().replace("${POSTHASTE_SECRET:-}", f'"{secret}"')
-    text = text.replace("${POSTHASTE_SECRET:+s}", "s" if secret else "")
+    text = (PACKAGE / "compose.yaml").read_text().replace("${POSTHASTE_SECRET:+s}", "s" if secret else "")
     assert "$" not in text
+    dot_env = {"POSTHASTE_SECRET": secret} if is_secured else INSECURE
     services, nodes = yaml.safe_load(text)["services"], []
     assert sum("build" in service for service in services.values()) == 1
     for name, service in services.items():
@@ -141,7 +150,9 @@ def test_compose_serves_sqs_and_the_console_on_each_published_port(engine, is_se
         assert (service["image"], service["hostname"], service["volumes"]) == (TAG, name, [f"{name}:{image().volume_path}"])
         grace_seconds = int(service["stop_grace_period"].removesuffix("s"))
         assert grace_seconds >= 20
-        nodes.append(docker_run(engine, name, service["environment"], arguments=service["command"], grace_seconds=grace_seconds))
+        # Compose passes a variable without a value on only if it is set.
+        variables = {key: value or dot_env[key] for key, value in service["environment"].items() if value or key in dot_env}
+        nodes.append(docker_run(engine, name, variables, arguments=service["command"], grace_seconds=grace_seconds))
         for ports in service["ports"]:
             publish(engine, nodes[-1], ports)
 

@@ -1,6 +1,7 @@
 //! How a gateway is set up.
 
 use crate::accounts::FILE_DESCRIPTORS_PER_LANE;
+use crate::guard::HostNames;
 use crate::lifecycle::Lifecycle;
 use crate::proxy::{Network, PublicUrl};
 use engine::memory_budget::MemoryBudget;
@@ -22,8 +23,8 @@ pub struct Config {
     pub security: Option<Security>,
     /// Whether the operator has declared that the disks of all nodes are encrypted.
     pub has_encrypted_disks: bool,
-    /// Additional host names of this machine, each `HOST` or `HOST:PORT`.
-    pub host_names: Vec<String>,
+    /// The names under which the listener answers, besides that of `public_url`.
+    pub host_names: HostNames,
     /// The URL under which callers reach the gateway; if `None`, it is derived from each request.
     pub public_url: Option<PublicUrl>,
     /// The proxies whose `Forwarded` and `X-Forwarded-*` headers are trusted.
@@ -50,10 +51,10 @@ impl Config {
     #[must_use]
     pub fn new(identity: Identity, security: Option<Security>) -> Self {
         Self {
+            host_names: HostNames::new([identity.address.clone()]),
             identity,
             security,
             has_encrypted_disks: false,
-            host_names: Vec::new(),
             public_url: None,
             trusted_proxies: Vec::new(),
             descriptors_max: 18_432,

@@ -12,16 +12,41 @@ use std::net::IpAddr;
 
 static FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
+pub(crate) const UNKNOWN_HOST: &str = "the Host header does not match this node; use its IP address or localhost, or \
+     configure that name with --http-names or --public-url";
+
+/// The names under which a node's HTTP and metrics ports answer. Any other may come from DNS rebinding, where a site
+/// points its own name at the node to share an origin with it.
+#[derive(Clone, Default, Debug)]
+pub struct HostNames(Vec<String>);
+
+impl HostNames {
+    /// Each address is `HOST` or `HOST:PORT`.
+    #[must_use]
+    pub fn new(addresses: impl IntoIterator<Item = String>) -> Self {
+        Self(addresses.into_iter().filter_map(|address| host_name(&address)).collect())
+    }
+
+    /// Whether the value of a `Host` header is one of these names, or one that no website can have: an IP address, or a
+    /// name without a dot, like those of containers and proxy upstreams.
+    pub(crate) fn accepts(&self, host: &str) -> bool {
+        host_name(host).is_some_and(|name| {
+            name.parse::<IpAddr>().is_ok()
+                || !name.contains('.')
+                || name.ends_with(".localhost")
+                || self.0.contains(&name)
+        })
+    }
+}
+
 /// Rejects cross-site browser requests and DNS rebinding, before a request is routed.
 pub(crate) struct CrossSiteGuard {
-    /// The host names that the operator has given to this node.
-    names: Vec<String>,
+    names: HostNames,
 }
 
 impl CrossSiteGuard {
-    pub(crate) fn new(addresses: &[&str]) -> Self {
-        let given = addresses.iter().filter_map(|address| host_name(address));
-        Self { names: given.chain(["localhost".to_owned()]).collect() }
+    pub(crate) fn new(names: HostNames) -> Self {
+        Self { names }
     }
 
     /// Refuses cross-site requests. `is_sqs` marks a request that may change something even as a GET.
@@ -33,8 +58,7 @@ impl CrossSiteGuard {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         let is_link = is_read && header(request, "sec-fetch-dest") == Some("document");
         let reason = if self.may_be_dns_rebinding(request) {
-            "the Host header does not match this node; use its IP address or localhost, or configure that name with \
-             --public-url"
+            UNKNOWN_HOST
         } else if is_cross_origin(request) && (is_sqs || !is_link) {
             "cross-origin requests from browsers are not allowed; send the request from a server"
         } else if is_sqs && is_read && is_from_browser(request) && !is_signed(request) {
@@ -45,28 +69,21 @@ impl CrossSiteGuard {
         Err(Rejection::new(StatusCode::FORBIDDEN, reason))
     }
 
-    /// Whether the request may come from DNS rebinding, where a site points its own host name at the listener to share
-    /// an origin with it. TLS rules that out. An SDK may use any name: unlike a browser, it posts without an `Origin`.
-    /// On addresses other than loopback, the valid names are known only if a public URL is configured.
+    /// TLS rules out DNS rebinding. An SDK may use any name: unlike a browser, it posts without an `Origin`.
     fn may_be_dns_rebinding(&self, request: &Request) -> bool {
-        let (arrival, public) = (request.arrival, proxy::public_url(request));
         let is_sdk = || {
             request.method() == Method::POST
                 && is_signed(request)
                 && !request.headers().contains_key(ORIGIN)
         };
-        let knows_its_names = public.is_some() || arrival.local.ip().to_canonical().is_loopback();
-        if arrival.is_encrypted || !knows_its_names || is_sdk() {
+        if request.arrival.is_encrypted || is_sdk() {
             return false;
         }
-        let is_own = |name: String| {
-            name.parse::<IpAddr>().is_ok()
-                || name.ends_with(".localhost")
-                || self.names.contains(&name)
-                // Names without a dot are safe: containers and proxy upstreams have them, websites do not.
-                || public.is_some_and(|url| name == url.host().trim_end_matches('.') || !name.contains('.'))
+        let is_public = |host| {
+            let public = proxy::public_url(request).and_then(|url| host_name(url.authority()));
+            public.is_some() && public == host_name(host)
         };
-        proxy::host(request).is_some_and(|host| !host_name(host).is_some_and(is_own))
+        proxy::host(request).is_some_and(|host| !self.names.accepts(host) && !is_public(host))
     }
 }
 
@@ -108,17 +125,19 @@ mod tests {
     use crate::proxy::Ingress;
 
     #[test]
-    fn at_a_containers_address_a_public_url_turns_the_guard_on() {
+    fn at_a_containers_address_unknown_names_are_refused() {
         let passes = |public_url: Option<&str>, host| {
             let (head, ()) =
                 hyper::Request::get("/").header(HOST, host).body(()).unwrap().into_parts();
             let local = "172.17.0.2:9324".parse().unwrap();
             let ingress = Ingress::new(public_url.map(|url| url.parse().unwrap()), Vec::new());
             let arrival = ConnectionInfo { is_encrypted: false, local, remote: local, edge: 0 };
-            CrossSiteGuard::new(&[]).check(&ingress.resolve(head, arrival), false).is_ok()
+            CrossSiteGuard::new(HostNames::default())
+                .check(&ingress.resolve(head, arrival), false)
+                .is_ok()
         };
         let public_url = Some("http://mq.example.test");
-        assert!(passes(None, "site.test:9324"));
+        assert!(!passes(None, "site.test:9324"));
         assert!(!passes(public_url, "site.test:9324"));
         for host in [
             "mq.example.test",

@@ -71,6 +71,7 @@ pub mod warnings;
 pub use config::{Config, url};
 #[doc(hidden)]
 pub use exchange::error_json;
+pub use guard::HostNames;
 #[doc(hidden)]
 pub use lifecycle::DefinitionsState;
 pub use lifecycle::Lifecycle;

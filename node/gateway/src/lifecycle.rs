@@ -34,13 +34,11 @@ pub(crate) enum LeaderReachability {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub enum DefinitionsState {
-    /// They are applied, or there are none.
+    /// They are applied as far as the cluster allows, or there are none.
     #[default]
     Applied,
     /// The node is not ready, and requests wait.
     Pending,
-    /// The cluster's level is too low for them. The node is not ready, and requests do not wait.
-    Refused,
 }
 
 /// The shutdown phase and leader reachability of a node's gateway, shared between threads. A node without a gateway

@@ -1,6 +1,7 @@
 //! The listeners in a real process: their threads, and their real sockets, clock and entropy.
 
 use crate::config::Config;
+use crate::guard::HostNames;
 use crate::lifecycle::Lifecycle;
 use crate::metrics;
 use crate::ports::Ports;
@@ -25,8 +26,6 @@ pub fn spawn(address: &str, mut config: Config) -> Result<GatewayHandle, Failure
         .map_err(|error| format!("cannot get random bytes from the system: {error}"))?;
     let ports = Ports::new(listener, seed, client::Options::default().now_millis);
 
-    let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    config.host_names.extend([address.to_owned(), machine]);
     config.descriptors_max = descriptors::reserve_for_listener(config.descriptors_max);
     if config.edges() < config.threads {
         tracing::info!(target: "node::http", "serving HTTP on {} threads instead of {}: it uses 64 at most, and needs about 380 file descriptors for each", config.edges(), config.threads);
@@ -55,6 +54,7 @@ fn spawn_edges(config: Config, ports: Ports, accepting: Runtime) -> Result<Gatew
 pub fn spawn_metrics(
     address: &str,
     security: Arc<OnceLock<Security>>,
+    host_names: Arc<OnceLock<HostNames>>,
     lifecycle: Lifecycle,
 ) -> Result<Box<dyn Observer>, Failure> {
     let refused = |error| {
@@ -63,6 +63,7 @@ pub fn spawn_metrics(
     let runtime = runtime()?;
     let listener = bind(&runtime, address).map_err(refused)?;
     let (endpoint, observer) = metrics::Endpoint::new(security, lifecycle);
+    let endpoint = endpoint.with_host_names(host_names);
     let serve = move || LocalSet::new().block_on(&runtime, endpoint.run(listener));
     std::thread::Builder::new().name("metrics".to_owned()).spawn(serve).map_err(refused)?;
     Ok(observer)

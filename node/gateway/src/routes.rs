@@ -52,8 +52,7 @@ impl Routes {
         gateway: Arc<Gateway>,
         console: Arc<Console>,
     ) -> Self {
-        let names = config.host_names.iter().chain([&config.identity.address]).map(String::as_str);
-        let guard = CrossSiteGuard::new(&Vec::from_iter(names));
+        let guard = CrossSiteGuard::new(config.host_names.clone());
         let ingress = Ingress::new(config.public_url.clone(), config.trusted_proxies.clone());
         Self { edge, gateway, ingress, guard, console, date: RefCell::default() }
     }

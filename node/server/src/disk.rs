@@ -10,6 +10,7 @@ pub mod claims;
 mod lock;
 pub(crate) mod port;
 mod reaper;
+pub mod secured;
 mod worker;
 
 use crate::log;
@@ -20,9 +21,9 @@ use engine::storage::disk::{Disk, DiskError, DiskOp, FileName, Job, JobDone, fre
 use engine::storage::read_ahead::ReadAhead;
 use lock::AccessMode;
 use port::DiskPort;
-use rustix::fs::{AtFlags, Mode, OFlags, StatVfs};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, StatVfs};
 use rustix::io::Errno;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, ErrorKind, IoSlice};
 use std::ops::Range;
@@ -85,9 +86,10 @@ impl FileDisk {
     /// Opens and locks an existing directory.
     ///
     /// # Errors
-    /// It is missing, in use by another process, or an I/O operation fails.
+    /// It is missing or in use by another process, a file in it is a symbolic link, or an I/O operation fails.
     pub fn open(path: &Path) -> Result<Self, DirectoryError> {
         let directory = Directory::open(path, AccessMode::Write)?;
+        directory.check_has_no_links().map_err(|error| io_error(path, &error))?;
         Ok(Self { directory, lanes: None })
     }
 
@@ -159,6 +161,8 @@ pub struct Directory {
     read_ahead: ReadAhead,
     /// Whether a lack of inodes has been logged.
     is_out_of_files: bool,
+    /// The files that a listing omits.
+    skipped: BTreeSet<FileName>,
 }
 
 impl Directory {
@@ -168,6 +172,57 @@ impl Directory {
     /// It is missing, in use by another process, or an I/O operation fails.
     pub fn open_to_look(path: &Path) -> Result<Self, DirectoryError> {
         Self::open(path, AccessMode::Look)
+    }
+
+    /// Treats the files as missing whose inode is unreadable, or whose link leads nowhere, and returns their errors.
+    ///
+    /// # Errors
+    /// The directory itself cannot be read.
+    pub fn skip_lost_files(&mut self) -> Result<Vec<DiskError>, DiskError> {
+        assert_eq!(self.purpose, AccessMode::Look, "a node would take them for deleted");
+        let mut lost = Vec::new();
+        for name in self.names()? {
+            let Err(errno) = self.status(name, AtFlags::empty()) else { continue };
+            if errno == Errno::NOENT || platform::MEDIUM_ERRORS.contains(&errno) {
+                self.skipped.insert(name);
+                lost.push(self.error("stat", &name.to_string(), errno));
+            }
+        }
+        Ok(lost)
+    }
+
+    /// Checks that no file of the log is a symbolic link. A node deletes and recycles files by name, which would leave
+    /// consumed messages at the other end, and it knows the free space of one disk only.
+    ///
+    /// # Errors
+    /// One is, or the directory cannot be read.
+    pub fn check_has_no_links(&self) -> Result<(), DiskError> {
+        let is_link = |name: &FileName| {
+            let status = self.status(*name, AtFlags::SYMLINK_NOFOLLOW);
+            status.is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::Symlink)
+        };
+        let Some(name) = self.names()?.into_iter().find(is_link) else { return Ok(()) };
+        let reason = "it is a symbolic link; move the file itself back, or move and link the whole directory";
+        Err(DiskError {
+            reason: reason.to_owned(),
+            ..self.error("open", &name.to_string(), Errno::LOOP)
+        })
+    }
+
+    fn names(&self) -> Result<Vec<FileName>, DiskError> {
+        let failed = |error: io::Error| {
+            self.error("list", "", Errno::from_io_error(&error).unwrap_or(Errno::IO))
+        };
+        let mut names = Vec::new();
+        for entry in fs::read_dir(&self.path).map_err(failed)? {
+            let name = entry.map_err(failed)?.file_name().to_str().and_then(FileName::parse);
+            names.extend(name.filter(|it| !self.skipped.contains(it)));
+        }
+        Ok(names)
+    }
+
+    fn status(&self, name: FileName, flags: AtFlags) -> Result<Stat, Errno> {
+        rustix::fs::statat(&*self.handle, name.to_string(), flags)
     }
 
     fn open(path: &Path, purpose: AccessMode) -> Result<Self, DirectoryError> {
@@ -189,6 +244,7 @@ impl Directory {
             open_files_max: OPEN_FILES_MAX,
             read_ahead: ReadAhead::default(),
             is_out_of_files: false,
+            skipped: BTreeSet::new(),
         })
     }
 
@@ -203,6 +259,7 @@ impl Directory {
             open_files_max,
             read_ahead: ReadAhead::default(),
             is_out_of_files: false,
+            skipped: self.skipped.clone(),
         }
     }
 
@@ -346,18 +403,12 @@ fn has_free_inodes(system: &StatVfs) -> bool {
 
 impl Disk for Directory {
     fn list(&mut self) -> Result<Vec<(FileName, u64)>, DiskError> {
-        let failed = |error: io::Error| {
-            let errno = Errno::from_io_error(&error).unwrap_or(Errno::IO);
-            self.error("list", "", errno)
+        // Follows links, as reads do.
+        let with_length = |name: FileName| match self.status(name, AtFlags::empty()) {
+            Ok(status) => Ok((name, status.st_size.cast_unsigned())),
+            Err(errno) => Err(self.error("stat", &name.to_string(), errno)),
         };
-        let mut files = Vec::new();
-        for entry in fs::read_dir(&self.path).map_err(failed)? {
-            let entry = entry.map_err(failed)?;
-            if let Some(name) = entry.file_name().to_str().and_then(FileName::parse) {
-                files.push((name, entry.metadata().map_err(failed)?.len()));
-            }
-        }
-        Ok(files)
+        self.names()?.into_iter().map(with_length).collect()
     }
 
     fn perform(&mut self, op: &DiskOp) -> Result<Bytes, DiskError> {

@@ -16,6 +16,7 @@ mod calls;
 mod clock;
 mod damage;
 mod divergence;
+mod guards;
 mod holders;
 mod links;
 mod loop_timer;
@@ -97,7 +98,8 @@ const DIVERGED_LINGER: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// The address cannot be listened on, the data directory cannot be opened, a peer remembers a different directory for
-/// this node, or the disk failed.
+/// this node, or the disk failed. Without [`RunOptions`], the node listens only on loopback, and opens no secured
+/// directory.
 pub async fn run<D: DiskPort, C: ClockPort>(
     config: NodeConfig,
     ports: Ports<D, C>,
@@ -180,9 +182,11 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     }
     ports.claims.check_machine(&machine.name).map_err(refused_directory_error)?;
     ports.claims.check_not_diverged(config.identity.node).map_err(refused_directory_error)?;
+    guards::check_directory(&ports.claims, &options)?;
     let (inbox, mut inbound) = mpsc::channel(bounds::INBOX_BATCHES_MAX.get());
     let edges = Edges::start(options.threads.min(RunOptions::THREADS_MAX), inbox);
     let listener = listener::bind_on(&edges.clients[0], config.listen.clone()).await?;
+    guards::check_listener(&listener, &options)?;
     let ConnectionLimits { clients, handshakes } =
         descriptors::connection_limits(config.client_connections_max);
     config.client_connections_max = clients;

@@ -21,10 +21,7 @@ pub enum NodeError {
         address: String,
     },
     /// The address cannot be listened on for another reason.
-    #[error(
-        "cannot listen on {address}: {error}; give an address of this machine with --listen, for \
-         example 0.0.0.0:PORT for all of its interfaces"
-    )]
+    #[error("cannot listen on {address}: {error}{}", listen_advice(error))]
     Listen {
         /// Where the node should listen.
         address: String,
@@ -53,4 +50,11 @@ pub enum NodeError {
         /// The failed operation and its error.
         reason: String,
     },
+}
+
+fn listen_advice(error: &io::Error) -> &'static str {
+    if error.kind() == io::ErrorKind::PermissionDenied {
+        return "";
+    }
+    "; give an address of this machine with --listen, for example 0.0.0.0:PORT for all of its interfaces"
 }

@@ -63,7 +63,7 @@ pub use disk::claims;
 pub use driver::{run, run_machine, run_machine_with, run_with, spawn};
 pub use error::NodeError;
 pub use monitor::{Monitor, NotReady};
-pub use net::{address_book, time_servers};
+pub use net::{address_book, exposure, time_servers};
 pub use options::RunOptions;
 #[doc(hidden)]
 pub use ports::Wall;

@@ -20,6 +20,8 @@ pub struct RunOptions {
     pub clock_error: Option<Micros>,
     /// The keys of a secured cluster; `None`: the node uses no TLS and no authentication.
     pub security: Option<Security>,
+    /// Lets a node without `security` listen beyond loopback, where anyone who can reach it has full access.
+    pub is_insecure: bool,
     /// The URL of an HTTP listener beside the node, which clients may ask for.
     pub http_url: Option<String>,
     /// Whether the election timeout grows with the round trip to the other voters; `None`: it does if the timeout has
@@ -54,6 +56,7 @@ impl Default for RunOptions {
             time_servers: Vec::new(),
             clock_error: None,
             security: None,
+            is_insecure: false,
             http_url: None,
             is_timeout_adaptive: None,
             memory_bytes: None,

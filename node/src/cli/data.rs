@@ -2,11 +2,14 @@
 
 use super::Failure;
 use crate::DiskPort;
-use crate::disk::FileDisk;
+use crate::claims::address_of;
+use crate::disk::{FileDisk, secured};
 use crate::security::Secret;
 use client::{Client, Options};
+use engine::storage::disk::FileName;
+use engine::storage::format::decode_identity;
 use engine::storage::{Identity, Store};
-use server::bootstrap::{DataDirectory, read_identity};
+use server::bootstrap::{DataDirectory, node_addresses, read_identity};
 use std::path::Path;
 
 /// Opens and locks the directory of an existing node.
@@ -25,7 +28,10 @@ pub(super) fn open_to_serve(data: &Path) -> Result<DataDirectory, Failure> {
 /// Creates a directory. The secret is stored first, so that the node can never start without it.
 pub(super) fn create(data: &Path, secret: Option<&Secret>) -> Result<FileDisk, Failure> {
     let disk = FileDisk::create(data)?;
-    secret.map_or(Ok(()), |secret| secret.keep(data))?;
+    if let Some(secret) = secret {
+        secret.keep(data)?;
+        secured::mark(data)?;
+    }
     Ok(disk)
 }
 
@@ -33,6 +39,21 @@ pub(super) fn create(data: &Path, secret: Option<&Secret>) -> Result<FileDisk, F
 pub(super) fn format(disk: &mut FileDisk, data: &Path, identity: &Identity) -> Result<(), Failure> {
     Store::format(disk.recovery(), identity)
         .map_err(|error| format!("cannot initialise {}: {error}", data.display()).into())
+}
+
+/// The address of the node in a directory, which may be in use.
+pub(super) fn recorded_address(data: &Path) -> Option<String> {
+    let bytes = std::fs::read(data.join(FileName::Identity.to_string())).ok()?;
+    Some(address_of(data, &decode_identity(&bytes).ok()?))
+}
+
+/// Connects a running node to its own cluster.
+pub(super) async fn connect_to_own_cluster(
+    data: &Path,
+    identity: &Identity,
+) -> Result<Client, Failure> {
+    let options = Options { cluster: Some(identity.cluster), ..Options::default() };
+    connect(data, &node_addresses(identity), options).await
 }
 
 /// Connects to the directory's cluster; as its administrator, if it is secured.

@@ -4,8 +4,11 @@
 
 use super::{Failure, data};
 use crate::definitions::{Change, Definitions, Error, Startup, apply_at_start, read_bounded};
-use client::Options;
+use client::Client;
+use engine::limits::REASON_BYTES_MAX;
+use engine::queue::{DefinitionsRecord, truncate_reason};
 use engine::storage::Identity;
+use gateway::topic_forms::if_supported;
 use gateway::{DefinitionsState, Lifecycle};
 use server::escape::Escaped;
 use server::program::program;
@@ -64,7 +67,7 @@ impl DefinitionsFile {
     ) -> Result<(), String> {
         let mut logged = Vec::new();
         loop {
-            let (lines, pause) = match self.connect_and_apply(&data, &identity, &lifecycle).await {
+            let (lines, pause) = match self.connect_and_apply(&data, &identity).await {
                 Ok(startup) if self.is_for_tests && !startup.problems.is_empty() => {
                     return Err(startup.problems.join("\n  "));
                 }
@@ -97,27 +100,41 @@ impl DefinitionsFile {
         }
     }
 
-    async fn connect_and_apply(
-        &self,
-        data: &Path,
-        identity: &Identity,
-        lifecycle: &Lifecycle,
-    ) -> Result<Startup, String> {
-        let others = identity.members.iter().filter(|(node, _)| *node != identity.node);
-        let addresses = [&identity.address].into_iter().chain(others.map(|(_, address)| address));
-        let addresses = Vec::from_iter(addresses.cloned());
-        let options = Options { cluster: Some(identity.cluster), ..Options::default() };
-        let client = data::connect(data, &addresses, options).await;
+    async fn connect_and_apply(&self, data: &Path, identity: &Identity) -> Result<Startup, String> {
+        let client = data::connect_to_own_cluster(data, identity).await;
         let client = client.map_err(|error: Failure| error.to_string())?;
         let log = |change: &Change| {
             tracing::info!("{}: {}", self.name, change.to_string().replace("\n ", ";"))
         };
-        let applied =
-            apply_at_start(&client, &self.name, &self.definitions, LEVEL_TIMEOUT, log).await;
+        let applied = match apply_at_start(
+            &client,
+            &self.name,
+            &self.definitions,
+            LEVEL_TIMEOUT,
+            log,
+        )
+        .await
+        {
+            Err(Error::Level(why)) if !self.is_for_tests => self.postpone(&client, &why).await,
+            applied => applied,
+        };
         client.close(CLOSE_TIMEOUT).await;
-        if matches!(applied, Err(Error::Level(_))) && !self.is_for_tests {
-            lifecycle.set_definitions_state(DefinitionsState::Refused);
-        }
         applied.map_err(|error| error.to_string())
+    }
+
+    /// Tells the cluster, for `doctor`, that the file waits for a higher feature level. The node must become ready
+    /// meanwhile: a hold may last for days, and a rolling upgrade waits for each node.
+    async fn postpone(&self, client: &Client, why: &str) -> Result<Startup, Error> {
+        let problem = format!(
+            "{} waits until all members are up and upgraded, and none has --hold-feature-level: {why}",
+            self.name
+        );
+        if if_supported(client.applied_definitions().await)?.is_some_and(|it| it.problem.is_none())
+        {
+            let mut record = DefinitionsRecord::default();
+            record.problem = Some(truncate_reason(&problem, REASON_BYTES_MAX).to_owned());
+            client.record_definitions(&record).await?;
+        }
+        Ok(Startup { problems: vec![problem], is_unfinished: true, ..Startup::default() })
     }
 }

@@ -117,6 +117,15 @@ impl ClusterName {
     }
 }
 
+/// The cluster that the environment or the settings file names, and where.
+pub(super) fn configured_cluster(
+    settings: &MergedSettings,
+) -> Result<Option<(String, ClusterSelector)>, String> {
+    let Some((place, text)) = look_up(VARIABLES[0], settings) else { return Ok(None) };
+    let name: ClusterName = text.parse().map_err(|error| format!("{place}: {error}"))?;
+    Ok(Some((format!("{place} is {name}"), name.selector())))
+}
+
 /// The hash of the name, which fills the otherwise random half of a cluster id.
 fn name_hash(name: &str) -> [u8; 8] {
     xxh3_64(name.as_bytes()).to_le_bytes()
@@ -219,6 +228,13 @@ impl Founders {
         let is_first = !data.join(FileName::Identity.to_string()).exists();
         let cluster = is_first.then(|| self.required_name(data))?;
         cluster.err().map(|error| error.to_string())
+    }
+
+    /// This node's address by the flags; if they do not tell which member it is, that of the first.
+    pub(super) fn own_address(&self) -> Option<&str> {
+        let own = self.find_own_node_id().ok();
+        let listed = self.members.iter().find(|(node, _)| own.is_none_or(|own| own == *node));
+        self.address.as_deref().or(listed.map(|(_, address)| address.as_str()))
     }
 
     /// An id with the cluster's name, if the flags give a name.

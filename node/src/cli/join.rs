@@ -7,7 +7,7 @@
 use super::addresses::{DialAddress, check_no_loopback_mix, parse_address};
 use super::signals::stop_signal;
 use super::start::RunArgs;
-use super::{Failure, data, runtime};
+use super::{Failure, data, founding, runtime};
 use crate::claims::address_of;
 use crate::disk::FileDisk;
 use crate::settings::MergedSettings;
@@ -16,7 +16,7 @@ use engine::ids::NodeId;
 use engine::raft::ChangeError;
 use engine::storage::Identity;
 use server::addresses::List;
-use server::bootstrap::{DataDirectory, JoinRequest, identity_if_any};
+use server::bootstrap::{ClusterSelector, DataDirectory, JoinRequest, identity_if_any};
 use server::program::program;
 use server::shell::quoted;
 use server::task::AbortOnDrop;
@@ -60,14 +60,16 @@ impl Join {
         let address = address.map_or_else(|| configured_address(&gathered), Ok)?;
         let addresses = cluster_addresses.iter().chain([&address]);
         check_no_loopback_mix(addresses.map(String::as_str))?;
+        let named = founding::configured_cluster(&gathered)?;
         let setup = run_args.setup(gathered, "any empty directory will do", false)?;
+        setup.closure.check(Some(&address))?;
         check_existing_address(&setup.data, &address)?;
         runtime()?.block_on(async {
             let mut stop = Box::pin(stop_signal()?);
             let (data, secret, nodes) = (&setup.data, &setup.secret, &cluster_addresses);
             let joined = DataDirectory::join_with(data, &address, learner, |request| async move {
                 secret.store_secret(data)?;
-                request_join(&request, data, nodes).await
+                request_join(&request, data, nodes, named).await
             });
             let directory = tokio::select! {
                 biased;
@@ -121,6 +123,7 @@ async fn request_join(
     request: &JoinRequest,
     data: &Path,
     nodes: &[String],
+    named: Option<(String, ClusterSelector)>,
 ) -> Result<Identity, Failure> {
     let (client, address) = (connect(data, nodes).await?, &request.address);
     if let Some(machine) = client.custom_machine() {
@@ -130,6 +133,12 @@ async fn request_join(
         .into());
     }
     let cluster = client.nodes().cluster.expect("a connected client knows its cluster");
+    if let Some((setting, _)) = named.filter(|(_, selector)| !selector.matches(cluster)) {
+        return Err(format!(
+            "{setting}, but --cluster-address leads to another cluster, {cluster}; correct one of them"
+        )
+        .into());
+    }
     tracing::info!("asking to join cluster {cluster} at {address}");
     let identity = loop {
         match request.ask(&client).await {

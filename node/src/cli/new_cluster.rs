@@ -1,9 +1,11 @@
 //! The flags and steps that `recover` and `salvage` share: both make a new single-node cluster from old directories.
 
 use super::addresses::parse_address;
+use super::closed::check_secret_is_kept;
+use super::secure::{SECRET_ENV_VAR, SecretArgs};
 use super::{BOLD_STYLE, Failure, data};
 use crate::disk::FileDisk;
-use crate::security::Secret;
+use crate::security::{Secret, SecretError};
 use engine::ids::{ClusterId, GroupId, NodeId};
 use engine::state_machine::MachineName;
 use engine::storage::Identity;
@@ -14,6 +16,7 @@ use std::fmt::Display;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use zeroize::Zeroizing;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct NewCluster {
@@ -30,6 +33,9 @@ pub(super) struct NewCluster {
     /// tokens keep rising. Use it if the clock is wrong: an embedded cluster continues from the time by default.
     #[arg(long, value_name = "N")]
     pub(super) fencing_epoch: Option<u16>,
+    /// File with the cluster's secret, if the old directories have lost theirs; or set POSTHASTE_SECRET.
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
 }
 
 fn parse_cluster(text: &str) -> Result<ClusterId, String> {
@@ -55,13 +61,47 @@ impl NewCluster {
         let mut flags = format!("--data {} --confirm-cluster {cluster}", quoted(&self.data));
         flags.extend(self.address.iter().map(|address| format!(" --address {}", quoted(address))));
         flags.extend(self.fencing_epoch.map(|epoch| format!(" --fencing-epoch {epoch}")));
+        flags.extend(self.secret_file.iter().map(|it| format!(" --secret-file {}", quoted(it))));
         flags
+    }
+
+    /// The new cluster's secret. A secured cluster stays secured, and existing credentials files stay valid.
+    pub(super) fn secret(&self, from: &[PathBuf]) -> Result<Option<Secret>, Failure> {
+        let given = match &self.secret_file {
+            Some(file) => {
+                let read = || -> Result<_, Failure> {
+                    Ok(Secret::all_in(&Zeroizing::new(fs::read(file)?))?)
+                };
+                read().map_err(|error| format!("{}: {error}", file.display()))?.into_iter().next()
+            }
+            None => SecretArgs::default().read()?,
+        };
+        for data in from {
+            let stored = Secret::all_of(data).unwrap_or_default();
+            let Some(active) = stored.first() else { continue };
+            if given.is_some_and(|given| !stored.iter().any(|it| it.is(&given))) {
+                return Err(
+                    SecretError::Other { file: data.join("secret").display().to_string() }.into()
+                );
+            }
+            return Ok(Some(active.clone()));
+        }
+        if given.is_some() {
+            return Ok(given);
+        }
+        for data in from {
+            check_secret_is_kept(data)?;
+            Secret::of(data).map_err(|error| {
+                format!("{error}; or give the secret by --secret-file FILE or {SECRET_ENV_VAR}")
+            })?;
+        }
+        Ok(None)
     }
 
     /// Creates the directory, and returns it with the identity that its copy is to end with.
     pub(super) fn create(
         &self,
-        from: &Path,
+        secret: Option<&Secret>,
         group: GroupId,
         node: NodeId,
         old_address: String,
@@ -74,8 +114,7 @@ impl NewCluster {
         let old = self.confirm_cluster.expect("the operator has confirmed it");
         let identity =
             Identity::founder(successor_cluster_id(old, &members)?, group, node, members);
-        // A secured cluster stays secured, and existing credentials files stay valid.
-        Ok((data::create(&self.data, Secret::of(from)?.as_ref())?, identity))
+        Ok((data::create(&self.data, secret)?, identity))
     }
 
     pub(super) fn incomplete_copy_error(&self, error: &dyn Display) -> String {

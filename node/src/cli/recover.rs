@@ -8,6 +8,7 @@ use super::verify::shortened_log;
 use super::{BOLD_STYLE, Failure};
 use crate::DiskPort;
 use crate::disk::Directory;
+use crate::security::Secret;
 use engine::backup::State;
 use engine::ids::{ClusterId, LogIndex};
 use engine::storage::{Findings, Rescue, RescueError, StorageError};
@@ -39,6 +40,7 @@ impl Recover {
         let mut rescue = Rescue::open(&mut source)
             .map_err(|error| format!("cannot recover from {from}: {error}"))?;
         check_is_empty(&self.new.data)?;
+        let secret = self.new.secret(std::slice::from_ref(&self.from))?;
         self.report(rescue.findings());
         let is_custom = custom_machine_of(&self.from, &rescue.findings().identity).is_some();
         let last = rescue.findings().hard_state.term;
@@ -48,7 +50,7 @@ impl Recover {
         let complete = rescue.check_complete().map_err(|error| self.refusal(&error));
         if self.new.is_confirmed(&self.from, here)? {
             complete?;
-            return self.copy(&mut rescue);
+            return self.copy(&mut rescue, secret.as_ref());
         }
         match complete {
             Ok(()) => self.print_risks_and_next_steps(here),
@@ -149,10 +151,14 @@ impl Recover {
         );
     }
 
-    fn copy(&self, rescue: &mut Rescue<'_, Directory>) -> Result<ExitCode, Failure> {
+    fn copy(
+        &self,
+        rescue: &mut Rescue<'_, Directory>,
+        secret: Option<&Secret>,
+    ) -> Result<ExitCode, Failure> {
         let (node, group) = (rescue.next_node(), rescue.findings().identity.group);
         let (mut target, identity) =
-            self.new.create(&self.from, group, node, rescue.findings().address())?;
+            self.new.create(secret, group, node, rescue.findings().address())?;
         let machine = custom_machine_of(&self.from, &rescue.findings().identity);
         if let Some(machine) = &machine {
             set_machine(&self.new.data, &identity, machine)?;

@@ -282,6 +282,9 @@ fn move_aside(data: &Path, files: &[FileName], copy: &Path) -> Result<(), Failur
         return Err("it holds an earlier copy; delete or rename it".into());
     }
     fs::create_dir_all(copy)?;
+    if server::disk::secured::was_secured(data) {
+        server::disk::secured::mark(copy)?;
+    }
     let all = files.iter().map(ToString::to_string).chain(METADATA_FILES.map(str::to_owned));
     let others = Vec::from_iter(all.filter(|name| *name != identity && data.join(name).exists()));
     for names in [others, vec![identity]] {

@@ -10,7 +10,7 @@ use engine::fencing::term_before;
 use engine::ids::{ClusterId, LogIndex};
 use engine::salvage::{LostEntries, LostMessage, Report, Salvage, Survey};
 use engine::storage::Identity;
-use engine::storage::disk::FileName;
+use engine::storage::disk::{DiskError, FileName};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::{Value, json};
 use server::claims;
@@ -44,6 +44,11 @@ impl SalvageArgs {
         let disks = self.from.iter().map(|it| Directory::open_to_look(it));
         let mut disks = disks.collect::<Result<Vec<_>, _>>()?;
         check_is_empty(&self.new.data)?;
+        let secret = self.new.secret(&self.from)?;
+        let mut lost_files = Vec::new();
+        for disk in &mut disks {
+            lost_files.extend(disk.skip_lost_files()?);
+        }
         let surveys = self.from.iter().zip(&mut disks).map(|(path, disk)| survey(path, disk));
         let surveys = surveys.collect::<Result<Vec<_>, _>>()?;
         let (from, old) = (&self.from[0], identity_of(&surveys[0]));
@@ -61,19 +66,19 @@ impl SalvageArgs {
         let mut salvage = replay(from, surveys)?;
         let term = term_before(self.new.fencing_epoch, salvage.term())?;
         if !self.json {
-            print_report(old.cluster, salvage.report());
+            print_report(old.cluster, salvage.report(), &lost_files);
         }
         let mut new = None;
         if is_confirmed {
             let address = claims::address_of(from, &old);
             let (mut target, identity) =
-                self.new.create(from, old.group, salvage.next_node(), address)?;
+                self.new.create(secret.as_ref(), old.group, salvage.next_node(), address)?;
             let written = salvage.write(target.recovery(), &identity, term, progress("writing"));
             written.map_err(|error| self.new.incomplete_copy_error(&error))?;
             new = Some(identity);
         }
         if self.json {
-            say!("{:#}", to_json(old.cluster, salvage.report(), new.as_ref()));
+            say!("{:#}", to_json(old.cluster, salvage.report(), &lost_files, new.as_ref()));
         } else if let Some(identity) = new {
             self.new.print_next_steps(&identity, "what is readable", None);
         } else {
@@ -143,9 +148,12 @@ fn progress(step: &'static str) -> impl FnMut(u64, u64) {
     }
 }
 
-fn print_report(cluster: ClusterId, report: &Report) {
+fn print_report(cluster: ClusterId, report: &Report, lost_files: &[DiskError]) {
     let Report { lost_entries, losses, .. } = report;
     say!("{BOLD_STYLE}Salvage of cluster {cluster}{BOLD_STYLE:#}");
+    for DiskError { file, reason, .. } in lost_files {
+        say!("  {BOLD_STYLE}lost{BOLD_STYLE:#}          file {file}: {reason}");
+    }
     for index in &report.unusable_snapshots {
         say!("  corrupt       {}", FileName::Snapshot(*index));
     }
@@ -196,13 +204,18 @@ fn print_report(cluster: ClusterId, report: &Report) {
             "\nThe content of a lost entry is unknown. Its sends are lost, and consumed messages may be delivered\n\
              again. It may also have changed queues, subscriptions, users or security settings: check them."
         );
-    } else if losses.message_count == 0 {
+    } else if losses.message_count == 0 && lost_files.is_empty() {
         say!("\nNo entry or message is known to be lost.");
     }
     say!();
 }
 
-fn to_json(cluster: ClusterId, report: &Report, new: Option<&Identity>) -> Value {
+fn to_json(
+    cluster: ClusterId,
+    report: &Report,
+    lost_files: &[DiskError],
+    new: Option<&Identity>,
+) -> Value {
     let entries = report.lost_entries.iter().map(|it| {
         let [after, before] = [it.after, it.before].map(|time| time.map(|it| it.to_rfc3339()));
         json!({ "first": it.first.0, "last": it.last.0, "after": after, "before": before })
@@ -220,6 +233,7 @@ fn to_json(cluster: ClusterId, report: &Report, new: Option<&Identity>) -> Value
         "last_index": report.last_index.0,
         "messages": report.messages,
         "unusable_snapshots": Vec::from_iter(snapshots),
+        "lost_files": Vec::from_iter(lost_files.iter().map(|it| &it.file)),
         "lost_entries": Vec::from_iter(entries),
         "lost_messages": Vec::from_iter(messages),
         "lost_message_count": report.losses.message_count,

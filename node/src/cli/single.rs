@@ -113,6 +113,11 @@ fn cluster_membership_evidence(settings: &MergedSettings) -> Option<String> {
     if let Some((place, _)) = variables.find_map(|name| founding::look_up(name, settings)) {
         return Some(format!("{place} is set, which applies only to cluster members"));
     }
+    if let Some(place) =
+        ["restore_backup", "restore_volumes"].iter().find_map(|key| settings.place_of(key))
+    {
+        return Some(format!("{place} asks for a restore, which applies only to cluster members"));
+    }
     let data = settings
         .settings
         .data

@@ -2,7 +2,9 @@
 //!
 //! Collects the node's settings from their sources. Next: `founding` for the first start, `server` for what runs.
 
+use super::closed::Closure;
 use super::definitions_file::DefinitionsFile;
+use super::edited_settings::EditedSettings;
 use super::founding::{self, BootstrapArgs, Founders, MemberAddresses};
 use super::log::start_log;
 use super::restore_at_start::{RestoreArgs, RestoreSource};
@@ -18,14 +20,13 @@ use crate::{DataDirectory, MachinePorts, Observer, Ports};
 use client::Options;
 use engine::state_machine::MachineName;
 use engine::storage::Identity;
-use gateway::{DefinitionsState, Lifecycle};
+use gateway::{DefinitionsState, HostNames, Lifecycle};
 use server::bootstrap::{Admission, EmptyDirectory, InitialState};
-use server::program::program;
+use server::disk::secured::check_has_secret;
 use server::task::AbortOnDrop;
 use std::env;
 use std::ffi::OsString;
-use std::net::ToSocketAddrs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 use std::thread::available_parallelism;
@@ -69,8 +70,8 @@ pub(super) struct RunArgs {
     /// node applies a new file once, before it becomes ready, and deletes nothing.
     #[arg(long, value_name = "FILE")]
     definitions: Option<PathBuf>,
-    /// Keep the cluster at or below this feature level, so that an upgrade can be rolled back. The level rises once no
-    /// member has this setting.
+    /// Keep the cluster from rising above this feature level, so that an upgrade can be rolled back. The level rises once
+    /// no member has this setting.
     #[arg(long, value_name = "LEVEL", value_parser = clap::value_parser!(u16).range(1..))]
     hold_feature_level: Option<u16>,
     #[command(flatten)]
@@ -102,11 +103,14 @@ pub(super) struct ValidatedSettings {
     time: TimeSettings,
     security: SecuritySettings,
     pub(super) secret: SecretArgs,
+    pub(super) closure: Closure,
     stop_with_parent: bool,
     /// Supplies data to the metrics and health endpoint, which is already up while the cluster is being bootstrapped.
     observer: Option<Box<dyn Observer>>,
     /// The node's keys; set once its identity is known.
     secured: Arc<OnceLock<Security>>,
+    /// The names under which its HTTP and metrics ports answer; set once its identity is known.
+    host_names: Arc<OnceLock<HostNames>>,
     /// Tells the health endpoint whether the gateway is ready.
     lifecycle: Lifecycle,
     pub(super) places: MemberAddresses,
@@ -184,17 +188,24 @@ impl RunArgs {
         gathered: &MergedSettings,
         founders: Result<Option<Founders>, Vec<String>>,
     ) -> Result<ExitCode, Failure> {
-        let in_the_way = |founders: Option<Founders>| -> Option<String> {
-            founders?.check_directory(gathered.settings.data.as_ref()?)
+        let (data, secret) =
+            (gathered.settings.data.as_deref(), self.secret.or_configured(gathered));
+        let (founders, mut errors) = match founders {
+            Ok(founders) => (founders, Vec::new()),
+            Err(errors) => (None, errors),
         };
-        let mut errors = match founders {
-            Ok(founders) => in_the_way(founders).into_iter().collect(),
-            Err(errors) => errors,
-        };
+        errors.extend(founders.as_ref().and_then(|it| it.check_directory(data?)));
         errors.extend(gathered.check());
-        errors.extend(misspelt_variable_warnings());
-        let (data, files) = (gathered.settings.data.as_deref(), gathered.security.own_files());
-        errors.extend(secure::check(data, &self.secret.or_configured(gathered), &files));
+        // A malformed address, or a secret in an unreadable part of the file, would be reported as exposure too.
+        if errors.is_empty() {
+            let given = founders.as_ref().and_then(Founders::own_address).map(str::to_owned);
+            let address = given.or_else(|| data::recorded_address(data?));
+            errors.extend(Closure::of(gathered, &secret).check(address.as_deref()).err());
+        }
+        errors.extend(misspelt_variable_errors());
+        // A directory that has lost its secret takes the given one.
+        let data = data.filter(|data| check_has_secret(data).is_ok());
+        errors.extend(secure::check(data, &secret, &gathered.security.own_files()));
         errors.extend(self.read_definitions(gathered, false).err().into_iter().flatten());
         // After a parse error, `data` may be set in the part of the settings that could not be read.
         if gathered.errors.is_empty() && gathered.settings.data.is_none() {
@@ -227,20 +238,24 @@ impl RunArgs {
         how_to_get_a_directory: &str,
         is_for_tests: bool,
     ) -> Result<ValidatedSettings, Failure> {
-        let errors = gathered.check();
+        let mut errors = gathered.check();
+        errors.extend(misspelt_variable_errors());
         if !errors.is_empty() {
             return Err(combine_errors(errors));
         }
+        let secret = self.secret.or_configured(&gathered);
+        // An unusable secret must not leave a listener open, or a directory behind.
+        secret.read()?;
+        let closure = Closure::of(&gathered, &secret);
+        closure.check(None)?;
         start_log(gathered.settings.log.unwrap_or_default());
         let definitions = self.read_definitions(&gathered, is_for_tests).map_err(combine_errors)?;
         let lifecycle = Lifecycle::default();
         if definitions.is_some() {
             lifecycle.set_definitions_state(DefinitionsState::Pending);
         }
-        let secret = self.secret.or_configured(&gathered);
         let level_hold = self.hold_feature_level.or(gathered.startup.hold_feature_level);
         let MergedSettings { settings, memory, threads, http, time, security, .. } = gathered;
-        misspelt_variable_warnings().for_each(|line| tracing::warn!("{line}"));
         let data = settings.data.clone().ok_or_else(|| {
             format!(
                 "no data directory: give --data DIR, or `data` in the file of --config; \
@@ -257,9 +272,11 @@ impl RunArgs {
             time,
             security,
             secret,
+            closure,
             stop_with_parent,
             observer: None,
             secured: Arc::default(),
+            host_names: Arc::default(),
             lifecycle,
             places: MemberAddresses::default(),
             level_hold,
@@ -277,8 +294,8 @@ pub(super) fn env_var_names() -> impl Iterator<Item = String> {
     MergedSettings::keys().map(MergedSettings::variable).chain(others)
 }
 
-/// Warnings about environment variables that look like misspelt settings.
-fn misspelt_variable_warnings() -> impl Iterator<Item = String> {
+/// An error for each environment variable that looks like a misspelt setting.
+fn misspelt_variable_errors() -> impl Iterator<Item = String> {
     let is_other = |name: &OsString| !env_var_names().any(|known| *name == *known);
     let names = env::vars_os().map(|(name, _)| name).filter(is_other);
     MergedSettings::misspelt_variables(names)
@@ -313,6 +330,7 @@ impl ValidatedSettings {
             source.as_ref().map_or(InitialState::Empty, RestoreSource::initial_state),
         )?;
         let listed = plan.provisional_identity().clone();
+        self.closure.check(Some(&listed.address))?;
         let (empty, first_start) = EmptyDirectory::open(data, plan)?;
         self.secret.store_secret(data)?;
         source.iter_mut().try_for_each(|source| source.examine(data, &listed))?;
@@ -336,20 +354,17 @@ impl ValidatedSettings {
     }
 
     fn load_security(&self, identity: &Identity) -> Result<Option<Security>, Failure> {
+        self.closure.check(Some(&identity.address))?;
+        if check_has_secret(&self.data).is_err() {
+            self.secret.store_secret(&self.data)?;
+            tracing::warn!("the file `secret` was missing, and now has the given secret");
+        }
         match (Secret::of(&self.data)?, self.secret.read()?) {
             (None, Some(_)) => return Err(secure::open_with_a_secret(&self.data)),
             (Some(_), _) => self.secret.check_is_stored(&self.data)?,
             (None, None) => {
                 if self.security.own_files() != OwnFiles::default() {
                     return Err(secure::open_with_certificates(&self.data));
-                }
-                if !self.security.insecure.unwrap_or_default() {
-                    let listen = self.settings.listen.as_deref().unwrap_or(&identity.address);
-                    warn_if_unsecured_and_exposed(listen, &self.data);
-                    self.http
-                        .sqs
-                        .iter()
-                        .for_each(|listen| warn_if_unsecured_and_exposed(listen, &self.data));
                 }
                 return Ok(None);
             }
@@ -372,11 +387,19 @@ impl ValidatedSettings {
         Ok(Some(security))
     }
 
+    fn own_names(&self, identity: &Identity) -> HostNames {
+        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let listeners = self.http.sqs.iter().chain(&self.settings.metrics).cloned();
+        let own = [host, identity.address.clone()].into_iter().chain(listeners);
+        HostNames::new(own.chain(self.http.certificate_names()))
+    }
+
     fn start_metrics_endpoint(&mut self) -> Result<(), Failure> {
         if let (None, Some(address)) = (&self.observer, &self.settings.metrics) {
             self.observer = Some(gateway::spawn_metrics(
                 address,
                 self.secured.clone(),
+                self.host_names.clone(),
                 self.lifecycle.clone(),
             )?);
         }
@@ -406,6 +429,8 @@ impl ValidatedSettings {
         let _collecting =
             AbortOnDrop(tokio::spawn(super::allocator::release_free_memory_periodically()));
         let (_applying, given_up) = self.start_applying_definitions(&config.identity);
+        let _editing = EditedSettings::find(&self.data, &config.identity, &self.settings)
+            .map(|edited| AbortOnDrop(tokio::spawn(edited.apply())));
         let (fail, mut failure) = oneshot::channel();
         // Wait in a separate task, so that the node's loop does not poll the signals and standard input in every
         // iteration.
@@ -427,12 +452,14 @@ impl ValidatedSettings {
             // Cannot fail: this is the only writer.
             let _ = self.secured.set(security.clone());
         }
+        let host_names = self.host_names.get_or_init(|| self.own_names(&config.identity)).clone();
         self.start_metrics_endpoint()?;
         let (window, observer) = (None, self.observer);
         let mut ports = Ports { disk, claims, clock, seed, shutdown, window, observer };
         if let Some(address) = &self.http.sqs {
             let mut http = gateway::Config::new(config.identity.clone(), security.clone());
             self.http.apply(&mut http);
+            http.host_names = host_names;
             http.has_encrypted_disks = self.security.encrypted_disks.unwrap_or_default();
             http.memory_bytes = memory_bytes;
             http.threads = threads.max(1);
@@ -444,6 +471,7 @@ impl ValidatedSettings {
         let mut options = self.time.options();
         options.http_url = self.http.advertised_url(&config.identity.address, security.is_some());
         options.security = security;
+        options.is_insecure = self.security.insecure.unwrap_or_default();
         options.is_timeout_adaptive = Some(self.settings.election_timeout.is_none());
         options.memory_bytes = memory_bytes;
         options.threads = threads;
@@ -473,20 +501,6 @@ impl ValidatedSettings {
             }))
         });
         (task, given_up)
-    }
-}
-
-/// Warns if other machines can reach a node of an unsecured cluster.
-fn warn_if_unsecured_and_exposed(listen: &str, data: &Path) {
-    let Ok(mut addresses) = listen.to_socket_addrs() else { return };
-    if addresses.any(|address| !address.ip().is_loopback()) {
-        tracing::warn!(
-            "this node listens at {listen}, which other machines can reach, but its cluster is unsecured: anyone who \
-             connects can read and delete every message. Secure the cluster (see `{} secure --help`), or use \
-             --insecure on a trusted network. Its data is in {}",
-            program(),
-            data.display()
-        );
     }
 }
 

@@ -1,5 +1,6 @@
 //! The checks of `node inspect` beyond the checksums of the log: what a start or a later read would notice.
 
+use super::closed::check_secret_is_kept;
 use super::{Failure, salvage};
 use crate::disk::Directory;
 use crate::security::Secret;
@@ -16,10 +17,11 @@ pub(super) fn further_problems(
     disk: &mut Directory,
     inspection: &Inspection,
 ) -> Vec<String> {
+    let mut problems = Vec::from_iter(check_secret_is_kept(data).err());
+    problems.extend(disk.check_has_no_links().err().map(|error| error.to_string()));
     // The checksums of the metadata files depend on the identity.
-    let Ok(identity) = &inspection.identity else { return Vec::new() };
-    let mut problems =
-        Vec::from_iter(claims::inspect(data, identity).iter().map(ToString::to_string));
+    let Ok(identity) = &inspection.identity else { return problems };
+    problems.extend(claims::inspect(data, identity).iter().map(ToString::to_string));
     problems.extend(claims::divergence_of(data, identity));
     problems.extend(Secret::of(data).err().map(|error| error.to_string()));
     let Ok(start) = &inspection.start else { return problems };

@@ -250,6 +250,12 @@ impl MergedSettings {
     }
 
     fn set(&mut self, key: &'static str, place: String, value: toml::Value) {
+        if matches!(key, "http" | "sqs")
+            && self.http.sqs.as_deref().is_some_and(|it| Some(it) != value.as_str())
+        {
+            let reason = "`http` and `sqs` are one setting, and have different values; remove one";
+            return self.add_parse_error(place, reason.to_owned());
+        }
         let table = toml::Table::from_iter([(key.to_owned(), value)]);
         let read = if TimeSettings::KEYS.contains(&key) {
             table
@@ -325,7 +331,7 @@ mod tests {
             "node.toml, line 1: priority: `300` is not a number from 0 to 255",
             "node.toml, line 2: listen: invalid type: integer `7400`, expected a string",
             "node.toml, line 4: unknown key `electoin_timeout`; did you mean `election_timeout`?",
-            "node.toml, line 7: dedup_window: `600` is not a duration; write a whole number and its unit, like \
+            "node.toml, line 7: dedup_window: `600` is not a duration; write a number and its unit, like \
              150ms, 2s, 10m, 36h or 7d",
             "node.toml, line 8: log: unknown variant `xml`, expected `human` or `json`",
             "node.toml, line 9: reserve_bytes: invalid type: floating point `1.5`, expected a size, like 65536 or \
@@ -361,14 +367,18 @@ mod tests {
 
         let latin: Vec<u8> = text.chars().map(|c| u8::try_from(u32::from(c)).unwrap()).collect();
         let told = MergedSettings::from_file("f", &latin).check();
-        let expected =
-            "f, line 2: the byte 0xfc is not UTF-8 (the file may be Latin-1); save it as UTF-8";
+        let expected = "f, line 2: the byte 0xfc is not UTF-8 text; save it as UTF-8";
         assert_eq!(told, [expected]);
 
         let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for bytes in [utf16.clone(), [&[0xff, 0xfe][..], &utf16].concat()] {
+        for (bytes, byte) in
+            [(utf16.clone(), "0x00"), ([&[0xff, 0xfe][..], &utf16].concat(), "0xff")]
+        {
             let told = MergedSettings::from_file("f", &bytes).check();
-            assert_eq!(told, ["f, line 1: the file is UTF-16 or binary; save it as UTF-8"]);
+            assert_eq!(
+                told,
+                [format!("f, line 1: the byte {byte} is not UTF-8 text; save it as UTF-8")]
+            );
         }
     }
 

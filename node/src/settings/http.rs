@@ -6,6 +6,7 @@ use super::{SettingsError, Span};
 use engine::time::Micros;
 use gateway::{Network, PublicUrl};
 use serde::Deserialize;
+use server::addresses::flatten_lists;
 
 const IDLE_TIMEOUT_RANGE: [Span; 2] = [Span(Micros::from_secs(1)), Span(Micros::from_secs(86_400))];
 const STOP_DELAY_RANGE: [Span; 2] = [Span(Micros::from_secs(0)), Span(Micros::from_secs(600))];
@@ -35,7 +36,8 @@ pub struct HttpSettings {
     /// How long a stopping node says "not ready" and still accepts, so that load balancers notice [default: 2s].
     #[arg(long, value_name = "SPAN", help_heading = "HTTP")]
     pub http_stop_delay: Option<Span>,
-    /// Further host names under which callers reach the listener; its certificate includes them [default: none].
+    /// Further host names under which callers reach the HTTP and metrics ports, which refuse unknown names; the
+    /// certificate includes them [default: none].
     #[arg(long, value_name = "NAME", value_delimiter = ',', help_heading = "HTTP")]
     #[serde(deserialize_with = "deserialize_string_list")]
     pub http_names: Option<Vec<String>>,
@@ -69,10 +71,14 @@ impl HttpSettings {
         Self {
             sqs: self.sqs.or(lower.sqs),
             public_url: self.public_url.or(lower.public_url),
-            trusted_proxies: self.trusted_proxies.or(lower.trusted_proxies),
+            trusted_proxies: self
+                .trusted_proxies
+                .as_deref()
+                .map(flatten_lists)
+                .or(lower.trusted_proxies),
             http_idle_timeout: self.http_idle_timeout.or(lower.http_idle_timeout),
             http_stop_delay: self.http_stop_delay.or(lower.http_stop_delay),
-            http_names: self.http_names.or(lower.http_names),
+            http_names: self.http_names.as_deref().map(flatten_lists).or(lower.http_names),
         }
     }
 
@@ -124,7 +130,7 @@ impl HttpSettings {
         self.public_url.as_ref()?.parse().ok()
     }
 
-    /// The names that the listener's certificate needs besides the node's own.
+    /// The names under which callers reach the node, besides its own.
     #[cfg(not(feature = "sim"))]
     pub(crate) fn certificate_names(&self) -> Vec<String> {
         let public = self.parsed_public_url().map(|url| url.host().to_owned());
@@ -145,7 +151,6 @@ impl HttpSettings {
     #[cfg(not(feature = "sim"))]
     pub(crate) fn apply(&self, config: &mut gateway::Config) {
         config.public_url = self.parsed_public_url();
-        config.host_names.extend(self.http_names.iter().flatten().cloned());
         let networks = self.trusted_proxies.iter().flatten();
         config.trusted_proxies = networks.filter_map(|network| network.parse().ok()).collect();
         config.idle_timeout = self.http_idle_timeout.map_or(config.idle_timeout, Into::into);

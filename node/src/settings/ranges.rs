@@ -141,7 +141,12 @@ impl Ranges {
         let limits = &mut config.limits;
         let inflight = &mut limits.inflight_entries_max;
         self.set_nonzero_count("inflight_entries_max", settings.inflight_entries_max, inflight);
-        self.set_nonzero_count("sessions_max", settings.sessions_max, &mut limits.sessions_max);
+        if let Some(count) = settings.sessions_max {
+            self.check((1..=limits::SESSIONS_MAX).contains(&count), "sessions_max", || {
+                (count.to_string(), format!("it must be from 1 to {}", limits::SESSIONS_MAX))
+            });
+            limits.sessions_max = count;
+        }
         let waiting = &mut limits.waiting_requests_max;
         self.set_nonzero_count("waiting_requests_max", settings.waiting_requests_max, waiting);
         let connections = &mut config.client_connections_max;
@@ -211,6 +216,5 @@ impl Ranges {
 
 /// Whether the text has the form HOST:PORT.
 pub(super) fn is_address(text: &str) -> bool {
-    text.rsplit_once(':')
-        .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
+    server::addresses::parse_host_port(text).is_ok()
 }

@@ -21,7 +21,7 @@ pub struct SecuritySettings {
     /// user set USER --certificate NAME`.
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub tls_clients_authority: Option<PathBuf>,
-    /// Do not warn that other machines can reach an open cluster; for trusted networks.
+    /// Listen beyond loopback without a secret, so that anyone who can connect has full access; for trusted networks.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_name = "true|false", help_heading = "Security")]
     #[serde(deserialize_with = "deserialize_bool_or_string")]

@@ -35,11 +35,10 @@ pub struct StartupSettings {
 }
 
 impl StartupSettings {
-    pub(super) const KEYS: [&'static str; 4] =
-        ["definitions", "hold_feature_level", "restore_backup", "restore_volumes"];
+    pub(super) const KEYS: [&'static str; 5] =
+        ["definitions", "hold_feature_level", "restore_backup", "restore_volumes", "secret_file"];
     /// The keys whose environment variables are not named after them, and are read by the command line.
-    pub(super) const FILE_KEYS: [&'static str; 5] =
-        ["cluster", "member", "node", "address", "secret_file"];
+    pub(super) const FILE_KEYS: [&'static str; 4] = ["cluster", "member", "node", "address"];
 
     pub(super) fn or(self, lower: Self) -> Self {
         Self {

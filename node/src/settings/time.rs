@@ -5,6 +5,7 @@ use super::{SettingsError, Span};
 use crate::RunOptions;
 use engine::time::Micros;
 use serde::Deserialize;
+use server::addresses::flatten_lists;
 use server::time_servers;
 
 /// The maximum number of time servers; more would bring no benefit.
@@ -37,7 +38,7 @@ impl TimeSettings {
 
     pub(super) fn with_fallback(self, lower: Self) -> Self {
         Self {
-            time_servers: self.time_servers.or(lower.time_servers),
+            time_servers: self.time_servers.as_deref().map(flatten_lists).or(lower.time_servers),
             clock_error: self.clock_error.or(lower.clock_error),
         }
     }

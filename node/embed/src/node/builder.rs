@@ -101,6 +101,13 @@ impl<M: Replicable> Builder<M> {
         self
     }
 
+    /// Lets a node without a [`secret`](Self::secret) listen beyond loopback, where anyone who can reach it has full
+    /// access. Use it only on a trusted network.
+    pub fn insecure(mut self) -> Self {
+        self.0.is_insecure = true;
+        self
+    }
+
     /// Says that an existing node has moved to `address`. It remembers that, and the cluster adopts it.
     pub fn address(mut self, address: &str) -> Self {
         self.0.address = Some(address.to_owned());

@@ -33,6 +33,7 @@ pub(super) struct Settings {
     pub(super) is_learner: bool,
     pub(super) fencing_epoch: Option<u16>,
     pub(super) secret: Option<Secret>,
+    pub(super) is_insecure: bool,
     pub(super) address: Option<String>,
     pub(super) listen: Option<String>,
     pub(super) time_servers: Vec<String>,
@@ -69,10 +70,7 @@ impl Settings {
         if let Some(timeout) = self.election_timeout.filter(|it| !ELECTION_TIMEOUTS.contains(it)) {
             return Err(StartError::ElectionTimeout(timeout));
         }
-        let has_port = |it: &str| {
-            it.rsplit_once(':')
-                .is_some_and(|(host, port)| !host.is_empty() && matches!(port.parse(), Ok(1_u16..)))
-        };
+        let has_port = |it: &str| matches!(server::addresses::parse_host_port(it), Ok((_, 1..)));
         if let Some(address) = self.address.as_ref().filter(|it| !has_port(it)) {
             return Err(StartError::Setting {
                 name: "address",
@@ -102,6 +100,7 @@ impl Settings {
         config.lease_drift_ppm = self.read_lease_drift_ppm.or(config.lease_drift_ppm);
         config.limits.snapshot_log_bytes =
             self.snapshot_log_bytes.unwrap_or(config.limits.snapshot_log_bytes);
+        options.is_insecure = self.is_insecure;
         options.threads = self.threads.unwrap_or(options.threads);
         options.memory_bytes = self.memory_bytes.or(options.memory_bytes);
         options

@@ -9,6 +9,7 @@ mod sampler;
 
 use crate::connection::HEAD_BYTES_MAX;
 use crate::exchange::{Response, bearer_token};
+use crate::guard::{HostNames, UNKNOWN_HOST};
 use crate::health::{self, stopping_response, text_response};
 use crate::lifecycle::Lifecycle;
 use crate::listener::{ConnectionSlot, ConnectionSlots};
@@ -18,7 +19,7 @@ use accept::format_for;
 use client::tls::Wire;
 use engine::access::Access;
 use hyper::body::Incoming;
-use hyper::header::{ALLOW, CONTENT_TYPE, HeaderMap, HeaderValue, VARY, WWW_AUTHENTICATE};
+use hyper::header::{ALLOW, CONTENT_TYPE, HOST, HeaderMap, HeaderValue, VARY, WWW_AUTHENTICATE};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, StatusCode};
@@ -50,6 +51,7 @@ pub struct Endpoint {
     sampler: Sampler,
     /// The node's keys, set when a secured node starts to run; before that there are no metrics to protect.
     security: Arc<OnceLock<Security>>,
+    host_names: Arc<OnceLock<HostNames>>,
     lifecycle: Lifecycle,
 }
 
@@ -62,7 +64,14 @@ impl Endpoint {
     ) -> (Self, Box<dyn Observer>) {
         let (node, publisher) = view::new_view_and_observer();
         let (sampler, recorder) = sampler::new_sampler_and_observer();
-        (Self { node, sampler, security, lifecycle }, observers::combine(vec![publisher, recorder]))
+        let endpoint = Self { node, sampler, security, host_names: Arc::default(), lifecycle };
+        (endpoint, observers::combine(vec![publisher, recorder]))
+    }
+
+    /// Also serves metrics under these names, once they are known.
+    #[must_use]
+    pub fn with_host_names(self, host_names: Arc<OnceLock<HostNames>>) -> Self {
+        Self { host_names, ..self }
     }
 
     /// Serves for ever. Spawns local tasks, so real tokio must run it in a `LocalSet`.
@@ -125,10 +134,19 @@ impl Endpoint {
                 let way = "TLS required: use https://, and send the token of a user with the permission to observe";
                 text_response(StatusCode::FORBIDDEN, way)
             }
+            "/metrics" if is_plain && !self.is_own_host(request.headers()) => {
+                text_response(StatusCode::FORBIDDEN, UNKNOWN_HOST)
+            }
             "/metrics" => self.metrics(request.headers()).await,
             "/healthz" => health::liveness(&self.node).await,
             _ => health::readiness(&self.node, &self.lifecycle).await,
         }
+    }
+
+    fn is_own_host(&self, headers: &HeaderMap) -> bool {
+        let none = HostNames::default();
+        let names = self.host_names.get().unwrap_or(&none);
+        headers.get_all(HOST).iter().all(|host| host.to_str().is_ok_and(|it| names.accepts(it)))
     }
 
     async fn metrics(&self, headers: &HeaderMap) -> Response {

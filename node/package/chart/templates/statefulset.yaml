@@ -68,6 +68,9 @@ spec:
             # For `kubectl exec`.
             - name: POSTHASTE_PASS
               value: /var/lib/posthaste/admin.pass
+            {{- else if not (hasKey .Values.env "POSTHASTE_INSECURE") }}
+            - name: POSTHASTE_INSECURE
+              value: "true"
             {{- end }}
             {{- with .Values.holdFeatureLevel }}
             - name: POSTHASTE_HOLD_FEATURE_LEVEL

@@ -166,7 +166,9 @@ impl DocsRunner {
             }
             ["posthasted", how @ ("start" | "join"), ..] => {
                 let line = if how == "join" { "promoted: node" } else { "log recovered" };
-                self.nodes.insert(machine, Process::start(&words[1..], &[]));
+                let mut node = crate::support::command(&words[1..]);
+                node.current_dir(self.home.path());
+                self.nodes.insert(machine, Process::spawn(node));
                 self.starting.push((machine, line));
             }
             _ => self.shell(command),

@@ -9,7 +9,7 @@
 //!
 //! A directory may also have been restored from an older copy. The members remember how far each one's log has reached
 //! (`raft::promises`), and a node persists this now and then, since all nodes may stop together. Owns the files
-//! `claim`, `known`, `vouched`, `settings`, `address` and `machine`, beside the engine's.
+//! `claim`, `known`, `vouched`, `settings`, `given`, `address` and `machine`, beside the engine's.
 //!
 //! Also records the settings under which the log was written before the cluster agreed on any: see
 //! `DirectoryIdRegistry::restore_initial_settings`.
@@ -27,14 +27,14 @@ mod store;
 
 use crate::config::GivenAddresses;
 use crate::log;
-use engine::agreement::ReplicatedSettings;
+use engine::agreement::{ReplicatedSettings, SettingsChange};
 use engine::ids::NodeId;
 use engine::limits::Limits;
 use engine::raft::{Claim, LogPosition};
 use engine::storage::Identity;
 use engine::wire::client::DirectoryIds;
 use engine::wire::encode;
-use files::{MEMBER_LOG_POSITIONS, NodeDirectory, PEER_DIRECTORY_IDS, SETTINGS};
+use files::{GIVEN_SETTINGS, MEMBER_LOG_POSITIONS, NodeDirectory, PEER_DIRECTORY_IDS, SETTINGS};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -74,10 +74,30 @@ pub fn inspect(data: &Path, identity: &Identity) -> Vec<ClaimError> {
         home.read_peer_directory_ids().err(),
         home.read_member_log_positions().err(),
         home.read_settings().err(),
+        home.read_given_settings().err(),
         home.read_address().err(),
         home.read_machine().err(),
     ];
-    claim.err().into_iter().chain(others.into_iter().flatten()).collect()
+    let of_claim = match claim {
+        Ok(Some(_)) => None,
+        Ok(None) => home.lost_directory_id_error(),
+        Err(error) => Some(error),
+    };
+    of_claim.into_iter().chain(others.into_iter().flatten()).collect()
+}
+
+/// The cluster-wide settings that this directory's node was last started with, if they were recorded.
+#[must_use]
+pub fn given_settings(data: &Path, identity: &Identity) -> Option<SettingsChange> {
+    or_default_with_warning(NodeDirectory::for_directory(data, identity).read_given_settings())
+}
+
+/// Records what [`given_settings`] returns. A failure is only logged: a full disk must not stop a node.
+pub fn record_given_settings(data: &Path, identity: &Identity, given: &SettingsChange) {
+    let home = NodeDirectory::for_directory(data, identity);
+    if let Err(error) = home.write(GIVEN_SETTINGS, &encode(given)) {
+        log::warn!("cannot write {}: {error}", home.path_of(GIVEN_SETTINGS));
+    }
 }
 
 /// The last address that this directory's node has recorded for itself.
@@ -216,7 +236,15 @@ impl DirectoryIdRegistry {
 
     /// False in a simulation.
     pub(crate) fn is_on_disk(&self) -> bool {
-        self.own.as_ref().is_some_and(|(_, home)| matches!(home.store, MetadataStore::Directory(_)))
+        self.path().is_some()
+    }
+
+    /// The data directory; `None` in a simulation.
+    pub(crate) fn path(&self) -> Option<&Path> {
+        match &self.own.as_ref()?.1.store {
+            MetadataStore::Directory(data) => Some(data),
+            MetadataStore::Simulated { .. } => None,
+        }
     }
 
     /// Resets the replicated settings in `limits` to those of the directory's first start, and returns the values that

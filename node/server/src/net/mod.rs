@@ -9,6 +9,7 @@ pub(crate) mod connection;
 
 pub(crate) mod dialer;
 pub(crate) mod edge;
+pub mod exposure;
 pub(crate) mod handshake_slots;
 pub(crate) mod levels;
 pub(crate) mod listener;

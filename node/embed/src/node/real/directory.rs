@@ -14,6 +14,8 @@ use server::bootstrap::{
     self, Admission, ClusterSelector, EmptyDirectory, InitialState, Plan, Restore,
     founder_identity, load_security,
 };
+use server::disk::secured::{check_has_secret, was_secured};
+use server::exposure::check_is_loopback;
 use server::monitor::Phase;
 use server::security::{Secret, Security};
 use server::{DataDirectory, Monitor, NodeError, SetupError};
@@ -30,7 +32,12 @@ pub(super) enum Directory {
 impl Directory {
     pub(super) async fn prepare(settings: &Settings, build: Build) -> Result<Self, StartError> {
         let (data, secret) = (&settings.data, settings.secret.as_ref());
+        if let (None, Err(lost)) = (secret, check_has_secret(data)) {
+            let reason = format!("{lost}; give the cluster's secret");
+            return Err(StartError::Setting { name: "secret", reason });
+        }
         let ready = |directory: DataDirectory| {
+            check_is_closed(settings, &directory.identity().address)?;
             let security = load_security(data, directory.identity())?;
             Ok(Self::Ready(Box::new(directory), security))
         };
@@ -39,6 +46,7 @@ impl Directory {
             (Err(error), Some(first_start)) if holds_no_node(&error) => first_start.clone(),
             (Err(error), _) => return Err(error.into()),
         };
+        check_first_start(settings, &first_start)?;
         ready(match first_start {
             FirstStart::Found { node, founders } => {
                 keep_secret(data, secret)?;
@@ -116,6 +124,43 @@ pub(super) fn disk_error(error: impl std::error::Error) -> NodeError {
     NodeError::Disk { reason: error.to_string() }
 }
 
+/// Checks that a node at `address` has a secret, stays on loopback, or is open on purpose.
+fn check_is_closed(settings: &Settings, address: &str) -> Result<(), StartError> {
+    if settings.is_insecure || settings.secret.is_some() || was_secured(&settings.data) {
+        return Ok(());
+    }
+    check_is_loopback(settings.listen.as_deref().unwrap_or(address)).map_err(|exposed| {
+        let reason = format!("{exposed}; call `secret`, or on a trusted network `insecure`");
+        StartError::Setting { name: "listen", reason }
+    })
+}
+
+/// Refuses the settings that this first start would ignore, or that would leave the node open.
+fn check_first_start(settings: &Settings, first_start: &FirstStart) -> Result<(), StartError> {
+    let refuse = |name, reason: &str| Err(StartError::Setting { name, reason: reason.to_owned() });
+    if settings.is_learner && !matches!(first_start, FirstStart::Join { .. }) {
+        return refuse("learner", "only a node that is `joining` can be a learner");
+    }
+    if settings.fencing_epoch.is_some() && !matches!(first_start, FirstStart::Restore { .. }) {
+        return refuse("fencing_epoch", "it applies only with `restoring`");
+    }
+    let address = match first_start {
+        FirstStart::Found { node, founders } => {
+            founders.iter().find(|it| it.0 == *node).map(|it| &it.1)
+        }
+        FirstStart::Join { address, .. } | FirstStart::Restore { address, .. } => Some(address),
+    };
+    // A node that is not among the founders has an error of its own.
+    let Some(address) = address else { return Ok(()) };
+    if settings.address.as_ref().is_some_and(|moved| moved != address) {
+        return refuse(
+            "address",
+            &format!("the directory is empty, so the node would start at {address}"),
+        );
+    }
+    check_is_closed(settings, address)
+}
+
 fn reopen(
     directory: DataDirectory,
     settings: &Settings,
@@ -123,7 +168,9 @@ fn reopen(
 ) -> Result<DataDirectory, StartError> {
     directory.check_machine(&build.machine_name())?;
     if let Some(secret) = &settings.secret {
-        Secret::of(&settings.data)?.ok_or_else(|| StartError::NotSecured(settings.data.clone()))?;
+        if !was_secured(&settings.data) {
+            return Err(StartError::NotSecured(settings.data.clone()));
+        }
         secret.keep(&settings.data)?;
     }
     let identity = directory.identity();

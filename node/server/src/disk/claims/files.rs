@@ -25,6 +25,12 @@
 //!  |checksum|"PHS"|ver| bincode of `ReplicatedSettings` |
 //!  +--------+-----+---+---------------------------------+
 //!
+//!  given: the cluster-wide settings that the node was last started with
+//!  0        8     11  12
+//!  +--------+-----+---+-----------------------------+
+//!  |checksum|"PHG"|ver| bincode of `SettingsChange` |
+//!  +--------+-----+---+-----------------------------+
+//!
 //!  address: where a node that has moved is reached
 //!  0        8     11  12
 //!  +--------+-----+---+---------------------+
@@ -48,7 +54,7 @@
 //! it gets one, its claim uses the seed of node 0 of cluster 0.
 
 use super::store::MetadataStore;
-use engine::agreement::ReplicatedSettings;
+use engine::agreement::{ReplicatedSettings, SettingsChange};
 use engine::ids::{ClusterId, GroupId, LogIndex, NodeId};
 use engine::raft::{Claim, LogPosition};
 use engine::state_machine::MachineName;
@@ -86,6 +92,9 @@ pub(super) const SETTINGS: MetadataFile = MetadataFile {
     magic: *b"PHS",
     remedy: "the node's local settings are used instead",
 };
+/// The file with the cluster-wide settings that the node was last started with.
+pub(super) const GIVEN_SETTINGS: MetadataFile =
+    MetadataFile { name: "given", magic: *b"PHG", remedy: "the next start writes it again" };
 /// The file with the new address of a node that has moved.
 pub(super) const ADDRESS_FILE: MetadataFile = MetadataFile {
     name: "address",
@@ -105,11 +114,12 @@ pub(super) const DIVERGED: MetadataFile = MetadataFile {
     remedy: "the node does not start while this file exists",
 };
 /// The names of all metadata files.
-pub const METADATA_FILES: [&str; 7] = [
+pub const METADATA_FILES: [&str; 8] = [
     OWN_DIRECTORY_ID.name,
     PEER_DIRECTORY_IDS.name,
     MEMBER_LOG_POSITIONS.name,
     SETTINGS.name,
+    GIVEN_SETTINGS.name,
     ADDRESS_FILE.name,
     MACHINE.name,
     DIVERGED.name,
@@ -264,6 +274,22 @@ impl NodeDirectory {
         let Some(content) = self.read(SETTINGS)? else { return Ok(None) };
         let settings = decode("settings", &content);
         settings.map(Some).map_err(|error| self.damaged_file_error(SETTINGS, error.to_string()))
+    }
+
+    pub(super) fn read_given_settings(&self) -> Result<Option<SettingsChange>, ClaimError> {
+        let Some(content) = self.read(GIVEN_SETTINGS)? else { return Ok(None) };
+        let given = decode("settings", &content);
+        given.map(Some).map_err(|error| self.damaged_file_error(GIVEN_SETTINGS, error.to_string()))
+    }
+
+    /// The error for a directory without an id, if its node has run and so has had one.
+    pub(super) fn lost_directory_id_error(&self) -> Option<ClaimError> {
+        let later_files = [SETTINGS, PEER_DIRECTORY_IDS, MEMBER_LOG_POSITIONS];
+        later_files.iter().any(|it| self.store.read(it.name).is_ok()).then(|| {
+            let reason = format!("it is missing; {}", OWN_DIRECTORY_ID.remedy);
+            let error = io::Error::new(ErrorKind::NotFound, reason);
+            ClaimError::Io { file: self.path_of(OWN_DIRECTORY_ID), error }
+        })
     }
 
     pub(super) fn read_machine(&self) -> Result<Option<MachineName>, ClaimError> {

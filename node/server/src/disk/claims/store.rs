@@ -44,7 +44,7 @@ impl MetadataStore {
         }
     }
 
-    pub(super) fn write(&self, name: &'static str, bytes: Vec<u8>) -> io::Result<()> {
+    pub(in crate::disk) fn write(&self, name: &'static str, bytes: Vec<u8>) -> io::Result<()> {
         match self {
             Self::Directory(data) => {
                 let temporary = data.join(format!("{name}.tmp"));
