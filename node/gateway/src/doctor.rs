@@ -194,6 +194,7 @@ impl Examination {
                 .flat_map(|it| node_findings(it, self.members.is_ok())),
         );
         found.extend(self.nodes.iter().filter_map(NodeReport::disk_finding));
+        found.extend(self.of_stalled_quorum());
         let security = Vec::from_iter(self.nodes.iter().map(|it| (it.node, it.security.clone())));
         let exposed_at = |node| {
             let known = self.nodes.iter().find(|known| known.node == node && known.is_exposed);

@@ -73,6 +73,27 @@ impl Examination {
         self.of_missing_entries(&voters, &silent).or_else(|| torn_write_finding(&voters, &silent))
     }
 
+    /// The finding for stalled disks that leave a leader without a quorum that can write.
+    pub(super) fn of_stalled_quorum(&self) -> Option<Finding> {
+        let members = self.members.as_ref().ok()?;
+        let is_stalled =
+            |it: &&NodeReport| it.election.as_ref().is_some_and(|it| it.is_disk_stalled);
+        let stalled = self.nodes.iter().filter(is_stalled).map(|it| it.node);
+        let stalled = Vec::from_iter(stalled.filter(|node| members.membership.is_voter(*node)));
+        let can_write = |node| {
+            let answers = self.nodes.iter().any(|it| it.node == node && it.status.is_ok());
+            let is_up = answers || members.member(node).is_some_and(|it| it.is_in_touch());
+            is_up && !stalled.contains(&node)
+        };
+        (!stalled.is_empty() && !members.membership.quorum_value(can_write)).then(|| {
+            let what = format!(
+                "no quorum can write, so no messages are accepted or delivered: the disk is stalled on {}",
+                list(&stalled)
+            );
+            Now.new_finding(what, DISK_REMEDY)
+        })
+    }
+
     fn of_missing_entries(
         &self,
         voters: &[(NodeId, &ElectionStatus)],

@@ -1,9 +1,11 @@
 //! Nodes whose system calls `strace` delays. The `durability` step of CI runs these tests.
 
 use crate::advice::{bodies, drain, finding, send_each};
+use crate::doctor::doctor_until;
 use crate::metrics::{get, wait_for_body_prefix};
 use crate::support::{
-    Cluster, Process, assert_contains, free_addresses, wait_for_feature_level, wait_for_view,
+    Cluster, Process, assert_contains, enqueue, free_addresses, wait_for_feature_level,
+    wait_for_view,
 };
 use crate::{QUEUE, Sends};
 use engine::ids::NodeId;
@@ -143,4 +145,24 @@ async fn slow_commits_are_attributed_to_the_disks_of_the_nodes_that_are_slow() {
     send_each(&client, 10..20).await;
     assert!(between[0] > before[0] + 5 && between[1] > before[1] + 5, "{before:?}, {between:?}");
     assert!(counts()[2] > between[2] + 5, "{between:?}, {:?}", counts());
+}
+
+#[tokio::test]
+#[ignore = "needs strace"]
+async fn the_doctor_fails_when_hanging_disks_leave_no_quorum() {
+    for is_one_down in [false, true] {
+        let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
+        let [first, second] = [0, 1].map(|step| NodeId((leader.0 + step) % 3 + 1));
+        let hanging = if is_one_down { vec![first] } else { vec![leader, first, second] };
+        if is_one_down {
+            cluster.kill(second);
+        }
+        let _hangs =
+            Vec::from_iter(hanging.iter().map(|it| delay_fsyncs(&mut cluster, *it, 100_000)));
+        let _sending = enqueue(&client.queue(QUEUE), Default::default()).await;
+        let nodes = format!("--nodes={}", cluster.addresses.join(","));
+        let (code, found) = doctor_until(&[&nodes], |it| it.contains("now: ")).await;
+        assert_eq!(code, 1);
+        assert_contains(&found, "no quorum can write");
+    }
 }
