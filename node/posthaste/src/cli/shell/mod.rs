@@ -26,7 +26,8 @@ use std::io::{self, IsTerminal};
 
 #[derive(Args, Debug)]
 pub(super) struct ShellArgs {
-    /// Your name: the sender of your messages, and the queue whose messages are shown [default: your user name]
+    /// Your name: the sender of your messages, and the queue whose messages are shown and removed as they arrive
+    /// [default: send as your user, and follow no queue]
     #[arg(long = "as", value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     name: Option<String>,
     /// Show and remove messages only when `receive` asks for them
@@ -52,7 +53,7 @@ pub(super) async fn shell(shared: &GlobalArgs, args: ShellArgs, printer: Printer
 
 async fn run(client: &Client, name: &str, args: &ShellArgs, printer: Printer) -> Outcome {
     let session = Session::new(client, name, printer);
-    let inbox = Inbox::new(client.queue(name), !args.no_follow);
+    let inbox = Inbox::new(client.queue(name), args.name.is_some() && !args.no_follow);
     if printer.is_json() || !io::stdin().is_terminal() {
         return piped::run(session, inbox).await;
     }

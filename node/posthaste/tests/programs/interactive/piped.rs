@@ -79,7 +79,7 @@ async fn a_message_that_cannot_be_written_stays_in_its_queue() {
 }
 
 #[tokio::test]
-async fn a_pass_gives_the_name_and_a_user_who_may_not_receive_can_still_send() {
+async fn a_user_who_may_not_receive_can_still_send() {
     let cluster = start_secured(1);
     let (admin, pass, done) = (pass_file(&cluster), cluster.file("pass"), cluster.file("done"));
     until("a user is added", async || {
@@ -90,10 +90,29 @@ async fn a_pass_gives_the_name_and_a_user_who_may_not_receive_can_still_send() {
     // The command is given only after the first line of the output was read.
     let line = format!(
         "mkfifo {done} && (cat {done}; echo 'send q boots') | \
-         timeout 60 posthaste shell --pass {pass} 2>&1 | (read -r line; echo \"$line\"; : > {done}; cat)"
+         timeout 60 posthaste shell --as shop --pass {pass} 2>&1 | (read -r line; echo \"$line\"; : > {done}; cat)"
     );
     let shown = sh(&cluster.addresses, &line).await.expect_code(0).out;
     assert_contains(&shown, "cannot show incoming messages of `shop`");
     let stored = parse_json_lines(&run_ok_as_user(&admin, &["browse", "q", "--json"]));
     assert_eq!(stored[0]["from"], "shop");
+}
+
+#[tokio::test]
+async fn credentials_give_the_name_of_the_sender_and_consume_no_queue() {
+    let cluster = start_secured(1);
+    let (admin, pass) = (pass_file(&cluster), cluster.file("pass"));
+    until("a user is added", async || {
+        let add = format!(
+            "posthaste --pass {admin} user add billing --send q --receive billing --out {pass}"
+        );
+        sh(&cluster.addresses, &add).await.code == Some(0)
+    })
+    .await;
+    run_ok_as_user(&admin, &["send", "billing", "job"]);
+    let line = format!("(sleep 2; echo 'send q boots') | posthaste shell --pass {pass}");
+    sh(&cluster.addresses, &line).await.expect_code(0);
+    let stored = |queue| parse_json_lines(&run_ok_as_user(&admin, &["browse", queue, "--json"]));
+    assert_eq!(stored("q")[0]["from"], "billing");
+    assert_eq!(stored("billing")[0]["attempts"], 0);
 }
