@@ -35,6 +35,8 @@ const AFTER_HELP: &str = "\
 The program's environment has POSTHASTE_QUEUE, POSTHASTE_MESSAGE_ID, POSTHASTE_ATTEMPT and POSTHASTE_HEADERS, and if the \
 message has them POSTHASTE_FROM, POSTHASTE_GROUP, POSTHASTE_TOPIC, POSTHASTE_SUBJECT, TRACEPARENT and TRACESTATE.
 
+A job lasts until the program and all other processes of its group have exited.
+
 SIGTERM, SIGINT or SIGHUP lets running programs finish; a further SIGTERM or SIGINT kills them. \
 At the end of --grace or --time-limit a \
 program gets SIGTERM, and SIGKILL two seconds later.";

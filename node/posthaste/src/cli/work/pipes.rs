@@ -25,13 +25,15 @@ impl JobInput {
     }
 
     /// Writes the body and closes the pipe. May never complete, since a program need not read its input.
+    /// Cancel-safe.
     pub(super) async fn feed(&mut self, body: &[u8]) {
-        let Some(mut writer) = self.writer.take() else { return };
+        let Some(writer) = &mut self.writer else { return };
         while self.written < body.len()
             && let Ok(count @ 1..) = writer.write(&body[self.written..]).await
         {
             self.written += count;
         }
+        self.writer = None;
     }
 
     pub(super) fn is_unread(&self) -> bool {

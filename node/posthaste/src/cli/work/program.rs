@@ -15,6 +15,7 @@ use std::future::pending;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Once, OnceLock};
@@ -120,17 +121,12 @@ impl Program {
         let has_ended = watch::Sender::new(false);
         let stdout = child.stdout.take().map(|pipe| JobPipe::new(pipe, has_ended.subscribe()));
         let stderr = JobPipe::new(child.stderr.take().expect("piped"), has_ended.subscribe());
-        let is_collecting = AtomicBool::new(stdout.is_some());
         let running = async {
-            let end = self.supervise(child, input, &delivery, &is_collecting).await;
+            let end = self.supervise(child, input, &delivery).await;
             has_ended.send_replace(true);
             end
         };
-        let collecting = async {
-            let output = stdout?.collect().await;
-            is_collecting.store(false, Ordering::Relaxed);
-            Some(output)
-        };
+        let collecting = async { Some(stdout?.collect().await) };
         let (end, output, stderr) = tokio::join!(running, collecting, stderr.forward());
         let Some(stderr) = stderr else { return self.give_up(OUTPUT_CLOSED.to_owned()) };
         let end = match end {
@@ -163,7 +159,6 @@ impl Program {
         mut child: Child,
         mut input: JobInput,
         delivery: &Delivery,
-        is_collecting: &AtomicBool,
     ) -> JobEnd {
         let (group, name) = (ProcessGroup::of(&child), self.name.display());
         let warn_if_suspended = async {
@@ -174,27 +169,40 @@ impl Program {
             tokio::join!(input.feed(&delivery.message.body), warn_if_suspended);
             pending().await
         };
-        let end = tokio::select! {
+        let mut deadline = pin!(async {
+            let end = self.deadline().await;
+            group.terminate();
+            end
+        });
+        let mut end = tokio::select! {
             biased;
             status = child.wait() => self.judge(status, &input, delivery).await,
-            end = self.deadline() => {
-                group.terminate();
-                end
-            }
+            end = &mut deadline => end,
             never = feed => never,
         };
-        if group.wait_for_exit(&mut child).await || !matches!(end, JobEnd::Succeeded) {
-            return end;
+        if matches!(end, JobEnd::Succeeded) {
+            let feed = async {
+                tokio::join!(input.feed(&delivery.message.body), self.warn_of_leftovers());
+                pending().await
+            };
+            end = tokio::select! {
+                biased;
+                () = group.emptied(&mut child) => return end,
+                end = deadline => end,
+                never = feed => never,
+            };
         }
-        let killed = format!(
-            "`{name}` left processes behind, which were killed after {TERMINATION_TIMEOUT:?}"
-        );
-        if is_collecting.load(Ordering::Relaxed) {
-            return JobEnd::Failed(killed + ", so its output may be incomplete");
-        }
-        self.leftover_warning
-            .call_once(|| self.printer.print_warnings([killed + "; let it wait for them"]));
+        group.wait_for_exit(&mut child).await;
         end
+    }
+
+    async fn warn_of_leftovers(&self) {
+        sleep(TERMINATION_TIMEOUT).await;
+        let name = self.name.display();
+        let text = format!(
+            "`{name}` has exited, and its job waits for the processes that it left behind; start daemons with `setsid`"
+        );
+        self.leftover_warning.call_once(|| self.printer.print_warnings([text]));
     }
 
     async fn start(

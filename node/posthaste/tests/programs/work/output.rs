@@ -148,15 +148,34 @@ async fn a_closed_standard_error_stops_the_worker_and_costs_no_delivery() {
 }
 
 #[tokio::test]
-async fn output_whose_writer_is_killed_fails_the_job() {
-    let scripts = ["(echo half; sleep 600; echo rest) &", "sleep 600 > /dev/null & printf all"];
-    let (cluster, client, queue) = node_with_jobs(&scripts).await;
+async fn a_job_lasts_until_its_process_group_is_empty() {
+    // The second part exceeds a pipe, and is read after the program has exited.
+    let script = format!("(sleep 3; wc -c <&3) &\n{}", "x".repeat(200_000));
+    let (cluster, client, queue) = node_with_jobs(&[&script]).await;
+    let program = ["sh", "-c", r#"exec 3<&0; read -r line; eval "$line""#];
+    let output = output_of(work(&cluster, "--until-empty --result-queue results", &program));
+    assert_eq!(results(&client).await.concat().trim_ascii(), b"200000");
+    assert_eq!(waiting_and_leased(&queue).await, (0, 0));
+    assert_contains(&stderr_of(&output), "start daemons with `setsid`");
+}
+
+#[tokio::test]
+async fn a_process_that_is_left_behind_counts_towards_the_time_limit() {
+    let (cluster, client, queue) = node_with_jobs(&["sleep 600 > /dev/null &"]).await;
     deliver_only_once(&queue).await;
-    let flags = "--until-empty --concurrency 2 --result-queue results";
-    let output = output_of(work(&cluster, flags, &["sh"]));
-    assert_eq!(results(&client).await, [b"all"]);
-    assert_contains(&reasons(&client).await.concat(), "output may be incomplete");
-    assert_contains(&stderr_of(&output), "left processes behind");
+    output_of(work(&cluster, "--until-empty --time-limit 3s", &["sh"]));
+    assert_contains(&reasons(&client).await.concat(), "exceeded its time limit");
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_process_that_nobody_reaps_does_not_hold_up_its_job() {
+    // The inner shell starts a child, and then leaves the group as a program that never waits for it.
+    let script = "sh -c 'sleep 1 & exec setsid sleep 30' > /dev/null 2>&1 &";
+    let (cluster, _client, queue) = node_with_jobs(&[script]).await;
+    let flags = "--until-empty --exit-code --time-limit 20s";
+    stdout_of_success(&output_of(work(&cluster, flags, &["sh"])));
+    assert_eq!(waiting_and_leased(&queue).await, (0, 0));
 }
 
 #[tokio::test]
