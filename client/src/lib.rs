@@ -35,6 +35,7 @@ compile_error!(
 );
 
 mod accounting;
+pub mod ambiguity;
 mod api;
 mod attempts;
 mod backup;

@@ -71,7 +71,9 @@ impl NewMessage {
         };
         let mut options = SendOptions::default().priority(in_range("priority", priority, 0, 255)?);
         options.delay_millis = delay.map_or(0, Span::millis);
-        options.deliver_at_millis = at.map(unix_millis).transpose()?;
+        // A date in the past overrides the queue's own delay, which a delay of zero would not.
+        options.deliver_at_millis =
+            at.map(unix_millis).transpose()?.or(delay.map(Span::millis).filter(|it| *it == 0));
         options.group = group;
         options.key =
             key.map(|key| (key, key_window.map_or(KEY_WINDOW_MILLIS_DEFAULT, Span::millis)));

@@ -1,12 +1,11 @@
 //! The calls on a schedule.
 
-use crate::call::{Call, Output, WithWarnings};
+use crate::call::{Call, Output};
 use crate::convert::{Json, Span, in_range};
 use crate::error::Error;
 use crate::message::{encode_body, parse_headers};
 use crate::queue::Queue;
 use gateway::schedule_forms::schedule_json;
-use gateway::warnings;
 use posthaste::ScheduleSettings;
 use pyo3::prelude::*;
 use pyo3::types::PyMapping;
@@ -42,10 +41,7 @@ impl Schedule {
         it.headers = headers.map(parse_headers).transpose()?.unwrap_or_default();
         (it.group, it.ttl_millis) = (group, ttl.map(Span::millis));
         it.priority = in_range("priority", priority, 0, 255)?;
-        let warnings = warnings::of_schedule(&it);
-        Ok(self.call(async |schedule| {
-            Ok(schedule.set(it).await.map(|()| WithWarnings((), warnings))?)
-        })?)
+        Ok(self.call(async |schedule| Ok(schedule.set(it).await?))?)
     }
 
     fn describe(&self) -> Result<Call, Error> {

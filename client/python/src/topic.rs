@@ -9,7 +9,6 @@ use crate::settings::{Changes, Settings};
 use gateway::topic_forms::{
     counters_json, create_fallback, parse_condition, parse_seek, subscription_json,
 };
-use gateway::warnings;
 use posthaste::{ErrorKind, Filter, FilterScope, SubscriptionSettings, SubscriptionsOf, Target};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
@@ -71,7 +70,7 @@ impl Topic {
         let (name, start) = (self.name.clone(), parse_seek(start).map_err(Error::invalid)?);
         self.connection.get().call(async move |client| {
             create_fallback(&client, &settings).await?;
-            let (topic, mut warnings) = (client.topic(&name), warnings::of_subscription(&settings));
+            let (topic, mut warnings) = (client.topic(&name), Vec::new());
 let existing = client.subscriptions(SubscriptionsOf::Target(settings.target.clone())).await;
 // The permission to list them is needed only to replace them.
 let mut existing = if replace { existing? } else { existing.unwrap_or_default() };

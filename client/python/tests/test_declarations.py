@@ -31,11 +31,20 @@ def test_a_second_subscription_warns_and_replace_converges(client, caplog):
     assert client.topic("new").subscribe("absent", replace=True) > first
 
 
-def test_the_warnings_of_other_interfaces_are_logged(client, queue, caplog):
-    client.topic("events").subscribe("q", where=["price>100"], match="eu.>")
-    queue.update(overflow="reject")
-    queue.schedule("weekly").set("0 0 3 ? * 2")
-    assert all(it in caplog.text for it in ("compares numbers", "not a wildcard", "without a size limit", "Quartz"))
+def test_the_warnings_of_other_interfaces_are_logged(queue, caplog):
+    queue.update(max_unused="900ms")
+    assert "can delete the queue while a consumer waits" in caplog.text
+
+
+def test_the_syntax_of_other_systems_is_refused(client, queue):
+    topic = client.topic("events")
+    for call, advice in [
+        (lambda: topic.subscribe("q", where=["price>100"]), "to compare numbers"),
+        (lambda: topic.subscribe("q", match="eu.>"), "as in NATS"),
+        (lambda: queue.schedule("weekly").set("0 0 3 ? * 2"), "as in Quartz"),
+    ]:
+        with pytest.raises(posthaste.InvalidArgumentError, match=advice):
+            call()
 
 
 def test_a_dead_letter_queue_needs_no_delivery_limit(client, queue):

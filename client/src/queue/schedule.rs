@@ -1,6 +1,7 @@
 //! Schedules, which send a message to their queue at each tick of a cron expression. They need feature level 9.
 
 use super::{Queue, QueueError};
+use crate::ambiguity::check_cron;
 use crate::api::Client;
 use crate::error::unexpected;
 use engine::limits::SCHEDULES_PER_BATCH_MAX;
@@ -23,11 +24,13 @@ pub struct Schedule {
 impl Schedule {
     /// Creates the schedule, and its queue if necessary. Refused if the schedule exists with other settings.
     pub async fn create(&self, settings: ScheduleSettings) -> Result<(), QueueError> {
+        check_cron(&settings.cron)?;
         self.perform(ScheduleAction::Create(settings.into())).await
     }
 
     /// Creates the schedule or replaces its settings. A paused schedule stays paused.
     pub async fn set(&self, settings: ScheduleSettings) -> Result<(), QueueError> {
+        check_cron(&settings.cron)?;
         self.perform(ScheduleAction::Set(settings.into())).await
     }
 

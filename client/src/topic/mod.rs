@@ -6,6 +6,7 @@ mod change;
 mod pipeline;
 mod policies;
 
+use crate::ambiguity::{check_pattern, escape_pattern, unescape_pattern};
 use crate::api::Client;
 use crate::error::{client_closed_error, unexpected};
 use crate::freshness::{Read, ReadFrom};
@@ -121,7 +122,12 @@ impl Client {
     ) -> Result<Vec<Subscription>, QueueError> {
         let topic = self.topic(if let SubscriptionsOf::Topic(name) = &of { name } else { "" });
         match topic.inquire(TopicInquiry::Subscriptions { of, after, max }).await? {
-            Outcome::Subscriptions(page) => Ok(page),
+            Outcome::Subscriptions(mut page) => {
+                for it in &mut page {
+                    it.settings.pattern = it.settings.pattern.as_deref().map(escape_pattern);
+                }
+                Ok(page)
+            }
             other => Err(unexpected(&other).into()),
         }
     }
@@ -305,7 +311,7 @@ impl Topic {
         settings: SubscriptionSettings,
         from: SeekTo,
     ) -> Result<Subscribed, QueueError> {
-        self.client.check_filter(settings.filter.as_ref()).await?;
+        let settings = self.prepare(settings).await?;
         match self.perform(TopicAction::Subscribe { settings: Box::new(settings), from }).await? {
             Outcome::Subscribed { id, is_new } => Ok(Subscribed { id, is_new }),
             other => Err(unexpected(&other).into()),
@@ -326,7 +332,7 @@ impl Topic {
 
     /// Replaces the settings of a subscription. Its target has to stay the same.
     pub async fn change(&self, id: u64, settings: SubscriptionSettings) -> Result<(), QueueError> {
-        self.client.check_filter(settings.filter.as_ref()).await?;
+        let settings = self.prepare(settings).await?;
         self.perform_as_seen(|_| TopicAction::Change { id, settings: settings.clone().into() })
             .await
     }
@@ -358,6 +364,17 @@ impl Topic {
             true => self.perform_as_seen(|_| seek.clone()).await,
             false => self.perform(seek).await.map(drop),
         }
+    }
+
+    /// Checks the pattern and the filter policy, and returns the settings as the cluster stores them.
+    async fn prepare(
+        &self,
+        mut settings: SubscriptionSettings,
+    ) -> Result<SubscriptionSettings, QueueError> {
+        settings.pattern.as_deref().map(check_pattern).transpose()?;
+        settings.pattern = settings.pattern.as_deref().map(unescape_pattern);
+        self.client.check_filter(settings.filter.as_ref()).await?;
+        Ok(settings)
     }
 
     fn transaction(&self, messages: Vec<(NewMessage, SendOptions)>) -> Transaction {

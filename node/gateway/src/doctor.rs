@@ -2,10 +2,12 @@
 //!
 //! Queries the cluster as an ordinary client. A check that cannot run is a finding too; see `unanswered`.
 
+mod ambiguity;
 mod election;
 mod losses;
 mod unanswered;
 
+pub use ambiguity::ambiguity_findings;
 pub(crate) use election::no_leader_finding;
 pub(crate) use unanswered::no_answer_finding;
 pub use unanswered::query_failed_finding;

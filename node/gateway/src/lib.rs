@@ -23,6 +23,7 @@ mod aws_dispatch;
 mod budget;
 mod caller;
 mod chores;
+mod conditions;
 mod config;
 mod connection;
 pub mod console;

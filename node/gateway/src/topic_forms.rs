@@ -4,14 +4,17 @@
 use crate::schedule_forms::parse_date_nanos;
 use crate::setting_table::SettingTable;
 use client::{
-    Client, Condition, FilterScope, QueueError, QueueFlow, QueueSettings, Refusal, SeekTo,
-    Subscription, SubscriptionSettings, Target, TopicDescription, TopicInfo, TopicRouting,
-    TopicSettings,
+    Client, FilterScope, QueueError, QueueFlow, QueueSettings, Refusal, SeekTo, Subscription,
+    SubscriptionSettings, Target, TopicDescription, TopicInfo, TopicRouting, TopicSettings,
 };
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Position};
 use serde_json::{Value, json};
 use server::quantities::Span;
+
+pub use crate::conditions::{
+    check_short_form, condition_text, parse_condition, parse_short_form, short_form,
+};
 
 /// Reads `INDEX.OFFSET`.
 #[must_use]
@@ -36,43 +39,6 @@ pub fn parse_seek(text: &str) -> Result<SeekTo, String> {
         format!("invalid starting point `{text}`; use start, now, a duration like 2h, a time like 2026-01-31T09:00:00Z, \
              or a position like 42.160")
     })
-}
-
-/// Reads `NAME=VALUE`, `NAME^=PREFIX`, `NAME` or `!NAME`.
-///
-/// # Errors
-/// What the forms are.
-pub fn parse_condition(text: &str) -> Result<Condition, String> {
-    let (name, value) =
-        text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
-    let condition = match (name.strip_suffix('^'), name.strip_prefix('!'), value) {
-        (Some(name), None, Some(prefix)) if !name.is_empty() => {
-            Condition::Prefix(name.into(), prefix.into())
-        }
-        (None, None, Some(value)) if !name.is_empty() && !name.ends_with('!') => {
-            Condition::Equals(name.into(), value.into())
-        }
-        (None, Some(name), None) if !name.is_empty() => Condition::Absent(name.into()),
-        (None, None, None) if !name.is_empty() => Condition::Present(name.into()),
-        _ => {
-            return Err(format!(
-                "`{text}` is not a condition; write NAME=VALUE, NAME^=PREFIX, NAME or !NAME"
-            ));
-        }
-    };
-    Ok(condition)
-}
-
-/// The inverse of [`parse_condition`].
-#[must_use]
-pub fn condition_text(condition: &Condition) -> String {
-    match condition {
-        Condition::Equals(name, value) => format!("{name}={value}"),
-        Condition::Prefix(name, prefix) => format!("{name}^={prefix}"),
-        Condition::Present(name) => name.clone(),
-        Condition::Absent(name) => format!("!{name}"),
-        other => format!("{other:?}"),
-    }
 }
 
 /// A topic's name and counters.
@@ -147,6 +113,8 @@ pub async fn create_fallback(
     settings: &SubscriptionSettings,
 ) -> Result<(), QueueError> {
     let Some(name) = &settings.fallback else { return Ok(()) };
+    // A subscription that is refused leaves no queue behind.
+    settings.pattern.as_deref().map(client::ambiguity::check_pattern).transpose()?;
     match client.queue(name).create(QueueSettings::default()).await {
         Err(QueueError::Refused { refusal: Refusal::Exists, .. }) => Ok(()),
         other => other,
@@ -181,6 +149,7 @@ pub fn subscription_json(subscription: &Subscription) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use client::Condition;
 
     #[test]
     fn a_replay_begins_at_a_word_a_span_a_time_or_a_position() {

@@ -149,7 +149,7 @@ impl Definitions {
             let dead_letter = queue.settings.retention.dead_letter.clone();
             required.extend(dead_letter.map(|name| (Target::Queue(name), queue.line)));
         }
-        for SubscriptionDefinition { line, topic, settings } in &self.subscriptions {
+        for SubscriptionDefinition { line, topic, settings, .. } in &self.subscriptions {
             required.insert(Target::Topic(topic.clone()), *line);
             required.extend(settings.fallback.clone().map(|name| (Target::Queue(name), *line)));
             required.extend((!settings.outlives_target).then(|| (settings.target.clone(), *line)));

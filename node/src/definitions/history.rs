@@ -187,7 +187,7 @@ fn queue_part(name: &str, settings: &QueueSettings, sets_paused: bool) -> (Part,
 
 fn route_part(all: &[SubscriptionDefinition]) -> (Part, u64) {
     let (topic, target) = all[0].ends();
-    let texts = BTreeSet::from_iter(all.iter().map(|it| it.export().to_string()));
+    let texts = BTreeSet::from_iter(all.iter().map(|it| it.hashed_entries().to_string()));
     Kind::Subscriptions(topic, target).with(String::from_iter(texts))
 }
 

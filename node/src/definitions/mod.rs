@@ -35,5 +35,5 @@ pub use cluster::{Export, export};
 pub use error::{Error, Problem};
 pub use file::Definitions;
 pub use plan::{Plan, PlanOptions, plan};
-pub use source::{decode_text, read_bounded};
+pub use source::{check_size, decode_text, read_bounded};
 pub use startup::{Startup, apply_at_start, record_applied, record_applied_except};

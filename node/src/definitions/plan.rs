@@ -19,7 +19,7 @@ use client::{
 };
 use engine::access::USERS_MAX;
 use engine::limits::{
-    FILTERS_PER_TOPIC_MAX, SUBSCRIPTIONS_PER_TARGET_MAX, SUBSCRIPTIONS_PER_TOPIC_MAX,
+    FILTERS_PER_TOPIC_MAX, SCHEDULES_MAX, SUBSCRIPTIONS_PER_TARGET_MAX, SUBSCRIPTIONS_PER_TOPIC_MAX,
 };
 use gateway::warnings;
 use std::collections::{BTreeMap, BTreeSet};
@@ -379,7 +379,10 @@ impl<'a> Planner<'a> {
         old: Option<&Subscription>,
         has_target: bool,
     ) {
-        let SubscriptionDefinition { line, topic, settings } = new.clone();
+        let SubscriptionDefinition { line, topic, settings, ambiguity } = new.clone();
+        if let Some(why) = ambiguity {
+            self.refuse(line, why);
+        }
         let reads_messages = !settings.conditions.is_empty() || settings.filter.is_some();
         if reads_messages && old.is_some_and(|it| it.replayed_to.is_some()) {
             self.refuse(line, format!("the subscription is replaying: {}", Refusal::NeedsBodies));
@@ -388,7 +391,6 @@ impl<'a> Planner<'a> {
         let before = all_entries(old.map_or(&plain, |it| &it.settings));
         let differences = before.differences(&all_entries(&settings));
         let note = (!has_target).then(|| format!("{} does not exist", settings.target));
-        let note = note_of(note, warnings::of_subscription(&settings));
         let (id, settings) = (old.map(|it| it.id), Box::new(settings));
         let step = Step::Subscription { topic, id, settings };
         self.add(action_for(old), line, step, differences).note = note;
@@ -481,6 +483,7 @@ impl<'a> Planner<'a> {
 
     fn schedules(&mut self) {
         let (file, cluster) = (self.file, &self.cluster.definitions);
+        let mut count = cluster.schedules.len();
         for (key @ (queue, name), new) in &file.schedules {
             let is_grouped = file
                 .queues
@@ -491,6 +494,11 @@ impl<'a> Planner<'a> {
                 self.refuse(new.line, format!("schedule `{name}`: {}", TickError::Grouping));
             }
             let old = cluster.schedules.get(key);
+            count += usize::from(old.is_none());
+            if old.is_none() && count > SCHEDULES_MAX {
+                let refusal = Refusal::TooManySchedules { max: SCHEDULES_MAX as u64 };
+                self.refuse(new.line, format!("schedule `{name}`: {refusal}"));
+            }
             let differences =
                 old.map(|it| it.entries()).unwrap_or_default().differences(&new.entries());
             if !differences.is_empty() {
@@ -498,8 +506,10 @@ impl<'a> Planner<'a> {
                     key: key.clone(),
                     settings: Some(new.settings.clone().into()),
                 };
-                self.add(action_for(old), new.line, step, differences).note =
-                    note_of(None, warnings::of_schedule(&new.settings));
+                self.add(action_for(old), new.line, step, differences);
+                if let Err(why) = client::ambiguity::check_cron(&new.settings.cron) {
+                    self.refuse(new.line, why.to_string());
+                }
             }
             let was_paused = old.is_some_and(|it| it.paused == Some(true));
             if let Some(is_paused) = new.paused.filter(|it| *it != was_paused) {

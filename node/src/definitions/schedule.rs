@@ -4,6 +4,7 @@ use super::entries::{Entries, quoted};
 use super::field::{Field, Parsed};
 use super::queue::read_name;
 use client::ScheduleSettings;
+use client::ambiguity::unambiguous_cron;
 use gateway::schedule_forms::{body_field, parse_body};
 
 const KEYS: &[&str] = &[
@@ -83,7 +84,12 @@ impl ScheduleDefinition {
         let mut entries = Entries::default();
         entries.text("name", Some(name));
         entries.text("queue", Some(queue));
-        entries.append(self.entries());
+        let mut exported = self.clone();
+        // Clusters store a hash of a file's lines, whose spelling must therefore not change.
+        if self.line.is_none() {
+            exported.settings.cron = unambiguous_cron(&self.settings.cron);
+        }
+        entries.append(exported.entries());
         entries.append(Self::pause_entries(self.paused));
         entries
     }

@@ -4,9 +4,12 @@ use super::error::{Problem, check_none};
 use client::filter::without_byte_order_mark;
 use std::cell::RefCell;
 use std::io::{self, Read};
+use toml_parser::lexer::TokenKind;
 
 /// The largest file of definitions.
 const FILE_BYTES_MAX: u64 = 256 << 20;
+/// The most keys and values that one `apply` takes. Each needs up to a kilobyte of memory.
+const WORDS_MAX: usize = 300_000;
 
 /// Reads a file of definitions to its end.
 ///
@@ -19,6 +22,20 @@ pub fn read_bounded(file: impl Read) -> io::Result<Vec<u8>> {
         return Err(io::Error::other(format!("the file exceeds {mebibytes} MiB; split it")));
     }
     Ok(bytes)
+}
+
+/// Checks that a file is small enough to be parsed and compared with a cluster in 512 MiB.
+///
+/// # Errors
+/// The limit, at the line that exceeds it.
+pub fn check_size(bytes: &[u8]) -> Result<(), Problem> {
+    let text = String::from_utf8_lossy(bytes);
+    let tokens = toml_parser::Source::new(&text).lex();
+    let mut words =
+        tokens.filter(|it| it.kind() == TokenKind::Atom || it.kind().encoding().is_some());
+    let Some(excess) = words.nth(WORDS_MAX) else { return Ok(()) };
+    let line = 1 + text[..excess.span().start()].matches('\n').count();
+    Err(Problem::new(line, format!("the file has more than {WORDS_MAX} keys and values; split it")))
 }
 
 /// Decodes a TOML file, which is UTF-8.

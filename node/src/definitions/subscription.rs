@@ -5,13 +5,14 @@ use super::entries::{Entries, quoted};
 use super::field::{Field, Parsed};
 use super::queue::read_name;
 use super::topic::sns_reason;
+use client::ambiguity::{check_pattern, escape_pattern, unescape_pattern};
 use client::filter::Policy;
 use client::{
     BadValue, Condition, Filter, FilterScope, SeekTo, Subscription, SubscriptionSettings, Target,
 };
 use engine::queue::{TopicAction, TopicOperation};
 use gateway::sns;
-use gateway::topic_forms::{condition_text, parse_condition};
+use gateway::topic_forms::{parse_condition, parse_short_form, short_form};
 
 const KEYS: &[&str] = &[
     "topic",
@@ -34,6 +35,8 @@ pub(super) struct SubscriptionDefinition {
     pub(super) line: Option<usize>,
     pub(super) topic: String,
     pub(super) settings: SubscriptionSettings,
+    /// Why the file's spelling can describe a subscription that exists, but cannot create or change one.
+    pub(super) ambiguity: Option<String>,
 }
 
 impl SubscriptionDefinition {
@@ -55,12 +58,13 @@ impl SubscriptionDefinition {
         let mut settings = defaults(target, find("sns").is_some());
         table.ok(check(&topic, &settings))?;
 
+        let mut ambiguity = None;
         let is_clean = table.is_read_cleanly(|| {
             let is_on_body = find("filter_body").and_then(|it| it.ok(it.flag())) == Some(true);
             let scope = if is_on_body { FilterScope::Body } else { FilterScope::Attributes };
             for field in &fields {
                 let mut tried = settings.clone();
-                let read = read_setting(*field, &mut tried, scope)
+                let read = read_setting(*field, &mut tried, scope, &mut ambiguity)
                     .and_then(|()| check(&topic, &tried).map_err(|wrong| wrong.to_string()));
                 if field.ok(read).is_some() {
                     settings = tried;
@@ -75,11 +79,17 @@ impl SubscriptionDefinition {
             line: Some(table.line),
             topic,
             settings,
+            ambiguity,
         })
     }
 
     pub(super) fn of(existing: &Subscription) -> Self {
-        Self { line: None, topic: existing.topic.clone(), settings: existing.settings.clone() }
+        Self {
+            line: None,
+            topic: existing.topic.clone(),
+            settings: existing.settings.clone(),
+            ambiguity: None,
+        }
     }
 
     /// The topic and the target, by which a subscription is known.
@@ -87,8 +97,27 @@ impl SubscriptionDefinition {
         (&self.topic, &self.settings.target)
     }
 
-    /// The lines of an export.
+    /// The lines of an export, in which a cluster's literals are explicit. Those of a file are the ones to hash.
     pub(super) fn export(&self) -> Entries {
+        if self.line.is_some() {
+            return self.hashed_entries();
+        }
+        let mut entries = Entries::default();
+        for (key, value) in self.hashed_entries().iter() {
+            match key.as_str() {
+                "match" => entries.text(key, self.settings.pattern.as_deref()),
+                "where" => {
+                    let conditions = self.settings.conditions.iter();
+                    entries.list(key, conditions.map(|it| write_condition(it, parse_condition)));
+                }
+                _ => entries.toml(key, Some(value.clone())),
+            }
+        }
+        entries
+    }
+
+    /// Clusters store a hash of these lines, whose spelling must therefore not change.
+    pub(super) fn hashed_entries(&self) -> Entries {
         let (tables, target) = (Tables::of(&self.settings), &self.settings.target);
         let mut entries = Entries::default();
         entries.text("topic", Some(&self.topic));
@@ -116,12 +145,20 @@ fn read_setting(
     field: Field<'_>,
     settings: &mut SubscriptionSettings,
     scope: FilterScope,
+    ambiguity: &mut Option<String>,
 ) -> Parsed<()> {
     match field.key {
-        "match" => settings.pattern = Some(field.text()?),
+        "match" => {
+            let pattern = field.text()?;
+            if let Err(why) = check_pattern(&pattern) {
+                *ambiguity = Some(why.to_string());
+            }
+            settings.pattern = Some(escape_pattern(&unescape_pattern(&pattern)));
+        }
         "where" => {
             let conditions = field.items().into_iter();
-            settings.conditions = conditions.filter_map(|it| it.ok(read_condition(it))).collect();
+            settings.conditions =
+                conditions.filter_map(|it| it.ok(read_condition(it, ambiguity))).collect();
         }
         "any" => settings.any_condition = field.flag()?,
         "filter" => {
@@ -137,9 +174,13 @@ fn read_setting(
     Ok(())
 }
 
-fn read_condition(item: Field<'_>) -> Parsed<Condition> {
+fn read_condition(item: Field<'_>, ambiguity: &mut Option<String>) -> Parsed<Condition> {
     if !item.is_table() {
-        return parse_condition(&item.text()?);
+        let text = item.text()?;
+        return parse_condition(&text).or_else(|why| {
+            *ambiguity = Some(why);
+            parse_short_form(&text)
+        });
     }
     let mut fields = item.fields();
     fields.sort_by_key(|field| field.key != "header");
@@ -156,11 +197,11 @@ fn read_condition(item: Field<'_>) -> Parsed<Condition> {
     })
 }
 
-/// A condition as TOML: its text, or a table if that text would be read as another condition.
-fn write_condition(condition: &Condition) -> String {
-    let text = condition_text(condition);
+/// A condition as TOML: its text, or a table if `parse` would not read that as the same condition.
+fn write_condition(condition: &Condition, parse: fn(&str) -> Parsed<Condition>) -> String {
+    let text = short_form(condition);
     let (header, test) = match condition {
-        _ if parse_condition(&text).as_ref() == Ok(condition) => return quoted(&text),
+        _ if parse(&text).as_ref() == Ok(condition) => return quoted(&text),
         Condition::Equals(header, value) => (header, format!("equals = {}", quoted(value))),
         Condition::Prefix(header, prefix) => (header, format!("prefix = {}", quoted(prefix))),
         Condition::Present(header) => (header, "present = true".to_owned()),
@@ -196,8 +237,9 @@ impl AwsSettings for SubscriptionSettings {
 
     fn own_entries(&self) -> Entries {
         let (mut entries, filter) = (Entries::default(), self.filter.as_ref());
-        entries.text("match", self.pattern.as_deref());
-        entries.list("where", self.conditions.iter().map(write_condition));
+        entries.text("match", self.pattern.as_deref().map(unescape_pattern).as_deref());
+        entries
+            .list("where", self.conditions.iter().map(|it| write_condition(it, parse_short_form)));
         entries.flag("any", self.any_condition);
         entries.text("filter", filter.map(|it| &*it.policy));
         entries.flag("filter_body", filter.is_some_and(|it| it.scope == FilterScope::Body));

@@ -1,5 +1,6 @@
 //! The kind of body that each route accepts, its size limit, and the right that it requires.
 
+use super::answer::bad_request;
 use crate::caller::Caller;
 use crate::exchange::Rejection;
 use client::{
@@ -31,6 +32,16 @@ impl Body {
             Self::Handles => 128 * MESSAGES_PER_RECEIVE_MAX,
             // A JSON escape turns one byte into up to six.
             Self::Settings | Self::Subscription => 8 * QUEUE_LABELS_BYTES_MAX,
+        }
+    }
+
+    /// Refuses a body on a route that takes none, because options sent in it would be ignored.
+    pub(super) fn check_absent(self, body: &[u8]) -> Result<(), Rejection> {
+        match (self, body.trim_ascii()) {
+            (Self::None, body) if !matches!(body, b"" | b"{}") => {
+                Err(bad_request("this route takes no body; put options into the query string"))
+            }
+            _ => Ok(()),
         }
     }
 

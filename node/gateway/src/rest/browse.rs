@@ -105,7 +105,6 @@ pub(super) async fn delete(call: Call<'_>) -> Answer {
 }
 
 pub(super) async fn redrive(call: Call<'_>) -> Answer {
-    call.check_no_body()?;
     let Call { queue, id, .. } = &call;
     let (parsed, to) = (message_id(id)?, call.parameters.text("to"));
     let is_found = match position(&call)? {

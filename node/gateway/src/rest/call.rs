@@ -47,14 +47,6 @@ impl Call<'_> {
         })
     }
 
-    /// Refuses a request that has a body, because options sent in it would be ignored silently.
-    pub(super) fn check_no_body(&self) -> Result<(), Rejection> {
-        match self.body.trim_ascii() {
-            b"" | b"{}" => Ok(()),
-            _ => Err(bad_request("this route takes no body; put options into the query string")),
-        }
-    }
-
     /// A reader that allows stale reads only if the parameter `stale` is set.
     pub(super) fn reader(&self) -> Result<Reader, Rejection> {
         Ok(match self.parameters.flag("stale")? {

@@ -25,7 +25,6 @@ struct Handles {
 }
 
 pub(super) async fn receive(call: Call<'_>) -> Answer {
-    call.check_no_body()?;
     let max = call.parameters.number("max", 1..=MESSAGES_PER_RECEIVE_MAX as u32)?.unwrap_or(1);
     let wait = Duration::from_millis(call.parameters.millis("wait")?.unwrap_or_default());
     if wait > LONG_POLL_WAIT_MAX {

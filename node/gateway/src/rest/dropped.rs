@@ -104,7 +104,6 @@ impl Steps {
 
 /// The filter of a change. It ends at the current log index, for the reason that `fence` gives.
 async fn fenced_filter(call: &Call<'_>) -> Result<DroppedFilter, Rejection> {
-    call.check_no_body()?;
     let mut filter = filter(call)?;
     if filter.up_to.is_none() {
         filter.up_to = Some(Position { index: call.queue.read_index().await?, offset: u32::MAX });

@@ -136,6 +136,7 @@ pub(crate) async fn answer(gateway: &Gateway, request: &Request, is_page: bool) 
     };
     let caller = gateway.caller(request).await?;
     headers::check(request, *body)?;
+    body.check_absent(request.body())?;
     let parameters = Parameters::of(request, names)?;
     let segment = |at| path.split('/').nth(at).unwrap_or_default();
     let queue = caller.client.queue(decode_name(segment(2))?);

@@ -1,10 +1,11 @@
-//! The query string. An unknown parameter is refused, so that a misspelt option is never ignored.
+//! The query string. An unknown parameter or a second value is refused, so that no option is ignored.
 
 use super::answer::bad_request;
 use crate::exchange::{Rejection, Request};
-use server::quantities::Span;
+use serde::{Deserialize, Deserializer};
+use server::quantities::{Span, deserialize_string_or_number};
 use std::borrow::Cow;
-use std::ops::RangeInclusive;
+use std::ops::{Deref, RangeInclusive};
 
 /// The parameters that may be given many times.
 const REPEATABLE_PARAMETERS: [&str; 2] = ["header", "handle"];
@@ -29,14 +30,13 @@ impl<'a> Parameters<'a> {
                     "unknown parameter `{name}`; this route has {known}"
                 )));
             }
-            // Only the last value counts. Drop earlier ones, so that a long poll does not keep them in memory.
-            let earlier = if REPEATABLE_PARAMETERS.contains(&&*name) {
-                None
-            } else {
-                pairs.iter().rposition(|it| it.0 == name)
-            };
-            if let Some(at) = earlier {
-                pairs.remove(at);
+            if !REPEATABLE_PARAMETERS.contains(&&*name)
+                && let Some((_, earlier)) = pairs.iter().find(|it| it.0 == name)
+            {
+                if *earlier == value {
+                    continue;
+                }
+                return Err(bad_request(format!("parameter `{name}` has two values; give one")));
             }
             pairs.push((name, value));
             if pairs.len() > PARAMETERS_MAX {
@@ -77,6 +77,23 @@ impl<'a> Parameters<'a> {
 
     pub(super) fn millis(&self, name: &'static str) -> Result<Option<u64>, Rejection> {
         parse_duration_millis(name, self.text(name))
+    }
+}
+
+/// A duration in JSON. A number is kept as its text, so that [`parse_duration_millis`] refuses it with the field's name.
+pub(super) struct DurationText(pub(super) String);
+
+impl<'a> Deserialize<'a> for DurationText {
+    fn deserialize<D: Deserializer<'a>>(parser: D) -> Result<Self, D::Error> {
+        deserialize_string_or_number(parser, "a duration, like \"1.5s\"").map(Self)
+    }
+}
+
+impl Deref for DurationText {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
     }
 }
 

@@ -97,19 +97,16 @@ async fn set_order(
 }
 
 pub(super) async fn delete(call: Call<'_>) -> Answer {
-    call.check_no_body()?;
     let delete = async |queue: Queue| queue.delete().await;
     ok(&json!({"removed": fence::run_fenced_change(call.caller, call.queue.name(), delete).await?}))
 }
 
 pub(super) async fn purge(call: Call<'_>) -> Answer {
-    call.check_no_body()?;
     let queue = fence::fenced_queue(call.caller, call.queue.name()).await?;
     ok(&json!({"removed": queue.provided(Precondition::Exists).purge().await?}))
 }
 
 pub(super) async fn redrive(call: Call<'_>) -> Answer {
-    call.check_no_body()?;
     let per_second = call.parameters.number("per_second", 1..=4_096)?;
     let start = async |queue: Queue| queue.redrive(call.parameters.text("to"), per_second).await;
     ok(&redrive_progress_json(

@@ -1,12 +1,12 @@
 //! The routes for schedules.
 
-use super::answer::{Answer, bad_request, ok, with_warnings};
+use super::answer::{Answer, bad_request, ok};
 use super::call::{Call, decode_name};
 use super::json::{self, BoundedList, JsonInteger};
-use super::parameters::parse_duration_millis;
+use super::parameters::{DurationText, parse_duration_millis};
 use crate::exchange::{Rejection, header};
+use crate::fence;
 use crate::schedule_forms::{parse_body, schedule_json};
-use crate::{fence, warnings};
 use client::{ErrorKind, Queue, QueueError, Schedule, ScheduleSettings};
 use engine::limits::{HEADERS_MAX, SCHEDULES_PER_BATCH_MAX};
 use hyper::StatusCode;
@@ -20,13 +20,13 @@ use std::marker::PhantomData;
 struct ScheduleInput {
     cron: String,
     tz: Option<String>,
-    catch_up: Option<String>,
+    catch_up: Option<DurationText>,
     body: Option<String>,
     body_base64: Option<String>,
     headers: Option<BoundedList<(String, String), HEADERS_MAX>>,
     group: Option<String>,
     priority: Option<JsonInteger<u8>>,
-    ttl: Option<String>,
+    ttl: Option<DurationText>,
 }
 
 fn parse(body: &[u8]) -> Result<ScheduleSettings, Rejection> {
@@ -55,21 +55,18 @@ pub(super) async fn set(call: Call<'_>) -> Answer {
         ErrorKind::AlreadyExists => Rejection { status: StatusCode::PRECONDITION_FAILED, ..it },
         _ => it,
     })?;
-    ok(&with_warnings(changed, warnings::of_schedule(&settings)))
+    ok(&changed)
 }
 
 pub(super) async fn pause(call: Call<'_>) -> Answer {
-    call.check_no_body()?;
     ok(&change(&call, async |it| it.pause().await).await?)
 }
 
 pub(super) async fn resume(call: Call<'_>) -> Answer {
-    call.check_no_body()?;
     ok(&change(&call, async |it| it.resume().await).await?)
 }
 
 pub(super) async fn delete(call: Call<'_>) -> Answer {
-    call.check_no_body()?;
     ok(&change(&call, async |it| it.delete().await).await?)
 }
 

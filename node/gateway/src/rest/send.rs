@@ -4,7 +4,7 @@ use super::answer::{Answer, bad_request, ok};
 use super::call::{Call, message_id};
 use super::headers::{self, IdempotencyHash};
 use super::json::{self, BoundedList, JsonInteger};
-use super::parameters::parse_duration_millis;
+use super::parameters::{DurationText, parse_duration_millis};
 
 use crate::exchange::Rejection;
 use crate::schedule_forms::{parse_body, parse_date};
@@ -39,17 +39,17 @@ pub(super) struct MessageInput {
     pub(super) topic: Option<String>,
     subject: Option<String>,
     priority: Option<JsonInteger<u8>>,
-    ttl: Option<String>,
+    ttl: Option<DurationText>,
     body: Option<String>,
     body_base64: Option<String>,
     id: Option<String>,
     from: Option<String>,
     headers: Option<BoundedList<(String, String), OPERATION_HEADERS_MAX>>,
-    delay: Option<String>,
+    delay: Option<DurationText>,
     at: Option<String>,
     group: Option<String>,
     key: Option<String>,
-    key_window: Option<String>,
+    key_window: Option<DurationText>,
 }
 
 impl MessageInput {
@@ -71,12 +71,13 @@ impl MessageInput {
             return Err(bad_request("`key_window` needs a `key`"));
         }
         let mut options = SendOptions::default();
-        options.delay_millis =
-            parse_duration_millis("delay", self.delay.as_deref())?.unwrap_or_default();
+        let delay = parse_duration_millis("delay", self.delay.as_deref())?;
+        options.delay_millis = delay.unwrap_or_default();
         options.priority = self.priority.map_or(0, |it| it.0);
         options.ttl_millis = parse_duration_millis("ttl", self.ttl.as_deref())?;
-        options.deliver_at_millis =
-            self.at.as_deref().map(parse_date).transpose().map_err(bad_request)?;
+        let at = self.at.as_deref().map(parse_date).transpose().map_err(bad_request)?;
+        // A date in the past overrides the queue's own delay, which a delay of zero would not.
+        options.deliver_at_millis = at.or(delay.filter(|it| *it == 0));
         options.group = self.group;
         options.key = self.key.map(|key| (key, window.unwrap_or(DEDUP_WINDOW_MILLIS_DEFAULT)));
         let id = self.id.as_deref().map(message_id).transpose()?;
@@ -119,13 +120,13 @@ async fn put_one(
         id: text("id"),
         from: text("from"),
         body: Some(String::new()),
-        delay: text("delay"),
+        delay: text("delay").map(DurationText),
         at: text("at"),
         group: text("group"),
         key: text("key"),
-        key_window: text("key_window"),
+        key_window: text("key_window").map(DurationText),
         priority: call.parameters.number("priority", 0..=255)?.map(|it| JsonInteger(it as u8)),
-        ttl: text("ttl"),
+        ttl: text("ttl").map(DurationText),
         ..MessageInput::default()
     };
     let (mut message, options) = draft.parse()?;

@@ -2,7 +2,7 @@
 
 use super::answer::bad_request;
 use super::json::{self, JsonInteger};
-use super::parameters::parse_duration_millis;
+use super::parameters::{DurationText, parse_duration_millis};
 use crate::exchange::Rejection;
 use crate::setting_table::{Setting, SettingField, SettingTable};
 use client::{Backoff, Order, QueueSettings};
@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeSeed, Deserializer, Error, IntoDeserializer, MapAccess, Visitor};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ pub(super) struct OtherFields {
     pub(super) tags: Option<Tags>,
     pub(super) isolate: Option<bool>,
     order: Option<String>,
-    window: Option<String>,
+    window: Option<DurationText>,
 }
 
 /// Replaces the settings that `body` names. It may also have the fields `others`.
@@ -99,10 +99,15 @@ impl<'a, S: SettingTable> Visitor<'a> for SettingsUpdateVisitor<'_, S> {
 
     fn visit_map<A: MapAccess<'a>>(self, mut map: A) -> Result<OtherFields, A::Error> {
         let (Self(settings, other_names), mut others) = (self, OtherFields::default());
-        let mut spellings = BTreeMap::new();
+        let mut keys = BTreeSet::new();
         while let Some(key) = map.next_key::<String>()? {
             let read = match S::SETTINGS.iter().find(|it| key == it.name || key == it.json_name) {
-                Some(it) if *spellings.entry(it.name).or_insert(key.clone()) != key => {
+                _ if !keys.insert(key.clone()) => Err(Error::custom("it is given twice")),
+                Some(it)
+                    if it.name != it.json_name
+                        && keys.contains(it.name)
+                        && keys.contains(it.json_name) =>
+                {
                     Err(Error::custom(format_args!(
                         "give `{}` or `{}`, not both",
                         it.name, it.json_name

@@ -1,12 +1,11 @@
 //! The routes for the subscriptions of a topic.
 
-use super::answer::{Answer, bad_request, ok, with_status, with_warnings};
+use super::answer::{Answer, bad_request, ok, with_status};
 use super::call::Call;
 use super::json::{self, BoundedList};
 use super::topics::PAGE_SIZE_MAX;
 use crate::exchange::Rejection;
 use crate::topic_forms::{create_fallback, parse_condition, parse_seek, subscription_json};
-use crate::warnings;
 use client::{FilterScope, SeekTo, SubscriptionSettings, SubscriptionsOf};
 use engine::limits::CONDITIONS_MAX;
 use hyper::StatusCode;
@@ -36,6 +35,9 @@ fn parse_settings(body: &[u8]) -> Result<SubscriptionSettings, Rejection> {
     let input: SubscriptionInput = json::read(body, PhantomData)?;
     let mut settings = match (input.queue, input.to_topic) {
         (Some(queue), None) => SubscriptionSettings::to_queue(queue),
+        (None, Some(_)) if input.wrapped && input.fallback.is_none() => {
+            return Err(bad_request("`wrapped` has no effect with `to_topic`; omit it"));
+        }
         (None, Some(topic)) => SubscriptionSettings::to_topic(topic),
         _ => return Err(bad_request("give either `queue` or `to_topic`")),
     };
@@ -93,11 +95,10 @@ pub(super) async fn list(call: Call<'_>) -> Answer {
 pub(super) async fn create(call: Call<'_>) -> Answer {
     let from = parse_from(&call)?.unwrap_or(SeekTo::Now);
     let settings = call.parse(parse_settings)?;
-    let warnings = warnings::of_subscription(&settings);
     create_fallback(&call.caller.client, &settings).await?;
     let subscribed = call.topic().subscribe_from(settings, from).await?;
     let status = if subscribed.is_new { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(with_status(status, &with_warnings(json!({"id": subscribed.id}), warnings)))
+    Ok(with_status(status, &json!({"id": subscribed.id})))
 }
 
 pub(super) async fn describe(call: Call<'_>) -> Answer {
@@ -108,20 +109,17 @@ pub(super) async fn replace(call: Call<'_>) -> Answer {
     let (id, mut settings) = (parse_id(call.id)?, call.parse(parse_settings)?);
     // They belong to SNS, and this API does not show them.
     settings.attributes = call.topic().subscription(id).await?.settings.attributes;
-    let warnings = warnings::of_subscription(&settings);
     create_fallback(&call.caller.client, &settings).await?;
     call.topic().change(id, settings).await?;
-    ok(&with_warnings(json!({"id": id}), warnings))
+    ok(&json!({"id": id}))
 }
 
 pub(super) async fn delete(call: Call<'_>) -> Answer {
-    call.check_no_body()?;
     call.topic().unsubscribe(parse_id(call.id)?).await?;
     ok(&json!({"removed": 1}))
 }
 
 pub(super) async fn seek(call: Call<'_>) -> Answer {
-    call.check_no_body()?;
     let to = parse_from(&call)?.ok_or_else(|| {
         bad_request("missing parameter `from`; add ?from=start or ?from=2h, for example")
     })?;

@@ -67,7 +67,6 @@ pub(super) async fn change(call: Call<'_>) -> Answer {
 }
 
 pub(super) async fn delete(call: Call<'_>) -> Answer {
-    call.check_no_body()?;
     let deadline = Instant::now() + CALL_TIMEOUT;
     loop {
         // By its revision, so that a command that comes late cannot delete a later topic of this name.

@@ -3,7 +3,7 @@
 use super::answer::{Answer, bad_request, ok};
 use super::call::Call;
 use super::json::{self, BoundedList};
-use super::parameters::parse_duration_millis;
+use super::parameters::{DurationText, parse_duration_millis};
 use super::send::{MessageInput, Messages, idempotency_hash, published, read_messages};
 use crate::exchange::Rejection;
 use client::{Handle, QueueError, Refusal, Settlement, Target};
@@ -27,8 +27,8 @@ struct SettlementInput {
     queue: String,
     handle: String,
     action: Option<String>,
-    delay: Option<String>,
-    lease: Option<String>,
+    delay: Option<DurationText>,
+    lease: Option<DurationText>,
 }
 
 /// A transaction without its messages.

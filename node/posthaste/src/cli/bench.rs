@@ -37,8 +37,8 @@ pub(super) enum BenchCommand {
 pub(super) struct SendBench {
     #[command(flatten)]
     load: LoadArgs,
-    /// Bytes in each body
-    #[arg(long, default_value_t = 256)]
+    /// Size of each body, like 256 or 4k
+    #[arg(long, default_value_t = 256, value_parser = |it: &str| super::values::parse_size(it).map(|it| it as usize))]
     payload: usize,
 }
 

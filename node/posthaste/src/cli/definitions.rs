@@ -66,6 +66,7 @@ impl ApplyArgs {
         };
         let bytes = bytes
             .map_err(|error| Failure::Input(format!("cannot read {}: {error}", self.name())))?;
+        definitions::check_size(&bytes).map_err(|problem| self.report(&[problem], printer))?;
         Definitions::parse(&bytes).map_err(|problems| self.report(&problems, printer))
     }
 

@@ -7,9 +7,10 @@ use super::failure::Failure;
 use super::inspect::wait_for_connections;
 use super::output::Printer;
 use clap::{Args, ValueEnum};
-use client::{Client, ErrorKind};
+use client::{Client, ErrorKind, QueueError};
 use node::cli::doctor::{
-    Examination, Finding, HEALTHY_RESPONSE_TIME_MAX, Urgency, dead_letter_finding,
+    Examination, Finding, HEALTHY_RESPONSE_TIME_MAX, Urgency, ambiguity_findings,
+    dead_letter_finding,
 };
 use node::cli::escape::Escaped;
 use serde_json::json;
@@ -68,6 +69,18 @@ async fn collect_findings(client: &Client) -> Vec<Finding> {
     let (examination, queues) = tokio::join!(Examination::of(client), queues);
     let now_millis = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let mut found = [examination.of_failures(), examination.of_answers(now_millis)].concat();
+    if queues.is_ok() && client.custom_machine().is_none() {
+        match ambiguity_findings(client).await {
+            Ok(ambiguous) => found.extend(ambiguous),
+            Err(QueueError::Call(error)) => {
+                found.extend(
+                    examination.of_failed_query("the subscriptions and schedules", &error.into()),
+                );
+            }
+            // The cluster's feature level has neither.
+            Err(_) => {}
+        }
+    }
     match queues {
         Ok(queues) => found.extend(queues.iter().filter_map(|it| {
             dead_letter_finding(

@@ -164,6 +164,7 @@ fn stored_message_json(queue: &str, stored: &Stored, metadata: &Metadata) -> (Va
 }
 
 pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Outcome {
+    printer.check_raw(args.raw)?;
     let read = args.read.reader(client).get(&args.queue, args.id).await?;
     args.read.print_read_freshness(&read, printer);
     let Some(stored) = read.value.map(|stored| with_utc_timestamps(stored, printer)) else {

@@ -48,6 +48,14 @@ impl Printer {
         self.json
     }
 
+    /// Refuses `--raw` with `--json`. The parser misses that conflict if `--json` precedes the command.
+    pub(super) fn check_raw(self, is_raw: bool) -> super::Outcome {
+        match is_raw && self.is_json() {
+            true => Err(super::Failure::Usage("--raw cannot be used with --json".to_owned())),
+            false => Ok(()),
+        }
+    }
+
     /// Prints one result, as a JSON object or as lines of text. The caller escapes line breaks in what users wrote.
     pub(super) fn print_result(self, value: &Value, text: &str) -> io::Result<()> {
         let text = if self.json { terminal_safe_json(value) } else { escape_each_line(text) };

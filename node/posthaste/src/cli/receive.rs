@@ -53,7 +53,7 @@ pub(super) struct ReceiveArgs {
     #[arg(long)]
     ack: bool,
     /// Wait this long for a message if there is none
-    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse_duration, conflicts_with = "follow")]
     wait: Duration,
     /// With --follow, hold at most this many messages at once. For a pipe, start with one and grow if the reader is
     /// fast
@@ -107,6 +107,7 @@ impl ReceiveArgs {
 }
 
 pub(super) async fn receive(client: &Client, args: ReceiveArgs, printer: Printer) -> Outcome {
+    printer.check_raw(args.raw)?;
     let (total, mode) = (args.message_limit(), args.mode());
     let mut relay = DeliveryPrinter::new(client, &args, printer);
     let mut received = 0;
@@ -212,19 +213,7 @@ impl<'a> DeliveryPrinter<'a> {
         let mut rest = deliveries;
         while !rest.is_empty() {
             let (portion, later) = rest.split_at(self.batch_size().min(rest.len()));
-            let texts: Vec<Vec<u8>> = portion.iter().map(|delivery| self.text(delivery)).collect();
-            let lens: Vec<usize> = texts.iter().map(Vec::len).collect();
-            let (written, mut printed) = self.extending_leases_during(rest, write(texts)).await;
-            if written > 0 {
-                self.note_redelivery(portion[0].handle);
-            }
-            if printed.is_ok() {
-                printed = self.wait_for_reader(rest).await;
-            }
-            let read = match &printed {
-                Ok(()) => written,
-                Err(_) => count_fully_read(&lens[..written], self.outlet.unread_bytes()),
-            };
+            let (read, printed) = self.print(rest, portion.len()).await;
             self.acknowledge(&portion[..read]).await?;
             if let Err(error) = printed {
                 self.give_back(&rest[read..]).await;
@@ -235,14 +224,41 @@ impl<'a> DeliveryPrinter<'a> {
         Ok(())
     }
 
-    /// Waits until all output is read, and extends the leases of `held` meanwhile.
-    async fn wait_for_reader(&mut self, held: &[Delivery]) -> io::Result<()> {
+    /// Prints the first `count` of the messages in `held`, and returns how many the reader has taken.
+    ///
+    /// A reader such as `head` empties the pipe and may exit without using what it read. So the last message is
+    /// written by itself: a reader that comes back for it has used all before.
+    async fn print(&mut self, held: &[Delivery], count: usize) -> (usize, io::Result<()>) {
+        let (most, last) = held[..count].split_at(count - 1);
+        let mut read = 0;
+        for piece in [most, last].into_iter().filter(|it| !it.is_empty()) {
+            let texts: Vec<Vec<u8>> = piece.iter().map(|delivery| self.text(delivery)).collect();
+            let lens: Vec<usize> = texts.iter().map(Vec::len).collect();
+            let (written, mut printed) = self.extending_leases_during(held, write(texts)).await;
+            if written > 0 {
+                self.note_redelivery(piece[0].handle);
+            }
+            if printed.is_ok() {
+                printed = self.wait_for_reader(held, piece.len()).await;
+            }
+            if printed.is_err() {
+                read += count_fully_read(&lens[..written], self.outlet.unread_bytes());
+                let is_unsure = self.args.ack && self.outlet.is_pipe() && most.len() > 1;
+                return (if is_unsure { 0 } else { read }, printed);
+            }
+            read += written;
+        }
+        (read, Ok(()))
+    }
+
+    /// Waits until the `count` messages of the last write are read, and extends the leases of `held` meanwhile.
+    async fn wait_for_reader(&mut self, held: &[Delivery], count: usize) -> io::Result<()> {
         if !self.outlet.is_pipe() || self.is_reader_late {
             return Ok(());
         }
         if let Ok(drained) = tokio::time::timeout(FAST_READER_TIMEOUT, self.outlet.drained()).await
         {
-            self.taken += self.batch_size();
+            self.taken += count;
             self.has_reader = true;
             return drained;
         }

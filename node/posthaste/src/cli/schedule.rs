@@ -6,7 +6,6 @@ use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
 use client::{Client, ErrorKind, ScheduleInfo, ScheduleSettings};
 use node::cli::schedule_forms::schedule_json;
-use node::cli::warnings;
 use node::settings::Span;
 use serde_json::json;
 use std::time::Duration;
@@ -135,7 +134,6 @@ async fn add(client: &Client, args: AddArgs, printer: Printer) -> Outcome {
         added => added?,
     }
     let added = schedule.describe().await.map_err(Failure::of_later_step)?;
-    printer.print_warnings(warnings::of_schedule(&added.settings));
     let next = added
         .next_tick
         .map_or_else(|| state(&added), |it| format!("next tick at {}", format_timestamp(it)));

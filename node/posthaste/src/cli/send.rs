@@ -127,6 +127,10 @@ impl Sending {
     }
 
     pub(super) fn load(&self) -> Result<SendInput, Failure> {
+        let subjects = self.args.headers.iter().filter(|(name, _)| name == SUBJECT_HEADER);
+        if subjects.count() > 1 {
+            return Err(Failure::Usage("the message has two subjects; give one".to_owned()));
+        }
         self.args.load()
     }
 
@@ -198,7 +202,8 @@ impl MessageArgs {
     fn options(&self) -> SendOptions {
         let mut options = SendOptions::default().delayed(self.delay.map_or(0, millis));
         (options.priority, options.ttl_millis) = (self.priority, self.ttl.map(millis));
-        options.deliver_at_millis = self.at;
+        // A date in the past overrides the queue's own delay, which a delay of zero would not.
+        options.deliver_at_millis = self.at.or(self.delay.map(millis).filter(|it| *it == 0));
         options.group.clone_from(&self.group);
         options.key = self.key.clone().map(|key| (key, millis(self.key_window)));
         options

@@ -7,7 +7,6 @@ use clap::Args;
 use client::{Client, Condition, FilterScope, SeekTo, Subscription, SubscriptionSettings, Target};
 use node::cli::topic_forms::create_fallback;
 use node::cli::topic_forms::{parse_condition, parse_seek};
-use node::cli::warnings;
 use serde_json::{Value, json};
 
 #[derive(Args, Debug)]
@@ -28,7 +27,8 @@ pub(super) struct SubscribeArgs {
     /// Subject pattern, like 'eu.#': dots separate words, * matches one word, and # zero or more
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
-    /// Header condition: NAME=VALUE, NAME^=PREFIX, NAME (present), or '!NAME' (absent); up to 16 times
+    /// Header condition: NAME=VALUE, NAME^=PREFIX, NAME (present), or '!NAME' (absent); up to 16 times. Any other
+    /// name or value as JSON, like '{"header":"a>b","equals":"=c"}'
     #[arg(long = "where", value_name = "CONDITION", value_parser = parse_condition)]
     conditions: Vec<Condition>,
     /// Match if any --where condition holds, instead of all
@@ -111,6 +111,11 @@ impl SubscriberArgs {
 }
 
 pub(super) async fn subscribe(client: &Client, args: SubscribeArgs, printer: Printer) -> Outcome {
+    if args.wrapped && args.ends.to_topic && args.fallback.is_none() {
+        return Err(Failure::Usage(
+            "--wrapped has no effect on copies for a topic; omit it".to_owned(),
+        ));
+    }
     let mut settings = SubscriptionSettings::to(args.ends.target());
     (settings.pattern, settings.conditions, settings.any_condition) =
         (args.pattern, args.conditions, args.any);
@@ -122,7 +127,6 @@ pub(super) async fn subscribe(client: &Client, args: SubscribeArgs, printer: Pri
             if args.filter_body { FilterScope::Body } else { FilterScope::Attributes },
         );
     }
-    printer.print_warnings(warnings::of_subscription(&settings));
     create_fallback(client, &settings).await?;
     let from = args.from.unwrap_or(SeekTo::Now);
     let subscribed = client.topic(&args.ends.topic).subscribe_from(settings, from).await?;

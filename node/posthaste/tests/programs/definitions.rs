@@ -1,5 +1,6 @@
 //! Files of definitions: `posthaste apply`, `posthaste export` and `posthasted --definitions`.
 
+mod ambiguity;
 mod applying;
 mod guards;
 mod mistakes;

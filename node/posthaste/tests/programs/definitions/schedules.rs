@@ -1,10 +1,7 @@
 //! Schedules in definitions files and on the command line.
 
 use super::{Site, sqs};
-use crate::secured::curl;
-use crate::support::{
-    assert_contains, parse_json_lines, stderr_of, stderr_of_failure, stdout_of_success,
-};
+use crate::support::{assert_contains, parse_json_lines, stderr_of_failure, stdout_of_success};
 use serde_json::json;
 
 const FILE: &str = r#"[[schedules]]
@@ -93,34 +90,33 @@ async fn an_sqs_consumer_gets_the_schedule_and_the_time_of_a_tick() {
 }
 
 #[tokio::test]
-async fn an_expression_that_means_something_else_in_another_dialect_gets_a_warning() {
+async fn a_dry_run_refuses_more_schedules_than_a_cluster_holds() {
     let site = Site::open().await;
-    let url = format!("http://{}/queues/q/schedules/s", site.http);
-    for (dialect, expressions) in [
-        (Some("Quartz"), &["0 0 12 ? * 2", "0 0 12 ? * 6L", "0 12 * * 6#3"][..]),
-        (Some("Vixie"), &["0 3 */2 * MON", "0 0 1-7 * */7"]),
-        (None, &["0 0 12 ? * FRI#3", "0 3 */2 * +MON", "0 3 */2 * *", "0 9 1 * 1-5", "@daily"]),
-    ] {
-        for cron in expressions {
-            let body = json!({"cron": cron}).to_string();
-            for text in [
-                stderr_of(&site.run(&[
-                    "schedule",
-                    "add",
-                    "s",
-                    "--queue=q",
-                    "--replace",
-                    "--cron",
-                    cron,
-                ])),
-                site.applied(&FILE.replace("0 3 * * *", cron), &["--dry-run"]),
-                curl(&["-X", "PUT", "-H", "Content-Type: application/json", "--data", &body, &url]),
-            ] {
-                let named = ["Quartz", "Vixie"].into_iter().find(|it| text.contains(it));
-                assert_eq!(named, dialect, "{cron}: {text}");
-            }
-        }
-    }
+    site.applied(FILE, &[]);
+    let table = |it| format!("[[schedules]]\nname = 's{it}'\nqueue = 'q'\ncron = '@daily'\n");
+    let file = String::from_iter((0..10_000).map(table));
+    let refusal = stderr_of_failure(1, &site.apply(&file, &["--dry-run"]));
+    assert_eq!(refusal.matches("schedule `s").count(), 1, "{refusal}");
+    assert_contains(&refusal, "10000");
+}
+
+#[test]
+fn a_million_queues_are_refused_within_512_mib() {
+    let home = tempfile::tempdir().unwrap();
+    let file = home.path().join("many.toml");
+    std::fs::write(&file, String::from_iter((0..1_000_000).map(|it| format!("[queues.q{it}]\n"))))
+        .unwrap();
+    let mut command = std::process::Command::new("sh");
+    command.args([
+        "-c",
+        r#"ulimit -v 524288; exec "$0" apply "$1""#,
+        env!("CARGO_BIN_EXE_posthaste"),
+    ]);
+    let refusal = stderr_of_failure(1, &command.arg(file).output().unwrap());
+    assert_contains(
+        &refusal,
+        "line 150001: the file has more than 300000 keys and values; split it",
+    );
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! `posthaste` as people use it in a shell: pipes, files, and its messages.
 
+mod ignored;
 mod look;
 mod queue;
 mod receive;

@@ -3,6 +3,9 @@
 use super::run;
 use crate::fake_cluster::FakeCluster;
 use node::cli::platform::IS_PORTABLE;
+use std::io::Read;
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 /// A cluster with this many messages in `q`.
 async fn cluster_with_messages(count: u64) -> FakeCluster {
@@ -74,4 +77,39 @@ async fn a_pipe_gets_the_columns_that_scripts_rely_on() {
     let words = Vec::from_iter(browsed.split_whitespace());
     assert_eq!(words, ["id", "attempts", "state", "body", id, "0", "available", "boots"]);
     assert_eq!(run(&cluster, "posthaste receive q --take").await.out, format!("-\t{id}\tboots\n"));
+}
+
+#[tokio::test]
+async fn a_reader_that_exits_within_a_batch_loses_no_message() {
+    let cluster = cluster_with_messages(2_000).await;
+    let mut command = Command::new(env!("CARGO_BIN_EXE_posthaste"));
+    command.args([
+        "receive",
+        "q",
+        "--follow",
+        "--ack",
+        "--raw",
+        "--nodes",
+        &cluster.addresses.join(","),
+    ]);
+    // Like `head`, the reader empties the pipe, and exits having used only the first of several lines.
+    let read = move || {
+        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+        let (mut pipe, mut chunk, mut used) = (child.stdout.take().unwrap(), [0; 4_096], 0);
+        loop {
+            std::thread::sleep(Duration::from_millis(5));
+            let len = pipe.read(&mut chunk).unwrap();
+            used += 1;
+            assert!(used < 2_000, "no write had several messages");
+            if chunk[..len].iter().filter(|it| **it == b'\n').count() > 1 {
+                break;
+            }
+        }
+        drop(pipe);
+        child.wait().unwrap();
+        used
+    };
+    let used = tokio::task::spawn_blocking(read).await.unwrap();
+    let left = cluster.shared_state().queue("q");
+    assert!(2_000 - left.available <= used && left.leased == 0, "{used}: {left:?}");
 }
