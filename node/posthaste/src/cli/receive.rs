@@ -265,12 +265,23 @@ impl<'a> DeliveryPrinter<'a> {
         self.taken = 0;
         // If this command ends without being interrupted, the pipe's reader may be waiting for it to exit before
         // reading anything.
-        self.is_reader_late = !(self.args.follow || self.args.ack && self.has_reader)
-            || self.args.max.is_some() && !self.has_reader;
+        let may_be_late = !self.has_reader && (!self.args.follow || self.args.max.is_some());
+        self.is_reader_late = !self.args.ack && (may_be_late || !self.args.follow);
         if self.is_reader_late {
             return Ok(());
         }
-        self.extending_leases_during(held, self.outlet.drained()).await
+        let patience = if may_be_late { self.args.lease } else { Duration::MAX };
+        let drained = self.extending_leases_during(held, self.outlet.drained());
+        tokio::time::timeout(patience, drained).await.map_err(|_| {
+            let what = format!(
+                "nothing has read the pipe for {}, so the messages stay in the queue; read it while this command \
+                 runs, or write to a file",
+                Span::from(patience)
+            );
+            io::Error::new(io::ErrorKind::TimedOut, what)
+        })??;
+        self.has_reader = true;
+        Ok(())
     }
 
     /// Awaits a future that may take long, and extends the leases of `held` meanwhile.

@@ -2,6 +2,7 @@
 
 use super::run;
 use crate::fake_cluster::FakeCluster;
+use crate::support::assert_contains;
 use node::cli::platform::IS_PORTABLE;
 use std::io::Read;
 use std::process::{Command, Stdio};
@@ -56,16 +57,27 @@ async fn the_redelivery_note_is_printed_in_text_output_and_not_in_json() {
 }
 
 #[tokio::test]
-async fn a_reader_that_reads_only_after_the_command_exits_gets_everything() {
-    let cluster = cluster_with_messages(5).await;
+async fn a_reader_that_reads_only_after_the_command_exits_gets_everything_that_needs_no_proof() {
+    let cluster = cluster_with_messages(10).await;
     let home = tempfile::tempdir().unwrap();
-    let line = format!(
-        "cd {} && mkfifo pipe && exec 3<>pipe && posthaste receive q --max 5 --ack > pipe && head -n 5 <&3",
-        home.path().display()
-    );
+    let start =
+        format!("cd {} && rm -f pipe && mkfifo pipe && exec 3<>pipe", home.path().display());
+    let line = format!("{start} && posthaste receive q --max 5 --take > pipe && head -n 5 <&3");
     let received = run(&cluster, &line).await;
     assert_eq!(received.out.lines().count(), 5, "{}", received.err);
-    assert_eq!(cluster.shared_state().bodies("q").len(), 0);
+
+    let line = format!("{start} && posthaste receive q --max 5 --ack --lease 2s > pipe");
+    assert_contains(&run(&cluster, &line).await.err, "nothing has read the pipe for 2s");
+    assert_eq!(cluster.shared_state().queue("q").available, 5);
+    let line = format!("{start} && posthaste receive q --max 5 --ack > file && cat file");
+    assert_eq!(run(&cluster, &line).await.out.lines().count(), 5);
+}
+
+#[tokio::test]
+async fn a_reader_that_starts_slowly_and_fails_loses_no_message() {
+    let cluster = cluster_with_messages(5).await;
+    run(&cluster, "posthaste receive q --max 5 --ack | sleep 2").await;
+    assert_eq!(cluster.shared_state().queue("q").available, 5);
 }
 
 #[tokio::test]
