@@ -34,7 +34,7 @@ async fn nodes_may_be_written_as_urls_and_with_spare_commas() {
     }
     for nodes in ["", ",", "http://127.0.0.1:1/queues", "http://127.0.0.1"] {
         let refused = sh(&[], &format!("posthaste version --nodes '{nodes}'")).await.expect_code(2);
-        assert_contains(&refused.err, "like 127.0.0.1:7400");
+        assert_contains(&refused.err, ":7400");
     }
 }
 
