@@ -122,7 +122,10 @@ fn level_error_text(level: u16, needed: u16, held_back_by: &[NodeId]) -> String 
         [] => words.push_str("; try again in a moment"),
         nodes => {
             let nodes: Vec<_> = nodes.iter().map(|node| alloc::format!("node {node}")).collect();
-            words += &alloc::format!("; start {} with a newer build", nodes.join(" and "));
+            words += &alloc::format!(
+                "; start {} with a newer build, and without --hold-feature-level",
+                nodes.join(" and ")
+            );
         }
     }
     words

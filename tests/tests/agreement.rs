@@ -63,7 +63,7 @@ fn a_learner_that_speaks_less_keeps_the_cluster_where_it_is() {
     assert_eq!(refused, AskError::Level { level, needed, held_back_by });
     assert_eq!(
         refused.to_string(),
-        "this request needs feature level 2, but the cluster is at level 1; start node 4 with a newer build"
+        "this request needs feature level 2, but the cluster is at level 1; start node 4 with a newer build, and without --hold-feature-level"
     );
 }
 

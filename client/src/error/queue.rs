@@ -35,7 +35,7 @@ pub enum QueueError {
     },
     /// The cluster's feature level is too low for this call. Nothing has changed.
     #[error(
-        "the cluster's feature level is too low for this call; upgrade all nodes, and start any that `posthaste \
+        "the cluster's feature level is too low for this call; upgrade all nodes, end any hold, and start any that `posthaste \
          doctor` reports as down"
     )]
     TooOld,

@@ -35,7 +35,7 @@ struct FilterArgs {
     /// Only this cause: max_deliveries, rejected, size_limit, max_age, ttl, idle_queue or missed
     #[arg(long, value_parser = parse_cause)]
     cause: Option<DropCause>,
-    /// Only those dropped at or after this time: a duration before now like 2h, or an RFC 3339 date
+    /// Only those dropped at or after this time: a duration before now like 2h, or a date like 2027-01-31
     #[arg(long, value_name = "TIME")]
     since: Option<TimeBound>,
     /// Only those dropped before this time
