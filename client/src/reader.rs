@@ -25,6 +25,23 @@ impl<T> Read<T> {
     }
 }
 
+/// Reads pages until they have `max` messages, or one is empty.
+pub(crate) async fn browse_pages<E, Page: Future<Output = Result<Vec<Stored>, E>>>(
+    mut after: Option<Position>,
+    max: usize,
+    read: impl Fn(Option<Position>, usize) -> Page,
+) -> Result<Vec<Stored>, E> {
+    let mut all = Vec::new();
+    loop {
+        let page = read(after, (max - all.len()).min(limits::MESSAGES_PER_RECEIVE_MAX)).await?;
+        after = page.last().map(|last| last.place);
+        all.extend(page);
+        if after.is_none() || all.len() >= max {
+            return Ok(all);
+        }
+    }
+}
+
 /// Runs queries with one [`ReadFrom`] setting; see [`Client::reader`].
 #[derive(Clone, Debug)]
 pub struct Reader {
@@ -65,8 +82,8 @@ impl Reader {
         })
     }
 
-    /// Returns up to `max` (1 to 4,096) messages of a queue in order, waiting and leased, without receiving them.
-    /// Starts after `after`, a [`Stored::place`].
+    /// Returns a page of up to `max` (1 to 4,096) messages of a queue in order, waiting and leased, without receiving
+    /// them. Starts after `after`, a [`Stored::place`]. A page of large messages is shorter; only an empty one is the last.
     ///
     /// # Errors
     /// As [`get`](Self::get).

@@ -65,14 +65,17 @@ impl Queue {
         Ok(self.client.reader(ReadFrom::Leader).get(&self.name, id).await?.value)
     }
 
-    /// Returns up to `max` (1 to 4,096) messages in order, waiting and leased, without receiving them. Starts after
-    /// `after`, a [`Stored::place`].
+    /// Returns `max` messages in order, or all if they are fewer, waiting and leased, without receiving them. Starts after
+    /// `after`, a [`Stored::place`]. Many or large ones are read in pages, and so not at one instant.
     pub async fn browse(
         &self,
         after: Option<Position>,
         max: usize,
     ) -> Result<Vec<Stored>, QueueError> {
-        Ok(self.client.reader(ReadFrom::Leader).browse(&self.name, after, max).await?.value)
+        let reader = &self.client.reader(ReadFrom::Leader);
+        let page =
+            |after, max| async move { Ok(reader.browse(&self.name, after, max).await?.value) };
+        crate::reader::browse_pages(after, max, page).await
     }
 
     /// Sets the order of delivery, and creates the queue if it does not exist. Needs cluster feature level 3. A window

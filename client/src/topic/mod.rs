@@ -249,8 +249,17 @@ impl Topic {
         }
     }
 
-    /// Returns up to `max` (1 to 4,096) retained messages in order. Starts after `after`, a [`Stored::place`].
+    /// Returns `max` retained messages in order, or all if they are fewer. Starts after `after`, a [`Stored::place`].
     pub async fn browse(
+        &self,
+        after: Option<Position>,
+        max: usize,
+    ) -> Result<Vec<Stored>, QueueError> {
+        crate::reader::browse_pages(after, max, |after, max| self.browse_page(after, max)).await
+    }
+
+    /// One page of [`browse`](Self::browse), read at one instant. It may be shorter; only an empty one is the last.
+    pub async fn browse_page(
         &self,
         after: Option<Position>,
         max: usize,

@@ -26,7 +26,7 @@ pub(super) async fn page(call: Call<'_>) -> Answer {
 /// A page of the messages that a topic retains.
 pub(super) async fn retained(call: Call<'_>) -> Answer {
     let (topic, body_max) = (call.topic(), body_max(&call)?);
-    let browse = async |after, max| Ok(topic.browse(after, max).await?);
+    let browse = async |after, max| Ok(topic.browse_page(after, max).await?);
     let (found, mut page) = fetch_page(&call, page_size(&call)?, browse).await?;
     let json = |stored: &Stored| {
         let mut value = stored_message_json(call.caller, None, stored, body_max);

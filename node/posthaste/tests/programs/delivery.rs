@@ -233,6 +233,28 @@ async fn the_sns_requests_that_the_manual_lists_as_lenient_are_accepted() {
 }
 
 #[tokio::test]
+async fn browsing_returns_as_many_messages_as_were_asked_for() {
+    let node = Node::start().await;
+    let script = "p topic create t --max-age 1h; p subscribe large t; seq 4100 | p send many -";
+    node.run(script, &[]).await;
+    let (topic, large) = (node.client.topic("t"), node.client.queue("large"));
+    for _ in 0..20 {
+        topic.publish(vec![7; 1_000_000].into(), Default::default()).await.unwrap();
+    }
+    assert!(topic.browse_page(None, 19).await.unwrap().len() < 19);
+    for (max, count) in [(19, 19), (100, 20)] {
+        assert_eq!(large.browse(None, max).await.unwrap().len(), count);
+        assert_eq!(topic.browse(None, max).await.unwrap().len(), count);
+    }
+    let many = node.client.queue("many").browse(None, 5_000).await.unwrap();
+    assert!(
+        many.iter()
+            .map(|it| it.message.body.to_vec())
+            .eq((1..=4_100).map(|it| it.to_string().into_bytes()))
+    );
+}
+
+#[tokio::test]
 async fn dead_letters_that_share_an_id_are_told_apart() {
     let node = Node::start().await;
     let script = "for queue in billing mail; do p queue create $queue --max-deliveries 1 --dead-letter dead; p subscribe $queue t; done

@@ -81,7 +81,7 @@ pub(crate) async fn inquire(
                 inspect(&message);
                 Browsed { receipt, len: 0, attempts, unavailable_until, place }
             };
-            match client.topic(topic).browse(after, max as usize).await {
+            match client.topic(topic).browse_page(after, max as usize).await {
                 Ok(found) => return Ok(Reply::Browsed(found.into_iter().map(browsed).collect())),
                 Err(error) => Err(error),
             }

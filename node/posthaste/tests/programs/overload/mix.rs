@@ -90,7 +90,12 @@ impl Target {
                 return client.queue("kept").receive(4_096, lease).await.ok().map(|_| 0);
             }
             Request::Browse => {
-                return client.queue(queue).browse(None, 4_096).await.ok().map(|_| 0);
+                return client
+                    .reader(client::ReadFrom::Leader)
+                    .browse(&queue, None, 4_096)
+                    .await
+                    .ok()
+                    .map(|_| 0);
             }
             Request::ListPolicies => {
                 return client.topic("t").subscriptions().await.ok().map(|_| 0);
