@@ -38,6 +38,7 @@ impl DefinitionsFile {
     pub(super) fn read(
         path: &Path,
         is_open: bool,
+        has_encrypted_disks: bool,
         is_for_tests: bool,
     ) -> Result<Self, Vec<String>> {
         let name = path.display().to_string();
@@ -45,6 +46,7 @@ impl DefinitionsFile {
         let bytes = bytes.map_err(|error| vec![format!("cannot read {name}: {error}")])?;
         let mut definitions = Definitions::parse(&bytes)
             .map_err(|problems| Vec::from_iter(problems.iter().map(|it| it.located_in(&name))))?;
+        definitions.set_encrypted_disks(has_encrypted_disks);
         if let Some(line) = definitions.users_line().filter(|_| is_open) {
             let what = format!("{name}, line {line}: an unsecured cluster has no users");
             if !is_for_tests {

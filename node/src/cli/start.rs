@@ -228,7 +228,8 @@ impl RunArgs {
         let Some(path) = path else { return Ok(None) };
         let is_open = matches!(self.secret.or_configured(gathered).read(), Ok(None))
             && gathered.settings.data.iter().all(|data| matches!(Secret::of(data), Ok(None)));
-        DefinitionsFile::read(path, is_open, is_for_tests).map(Some)
+        let has_encrypted_disks = gathered.security.encrypted_disks.unwrap_or_default();
+        DefinitionsFile::read(path, is_open, has_encrypted_disks, is_for_tests).map(Some)
     }
 
     /// Checks the settings and the definitions, and begins to log. `is_for_tests` is set by `single`.

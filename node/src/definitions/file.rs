@@ -32,6 +32,7 @@ pub struct Definitions {
     pub(super) subscriptions: Vec<SubscriptionDefinition>,
     pub(super) schedules: BTreeMap<ScheduleKey, ScheduleDefinition>,
     pub(super) users: BTreeMap<String, UserDefinition>,
+    pub(super) has_encrypted_disks: bool,
 }
 
 impl Definitions {
@@ -107,6 +108,11 @@ impl Definitions {
     #[must_use]
     pub fn users_line(&self) -> Option<usize> {
         self.users.values().filter_map(|user| user.line).min()
+    }
+
+    /// Lets the attributes of SQS and SNS promise encryption at rest, if the disks of all nodes are encrypted.
+    pub fn set_encrypted_disks(&mut self, are_encrypted: bool) {
+        self.has_encrypted_disks = are_encrypted;
     }
 
     /// Drops the users.

@@ -3,7 +3,7 @@
 //! The order is settings, queues, topics, subscriptions, schedules, users, deletions. So everything exists before
 //! something leads to it, and a new route is there before an old one ends.
 
-use super::attributes::all_entries;
+use super::attributes::{Attributes, all_entries};
 use super::change::{Action, Change, Step, holds_messages, messages};
 use super::cluster::{ClusterState, wait_for_level};
 use super::entries::{Difference, Entries};
@@ -21,6 +21,7 @@ use engine::access::USERS_MAX;
 use engine::limits::{
     FILTERS_PER_TOPIC_MAX, SCHEDULES_MAX, SUBSCRIPTIONS_PER_TARGET_MAX, SUBSCRIPTIONS_PER_TOPIC_MAX,
 };
+use gateway::sqs::{Protection, Resource};
 use gateway::warnings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -144,6 +145,22 @@ impl<'a> Planner<'a> {
         self.problems.push(Problem::new(line, message));
     }
 
+    /// Refuses new attributes that are not enforced, as SQS and SNS do.
+    fn check_enforced(
+        &mut self,
+        line: Option<usize>,
+        resource: Resource,
+        [before, after]: [&Attributes; 2],
+    ) {
+        let protection = Protection {
+            is_secured: self.cluster.caller.is_some(),
+            has_encrypted_disks: self.file.has_encrypted_disks,
+        };
+        if let Err(it) = protection.check_change(resource, before, after) {
+            self.refuse(line, format!("{}: {}", it.name, it.reason));
+        }
+    }
+
     fn settings(&mut self) {
         let (new, old) = (self.file.settings, self.cluster.definitions.settings);
         let state = Step::StateBytesMax(new.state_bytes_max.flatten());
@@ -229,6 +246,7 @@ impl<'a> Planner<'a> {
         let (new, old) = (&self.file.queues[name], self.cluster.definitions.queues.get(name));
         let before = old.map(|it| it.settings.clone()).unwrap_or_default();
         let after = new.settings_over(&before);
+        self.check_enforced(new.line, Resource::Queue, [&before.attributes, &after.attributes]);
         let count = self.cluster.queues.get(name).map_or(0, message_count);
         if count > 0 && before.grouped != after.grouped {
             self.refuse(new.line, format!("queue `{name}`: {}", Refusal::NotEmpty));
@@ -263,6 +281,7 @@ impl<'a> Planner<'a> {
             if old.is_some() && before == *after {
                 continue;
             }
+            self.check_enforced(new.line, Resource::Topic, [&before.attributes, &after.attributes]);
             let info = self.cluster.topics.get(name).cloned().unwrap_or_default();
             let note = if after.retains() {
                 let cause = drop_cause_in_topic(self.cluster, name, [&before, after]);
@@ -388,6 +407,8 @@ impl<'a> Planner<'a> {
             self.refuse(line, format!("the subscription is replaying: {}", Refusal::NeedsBodies));
         }
         let plain = SubscriptionSettings::to(settings.target.clone());
+        let stored = &old.map_or(&plain, |it| &it.settings).attributes;
+        self.check_enforced(line, Resource::Subscription, [stored, &settings.attributes]);
         let before = all_entries(old.map_or(&plain, |it| &it.settings));
         let differences = before.differences(&all_entries(&settings));
         let note = (!has_target).then(|| format!("{} does not exist", settings.target));

@@ -60,7 +60,7 @@ impl Protection {
     }
 
     /// All that is not enforced among these attributes.
-    pub fn unenforced(self, resource: Resource, attributes: &Attributes) -> Vec<Unenforced<'_>> {
+    fn unenforced(self, resource: Resource, attributes: &Attributes) -> Vec<Unenforced<'_>> {
         let mut all = Vec::new();
         for (name, text) in attributes {
             let value = serde_json::from_str(text).unwrap_or_else(|_| Value::from(&**text));

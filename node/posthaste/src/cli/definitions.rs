@@ -27,13 +27,17 @@ pub(super) struct ApplyArgs {
     /// Allow deleting a queue or topic that holds messages, ending a topic's retention or a replay, and a setting that drops messages
     #[arg(long)]
     delete_messages: bool,
+    /// Declare that the disks of all nodes are encrypted, so that a secured cluster accepts the encryption attributes of SQS and SNS
+    #[arg(long)]
+    encrypted_disks: bool,
 }
 
 #[derive(Args, Debug)]
 pub(super) struct ExportArgs {}
 
 pub(super) async fn apply(shared: &GlobalArgs, args: ApplyArgs, printer: Printer) -> Outcome {
-    let file = args.read(printer)?;
+    let mut file = args.read(printer)?;
+    file.set_encrypted_disks(args.encrypted_disks);
     let mut options = PlanOptions::default();
     (options.prune, options.delete_messages) = (args.prune, args.delete_messages);
     let client = shared.connect(Options::default()).await?;

@@ -37,6 +37,31 @@ async fn a_replay_is_not_ended_by_replacing_or_pruning_its_subscription() {
 }
 
 #[tokio::test]
+async fn a_file_adds_no_attribute_that_is_not_enforced_and_may_keep_a_stored_one() {
+    let mut site = Site::secured().await;
+    let deny = r#"{"Statement": {"Effect": "Deny"}}"#;
+    let policy = format!("queues.q.sqs.Policy = '{deny}'\n");
+    site.assert_refuses(&policy, &[], "Policy: A Deny statement is not enforced");
+    let foreign = "subscriptions = [{ topic = 't', queue = 'q', sns.RedrivePolicy.deadLetterTargetArn = 'arn:aws:sqs:r:1:d' }]";
+    site.assert_refuses(foreign, &[], "the only account");
+    let key = "topics.t.sns.KmsMasterKeyId = 'k'\n";
+    site.assert_refuses(key, &[], "--encrypted-disks");
+    site.applied(key, &["--encrypted-disks"]);
+
+    let mut stored = client::QueueSettings::default();
+    stored.attributes.insert("Policy".to_owned(), deny.to_owned());
+    site.client.queue("q").create(stored).await.unwrap();
+    site.applied(&format!("{policy}{key}queues.q.max_deliveries = 3\ntopics.t.tags.a = 'b'"), &[]);
+
+    let file = site.cluster.file("start.toml");
+    std::fs::write(&file, "queues.new.sqs.SqsManagedSseEnabled = true").unwrap();
+    site.cluster.kill_all();
+    site.cluster.start_all(&["--definitions", &file, "--encrypted-disks"]);
+    site.cluster.process(engine::ids::NodeId(1)).wait_for_line("definitions applied");
+    assert_contains(&site.export(), "SqsManagedSseEnabled");
+}
+
+#[tokio::test]
 async fn a_new_age_limit_drops_nothing_at_a_small_destination() {
     let site = Site::open().await;
     let [queue, old] = ["q", "old"].map(|it| site.client.queue(it));
