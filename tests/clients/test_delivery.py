@@ -49,6 +49,12 @@ def test_a_messages_own_delay_replaces_the_queues(queue):
     assert bodies(queue.receive()) == ["now"]
 
 
+def test_a_queues_delay_holds_for_native_sends(cluster, queue):
+    queue.set(DelaySeconds="900")
+    cluster.posthaste("send", queue.name, "later")
+    assert queue.counts() == (0, 0, 1)
+
+
 def test_idle_polls_wait_their_time_and_write_nothing(cluster, clients, queue):
     def poll(number):
         return Queue(clients[1 + number % 3], queue.name).receive(WaitTimeSeconds=number % 2)

@@ -419,6 +419,15 @@ def test_a_subscription_outlives_its_queue_and_falls_back_meanwhile(sns, sqs, to
     assert "RedrivePolicy" not in attributes_of(sns, arn)
 
 
+def test_a_copy_for_a_missing_queue_can_be_restored(cluster, sqs, topic, queue):
+    topic.add(queue)
+    queue.delete_queue()
+    topic.send("meanwhile")
+    sqs.create_queue(QueueName=queue.name)
+    cluster.posthaste("dropped", "restore", queue.name, "--cause", "missed")
+    assert [it["Message"] for it in envelopes(queue)] == ["meanwhile"]
+
+
 def test_a_copy_waits_for_its_queues_delay(cluster, sqs, topic):
     queue, old = (Queue.create(sqs, DelaySeconds="900") for _ in range(2))
     # As a queue is that got its attribute before level 8.
