@@ -11,12 +11,12 @@ use crate::handover::IdempotentRequest;
 use crate::operate::OperateError;
 use bytes::Bytes;
 use engine::api::{BackupAnswer, BackupRequest};
-use engine::backup::{CustomMachine, Encoder, Header, StateReader};
+use engine::backup::{CustomMachine, Encoder, Header, LiveBodies, StateReader};
 use engine::ids::{GroupId, LogIndex, NodeId};
 use engine::limits;
 use engine::queue::Query;
 use engine::raft::SnapshotMeta;
-use engine::record::{ChecksumSeed, Record};
+use engine::record::Record;
 use engine::time::Micros;
 use std::io;
 use std::time::Duration;
@@ -182,11 +182,10 @@ impl BackupDownload<'_> {
         self.download_snapshot(&header.meta, &mut encoder, write, tell, |it| state.push(it))
             .await?;
         let state = state.finish().map_err(|error| self.invalid_response(error.to_string()))?;
-        let live = state.live_entries();
-        // Free the snapshot's memory early: downloading the log records, which may take long, needs only the list of
-        // them.
+        let (live, kept) = (state.live_entries(), state.live_bodies());
+        // Free the snapshot's memory early: downloading the log records, which may take long, needs only these lists.
         drop(state);
-        self.download_log_records(header.record_seed(), &live, &mut encoder, write, tell).await?;
+        self.download_log_records(&header, &live, &kept, &mut encoder, write, tell).await?;
         write(&encoder.finish())?;
         Ok(header)
     }
@@ -263,8 +262,9 @@ impl BackupDownload<'_> {
 
     async fn download_log_records(
         &self,
-        seed: ChecksumSeed,
+        header: &Header,
         live: &[LogIndex],
+        kept: &LiveBodies,
         encoder: &mut Encoder,
         write: &mut impl FnMut(&[u8]) -> io::Result<()>,
         tell: &mut impl FnMut(BackupProgress),
@@ -278,23 +278,32 @@ impl BackupDownload<'_> {
             if answer != BackupAnswer::Records || bodies.is_empty() || bodies.len() > asked.len() {
                 return Err(self.unexpected_response_error(answer));
             }
-            for (body, index) in bodies.iter().zip(asked) {
-                let mut rest = body.clone();
-                let record = Record::take(seed, &mut rest);
-                let is_it = record.as_ref().is_ok_and(|record| record.index() == *index);
-                if !is_it || !rest.is_empty() {
-                    let found = record.map_or_else(|error| error.to_string(), |_| "another".into());
-                    return Err(self.invalid_response(format!(
-                        "an invalid record for entry {index}: {found}"
-                    )));
-                }
-            }
+            let records = bodies.into_iter().zip(asked).map(|(body, index)| {
+                Ok(kept
+                    .erase_others(header, self.verify_record(header, body, *index)?)
+                    .into_bytes())
+            });
+            let bodies = records.collect::<Result<Vec<_>, BackupError>>()?;
             write(&encoder.records(&bodies))?;
             bodies.iter().try_for_each(|body| write(body))?;
             done += bodies.len();
         }
         tell(BackupProgress::Records(done as u64, live.len() as u64));
         Ok(())
+    }
+
+    fn verify_record(
+        &self,
+        header: &Header,
+        mut bytes: Bytes,
+        index: LogIndex,
+    ) -> Result<Record, BackupError> {
+        let found = match Record::take(header.record_seed(), &mut bytes) {
+            Ok(record) if record.index() == index && bytes.is_empty() => return Ok(record),
+            Ok(_) => "another".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        Err(self.invalid_response(format!("an invalid record for entry {index}: {found}")))
     }
 
     async fn ask(&self, request: BackupRequest) -> Result<(BackupAnswer, Vec<Bytes>), BackupError> {

@@ -3,6 +3,7 @@
 //! Verifies a whole backup file. Records are not kept in memory: they are streamed and matched, in order, against the
 //! indices that the state refers to. Next: `state_machine` for `live_entries`.
 
+use super::erasure::LiveBodies;
 use super::format::{CustomMachine, FormatError, Header, ReadError, Reader, Section};
 use crate::checksum::RunningChecksum;
 use crate::ids::LogIndex;
@@ -79,6 +80,13 @@ impl State {
         live.sort_unstable();
         live.dedup();
         live
+    }
+
+    /// The bodies in those entries that can still be read. Those of stored replies are not among them: a client never
+    /// retries in another cluster.
+    #[must_use]
+    pub fn live_bodies(&self) -> LiveBodies {
+        LiveBodies::of(&self.queues)
     }
 
     /// All queues in the order of their names.

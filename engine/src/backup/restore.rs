@@ -1,9 +1,8 @@
 //! Restore: makes a new one-node cluster from a backup.
 //!
 //! The new log begins after the backup's snapshot, and the backup's records go into the archive (the retained entries
-//! before the log's start). The sessions in the snapshot stay open, and session ids are never reused. If an old client
-//! retries a command from before the backup, it gets the original reply; a later command is refused or applied for the
-//! first time. Next: `format` for the file, `storage::offline::new_cluster` for the writing.
+//! before the log's start). The sessions in the snapshot stay open, and session ids are never reused. No client
+//! continues one: it stays with the cluster id that it has seen first. Next: `format` for the file, `storage::offline::new_cluster` for the writing.
 
 use super::format::{FormatError, Header, ReadError, Reader, Section};
 use crate::checksum::RunningChecksum;

@@ -1,5 +1,6 @@
 //! [`Queues`] as a [`StateMachine`]: decodes a command or query, hands it to `verbs`, and encodes the answer.
 
+mod erasure;
 mod inquiries;
 pub(super) mod leases;
 pub(super) mod salvage;

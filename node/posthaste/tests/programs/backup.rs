@@ -1,5 +1,7 @@
 //! Backups of a running cluster, under load and while the serving node dies, and restores from them.
 
+mod erasure;
+
 use crate::shell::sh;
 use crate::support::{
     Cluster, LEASE, TEST_TIMEOUT, acknowledge_all, assert_contains, connect_to, posthaste, run,
