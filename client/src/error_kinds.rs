@@ -88,6 +88,10 @@ impl OperateError {
                 AskError::Denied(_) => ErrorKind::PermissionDenied,
                 AskError::Access(AccessError::Exists { .. }) => ErrorKind::AlreadyExists,
                 AskError::Access(AccessError::NoSuchUser { .. }) => ErrorKind::NotFound,
+                AskError::Outdated { .. }
+                | AskError::Access(
+                    AccessError::HasDependents { .. } | AccessError::MayHaveDependents { .. },
+                ) => ErrorKind::FailedPrecondition,
                 _ => ErrorKind::InvalidArgument,
             },
         }

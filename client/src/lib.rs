@@ -81,7 +81,7 @@ mod worker;
 pub use api::{Client, Pending};
 pub use backup::{BackupError, BackupProgress};
 pub use bytes::Bytes;
-pub use engine::access::{AccessError, Rights, TokenHash, User, VerifiedSenders};
+pub use engine::access::{AccessError, Dependents, Rights, TokenHash, User, VerifiedSenders};
 pub use engine::agreement::{
     Agreement, AgreementStatus, MemberLevel, OutOfRange, ReplicatedSettings, SettingsChange,
 };

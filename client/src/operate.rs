@@ -7,8 +7,9 @@ use crate::error::{CallError, Unknown, unexpected};
 use crate::handover::{AdminOutcome, IdempotentRequest};
 use crate::members::Changed;
 use crate::message::Delivery;
+use engine::access::Dependents;
 use engine::agreement::{AgreementStatus, SettingsChange};
-use engine::api::{Ask, AskError};
+use engine::api::{AdminChange, Ask, AskError};
 use engine::divergence::StateChecks;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, NodeId};
@@ -79,7 +80,7 @@ impl Client {
     /// # Errors
     /// As [`change_settings`](Self::change_settings).
     pub async fn set_state_bytes_max(&self, bytes: Option<u64>) -> Result<Changed, OperateError> {
-        self.request_admin_change(AdminRequest::Ask(Ask::StateBytesMax(bytes))).await
+        self.change_as_of_now(AdminChange::StateBytesMax(bytes)).await
     }
 
     /// The cluster time, its error bound, the interval in which each member estimates the true time to lie, and the
@@ -250,10 +251,10 @@ impl Client {
     /// Changes the replicated settings. The change takes effect on all nodes at the same log index.
     ///
     /// # Errors
-    /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, or if a
-    /// value is outside its range.
+    /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, if a
+    /// value is outside its range, or if another call has changed the same setting meanwhile.
     pub async fn change_settings(&self, change: SettingsChange) -> Result<Changed, OperateError> {
-        self.request_admin_change(AdminRequest::Ask(Ask::Settings(change))).await
+        self.change_as_of_now(AdminChange::Settings(change)).await
     }
 
     /// Sets a member's address. A node started with a new address announces it itself; use this if it cannot, or to set
@@ -279,6 +280,29 @@ impl Client {
         match self.send_admin_request(question, node).await? {
             AdminOutcome::Told(told) => Ok(told),
             other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
+    /// Makes a change that cannot undo a later one, however late or often its request arrives.
+    pub(crate) async fn change_as_of_now(
+        &self,
+        change: AdminChange,
+    ) -> Result<Changed, OperateError> {
+        let as_of = |seen| AdminRequest::Ask(Ask::AsOf { seen, change: change.clone() });
+        let changed = match self.request_admin_change(as_of(None)).await {
+            Err(OperateError::Refused(AskError::Outdated { applied })) => {
+                self.request_admin_change(as_of(Some(applied))).await
+            }
+            other => other,
+        };
+        match changed {
+            // The leader of a rolling upgrade. It keeps all dependents.
+            Err(OperateError::TooOld { .. })
+                if !matches!(change, AdminChange::Access(_, Some(Dependents::End))) =>
+            {
+                self.request_admin_change(AdminRequest::Ask(change.without_conditions())).await
+            }
+            changed => changed,
         }
     }
 

@@ -7,8 +7,10 @@ use crate::api::Client;
 use crate::members::Changed;
 use crate::operate::OperateError;
 use crate::pass::Pass;
-use engine::access::{ADMINISTRATOR, AccessChange, Rights, TokenHash, User, VerifiedSenders};
-use engine::api::{Ask, AskError};
+use engine::access::{
+    ADMINISTRATOR, AccessChange, Dependents, Rights, TokenHash, User, VerifiedSenders,
+};
+use engine::api::{AdminChange, AskError};
 use engine::ids::NodeId;
 use engine::wire::access::{ACCESS_KEY_PREFIX, SecurityStatus};
 use engine::wire::operator::{AdminRequest, AdminResponse};
@@ -64,17 +66,44 @@ impl Client {
     /// Replaces all rights of a user.
     ///
     /// # Errors
-    /// As [`renew_user`](Self::renew_user).
+    /// As [`renew_user`](Self::renew_user); and if subscriptions or schedules of the user need the rights that it loses.
     pub async fn set_rights(&self, name: &str, rights: Rights) -> Result<Changed, OperateError> {
         self.change_access(AccessChange::SetRights { name: name.to_owned(), rights }).await
+    }
+
+    /// Like [`set_rights`](Self::set_rights), and says what becomes of those subscriptions and schedules.
+    ///
+    /// # Errors
+    /// As [`renew_user`](Self::renew_user).
+    pub async fn set_rights_with(
+        &self,
+        name: &str,
+        rights: Rights,
+        dependents: Dependents,
+    ) -> Result<Changed, OperateError> {
+        let change = AccessChange::SetRights { name: name.to_owned(), rights };
+        self.change_as_of_now(AdminChange::Access(change, Some(dependents))).await
     }
 
     /// Removes a user and disconnects its clients. Does nothing if the user does not exist.
     ///
     /// # Errors
-    /// As [`users`](Self::users).
+    /// As [`users`](Self::users); and if the user has subscriptions or schedules.
     pub async fn remove_user(&self, name: &str) -> Result<Changed, OperateError> {
         self.change_access(AccessChange::Remove { name: name.to_owned() }).await
+    }
+
+    /// Like [`remove_user`](Self::remove_user), and says what becomes of the user's subscriptions and schedules.
+    ///
+    /// # Errors
+    /// As [`users`](Self::users).
+    pub async fn remove_user_with(
+        &self,
+        name: &str,
+        dependents: Dependents,
+    ) -> Result<Changed, OperateError> {
+        let change = AccessChange::Remove { name: name.to_owned() };
+        self.change_as_of_now(AdminChange::Access(change, Some(dependents))).await
     }
 
     /// Sets for all nodes whether they admit clients without credentials and nodes without the cluster secret.
@@ -185,7 +214,7 @@ impl Client {
     }
 
     async fn change_access(&self, change: AccessChange) -> Result<Changed, OperateError> {
-        self.request_admin_change(AdminRequest::Ask(Ask::Access(change))).await
+        self.change_as_of_now(AdminChange::Access(change, None)).await
     }
 
     fn generate_token(&self) -> Result<(Zeroizing<[u8; 32]>, TokenHash), OperateError> {

@@ -1,7 +1,8 @@
 //! Users of a secured cluster, and what each may do.
 //!
 //! Users are stored in the log, so every member knows them. Rights are checked before a command enters the log, never
-//! when it is applied: members of different builds must reach the same state.
+//! when it is applied: members of different builds must reach the same state. Only a revocation compares rights when
+//! it is applied, by a rule that is part of its feature level.
 //!
 //! Defines users and their rights. Next: `change` for how they change, `engine::access` for when rights are
 //! checked, `queue::verbs::rights` for what a command needs, and `node::security` for authentication.
@@ -18,7 +19,7 @@ use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 #[doc(hidden)]
 pub use change::Decided;
-pub use change::{AccessChange, AccessError, ResolvedAccessChange};
+pub use change::{AccessChange, AccessError, Dependents, ResolvedAccessChange};
 use users::Users;
 
 /// The maximum number of users in a cluster.
@@ -132,6 +133,12 @@ fn matches(pattern: &str, queue: &str) -> bool {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct TokenHash(pub [u8; 32]);
 
+impl TokenHash {
+    /// The hash of no token. A renewal puts it after a user's tokens, where every release can store it, to revoke the
+    /// certificates that are not bound to a token.
+    pub const RENEWED: Self = Self([0; 32]);
+}
+
 impl core::fmt::Debug for TokenHash {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.write_str("TokenHash")
@@ -146,7 +153,8 @@ pub struct User {
     pub id: UserId,
     /// The user's name, unique in the cluster.
     pub name: String,
-    /// Hashes of the valid tokens: the newest, then the previous one unless it was revoked.
+    /// Hashes of the valid tokens: the newest, then the previous one unless it was revoked. After a renewal,
+    /// [`TokenHash::RENEWED`] follows.
     pub tokens: Vec<TokenHash>,
     /// What the user may do.
     pub rights: Rights,

@@ -5,7 +5,7 @@
 
 mod compat;
 
-use crate::access::{AccessChange, AccessError};
+use crate::access::{AccessChange, AccessError, Dependents};
 use crate::agreement::{OutOfRange, SettingsChange};
 use crate::hlc::Hlc;
 use crate::ids::{GroupId, LogIndex, NodeId, Sequence, SessionId};
@@ -75,6 +75,39 @@ pub enum Ask {
     /// Resume age-based message expiry, which is paused after a large jump of log time, or correct log time. Answered
     /// with [`Response::Changed`].
     Time(TimeRequest),
+    /// Make a change, unless it would undo one after the entry `seen`. So it is safe to repeat and to arrive late. Needs a
+    /// leader that supports level 11. Answered with [`Response::Changed`].
+    AsOf {
+        /// With `None`, the request only fetches this index, in [`AskError::Outdated`].
+        seen: Option<LogIndex>,
+        /// What to change.
+        change: AdminChange,
+    },
+}
+
+/// A change of the settings or the users.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+#[allow(clippy::large_enum_variant, reason = "such changes are rare")]
+pub enum AdminChange {
+    /// See [`Ask::Settings`].
+    Settings(SettingsChange),
+    /// See [`Ask::StateBytesMax`].
+    StateBytesMax(Option<u64>),
+    /// See [`Ask::Access`]. With `None`, it is refused if the user has dependents.
+    Access(AccessChange, Option<Dependents>),
+}
+
+impl AdminChange {
+    /// The request for this change that every release knows.
+    #[must_use]
+    pub fn without_conditions(&self) -> Ask {
+        match self {
+            Self::Settings(change) => Ask::Settings(*change),
+            Self::StateBytesMax(bytes) => Ask::StateBytesMax(*bytes),
+            Self::Access(change, _) => Ask::Access(change.clone()),
+        }
+    }
 }
 
 /// Why an administrative request ([`Ask`]) was refused. The refusal may be temporary. Nothing has changed.
@@ -112,6 +145,15 @@ pub enum AskError {
     /// Log time cannot be corrected, because the voters do not agree on the current time.
     #[error("the nodes do not agree on the time; `posthaste time` shows each node's clock")]
     TimeUnknown,
+    /// An [`Ask::AsOf`] might undo a newer change.
+    #[error(
+        "the user or setting was modified concurrently; check `posthaste users` or `posthaste settings`, and retry if \
+         the change is still wanted"
+    )]
+    Outdated {
+        /// The last entry that the leader has applied.
+        applied: LogIndex,
+    },
 }
 
 fn level_error_text(level: u16, needed: u16, held_back_by: &[NodeId]) -> String {

@@ -2,6 +2,8 @@
 //! honoured.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod changes;
+
 use engine::access::{AccessChange, Denied, Rights, TokenHash, Who};
 use engine::agreement::{LEVEL_MAX, LEVEL_USER_ACCOUNTS, LEVEL_WITH_TIME_EXCHANGE};
 use engine::api::{Ask, AskError, CommandError, Request, Response};

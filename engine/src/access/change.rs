@@ -59,6 +59,15 @@ impl AccessChange {
     }
 }
 
+/// What becomes of a user's subscriptions and schedules when the user loses the permissions that they need.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+pub enum Dependents {
+    /// They are removed in the same step. The messages that they have sent stay.
+    End,
+    /// They go on working.
+    Keep,
+}
+
 /// Why users cannot be changed as asked.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode, thiserror::Error)]
 #[non_exhaustive]
@@ -107,6 +116,30 @@ pub enum AccessError {
         /// The name that was not found.
         name: String,
     },
+    /// The user's subscriptions or schedules would outlive its permissions; see [`Dependents`].
+    #[error(
+        "`{name}` has created subscriptions or schedules that would go on working without its permissions: {listed}; \
+         run `posthaste user set` or `posthaste user remove` with `--dependents end` or `--dependents keep`"
+    )]
+    HasDependents {
+        /// The user's name.
+        name: String,
+        /// The first few of them.
+        listed: String,
+    },
+    /// The same where the creator is unknown: for those from before feature level 11, and for a dead-letter or expiry
+    /// queue. They are never ended for a user.
+    #[error(
+        "`{name}` may have created subscriptions, schedules or routes that would go on working without its permissions: \
+         {listed}; remove those that are its own, and run `posthaste user set` or `posthaste user remove` with \
+         `--dependents keep` for the others"
+    )]
+    MayHaveDependents {
+        /// The user's name.
+        name: String,
+        /// The first few of them.
+        listed: String,
+    },
 }
 
 /// The outcome of a change to the users, as stored in the log.
@@ -120,6 +153,8 @@ pub enum ResolvedAccessChange {
     Removed(UserId),
     /// See [`AccessChange::AdmitStrangers`].
     AdmitStrangers(bool),
+    /// Replaces a user's rights, or removes the user if there are none, and ends its [`Dependents`]. Since level 11.
+    Revoked(UserId, Option<Rights>),
 }
 
 #[doc(hidden)]
@@ -193,9 +228,10 @@ impl Access {
             }
             AccessChange::Renew { name, token, is_at_once } => {
                 let mut user = known(name)?;
-                user.tokens.retain(|other| other != token);
+                user.tokens.retain(|other| other != token && *other != TokenHash::RENEWED);
                 user.tokens.truncate(usize::from(!is_at_once));
                 user.tokens.insert(0, *token);
+                user.tokens.push(TokenHash::RENEWED);
                 ResolvedAccessChange::User(user)
             }
             // No stored user has id 0, so removing an unknown name does nothing.
@@ -229,6 +265,24 @@ impl Access {
         }
     }
 
+    /// Whether applying this outcome would change nothing.
+    pub(crate) fn has_applied(&self, decided: &ResolvedAccessChange) -> bool {
+        match decided {
+            ResolvedAccessChange::User(user) => self.user(user.id) == Some(user),
+            ResolvedAccessChange::Removed(id) => self.user(*id).is_none(),
+            ResolvedAccessChange::AdmitStrangers(admits) => self.admits_strangers == Some(*admits),
+            ResolvedAccessChange::Revoked(id, rights) => {
+                self.user(*id).map(|it| &it.rights) == rights.as_ref()
+            }
+        }
+    }
+
+    /// The user whose dependents this outcome ends, and the rights that remain.
+    pub(crate) fn revoked_by(&self, decided: &ResolvedAccessChange) -> Option<(&User, Rights)> {
+        let ResolvedAccessChange::Revoked(id, rights) = decided else { return None };
+        Some((self.user(*id)?, rights.clone().unwrap_or_default()))
+    }
+
     /// Applies the outcome stored in the entry at `index`.
     pub(crate) fn apply(&mut self, index: LogIndex, decided: ResolvedAccessChange) {
         self.changed_at = index;
@@ -237,7 +291,14 @@ impl Access {
                 self.last = self.last.max(user.id);
                 self.users.insert(user);
             }
-            ResolvedAccessChange::Removed(id) => self.users.remove(id),
+            ResolvedAccessChange::Removed(id) | ResolvedAccessChange::Revoked(id, None) => {
+                self.users.remove(id)
+            }
+            ResolvedAccessChange::Revoked(id, Some(rights)) => {
+                if let Some(user) = self.user(id).cloned() {
+                    self.users.insert(User { rights, ..user });
+                }
+            }
             ResolvedAccessChange::AdmitStrangers(admits) => self.admits_strangers = Some(admits),
         }
     }
@@ -290,9 +351,9 @@ mod tests {
             let user = access.named("shop").unwrap();
             user.tokens.iter().map(|token| token.0[0]).collect::<Vec<u8>>()
         };
-        assert_eq!(renew(2, false), [2, 1]);
-        assert_eq!(renew(3, false), [3, 2]);
-        assert_eq!(renew(4, true), [4]);
+        assert_eq!(renew(2, false), [2, 1, 0]);
+        assert_eq!(renew(3, false), [3, 2, 0]);
+        assert_eq!(renew(4, true), [4, 0]);
     }
 
     #[test]

@@ -13,17 +13,25 @@
 
 use super::{Effect, Engine, ServeResult};
 use crate::access::{
-    Access, AccessChange, Denied, ResolvedAccessChange, User, VerifiedSenders, Who,
+    Access, AccessChange, AccessError, Denied, Dependents, ResolvedAccessChange, Rights, User,
+    VerifiedSenders, Who,
 };
-use crate::agreement::{LEVEL_KEY_PERMISSIONS, LEVEL_USER_ACCOUNTS, LEVEL_VERIFIED_SENDERS};
+use crate::agreement::{
+    LEVEL_KEY_PERMISSIONS, LEVEL_SAFE_DEFAULTS, LEVEL_USER_ACCOUNTS, LEVEL_VERIFIED_SENDERS,
+};
 use crate::api::{AskError, CommandError, Request, Response, Token};
 use crate::block::{Block, BlockBuilder, BlockKind};
 use crate::ids::{LogIndex, SessionId, UserId};
 use crate::state_machine::StateMachine;
-use crate::state_machine::unstable::Capabilities;
+use crate::state_machine::unstable::{Capabilities, Dependent};
 use crate::time::Now;
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
+
+/// How many subscriptions and schedules a refusal names.
+const DEPENDENTS_LISTED_MAX: usize = 10;
 
 /// The users and their rights, as of the last applied entry.
 #[derive(Debug)]
@@ -32,12 +40,14 @@ pub(super) struct AccessState {
     /// See [`VerifiedSenders::since`].
     verified_since: Option<LogIndex>,
     administrator: User,
+    /// On a leader: the user whose dependents the entry in flight ends.
+    revoking: Option<UserId>,
 }
 
 impl Default for AccessState {
     fn default() -> Self {
         let administrator = User::administrator();
-        Self { access: Access::default(), verified_since: None, administrator }
+        Self { access: Access::default(), verified_since: None, administrator, revoking: None }
     }
 }
 
@@ -185,6 +195,8 @@ impl<S: StateMachine> Engine<S> {
     fn can_authorise(&self, who: Who) -> bool {
         match who {
             Who::Administrator => true,
+            // A subscription that followed the revocation in the log would outlive it.
+            Who::User(id) if self.accessing.revoking == Some(id) => self.may_append_control_entry(),
             Who::User(_) => self.has_applied_earlier_terms(),
             // An anonymous caller must wait while an entry that makes credentials mandatory may be pending. Such an
             // entry may also have been applied while the caller's connection is still open.
@@ -215,6 +227,7 @@ impl<S: StateMachine> Engine<S> {
         now: Now,
         token: Token,
         change: &AccessChange,
+        dependents: Option<Dependents>,
     ) -> Result<(), AskError> {
         self.check_level(now, LEVEL_USER_ACCOUNTS)?;
         if change.has_key_patterns() {
@@ -223,14 +236,64 @@ impl<S: StateMachine> Engine<S> {
         self.check_may_append_control_entry()?;
         // Commands already accepted without credentials must precede an entry that makes credentials mandatory.
         self.seal_open_batch(now);
-        let decided = self.accessing.access.resolve_change(change)?;
+        let mut decided = self.accessing.access.resolve_change(change)?;
+        let remaining = match change {
+            _ if dependents == Some(Dependents::Keep) => None,
+            AccessChange::SetRights { name, rights } => Some((name, Some(rights))),
+            AccessChange::Remove { name } => Some((name, None)),
+            AccessChange::Add { .. }
+            | AccessChange::Renew { .. }
+            | AccessChange::AdmitStrangers(_) => None,
+        };
+        if let Some((name, rights)) = remaining
+            && let Some(user) = self.accessing.access.named(name)
+        {
+            self.check_dependents(user, rights.unwrap_or(&Rights::default()), dependents)?;
+            // Also if there are none now: a command that is not applied yet may add one.
+            if self.agreement().level >= LEVEL_SAFE_DEFAULTS {
+                decided = ResolvedAccessChange::Revoked(user.id, rights.cloned());
+                self.accessing.revoking = Some(user.id);
+            }
+        }
         self.append_control_entry(now, Some(token), |payload| decided.write(payload));
+        Ok(())
+    }
+
+    /// Checks that nothing of `user` would go on working beyond `rights`, unless it is to be ended.
+    fn check_dependents(
+        &self,
+        user: &User,
+        rights: &Rights,
+        dependents: Option<Dependents>,
+    ) -> Result<(), AccessError> {
+        let all = self.machine.accounting().map(|it| it.dependents(user, rights));
+        let (own, unknown): (Vec<_>, Vec<_>) =
+            all.into_iter().flatten().partition(|it| it.is_creator_known);
+        let name = user.name.clone();
+        if !own.is_empty() && dependents.is_none() {
+            return Err(AccessError::HasDependents { name, listed: list(&own) });
+        }
+        if !unknown.is_empty() {
+            return Err(AccessError::MayHaveDependents {
+                name,
+                listed: list(&[unknown, own].concat()),
+            });
+        }
         Ok(())
     }
 
     /// Applies a committed change to the users.
     pub(super) fn apply_access_change(&mut self, index: LogIndex, decided: ResolvedAccessChange) {
+        if let Some((user, rights)) = self.accessing.access.revoked_by(&decided) {
+            self.machine
+                .accounting_mut()
+                .into_iter()
+                .for_each(|it| it.end_dependents(user, &rights));
+            self.turn.applying.add(self.machine.take_work());
+        }
+        self.accessing.revoking = None;
         self.accessing.access.apply(index, decided);
+        self.note_revision(index);
         self.machine.note_access_change();
         self.update_senders_verified_since(index);
     }
@@ -248,6 +311,12 @@ impl<S: StateMachine> Engine<S> {
         self.accessing.access = access;
         self.accessing.verified_since = verified_since;
     }
+}
+
+fn list(dependents: &[Dependent]) -> String {
+    let (first, rest) = dependents.split_at(dependents.len().min(DEPENDENTS_LISTED_MAX));
+    let listed = Vec::from_iter(first.iter().map(|it| it.title.as_str())).join(", ");
+    if rest.is_empty() { listed } else { format!("{listed}, and {} more", rest.len()) }
 }
 
 fn check_commands(

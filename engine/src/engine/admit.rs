@@ -4,12 +4,15 @@
 //! for commands, `read` for queries.
 
 use super::{Effect, Effects, Engine};
-use crate::access::Who;
-use crate::api::{Ask, AskError, LimitedResource, Rejection, Request, Response, Token};
+use crate::access::{AccessError, Who};
+use crate::api::{
+    AdminChange, Ask, AskError, LimitedResource, Rejection, Request, Response, Token,
+};
 use crate::limits::bounds::{REQUESTS_MAX, WAITING_BYTES_MAX, WATCHES_MAX};
 use crate::state_machine::StateMachine;
 use crate::time::Now;
 use crate::usage::{Pool, PoolUse};
+use alloc::string::ToString;
 
 impl<S: StateMachine> Engine<S> {
     pub(super) fn on_request(
@@ -58,10 +61,25 @@ impl<S: StateMachine> Engine<S> {
         self.check_may_append()?;
         self.check_request_limits()?;
         match ask {
-            Ask::Settings(change) => self.change_settings(now, token, change),
+            Ask::Settings(change) => self.make_change(now, token, &AdminChange::Settings(*change)),
             Ask::Move { node, address } => self.change_member_address(now, token, *node, address),
-            Ask::StateBytesMax(bytes) => self.set_state_size_limit(now, token, *bytes),
-            Ask::Access(change) => self.change_access(now, token, change),
+            Ask::StateBytesMax(bytes) => {
+                self.make_change(now, token, &AdminChange::StateBytesMax(*bytes))
+            }
+            Ask::Access(change) => {
+                match self.make_change(now, token, &AdminChange::Access(change.clone(), None)) {
+                    // A client that sends no conditions cannot decode these.
+                    Err(AskError::Access(
+                        error @ (AccessError::HasDependents { .. }
+                        | AccessError::MayHaveDependents { .. }),
+                    )) => Err(AskError::Denied(error.to_string())),
+                    made => made,
+                }
+            }
+            Ask::AsOf { seen, change } => {
+                self.check_not_outdated(*seen, change)?;
+                self.make_change(now, token, change)
+            }
             Ask::Time(request) => self.change_time(now, token, *request),
         }
     }

@@ -5,6 +5,8 @@
 //! settings request. An entry carries the whole agreement, so only the newest matters.
 //! Next: `crate::agreement` for the values, `apply` for the entry, `snapshots` for its place in a snapshot.
 
+mod revisions;
+
 use super::apply::ApplyError;
 use super::{Effects, Engine, respond_all};
 use crate::agreement::{
@@ -21,6 +23,7 @@ use crate::time::{Micros, Now};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
+use revisions::Revisions;
 
 /// The current cluster level and replicated settings, and a leader's state for changing them.
 #[derive(Debug)]
@@ -42,6 +45,7 @@ pub(super) struct AgreementState {
     waiting: Option<Token>,
     /// When this member became leader; `None` if it is not the leader.
     pub(super) leads_since: Option<Micros>,
+    revisions: Revisions,
 }
 
 impl AgreementState {
@@ -55,6 +59,7 @@ impl AgreementState {
             appended: None,
             waiting: None,
             leads_since: None,
+            revisions: Revisions::default(),
         }
     }
 
@@ -289,6 +294,7 @@ impl<S: StateMachine> Engine<S> {
     /// Puts the cluster level and the settings in `agreed` into effect from entry `index` on.
     pub(super) fn apply_level_and_settings(&mut self, index: LogIndex, agreed: Agreement) {
         self.agreeing.agreed = agreed;
+        self.note_revision(index);
         self.raft.note_agreement(agreed.since);
         self.sessions.limit(&agreed.settings);
         if agreed.level >= LEVEL_DELIVERY_CONTRACT {

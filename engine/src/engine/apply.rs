@@ -366,6 +366,7 @@ impl<S: StateMachine> Engine<S> {
             results.resize_with(wanted, || Err(CommandError::SessionExpired));
             return Some(results);
         };
+        self.machine.accounting_mut().into_iter().for_each(|it| it.note_author(session.owner()));
         for (offset, command) in block.commands().skip(done) {
             lookahead.before_command(&self.machine);
             let sequence = Sequence(block.first_sequence.0 + done as u64);

@@ -23,13 +23,13 @@ use super::state::queue::watch_key;
 use super::state::{CommandPauseState, State};
 use super::store::key::IdScope;
 use super::verbs::read::Summary;
-use super::verbs::rights::{check_command, check_query};
+use super::verbs::rights::{check_command, check_query, redaction};
 use super::{Settlement, Transaction};
-use crate::access::{Denied, User};
+use crate::access::{Denied, Rights, User};
 use crate::agreement::{Agreement, LEVEL_DELIVERY_CONTRACT};
 use crate::encoding;
 use crate::hlc::Hlc;
-use crate::ids::{LogIndex, Position};
+use crate::ids::{LogIndex, Position, UserId};
 use crate::limits::bounds::{
     COMMAND_WORK_MAX, FREED_PER_STEP_MAX, MESSAGES_IN_CACHE_MAX, RESTORE_STEPS_PER_TURN,
 };
@@ -38,7 +38,7 @@ use crate::queue::protocol::accounting::{Loss, LossCause, QueueFlow, TopicRoutin
 use crate::queue::protocol::definitions::{DefinitionsRecord, PartsRecord};
 use crate::queue::protocol::operation::Operation;
 use crate::queue::protocol::topic::TopicAction;
-use crate::state_machine::unstable::{Accounting, Incremental, LeaderCommands};
+use crate::state_machine::unstable::{Accounting, Dependent, Incremental, LeaderCommands};
 use crate::state_machine::{
     BodyChanges, BodyRef, CommandContext, RestoreError, RestoreProgress, SnapshotReader,
     StateMachine, WatchOutcome, read_value,
@@ -649,6 +649,22 @@ impl Accounting<Reply> for Queues {
 
     fn note_access_change(&mut self) {
         self.state.note_access_change();
+    }
+
+    fn note_author(&mut self, user: UserId) {
+        self.state.author = user;
+    }
+
+    fn dependents(&self, user: &User, rights: &Rights) -> Vec<Dependent> {
+        self.state.dependents(user, rights)
+    }
+
+    fn end_dependents(&mut self, user: &User, rights: &Rights) {
+        self.state.end_dependents(user, rights);
+    }
+
+    fn redact(&self, rights: &Rights, reply: &mut Reply) {
+        redaction::redact(rights, reply);
     }
 
     fn note_outage(&mut self, index: LogIndex, log_time: Hlc) {

@@ -14,7 +14,7 @@ use crate::encoding::encode;
 use crate::engine::apply_leader_command;
 use crate::engine::relocation::{RelocatedBody, parse_relocated_bodies};
 use crate::hlc::Hlc;
-use crate::ids::{LogIndex, LogPosition, NodeId, Sequence, SessionId};
+use crate::ids::{LogIndex, LogPosition, NodeId, Sequence, SessionId, UserId};
 use crate::limits::Limits;
 use crate::queue::{Queues, Reply, SalvagedQueues};
 use crate::raft::{Membership, Snapshot};
@@ -188,6 +188,8 @@ impl Replay {
             let context = CommandContext { offset: start.offset + offset as u32, ..start };
             (Sequence(block.first_sequence.0 + number), context, command)
         });
+        let owner = self.sessions.session(block.session).map(|it| it.owner());
+        self.queues.machine.note_author(owner.unwrap_or(UserId::ZERO));
         if !self.holes.is_empty() {
             let expected = self.sessions.session(block.session).map(|it| it.expected());
             for (sequence, context, command) in commands {
@@ -233,9 +235,12 @@ impl Replay {
                 apply_leader_command(&mut self.queues.machine, entry, payload)?
             }
             Control::Users => {
-                ResolvedAccessChange::read(kind, payload)?
-                    .into_iter()
-                    .for_each(|it| self.shared.access.apply(index, it));
+                if let Some(change) = ResolvedAccessChange::read(kind, payload)? {
+                    if let Some((user, rights)) = self.shared.access.revoked_by(&change) {
+                        self.queues.machine.end_dependents(user, &rights);
+                    }
+                    self.shared.access.apply(index, change);
+                }
                 self.queues.machine.note_access_change();
             }
             Control::Agreement => {

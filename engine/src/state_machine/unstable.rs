@@ -4,9 +4,9 @@
 //! The engine calls them through [`Capabilities`], which supplies the behaviour of a machine without them.
 
 use super::{CommandContext, MachineName, RestoreError, StateMachine};
-use crate::access::{Denied, User};
+use crate::access::{Denied, Rights, User};
 use crate::hlc::Hlc;
-use crate::ids::{LogIndex, Term};
+use crate::ids::{LogIndex, Term, UserId};
 use crate::time::Micros;
 use crate::usage::Usage;
 use crate::work::WorkAmount;
@@ -45,7 +45,7 @@ pub trait Incremental<R> {
     fn is_tidy(&self) -> bool;
 }
 
-/// A machine that charges memory, disk space and elapsed time to its items.
+/// A machine that charges memory, disk space and elapsed time to its items, and knows whose they are.
 pub trait Accounting<R> {
     /// Whether a command that [grows](StateMachine::grows) also removes data, and so may borrow from the disk reserve.
     fn frees(&self, command: &[u8]) -> bool;
@@ -60,11 +60,34 @@ pub trait Accounting<R> {
     /// Reports that this entry changes users or permissions, and so may lock clients out. Called after `advance`.
     fn note_access_change(&mut self) {}
 
+    /// Reports whose commands are applied next.
+    fn note_author(&mut self, _user: UserId) {}
+
+    /// What would go on using rights of `user` that are not among `rights`.
+    fn dependents(&self, _user: &User, _rights: &Rights) -> Vec<Dependent> {
+        Vec::new()
+    }
+
+    /// Removes those of the [`dependents`](Self::dependents) whose creator is known. Called after `advance`.
+    fn end_dependents(&mut self, _user: &User, _rights: &Rights) {}
+
+    /// Takes out of a reply what a user with these rights may not see.
+    fn redact(&self, _rights: &Rights, _reply: &mut R) {}
+
     /// Gives the bytes of state that a cached reply accounts for beyond its fixed weight, equally on all members.
     fn reply_weigher(&self) -> fn(&R) -> u64;
 
     /// Adds the machine's resource pools to a report. `sessions_bytes` is what the sessions add to the state.
     fn usage(&self, sessions_bytes: u64, usage: &mut Usage);
+}
+
+/// Something that keeps working with the rights of the user who created it, such as a subscription.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Dependent {
+    /// What it is, for people.
+    pub title: String,
+    /// If not, the user may or may not have created it.
+    pub is_creator_known: bool,
 }
 
 /// A machine for which the leader appends commands by itself. They have no session and no reply, and no client can send one.

@@ -76,8 +76,8 @@ pub enum Denial {
     WrongCertificate,
     /// The certificate does not belong to this user.
     #[error(
-        "authentication failed: the client certificate is not registered for user `{user}`; an administrator can add \
-         it with `posthaste user set {user} --certificate NAME`"
+        "authentication failed: the client certificate is not registered for user `{user}`, or is revoked; an \
+         administrator can issue one with `posthasted pass`, or add it with `posthaste user set {user} --certificate NAME`"
     )]
     OtherCertificate {
         /// The name that the caller gave.

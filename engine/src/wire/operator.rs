@@ -8,7 +8,7 @@
 use super::access::{SecretKey, SecurityStatus};
 use super::{Frame, TailCheck, WireError, decode, write_frame};
 use crate::access::{User, VerifiedSenders};
-use crate::agreement::{AgreementStatus, LEVEL_KEY_PERMISSIONS};
+use crate::agreement::{AgreementStatus, LEVEL_KEY_PERMISSIONS, LEVEL_SAFE_DEFAULTS};
 use crate::api::{Ask, AskError};
 use crate::divergence::StateChecks;
 use crate::hlc::Hlc;
@@ -132,6 +132,7 @@ impl AdminRequest {
     #[must_use]
     pub fn protocol(&self) -> u16 {
         match self {
+            Self::Ask(Ask::AsOf { .. }) => LEVEL_SAFE_DEFAULTS,
             Self::Ask(Ask::Access(change)) if change.has_key_patterns() => LEVEL_KEY_PERMISSIONS,
             Self::Ask(Ask::Access(_))
             | Self::Users
@@ -171,7 +172,7 @@ pub enum AdminResponse {
     Now(Option<ClusterTime>),
     /// The leader's view of the clocks.
     Time(Box<TimeStatus>),
-    /// All users, without their token hashes.
+    /// All users.
     Users(Vec<User>),
     /// The caller's user; `None` for a caller without credentials.
     Me(Option<Box<User>>),

@@ -77,6 +77,10 @@ impl Accounts {
         self.entries.lock().values().filter(is_full).count() <= self.full_accounts_max
     }
 
+    pub(crate) fn clear(&self) {
+        self.entries.lock().clear();
+    }
+
     /// Removes the accounts whose users have changed or are no longer admitted.
     pub(crate) fn evict_outdated(&self, access: &Access) {
         let is_current = |account: &Arc<UserConnections>| match &account.user {

@@ -18,6 +18,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use server::memory::pool::MemoryReservation;
+use server::security::{HttpCertificate, Revocation};
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -77,8 +78,10 @@ impl Connection {
     }
 
     pub(crate) async fn run(self, stream: TcpStream) {
+        let revocation = Revocation::of_keys(self.routes.gateway.security.as_ref());
         tokio::select! {
             biased;
+            () = revocation.wait() => {}
             // Errors are ignored: the HTTP client reports them.
             _ = self.serve(stream) => {}
             () = self.wait_for_timeout() => {}
@@ -107,6 +110,28 @@ impl Connection {
         }
     }
 
+    /// Completes when a certificate stops authenticating its user. That ends a long poll, which the cluster cannot do: it
+    /// sees only the gateway's connection, with a key of the user.
+    async fn wait_until_revoked(&self, certificate: Option<&HttpCertificate>) {
+        let gateway = &self.routes.gateway;
+        if let Some((security, certificate)) = gateway.security.as_ref().zip(certificate) {
+            let (mut access, mut before) = (gateway.node.access.clone(), None);
+            loop {
+                let user = security
+                    .authenticate_certificate(certificate, &access.borrow_and_update())
+                    .map(|(user, _)| user.id);
+                if before.is_some() && user != before {
+                    return;
+                }
+                before = user;
+                if access.changed().await.is_err() {
+                    break;
+                }
+            }
+        }
+        std::future::pending().await
+    }
+
     async fn serve(&self, stream: TcpStream) -> io::Result<()> {
         stream.set_nodelay(true)?;
         let (local, remote) = (stream.local_addr()?, stream.peer_addr()?);
@@ -130,7 +155,11 @@ impl Connection {
         let mut http = http1::Builder::new();
         // hyper's own `Date` header would read the machine's clock.
         http.auto_date_header(false).max_buf_size(HEAD_BYTES_MAX);
-        http.serve_connection(socket, service).await.map_err(io::Error::other)?;
+        tokio::select! {
+            biased;
+            () = self.wait_until_revoked(certificate.as_deref()) => return Ok(()),
+            served = http.serve_connection(socket, service) => served.map_err(io::Error::other)?,
+        }
         if self.is_body_unread.get() {
             let _in_time =
                 timeout(LINGER_TIMEOUT, tokio::io::copy(&mut wire, &mut tokio::io::sink())).await;

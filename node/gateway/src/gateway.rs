@@ -25,7 +25,7 @@ use engine::wire::access::Denial;
 use hyper::StatusCode;
 use server::locked::Locked;
 use server::log_limit::LogLimit;
-use server::security::{HttpCertificate, Security, hash_token};
+use server::security::{HttpCertificate, Revocation, Security, hash_token};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,8 +98,19 @@ impl Gateway {
 
     pub(crate) async fn evict_accounts_of_changed_users(self: Arc<Self>) {
         let mut changes = self.node.access.clone();
-        while changes.changed().await.is_ok() {
-            self.accounts.evict_outdated(&changes.borrow());
+        loop {
+            tokio::select! {
+                biased;
+                // Accounts of a dropped secret would try to reconnect for ever.
+                () = Revocation::of_keys(self.security.as_ref()).wait() => {
+                    self.accounts.clear();
+                    *self.own.lock() = Default::default();
+                }
+                changed = changes.changed() => match changed {
+                    Ok(()) => self.accounts.evict_outdated(&changes.borrow()),
+                    Err(_) => return,
+                },
+            }
         }
     }
 

@@ -581,6 +581,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 security.counters().record_denial();
             }
         }
+        if self.dialling.security.is_some() {
+            self.redact(token, &mut response);
+        }
         self.record_lease_holder(token, &response);
         if matches!(
             response,

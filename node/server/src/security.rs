@@ -14,13 +14,15 @@ mod keys;
 mod own;
 mod rate_limit;
 mod resumption;
+mod revocation;
 mod secret;
 
 use crate::log;
 use authority::{Authority, CertificateSubject};
 #[doc(hidden)]
 pub use certificate::HttpCertificate;
-pub(crate) use certificate::{Certificate, issued_certificate_name};
+use certificate::issued_certificate_names;
+pub(crate) use certificate::{Certificate, accepted_certificate_names};
 use client::Pass;
 use client::tls::{TlsError, Wire, buffered};
 #[doc(hidden)]
@@ -37,6 +39,8 @@ pub use own::Own;
 pub use own::OwnError;
 pub use own::{OperatorCertificates, OperatorTlsFileError, OwnFiles};
 use rate_limit::RateLimit;
+pub use revocation::Revocation;
+use revocation::Revocations;
 use ring::digest::{SHA256, digest};
 use rustls::ServerConfig;
 use rustls::client::verify_server_name;
@@ -83,6 +87,8 @@ struct Shared {
     data: OnceLock<PathBuf>,
     handshakes: HandshakeLimits,
     counts: SecurityCounters,
+    key_revocations: Revocations,
+    plaintext_revocations: Revocations,
 }
 
 struct HandshakeLimits {
@@ -173,10 +179,13 @@ impl Security {
                 resumptions: RateLimit::new(RESUMPTIONS_PER_SECOND),
             },
             counts: SecurityCounters::default(),
+            key_revocations: Revocations::default(),
+            plaintext_revocations: Revocations::default(),
         })))
     }
 
-    /// Switches to these secrets and operator-supplied certificates. Open connections are not affected.
+    /// Switches to these secrets and operator-supplied certificates. If that drops a secret or an authority for
+    /// clients, all open connections are closed, and have to authenticate again.
     ///
     /// # Errors
     /// As [`of_all`](Self::of_all), or a certificate does not match its key. The previous keys then stay in use.
@@ -207,7 +216,12 @@ impl Security {
             let new = Arc::new(make(&old)?);
             let mut current = self.0.keys.write().expect(LOCK_NOT_POISONED);
             if Arc::ptr_eq(&current, &old) {
+                let is_revoking = !new.accepts_all_of(&old);
                 *current = new;
+                drop(current);
+                if is_revoking {
+                    self.0.key_revocations.revoke_all();
+                }
                 return Ok(());
             }
         }
@@ -266,6 +280,9 @@ impl Security {
     pub(crate) fn set_allow_unauthenticated(&self, is_gradual: bool) {
         if self.0.is_gradual.swap(is_gradual, Ordering::Relaxed) == is_gradual {
             return;
+        }
+        if !is_gradual {
+            self.0.plaintext_revocations.revoke_all();
         }
         let data = self.0.data.get();
         let kept = data.map_or(Ok(()), |data| Secret::set_gradual(data, is_gradual));
@@ -432,18 +449,18 @@ impl Secret {
         Pass::new(nodes, ADMINISTRATOR.to_owned(), token, authority.to_pem()).map_err(tls_error)
     }
 
-    /// Issues credentials with a client certificate instead of a token. They are valid while the user exists and this
-    /// secret is in use.
+    /// Issues credentials with a client certificate instead of a token. They are valid for as long as the user's
+    /// newest token is, and this secret is in use.
     ///
     /// # Errors
     /// Key generation fails.
     pub fn certify(&self, user: &User, nodes: Vec<String>) -> Result<Pass, SecretError> {
-        let (authority, name) =
-            (Authority::new(self).map_err(tls_error)?, issued_certificate_name(user));
-        let key = authority::generate_key_pair(CertificateSubject::User, self, &name)
+        let (authority, names) =
+            (Authority::new(self).map_err(tls_error)?, issued_certificate_names(user));
+        let key = authority::generate_key_pair(CertificateSubject::User, self, &names[0])
             .map_err(tls_error)?;
         let certificate =
-            authority.issue(CertificateSubject::User, [name], &key).map_err(tls_error)?.pem();
+            authority.issue(CertificateSubject::User, names, &key).map_err(tls_error)?.pem();
         let pass = Pass::new(nodes, user.name.clone(), Zeroizing::default(), authority.to_pem());
         let key = Zeroizing::new(key.serialize_pem());
         pass.and_then(|pass| pass.with_certificate(certificate, key)).map_err(tls_error)

@@ -16,7 +16,7 @@ use std::process::ExitCode;
 /// Create a credentials file with a client certificate instead of a token.
 ///
 /// For programs and proxies that identify users by certificate. Run it on a node's machine while the cluster is up. The
-/// certificate is valid while the user exists and the cluster has this secret.
+/// certificate is revoked together with the user's current token, by `posthaste user renew`, and with the secret.
 #[derive(Debug, clap::Args)]
 pub(super) struct IssueCertificateCredentials {
     /// The node's data directory.

@@ -73,6 +73,12 @@ impl SecretArgs {
                 (shown, Zeroizing::new(text))
             }
             (None, Some(text)) => (SECRET_ENV_VAR.to_owned(), Zeroizing::new(text.into_bytes())),
+            (None, None) if std::env::var_os(SECRET_ENV_VAR).is_some() => {
+                return Err(format!(
+                    "{SECRET_ENV_VAR} is set, but empty; give it the cluster's secret, or unset it"
+                )
+                .into());
+            }
             (None, None) => return Ok(None),
         };
         let secrets = Secret::all_in(&text).map_err(|error| format!("{source}: {error}"))?;

@@ -188,6 +188,11 @@ impl Reply {
         }
     }
 
+    /// Whether this is an [`Outcome`] `Sent`, `Received`, `Settled` or `Committed`. Does not decode it.
+    pub(in crate::queue) fn is_outcome_of_traffic(&self) -> bool {
+        matches!(self, Self::Moved { reply, .. } if matches!(reply[..], [OUTCOME_TAG, 2..=4 | 11, ..]))
+    }
+
     /// The number of message bodies that this reply refers to.
     #[doc(hidden)]
     #[must_use]

@@ -42,7 +42,10 @@ impl State {
         if self.features.contract {
             hashed.update_encoded(&(self.outage, &self.losses.by_cause, &self.definitions));
             hashed.update_encoded(&self.schedules.counters);
-            self.schedules.iter().for_each(|it| hashed.update_encoded(it));
+            for schedule in self.schedules.iter() {
+                hashed.update_u64s([]);
+                schedule.write(self.features, &mut hashed.bytes);
+            }
         }
         if self.features.dropped {
             hashed.update_encoded(&self.dropped.ledger);

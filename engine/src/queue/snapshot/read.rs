@@ -141,7 +141,7 @@ impl State {
         &mut self,
         reader: &mut SnapshotReader<'_>,
     ) -> Result<(), RestoreError> {
-        let it: Schedule = reader.value("a schedule")?;
+        let it = Schedule::read(self.features, reader)?;
         let is_valid = it.settings.check().is_ok()
             && it.version <= self.schedules.counters.version_last
             && [&it.key.0, &it.key.1]

@@ -396,7 +396,7 @@ impl SnapshotWriter {
 
     fn write_schedule(&mut self, out: &mut Vec<u8>) -> Stage {
         let Some(schedule) = self.schedules.pop() else { return Stage::IdRanges };
-        encoding::encode_into(&schedule, out);
+        schedule.write(self.features, out);
         Stage::Schedules
     }
 

@@ -36,7 +36,7 @@ use super::store::message::{QueueId, QueuedMessage, Slot};
 use super::store::messages::Messages;
 use super::store::slab::StateVersion;
 use crate::hlc::Hlc;
-use crate::ids::{LeaseToken, LogIndex, MessageId, Position};
+use crate::ids::{LeaseToken, LogIndex, MessageId, Position, UserId};
 use crate::queue::state::definitions::DefinitionsHistory;
 use crate::timekeeping::Timeline;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -71,6 +71,8 @@ pub(crate) struct State {
     pub(crate) index: LogIndex,
     /// The log time of the entry that is being applied.
     pub(crate) now: Hlc,
+    /// The user whose command is being applied.
+    pub(crate) author: UserId,
     /// The queue position to assign to the next dead letter. Set before any step that can produce one.
     pub(crate) place_next: Position,
     pub(crate) pausing: CommandPauseState,
@@ -124,6 +126,7 @@ impl State {
             timeline: Timeline::default(),
             index: LogIndex::ZERO,
             now: Hlc::ZERO,
+            author: UserId::ZERO,
             place_next: Position::default(),
             pausing: CommandPauseState::Forbidden,
             purged_so_far: 0,

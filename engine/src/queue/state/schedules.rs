@@ -1,11 +1,15 @@
 //! The schedules of all queues, and which of them is due next. Next: `verbs::schedules` and `verbs::ticks`.
 
+use crate::encoding;
 use crate::hlc::Hlc;
+use crate::ids::UserId;
+use crate::queue::features::Features;
 use crate::queue::protocol::calendar::Calendars;
 use crate::queue::protocol::schedule::{ScheduleInfo, ScheduleSettings, TickError};
 use crate::queue::protocol::tick::Cursor;
 use crate::queue::state::gaps::{Gap, Gaps, Timetable};
 use crate::queue::store::garbage::Garbage;
+use crate::state_machine::{RestoreError, SnapshotReader};
 use crate::usage::weight;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -21,7 +25,7 @@ const SENT_RANGES_MAX: usize = 8;
 pub(crate) type ScheduleKey = (Arc<str>, Arc<str>);
 
 /// Part of the snapshot format. All times are in UTC.
-#[derive(Clone, Debug, Encode, Decode)]
+#[derive(Clone, Debug)]
 pub(crate) struct Schedule {
     pub(crate) key: ScheduleKey,
     pub(crate) settings: Arc<ScheduleSettings>,
@@ -36,6 +40,8 @@ pub(crate) struct Schedule {
     pub(crate) gaps: Gaps,
     pub(crate) sent_total: u64,
     pub(crate) skipped_total: u64,
+    /// Recorded since level 11.
+    pub(crate) creator: Option<UserId>,
 }
 
 impl Schedule {
@@ -50,7 +56,50 @@ impl Schedule {
             gaps: Gaps { is_open: true, uncounted: Vec::new() },
             sent_total: 0,
             skipped_total: 0,
+            creator: None,
         }
+    }
+
+    /// Appends the fields that exist at the current cluster level, for snapshots and digests.
+    pub(crate) fn write(&self, features: Features, out: &mut Vec<u8>) {
+        let Self {
+            key,
+            settings,
+            version,
+            cursor,
+            retry,
+            sent,
+            gaps,
+            sent_total,
+            skipped_total,
+            creator,
+        } = self;
+        let fields = (key, settings, version, cursor, retry, sent, gaps, sent_total, skipped_total);
+        encoding::encode_into(&fields, out);
+        if features.safe_defaults {
+            encoding::encode_into(creator, out);
+        }
+    }
+
+    pub(crate) fn read(
+        features: Features,
+        reader: &mut SnapshotReader<'_>,
+    ) -> Result<Self, RestoreError> {
+        let (key, settings, version, cursor, retry, sent, gaps, sent_total, skipped_total) =
+            reader.value("a schedule")?;
+        let creator = if features.safe_defaults { reader.value("a creator")? } else { None };
+        Ok(Self {
+            key,
+            settings,
+            version,
+            cursor,
+            retry,
+            sent,
+            gaps,
+            sent_total,
+            skipped_total,
+            creator,
+        })
     }
 
     /// Has the next tick computed anew, from `utc` or from a tick that is overdue.

@@ -4,7 +4,7 @@
 //! indexes are derived. Next: `subscriptions`, through which they change, and `verbs::route` for their use.
 
 use crate::encoding;
-use crate::ids::Position;
+use crate::ids::{Position, UserId};
 use crate::queue::features::Features;
 use crate::queue::protocol::pattern;
 use crate::queue::protocol::topic::{SubscriptionSettings, Target};
@@ -26,6 +26,8 @@ pub(crate) struct Subscriber {
     /// While it replays: the place up to which it has gone through the retained messages.
     pub(crate) cursor: Option<Position>,
     pub(crate) replay: Replay,
+    /// Recorded since level 11.
+    pub(crate) creator: Option<UserId>,
 }
 
 /// Which retained messages a replay copies. Part of the snapshot format, since level 9.
@@ -118,22 +120,26 @@ impl Candidates {
 }
 
 impl Subscriber {
-    pub(crate) fn new(settings: SubscriptionSettings) -> Self {
+    pub(crate) fn new(settings: SubscriptionSettings, creator: Option<UserId>) -> Self {
         Self {
             settings: Arc::new(settings),
             copies_total: 0,
             missed_total: 0,
             cursor: None,
             replay: Replay::default(),
+            creator,
         }
     }
 
     /// Appends the fields that exist at the current cluster level, for snapshots and digests.
     pub(crate) fn write(&self, features: Features, out: &mut Vec<u8>) {
-        let Self { settings, copies_total, missed_total, cursor, replay } = self;
+        let Self { settings, copies_total, missed_total, cursor, replay, creator } = self;
         encoding::encode_into(&(settings, copies_total, missed_total, cursor), out);
         if features.contract {
             encoding::encode_into(replay, out);
+        }
+        if features.safe_defaults {
+            encoding::encode_into(creator, out);
         }
     }
 
@@ -143,7 +149,8 @@ impl Subscriber {
     ) -> Result<Self, RestoreError> {
         let (settings, copies_total, missed_total, cursor) = reader.value("a subscription")?;
         let replay = if features.contract { reader.value("a replay")? } else { Replay::default() };
-        Ok(Self { settings, copies_total, missed_total, cursor, replay })
+        let creator = if features.safe_defaults { reader.value("a creator")? } else { None };
+        Ok(Self { settings, copies_total, missed_total, cursor, replay, creator })
     }
 }
 

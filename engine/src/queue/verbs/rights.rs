@@ -3,10 +3,12 @@
 //! Only leaders check them, before a command enters the log. Messages are parsed with [`MessageView`], so the check
 //! sees the same sender as receivers do. Next: `crate::access` for users.
 
+mod dependents;
+pub(crate) mod redaction;
 mod send;
 mod topics;
 
-use crate::access::{Denied, Right, User};
+use crate::access::{Denied, Right, Rights, User};
 use crate::limits;
 use crate::queue::compat::reorder::public_name;
 use crate::queue::compat::v1::Query;
@@ -17,6 +19,7 @@ use crate::queue::protocol::inquiry::Inquiry;
 use crate::queue::protocol::request::RequestKind;
 use crate::queue::protocol::topic::{Target, TopicInquiry};
 use crate::queue::protocol::views::MessageView;
+use alloc::format;
 use send::{check_destination, check_send};
 
 /// Checks that a user may issue a command. An undecodable command passes here; validation rejects it.
@@ -58,18 +61,36 @@ pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
         | RequestKind::CancelRedrive { .. } => None,
         RequestKind::Configure(retention) => retention.dead_letter.as_deref(),
         RequestKind::Create(settings) | RequestKind::Update(settings) => {
-            settings.expired_to.iter().try_for_each(|name| user.check(Right::Manage, name))?;
+            let mut expired_to = settings.expired_to.iter();
+            expired_to.try_for_each(|to| check_route(user, request.queue, Some(to)))?;
             settings.retention.dead_letter.as_deref()
         }
         RequestKind::StartRedrive { to, .. } | RequestKind::RedriveMessage { to, .. } => {
-            to.as_deref()
+            return check_route(user, request.queue, to.as_deref());
         }
     };
-    // A request that routes messages to another queue needs the manage right on that queue too.
-    [request.queue]
-        .into_iter()
-        .chain(destination)
-        .try_for_each(|name| user.check(Right::Manage, public_name(name)))
+    match destination {
+        Some(_) => check_route(user, request.queue, destination),
+        None => user.check(Right::Manage, public_name(request.queue)),
+    }
+}
+
+/// Who routes messages to another queue can read them there, and so has to be allowed to read them here. `to` is `None`
+/// for the queues that they came from.
+fn check_route(user: &User, from: &str, to: Option<&str>) -> Result<(), Denied> {
+    let (from, to) = (public_name(from), to.map(public_name));
+    [from].into_iter().chain(to).try_for_each(|name| user.check(Right::Manage, name))?;
+    // A reorder buffer feeds its own queue.
+    if may_read(&user.rights, from) || to == Some(from) {
+        return Ok(());
+    }
+    Err(user.denied(&format!(
+        "route the messages of `{from}` to another queue, which needs `--receive` or `--browse` on `{from}`"
+    )))
+}
+
+fn may_read(rights: &Rights, queue: &str) -> bool {
+    rights.allow(Right::Receive, queue) || rights.allow(Right::Browse, queue)
 }
 
 fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
@@ -134,7 +155,6 @@ pub(crate) fn check_query(user: &User, query: &[u8]) -> Result<(), Denied> {
 #[allow(clippy::unwrap_used, reason = "a test may fail")]
 mod tests {
     use super::*;
-    use crate::access::Rights;
     use crate::ids::{MessageId, UserId};
     use crate::queue::tests::{self, encoded};
     use crate::queue::{
@@ -219,7 +239,7 @@ mod tests {
                 (Some(Right::Receive), Action::Reject { leases: Vec::new(), reason: "a".into() }),
                 (None, schedule(ScheduleAction::Create(ScheduleSettings::new("@daily").into()))),
                 (Some(Right::Manage), schedule(ScheduleAction::Delete)),
-                (Some(Right::Manage), redrive_one("a2")),
+                (None, redrive_one("a2")),
                 (None, redrive_one("b")),
                 (Some(Right::Manage), Action::Purge),
                 (Some(Right::Manage), Action::DiscardDropped(Default::default())),
@@ -229,7 +249,7 @@ mod tests {
                 ),
                 (Some(Right::Manage), Action::Delete),
                 (Some(Right::Manage), Action::Create(Default::default())),
-                (Some(Right::Manage), redrive("a2")),
+                (None, redrive("a2")),
                 (Some(Right::Manage), Action::CancelRedrive { id: 1 }),
                 (None, send("alice", queue)),
                 (None, redrive("b")),
@@ -292,7 +312,10 @@ mod tests {
                 ..Retention::default()
             },
         };
-        assert!(may(Right::Manage, &configure("a2")) && !may(Right::Manage, &configure("b")));
+        let mut reader = user_with(Right::Manage);
+        reader.rights.browse = vec!["a1".into()];
+        let may_route = |to| check_command(&reader, &encoded(&configure(to))).is_ok();
+        assert!(may_route("a2") && !may_route("b") && !may(Right::Manage, &configure("a2")));
         // A reorder buffer needs the same rights as the queue that it feeds.
         assert!(may(Right::Manage, &order_by_sent_at("a1", Some(100))));
         assert!(!may(Right::Manage, &order_by_sent_at("b", Some(100))));

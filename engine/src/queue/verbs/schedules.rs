@@ -67,14 +67,15 @@ impl State {
             None if self.schedules.iter().len() >= SCHEDULES_MAX => {
                 return Err(Refusal::TooManySchedules { max: SCHEDULES_MAX as u64 }.into());
             }
-            None => Schedule::new(key, settings, utc),
+            None => Schedule { creator: self.creator(), ..Schedule::new(key, settings, utc) },
             Some(mut old) => {
                 let timetable = Timetable::of(&settings);
                 if timetable != Timetable::of(&old.settings) {
                     gap = old.overdue(utc, Some(timetable));
                     old.replan(utc);
                 }
-                Schedule { settings, retry: None, ..old }
+                let creator = self.creator_after_change(old.creator);
+                Schedule { settings, retry: None, creator, ..old }
             }
         };
         if new.state_bytes() > old_bytes || self.queues.find(&new.key.0).is_none() {

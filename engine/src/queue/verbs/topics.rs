@@ -230,7 +230,8 @@ impl State {
             Target::Topic(name) => drop(self.find_or_create_topic(name)),
         }
         let id = self.queues.next_serial();
-        self.subscriptions.insert(&mut self.queues, topic, id, Subscriber::new(settings.clone()));
+        let subscriber = Subscriber::new(settings.clone(), self.creator());
+        self.subscriptions.insert(&mut self.queues, topic, id, subscriber);
         self.note_subscriptions_changed(topic, settings.filter.is_some());
         self.seek(topic, id, from);
         Ok(Outcome::Subscribed { id, is_new: true })
@@ -336,13 +337,14 @@ impl State {
         }
         let old = self.subscriptions.remove(&mut self.queues, id);
         let has_new_filter = old.settings.filter != settings.filter;
-        let new = Subscriber { settings: Arc::new(settings.clone()), ..old };
+        let creator = self.creator_after_change(old.creator);
+        let new = Subscriber { settings: Arc::new(settings.clone()), creator, ..old };
         self.subscriptions.insert(&mut self.queues, topic, id, new);
         self.note_subscriptions_changed(topic, has_new_filter);
         Ok(())
     }
 
-    fn unsubscribe(&mut self, id: u64) {
+    pub(super) fn unsubscribe(&mut self, id: u64) {
         self.count_owed_as_missed(id);
         let topic = self.subscriptions.topic_of[&id];
         let old = self.subscriptions.remove(&mut self.queues, id);

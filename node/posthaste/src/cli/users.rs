@@ -5,8 +5,8 @@
 use super::failure::Failure;
 use super::output::Printer;
 use super::{GlobalArgs, Outcome, private_file};
-use clap::{Args, Subcommand};
-use client::{Client, ErrorKind, OperateError, Options, Pass};
+use clap::{Args, Subcommand, ValueEnum};
+use client::{Client, Dependents, ErrorKind, OperateError, Options, Pass};
 use engine::access::compat::{as_topic_pattern, topic_pattern};
 use engine::access::{ADMINISTRATOR, Rights, User, VerifiedSenders};
 use engine::ids::{LogIndex, NodeId, Position};
@@ -41,12 +41,15 @@ pub(super) enum UserCommand {
         name: String,
         #[command(flatten)]
         rights: RightsArgs,
+        /// What becomes of the user's subscriptions and schedules that it could no longer create; needed if there are any
+        #[arg(long, value_name = "WHAT")]
+        dependents: Option<DependentsArg>,
     },
     /// Issue new credentials for a user; the previous ones stay valid until the next renewal
     Renew {
         /// Name of the user
         name: String,
-        /// Revoke the previous credentials now
+        /// Revoke the previous credentials now, with their AWS keys and the certificates from `posthasted pass`
         #[arg(long)]
         at_once: bool,
         #[command(flatten)]
@@ -56,7 +59,25 @@ pub(super) enum UserCommand {
     Remove {
         /// Name of the user
         name: String,
+        /// What becomes of the user's subscriptions and schedules that it could no longer create; needed if there are any
+        #[arg(long, value_name = "WHAT")]
+        dependents: Option<DependentsArg>,
     },
+}
+
+#[derive(ValueEnum, Clone, Copy, Debug)]
+pub(super) enum DependentsArg {
+    End,
+    Keep,
+}
+
+impl From<DependentsArg> for Dependents {
+    fn from(given: DependentsArg) -> Self {
+        match given {
+            DependentsArg::End => Self::End,
+            DependentsArg::Keep => Self::Keep,
+        }
+    }
 }
 
 /// A pattern is a name, or a prefix followed by *. For queues, the pattern * alone also covers all topics.
@@ -68,10 +89,10 @@ pub(super) struct RightsArgs {
     /// May receive from these queues, and ack, nack and extend
     #[arg(long, value_name = "PATTERN")]
     receive: Vec<String>,
-    /// May read messages in these queues without receiving them
+    /// May read messages in these queues without receiving them, and the messages of their schedules
     #[arg(long, value_name = "PATTERN")]
     browse: Vec<String>,
-    /// May delete from, purge and configure these queues
+    /// May delete from, purge and configure these queues; redrives and dead-letter queues also need --receive or --browse
     #[arg(long, value_name = "PATTERN")]
     manage: Vec<String>,
     /// May publish to these topics, without permissions on their subscribers
@@ -179,19 +200,25 @@ pub(super) async fn user(client: &Client, command: UserCommand, printer: Printer
             let file = out.create_file(&name)?;
             file.write_pass(client.renew_user(&name, at_once).await, printer)
         }
-        UserCommand::Set { name, rights } => {
-            client.set_rights(&name, rights.into()).await?;
+        UserCommand::Set { name, rights, dependents } => {
+            match dependents {
+                Some(it) => client.set_rights_with(&name, rights.into(), it.into()).await?,
+                None => client.set_rights(&name, rights.into()).await?,
+            };
             let users = client.users().await?;
             list(users.iter().filter(|user| user.name == name), printer)
         }
-        UserCommand::Remove { name } => {
+        UserCommand::Remove { name, dependents } => {
             // Check that the user exists: removal itself is idempotent, so it would not report an unknown name.
             if !client.users().await?.iter().any(|user| user.name == name) {
                 return Err(Failure::Nothing(format!(
                     "there is no user `{name}`; `posthaste users` lists them"
                 )));
             }
-            client.remove_user(&name).await?;
+            match dependents {
+                Some(it) => client.remove_user_with(&name, it.into()).await?,
+                None => client.remove_user(&name).await?,
+            };
             Ok(printer
                 .print_result(&json!({"removed": name}), &format!("user `{name}` was removed"))?)
         }

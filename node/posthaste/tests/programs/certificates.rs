@@ -1,5 +1,7 @@
 //! Client certificates instead of tokens, and certificates from an operator's own authority.
 
+mod revocation;
+
 use crate::secured::{
     as_user, curl, pass_file, run_expecting_refusal, run_ok_as_user, secure, start_secured,
 };

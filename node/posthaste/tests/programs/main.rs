@@ -42,6 +42,7 @@ mod metrics;
 mod moved;
 mod overload;
 mod ownership;
+mod permissions;
 mod pipeline;
 mod processes;
 mod reference;

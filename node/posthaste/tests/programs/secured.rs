@@ -162,6 +162,11 @@ fn a_command_that_is_given_a_secret_uses_it_or_reports_why_it_cannot() {
     };
     assert!(init(&data, &["--secure"]).status.success() && init(&open, &[]).status.success());
 
+    let unmade = home.path().join("unmade").display().to_string();
+    let mut empty = command(&single_node_init_arguments(&unmade, &address));
+    let told = stderr_of_failure(1, &empty.env("POSTHASTE_SECRET", "").output().unwrap());
+    assert!(told.contains("is set, but empty") && !Path::new(&unmade).exists(), "{told}");
+
     let secret = format!("{data}/secret");
     let output = run(&["start", "--data", &open, "--secret-file", &secret]);
     assert_contains(&stderr_of(&output), "belongs to an unsecured cluster");
@@ -189,27 +194,6 @@ fn a_cluster_keeps_its_secret_after_recovery_from_a_lost_quorum() {
     ]));
     let secret = |data: &str| std::fs::read(format!("{data}/secret")).unwrap();
     assert_eq!(secret(&old), secret(&new));
-}
-
-#[test]
-fn an_unsecured_node_warns_if_other_machines_can_reach_it() {
-    let cluster = Cluster::init(1);
-    let port = cluster.addresses[0].rsplit_once(':').unwrap().1;
-    let listen = format!("0.0.0.0:{port}");
-    let node =
-        Process::start(&["start", "--data", &cluster.data(NodeId(1)), "--listen", &listen], &[]);
-    node.wait_for_line("which other machines can reach, but its cluster is unsecured");
-    drop(node);
-    // `--insecure` suppresses the warning.
-    let data = cluster.data(NodeId(1));
-    let node = Process::start(&["start", "--data", &data, "--listen", &listen, "--insecure"], &[]);
-    loop {
-        let line = node.wait_for_line("");
-        assert!(!line.contains("other machines can reach"), "{line}");
-        if line.contains("role=\"leader\"") {
-            break;
-        }
-    }
 }
 
 /// Runs `posthaste` with the credentials file `pass`.
@@ -404,7 +388,7 @@ fn the_cluster_secret_is_rotated_without_losing_a_call() {
     let sending = std::thread::spawn(move || {
         block_on(async move {
             for sent in 0.. {
-                // Reconnect each time: established connections are not checked again.
+                // Reconnect each time, so that every step is tried with a handshake.
                 match Client::connect_as(old_pass.clone(), Options::default()).await {
                     Ok(client) => match client
                         .queue("q")

@@ -9,14 +9,15 @@ use crate::net::clients::{AuthMethod, ClientIdentity, PendingClient};
 use crate::net::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
 use crate::security::{
-    PresentedIdentity, Security, hash_token, issued_certificate_name, matches_any_token_hash,
+    PresentedIdentity, Security, accepted_certificate_names, hash_token, matches_any_token_hash,
 };
 use bytes::Bytes;
-use engine::access::{AccessChange, User, Who};
+use engine::access::{AccessChange, Rights, User, Who};
 use engine::agreement::LEVEL_VERIFIED_SENDERS;
-use engine::api::{Ask, AskError, Request, Response, Token};
+use engine::api::{AdminChange, Ask, AskError, Request, Response, Token};
 use engine::ids::LogIndex;
 use engine::replica::Input;
+use engine::state_machine::StateMachine;
 use engine::wire::access::{Credentials, Denial, SecretKey, SecurityStatus};
 use engine::wire::operator::{AdminRequest, AdminResponse};
 use std::collections::BTreeMap;
@@ -39,7 +40,7 @@ pub(super) struct Admission {
 
 /// Checksums of the certificate names that authenticate this user.
 fn certificate_name_checksums(user: &User) -> impl Iterator<Item = u64> {
-    let names = user.rights.certificates.iter().cloned().chain([issued_certificate_name(user)]);
+    let names = user.rights.certificates.iter().cloned().chain(accepted_certificate_names(user));
     names.map(|name| xxh3_64(name.as_bytes()))
 }
 
@@ -197,6 +198,23 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         });
     }
 
+    /// Takes out of a response what its user may not see.
+    pub(super) fn redact(&self, token: Token, response: &mut Response<ReplyOf<S>>) {
+        let Some((Who::User(id), _)) = self.clients.caller(token) else { return };
+        let Some(machine) = self.replica.machine().accounting() else { return };
+        let none = Rights::default();
+        let rights = self.replica.access().user(id).map_or(&none, |user| &user.rights);
+        match response {
+            Response::Applied { results, .. } => {
+                results.iter_mut().flatten().for_each(|reply| machine.redact(rights, reply));
+            }
+            Response::Answer { reply, .. } | Response::Stale { reply, .. } => {
+                machine.redact(rights, reply);
+            }
+            _ => {}
+        }
+    }
+
     pub(super) fn security_status(&self) -> SecurityStatus {
         let security = self.dialling.security.as_ref();
         let mut status = SecurityStatus::default();
@@ -228,8 +246,13 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         question: &AdminRequest,
     ) -> Result<(), AskError> {
         let who = self.clients.principal(connection);
-        let is_about_users =
-            matches!(question, AdminRequest::Users | AdminRequest::Ask(Ask::Access(_)));
+        let is_about_users = matches!(
+            question,
+            AdminRequest::Users
+                | AdminRequest::Ask(
+                    Ask::Access(_) | Ask::AsOf { change: AdminChange::Access(..), .. }
+                )
+        );
         if is_about_users && who == Who::Anybody {
             // Changes by an unauthenticated client would remain after authentication becomes required.
             return Err(AskError::Denied(

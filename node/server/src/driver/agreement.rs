@@ -8,7 +8,6 @@ use crate::net::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
 use crate::security::Security;
 use crate::text::quantities::Span;
-use engine::access::User;
 use engine::agreement::{Agreement, LEVEL_MIN, LEVEL_SETTINGS, ReplicatedSettings};
 use engine::api::{AskError, Rejection};
 use engine::limits::{self, Limits};
@@ -149,9 +148,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 AdminResponse::MachineHealth(self.replica.machine_health())
             }
             AdminRequest::Http => AdminResponse::Http(self.http_url.clone()),
-            AdminRequest::Users => AdminResponse::Users(
-                self.replica.access().users().map(User::without_tokens).collect(),
-            ),
+            AdminRequest::Users => {
+                AdminResponse::Users(self.replica.access().users().cloned().collect())
+            }
             AdminRequest::Me => AdminResponse::Me(
                 self.replica.user(self.clients.principal(connection)).map(Box::new),
             ),

@@ -6,8 +6,8 @@ use super::Driver;
 use crate::driver::service::Service;
 use crate::net::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
-use engine::access::{Access, AccessChange, Denied, User, Who};
-use engine::api::{Ask, BackupRequest, Request};
+use engine::access::{Access, AccessChange, Denied, Dependents, User, Who};
+use engine::api::{AdminChange, Ask, BackupRequest, Request};
 use engine::block::Block;
 use engine::ids::NodeId;
 use engine::state_machine::unstable::Capabilities;
@@ -52,6 +52,14 @@ impl fmt::Display for AuditEvent<'_> {
                 AccessChange::AdmitStrangers(true) => f.write_str("allows unauthenticated clients"),
                 _ => f.write_str("requires authentication"),
             },
+            Self::Ask(Ask::AsOf { change, .. }) => {
+                AuditEvent::Ask(&change.without_conditions()).fmt(f)?;
+                f.write_str(match change {
+                    AdminChange::Access(_, Some(Dependents::End)) => " and ends its dependents",
+                    AdminChange::Access(_, Some(Dependents::Keep)) => " and keeps its dependents",
+                    _ => "",
+                })
+            }
             Self::Ask(Ask::Move { node, address }) => write!(f, "moves node {node} to {address}"),
             Self::Ask(Ask::Time(request)) => write!(f, "adjusts the log time: {request:?}"),
             Self::Ask(ask) => write!(f, "changes settings of the cluster: {ask:?}"),

@@ -16,7 +16,7 @@ use crate::net::levels::ProtocolLevels;
 use crate::net::peers::DialTarget;
 use crate::net::window::FlowControlWindow;
 use crate::ports::FlowControlPort;
-use crate::security::{Security, TlsHandshakeError};
+use crate::security::{Revocation, Security, TlsHandshakeError};
 use crate::task::AbortOnDrop;
 use bytes::{Bytes, BytesMut};
 use client::resolver::Resolver;
@@ -124,6 +124,7 @@ struct Connected {
     reached: DialledAddresses,
     /// How long sent data may stay unacknowledged before the connection counts as dead.
     silence_max: Duration,
+    revocation: Revocation,
 }
 
 impl Dialer {
@@ -222,6 +223,7 @@ impl Dialer {
         let connected_in = begun_at.elapsed();
         stream.set_nodelay(true)?;
         let window = FlowControlWindow::new(self.shared.window.clone(), stream.local_addr()?);
+        let revocation = Revocation::of_keys(self.shared.security.as_ref());
         let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, async {
             let mut stream = match self.encrypt(stream).await {
                 // The peer does not use TLS, because it does not have the cluster's secret yet.
@@ -257,7 +259,8 @@ impl Dialer {
         };
         let (own, caller) = (place_of(self.callee.node), place_of(self.shared.identity.node));
         let reached = DialledAddresses { at: at.to_owned(), own, caller };
-        Ok(Connected { stream, window, reached, silence_max })
+        let revocation = revocation.for_wire(self.shared.security.as_ref(), &stream);
+        Ok(Connected { stream, window, reached, silence_max, revocation })
     }
 
     fn admits_unauthenticated(&self) -> bool {
@@ -303,7 +306,7 @@ impl Dialer {
 
     /// Writes the messages that the driver queues, until the connection is gone; `false` when the node stops.
     async fn serve(&self, connected: Connected) -> bool {
-        let Connected { stream, window, reached, silence_max } = connected;
+        let Connected { stream, window, reached, silence_max, revocation } = connected;
         let DialTarget { dialer, node: to, ref outbound, .. } = self.callee;
         let dialled = |reached| Inbound::Dialled { dialer, to, reached };
         outbound.reopen();
@@ -313,6 +316,7 @@ impl Dialer {
         let (mut reader, writer) = tokio::io::split(stream);
         tokio::select! {
             biased;
+            () = revocation.wait() => {}
             () = self.shared.edge.wait_until_dropped(outbound) => {}
             () = self.wait_for_end(&mut reader, silence_max) => {}
             _ = outbound.write_to(writer, &window, self.shared.edge.wakes.as_ref()) => {}

@@ -23,7 +23,7 @@ use crate::net::handshake_slots::{HandshakeSlots, Slot};
 use crate::net::levels::ProtocolLevels;
 use crate::net::proposal_room::ProposalBudget;
 use crate::net::responses::ResponseMemory;
-use crate::security::{PresentedIdentity, PresentedTlsIdentity};
+use crate::security::{PresentedIdentity, PresentedTlsIdentity, Revocation};
 use admitted::{Admitted, Connection};
 use bytes::BytesMut;
 use client::tls::Wire;
@@ -206,6 +206,7 @@ impl Shared {
         slot: Slot,
     ) -> Result<Option<Admitted>, ConnectionError> {
         stream.set_nodelay(true)?;
+        let revocation = Revocation::of_keys(self.node.security.as_ref());
         let met = tokio::select! {
             biased;
             met = self.accept_hello(stream) => met?,
@@ -254,7 +255,8 @@ impl Shared {
             CallerKind::Client => AdmittedCaller::Client { address, protocol, claimed },
             CallerKind::Peer { from, address } => AdmittedCaller::Peer { from, address, protocol },
         };
-        Ok(Some(Admitted { wire, read, caller }))
+        let revocation = revocation.for_wire(self.node.security.as_ref(), &wire);
+        Ok(Some(Admitted { wire, read, caller, revocation }))
     }
 
     /// Negotiates TLS and reads the hello; `None` if the caller has disconnected.

@@ -1,7 +1,7 @@
 //! Maps a client's certificate to a user. The handshake has checked already that a trusted authority issued it.
 
 use super::{PresentedTlsIdentity, Security};
-use engine::access::{Access, User};
+use engine::access::{Access, TokenHash, User};
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
@@ -19,20 +19,38 @@ pub(crate) struct Certificate {
 impl Certificate {
     /// The name in this certificate that authenticates `user`, if any.
     pub(crate) fn name_of(&self, user: &User) -> Option<String> {
-        let ours = [issued_certificate_name(user)];
-        let names = if self.is_ours { &ours[..] } else { &user.rights.certificates };
-        let holds = |name: &&String| {
-            let parsed = ParsedCertificate::try_from(&self.bytes).ok();
-            let both = parsed.zip(ServerName::try_from(name.as_str()).ok());
-            both.is_some_and(|(parsed, name)| verify_server_name(&parsed, &name).is_ok())
+        let parsed = ParsedCertificate::try_from(&self.bytes).ok()?;
+        let holds = |name: &String| {
+            ServerName::try_from(name.as_str())
+                .is_ok_and(|it| verify_server_name(&parsed, &it).is_ok())
         };
-        names.iter().find(holds).cloned()
+        match self.is_ours {
+            true => accepted_certificate_names(user).find(holds),
+            false => user.rights.certificates.iter().cloned().find(holds),
+        }
     }
 }
 
-/// The name in the certificates that the cluster issues to a user. It includes the user's id, so those certificates
-/// become invalid once the user is removed.
-pub(crate) fn issued_certificate_name(user: &User) -> String {
+/// The names in a certificate that the cluster issues to a user now.
+pub(super) fn issued_certificate_names(user: &User) -> Vec<String> {
+    let bound = user.tokens.first().map(|token| bound_name(user, token));
+    bound.into_iter().chain([unbound_name(user)]).collect()
+}
+
+/// The names by which a certificate of the cluster's own authority authenticates a user now.
+pub(crate) fn accepted_certificate_names(user: &User) -> impl Iterator<Item = String> {
+    let tokens = user.tokens.iter().filter(|token| **token != TokenHash::RENEWED);
+    let unbound = (!user.tokens.contains(&TokenHash::RENEWED)).then(|| unbound_name(user));
+    tokens.map(|token| bound_name(user, token)).chain(unbound)
+}
+
+/// The name that is valid for as long as this token is.
+fn bound_name(user: &User, token: &TokenHash) -> String {
+    format!("{}.{}", hex::encode(&token.0[..16]), unbound_name(user))
+}
+
+/// The only name that release 0.1.3 issues and accepts. It has the user's id, which a later user of that name has not.
+fn unbound_name(user: &User) -> String {
     format!("{}.{}.user.posthaste", user.name, user.id)
 }
 

@@ -190,6 +190,12 @@ impl Keys {
         }
     }
 
+    /// Whether these keys accept every secret and every authority for clients that `old` accepts.
+    pub(super) fn accepts_all_of(&self, old: &Self) -> bool {
+        old.tokens.iter().all(|it| self.tokens.contains(it))
+            && old.own.clients.iter().all(|it| self.own.clients.contains(it))
+    }
+
     /// Whether the cluster's authority issued this certificate, rather than an operator-supplied one.
     pub(super) fn has_issued(&self, certificate: &CertificateDer<'_>) -> bool {
         self.own_verifier.verify_client_cert(certificate, &[], UnixTime::now()).is_ok()

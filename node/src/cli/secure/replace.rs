@@ -21,7 +21,7 @@ pub(super) enum RotationStep {
     Begin,
     /// Use the new secret, and still trust the old one.
     Switch,
-    /// Delete the old secret. Credentials issued with it no longer work.
+    /// Delete the old secret. Credentials issued with it no longer work, and open connections are closed.
     End,
 }
 
@@ -103,7 +103,8 @@ impl RotationStep {
                 say_done("The node uses the new secret.");
                 say!("Do the same on the others.\n");
                 say!(
-                    "Then update each existing credentials file: `posthaste --pass FILE pass update`.\n"
+                    "Then update each existing credentials file: `posthaste --pass FILE pass update`, and restart the \
+                     programs that use it.\n"
                 );
                 "end"
             }

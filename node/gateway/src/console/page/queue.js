@@ -134,7 +134,7 @@ function settings(it) {
         action("Limits", actions.limit),
         last?.state === "running"
           ? action("Stop redrive", actions.stopRedrive)
-          : action("Redrive", actions.redrive, it.available > 0),
+          : (may("receive") || may("browse")) && action("Redrive", actions.redrive, it.available > 0),
         action("Purge", actions.purge, actions.total(it) > 0),
         action("Delete queue", deleteAndClose),
       ]),

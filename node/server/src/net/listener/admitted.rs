@@ -7,6 +7,7 @@ use crate::net::connection::{AdmittedCaller, ConnectionError, ConnectionId, Fram
 use crate::net::edge::Edge;
 use crate::net::outbound::Outbound;
 use crate::net::window::FlowControlWindow;
+use crate::security::Revocation;
 use bytes::{BufMut, BytesMut};
 use client::tls::{ProgressReportingStream, Wire};
 use engine::ids::NodeId;
@@ -37,6 +38,7 @@ pub(super) struct Admitted {
     /// Bytes already read past the hello.
     pub(super) read: BytesMut,
     pub(super) caller: AdmittedCaller,
+    pub(super) revocation: Revocation,
 }
 
 impl Shared {
@@ -61,7 +63,7 @@ impl Shared {
     async fn serve(
         &self,
         Connection { id: connection, address, edge }: Connection,
-        Admitted { wire, read, caller }: Admitted,
+        Admitted { wire, read, caller, revocation }: Admitted,
     ) -> Result<(), ConnectionError> {
         let (reader, mut writer) = tokio::io::split(ProgressReportingStream::from(wire));
         let mut reader = FrameReader::with_buffered_bytes(reader, read);
@@ -90,6 +92,7 @@ impl Shared {
         let write = outbound.write_to(&mut writer, &window, edge.wakes.as_ref());
         let ended = tokio::select! {
             biased;
+            () = revocation.wait() => Ok(()),
             () = edge.wait_until_dropped(&outbound) => Ok(()),
             ended = read => ended,
             ended = write => ended.map_err(ConnectionError::from),

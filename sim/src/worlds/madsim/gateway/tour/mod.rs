@@ -184,7 +184,9 @@ impl Tour {
 
     /// Adds those that are still missing. An interrupted attempt may have taken a name, so each has another `suffix`.
     async fn add_users(&mut self, suffix: &str) -> Result<(), Stop> {
-        let only = PERMISSIONS.map(|own| (format!("only-{own}"), rights(|it| it == own)));
+        // Dead-letter queues and redrives also need the permission to read their source.
+        let needs = |own: &str, it: &str| it == own || (own, it) == ("manage", "browse");
+        let only = PERMISSIONS.map(|own| (format!("only-{own}"), rights(|it| needs(own, it))));
         let without = PERMISSIONS.into_iter().chain(["administer"]);
         let without = without
             .map(|own| (format!("without-{own}"), rights(|it| it != own && it != "administer")));
