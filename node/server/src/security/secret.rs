@@ -145,8 +145,7 @@ impl Secret {
     /// # Errors
     /// A line is malformed, or there is no secret.
     pub fn all_in(text: &[u8]) -> Result<Vec<Self>, SecretError> {
-        // Some editors add an invisible byte order mark.
-        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+        let text = client::filter::without_byte_order_mark(text);
         let text = std::str::from_utf8(text).map_err(|_| SecretError::Form)?;
         let lines =
             text.lines().map(|line| line.split(COMMENT_PREFIX).next().unwrap_or(line).trim());
