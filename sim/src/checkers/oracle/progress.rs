@@ -42,6 +42,43 @@ pub struct ClientState {
     pub unanswered: usize,
 }
 
+/// How long a backlog may go without shrinking, once the time for recovery is over.
+const CATCH_UP_US: u64 = 5_000_000;
+
+/// Gives nodes that are catching up the time that their backlog needs.
+#[derive(Default, Debug)]
+pub(crate) struct CatchUp {
+    /// The fewest entries that the nodes have lacked, since shortly before the time for recovery ended.
+    least: Option<u64>,
+    shrunk_us: Option<u64>,
+}
+
+impl CatchUp {
+    /// When the cluster has to have converged. Only a backlog that is smaller than ever moves that beyond `end_us`.
+    pub(crate) fn deadline_us(
+        &mut self,
+        now_us: u64,
+        end_us: u64,
+        nodes: &[(NodeId, NodeState)],
+    ) -> u64 {
+        if now_us + CATCH_UP_US < end_us {
+            return end_us;
+        }
+        let applied = nodes.iter().filter_map(|(_, state)| match state {
+            NodeState::Up { applied, .. } => Some(applied.0),
+            _ => None,
+        });
+        let newest = applied.clone().max().unwrap_or(0);
+        let backlog = applied.map(|index| newest - index).sum();
+        if backlog < *self.least.get_or_insert(backlog) {
+            (self.least, self.shrunk_us) = (Some(backlog), Some(now_us));
+        }
+        engine::probes::Probe("a node is still catching up when the time for recovery ends")
+            .hit_if(now_us >= end_us && self.shrunk_us.is_some());
+        self.shrunk_us.map_or(end_us, |at_us| end_us.max(at_us + CATCH_UP_US))
+    }
+}
+
 /// Why the cluster has not converged, one line each; empty once it has. Nodes that are down because of injected disk
 /// damage are ignored while they are a minority.
 #[must_use]

@@ -26,6 +26,7 @@ use super::time_servers::TimeServers;
 use super::world::{CHECK_EVERY_US, CheckResult, SimulationTest, World, kind};
 use crate::checkers::coverage::Coverage;
 use crate::checkers::oracle::leaders::Leaders;
+use crate::checkers::oracle::progress::CatchUp;
 use crate::checkers::oracle::quorums::Votes;
 use crate::checkers::oracle::read_leases::ReadLeases;
 use crate::checkers::oracle::snapshots::Snapshots;
@@ -130,6 +131,7 @@ struct QueueTest {
     timeliness: TimelinessOracle,
     coverage: Coverage,
     told: LastTraced,
+    catch_up: CatchUp,
 }
 
 /// Runs a scenario to its end, and checks the whole run. Also returns the committed entries that the last leader lacks.
@@ -173,6 +175,7 @@ pub(super) fn run(
         timeliness: TimelinessOracle::new(scenario),
         coverage: Coverage::default(),
         told: LastTraced::default(),
+        catch_up: CatchUp::default(),
     };
     let mut world = World::new(scenario, own, trace, recorder);
     let result =

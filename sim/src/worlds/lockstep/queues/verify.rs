@@ -352,7 +352,8 @@ impl World<'_, QueueTest> {
         if found.is_empty() {
             found = self.recheck_damaged()?;
         }
-        if found.is_empty() || self.now_us < self.scenario.end_us() {
+        let end_us = self.own.catch_up.deadline_us(self.now_us, self.scenario.end_us(), &states);
+        if found.is_empty() || self.now_us < end_us {
             return Ok(found.is_empty());
         }
         // Report a safety violation in preference to a liveness violation.
