@@ -6,6 +6,7 @@ use crate::error::unexpected;
 use crate::queue::QueueError;
 use engine::queue::{
     AppliedDefinitions, DefinitionsRecord, Inquiry, Loss, Outcome, Part, PartHistory, PartsRecord,
+    Target,
 };
 
 impl Client {
@@ -13,6 +14,15 @@ impl Client {
     pub async fn losses(&self) -> Result<Vec<Loss>, QueueError> {
         match self.inquire(Inquiry::Losses, QueueError::Aborted).await? {
             Outcome::Losses(all) => Ok(all),
+            other => Err(unexpected(&other).into()),
+        }
+    }
+
+    /// Up to 16 queues or topics whose age limit outages have postponed, each with the milliseconds so far. Needs the
+    /// permission to observe.
+    pub async fn overdue_limits(&self) -> Result<Vec<(Target, u64)>, QueueError> {
+        match self.inquire(Inquiry::Overdue, QueueError::Aborted).await? {
+            Outcome::Overdue(all) => Ok(all),
             other => Err(unexpected(&other).into()),
         }
     }

@@ -120,13 +120,18 @@ impl Client {
     }
 
     /// Sets the log's clock, or resumes the expiry of messages by age, which is suspended after that clock jumps.
-    /// Idempotent.
+    /// It takes effect once, and is refused if it arrives after a further jump or correction.
     ///
     /// # Errors
     /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, or for
     /// setting the clock while the nodes do not agree on the time.
     pub async fn change_time(&self, request: TimeRequest) -> Result<Changed, OperateError> {
-        self.request_admin_change(AdminRequest::Ask(Ask::Time(request))).await
+        let ask = |request| self.request_admin_change(AdminRequest::Ask(Ask::Time(request)));
+        let (id, seen) = (u128::from_le_bytes(self.mint_id().0), self.timeline_status(None).await?);
+        match ask(request.once(id as u64, &seen.timeline)).await {
+            Err(OperateError::TooOld { .. }) => ask(request).await,
+            outcome => outcome,
+        }
     }
 
     /// For each delivery, in order: when its message was stored, in cluster time. `None` for a message that is no

@@ -10,20 +10,21 @@
 //!
 //! Little-endian. Level 1 has neither the version byte 2 nor the agreement: sessions begin with a 1. Version 3 (from
 //! level 3) adds the stamp bounds after the agreement, version 4 (from level 4) the users, version 5 the entry since
-//! which senders are verified, and version 6 (from level 8) the timeline. Next: `engine::snapshots`, which writes the
+//! which senders are verified, version 6 (from level 8) the timeline, and version 7 (from level 11) its
+//! supplement. Next: `engine::snapshots`, which writes the
 //! sections in slices, and `restorer`, which reads them in slices.
 
 use crate::access::Access;
 use crate::agreement::{
-    Agreement, LEVEL_MAX, LEVEL_MIN, LEVEL_TIMELINE, LEVEL_USER_ACCOUNTS, LEVEL_VERIFIED_SENDERS,
-    LEVEL_WITH_TIME_EXCHANGE,
+    Agreement, LEVEL_MAX, LEVEL_MIN, LEVEL_SAFE_DEFAULTS, LEVEL_TIMELINE, LEVEL_USER_ACCOUNTS,
+    LEVEL_VERIFIED_SENDERS, LEVEL_WITH_TIME_EXCHANGE,
 };
 use crate::api::Shortage;
 use crate::encoding::encode;
 use crate::ids::LogIndex;
 use crate::limits::Limits;
 use crate::state_machine::{RestoreError, read_value};
-use crate::timekeeping::{StampBounds, Timeline};
+use crate::timekeeping::{StampBounds, Supplement, Timeline};
 use alloc::vec::Vec;
 
 /// The size of the trailing length field.
@@ -41,6 +42,8 @@ const VERSION_WITH_USERS: u8 = 4;
 const VERSION_WITH_VERIFIED_SENDERS: u8 = 5;
 /// The snapshot format version that adds the record of log time jumps.
 const VERSION_WITH_TIMELINE: u8 = 6;
+/// The snapshot format version that adds the record of downtime.
+const VERSION_WITH_DOWNTIME: u8 = 7;
 
 /// The sections of a snapshot.
 pub(crate) struct SnapshotSections<'a> {
@@ -110,7 +113,7 @@ pub(crate) fn read_shortage(bytes: &mut &[u8]) -> Result<Option<Shortage>, Resto
 pub(crate) fn read_agreed(bytes: &mut &[u8]) -> Result<AgreementSection, RestoreError> {
     let mut agreed = AgreementSection::default();
     let empty = RestoreError::Damaged { what: "its version", at: 0 };
-    if let (&version @ VERSION_WITH_AGREEMENT..=VERSION_WITH_TIMELINE, rest) =
+    if let (&version @ VERSION_WITH_AGREEMENT..=VERSION_WITH_DOWNTIME, rest) =
         bytes.split_first().ok_or(empty)?
     {
         *bytes = rest;
@@ -131,6 +134,10 @@ pub(crate) fn read_agreed(bytes: &mut &[u8]) -> Result<AgreementSection, Restore
         }
         if version >= VERSION_WITH_TIMELINE {
             agreed.timeline = read_value(bytes, "clock jumps")?;
+        }
+        if version >= VERSION_WITH_DOWNTIME {
+            let supplement: Supplement = read_value(bytes, "outages")?;
+            agreed.timeline.restore_supplement(supplement);
         }
     }
     Ok(agreed)
@@ -155,6 +162,12 @@ pub(crate) fn encode_agreement_section(
         LEVEL_VERIFIED_SENDERS..LEVEL_TIMELINE => {
             encode(&(VERSION_WITH_VERIFIED_SENDERS, agreement, bounds, access, verified_since))
         }
-        _ => encode(&(VERSION_WITH_TIMELINE, agreement, bounds, access, verified_since, timeline)),
+        LEVEL_TIMELINE..LEVEL_SAFE_DEFAULTS => {
+            encode(&(VERSION_WITH_TIMELINE, agreement, bounds, access, verified_since, timeline))
+        }
+        _ => {
+            let timeline = (timeline, timeline.supplement());
+            encode(&(VERSION_WITH_DOWNTIME, agreement, bounds, access, verified_since, timeline))
+        }
     }
 }

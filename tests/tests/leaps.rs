@@ -2,13 +2,18 @@
 //! time.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod deadlines;
+mod retries;
+
 use crate::backup::{file_of, reader};
 use engine::agreement::{LEVEL_MAX, LEVEL_OPERATIONS};
 use engine::api::{Ask, Response, Token};
 use engine::host::{self, Host, Session};
+use engine::ids::MessageId;
 use engine::limits::Limits;
 use engine::queue::{
-    Action, Command, Operation, QueueSettings, Queues, ReceiveMode, Reply, Retention, Sent,
+    Action, Command, Message, Operation, Outcome, QueueSettings, Queues, ReceiveMode, Reply,
+    Retention, SendOptions, Sent,
 };
 use engine::replica::Input;
 use engine::storage::{Identity, restore};
@@ -17,6 +22,7 @@ use engine::timekeeping::TimeRequest;
 use proptest::prelude::*;
 use sim::disk::SimDisk;
 use tests::commands::{applied, send, take};
+use tests::queues::message;
 use tests::sole_voter::{SoleVoter, identity, small_limits};
 
 const MINUTE: u64 = 60;
@@ -87,6 +93,50 @@ fn sent(node: &mut SoleVoter, queue: &str, number: u64) -> Sent {
     sent
 }
 
+fn empty() -> SoleVoter {
+    let identity = identity(1, 1);
+    boot(host::formatted(SimDisk::new(), &identity), &identity, LEVEL_MAX, START)
+}
+
+fn wall(node: &SoleVoter) -> u64 {
+    node.host.now.wall.as_millis() / 1_000
+}
+
+fn restart_after(node: SoleVoter, seconds: u64) -> SoleVoter {
+    let wall = wall(&node) + seconds;
+    restart(node, wall)
+}
+
+fn set_wall_clock_back(node: &mut SoleVoter, seconds: u64) {
+    node.host.now.wall = node.host.now.wall - Micros::from_secs(seconds);
+    wait(node, 5);
+}
+
+/// Fills the log until a snapshot has all that was applied before.
+fn take_snapshot(node: &mut SoleVoter) {
+    let applied = node.host.replica.applied_index();
+    while node.host.replica.status().snapshot_index < applied {
+        node.command(&take("nowhere", 1));
+    }
+}
+
+fn submit(node: &mut SoleVoter, encode: impl FnOnce(&mut Vec<u8>)) -> Outcome {
+    let mut bytes = Vec::new();
+    encode(&mut bytes);
+    let request = node.session.request(&bytes);
+    Outcome::of(&applied(node.ask(request)).0).unwrap()
+}
+
+fn perform(node: &mut SoleVoter, operation: &Operation) -> Outcome {
+    submit(node, |out| operation.encode_into(out))
+}
+
+fn send_with(node: &mut SoleVoter, id: MessageId, options: SendOptions) -> Sent {
+    let send = Action::Send(vec![(Message { id, ..message("q", 0) }, options)]);
+    let Outcome::Sent(all) = perform(node, &Operation::new("q", send)) else { panic!() };
+    all[0].sent
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(12))]
     #[test]
@@ -116,10 +166,7 @@ fn a_restart_at_a_wrong_time_spares_messages_last_deliveries_ids_and_unused_queu
     let mut settings = QueueSettings::default();
     settings.unused_millis_max = Some(MINUTE * 1_000);
     let create = Operation::new("unused", Action::Create(Box::new(settings)));
-    let mut bytes = Vec::new();
-    create.encode_into(&mut bytes);
-    let request = node.session.request(&bytes);
-    applied(node.ask(request));
+    perform(&mut node, &create);
 
     let mut node = restart(node, START + 30 * DAY);
     assert!(sent(&mut node, "q", 0).duplicate, "it was taken, and its sender may not know");

@@ -6,8 +6,11 @@ use engine::agreement::LEVEL_MAX;
 use engine::api::{Request, Token};
 use engine::host;
 use engine::limits::Limits;
-use engine::queue::{Command, ReceiveMode, Retention};
+use engine::queue::{
+    Action, Command, Inquiry, Operation, Outcome, QueueSettings, ReceiveMode, Retention, Target,
+};
 use engine::replica::Input;
+use engine::state_machine::StateMachine;
 use engine::storage::disk::Lane;
 use engine::time::Micros;
 use sim::disk::SimDisk;
@@ -104,4 +107,69 @@ fn delays_of_less_than_a_second_are_no_outage() {
     }
     wait(&mut node, MAX_AGE_SECONDS - 2);
     assert_eq!(messages(&node), 0);
+}
+
+/// Freezes the node for 1.5 s after every `period` seconds. Returns after how many seconds `is_over`.
+fn stall_until(node: &mut SoleVoter, period: u64, is_over: impl Fn(&SoleVoter) -> bool) -> u64 {
+    let start = node.host.now.monotonic;
+    let elapsed = |node: &SoleVoter| node.host.now.monotonic.since(start).as_millis() / 1_000;
+    for second in 1.. {
+        if is_over(node) || elapsed(node) > 2 * 60 * 60 {
+            break;
+        }
+        wait(node, 1);
+        if second % period == 0 {
+            freeze(node, 1_500);
+        }
+    }
+    elapsed(node)
+}
+
+#[test]
+fn repeated_stalls_postpone_an_age_limit_by_one_grace_period_of_uptime() {
+    for (max_age, period, expected) in [(6, 4, 12..=18), (16 * 60, 12 * 60, 31 * 60..=34 * 60)] {
+        let mut node = loaded();
+        let retention = Retention { max_age_millis: Some(max_age * 1_000), ..Retention::default() };
+        node.command(&Command::Configure { queue: "q".into(), retention });
+        let seconds = stall_until(&mut node, period, |node| messages(node) == 0);
+        assert!(expected.contains(&seconds), "{seconds} s for a limit of {max_age} s");
+    }
+}
+
+#[test]
+fn repeated_stalls_postpone_the_end_of_an_abandoned_queue_likewise() {
+    let (mut node, mut settings, mut bytes) = (loaded(), QueueSettings::default(), Vec::new());
+    settings.abandon_after_millis = Some(6_000);
+    Operation::new("idle", Action::Create(settings.into())).encode_into(&mut bytes);
+    let request = node.session.request(&bytes);
+    node.ask(request);
+    let seconds = stall_until(&mut node, 4, |it| it.host.replica.machine().queue_count() == 1);
+    assert!((12..=18).contains(&seconds), "{seconds} s");
+}
+
+#[test]
+fn stalls_without_a_break_postpone_an_age_limit_by_an_hour() {
+    let mut node = loaded();
+    for seconds in (10..=2 * 60 * 60).step_by(10) {
+        freeze(&mut node, 10_000);
+        assert_eq!(messages(&node) == 0, seconds >= 60 * 60 + MAX_AGE_SECONDS, "at {seconds} s");
+    }
+}
+
+#[test]
+fn a_postponed_age_limit_is_listed_as_overdue() {
+    let mut node = loaded();
+    let overdue = |node: &SoleVoter| {
+        let reply = node.host.replica.machine().query(&Inquiry::Overdue.encode());
+        let Some(Outcome::Overdue(all)) = Outcome::of(&reply) else { panic!("{reply:?}") };
+        Vec::from_iter(all.into_iter().map(|(target, millis)| (target, (millis + 500) / 1_000)))
+    };
+    freeze(&mut node, 5_000);
+    assert_eq!(overdue(&node), []);
+    wait(&mut node, 3);
+    // An idle leader's last entry may be a second old.
+    node.command(&host::send("other", 10..11, 10));
+    assert_eq!(overdue(&node), [(Target::Queue("q".into()), 2)]);
+    wait(&mut node, 4);
+    assert_eq!(overdue(&node), []);
 }

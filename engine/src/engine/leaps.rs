@@ -7,9 +7,10 @@
 //! `timekeeping::trust` for how far it may leap.
 
 use super::Engine;
-use crate::agreement::LEVEL_TIMELINE;
-use crate::api::{AskError, Token};
+use crate::agreement::{LEVEL_SAFE_DEFAULTS, LEVEL_TIMELINE, SettingsChange};
+use crate::api::{AskError, Rejection, Token};
 use crate::hlc::Hlc;
+use crate::limits::OUTAGE_GRACE_MILLIS_MAX;
 use crate::limits::bounds::LEAP_MILLIS_MAX;
 use crate::record::compat::CONTROL_ENTRY_KIND;
 use crate::record::{EntryKind, Record};
@@ -25,6 +26,9 @@ const EXPIRY_PAUSE_RECHECK_INTERVAL: Micros = Micros::from_secs(1);
 /// How many empty (tick) entries an idle leader appends per `LEAP_MILLIS_MAX`, so that the gap between two timestamps
 /// is not mistaken for an outage.
 const IDLE_TICKS_PER_TIME_JUMP_THRESHOLD: u64 = 3;
+/// During a grace period, an idle leader ticks whenever the time since the outage has grown by this fraction.
+const GRACE_TICK_DIVISOR: u64 = 8;
+const GRACE_TICK_MILLIS_MIN: u64 = 1_000;
 
 /// A member's state for making log time (the clock behind entry timestamps) jump forward, as after a restart.
 #[derive(Debug, Default)]
@@ -216,7 +220,7 @@ impl<S: StateMachine> Engine<S> {
         if self.cluster_supports_timeline() {
             let step = TimeChange::Step { ahead_millis: self.leaps.timeline.ahead_millis() };
             let change = if self.leaps.is_restored { TimeChange::Restored } else { step };
-            self.append_control_entry(now, None, |payload| change.write(payload));
+            self.append_control_entry(now, None, |payload| change.write(None, payload));
         }
     }
 
@@ -229,14 +233,26 @@ impl<S: StateMachine> Engine<S> {
         match self.machine.is_holding_back(part) {
             Some(true) => self.leaps.search.1 = now.monotonic + EXPIRY_PAUSE_RECHECK_INTERVAL,
             Some(false) => self.leaps.search.0 += 1,
-            None => self.append_control_entry(now, None, |payload| TimeChange::Keep.write(payload)),
+            None => self
+                .append_control_entry(now, None, |payload| TimeChange::Keep.write(None, payload)),
         }
     }
 
     /// The log time at which an idle leader must append a tick entry, to record that the cluster was up.
     pub(super) fn idle_tick_due(&self) -> Option<Hlc> {
         let every = LEAP_MILLIS_MAX.get() / IDLE_TICKS_PER_TIME_JUMP_THRESHOLD;
+        let every = self.grace_tick_millis().map_or(every, |millis| millis.min(every));
         self.cluster_supports_timeline().then(|| self.applied_stamp.after_millis(every))
+    }
+
+    /// The interval of ticks while a deadline may be waiting for a grace period. Without them, the next outage would
+    /// seem to have begun with the last one, and the period would never be used up.
+    fn grace_tick_millis(&self) -> Option<u64> {
+        let ended = self.leaps.timeline.downtime().last_end()?;
+        let grace_end = ended.after_millis(OUTAGE_GRACE_MILLIS_MAX);
+        let uptime = self.applied_stamp.millis().saturating_sub(ended.millis());
+        (self.applied_stamp < grace_end && self.machine.next_deadline()? <= grace_end)
+            .then(|| (uptime / GRACE_TICK_DIVISOR).max(GRACE_TICK_MILLIS_MIN))
     }
 
     /// Proposes an operator's request to correct log time or to resume paused expiry. Answered when it is applied.
@@ -251,12 +267,25 @@ impl<S: StateMachine> Engine<S> {
         if self.is_waiting_for_cluster_time(now) {
             return Err(AskError::Pending);
         }
-        let change = match request {
-            TimeRequest::Release => TimeChange::Release,
-            TimeRequest::Keep => TimeChange::Keep,
-            TimeRequest::Step => self.step_log_time(now)?,
+        let mut logged_id = None;
+        if let TimeRequest::Once { id, seen, .. } = request {
+            if self.leaps.timeline.has_applied_request(id) {
+                // An entry that changes nothing gives the retry its answer.
+                return self.change_settings(now, token, &SettingsChange::default());
+            }
+            if seen != self.leaps.timeline.fingerprint() {
+                let reason =
+                    "log time has jumped or was corrected meanwhile; check `posthaste time`";
+                return Err(Rejection::Malformed { reason: reason.into() }.into());
+            }
+            logged_id = Some(id).filter(|_| self.agreement().level >= LEVEL_SAFE_DEFAULTS);
+        }
+        let change = match request.change() {
+            TimeChange::Step { .. } => self.step_log_time(now)?,
+            TimeChange::Restored => return Err(AskError::Unknown),
+            decision @ (TimeChange::Release | TimeChange::Keep) => decision,
         };
-        self.append_control_entry(now, Some(token), |payload| change.write(payload));
+        self.append_control_entry(now, Some(token), |payload| change.write(logged_id, payload));
         Ok(())
     }
 
@@ -280,7 +309,6 @@ impl<S: StateMachine> Engine<S> {
     /// timestamp.
     #[inline]
     pub(super) fn apply_to_timeline(&mut self, record: &Record) {
-        let (from, to, mut timeline) = (self.applied_stamp, record.hlc(), self.leaps.timeline);
         match record.kind() {
             EntryKind::Commands => self.leaps.is_restored = false,
             // A term that begins with a membership entry comes from a backup restore or a rescue after quorum loss: an
@@ -292,22 +320,28 @@ impl<S: StateMachine> Engine<S> {
             // An earlier leader's `TimeChange` entry may have been truncated although later timestamps include its
             // jump, so detect the jump here.
             EntryKind::Noop if self.cluster_supports_timeline() => {
-                timeline.note_step(from, to);
-                self.adopt_timeline(timeline);
-                self.machine.note_outage(record.index(), to);
+                self.change_timeline(record, None)
             }
             // A time change that does not decode is skipped here, and stops the engine when the entry is applied.
             CONTROL_ENTRY_KIND => {
-                if let Ok(Some(change)) = TimeChange::read(record.kind(), record.payload()) {
+                let read = TimeChange::read_with_request(record.kind(), record.payload());
+                if let Ok(Some((change, request))) = read {
                     self.leaps.is_restored = false;
-                    timeline.apply(change, from, to);
-                    self.adopt_timeline(timeline);
-                    if matches!(change, TimeChange::Step { .. } | TimeChange::Restored) {
-                        self.machine.note_outage(record.index(), to);
-                    }
+                    request.into_iter().for_each(|id| self.leaps.timeline.note_request(id));
+                    self.change_timeline(record, Some(change));
                 }
             }
             EntryKind::Noop | EntryKind::Tick | EntryKind::Relocation => {}
+        }
+    }
+
+    #[cold]
+    fn change_timeline(&mut self, record: &Record, change: Option<TimeChange>) {
+        let (mut timeline, stamps) = (self.leaps.timeline, (self.applied_stamp, record.hlc()));
+        let is_outage = timeline.apply(change, stamps, self.agreement());
+        self.adopt_timeline(timeline);
+        if is_outage {
+            self.machine.note_outage(record.index(), record.hlc());
         }
     }
 

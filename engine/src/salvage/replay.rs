@@ -163,16 +163,15 @@ impl Replay {
 
     fn advance_time(&mut self, record: &Record, now: Hlc) -> Result<(), Box<dyn Error>> {
         let (timeline, machine) = (&mut self.shared.timeline, &mut self.queues.machine);
-        if let Some(change) = TimeChange::read(record.kind(), record.payload())? {
-            timeline.apply(change, self.stamp, now);
+        let change = TimeChange::read(record.kind(), record.payload())?;
+        if change.is_some()
+            || record.kind() == EntryKind::Noop && self.agreement.level >= LEVEL_TIMELINE
+        {
+            let is_outage = timeline.apply(change, (self.stamp, now), &self.agreement);
             machine.note_timeline(timeline);
-            if matches!(change, TimeChange::Step { .. } | TimeChange::Restored) {
+            if is_outage {
                 machine.note_outage(record.index(), now);
             }
-        } else if record.kind() == EntryKind::Noop && self.agreement.level >= LEVEL_TIMELINE {
-            timeline.note_step(self.stamp, now);
-            machine.note_timeline(timeline);
-            machine.note_outage(record.index(), now);
         }
         if self.holes.is_empty() {
             self.sessions

@@ -5,6 +5,7 @@
 //! records them, `trust` and `timeline` for leaps, `hlc` for the stamps, and docs/guide/time.md for an overview.
 
 mod bounds;
+mod downtime;
 mod drift;
 mod ntp;
 mod servers;
@@ -16,10 +17,12 @@ mod wait;
 
 pub use crate::time_claim::{Claim, Rate, agree};
 pub use bounds::{StampBound, StampBounds};
+pub(crate) use downtime::Downtime;
 pub use ntp::PACKET_BYTES;
 pub use servers::ServerFault;
 pub(crate) use status::ahead;
 pub use status::{MemberTime, TimeStatus, TimelineStatus};
+pub(crate) use timeline::Supplement;
 pub use timeline::{Leap, TimeChange, TimeRequest, Timeline};
 pub(crate) use trust::{TOLERANCE, is_exact};
 pub(crate) use wait::ClusterTimeWait;

@@ -15,7 +15,7 @@ use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 use crate::raft::{ElectionStatus, TimeoutStatus};
 use crate::state_machine::unstable::MachineHealth;
-use crate::timekeeping::{ClusterTime, TimeStatus, TimelineStatus};
+use crate::timekeeping::{ClusterTime, TimeRequest, TimeStatus, TimelineStatus};
 use crate::usage::Usage;
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -58,6 +58,7 @@ pub const PROTOCOL_WITH_STATE_CHECKS: u16 = 8;
 pub const PROTOCOL_WITH_RECEIVERS: u16 = 8;
 const PROTOCOL_WITH_MACHINE_HEALTH: u16 = 9;
 const PROTOCOL_WITH_ELECTION_STATUS: u16 = 10;
+const PROTOCOL_WITH_TIME_REQUEST_IDS: u16 = 11;
 
 const ADMIN_REQUEST_TAG: u8 = 2;
 const ADMIN_RESPONSE_TAG: u8 = 4;
@@ -140,6 +141,7 @@ impl AdminRequest {
             | Self::Security
             | Self::Authority => PROTOCOL_ACCESS,
             Self::Usage | Self::Ask(Ask::StateBytesMax(_)) => PROTOCOL_USAGE,
+            Self::Ask(Ask::Time(TimeRequest::Once { .. })) => PROTOCOL_WITH_TIME_REQUEST_IDS,
             Self::Timeline | Self::Ask(Ask::Time(_)) => PROTOCOL_WITH_TIME_JUMPS,
             Self::Agreement | Self::Ask(_) => PROTOCOL,
             Self::Holders(_) | Self::Http => PROTOCOL_CONSOLE,

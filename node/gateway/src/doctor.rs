@@ -5,6 +5,7 @@
 mod ambiguity;
 mod election;
 mod losses;
+mod overdue;
 mod unanswered;
 
 pub use ambiguity::ambiguity_findings;
@@ -20,7 +21,7 @@ use client::{CallError, Client, Loss, Members, Node, OperateError, QueueError, S
 use engine::agreement::AgreementStatus;
 use engine::divergence::StateChecks;
 use engine::ids::{LogIndex, NodeId};
-use engine::queue::{AppliedDefinitions, DroppedStatus};
+use engine::queue::{AppliedDefinitions, DroppedStatus, Target};
 use engine::raft::{ElectionStatus, TimeoutStatus};
 use engine::state_machine::unstable::MachineHealth;
 use engine::timekeeping::{TimeStatus, TimelineStatus};
@@ -116,6 +117,7 @@ pub struct Examination {
     usage: Result<Usage, OperateError>,
     losses: Result<Vec<Loss>, QueueError>,
     dropped: Option<DroppedStatus>,
+    overdue: Vec<(Target, u64)>,
     definitions: Result<AppliedDefinitions, QueueError>,
     blocked_schedules: Result<Vec<ScheduleInfo>, QueueError>,
     /// Whether the nodes are those of another program than `posthasted`.
@@ -159,7 +161,17 @@ impl Examination {
                 }
             }));
         }
-        let (members, time, agreement, usage, losses, dropped, definitions, blocked_schedules) = tokio::join!(
+        let (
+            members,
+            time,
+            agreement,
+            usage,
+            losses,
+            dropped,
+            definitions,
+            blocked_schedules,
+            overdue,
+        ) = tokio::join!(
             client.members(),
             client.time(),
             client.agreement(),
@@ -167,7 +179,8 @@ impl Examination {
             client.losses(),
             client.dropped_status(),
             client.applied_definitions(),
-            client.blocked_schedules()
+            client.blocked_schedules(),
+            client.overdue_limits()
         );
         let mut nodes = Vec::new();
         for examined in asked {
@@ -181,6 +194,7 @@ impl Examination {
             usage,
             losses,
             dropped: dropped.ok(),
+            overdue: overdue.unwrap_or_default(),
             definitions,
             blocked_schedules,
             is_embedded: client.custom_machine().is_some(),
@@ -222,6 +236,7 @@ impl Examination {
         found.extend(self.agreement.iter().flat_map(version_findings));
         found.extend(self.usage.iter().flat_map(usage_findings));
         found.extend(self.of_losses(now_millis));
+        found.extend(self.overdue.iter().filter_map(overdue::finding));
         found
     }
 

@@ -77,6 +77,8 @@ impl Queues {
             Inquiry::DefinedParts(parts) => Outcome::DefinedParts(
                 state.find_parts(parts.iter().take(limits::PARTS_PER_REQUEST_MAX)),
             ),
+            _ if !state.features.safe_defaults => return Ok(Reply::Invalid(Invalid::Undecodable)),
+            Inquiry::Overdue => Outcome::Overdue(state.overdue_limits()),
         };
         if is_of_level_9 {
             level_9::omit_newer_values(&mut outcome, &mut details);

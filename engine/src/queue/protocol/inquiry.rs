@@ -81,4 +81,6 @@ pub enum Inquiry {
     /// Gives `Outcome::DefinedParts` for the first 256. Allowed for observers.
     #[doc(hidden)]
     DefinedParts(Vec<Part>),
+    /// Gives [`Outcome::Overdue`](crate::queue::Outcome::Overdue). Allowed for observers. Since level 11.
+    Overdue,
 }

@@ -108,6 +108,8 @@ pub enum Outcome {
     DroppedStatus(Box<DroppedStatus>),
     #[doc(hidden)]
     DefinedParts(Vec<Option<PartHistory>>),
+    /// Up to 16 queues or topics whose age limit outages have postponed, each with the milliseconds so far.
+    Overdue(Vec<(super::topic::Target, u64)>),
 }
 
 /// Extra information that follows an [`Outcome`] if the client has asked for it.

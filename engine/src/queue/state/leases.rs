@@ -1,6 +1,6 @@
 //! The leases and delays that hide messages from receives, together called *holds*.
 //!
-//! Owns the deadlines, in log time, and the tokens that fence them. A message has a record here exactly while its state
+//! Owns the deadlines, in log time or as dates, and the tokens that fence them. A message has a record here exactly while its state
 //! is leased or delayed.
 //! Next: `holds` for finding them, `deadlines` for their order, `verbs::timers` for what happens when one passes.
 //!
@@ -9,15 +9,19 @@
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 use crate::queue::protocol::message::LeaseRef;
-use crate::queue::store::deadlines::Deadlines;
+use crate::queue::store::deadlines::{Deadline, Deadlines};
 use crate::queue::store::garbage::Garbage;
-use crate::queue::store::holds::{LeaseOrDelay, LeasesAndDelays};
+use crate::queue::store::holds::{LeaseOrDelay, LeasesAndDelays, date_of};
 
 /// All leases and delays.
 #[derive(Debug)]
 pub(crate) struct Leases {
     holds: LeasesAndDelays,
     deadlines: Deadlines,
+    /// The deadlines that are dates. They are sorted apart, so that a correction of log time moves them all at once.
+    dates: Deadlines,
+    /// How far log time is ahead of UTC; a copy from the timeline.
+    pub(crate) ahead_millis: u64,
     frozen: Option<EndedLeasesForSnapshot>,
 }
 
@@ -41,13 +45,40 @@ impl EndedLeasesForSnapshot {
 
 impl Leases {
     pub(crate) fn new() -> Self {
-        Self { holds: LeasesAndDelays::default(), deadlines: Deadlines::new(), frozen: None }
+        Self {
+            holds: LeasesAndDelays::default(),
+            deadlines: Deadlines::new(),
+            dates: Deadlines::new(),
+            ahead_millis: 0,
+            frozen: None,
+        }
+    }
+
+    /// When a lease or delay with this end is over.
+    #[inline]
+    pub(crate) fn in_log_time(&self, until: Hlc) -> Hlc {
+        date_of(until).map_or(until, |date| date.after_millis(self.ahead_millis))
+    }
+
+    #[inline]
+    fn deadlines_with(&mut self, until: Hlc) -> &mut Deadlines {
+        if date_of(until).is_some() { &mut self.dates } else { &mut self.deadlines }
+    }
+
+    #[inline]
+    fn first_deadline(&self) -> Option<Deadline> {
+        let first = self.deadlines.first();
+        if self.dates.len() == 0 {
+            return first;
+        }
+        let date = self.dates.first().map(|(until, position)| (self.in_log_time(until), position));
+        first.into_iter().chain(date).min()
     }
 
     /// Adds a lease or delay for a message that has none.
     pub(crate) fn insert(&mut self, hold: LeaseOrDelay) {
         self.holds.insert(hold);
-        self.deadlines.insert((hold.until, hold.position));
+        self.deadlines_with(hold.until).insert((hold.until, hold.position));
     }
 
     /// The lease or delay on the message at `position`.
@@ -86,7 +117,7 @@ impl Leases {
         is_wanted: impl FnOnce(&LeaseOrDelay) -> bool,
     ) -> Option<LeaseOrDelay> {
         let hold = self.holds.remove_if(position, is_wanted)?;
-        let was_there = self.deadlines.remove((hold.until, hold.position));
+        let was_there = self.deadlines_with(hold.until).remove((hold.until, hold.position));
         assert!(was_there, "each hold has its deadline");
         if let Some(frozen) = &mut self.frozen {
             frozen.save_for_snapshot(hold);
@@ -112,7 +143,7 @@ impl Leases {
 
     /// Removes and returns the earliest expired lease or delay.
     pub(crate) fn take_due(&mut self, now: Hlc) -> Option<LeaseOrDelay> {
-        let (until, position) = self.deadlines.first()?;
+        let (until, position) = self.first_deadline()?;
         if until > now {
             return None;
         }
@@ -121,24 +152,34 @@ impl Leases {
 
     /// The expired leases and delays, the earliest first.
     pub(crate) fn due(&self, now: Hlc) -> impl Iterator<Item = &LeaseOrDelay> {
-        let due = self.deadlines.iter().take_while(move |(until, _)| *until <= now);
+        let dates = self.dates.iter().map(|(until, position)| (self.in_log_time(until), position));
+        let (mut others, mut dates) = (self.deadlines.iter().peekable(), dates.peekable());
+        let merged = core::iter::from_fn(move || {
+            let is_first = |date: &Deadline| others.peek().is_none_or(|other| date < other);
+            dates.next_if(is_first).or_else(|| others.next())
+        });
+        let due = merged.take_while(move |(until, _)| *until <= now);
         due.map(|(_, position)| self.find(position).expect("each deadline has its hold"))
     }
 
     /// When the next lease or delay ends.
     pub(crate) fn next_deadline(&self) -> Option<Hlc> {
-        self.deadlines.first().map(|(until, _)| until)
+        self.first_deadline().map(|(until, _)| until)
     }
 
     pub(crate) fn discard(self, garbage: &mut Garbage) {
         self.holds.discard(garbage);
         self.deadlines.discard(garbage);
+        self.dates.discard(garbage);
         self.frozen.into_iter().for_each(|frozen| frozen.ended.discard(garbage));
     }
 
     /// The number of leased or delayed messages.
     pub(crate) fn len(&self) -> usize {
-        assert!(self.holds.len() == self.deadlines.len(), "each hold has its deadline");
+        assert!(
+            self.holds.len() == self.deadlines.len() + self.dates.len(),
+            "each hold has its deadline"
+        );
         self.holds.len()
     }
 }

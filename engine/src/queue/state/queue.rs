@@ -103,6 +103,8 @@ pub(crate) struct Queue {
     pub(crate) aging: BTreeMap<AgeKey, Slot>,
     /// Entries moved out of `aging` because their expiry was suspended, so that newer messages behind them can expire.
     aging_suspended: BTreeMap<AgeKey, Slot>,
+    /// Up to this place, messages may have arrived while their expiry was suspended. An upper bound; members differ in it.
+    pub(crate) late_arrivals_up_to: Option<Position>,
     /// A sparse index into the list, so that a browse need not walk from the front. When an indexed message is removed,
     /// its successor replaces it.
     browse_index: BTreeMap<Position, Slot>,
@@ -294,7 +296,11 @@ impl Queue {
         self.unremembered += u64::from(!message.is_in_dedup_window());
         let len = message.len;
         self.add_available(messages, slot, len);
-        self.update_age_cursor(messages, slot);
+        match messages.is_age_restarted(slot) {
+            true => self.add_to_age_index(messages, slot),
+            false => self.update_age_cursor(messages, slot),
+        }
+        self.note_late_arrival(messages, slot);
         self.append(messages, slot);
     }
 
@@ -362,8 +368,15 @@ impl Queue {
             *self.count_mut(state) += 1;
         }
         self.unremembered += u64::from(!message.is_in_dedup_window());
+        self.note_late_arrival(messages, slot);
         self.append(messages, slot);
         true
+    }
+
+    fn note_late_arrival(&mut self, messages: &Messages, slot: Slot) {
+        if messages[slot].is_dead_letter() && messages.is_age_restarted(slot) {
+            self.late_arrivals_up_to = Some(messages.queue_position(slot));
+        }
     }
 
     /// Links a message at the end of the list. Its `previous` must already be set.

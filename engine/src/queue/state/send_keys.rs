@@ -8,22 +8,53 @@
 //! Next: `store::expiring` for the table, `verbs::admit` for the bounds, `dedup` for message ids.
 
 use super::catalog::Catalog;
+use super::dedup::Dedup;
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, MessageId, Position};
 use crate::limits::{self, bounds::FORGOTTEN_PER_ENTRY_MAX};
 use crate::queue::features::Features;
 use crate::queue::protocol::message::Receipt;
-use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable, Expiry, ScopedKeyHash};
+use crate::queue::store::expiring::{
+    CLEANUP_DELAY_MILLIS, ExpiringRecord, ExpiringTable, Expiry, ScopedKeyHash,
+};
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::message::QueueId;
 use crate::state_machine::{RestoreError, SnapshotReader};
+use crate::timekeeping::{Downtime, Timeline};
 use crate::usage::weight;
 use crate::work::WorkMeter;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+
+/// An outage seems to begin with the last entry before it. So while it would extend a key, entries are at most this far apart.
+const TICK_MILLIS: u64 = 10_000;
+
+/// Tells which keys are in effect. Since level 11, outages extend them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeyClock<'a> {
+    now: Hlc,
+    downtime: &'a Downtime,
+    window_millis: u64,
+}
+
+impl<'a> KeyClock<'a> {
+    #[inline]
+    pub(crate) fn new(now: Hlc, timeline: &'a Timeline, dedup: &Dedup) -> Self {
+        Self { now, downtime: timeline.downtime(), window_millis: dedup.window_millis() }
+    }
+
+    fn end_of(self, record: &DedupKeyRecord) -> Hlc {
+        self.downtime.key_end(record.receipt.stamp, record.until, self.window_millis)
+    }
+
+    #[inline]
+    fn is_over(self, record: &DedupKeyRecord) -> bool {
+        record.until <= self.now && self.end_of(record) <= self.now
+    }
+}
 
 /// A deduplication key and the first message that was sent with it. Part of the snapshot format.
 #[derive(Clone, Debug)]
@@ -81,6 +112,8 @@ struct KeyIndex {
     scopes: BTreeMap<u64, KeyNamespace>,
     /// The expiry time of each key that has a text, by the position of its message.
     with_text: BTreeMap<Position, Hlc>,
+    /// The greatest timestamp of any key so far.
+    newest: Hlc,
     state_bytes: u64,
 }
 
@@ -103,6 +136,7 @@ impl KeyIndex {
     /// Returns the queue that owns the key.
     fn insert(&mut self, record: &DedupKeyRecord) -> Option<QueueId> {
         self.state_bytes += record.state_bytes();
+        self.newest = self.newest.max(record.receipt.stamp);
         let scope = (record.scope != 0).then(|| self.scopes.entry(record.scope).or_default())?;
         scope.keys.insert(record.receipt.position, record.until);
         scope.state_bytes += record.state_bytes();
@@ -191,9 +225,10 @@ impl DeduplicationKeys {
         queues: &Catalog,
         queue: QueueId,
         key: ScopedKeyHash,
-        now: Hlc,
+        clock: KeyClock<'_>,
     ) -> Option<(MessageId, Receipt)> {
-        let DedupKeyRecord { id, receipt, .. } = *self.records.find(key, now)?;
+        let record = self.records.find(key, Hlc::ZERO).filter(|it| !clock.is_over(it));
+        let DedupKeyRecord { id, receipt, .. } = *record?;
         (receipt.position.index > queues[queue].history.keys_purged).then_some((id, receipt))
     }
 
@@ -203,11 +238,11 @@ impl DeduplicationKeys {
         queues: &Catalog,
         queue: QueueId,
         key: &str,
-        now: Hlc,
+        clock: KeyClock<'_>,
     ) -> Option<Receipt> {
         let scope = Some(queues[queue].meta.key_scope).filter(|scope| *scope != 0)?;
         let key = queues.id_scope().hash_scoped(&scope.to_le_bytes(), key);
-        self.find(queues, queue, key, now).map(|(_, receipt)| receipt)
+        self.find(queues, queue, key, clock).map(|(_, receipt)| receipt)
     }
 
     /// Records a new or expired deduplication key for a message that was just stored, which starts the key's window.
@@ -217,13 +252,15 @@ impl DeduplicationKeys {
         queue: QueueId,
         (key, (text, window_millis)): (ScopedKeyHash, &(String, u64)),
         (id, receipt): (MessageId, Receipt),
-        features: Features,
+        (features, clock): (Features, KeyClock<'_>),
     ) {
         let until = receipt.stamp.after_millis(*window_millis);
         let scope = if features.calls { queues[queue].meta.key_scope } else { 0 };
         let text = features.contract.then(|| text.as_str().into());
         let record = DedupKeyRecord { key, id, receipt, until, scope, text };
-        if let Some(displaced) = self.records.evict_for_insert(key, receipt.stamp) {
+        let is_first_over = self.records.first().is_some_and(|it| clock.is_over(it));
+        let over_by = if is_first_over { receipt.stamp } else { Hlc::ZERO };
+        if let Some(displaced) = self.records.evict_for_insert(key, over_by) {
             self.index.remove(queues, &displaced);
         }
         // Below level 8 a full table evicts a key; later levels refuse the send instead.
@@ -269,8 +306,17 @@ impl DeduplicationKeys {
 
     /// Frees a bounded number of expired keys, and of keys invalidated by a purge or deletion.
     #[inline]
-    pub(crate) fn free_expired(&mut self, queues: &mut Catalog, now: Hlc, work: &WorkMeter) {
-        self.records.free_expired(now, work, |record| self.index.remove(queues, &record));
+    pub(crate) fn free_expired(
+        &mut self,
+        queues: &mut Catalog,
+        clock: KeyClock<'_>,
+        work: &WorkMeter,
+    ) {
+        self.records.free_while(
+            |it| clock.is_over(it),
+            work,
+            |record| self.index.remove(queues, &record),
+        );
         if !self.purged.is_empty() {
             self.free_purged_keys(queues, work);
         }
@@ -302,9 +348,17 @@ impl DeduplicationKeys {
     /// When an extra log entry must be appended to free keys. `None` while there are so few that they can wait for the
     /// next entry.
     #[inline]
-    pub(crate) fn cleanup_deadline(&self) -> Option<Hlc> {
-        let ended = self.records.cleanup_deadline()?;
+    pub(crate) fn cleanup_deadline(&self, clock: KeyClock<'_>) -> Option<Hlc> {
+        let first = self.records.cleanup_deadline().and_then(|_| self.records.first())?;
+        let ended = clock.end_of(first).after_millis(CLEANUP_DELAY_MILLIS);
         Some(if self.purged.is_empty() { ended } else { Hlc::ZERO })
+    }
+
+    /// When an idle leader must append an entry, so that an outage would not extend a key by the idle time before it.
+    #[inline]
+    pub(crate) fn tick_deadline(&self, clock: KeyClock<'_>) -> Option<Hlc> {
+        let is_young = || clock.now < self.index.newest.after_millis(clock.window_millis);
+        (self.records.weight() > 0 && is_young()).then(|| clock.now.after_millis(TICK_MILLIS))
     }
 
     /// Assigns a namespace (scope) of deduplication keys to a restored queue. Returns false if the scope was never

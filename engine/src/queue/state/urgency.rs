@@ -66,9 +66,13 @@ impl UrgencyIndex {
         self.suspended.extend(self.by_expiry.pop_first());
     }
 
+    pub(crate) fn resume_all(&mut self) {
+        self.by_expiry.append(&mut self.suspended);
+    }
+
     pub(super) fn without_suspension(&self) -> Self {
         let mut all = self.clone();
-        all.by_expiry.append(&mut all.suspended);
+        all.resume_all();
         all
     }
 

@@ -84,6 +84,12 @@ impl<R: ExpiringRecord> ExpiringTable<R> {
         Some(self.remove(self.earliest_expiry()?))
     }
 
+    /// The record that expires first.
+    #[inline]
+    pub(crate) fn first(&self) -> Option<&R> {
+        self.records.first_key_value().map(|(_, record)| record)
+    }
+
     fn earliest_expiry(&self) -> Option<Expiry> {
         self.records.first_key_value().map(|(end, _)| *end)
     }
@@ -118,9 +124,20 @@ impl<R: ExpiringRecord> ExpiringTable<R> {
 
     /// Frees a bounded number of expired records, and passes each to `then`.
     #[inline]
-    pub(crate) fn free_expired(&mut self, now: Hlc, work: &WorkMeter, mut then: impl FnMut(R)) {
+    pub(crate) fn free_expired(&mut self, now: Hlc, work: &WorkMeter, then: impl FnMut(R)) {
+        self.free_while(|record| record.end().0 <= now, work, then);
+    }
+
+    /// Like [`free_expired`](Self::free_expired), up to the first record that is not over.
+    #[inline]
+    pub(crate) fn free_while(
+        &mut self,
+        is_over: impl Fn(&R) -> bool,
+        work: &WorkMeter,
+        mut then: impl FnMut(R),
+    ) {
         let mut forgotten = 0;
-        while let Some(end) = self.earliest_expiry().filter(|(until, _)| *until <= now)
+        while let Some(end) = self.first().filter(|it| is_over(it)).map(R::end)
             && !FORGOTTEN_PER_ENTRY_MAX.is_reached_by(forgotten)
         {
             then(self.remove(end));

@@ -13,11 +13,27 @@ use crate::limits::PREFETCH_MAX;
 use crate::limits::bounds::RECENT_HOLDS_MAX;
 use alloc::collections::VecDeque;
 
+/// Marks the end of a delay as a date, which is in UTC rather than in log time. No stamp has this bit.
+const DATE_FLAG: u64 = 1 << 63;
+/// The end of the delay that hides an expired message while expiry is suspended. Log time never reaches it.
+pub(crate) const UNTIL_EXPIRY_RESUMES: Hlc = Hlc(1 << 62);
+
+/// The end of a delay that stays at this UTC time when log time is corrected. Since level 11.
+pub(crate) fn until_date(unix_millis: u64) -> Hlc {
+    Hlc(Hlc::from_millis(unix_millis).0 | DATE_FLAG)
+}
+
+/// The UTC time of an end that [`until_date`] has made.
+#[inline]
+pub(crate) fn date_of(until: Hlc) -> Option<Hlc> {
+    (until.0 & DATE_FLAG != 0).then_some(Hlc(until.0 & !DATE_FLAG))
+}
+
 /// A lease or delay, which hides a message from receives.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaseOrDelay {
     pub(crate) position: Position,
-    /// When the message becomes available.
+    /// When the message becomes available. For a delay, `Leases::in_log_time` converts it.
     pub(crate) until: Hlc,
     /// The lease's token; zero for a delay, which cannot be settled.
     pub(crate) token: LeaseToken,

@@ -26,7 +26,7 @@ impl State {
             }
             self.messages.work.charge_with_limit(1, u64::from(count < ENDINGS_PER_ENTRY_MAX.get()));
             let millis = self.queues[queue].meta.unused_millis_max().unwrap_or(0);
-            let earliest = self.idle_timeout_end(Hlc::ZERO, millis);
+            let earliest = self.idle_timeout_end(Hlc::ZERO, self.now, millis);
             if earliest > self.now {
                 self.queues.change_meta(queue, |meta| meta.ends_at = Some(earliest));
             } else if self.is_empty(queue) && !(self.features.calls && self.is_in_use(queue)) {
@@ -54,7 +54,8 @@ impl State {
             self.messages.work.charge_with_limit(1, 1);
             let queue = &self.queues[id];
             let millis = queue.meta.abandon_after_millis().expect("it has a timer");
-            let earliest = self.idle_timeout_end(queue.history.received_at, millis);
+            let earliest =
+                self.idle_timeout_end(queue.history.received_at, queue.meta.modified, millis);
             if earliest > self.now {
                 self.queues.set_abandon_timer(id, Some(earliest));
                 continue;
@@ -96,9 +97,11 @@ impl State {
     }
 
     /// The earliest end of an idle timeout, given the last use (zero if unknown), jumps of log time and outages.
-    fn idle_timeout_end(&self, used: Hlc, millis: u64) -> Hlc {
+    /// Outages postpone it as if it had begun no earlier than `started`.
+    fn idle_timeout_end(&self, used: Hlc, started: Hlc, millis: u64) -> Hlc {
         let from = Some(used.max(self.timeline.ages_from())).filter(|from| *from != Hlc::ZERO);
-        from.map_or(Hlc::ZERO, |from| from.after_millis(millis)).max(self.outage.grace_end(millis))
+        let due = from.map_or(Hlc::ZERO, |from| from.after_millis(millis));
+        due.max(self.grace_end(due.max(started.after_millis(millis)), millis))
     }
 
     fn delete_idle_queue(&mut self, id: QueueId) {

@@ -63,7 +63,7 @@ impl State {
             topic.or_else(|| self.queues.find(sent.queue_name())),
         );
         let by_key = key.zip(scope).and_then(|((key, _), scope)| {
-            self.send_keys.receipt_of(&self.queues, scope, key, self.now)
+            self.send_keys.receipt_of(&self.queues, scope, key, self.key_clock())
         });
         let position = |slot| self.messages.position(slot);
         by_key.map(|receipt| receipt.position).or_else(|| match topic {

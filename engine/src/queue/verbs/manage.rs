@@ -39,6 +39,9 @@ impl State {
         if self.features.contract && !before.contract {
             self.begin_contract(Position { index, offset: 0 });
         }
+        if self.features.safe_defaults && !before.safe_defaults {
+            self.begin_hiding_expired();
+        }
         self.relink_buffers(before.reordering);
     }
 

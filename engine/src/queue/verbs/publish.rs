@@ -86,7 +86,8 @@ impl State {
             id: sent.id(),
             group: options.group.as_ref().map_or(0, |name| self.queues.id_scope().hash_group(name)),
             urgency: Urgency::new(options.priority, options.ttl_millis, self.now),
-            due: (options.delay_millis > 0).then(|| self.now.after_millis(options.delay_millis)),
+            due: (options.delay_millis > 0)
+                .then(|| self.delay_end(options.delay_millis, Some(options))),
         };
         for to in &route.matches {
             if to.is_deferred {
@@ -161,7 +162,7 @@ impl State {
         }
         let priority = original.urgency.priority;
         self.messages.set_urgency(slot, Urgency { priority, ..Urgency::default() });
-        let delay = original.due.filter(|due| *due > self.now).map(Pending::Delay);
+        let delay = original.due.filter(|due| self.is_ahead(*due)).map(Pending::Delay);
         self.messages.set_pending(slot, delay.map(Arc::new));
         *self.dropped.copies.entry(of.publication).or_default() += 1;
         self.dropped.unremembered += 1;

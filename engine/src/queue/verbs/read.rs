@@ -207,7 +207,10 @@ impl State {
             receipt,
             len: message.len,
             attempts: if is_buffered { 0 } else { self.messages.deliveries(slot) },
-            unavailable_until: self.leases.find(receipt.position).map(|hold| hold.until),
+            unavailable_until: self
+                .leases
+                .find(receipt.position)
+                .map(|it| self.leases.in_log_time(it.until)),
             place: self.messages.queue_position(slot),
         });
     }

@@ -59,7 +59,7 @@ impl State {
     /// The next message to reach a queue's age limit, with the start of its age.
     fn first_to_age(&self, queue: &Queue) -> Option<((Hlc, Position), Slot)> {
         let oldest @ (_, slot) = queue.oldest_by_age(&self.messages)?;
-        match self.suspended_up_to().filter(|(jump, _)| self.messages.enqueued_at(slot) <= *jump) {
+        match self.suspended_up_to().filter(|(jump, _)| self.is_from_before(slot, *jump)) {
             Some(jump) => queue.oldest_by_age_after(&self.messages, jump),
             None => Some(oldest),
         }
@@ -69,7 +69,7 @@ impl State {
     #[inline]
     pub(super) fn is_expired(&self, slot: Slot) -> bool {
         self.messages.urgency(slot).is_some_and(|urgency| {
-            let is_over = |end| end <= self.now && !self.is_ttl_suspended(urgency);
+            let is_over = |end| end <= self.now && !self.is_ttl_waived(slot, urgency);
             urgency.expiry().is_some_and(is_over) && self.expiry_after_leap(urgency).is_none()
         })
     }
@@ -77,7 +77,7 @@ impl State {
     /// The end of a time to live that began anew after a leap of log time, if that end lies ahead.
     fn expiry_after_leap(&self, urgency: Urgency) -> Option<Hlc> {
         let from = Some(self.timeline.ages_from()).filter(|from| *from != Hlc::ZERO)?;
-        Some(from.after_millis(urgency.ttl_millis)).filter(|end| *end > self.now)
+        Some(self.renewed_ttl_end(urgency, from)).filter(|end| *end > self.now)
     }
 
     /// When a queue's retention limits next require it to drop a message.
@@ -87,7 +87,14 @@ impl State {
         if queue.is_over_limit() {
             return Some((Hlc::ZERO, self.messages.queue_position(first)));
         }
-        let max_age_millis = queue.retention().max_age_millis?;
+        let (due, max_age_millis) = (self.age_deadline(queue)?, queue.retention().max_age_millis?);
+        let grace_end = self.grace_end(due.0, max_age_millis);
+        Some(due.max((grace_end, self.messages.queue_position(queue.first()?))))
+    }
+
+    /// When a queue's next message reaches the age limit, regardless of outages.
+    pub(super) fn age_deadline(&self, queue: &Queue) -> Option<DropDeadline> {
+        let (first, max_age_millis) = (queue.first_available()?, queue.retention().max_age_millis?);
         let (since, place) = match self.features.calls {
             false => (self.messages.enqueued_at(first), self.messages.queue_position(first)),
             true if queue.meta.is_paused() => return None,
@@ -96,10 +103,7 @@ impl State {
         // Ties in time are broken by the queue position of the first message, which never decreases.
         let kept = (self.timeline.ages_from(), self.messages.queue_position(queue.first()?));
         let (since, place) = if since < kept.0 { kept } else { (since, place) };
-        Some(
-            (since.after_millis(max_age_millis), place)
-                .max((self.outage.grace_end(max_age_millis), kept.1)),
-        )
+        Some((since.after_millis(max_age_millis), place))
     }
 
     /// The next message to drop under a queue's retention limits. A grouped queue over its size limit drops in queue
@@ -244,9 +248,10 @@ impl State {
         if let Some(urgency) = expired.and(self.messages.urgency(slot))
             && let Some(expires_at) = self.expiry_after_leap(urgency)
         {
-            return self.change_extension(slot, |all| {
-                all.set_urgency(slot, Urgency { expires_at, ..urgency })
-            });
+            return self.renew_ttl(slot, Urgency { expires_at, ..urgency });
+        }
+        if expired.and(self.messages.urgency(slot)).is_some_and(|it| self.is_ttl_suspended(it)) {
+            return self.hide_expired(slot);
         }
         if is_moved {
             self.prepare_state_change(slot);

@@ -123,6 +123,7 @@ fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
         }
         Inquiry::Dropped { queue, .. } => (queue, Right::Browse, &[][..]),
         Inquiry::Losses
+        | Inquiry::Overdue
         | Inquiry::DroppedStatus
         | Inquiry::Definitions
         | Inquiry::DefinedParts(_)

@@ -1,5 +1,6 @@
 //! Sends: a message is stored unless it is a duplicate by id or deduplication key. Next: `lookup` for the rule on ids.
 
+use crate::hlc::Hlc;
 use crate::ids::{MessageId, Position};
 use crate::limits::PREFETCH_MAX;
 use crate::queue::protocol::message::{Receipt, Sent};
@@ -9,7 +10,9 @@ use crate::queue::protocol::request::{MessageWithOptions, SendMessages};
 use crate::queue::protocol::response::{RefusalCause, Response};
 use crate::queue::protocol::views::{PackedMessages, SentMessageView};
 use crate::queue::state::State;
+use crate::queue::state::send_keys::KeyClock;
 use crate::queue::store::extension::Urgency;
+use crate::queue::store::holds::until_date;
 use crate::queue::store::key::MessageIdMask;
 use crate::queue::store::message::{QueueId, Slot};
 use crate::state_machine::CommandContext;
@@ -134,19 +137,20 @@ impl State {
     ) -> Accepted {
         let key = options.key.as_ref();
         let key = key.map(|key| (self.send_keys.scoped_key(&mut self.queues, queue, &key.0), key));
-        let known =
-            key.and_then(|(key, _)| self.send_keys.find(&self.queues, queue, key, self.now));
+        let known = key
+            .and_then(|(key, _)| self.send_keys.find(&self.queues, queue, key, self.key_clock()));
         if let Some((id, receipt)) = known {
             return Accepted { id, sent: Sent { receipt, duplicate: true } };
         }
         let (id, sent) = (sent.id(), store(self));
         if let Some(key) = key.filter(|_| !sent.duplicate) {
+            let clock = KeyClock::new(self.now, &self.timeline, &self.dedup);
             self.send_keys.record_key(
                 &mut self.queues,
                 queue,
                 key,
                 (id, sent.receipt),
-                self.features,
+                (self.features, clock),
             );
         }
         Accepted { id, sent }
@@ -219,7 +223,7 @@ impl State {
             self.messages.set_urgency(slot, Urgency::new(*priority, *ttl_millis, self.now));
         }
         if let delay_millis @ 1.. = self.delay_of_send(queue, options) {
-            self.append_delayed(queue, slot, sent.len, self.now.after_millis(delay_millis));
+            self.append_delayed(queue, slot, sent.len, self.delay_end(delay_millis, options));
         } else if let Some(buffer) = self.active_reorder_buffer(queue) {
             return self.append_to_buffer(buffer, slot, sent);
         } else {
@@ -236,6 +240,16 @@ impl State {
             (Some(own), _) => own.delay_millis,
             (None, Some(settings)) if self.features.safe_defaults => settings.send_delay_millis(),
             (None, _) => 0,
+        }
+    }
+
+    /// The end of a new message's delay. If its date has given that delay, it remains a date.
+    pub(super) fn delay_end(&self, delay_millis: u64, options: Option<&SendOptions>) -> Hlc {
+        let utc_millis = self.timeline.utc(self.now).millis() + delay_millis;
+        let date = options.and_then(|it| it.deliver_at_millis);
+        match self.features.safe_defaults && date == Some(utc_millis) {
+            true => until_date(utc_millis),
+            false => self.now.after_millis(delay_millis),
         }
     }
 

@@ -8,8 +8,8 @@
 //!   usual, since a dead letter can be redriven.
 //! - Message ids and call ids are remembered for one more dedup window.
 //!
-//! Deduplication keys are not extended: a key that outlived its window would drop a new message as a duplicate.
-//! Next: `timekeeping::Timeline` for what is known of the leap.
+//! Since level 11, no outage counts towards the window of an id or a deduplication key.
+//! Next: `timekeeping::Timeline` for what is known of leaps and outages.
 
 use super::retention::MayMove;
 use super::settle::queue_position_before_entry;
@@ -20,6 +20,7 @@ use crate::limits::bounds::{
 };
 use crate::queue::state::State;
 use crate::queue::state::queue::Queue;
+use crate::queue::state::send_keys::KeyClock;
 use crate::queue::store::message::MessageState;
 
 impl State {
@@ -58,7 +59,8 @@ impl State {
         if !self.subscriptions.replaying.is_empty() {
             self.continue_replay();
         }
-        self.send_keys.free_expired(&mut self.queues, log_time, &self.messages.work);
+        let clock = KeyClock::new(log_time, &self.timeline, &self.dedup);
+        self.send_keys.free_expired(&mut self.queues, clock, &self.messages.work);
         self.finish_step();
         let retry_time = self.retry_time();
         self.calls.done.free_expired(retry_time, &self.messages.work, drop);
@@ -109,9 +111,13 @@ impl State {
             self.calls.done.cleanup_deadline(),
         ]
         .map(|at| Some(self.timeline.retry_deadline(at?, window_millis)));
-        let (keys, receives) =
-            (self.send_keys.cleanup_deadline(), self.calls.receives.cleanup_deadline());
-        let forgetting = [ids, ranges, keys, done, receives];
+        let (keys, receives) = (
+            self.send_keys.cleanup_deadline(self.key_clock()),
+            self.calls.receives.cleanup_deadline(),
+        );
+        let tick =
+            self.send_keys.tick_deadline(self.key_clock()).filter(|_| self.features.safe_defaults);
+        let forgetting = [ids, ranges, keys, done, receives, tick];
         let forgetting = forgetting.into_iter().flatten().min().filter(|_| self.features.calls);
         let replay = self.next_replay().map(|_| Hlc::ZERO);
         let discard = if self.dropped.count > 0 { self.next_discard_deadline() } else { None };
@@ -121,11 +127,15 @@ impl State {
             .min()
     }
 
-    /// The clock for expiring message ids and call ids: log time, except that it stands still for one dedup window
-    /// after a forward jump.
+    /// The clock for expiring message ids and call ids: log time without outages.
     #[inline]
     pub(super) fn retry_time(&self) -> Hlc {
         self.timeline.retry_time(self.now, self.dedup.window_millis())
+    }
+
+    #[inline]
+    pub(super) fn key_clock(&self) -> KeyClock<'_> {
+        KeyClock::new(self.now, &self.timeline, &self.dedup)
     }
 
     /// See [`StateMachine::is_postponing_expiry`](crate::state_machine::StateMachine::is_postponing_expiry).
@@ -150,14 +160,19 @@ impl State {
             .count()
     }
 
-    /// Whether the queue has a message that arrived before `stamp` and an age limit or times to live, or an inactivity
+    /// Whether the queue has a message from before `stamp` and an age limit or times to live, or an inactivity
     /// timer that started before `stamp`.
     fn has_expiry_started_before(&self, queue: &Queue, stamp: Hlc) -> bool {
         let may_expire = queue.retention().max_age_millis.is_some() || queue.urgency.has_ttl();
         let first = queue.first().filter(|_| may_expire);
         let unused = queue.meta.ends_at.zip(queue.meta.unused_millis_max());
         let abandoned = queue.history.abandoned_at.zip(queue.meta.abandon_after_millis());
-        first.is_some_and(|first| self.messages.enqueued_at(first) < stamp)
+        let is_old = |first| {
+            self.messages.enqueued_at(first) < stamp
+                || self.features.safe_defaults
+                    && Some(self.messages.queue_position(first)) <= queue.late_arrivals_up_to
+        };
+        first.is_some_and(is_old)
             || unused.is_some_and(|(ends_at, millis)| ends_at < stamp.after_millis(millis))
             || abandoned.is_some_and(|(at, millis)| {
                 at < stamp.after_millis(millis) && queue.history.received_at < stamp

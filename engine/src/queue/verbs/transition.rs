@@ -35,8 +35,9 @@ impl State {
         self.message_count += 1;
         self.queues.mark_changed(queue);
         self.dead_letters.insert(&self.messages, &mut self.queues, slot);
+        self.keep_suspended_on_arrival(queue, slot);
         self.queues[queue].push_dead_letter(&mut self.messages, slot);
-        if due > self.now {
+        if self.is_ahead(due) {
             return self.delay_new_message(slot, due);
         }
         self.update_group(queue, slot);
@@ -155,6 +156,7 @@ impl State {
         self.messages.become_dead_letter(slot, to, letter);
         self.messages.set_failure_cause(slot, cause);
         self.dead_letters.insert(&self.messages, &mut self.queues, slot);
+        self.keep_suspended_on_arrival(to, slot);
         self.queues[to].push_dead_letter(&mut self.messages, slot);
     }
 
@@ -162,7 +164,7 @@ impl State {
     pub(super) fn drop_message(&mut self, slot: Slot, cause: DropCause) {
         let is_scheduled = self.messages.is_scheduled(slot, &self.messages[slot]);
         let delay = is_scheduled.then(|| self.leases.find(self.messages.position(slot))).flatten();
-        let due = delay.map(|it| it.until).filter(|due| *due > self.now);
+        let due = delay.map(|it| it.until).filter(|due| self.is_ahead(*due));
         self.prepare_state_change(slot);
         if self.drop_hidden(slot, cause, None)
             && let Some(due) = due

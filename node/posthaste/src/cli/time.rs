@@ -32,7 +32,7 @@ pub(super) struct TimeArgs {
 enum TimeCommand {
     /// Resume expiry after a clock jump, and drop the expired messages and idle queues
     Release,
-    /// Resume expiry after a clock jump, and measure all ages from the jump
+    /// Resume expiry after a clock jump, measure all ages from the jump, and deliver the hidden messages
     Keep,
     /// Correct timestamps to the cluster time immediately, backwards or forwards
     Step,
@@ -91,7 +91,7 @@ async fn run_clock_jump_command(
         (TimeCommand::Step, _) => "timestamps now match the cluster time",
         (TimeCommand::Release, true) => "expiry has resumed, and expired messages are dropped",
         (TimeCommand::Keep, true) => {
-            "expiry has resumed, and message ages count from the clock jump"
+            "expiry has resumed, message ages count from the clock jump, and no message is hidden"
         }
         (TimeCommand::Release | TimeCommand::Keep, false) => "expiry was not suspended",
     };

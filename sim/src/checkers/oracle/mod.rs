@@ -274,7 +274,7 @@ pub fn check_history(
     let Some(log) = log else {
         return check_client_visible_rules(history, dedup_window_millis).map(|()| None);
     };
-    check_client_guarantees(history, dedup_window_millis)?;
+    check_client_guarantees_with(history, log.entries(), dedup_window_millis)?;
     stale_reads::check(history, log)?;
     let replay = replay::replay(history, log, dedup_window_millis, sessions_max)?;
     precedence::check(history, |id| replay.index_of(id))?;
@@ -304,6 +304,15 @@ pub fn check_client_guarantees(
     history: &History,
     dedup_window_millis: u64,
 ) -> Result<(), Violation> {
+    check_client_guarantees_with(history, &[], dedup_window_millis)
+}
+
+/// Like [`check_client_guarantees`], for a run whose outages these entries of its log show.
+pub(crate) fn check_client_guarantees_with(
+    history: &History,
+    entries: &[crate::history::CommittedEntry],
+    dedup_window_millis: u64,
+) -> Result<(), Violation> {
     let seen = ClientObservations::from_history(history);
     let history = seen.as_ref().map_or(history, |seen| &seen.plain);
     exactly_once::check(history, dedup_window_millis)?;
@@ -312,7 +321,7 @@ pub fn check_client_guarantees(
     stamps::check(history)?;
     let Some(seen) = &seen else { return Ok(()) };
     one_holder::check(seen)?;
-    send_keys::check(seen)?;
+    send_keys::check(seen, entries)?;
     withheld::check(seen)
 }
 

@@ -464,7 +464,8 @@ impl QueueModel {
         self.place_next.offset += 1;
     }
 
-    fn insert(&mut self, queue: QueueNumber, place: Position, message: QueuedMessage) {
+    fn insert(&mut self, queue: QueueNumber, place: Position, mut message: QueuedMessage) {
+        self.restart_age_during_hold(&mut message);
         let position = message.receipt.position;
         if message.ttl.is_some() && !self.limited.contains(&queue) {
             self.limited.push(queue);

@@ -1,17 +1,43 @@
 //! Deduplication keys: a send counts as a duplicate only within the window of the first message with its key, and not
-//! after a purge or deletion. Within that window, no second message is stored under the key.
+//! after a purge or deletion. Within that window, no second message is stored under the key. Since level 11, outages may
+//! extend a window by their length.
 
 use super::seen::{
     ClientObservations, EffectInterval, SentMessage, get_or_insert_list, may_delete_queue,
     violation_between,
 };
 use super::{Rule, Violation};
+use crate::history::CommittedEntry;
+use engine::agreement::LEVEL_SAFE_DEFAULTS;
+use engine::hlc::Hlc;
 use engine::queue::{Accepted, Action, Receipt, Sent};
+use engine::record::EntryKind;
 
 /// The sends to one queue that share a deduplication key, each with its deduplication window in milliseconds.
 type Sends<'a> = [(&'a SentMessage, u64)];
 
-pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {
+/// The stamps before and after each outage since level 11.
+fn find_outages(entries: &[CommittedEntry]) -> Vec<(Hlc, Hlc)> {
+    let is_of_level_11 =
+        |it: &CommittedEntry| it.agreement().is_some_and(|it| it.level >= LEVEL_SAFE_DEFAULTS);
+    let pairs = entries.windows(2).skip_while(|pair| !is_of_level_11(&pair[0]));
+    let marked =
+        pairs.filter(|pair| pair[1].kind == EntryKind::Noop || pair[1].time_change().is_some());
+    marked.map(|pair| (pair[0].stamp, pair[1].stamp)).collect()
+}
+
+/// The latest end of a window of `millis` that begins at `stamp`.
+fn window_end(stamp: Hlc, millis: u64, outages: &[(Hlc, Hlc)]) -> Hlc {
+    outages.iter().fold(stamp.after_millis(millis), |end, (from, to)| {
+        end.after_millis(if (stamp..end).contains(from) { to.millis() - from.millis() } else { 0 })
+    })
+}
+
+pub(super) fn check(
+    seen: &ClientObservations,
+    entries: &[CommittedEntry],
+) -> Result<(), Violation> {
+    let outages = find_outages(entries);
     let mut by_key = Vec::<(_, Vec<_>)>::new();
     for sending in &seen.sendings {
         if let Some((key, millis)) = &sending.options.key {
@@ -29,7 +55,7 @@ pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {
         };
         let whole: Vec<EffectInterval> =
             purges.iter().copied().filter(|it| !is_bounded(it)).collect();
-        check_false_duplicates(key, sends, &whole)?;
+        check_false_duplicates(key, sends, &whole, &outages)?;
         check_stored_once_per_key(key, sends, &purges, &timers)
     })
 }
@@ -38,6 +64,7 @@ fn check_false_duplicates(
     key: &str,
     sends: &Sends<'_>,
     purges: &[EffectInterval],
+    outages: &[(Hlc, Hlc)],
 ) -> Result<(), Violation> {
     for (SentMessage { span, queue, id: own, accepted, .. }, _) in sends {
         let Some(Accepted { id, sent }) = accepted.filter(|it| it.id != *own) else { continue };
@@ -45,7 +72,7 @@ fn check_false_duplicates(
         let is_open = sends.iter().any(|(first, millis)| {
             first.id == id
                 && first.accepted.is_none_or(|it| it.sent == Sent { duplicate: false, ..sent })
-                && span.floor < stamp.after_millis(*millis)
+                && span.floor < window_end(stamp, *millis, outages)
         });
         let purge = purges.iter().find(|purge| stamp <= purge.floor && purge.precedes(*span));
         if !is_open || purge.is_some() {

@@ -22,6 +22,7 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ("DroppedStatus", "checkers/oracle/queues/dropped.rs", "Inquiry::DroppedStatus"),
     ("is_body_unreadable", "../../tests/tests/queue_model/topics.rs", "is_body_unreadable"),
     ("Losses", "worlds/madsim/gateway/tour/library.rs", ".losses()"),
+    ("Overdue", "worlds/madsim/gateway/tour/library.rs", ".overdue_limits()"),
     ("Definitions", "workloads/contract/native.rs", "definitions::"),
     ("DefinedParts", "workloads/contract/native.rs", "apply_at_start("),
     ("BlockedSchedules", "worlds/madsim/gateway/tour/http.txt", "GET /console/state"),

@@ -122,7 +122,7 @@ impl State {
             self.uncount_dropped(slot);
             self.move_and_reset_deliveries(slot, to, failure);
             if let Some(Pending::Delay(due)) = pending
-                && due > self.now
+                && self.is_ahead(due)
             {
                 Probe("a restored message waits for the rest of its delay").hit();
                 self.messages.work.add_allowance(2);

@@ -20,9 +20,7 @@ impl QueueModel {
             (message.arrival.max(message.age_from), place)
         };
         let may_age = |(_, place): &(Hlc, Position)| {
-            is_too_full
-                || !self.has_contract()
-                || !self.is_expiry_suspended(queue.messages[place].arrival, 0)
+            is_too_full || !self.is_age_suspended(&queue.messages[place])
         };
         let oldest = if !self.level_supports_idempotent_calls()
             || queue.settings.grouped && is_too_full
@@ -37,7 +35,7 @@ impl QueueModel {
             // early.
             let mut oldest = birth(first);
             while let Some((place, _)) = available.next().filter(|(_, it)| it.arrival < oldest.0) {
-                oldest = oldest.min(birth(*place));
+                oldest = Some(birth(*place)).filter(may_age).map_or(oldest, |it| it.min(oldest));
             }
             oldest
         };
@@ -49,8 +47,9 @@ impl QueueModel {
             (since, place) = (self.leaps.ages_from, *queue.messages.keys().next()?);
         }
         let is_aging = !(self.level_supports_idempotent_calls() && queue.settings.paused);
-        let grace = (self.leaps.grace_end(max_age_millis?), *queue.messages.keys().next()?);
-        is_aging.then_some((grace.max((since.after_millis(max_age_millis?), place)), oldest.1))
+        let due = since.after_millis(max_age_millis?);
+        let grace = (self.leaps.grace_end(due, max_age_millis?), *queue.messages.keys().next()?);
+        is_aging.then_some((grace.max((due, place)), oldest.1))
     }
 
     /// Call before a message is leased, delayed or made available. May reset the age that retention limits use, both

@@ -107,8 +107,9 @@ impl QueueModel {
         if !self.keeps_dropped() || queue.is_room || queue.is_topic {
             return;
         }
-        message.dropped_due =
-            message.holder.held_until().filter(|due| message.is_scheduled() && *due > self.now);
+        message.dropped_due = message.holder.held_until().filter(|due| {
+            message.is_scheduled() && *due > self.now && message.holder != super::leaps::HIDDEN
+        });
         message.cause = failure.or(message.cause);
         self.keep(&queue.name.clone(), cause, message);
     }

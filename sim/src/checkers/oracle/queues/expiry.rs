@@ -51,10 +51,9 @@ impl QueueModel {
             let cause = if at.0 == Hlc::ZERO { Cause::Size } else { Cause::Age };
             DueMessage { at, queue, place, cause }
         });
-        let ttl_at = |place| self.queues[queue].messages[place].ttl;
-        let ending = self.queues[queue].expiring.iter().find(|(_, place)| {
-            ttl_at(place).is_some_and(|(end, millis)| !self.is_expiry_suspended(end, millis))
-        });
+        let mut ends = self.queues[queue].expiring.iter();
+        let ending =
+            ends.find(|(_, place)| !self.is_ttl_ignored(&self.queues[queue].messages[place]));
         let by_ttl =
             ending.map(|&at| DueMessage { at, queue, place: at.1, cause: Cause::TimeToLive });
         by_ttl.into_iter().chain(by_limit).min_by_key(|due| due.at)
@@ -62,15 +61,13 @@ impl QueueModel {
 
     /// Whether a message's time to live has ended, so that nobody may get it.
     pub(super) fn has_expired(&self, message: &QueuedMessage) -> bool {
-        message
-            .ttl
-            .is_some_and(|(end, millis)| end <= self.now && !self.is_expiry_suspended(end, millis))
+        message.ttl.is_some_and(|(end, _)| end <= self.now && !self.is_ttl_ignored(message))
             && self.renewed_ttl(message).is_none()
     }
 
     /// A message's time to live as it began anew after a leap of log time, unless that is over too.
     fn renewed_ttl(&self, message: &QueuedMessage) -> Option<(Hlc, u64)> {
-        let ((_, millis), from) = (message.ttl?, self.leaps.ages_from);
+        let ((_, millis), from) = (message.ttl?, self.leaps.ttl_restart(message.ttl?));
         let end = from.after_millis(millis);
         (from != Hlc::ZERO && self.now < end).then_some((end, millis))
     }
@@ -95,9 +92,14 @@ impl QueueModel {
                 return;
             }
             let renewed = self.renewed_ttl(message).filter(|_| cause == Cause::TimeToLive);
+            let is_held = cause == Cause::TimeToLive
+                && message.ttl.is_some_and(|(end, millis)| self.is_expiry_suspended(end, millis));
             self.drops_left -= 1;
             if renewed.is_some() {
                 self.queues[queue].change_message(place, |message| message.ttl = renewed);
+                self.reveal_if_hidden(queue, position);
+            } else if is_held {
+                self.hide_expired(queue, position);
             } else {
                 millis.into_iter().for_each(|millis| self.note_expiry(queue, at, millis));
                 if self.queues[queue].is_topic {

@@ -1,15 +1,22 @@
 //! How the reference model suspends expiry after a large forward jump (leap) of log time.
 
+mod downtime;
+
 use super::QueueModel;
+use super::queue::{HoldState, QueueNumber, QueuedMessage};
 use crate::history::CommittedEntry;
+use downtime::Downtime;
 use engine::access::ResolvedAccessChange;
-use engine::agreement::{LEVEL_DROPPED_MESSAGES, LEVEL_TIMELINE};
+use engine::agreement::{LEVEL_DROPPED_MESSAGES, LEVEL_SAFE_DEFAULTS, LEVEL_TIMELINE};
 use engine::hlc::Hlc;
-use engine::ids::LeaseToken;
+use engine::ids::{LeaseToken, Position};
 use engine::limits::OUTAGE_GRACE_MILLIS_MAX;
 use engine::limits::bounds::LEAP_MILLIS_MAX;
 use engine::record::EntryKind;
 use engine::timekeeping::TimeChange;
+
+/// The state of an expired message that waits for the operator's decision.
+pub(super) const HIDDEN: HoldState = HoldState::Delay { until: Hlc(1 << 62) };
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct LogTimeJumps {
@@ -27,6 +34,9 @@ pub(super) struct LogTimeJumps {
     pub(super) token_before_contract: LeaseToken,
     /// From level 9 on, a suspension is only for ages that began up to this time.
     suspended_up_to: Hlc,
+    downtime: Downtime,
+    /// From level 11 on: when `ages_from` was last set.
+    kept_at: Hlc,
 }
 
 /// Records that a message was dropped for exceeding its maximum age, or a queue was deleted for being unused.
@@ -53,10 +63,17 @@ impl LogTimeJumps {
         self.latest.is_some_and(|(_, to)| until <= to)
     }
 
-    /// No age limit or idle timeout of this length removes anything before this time.
-    pub(super) fn grace_end(&self, millis: u64) -> Hlc {
-        self.outage_end
-            .map_or(Hlc::ZERO, |end| end.after_millis(OUTAGE_GRACE_MILLIS_MAX.min(millis)))
+    /// No age limit or idle timeout of this length removes what is due at `due` before this time.
+    pub(super) fn grace_end(&self, due: Hlc, millis: u64) -> Hlc {
+        let grace = OUTAGE_GRACE_MILLIS_MAX.min(millis);
+        let end = self.outage_end.map_or(Hlc::ZERO, |end| end.after_millis(grace));
+        self.downtime.latest_expiry(due, grace).map_or(end, |latest| latest.min(end))
+    }
+
+    /// When a time to live begins anew. It was hidden if it had ended by the operator's decision.
+    pub(super) fn ttl_restart(&self, (end, millis): (Hlc, u64)) -> Hlc {
+        let was_hidden = end <= self.kept_at && end <= self.ages_from.after_millis(millis);
+        if was_hidden { self.kept_at } else { self.ages_from }
     }
 
     pub(super) fn latest_end(&self) -> Hlc {
@@ -76,7 +93,7 @@ impl QueueModel {
     pub(crate) fn track_time_jumps(&mut self, entry: &CommittedEntry) {
         let leaps = &mut self.leaps;
         let is_large = entry.stamp.millis() > self.now.millis() + LEAP_MILLIS_MAX.get();
-        let mut begins_hold = false;
+        let (mut begins_hold, ages_from) = (false, leaps.ages_from);
         match entry.time_change() {
             None => begins_hold = is_large && entry.kind == EntryKind::Noop,
             Some(TimeChange::Step { ahead_millis }) => {
@@ -94,6 +111,9 @@ impl QueueModel {
             Some(TimeChange::Keep) => leaps.restart_ages_after_time_jump(),
             Some(other) => unimplemented!("the model does not know {other:?}"),
         }
+        if leaps.ages_from != ages_from && self.level >= LEVEL_SAFE_DEFAULTS {
+            leaps.kept_at = entry.stamp;
+        }
         if begins_hold && self.level >= LEVEL_TIMELINE {
             let from = leaps.latest.filter(|_| leaps.is_held).map_or(self.now, |(from, _)| from);
             (leaps.latest, leaps.is_held) = (Some((from, entry.stamp)), true);
@@ -101,6 +121,9 @@ impl QueueModel {
         let is_step =
             matches!(entry.time_change(), Some(TimeChange::Step { .. } | TimeChange::Restored));
         if is_step || entry.kind == EntryKind::Noop {
+            if self.level >= LEVEL_SAFE_DEFAULTS {
+                leaps.downtime.add(self.now, entry.stamp, begins_hold, self.window_millis);
+            }
             self.note_outage(entry.stamp);
         }
     }
@@ -134,9 +157,52 @@ impl QueueModel {
         }
     }
 
+    /// Whether the end of a message's time to live has no effect. From level 11 on, one that could be delivered is hidden.
+    pub(super) fn is_ttl_ignored(&self, message: &QueuedMessage) -> bool {
+        let is_retained = message.origin.is_some_and(|it| it.subscription == 0);
+        message.ttl.is_some_and(|(end, millis)| self.is_expiry_suspended(end, millis))
+            && (self.level < LEVEL_SAFE_DEFAULTS
+                || is_retained
+                || message.holder != HoldState::Nobody)
+    }
+
+    pub(super) fn hide_expired(&mut self, queue: QueueNumber, position: Position) {
+        self.message_mut(queue, position).is_backing_off = false;
+        self.set_holder(queue, position, HIDDEN);
+    }
+
+    pub(super) fn reveal_if_hidden(&mut self, queue: QueueNumber, position: Position) {
+        if self.message_mut(queue, position).holder == HIDDEN {
+            self.set_holder(queue, position, HoldState::Nobody);
+            self.note_return(queue, position);
+        }
+    }
+
+    /// Whether a hold keeps a message from its queue's age limit.
+    pub(super) fn is_age_suspended(&self, message: &QueuedMessage) -> bool {
+        let has_restarted = self.level >= LEVEL_SAFE_DEFAULTS && message.age_from != Hlc::ZERO;
+        let since = if has_restarted { message.receipt.stamp } else { message.arrival };
+        self.has_contract() && self.is_expiry_suspended(since, 0)
+    }
+
+    /// A message from before a jump stays protected in its next queue, where its age restarts.
+    pub(super) fn restart_age_during_hold(&self, message: &mut QueuedMessage) {
+        if self.level >= LEVEL_SAFE_DEFAULTS && self.is_expiry_suspended(message.receipt.stamp, 0) {
+            message.age_from = self.now;
+        }
+    }
+
+    /// Whether outages keep a deduplication key in effect that was sent at `stamp`, with a window up to `until`.
+    pub(super) fn has_key_time_left(&self, stamp: Hlc, until: Hlc) -> bool {
+        self.leaps.downtime.has_key((stamp, until), self.now, self.window_millis)
+    }
+
     /// The time used to expire sessions and ids. After a large jump of log time it stays at the time before the jump
-    /// for one deduplication window, so that retries are still recognised.
+    /// for one deduplication window, so that retries are still recognised. From level 11 on it leaves out every outage.
     pub(crate) fn dedup_expiry_time(&self) -> Hlc {
+        if let Some(time) = self.leaps.downtime.dedup_time(self.now, self.window_millis) {
+            return time;
+        }
         match self.leaps.latest {
             Some((from, to)) if self.now < to.after_millis(self.window_millis) => from,
             Some(_) | None => self.now,

@@ -146,7 +146,8 @@ impl QueueModel {
                 let millis = it.settings.unused_millis_max.unwrap_or(0);
                 let kept =
                     if ages_from == Hlc::ZERO { Hlc::ZERO } else { ages_from.after_millis(millis) };
-                let earliest = kept.max(self.leaps.grace_end(millis));
+                let earliest =
+                    kept.max(self.leaps.grace_end(self.now.after_millis(millis), millis));
                 if self.now < earliest {
                     it.ends_at = Some(earliest);
                     continue;
@@ -178,7 +179,8 @@ impl QueueModel {
             let it = &mut self.queues[queue];
             let millis = it.settings.abandon_after_millis.expect("it has a timer");
             let end = it.received_at.max(self.leaps.ages_from).after_millis(millis);
-            let earliest = end.max(self.leaps.grace_end(millis));
+            let earliest =
+                end.max(self.leaps.grace_end(end.max(it.modified.after_millis(millis)), millis));
             if self.now < earliest {
                 it.abandon_at = Some(earliest);
                 continue;

@@ -302,7 +302,7 @@ impl QueueModel {
         let ((key, _), mut keys) = (options.key.as_ref()?, self.queues[queue].keys.iter());
         KEY_AT_DEADLINE.hit_if(keys.clone().any(|it| it.0 == *key && it.1 == self.now));
         let &(.., id, receipt) =
-            keys.find(|(known, until, ..)| known == key && self.now < *until)?;
+            keys.find(|it| it.0 == *key && self.is_key_in_effect(it.1, it.3.position))?;
         Some(Accepted { id, sent: Sent { receipt, duplicate: true } })
     }
 
@@ -316,7 +316,7 @@ impl QueueModel {
         let Some((key, millis)) = options.key.clone() else { return };
         let until = self.now.after_millis(millis);
         self.count_key(queue, &key, (until, receipt.position));
-        self.queues[queue].keys.retain(|(_, until, ..)| self.now < *until);
+        self.queues[queue].keys.retain(|it| it.0 != key);
         self.queues[queue].keys.push((key, until, id, receipt));
     }
 

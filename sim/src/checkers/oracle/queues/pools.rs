@@ -66,6 +66,8 @@ pub(super) struct CapacityPools {
     /// The deduplication keys, each with its queue's scope (a generation number). A queue gets a new scope when it
     /// stores its first key, and loses the scope when it is purged or deleted.
     keys: ExpiringRecords<(u64, String)>,
+    /// When each key was sent, by the position of its message.
+    key_stamps: BTreeMap<Position, Hlc>,
     scope_last: u64,
     pub(super) calls: ExpiringRecords<CallKey>,
     pub(super) receives: ExpiringRecords<CallKey>,
@@ -147,7 +149,23 @@ impl QueueModel {
         let name = (self.key_scope(queue), key.to_owned());
         let text_bytes = u64::from(self.has_contract())
             * (weight::DEDUP_KEY_TEXT_OVERHEAD_BYTES + key.len() as u64);
-        self.pools.keys.add(end, name, weight::DEDUP_KEY_BYTES + text_bytes, self.now);
+        self.pools.keys.add(end, name, weight::DEDUP_KEY_BYTES + text_bytes, self.keys_over_by());
+        self.pools.key_stamps.insert(end.1, self.now);
+    }
+
+    pub(super) fn is_key_in_effect(&self, until: Hlc, position: Position) -> bool {
+        self.now < until
+            || self.pools.keys.0.contains_key(&(until, position))
+                && self.has_key_time_left(self.pools.key_stamps[&position], until)
+    }
+
+    /// Keys are freed in the order of their own windows' ends, so one that an outage has extended holds up the others.
+    fn ended_key_count(&self) -> usize {
+        self.pools.keys.0.keys().take_while(|end| !self.is_key_in_effect(end.0, end.1)).count()
+    }
+
+    fn keys_over_by(&self) -> Hlc {
+        if self.ended_key_count() > 0 { self.now } else { Hlc::ZERO }
     }
 
     /// The key of the message that was sent at `position`, if it is in effect and its text was kept.
@@ -170,7 +188,9 @@ impl QueueModel {
 
     /// Frees the deduplication records that have expired or were purged, up to the limit per log entry for each kind.
     pub(super) fn free_expired_dedup_records(&mut self) {
-        self.pools.keys.free_expired(self.now);
+        for _ in 0..FORGOTTEN_PER_ENTRY_MAX.get().min(self.ended_key_count()) {
+            self.pools.keys.0.pop_first();
+        }
         self.pools.calls.free_expired(self.dedup_expiry_time());
         self.pools.receives.free_expired(self.now);
         let is_purged = |(scope, position, _): &(u64, Position, Hlc)| {

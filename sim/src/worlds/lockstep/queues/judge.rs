@@ -180,7 +180,7 @@ impl ModelOracle {
     /// # Errors
     /// As [`oracle::check_history`].
     pub(super) fn finish(&self, history: &History, log: &CommittedLog) -> CheckResult<&Model> {
-        oracle::check_client_guarantees(history, self.dedup_window_millis)?;
+        oracle::check_client_guarantees_with(history, log.entries(), self.dedup_window_millis)?;
         stale_reads::check(history, log)?;
         let mut again = State::new(self.dedup_window_millis, self.sessions_max);
         check_deferred_reads(&mut again, &self.replay, history, log, &self.late_reads)?;

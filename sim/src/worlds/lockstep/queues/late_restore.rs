@@ -15,12 +15,13 @@ use bytes::Bytes;
 use engine::agreement::LEVEL_MAX;
 use engine::api::{BackupAnswer, BackupRequest, Request, Response, Token};
 use engine::backup::{Encoder, Header, State};
+use engine::hlc::Hlc;
 use engine::host::{self, Host, Session};
 use engine::ids::{ClusterId, GroupId, LogIndex, NodeId};
 use engine::limits::Limits;
 use engine::queue::{
-    Command, Inquiry, Outcome, Query, QueueInfo, Queues, Reply, Retention, SubscriptionsOf,
-    TopicInquiry,
+    Command, DropCause, DroppedInfo, Inquiry, Outcome, Query, QueueInfo, Queues, Reply, Retention,
+    SubscriptionsOf, TopicInquiry,
 };
 use engine::raft::SnapshotMeta;
 use engine::replica::Input;
@@ -30,6 +31,8 @@ use engine::time::{Micros, Now};
 use std::convert::Infallible;
 
 const DAY_SECONDS: u64 = 86_400;
+/// Longer than most age limits, delays and reorder windows of the workloads.
+const LIMITS_AWAITED_SECONDS: u64 = 5;
 const SECOND: Micros = Micros::from_secs(1);
 
 type QueueHost = Host<Queues, SimDisk>;
@@ -112,6 +115,15 @@ impl World<'_, QueueTest> {
         if new.replica.machine().message_count() > 0 {
             self.own.coverage.add_slow_event(SlowEvent::LateRestore);
         }
+        (0..LIMITS_AWAITED_SECONDS).for_each(|_| new.wait(SECOND));
+        if let Some((queue, it)) = find_expired(&old, &new, header.meta.stamp) {
+            let explanation = format!(
+                "{queue:?} drops a message of the backup while expiry is suspended: {it:?}"
+            );
+            return self.fail(Rule::NothingLost, explanation);
+        }
+        // Settings may have given the session a short window.
+        let session = open_session(&mut new).unwrap_or(session);
         let Some(queue) = find_queue_dropping_by_age(&mut new, session) else { return Ok(()) };
         let explanation =
             format!("{queue:?} drops messages for the time between backup and restore");
@@ -219,6 +231,31 @@ pub(super) fn open_session(host: &mut QueueHost) -> Option<Session> {
     (0..3).for_each(|_| host.wait(SECOND));
     let response = host.ask(Token(1), Session::open_request())?;
     matches!(response, Response::SessionOpened(_)).then(|| Session::from_response(&response))
+}
+
+/// A message that a queue had at the backup, and has dropped for its age or time to live since the restore.
+fn find_expired(old: &QueueHost, new: &QueueHost, backed_up: Hlc) -> Option<(String, DroppedInfo)> {
+    let after_jump = new.replica.timeline().utc(backed_up.after_millis(DAY_SECONDS * 1_000));
+    queues(old).into_iter().find_map(|QueueInfo { name, .. }| {
+        let dropped = Inquiry::Dropped { queue: name.clone(), filter: Box::default(), max: 256 };
+        let Outcome::Dropped(page) = Outcome::of(&new.replica.machine().query(&dropped.encode()))?
+        else {
+            return None;
+        };
+        let was_queued = |it: &DroppedInfo| {
+            let found = old
+                .replica
+                .machine()
+                .query(&Query::Get { queue: name.clone(), id: it.id }.encode());
+            matches!(found, Reply::Got(Some(found)) if found.receipt == it.receipt)
+        };
+        let expired = page.messages.into_iter().find(|it| {
+            matches!(it.cause, DropCause::MaxAge | DropCause::TimeToLive)
+                && it.dropped_at > after_jump
+                && was_queued(it)
+        });
+        expired.map(|it| (name, it))
+    })
 }
 
 /// Sets every queue's maximum message age to a day, and returns a queue that then drops a message, if any.

@@ -17,7 +17,7 @@ use engine::record::EntryKind;
 use engine::session::{Sessions, Verdict};
 use engine::state_machine::unstable::Capabilities;
 use engine::state_machine::{CommandContext, StateMachine};
-use engine::timekeeping::{TimeChange, Timeline};
+use engine::timekeeping::Timeline;
 use std::collections::BTreeMap;
 
 /// A query that a client waits for.
@@ -120,19 +120,16 @@ impl<S: StateMachine> Reference<S> {
 
     fn record_entry_time(&mut self, entry: &CommittedEntry) {
         let from = core::mem::replace(&mut self.stamp, entry.stamp);
-        let has_timeline = self.agreement.is_some_and(|it| it.level >= LEVEL_TIMELINE);
-        match entry.time_change() {
-            Some(change) => self.timeline.apply(change, from, entry.stamp),
-            None if has_timeline && entry.kind == EntryKind::Noop => {
-                self.timeline.note_step(from, entry.stamp)
-            }
-            None => return,
+        let Some(agreement) = self.agreement.filter(|it| it.level >= LEVEL_TIMELINE) else {
+            return;
+        };
+        let change = entry.time_change();
+        if change.is_none() && entry.kind != EntryKind::Noop {
+            return;
         }
+        let is_outage = self.timeline.apply(change, (from, entry.stamp), &agreement);
         self.machine.note_timeline(&self.timeline);
-        if matches!(
-            entry.time_change(),
-            None | Some(TimeChange::Step { .. } | TimeChange::Restored)
-        ) {
+        if is_outage {
             self.machine.note_outage(entry.index, entry.stamp);
         }
     }

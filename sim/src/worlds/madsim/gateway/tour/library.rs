@@ -73,6 +73,8 @@ async fn deliveries(client: &Client, name: &str) -> Result<(), Stop> {
     let receipt = queue.start_push(NewMessage::default().body("kept")).await?.await?.receipt;
     let loss = client.losses().await?.into_iter().find(|it| it.name == name);
     check("losses", Some((LossCause::SizeLimit, 1)), loss.map(|it| (it.cause, it.count)))?;
+    let overdue = client.overdue_limits().await?;
+    check("overdue_limits", false, overdue.iter().any(|it| it.0.name() == name))?;
     check("read_index", true, queue.read_index().await? >= receipt.position.index)?;
     client.wait_until_past(&receipt).await?;
 
