@@ -2,6 +2,7 @@
 //!
 //! Next: `oracle::true_spans` for the rules.
 
+use super::exclusions::FaultClass;
 use super::{Fault, LogTimeRemedy, Network, Scenario, TimedFault, Workload};
 use crate::support::streams::Stream;
 
@@ -11,6 +12,16 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 const FAULTS_MS_MIN: u64 = 9_000;
 
 impl Scenario {
+    /// The time in which nodes may not have run. With wrong clocks, log time may fail to make up for it.
+    pub(crate) fn log_time_lag_ms(&self) -> u64 {
+        let lags = self.faults.iter().map(|timed| match (&timed.fault, timed.fault.class()) {
+            (Fault::Outage { for_ms }, _) => for_ms + self.faults_ms,
+            (_, None | Some(FaultClass::Clocks | FaultClass::Partitions)) => 0,
+            _ => self.faults_ms.saturating_sub(timed.at_ms),
+        });
+        lags.fold(0, u64::saturating_add)
+    }
+
     /// In one scenario in twelve, adds either a large time jump, or faults that make a log entry reach the next leader
     /// long after it was timestamped.
     pub(super) fn with_time_jump(self) -> Self {

@@ -2,6 +2,7 @@
 //!
 //! A finding reads `name: details`. Next: `facts` for the history, `loss` and `delivery` for the rules.
 
+pub(super) mod clocks;
 mod delivery;
 pub(super) mod facts;
 mod loss;

@@ -7,6 +7,7 @@
 mod applications;
 pub(crate) mod broker;
 pub(crate) mod checker;
+mod clock_faults;
 mod generated;
 #[cfg(any(feature = "sim", feature = "processes"))]
 pub mod native;
@@ -19,6 +20,7 @@ pub use checker::facts::Span;
 use crate::scenario::{Scenario, WorkloadKind};
 use applications::CANARY;
 use broker::Broker;
+use checker::clocks::ClockErrors;
 use checker::facts::{Conditions, Event, Fact};
 use std::cell::RefCell;
 use user::{User, join_all};
@@ -125,7 +127,12 @@ impl History {
         }
         let outages = &Vec::from_iter(scenario.outages_ms().map(|(from, to)| Span { from, to }));
         let has_wrong_clocks = scenario.has_wrong_time();
-        checker::check(&self.0, Conditions { outages, has_wrong_clocks, expects_leap_second })
-            .map(drop)
+        let errors = clock_faults::errors(scenario);
+        let clocks = ClockErrors(&errors);
+        checker::check(
+            &self.0,
+            Conditions { outages, has_wrong_clocks, clocks, expects_leap_second },
+        )
+        .map(drop)
     }
 }

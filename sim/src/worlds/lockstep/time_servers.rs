@@ -170,7 +170,11 @@ impl TimeServers {
 impl Scenario {
     /// Whether a fault, or the time servers that the seed draws, can make log time wrong.
     pub(crate) fn has_wrong_time(&self) -> bool {
-        self.has_clock_faults() || TimeServers::of_scenario(self).can_mislead()
+        self.has_clock_faults() || self.has_misleading_time_servers()
+    }
+
+    pub(crate) fn has_misleading_time_servers(&self) -> bool {
+        TimeServers::of_scenario(self).can_mislead()
     }
 }
 

@@ -1,13 +1,16 @@
 //! The rules on deliveries: how many, when, in which order, and to how many consumers at a time.
 
+use super::clocks::ClockErrors;
 use super::facts::{End, Fact, Span};
 use super::queue::{Arrival, CLOCK_ERROR_MS, Delivery, Queue, Send};
 
 impl Delivery {
     /// Whether both consumers certainly had their leases at one time.
-    fn overlaps(&self, other: &Self) -> bool {
+    fn overlaps(&self, other: &Self, clocks: ClockErrors<'_>) -> bool {
         let held_until = |it: &Self| {
-            (it.receive.from + it.lease_ms).saturating_sub(CLOCK_ERROR_MS).min(it.settled_ms)
+            let end = it.receive.from + it.lease_ms;
+            let early_ms = clocks.early_ms(it.receive.from, end).saturating_add(CLOCK_ERROR_MS);
+            end.saturating_sub(early_ms).min(it.settled_ms)
         };
         self.receive.to.max(other.receive.to) < held_until(self).min(held_until(other))
     }
@@ -30,9 +33,7 @@ impl Queue<'_> {
                 "duplicated: acknowledged {acknowledged} times, of at most {copies_max} copies"
             ));
         }
-        if self.conditions.has_wrong_clocks {
-            return Ok(());
-        }
+        let clocks = self.conditions.clocks;
         // Moving a message to another queue clears its time to live.
         let ttl_ms = message.ttl_ms.filter(|_| {
             self.settings().all(|it| it.0 == self.name)
@@ -41,11 +42,13 @@ impl Queue<'_> {
         let expires =
             ttl_ms.map_or(u64::MAX, |ttl| stored_until.saturating_add(ttl + CLOCK_ERROR_MS));
         for (at, it) in all.iter().enumerate() {
-            if it.receive.to + CLOCK_ERROR_MS < sent.from + message.delay_ms {
+            let early_ms = clocks.early_ms(sent.from, it.receive.to).saturating_add(CLOCK_ERROR_MS);
+            let expires = expires.saturating_add(clocks.late_ms(sent.from, it.receive.to));
+            if it.receive.to.saturating_add(early_ms) < sent.from + message.delay_ms {
                 return Err(format!("early: delivered at {} ms", it.receive.to));
             } else if it.receive.from > expires && !self.may_lag_behind(expires, it.receive.from) {
                 return Err(format!("expired: delivered at {} ms", it.receive.from));
-            } else if copies_max == 1 && all[..at].iter().any(|other| other.overlaps(it)) {
+            } else if copies_max == 1 && all[..at].iter().any(|other| other.overlaps(it, clocks)) {
                 return Err(format!("shared: leased to two consumers at {} ms", it.receive.to));
             }
         }
@@ -63,9 +66,7 @@ impl Queue<'_> {
         }
         // From then on, a message may have been delivered unseen.
         let seen_until = self.unanswered_receives().map(|(at, _)| at).min().unwrap_or(u64::MAX);
-        let is_exclusive = limits.is_grouped
-            && !self.conditions.has_wrong_clocks
-            && !self.has(|it| matches!(it, Fact::Discarded(_)));
+        let is_exclusive = limits.is_grouped && !self.has(|it| matches!(it, Fact::Discarded(_)));
         let delivered =
             Vec::from_iter(arrivals.iter().filter(|it| it.copies_max == 1).filter_map(|it| {
                 let own =
@@ -79,8 +80,11 @@ impl Queue<'_> {
                     true => one.group == other.group,
                     false => one.priority >= other.priority,
                 };
-                let is_shared =
-                    |a: &Delivery| others.clone().any(|b| a.receive != b.receive && a.overlaps(b));
+                let is_shared = |a: &Delivery| {
+                    others
+                        .clone()
+                        .any(|b| a.receive != b.receive && a.overlaps(b, self.conditions.clocks))
+                };
                 let Span { to: overtaken_ms, .. } = overtaking.receive;
                 if is_ahead && is_exclusive && own.clone().any(is_shared) {
                     return Err(format!(

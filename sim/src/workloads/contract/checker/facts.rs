@@ -158,8 +158,10 @@ pub(crate) struct Event {
 pub(crate) struct Conditions<'a> {
     /// The times during which all nodes were down.
     pub(crate) outages: &'a [Span],
-    /// If clocks were wrong, any duration may have been longer or shorter.
+    /// If clocks were wrong, any limit may have dropped a message early.
     pub(crate) has_wrong_clocks: bool,
+    /// By how much, and when, they excuse deliveries.
+    pub(crate) clocks: super::clocks::ClockErrors<'a>,
     /// Time is then known only to a second, so after an outage log time may be that far behind.
     pub(crate) expects_leap_second: bool,
 }

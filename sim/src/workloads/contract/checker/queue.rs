@@ -110,7 +110,7 @@ impl Queue<'_> {
         };
         let may_lose_key = message.is_keyed && self.facts_of(self.name).any(is_purged);
         let may_forget = send.repeats > 0
-            && (self.conditions.has_wrong_clocks
+            && (self.conditions.clocks.may_shorten_window(sent.from, send.repeated_until)
                 || message.subject.is_none() && (may_lose_key || self.may_be_abandoned(self.name)));
         let sends = if may_forget { 1 + send.repeats } else { 1 };
         let copies_max = (usize::from(is_live) + replays) * sends;
@@ -128,13 +128,16 @@ impl Queue<'_> {
         }
     }
 
-    /// Whether the cluster may have been up for `span_ms` without a break between two times.
+    /// Whether a limit of `span_ms` may have ended between two times: the cluster was up for that long without a break,
+    /// or in total after the limit was due.
     pub(super) fn was_up_for(&self, span_ms: u64, mut from: u64, to: u64) -> bool {
-        let mut longest = 0;
+        let (due, mut longest, mut overdue) = (from.saturating_add(span_ms), 0, 0);
         for outage in self.conditions.outages.iter().filter(|it| it.from < to) {
+            overdue += outage.from.saturating_sub(from.max(due));
             (longest, from) = (longest.max(outage.from.saturating_sub(from)), from.max(outage.to));
         }
-        longest.max(to.saturating_sub(from)) + CLOCK_ERROR_MS >= span_ms
+        overdue += to.saturating_sub(from.max(due));
+        longest.max(to.saturating_sub(from)).max(overdue) + CLOCK_ERROR_MS >= span_ms
             || self.conditions.has_wrong_clocks
     }
 

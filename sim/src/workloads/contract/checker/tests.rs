@@ -1,5 +1,6 @@
 //! Each rule, on the shortest history that breaks it and on one that just keeps it.
 
+use super::clocks::{ClockError, ClockErrors};
 use super::facts::{End, Item, Limits, Span};
 use super::*;
 
@@ -92,11 +93,35 @@ fn a_message_is_acknowledged_once_and_within_its_times() {
 }
 
 #[test]
-fn wrong_clocks_excuse_wrong_times_and_no_loss() {
-    let conditions = Conditions { has_wrong_clocks: true, ..Conditions::default() };
-    let delayed = Item { delay_ms: 2_000, ..item(0) };
-    assert_eq!(finding_under(conditions, NONE, delayed, vec![ack(1_000, 0)]), "");
-    assert_eq!(finding_under(conditions, NONE, delayed, Vec::new()), "lost");
+fn wrong_clocks_excuse_only_their_error_and_only_while_it_lasts() {
+    let span = Span { from: 2_000, to: 20_000 };
+    let errors = [ClockError { span, early_ms: 3_000, late_ms: 1_000, is_gradual: false }];
+    let conditions = Conditions {
+        has_wrong_clocks: true,
+        clocks: ClockErrors(&errors),
+        ..Conditions::default()
+    };
+    let delayed = |delay_ms| Item { delay_ms, ..item(0) };
+    let mortal = Item { ttl_ms: Some(2_000), ..item(0) };
+    let retry =
+        Fact::Sent { message: item(0), is_confirmed: true, repeats: 1, repeated_until: 4_000 };
+    for (message, facts, expected) in [
+        (delayed(6_000), vec![ack(3_000, 0)], ""),
+        (delayed(7_000), vec![ack(3_000, 0)], "early"),
+        (delayed(2_000), vec![ack(1_000, 0)], "early"),
+        (mortal, vec![ack(3_400, 0)], ""),
+        (mortal, vec![ack(3_600, 0)], "expired"),
+        (item(0), vec![held(3_000, 0, 5_000, End::Lapsed), ack(3_100, 0)], ""),
+        (
+            item(0),
+            vec![held(30_000, 0, 32_000, End::Lapsed), held(30_100, 0, 31_000, End::Acknowledged)],
+            "shared",
+        ),
+        (item(0), vec![at(0, retry), ack(1_000, 0), ack(5_000, 0)], "duplicated"),
+        (delayed(2_000), Vec::new(), "lost"),
+    ] {
+        assert_eq!(finding_under(conditions, NONE, message, facts), expected, "{message:?}");
+    }
 }
 
 #[test]
@@ -283,7 +308,7 @@ fn an_expiry_may_be_a_second_late_after_an_outage_near_a_leap_second() {
         (outage, false, 2_400, "expired"),
         (&[], true, 2_400, "expired"),
     ] {
-        let conditions = Conditions { outages, expects_leap_second, has_wrong_clocks: false };
+        let conditions = Conditions { outages, expects_leap_second, ..Conditions::default() };
         let message = Item { ttl_ms: Some(1_000), ..item(0) };
         assert_eq!(finding_under(conditions, NONE, message, vec![ack(at_ms, 0)]), expected);
     }
