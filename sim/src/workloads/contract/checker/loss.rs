@@ -17,7 +17,7 @@ impl Queue<'_> {
             && !self.may_expire(send)
             && !self.may_have_failed_for_good(&send.message)
             && !self.is_oversized(&send.message)
-            && !(send.message.subject.is_some() && self.has(|it| matches!(it, Fact::Isolated)))
+            && !self.may_miss(&send.message)
             && !self.may_be_evicted(send, all)
     }
 
@@ -33,6 +33,10 @@ impl Queue<'_> {
             && !is_discarded
             && (!arrival.is_replayed || send.message.ttl_ms.is_none())
             && !all.iter().any(|it| self.may_hold_up_its_group(&it.send, send))
+    }
+
+    fn may_miss(&self, message: &Item) -> bool {
+        message.subject.is_some() && self.has(|it| matches!(it, Fact::Isolated))
     }
 
     fn is_oversized(&self, message: &Item) -> bool {
