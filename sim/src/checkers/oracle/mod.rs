@@ -83,8 +83,9 @@ pub mod true_time;
 pub mod wake_ups;
 mod withheld;
 
-use crate::history::{CommittedLog, History, Operation, OperationId};
+use crate::history::{CommittedEntry, CommittedLog, History, Operation, OperationId};
 use core::fmt;
+use engine::timekeeping::TimeChange;
 use model::Model;
 use seen::ClientObservations;
 use serde::{Deserialize, Serialize};
@@ -310,10 +311,14 @@ pub fn check_client_guarantees(
 /// Like [`check_client_guarantees`], for a run whose outages these entries of its log show.
 pub(crate) fn check_client_guarantees_with(
     history: &History,
-    entries: &[crate::history::CommittedEntry],
+    entries: &[CommittedEntry],
     dedup_window_millis: u64,
 ) -> Result<(), Violation> {
-    let seen = ClientObservations::from_history(history);
+    let mut seen = ClientObservations::from_history(history);
+    let keep = entries.iter().rfind(|it| {
+        matches!(it.time_change(), Some(TimeChange::Keep | TimeChange::Step { ahead_millis: 1.. }))
+    });
+    seen.iter_mut().for_each(|seen| seen.kept_at = keep.map(|it| it.stamp));
     let history = seen.as_ref().map_or(history, |seen| &seen.plain);
     exactly_once::check(history, dedup_window_millis)?;
     queue_order::check_with_observations(history, seen.as_ref())?;

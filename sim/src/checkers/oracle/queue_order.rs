@@ -47,7 +47,11 @@ pub(super) fn check_with_observations(
         let sends = seen
             .sendings
             .iter()
-            .filter(|it| it.options.delay_millis > 0 || it.options.priority > 0)
+            .filter(|it| {
+                it.options.delay_millis > 0
+                    || it.options.priority > 0
+                    || seen.may_have_been_hidden(it)
+            })
             .map(|it| (&*it.queue, it.span));
         let grouped = seen
             .changes

@@ -71,6 +71,8 @@ pub(super) struct ClientObservations {
     /// The index in `sendings` of each message that is known to be stored.
     stored: BTreeMap<Position, usize>,
     pub(super) deliveries: Vec<Delivery>,
+    /// When an operator last ended a hold and kept its messages, if the log is known.
+    pub(super) kept_at: Option<Hlc>,
     settlements:
         HashMap<(Position, LeaseToken), Vec<(EffectInterval, Settlement)>, DeterministicHash>,
     /// The requests that affect a whole queue, such as changes of settings, deletions and purges.
@@ -156,6 +158,13 @@ impl ClientObservations {
     /// The send that stored a message, if it was answered.
     pub(super) fn sent_message_at(&self, position: Position) -> Option<&SentMessage> {
         Some(&self.sendings[*self.stored.get(&position)?])
+    }
+
+    /// Whether a message may have expired during a hold, and so have been hidden while later ones were delivered.
+    pub(super) fn may_have_been_hidden(&self, sending: &SentMessage) -> bool {
+        let stamp = sending.accepted.map_or(sending.span.floor, |it| it.sent.receipt.stamp);
+        let end = sending.options.ttl_millis.map(|millis| stamp.after_millis(millis));
+        end.zip(self.kept_at).is_some_and(|(end, kept_at)| end <= kept_at)
     }
 
     /// The requests that settled a lease (such as acknowledgements) and that took effect or may have.
