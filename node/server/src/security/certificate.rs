@@ -26,7 +26,7 @@ impl Certificate {
         };
         match self.is_ours {
             true => accepted_certificate_names(user).find(holds),
-            false => user.rights.certificates.iter().cloned().find(holds),
+            false => user.rights.certificates.iter().find(|it| holds(it)).cloned(),
         }
     }
 }
