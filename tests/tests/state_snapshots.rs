@@ -415,7 +415,7 @@ fn every_contradiction_between_messages_is_named() {
 #[test]
 fn a_snapshot_of_a_newer_build_is_refused_as_such() {
     let mut bytes = one_of_each().snapshot();
-    bytes[0] = 10;
+    bytes[0] = 11;
     let error = Queues::new(&limits()).restore(&bytes).unwrap_err();
     assert_eq!(error, RestoreError::Version { version: bytes[0] });
     assert!(error.to_string().ends_with("upgrade this node"), "{error}");
