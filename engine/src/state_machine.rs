@@ -210,20 +210,21 @@ pub trait StateMachine {
     }
 
     /// Checks that a user of a secured cluster may issue this command. Called on the leader before the command enters
-    /// the log, never when it is applied.
+    /// the log, never when it is applied. By default only administrators may.
     ///
     /// # Errors
     /// The user lacks a required right.
     fn permits(user: &User, command: &[u8]) -> Result<(), Denied> {
-        Ok(())
+        user.check_administer()
     }
 
     /// Checks that a user may run this query. Called when the query is answered, with the rights at that time.
+    /// By default only administrators may.
     ///
     /// # Errors
     /// The user lacks a required right.
     fn permits_query(user: &User, query: &[u8]) -> Result<(), Denied> {
-        Ok(())
+        user.check_administer()
     }
 
     /// Starts a long poll: returns whether an item that matches `query` is available now, or else the wake-up key to

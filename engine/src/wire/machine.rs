@@ -163,6 +163,17 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_machine_without_permission_checks_serves_only_administrators() {
+        let administrator = crate::access::User::administrator();
+        let mut user = administrator.clone();
+        user.rights.administer = false;
+        for permits in [BodyCountMachine::permits, BodyCountMachine::permits_query] {
+            assert_eq!(permits(&administrator, b""), Ok(()));
+            assert!(permits(&user, b"").is_err());
+        }
+    }
+
     /// Encodes a response and decodes it as a client would.
     fn round_trip(response: Response<(u8, Vec<u8>)>) -> (Response<Reply>, Vec<Bytes>) {
         let mut bytes = BytesMut::new();
