@@ -1,4 +1,4 @@
-//! A copy that a subscription may match is delivered, or kept as a dropped message of its queue.
+//! A copy that a subscription matches is delivered, or kept as a dropped message of its queue.
 
 use super::*;
 use engine::queue::{
@@ -63,11 +63,11 @@ fn a_filter_policy_and_forwarding_exclude_each_other_in_either_order() {
 }
 
 #[test]
-fn a_filter_policy_from_level_10_keeps_what_is_forwarded_to_it() {
+fn a_queue_keeps_nothing_that_its_filter_policy_has_not_seen() {
     let mut it = Subject::at(10, |_| ());
     it.subscribe_to("t", SubscriptionSettings::to_topic("europe"));
     it.subscribe_to("europe", filtered());
     it.level = LEVEL_MAX;
     it.publish(0..20, &plain());
-    assert_eq!(it.missed(), 20);
+    assert_eq!(it.missed(), 0);
 }

@@ -100,11 +100,11 @@ impl State {
                     topic != first || put.is_body_unreadable() && it.scope == FilterScope::Body
                 });
                 if is_undecided {
-                    // Nobody has evaluated the policy, so the copy can be neither delivered nor left out.
-                    let missed = self.match_of(topic, id, &subscriber.settings, |_| false);
-                    let may_match = message.is_taken_by(id, subscriber, &[id]);
-                    route.matches.extend((may_match && missed.is_kept).then_some(missed));
-                    route.unreadable += u64::from(may_match && !missed.is_kept && topic == first);
+                    // Nobody has evaluated the policy. The message may be one that this queue's users must not read, so
+                    // it is reported, but not kept for them.
+                    let is_reported = topic == first || self.features.safe_defaults;
+                    route.unreadable +=
+                        u64::from(is_reported && message.is_taken_by(id, subscriber, &[id]));
                     continue;
                 }
                 let is_replaying = subscriber.cursor.is_some();

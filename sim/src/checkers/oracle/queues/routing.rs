@@ -91,7 +91,7 @@ impl QueueModel {
                 let is_match = takes_subject(settings, subject)
                     && takes_headers(settings, &message.headers)
                     && (replayed_to.is_none() || self.has_contract())
-                    && (settings.filter.is_none() || is_undecided || choice.chosen.contains(id));
+                    && (settings.filter.is_none() || !is_undecided && choice.chosen.contains(id));
                 let isolates = [topic, &message.to]
                     .iter()
                     .any(|it| self.topics.by_name[*it].isolates_subscribers);
@@ -102,9 +102,6 @@ impl QueueModel {
                 };
                 match &settings.target {
                     _ if !is_match => {}
-                    _ if is_undecided => {
-                        route.missed.extend(self.keeps_missed_copies(*id).then_some(id))
-                    }
                     Target::Topic(next) if self.target_exists(&settings.target) => {
                         unvisited.extend(visited.insert(next).then_some(&**next));
                     }
