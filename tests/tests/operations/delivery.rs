@@ -292,6 +292,8 @@ fn the_delay_of_an_sqs_queue_holds_for_every_send_without_a_delay_or_date() {
         Subject::with(|it| drop(it.attributes.insert("DelaySeconds".into(), "600".into())));
     it.send_each([plain(), plain().delayed(1_000), plain().deliver_at(0)]);
     it.queues.send("q", 99);
+    let brief = Action::Send(vec![(message("q", 100), plain().ttl(Duration::from_secs(600)))]);
+    assert_eq!(it.act("q", brief), Outcome::Refused(Refusal::ExpiresBeforeDue));
     for (millis, available) in [(1, 1), (1_000, 2), (598_000, 2), (1_000, 4)] {
         it.queues.wait(millis);
         assert_eq!(it.describe("q").expect("it exists").info.available, available);

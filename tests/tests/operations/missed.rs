@@ -51,6 +51,22 @@ fn an_isolated_queue_keeps_what_it_has_no_room_for() {
 }
 
 #[test]
+fn a_restored_copy_waits_for_the_copy_delay_of_its_queue() {
+    let mut it = Subject::with(|it| {
+        (it.retention.max_messages, it.overflow) = (Some(1), Overflow::Reject);
+        it.copy_delay_millis = 60_000;
+    });
+    it.queues.send("q", 99);
+    it.subscribe("q", SeekTo::Now);
+    it.submit(|out| TopicOperation::new("t", TopicAction::Isolate(true)).encode_into(out));
+    it.publish(0..1, &plain());
+    it.act("q", Action::Remove(vec![message("q", 99).id]));
+    assert_eq!(it.restore(DroppedFilter::default()).count, 1);
+    let info = it.describe("q").expect("it exists").info;
+    assert_eq!((info.available, info.delayed), (0, 1));
+}
+
+#[test]
 fn a_filter_policy_and_forwarding_exclude_each_other_in_either_order() {
     let both = [("t", SubscriptionSettings::to_topic("europe")), ("europe", filtered())];
     for first in [0, 1] {

@@ -147,7 +147,9 @@ impl State {
 
     /// Makes a copy that is a dropped message of the queue `name`, which need not exist.
     fn keep_missed_copy(&mut self, original: &Original, of: CopyOf, name: &str) -> Option<()> {
-        let own = self.queues.find(name).and_then(|it| self.queues[it].meta.keep_dropped_millis());
+        let meta = self.queues.find(name).map(|it| &self.queues[it].meta);
+        let own = meta.and_then(|it| it.keep_dropped_millis());
+        let due = original.due.or(meta.map(|it| self.now.after_millis(it.copy_delay_millis())));
         let offset = self.messages.take_copy_offset(of.publication)?;
         let (list, place) = self.take_dropped_place(name, own)?;
         // The copy's reference holds a tombstone, which gives it the key of its id.
@@ -162,7 +164,7 @@ impl State {
         }
         let priority = original.urgency.priority;
         self.messages.set_urgency(slot, Urgency { priority, ..Urgency::default() });
-        let delay = original.due.filter(|due| self.is_ahead(*due)).map(Pending::Delay);
+        let delay = due.filter(|due| self.is_ahead(*due)).map(Pending::Delay);
         self.messages.set_pending(slot, delay.map(Arc::new));
         *self.dropped.copies.entry(of.publication).or_default() += 1;
         self.dropped.unremembered += 1;

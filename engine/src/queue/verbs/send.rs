@@ -32,7 +32,10 @@ impl State {
     ) -> Result<Response, RefusalCause> {
         let has_group = messages.has_option(|options| options.group.is_some());
         self.check_grouping(name, has_group, messages.has_option(|options| options.priority > 0))?;
-        self.check_deliverable(Some(name), messages.has_option(SendOptions::expires_before_due))?;
+        self.check_deliverable(
+            Some(name),
+            messages.has_option(|it| self.expires_unseen(name, it)),
+        )?;
         self.admit_send(messages, is_transient)?;
         Ok(match messages {
             // Fast path: a send of one message is parsed only once.
@@ -66,6 +69,15 @@ impl State {
             return Err(Refusal::NotGrouped);
         }
         if has_priority && is_grouped() { Err(Refusal::PriorityInGroups) } else { Ok(()) }
+    }
+
+    /// Whether a send's time to live ends within its delay, which may be that of its queue.
+    pub(super) fn expires_unseen(&self, name: &str, options: &SendOptions) -> bool {
+        let delay_millis = || match self.queues.find(name) {
+            Some(queue) => self.delay_of_send(queue, Some(options)),
+            None => options.delay_millis,
+        };
+        options.ttl_millis.is_some_and(|ttl| ttl <= delay_millis())
     }
 
     /// Refuses a message that nobody could ever get, not even from a queue for expired messages.

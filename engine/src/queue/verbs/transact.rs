@@ -203,7 +203,7 @@ impl State {
             self.check_revision(self.queues.find(put.to()), put.precondition, Refusal::NoQueue)?;
             let options = &put.sending.options;
             self.check_grouping(put.to(), options.group.is_some(), options.priority > 0)?;
-            self.check_deliverable(Some(put.to()), options.expires_before_due())?;
+            self.check_deliverable(Some(put.to()), self.expires_unseen(put.to(), options))?;
             return Ok(None);
         };
         let topic = self.queues.find_topic(put.to()).ok_or(Refusal::NoTopic)?;

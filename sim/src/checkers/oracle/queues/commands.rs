@@ -155,13 +155,7 @@ impl QueueModel {
         }
         let queue = self.find_or_create(&message.to);
         let name = (message.id, self.are_ids_per_queue.then_some(queue));
-        let seconds = self.queues[queue].settings.attributes.get("DelaySeconds");
-        let seconds =
-            seconds.filter(|_| self.has_safe_defaults()).and_then(|it| it.parse::<u64>().ok());
-        let delay_millis = match (options.delay_millis, options.deliver_at_millis, seconds) {
-            (0, None, Some(seconds @ ..=900)) => seconds * 1_000,
-            (own, ..) => own,
-        };
+        let delay_millis = self.delay_of_send(Some(queue), options);
         let has_window =
             |room: &QueueNumber| self.queues[*room].settings.retention.max_age_millis.is_some();
         let room = self.rooms.get(&queue).copied().filter(has_window);

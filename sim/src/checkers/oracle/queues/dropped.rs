@@ -123,6 +123,8 @@ impl QueueModel {
         due: Option<Hlc>,
     ) {
         let name = self.topics.subscriptions[&subscription].settings.target.name().to_owned();
+        let delay = self.numbers.get(&name).map(|it| self.queues[*it].settings.copy_delay_millis);
+        let due = due.or(delay.map(|millis| self.now.after_millis(millis)));
         let queue = self.queue_number(&name).unwrap_or_else(|| {
             self.queues.push(Queue::with_name(&name));
             self.queues.len() - 1

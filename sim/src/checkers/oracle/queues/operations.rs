@@ -262,13 +262,24 @@ impl QueueModel {
         }
     }
 
+    pub(super) fn delay_of_send(&self, queue: Option<QueueNumber>, options: &SendOptions) -> u64 {
+        let seconds = queue.and_then(|it| self.queues[it].settings.attributes.get("DelaySeconds"));
+        let seconds =
+            seconds.filter(|_| self.has_safe_defaults()).and_then(|it| it.parse::<u64>().ok());
+        match (options.delay_millis, options.deliver_at_millis, seconds) {
+            (0, None, Some(seconds @ ..=900)) => seconds * 1_000,
+            (own, ..) => own,
+        }
+    }
+
     pub(super) fn check_deliverable(
         &self,
         queue: Option<QueueNumber>,
         options: &SendOptions,
     ) -> Result<(), Refusal> {
         let is_caught = queue.is_some_and(|it| self.queues[it].settings.expired_to.is_some());
-        let is_in_time = options.ttl_millis.is_none_or(|ttl| options.delay_millis < ttl);
+        let is_in_time =
+            options.ttl_millis.is_none_or(|ttl| self.delay_of_send(queue, options) < ttl);
         if is_in_time || is_caught || !self.has_contract() {
             Ok(())
         } else {
