@@ -91,7 +91,7 @@ impl Queue {
     }
 
     /// Removes all messages, including leased and dropped ones, and returns the number of those that were not dropped.
-    /// Messages that arrive after the call has begun may stay, however long its request is delayed.
+    /// If the request is delayed until after this call has ended, it destroys no newer message.
     pub async fn purge(&self) -> Result<u64, QueueError> {
         if self.options.as_of.is_none() {
             self.wait_for_earlier_commands().await?;
@@ -191,6 +191,10 @@ impl Queue {
             let what = "bytes of a queue's attributes and tags";
             check_bounds(what, bytes.sum::<usize>().max(1), limits::QUEUE_LABELS_BYTES_MAX)?;
             if new.overflow == Overflow::DropOldest && !attempts.has_level_11 {
+                if !new.retention.has_size_limit() {
+                    // Nothing could store the policy for a later limit.
+                    return Err(QueueError::TooOld);
+                }
                 new.overflow = Overflow::Unset;
             }
             destroys = new.keep_dropped_millis != old.and_then(|it| it.keep_dropped_millis);
@@ -198,9 +202,14 @@ impl Queue {
         if let (Action::Update(new), Some(old)) = (&*action, old) {
             options.resets = old.non_default_settings_mask() & !new.non_default_settings_mask();
         }
-        // A purge needs no consent: `as_of` makes it pass over newer messages.
-        let needs_consent = destroys && (*action != Action::Purge || !self.may_destroy);
-        options.consent = attempts.consent(as_of).filter(|_| needs_consent);
+        // A caller's `as_of` makes a purge pass over newer messages, so it needs no consent.
+        let is_partial = *action == Action::Purge && self.options.as_of.is_some();
+        options.consent =
+            attempts.consent(as_of).filter(|_| destroys && !(is_partial && self.may_destroy));
+        if *action == Action::Purge && options.consent.is_some() {
+            // It would also pass over older messages that have moved since, as out of a reorder buffer.
+            options.as_of = self.options.as_of;
+        }
         let precondition = match (self.precondition, &*action, seen.revision()) {
             (own @ Precondition::Revision(_), ..)
             | (own, Action::Purge | Action::Create(_), _)

@@ -208,6 +208,21 @@ async fn a_queue_is_deleted_while_its_producer_goes_on() {
 }
 
 #[tokio::test]
+async fn a_purge_removes_messages_that_move_while_it_is_under_way() {
+    let (_cluster, client) = Cluster::with_client(1, &[]).await;
+    wait_for_feature_level(&client).await;
+    let (queue, window) = (client.queue(NAME), Duration::from_millis(20));
+    queue.set_order(client::Order::SentAt { window }).await.unwrap();
+    for _ in 0..40 {
+        for _ in 0..20 {
+            drop(enqueue(&queue, "hat".into()).await);
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        assert_eq!(queue.purge().await, Ok(20));
+    }
+}
+
+#[tokio::test]
 async fn a_purge_removes_what_its_client_has_enqueued_before() {
     let (_cluster, client) = Cluster::with_client(1, &[]).await;
     wait_for_feature_level(&client).await;
