@@ -253,6 +253,20 @@ impl Change {
         }
     }
 
+    /// Narrows a user whose subscriptions or schedules stand in the way, and leaves those in place: a refusal would leave
+    /// the user more than that. Returns false for any other change or obstacle.
+    pub(super) async fn revoke_beside_dependents(&self, client: &Client) -> Result<bool, Error> {
+        let Step::User { name, rights } = &self.step else { return Ok(false) };
+        let Err(OperateError::Refused(AskError::Access(
+            AccessError::HasDependents { .. } | AccessError::MayHaveDependents { .. },
+        ))) = put_user(client, name, rights, false).await
+        else {
+            return Ok(false);
+        };
+        ask(|| client.set_rights_with(name, (**rights).clone(), client::Dependents::Keep)).await?;
+        Ok(true)
+    }
+
     fn queue(&self, client: &Client, name: &str) -> Queue {
         if self.may_destroy { client.queue(name) } else { client.queue(name).non_destructive() }
     }

@@ -27,6 +27,8 @@ pub(super) enum Edited {
 /// The parts of one file, and what the cluster remembers of them. It is empty below level 10.
 pub(super) struct History {
     file: u32,
+    /// As release 0.1.3 has recorded the file.
+    file_at_level_10: u32,
     parts: BTreeMap<Part, (u64, Option<PartHistory>)>,
 }
 
@@ -39,7 +41,12 @@ impl History {
             let pairs = some.iter().cloned().zip(found);
             parts.extend(pairs.map(|((part, digest), known)| (part, (digest, known))));
         }
-        Ok(Self { file: xxh3_64(&file.digest()) as u32, parts })
+        let [file, file_at_level_10] = file.digests().map(|it| xxh3_64(&it) as u32);
+        Ok(Self { file, file_at_level_10, parts })
+    }
+
+    fn was_set_by_file(&self, part: &PartHistory) -> bool {
+        part.has_file(self.file) || part.has_file(self.file_at_level_10)
     }
 
     pub(super) fn classify(
@@ -57,7 +64,7 @@ impl History {
             if !exists(&part.owner, cluster) {
                 // Otherwise its next use would create it without its settings.
                 Edited::File
-            } else if last.digest == *digest || last.has_file(self.file) {
+            } else if last.digest == *digest || self.was_set_by_file(last) {
                 Edited::Cluster
             } else if change.action == Action::Change
                 && current.get(part).is_some_and(|it| !it.contains(&last.digest))
@@ -77,7 +84,9 @@ impl History {
 
     /// Leaves out the parts that this file has set before, since a later file may have set them again.
     pub(super) fn keep_unapplied_parts(&mut self) {
-        self.parts.retain(|_, (_, last)| last.is_none_or(|it| !it.has_file(self.file)));
+        let mut parts = std::mem::take(&mut self.parts);
+        parts.retain(|_, (_, last)| last.is_none_or(|it| !self.was_set_by_file(&it)));
+        self.parts = parts;
     }
 
     /// Records as applied each part that `caller` may change and that has no `outstanding` change.
@@ -147,10 +156,25 @@ impl Kind<'_> {
 }
 
 impl Definitions {
-    /// A hash of the file's meaning, without its comments, order and spelling.
-    pub(super) fn digest(&self) -> [u8; 16] {
+    /// Hashes of the file's meaning, without its comments, order and spelling: the one to record, and the one that
+    /// release 0.1.3 has recorded, in which `drop-oldest` was the default.
+    pub(super) fn digests(&self) -> [[u8; 16]; 2] {
+        let mut released = self.clone();
+        for it in released.queues.values_mut() {
+            if it.settings.overflow == Overflow::DropOldest {
+                it.settings.overflow = Overflow::Unset;
+            }
+        }
+        // Without this mark, adding `drop-oldest` to a recorded file would seem to be no edit.
+        let has_default_policy = self.queues.values().any(|it| {
+            it.settings.overflow == Overflow::Unset && it.settings.retention.has_size_limit()
+        });
+        [self.digest(if has_default_policy { b"reject" } else { b"" }), released.digest(b"")]
+    }
+
+    fn digest(&self, mark: &[u8]) -> [u8; 16] {
         let pauses = Vec::from_iter(self.queues.values().map(|it| u8::from(it.sets_paused)));
-        xxh3_128(&[self.to_string().as_bytes(), &pauses].concat()).to_le_bytes()
+        xxh3_128(&[self.to_string().as_bytes(), &pauses, mark].concat()).to_le_bytes()
     }
 
     /// The hashes omit defaults, so that a release with more settings computes the same.

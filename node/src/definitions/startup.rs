@@ -43,7 +43,7 @@ pub async fn apply_at_start(
     patience: Duration,
     on_change: impl Fn(&Change),
 ) -> Result<Startup, Error> {
-    let (mut startup, digest) = (Startup::default(), file.digest());
+    let (mut startup, digests) = (Startup::default(), file.digests());
     let options = PlanOptions { is_unattended: true, ..PlanOptions::default() };
     'plan: loop {
         let cluster = read_cluster(client, file, patience).await?;
@@ -51,7 +51,9 @@ pub async fn apply_at_start(
         // Read after the plan, so that no planned change reverts what was done since the file was applied.
         let applied = if_supported(client.applied_definitions().await)?;
         let (mut history, caller) = (History::read(client, file).await?, cluster.caller.as_ref());
-        if let Some(applied) = applied.as_ref().filter(|it| it.digests.contains(&digest)) {
+        if let Some(applied) =
+            applied.as_ref().filter(|it| digests.iter().any(|own| it.digests.contains(own)))
+        {
             // It may have been applied before the cluster recorded parts.
             history.keep_unknown_parts();
             history
@@ -83,6 +85,14 @@ pub async fn apply_at_start(
                     continue 'plan;
                 }
                 Err(Error::Refused(_, why)) => {
+                    if change.revoke_beside_dependents(client).await? {
+                        startup.changes += 1;
+                        on_change(change);
+                        let why = why.split_once("; ").map_or(&*why, |it| it.0);
+                        let what = format!("{name}: {why}; remove those that should end");
+                        startup.problems.insert(0, what);
+                        continue;
+                    }
                     startup.problems.insert(0, format!("{name}: cannot {}: {why}", change.title()));
                     startup.is_unfinished = true;
                     outstanding.extend_from_slice(&changes[made..]);
@@ -93,7 +103,7 @@ pub async fn apply_at_start(
         }
         history.record(client, caller, &outstanding).await?;
         let mut record = DefinitionsRecord::default();
-        record.digest = (!startup.is_unfinished).then_some(digest);
+        record.digest = (!startup.is_unfinished).then_some(digests[0]);
         let problem = startup.problems.first().or(startup.conflicts.first());
         record.problem = problem.map(|it| truncate_reason(it, REASON_BYTES_MAX).to_owned());
         if applied.is_some() {
@@ -153,7 +163,7 @@ pub async fn record_applied_except(
 ) -> Result<(), Error> {
     let caller = client.whoami().await?;
     History::read(client, file).await?.record(client, caller.as_ref(), outstanding).await?;
-    let (mut record, digest) = (DefinitionsRecord::default(), file.digest());
+    let (mut record, [digest, _]) = (DefinitionsRecord::default(), file.digests());
     record.digest = Some(digest);
     let applied = if_supported(client.applied_definitions().await)?;
     let is_news = applied.is_some_and(|it| it.problem.is_some() || !it.digests.contains(&digest));

@@ -85,6 +85,31 @@ async fn an_edit_is_applied_unless_an_operator_has_changed_the_same_object() {
 }
 
 #[tokio::test]
+async fn a_start_revokes_permissions_beside_what_their_users_have_created() {
+    let site = Site::secured().await;
+    let file = |queue| {
+        format!(
+            "users.ann = {{ manage = '{queue}', send = '{queue}' }}\nusers.zed.receive = '{queue}'"
+        )
+    };
+    start(&site, &file("payroll")).await;
+    let pass = site.cluster.file("ann.pass");
+    site.ran(&format!("user renew ann --out {pass}"));
+    run_ok_as_user(&pass, &["schedule", "add", "pay", "--queue", "payroll", "--cron", "@yearly"]);
+    let startup = start(&site, &file("other")).await;
+    assert_eq!((startup.changes, startup.is_unfinished), (2, false));
+    assert_contains(&startup.problems[0], "schedule `pay`");
+    assert!(!format!("{:?}", site.client.users().await.unwrap()).contains("payroll"));
+}
+
+#[tokio::test]
+async fn naming_the_former_default_policy_is_an_edit() {
+    let (site, text) = (Site::open().await, "queues.q.max_messages = 5\n");
+    start(&site, text).await;
+    assert_eq!(start(&site, &format!("{text}queues.q.overflow = 'drop-oldest'")).await.changes, 1);
+}
+
+#[tokio::test]
 async fn a_user_records_only_the_parts_that_it_may_manage() {
     let site = Site::secured().await;
     site.applied("users.shop.manage = 'q'", &[]);

@@ -76,6 +76,9 @@ async fn assert_applied_file_is_accepted(mut site: Site) {
     let (old_shell, new_shell) = (site.shell(&released), site.shell(&new));
     // A start that does not recognise its file might revert this.
     old_shell.run("queue change small --max-age 15d");
+    let later = site.cluster.file("later.toml");
+    std::fs::write(&later, "[queues.prices]\nmax_messages = 6").unwrap();
+    old_shell.run(&format!("apply {later}"));
     let definitions = old_shell.run("export");
     let (old, newest) = (RELEASE.level, LEVEL_MAX);
     for (build, level) in [(&new, old), (&released, old), (&new, newest), (&new, newest)] {
