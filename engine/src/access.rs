@@ -258,7 +258,7 @@ impl User {
         let remedy = match self.id {
             UserId::ZERO => String::new(),
             _ => format!(
-                "; an administrator can grant the permission with `posthaste user set {name}`"
+                "; an administrator can grant it with `posthaste user set {name}`, which takes all permissions that the user should have"
             ),
         };
         Denied::new(format!("`{name}` may not {what}{remedy}"))
@@ -363,8 +363,8 @@ mod tests {
         }
         assert_eq!(
             shop.check(Right::Send, "invoices").unwrap_err().to_string(),
-            "`shop` may not send to `invoices`, only orders.*, log; an administrator can grant the permission with `posthaste user \
-             set shop`"
+            "`shop` may not send to `invoices`, only orders.*, log; an administrator can grant it with `posthaste user \
+             set shop`, which takes all permissions that the user should have"
         );
         assert!(shop.check(Right::Receive, "log").unwrap_err().reason.contains("nor any other"));
         assert!(User::administrator().check(Right::Manage, "anything").is_ok());

@@ -41,6 +41,9 @@ pub(super) enum UserCommand {
         name: String,
         #[command(flatten)]
         rights: RightsArgs,
+        /// Take all permissions away
+        #[arg(long, conflicts_with = "RightsArgs", required_unless_present = "RightsArgs")]
+        nothing: bool,
         /// What becomes of the user's subscriptions and schedules that it could no longer create; needed if there are any
         #[arg(long, value_name = "WHAT")]
         dependents: Option<DependentsArg>,
@@ -200,7 +203,7 @@ pub(super) async fn user(client: &Client, command: UserCommand, printer: Printer
             let file = out.create_file(&name)?;
             file.write_pass(client.renew_user(&name, at_once).await, printer)
         }
-        UserCommand::Set { name, rights, dependents } => {
+        UserCommand::Set { name, rights, nothing: _, dependents } => {
             match dependents {
                 Some(it) => client.set_rights_with(&name, rights.into(), it.into()).await?,
                 None => client.set_rights(&name, rights.into()).await?,

@@ -49,6 +49,16 @@ fn a_user_keeps_its_subscriptions_and_schedules_only_if_the_administrator_says_s
 }
 
 #[test]
+fn a_user_loses_all_permissions_only_by_name() {
+    let cluster = start_secured(1);
+    let (admin, shop) = (pass_file(&cluster), add_user(&cluster, "shop", "--send orders"));
+    assert_contains(&stderr_of_failure(2, &as_user(&admin, &words("user set shop"))), "--nothing");
+    ok(&shop, "send orders hat");
+    ok(&admin, "user set shop --nothing");
+    assert_contains(&refused(&shop, "send orders hat"), "takes all permissions");
+}
+
+#[test]
 fn the_message_of_a_schedule_needs_the_permission_to_browse() {
     let cluster = start_secured(1);
     let admin = pass_file(&cluster);
