@@ -50,6 +50,22 @@ impl SecretArgs {
         Ok(Secret::keep_all(&secrets, note, data)?)
     }
 
+    /// Fails if the directory's `admin.pass` is from none of the given secrets, which would cut the node off.
+    pub(super) fn check_is_the_lost_one(&self, data: &Path) -> Result<(), Failure> {
+        let file = data.join("admin.pass");
+        let Ok(written) = client::Pass::read(&file) else { return Ok(()) };
+        for given in self.read_all()? {
+            if given.administrator(written.nodes.clone())?.token() == written.token() {
+                return Ok(());
+            }
+        }
+        let file = quoted(file);
+        Err(format!(
+            "the given secret is not the one that this node had; if no copy of that is left, remove {file} to use a new one"
+        )
+        .into())
+    }
+
     /// Fails if secrets are given, and the directory has none of them.
     pub(super) fn check_is_stored(&self, data: &Path) -> Result<(), Failure> {
         let (given, stored) = (self.read_all()?, Secret::all_of(data)?);

@@ -357,6 +357,7 @@ impl ValidatedSettings {
     fn load_security(&self, identity: &Identity) -> Result<Option<Security>, Failure> {
         self.closure.check(Some(&identity.address))?;
         if check_has_secret(&self.data).is_err() {
+            self.secret.check_is_the_lost_one(&self.data)?;
             self.secret.store_secret(&self.data)?;
             tracing::warn!("the file `secret` was missing, and now has the given secret");
         }

@@ -173,6 +173,18 @@ async fn a_directory_that_was_secured_opens_only_with_a_secret() {
 }
 
 #[tokio::test]
+async fn another_secret_replaces_a_lost_one_only_on_purpose() {
+    let (mut cluster, data, _) = node_without_its_secret().await;
+    let other = cluster.file("other");
+    fs::write(&other, stdout_of_success(&run(&["secret"]))).unwrap();
+    let told = stderr_of_failure(1, &run(&["start", "--data", &data, "--secret-file", &other]));
+    assert_contains(&told, "admin.pass to use a new one");
+    fs::remove_file(format!("{data}/admin.pass")).unwrap();
+    cluster.start_all(&["--secret-file", &other]);
+    assert_eq!(drain(&connect(&cluster).await, crate::QUEUE).await, bodies(0..3));
+}
+
+#[tokio::test]
 async fn salvage_and_recovery_take_a_secret_in_place_of_a_missing_or_corrupt_one() {
     let (cluster, data, secret) = node_without_its_secret().await;
     let line = fs::read_to_string(&secret).unwrap();
