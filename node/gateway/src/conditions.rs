@@ -116,7 +116,8 @@ fn apparent_meaning(condition: &Condition) -> Option<String> {
         _ => return None,
     };
     let text = short_form(condition);
-    if [" AND ", " OR ", " && ", " || "].iter().any(|it| text.contains(it)) {
+    let is_list = value.split_once(',').is_some_and(|it| it.1.contains('='));
+    if is_list || [" AND ", " OR ", " && ", " || "].iter().any(|it| text.contains(it)) {
         return Some("several conditions, with `any` if one of them is enough".to_owned());
     }
     if name.contains(['<', '>']) {

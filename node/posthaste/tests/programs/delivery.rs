@@ -166,13 +166,12 @@ async fn the_advice_for_a_topic_that_fills_the_cluster_works() {
 async fn settings_that_cannot_work_are_warned_about_and_others_can_be_read_back() {
     let node = Node::start().await;
     for (script, expected) in [
-        ("p subscribe q t --where 'price>100'", "only a filter policy compares numbers"),
-        ("p subscribe q t --where kind==paid", "write a single `=`"),
-        ("p subscribe q t --where 'kind = paid'", "matches its spaces too"),
-        (
-            r#"http /topics/t/subscriptions -d '{"queue": "q", "match": "eu.>"}'"#,
-            "is not a wildcard",
-        ),
+        ("! p subscribe q t --where 'price>100'", "to compare numbers"),
+        ("! p subscribe q t --where kind==paid", "ambiguous condition"),
+        ("! p subscribe q t --where 'kind = paid'", "ambiguous condition"),
+        ("! p subscribe q t --where kind=paid,region=eu", "several conditions"),
+        (r#"http /topics/t/subscriptions -d '{"queue": "q", "match": "eu.>"}'"#, "ambiguous"),
+        ("p subscribe q t --where kind=paid", "q"),
         ("p queue create small --share 1k", "rejects every send"),
         ("! p send q hat --delay 30d", "30d is too long: the maximum is 14d"),
         ("p queue show q", "to t, as subscription"),

@@ -48,6 +48,8 @@ async fn a_backup_has_nothing_of_the_removed_messages_of_a_batch() {
         .fold(client.transaction(), |all, it| all.send_with("keyed", it.0, it.1));
     let more = transaction.commit().await.unwrap();
     keyed.remove(&[ids[1].id, more[0].accepted.id]).await.unwrap();
+    // The state has each key until its window of 1 ms has ended.
+    tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     // The session keeps the reply to this last command.
     assert_eq!(plain.receive(99, ReceiveMode::Take).await.unwrap().len(), 99);
 
