@@ -100,6 +100,8 @@ pub use protocol::dropped::{DroppedPage, KeepDropped, TrimDropped};
 pub use protocol::consent::Consent;
 pub use protocol::settings::Overflow;
 #[doc(hidden)]
+pub use store::holds::UNTIL_EXPIRY_RESUMES;
+#[doc(hidden)]
 pub use {
     DeliveryInfo as Handout, LeaseRef as Held, reorder_buffer_list_cursor as before_waiting_rooms,
 };

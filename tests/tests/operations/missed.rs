@@ -60,7 +60,7 @@ fn a_restored_copy_waits_for_the_copy_delay_of_its_queue() {
     it.subscribe("q", SeekTo::Now);
     it.submit(|out| TopicOperation::new("t", TopicAction::Isolate(true)).encode_into(out));
     it.publish(0..1, &plain());
-    it.act("q", Action::Remove(vec![message("q", 99).id]));
+    it.act("q", Action::Receive { max: 1, mode: ReceiveMode::Take });
     assert_eq!(it.restore(DroppedFilter::default()).count, 1);
     let info = it.describe("q").expect("it exists").info;
     assert_eq!((info.available, info.delayed), (0, 1));

@@ -16,7 +16,7 @@ use alloc::collections::VecDeque;
 /// Marks the end of a delay as a date, which is in UTC rather than in log time. No stamp has this bit.
 const DATE_FLAG: u64 = 1 << 63;
 /// The end of the delay that hides an expired message while expiry is suspended. Log time never reaches it.
-pub(crate) const UNTIL_EXPIRY_RESUMES: Hlc = Hlc(1 << 62);
+pub const UNTIL_EXPIRY_RESUMES: Hlc = Hlc(1 << 62);
 
 /// The end of a delay that stays at this UTC time when log time is corrected. Since level 11.
 pub(crate) fn until_date(unix_millis: u64) -> Hlc {

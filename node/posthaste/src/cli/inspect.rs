@@ -10,8 +10,10 @@ use super::values::{escape, parse_id, parse_position};
 use super::{Failure, Outcome};
 use clap::Args;
 use client::{Client, Cluster, Node, Read, ReadFrom, Reader, Stored};
+use engine::hlc::Hlc;
 use engine::ids::MessageId;
 use engine::queue::QueueInfo;
+use engine::queue::UNTIL_EXPIRY_RESUMES;
 use engine::wire::client::Health;
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -143,7 +145,9 @@ pub(super) struct NodesArgs {
 /// A stored message with its times in UTC.
 fn with_utc_timestamps(mut stored: Stored, printer: Printer) -> Stored {
     stored.receipt.stamp = printer.utc(stored.receipt.stamp);
-    stored.unavailable_until = stored.unavailable_until.map(|until| printer.utc(until));
+    if stored.unavailable_until != Some(UNTIL_EXPIRY_RESUMES) {
+        stored.unavailable_until = stored.unavailable_until.map(|until| printer.utc(until));
+    }
     stored
 }
 
@@ -187,7 +191,12 @@ pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Out
         format!("position     {}", stored.receipt.position),
         format!("stored at    {}{within}", format_timestamp(stored.receipt.stamp)),
         format!("attempts     {}", stored.attempts),
-        format!("unavailable  {}", stored.unavailable_until.map_or("no".into(), format_deadline)),
+        format!(
+            "unavailable  {}",
+            stored
+                .unavailable_until
+                .map_or("no".into(), |it| format_deadline(it, format_timestamp))
+        ),
     ];
     lines.extend(details.describe(&stored).map(|(name, text)| format!("{name:<13}{text}")));
     lines.extend(stored.topic().map(|topic| format!("topic        {}", escape(topic.as_bytes()))));
@@ -198,12 +207,11 @@ pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Out
     Ok(printer.print_result(&value, &lines.join("\n"))?)
 }
 
-fn format_deadline(stamp: engine::hlc::Hlc) -> String {
-    format!("until {}", format_timestamp(stamp))
-}
-
-fn format_brief_deadline(stamp: engine::hlc::Hlc) -> String {
-    format!("until {}", format_brief_time(stamp))
+fn format_deadline(stamp: Hlc, format: fn(Hlc) -> String) -> String {
+    match stamp {
+        UNTIL_EXPIRY_RESUMES => "until expiry resumes".to_owned(),
+        _ => format!("until {}", format(stamp)),
+    }
 }
 
 pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) -> Outcome {
@@ -250,7 +258,9 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
 }
 
 fn format_state(stored: &Stored) -> String {
-    stored.unavailable_until.map_or("available".to_owned(), format_brief_deadline)
+    stored
+        .unavailable_until
+        .map_or("available".to_owned(), |it| format_deadline(it, format_brief_time))
 }
 
 /// Prints browsed messages on a wide terminal.

@@ -140,3 +140,21 @@ fn unusable_time_servers_are_reported() {
     assert_contains(&lines, &format!("{denying} denies access"));
     assert_contains(&lines, &format!("{unset} is not synchronised"));
 }
+
+#[test]
+fn a_restore_hides_an_expired_message_until_the_operator_keeps_it() {
+    let cluster = start_cluster_with_one_message(1);
+    let (file, ttl) = (cluster.file("backup"), Duration::from_secs(5));
+    run_json(&cluster, &["send", "q", "brief", "--ttl", "5s"]);
+    run_json(&cluster, &["backup", &file]);
+    std::thread::sleep(ttl);
+    let restored = Cluster::restore(&file, &[]);
+    assert_eq!(run_json(&restored, &["receive", "q", "--take", "--max", "9"]).len(), 1);
+    let listed = posthaste(&["--nodes", &restored.addresses[0], "browse", "q"]);
+    assert_contains(&stdout_of_success(&listed), "until expiry resumes");
+    run_json(&restored, &["time", "keep"]);
+    assert_eq!(
+        run_json(&restored, &["receive", "q", "--take", "--wait", "20s"])[0]["body"],
+        "brief"
+    );
+}
