@@ -39,12 +39,13 @@ const FIXED: &[(&str, &str)] = &[
     ),
     (
         "no simulated actor comes near it: backups, users, definitions files, snapshots held in memory, the list of receivers, megabytes of cached replies",
-        "HOLDS_EXAMINED_MAX BACKUP_READS_MAX USERS_MAX SNAPSHOT_BYTES_MAX DEFINITIONS_REMEMBERED_MAX SHORT_RECEIVE_MAX",
+        "HOLDS_EXAMINED_MAX BACKUP_READS_MAX USERS_MAX SUBJECTS_MAX SNAPSHOT_BYTES_MAX DEFINITIONS_REMEMBERED_MAX SHORT_RECEIVE_MAX",
     ),
     (
         "it tunes a cache, a report or a check, and no answer depends on it",
         "AHEAD_BYTES_MAX NEARLY_FULL_LISTED_MAX CURSORS_MAX ENTRIES_CHECKED_MAX PREFETCH_MAX ROUNDS_MAX SLOTS_KEPT_MAX \
-         UNITS_PER_ITEM_MAX LISTED_MESSAGES_MAX LOSSES_PER_CAUSE_MAX COPIED_RECORD_BYTES_MAX QUEUES_IN_STATUS_MAX SPARSE_LEN_MAX",
+         UNITS_PER_ITEM_MAX LISTED_MESSAGES_MAX LOSSES_PER_CAUSE_MAX COPIED_RECORD_BYTES_MAX QUEUES_IN_STATUS_MAX SPARSE_LEN_MAX \
+         DEPENDENTS_LISTED_MAX OVERDUE_EXAMINED_MAX OVERDUE_LISTED_MAX",
     ),
     (
         "it follows from the weights of the state; seeds lower the bound at which it applies",
@@ -57,7 +58,8 @@ const FIXED: &[(&str, &str)] = &[
     (
         "a duration or tolerance of timekeeping and timeouts, which no amount of work or state runs into",
         "ANSWER_MAX ASK_AGAIN_MAX CANDIDATE_WAIT_MAX ERROR_PPB_MAX LATENCY_MAX MEMBER_AGE_MAX PAUSE_MAX REFERENCE_AGE_MAX REFUSED_PAUSE_MAX \
-         READING_JITTER_MAX ROUND_TRIP_MAX SHORTFALL_MAX TIMEOUT_DOUBLINGS_MAX OUTAGE_GRACE_MILLIS_MAX TURN_GAP_MAX",
+         READING_JITTER_MAX ROUND_TRIP_MAX SHORTFALL_MAX TIMEOUT_DOUBLINGS_MAX OUTAGE_GRACE_MILLIS_MAX TURN_GAP_MAX \
+         POSTPONEMENT_MILLIS_MAX",
     ),
 ];
 

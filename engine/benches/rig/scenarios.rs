@@ -207,8 +207,8 @@ fn many_sessions_scenario(recorder: &mut Recorder, count: u64) {
     rig.begin_phase("sessions: snapshots".into());
     rig.take_snapshots();
     rig.begin_phase("sessions: expiry".into());
-    // Beyond the dedup window, but no leap, after which sessions would get another window.
-    rig.cluster.advance(Micros::from_millis(HOUR_MILLIS / 5));
+    // Beyond the dedup window, in uptime: a stall would not count.
+    rig.wait(Micros::from_millis(HOUR_MILLIS / 5));
     rig.ask([Session::open_request()]);
     assert_eq!(rig.replica().status().sessions, 1);
 }

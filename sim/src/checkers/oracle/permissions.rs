@@ -45,7 +45,16 @@ fn observe_or(permissions: impl IntoIterator<Item = Permission>) -> Needs {
 }
 
 fn manage<'a>(queue: &'a String, others: impl IntoIterator<Item = &'a String>) -> Needs {
-    all(others.into_iter().chain([queue]).map(|it| on_queue(Manage, it)))
+    let mut needs = all(others.into_iter().chain([queue]).map(|it| on_queue(Manage, it)));
+    if needs.iter().any(|it| *it != [on_queue(Manage, queue)]) {
+        needs.push(read(queue));
+    }
+    needs
+}
+
+/// Messages that are routed to another queue can be read there.
+fn read(queue: &str) -> Vec<Permission> {
+    vec![on_queue(Receive, queue), on_queue(Browse, queue)]
 }
 
 fn needs(request: &Request<'_>) -> Needs {
@@ -71,7 +80,10 @@ fn needs(request: &Request<'_>) -> Needs {
             }
             Action::StartRedrive { to, .. }
             | Action::RedriveMessage { to, .. }
-            | Action::RedriveAt { to, .. } => manage(&it.queue, to),
+            | Action::RedriveAt { to, .. } => {
+                let to_their_sources = to.is_none().then(|| read(&it.queue));
+                manage(&it.queue, to).into_iter().chain(to_their_sources).collect()
+            }
             _ => manage(&it.queue, None),
         },
         Request::Transaction(it) => {

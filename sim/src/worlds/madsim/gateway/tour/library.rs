@@ -166,7 +166,7 @@ async fn dropped_messages(client: &Client, name: &str) -> Result<(), Stop> {
     check(
         "non_destructive",
         true,
-        matches!(spared, Err(Some(client::Refusal::HoldsMessages { .. }) | None)),
+        matches!(spared, Err(Some(Refusal::HoldsMessages { .. }) | None)),
     )?;
     queue.set_retention(Retention::default()).await?;
     check("restore_dropped", 1, queue.restore_dropped(second).await?)?;
@@ -319,7 +319,13 @@ async fn topics(client: &Client, name: &str) -> Result<(), Stop> {
     check("update", true, queue.describe().await?.settings.paused)?;
     let page =
         client.reader(ReadFrom::Leader).list_page(Some(name[..name.len() - 1].to_owned())).await?;
-    check("list_page", Some(2), page.value.iter().find(|it| it.name == name).map(|it| it.available))
+    check(
+        "list_page",
+        Some(2),
+        page.value.iter().find(|it| it.name == name).map(|it| it.available),
+    )?;
+    topic.purge_and_seek(id, client::SeekTo::Now).await?;
+    check("purge_and_seek", 0, queue.browse(None, 9).await?.len())
 }
 
 /// The library refuses these calls itself, so faults change nothing.
@@ -453,6 +459,8 @@ async fn operating(
         user.queue(name).push(NewMessage::default()).await.is_ok(),
     )?;
     check("purge", 2, user.queue(name).purge().await?)?;
+    client.set_rights_with(name, rights(|it| it == "manage"), client::Dependents::Keep).await?;
+    client.remove_user_with(name, client::Dependents::End).await?;
     client.remove_user(name).await?;
     check("purge by a removed user", false, user.queue(name).purge().await.is_ok())
 }
