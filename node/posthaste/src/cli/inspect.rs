@@ -358,8 +358,17 @@ pub(super) async fn delete(client: &Client, args: DeleteArgs, printer: Printer) 
     Ok(())
 }
 
+/// How many dropped messages a queue keeps, if the user may know.
+pub(super) async fn dropped_count(client: &Client, queue: &str) -> u64 {
+    client.queue(queue).dropped(Default::default(), 1).await.map_or(0, |page| page.kept)
+}
+
 pub(super) async fn purge(client: &Client, args: QueueArg, printer: Printer) -> Outcome {
+    let dropped = dropped_count(client, &args.queue).await;
     let purged = client.queue(&args.queue).purge().await?;
+    printer.print_warnings(
+        (dropped > 0).then(|| format!("{dropped} dropped message(s) were removed too")),
+    );
     if purged == 0
         && let Ok(topic) = client.topic(&args.queue).describe().await
         && topic.info.retained > 0

@@ -173,6 +173,10 @@ pub(super) async fn seek(client: &Client, args: SeekArgs, printer: Printer) -> O
             topic.describe().await?.info.retained,
         );
         printer.print_warnings((held > 0).then(|| format!("--purge removes all {held} messages of the queue; only those among the {retained} that the topic retains can come back")));
+        let dropped = super::inspect::dropped_count(client, &ends.queue).await;
+        printer.print_warnings(
+            (dropped > 0).then(|| format!("--purge removes {dropped} dropped message(s) too")),
+        );
     }
     match args.purge {
         true => topic.purge_and_seek(id, args.from).await?,

@@ -52,6 +52,16 @@ async fn an_omitted_flag_removes_no_message_and_no_dead_letter_queue() {
 }
 
 #[tokio::test]
+async fn a_purge_says_how_many_dropped_messages_it_removes() {
+    let node = Node::start().await;
+    node.run("p queue create q --max-messages 1 --overflow drop-oldest; p subscribe q t", &[])
+        .await;
+    for purge in ["purge q", "seek q t --from now --purge"] {
+        node.run(&format!("p send q 1; p send q 2; p {purge}"), &["1 dropped message(s)"]).await;
+    }
+}
+
+#[tokio::test]
 async fn pruning_spares_dropped_messages() {
     let node = Node::start().await;
     let script = "p queue create old --max-bytes 1 --overflow drop-oldest; p send old hat; echo 'queues.q = {}' > f";
