@@ -117,7 +117,19 @@ impl Timekeeper {
         let awaits_first = !witnesses.cluster.is_known || !has_middle && answering == 0;
         // The first server to answer is a lone one only if no other follows.
         let awaits_second = witnesses.dissent.is_some() && answering < usable;
-        is_early && (awaits_second || awaits_first && usable > 0)
+        is_early
+            && (awaits_second
+                || awaits_first && usable > 0 && !self.have_servers_confirmed(now, witnesses))
+    }
+
+    /// Whether all servers have answered, and agree with wall clocks that are more precise than they are.
+    fn have_servers_confirmed(&self, now: Now, witnesses: &Witnesses) -> bool {
+        let (of_servers, wrong) = self.servers.survey(self.steady(now), &self.rate());
+        let confirms =
+            |it: Claim| it.error() > now.wall_error && it.meet(&witnesses.cluster.claim).is_some();
+        self.servers.answering() == self.servers.usable()
+            && wrong == 0
+            && of_servers.is_some_and(confirms)
     }
 }
 
