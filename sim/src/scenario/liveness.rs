@@ -82,7 +82,9 @@ impl Scenario {
     /// The shortest timeout with which clients can use these disks.
     pub(super) fn request_timeout_ms_min(&self) -> u64 {
         let (write_ms, read_ms) = self.slowest_io_ms();
-        2_000 + 4 * write_ms + 2 * read_ms
+        // Half a second of a load fills a segment this small, and the next one takes two more syncs.
+        let syncs = if write_ms >= 500 && self.engine.segment_bytes_max <= 4_096 { 3 } else { 1 };
+        2_000 + 4 * syncs * write_ms + 2 * read_ms
     }
 
     /// How long a synced write and a read take on the slowest disks that do not hang.
@@ -302,6 +304,18 @@ mod tests {
     const RESTART: &str = "fault = 'restart', node = 1";
     const MUTE: &str = "fault = 'mute', node = 2";
     const STRIKE: &str = "fault = 'strike_leader', blow = 'pause', for_ms = 200000";
+
+    #[test]
+    fn clients_get_time_for_a_slow_disk_that_begins_a_segment_with_each_write() {
+        let timeout_ms = |segment_bytes: u64| {
+            let text = format!(
+                "seed = 1\nnodes = 3\nfaults_ms = 9000\nhealing_ms = 1\nengine.segment_bytes_max = {segment_bytes}\n\
+                 faults = [{{ at_ms = 1, fault = 'slow_io', node = 1, io = 'sync', delay_ms = 1000, for_ms = 5000 }}]"
+            );
+            Scenario::parse(&text).expect("a scenario").request_timeout_ms_min()
+        };
+        assert!(timeout_ms(1 << 20) < 7_000 && timeout_ms(4_096) > 12_000);
+    }
 
     #[test]
     fn progress_is_required_while_a_majority_is_connected() {
