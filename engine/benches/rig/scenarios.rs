@@ -208,7 +208,7 @@ fn many_sessions_scenario(recorder: &mut Recorder, count: u64) {
     rig.take_snapshots();
     rig.begin_phase("sessions: expiry".into());
     // Beyond the dedup window, in uptime: a stall would not count.
-    rig.wait(Micros::from_millis(HOUR_MILLIS / 5));
+    (0..2).for_each(|_| rig.wait(Micros::from_millis(HOUR_MILLIS / 10)));
     rig.ask([Session::open_request()]);
     assert_eq!(rig.replica().status().sessions, 1);
 }
