@@ -191,10 +191,6 @@ impl Queue {
             let what = "bytes of a queue's attributes and tags";
             check_bounds(what, bytes.sum::<usize>().max(1), limits::QUEUE_LABELS_BYTES_MAX)?;
             if new.overflow == Overflow::DropOldest && !attempts.has_level_11 {
-                if !new.retention.has_size_limit() {
-                    // Nothing could store the policy for a later limit.
-                    return Err(QueueError::TooOld);
-                }
                 new.overflow = Overflow::Unset;
             }
             destroys = new.keep_dropped_millis != old.and_then(|it| it.keep_dropped_millis);

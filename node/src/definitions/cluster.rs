@@ -14,7 +14,7 @@ use client::{
 };
 use engine::agreement::{
     Agreement, LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS,
-    LEVEL_OPERATIONS,
+    LEVEL_OPERATIONS, LEVEL_SAFE_DEFAULTS,
 };
 use engine::queue::KeepDropped;
 use gateway::topic_forms::if_supported;
@@ -71,6 +71,8 @@ pub(super) struct ClusterState {
     pub(super) now_millis: Option<u64>,
     pub(super) state_bytes_max: Option<u64>,
     pub(super) dropped: DroppedStatus,
+    /// Whether the cluster itself refuses a change that would destroy messages unasked.
+    pub(super) checks_consent: bool,
     /// Ordered by topic, target and id.
     pub(super) subscriptions: Vec<Subscription>,
     /// `None` for a caller without a pass.
@@ -85,6 +87,7 @@ impl ClusterState {
         wanted: Option<&BTreeSet<Target>>,
     ) -> Result<Self, Error> {
         let mut state = Self { caller: client.whoami().await?, ..Self::default() };
+        state.checks_consent = agreement.level >= LEVEL_SAFE_DEFAULTS;
         let is_wanted = |target: Target| wanted.is_none_or(|wanted| wanted.contains(&target));
         if agreement.level >= LEVEL_DROPPED_MESSAGES {
             state.dropped = client.dropped_status().await?;

@@ -29,8 +29,13 @@ pub(super) fn drop_cause_in_queue(
     let held = held(cluster, &Target::Queue(name.to_owned()))?;
     newly_exceeded([before, after].map(dropping_limits), held).or_else(|| {
         // Any message may have a time to live.
-        let is_removed = before.expired_to.is_some() && after.expired_to.is_none();
-        is_removed.then(|| "the removal of `expired_to`".to_owned())
+        if before.expired_to.is_some() && after.expired_to.is_none() {
+            return Some("the removal of `expired_to`".to_owned());
+        }
+        let (before, after) = (&before.retention, &after.retention);
+        let is_removed = before.dead_letter.is_some() && after.dead_letter.is_none();
+        (is_removed && after.max_deliveries.is_some())
+            .then(|| "the removal of `dead_letter`".to_owned())
     })
 }
 

@@ -261,7 +261,9 @@ impl<'a> Planner<'a> {
                 note_of(loss, is_at_risk.then(|| self.check_abandonment(new.line, name, count)));
             let retentions =
                 self.keep_dropped_of_queue([&before, &after].map(|it| it.keep_dropped_millis));
-            let dropped = dropped_in(self.cluster, |it| it == name);
+            // For a new queue, the cluster checks whether any of them is older than the retention.
+            let is_checked_here = old.is_some() || !self.cluster.checks_consent;
+            let dropped = dropped_in(self.cluster, |it| is_checked_here && it == name);
             let loss = note_of(loss, self.check_keep_dropped(new.line, dropped, retentions));
             self.add(action_for(old), new.line, step, differences).note =
                 note_of(loss, warnings::of_queue(name, &after));

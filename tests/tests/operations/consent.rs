@@ -57,6 +57,17 @@ fn dropped_messages_need_the_consent_that_live_ones_need() {
 }
 
 #[test]
+fn a_queue_is_created_again_unless_its_retention_ends_a_dropped_message_at_once() {
+    let mut it = Subject::with(|it| it.abandon_after_millis = Some(LEASE));
+    it.send(plain());
+    it.queues.wait(LEASE + 1);
+    it.queues.wait(DAY);
+    let create = |millis| Action::Create(settings(|it| it.keep_dropped_millis = Some(millis)));
+    assert_spared(&it.act_with(Consent::NOTHING, create(DAY / 2)));
+    assert_eq!(it.act_with(Consent::NOTHING, create(2 * DAY)), Outcome::Done);
+}
+
+#[test]
 fn a_late_command_on_a_topic_destroys_no_newer_message() {
     let mut it = Subject::with(|_| ());
     it.retain(10);

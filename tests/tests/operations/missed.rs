@@ -41,6 +41,22 @@ fn a_missing_queue_gets_each_copy_once_by_a_restore() {
 }
 
 #[test]
+fn a_missed_copy_does_not_extend_the_retention_of_a_deleted_queue() {
+    let mut it = Subject::with(|it| {
+        (it.keep_dropped_millis, it.abandon_after_millis) = (Some(10 * LEASE), Some(LEASE));
+    });
+    let mut settings = SubscriptionSettings::to_queue("q");
+    settings.outlives_target = true;
+    it.subscribe_to("t", settings);
+    it.send(plain());
+    it.queues.wait(2 * LEASE);
+    it.publish(1..2, &plain());
+    assert_eq!((it.dropped("q").len(), it.missed()), (2, 1));
+    it.queues.wait(11 * LEASE);
+    assert_eq!(it.dropped("q").len(), 0);
+}
+
+#[test]
 fn an_isolated_queue_keeps_what_it_has_no_room_for() {
     let mut it =
         Subject::with(|it| (it.retention.max_messages, it.overflow) = (Some(2), Overflow::Reject));

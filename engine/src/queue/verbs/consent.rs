@@ -28,8 +28,12 @@ impl State {
                 let default = self.dropped.default_keep_millis();
                 let is_shortened = |list: &QueueId| {
                     let after = self.retention_after_update(*list, new.keep_dropped_millis);
-                    after.unwrap_or(default)
-                        < self.queues[*list].meta.keep_dropped_millis().unwrap_or(default)
+                    let (after, list) = (after.unwrap_or(default), &self.queues[*list]);
+                    // Otherwise a copy that has just missed a queue would keep it from being created again.
+                    let is_over =
+                        |it| self.messages.enqueued_at(it).after_millis(after) <= self.now;
+                    after < list.meta.keep_dropped_millis().unwrap_or(default)
+                        && (queue.is_some() || list.first().is_some_and(is_over))
                 };
                 self.check_consent(
                     self.queues.find_dropped_queue(name).filter(is_shortened),

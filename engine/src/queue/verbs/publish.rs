@@ -148,7 +148,10 @@ impl State {
     /// Makes a copy that is a dropped message of the queue `name`, which need not exist.
     fn keep_missed_copy(&mut self, original: &Original, of: CopyOf, name: &str) -> Option<()> {
         let meta = self.queues.find(name).map(|it| &self.queues[it].meta);
-        let own = meta.and_then(|it| it.keep_dropped_millis());
+        // What a deleted queue has dropped keeps its retention.
+        let earlier = self.queues.find_dropped_queue(name).map(|it| &self.queues[it]);
+        let earlier = earlier.filter(|it| it.first().is_some()).map(|it| &it.meta);
+        let own = meta.or(earlier).and_then(|it| it.keep_dropped_millis());
         let due = original.due.or(meta.map(|it| self.now.after_millis(it.copy_delay_millis())));
         let offset = self.messages.take_copy_offset(of.publication)?;
         let (list, place) = self.take_dropped_place(name, own)?;

@@ -246,7 +246,7 @@ impl State {
 
     /// A message's own delay or date, or else the delay of its queue.
     #[inline(always)]
-    fn delay_of_send(&self, queue: QueueId, options: Option<&SendOptions>) -> u64 {
+    pub(super) fn delay_of_send(&self, queue: QueueId, options: Option<&SendOptions>) -> u64 {
         let own = options.filter(|it| it.delay_millis > 0 || it.deliver_at_millis.is_some());
         match (own, &self.queues[queue].meta.settings) {
             (Some(own), _) => own.delay_millis,

@@ -82,7 +82,16 @@ impl State {
             Message { id, from: String::new(), to: (**queue).into(), sent_at: now, headers, body };
         let ttl_millis =
             ttl_millis.map(|ttl| tick.millis() + ttl - self.timeline.utc(now).millis());
-        let options = SendOptions { group, priority, ttl_millis, ..SendOptions::default() };
+        // A tick has its date, so the delay of its queue does not apply.
+        let has_delay = self.queues.find(queue).is_some_and(|it| self.delay_of_send(it, None) > 0);
+        let deliver_at_millis = has_delay.then_some(0);
+        let options = SendOptions {
+            group,
+            priority,
+            ttl_millis,
+            deliver_at_millis,
+            ..SendOptions::default()
+        };
         Operation::new(&**queue, Action::Send(vec![(message, options)]))
     }
 

@@ -363,12 +363,14 @@ pub(super) async fn dropped_count(client: &Client, queue: &str) -> u64 {
     client.queue(queue).dropped(Default::default(), 1).await.map_or(0, |page| page.kept)
 }
 
+pub(super) fn dropped_removed(count: u64) -> Option<String> {
+    (count > 0).then(|| format!("{count} dropped message(s) were removed too"))
+}
+
 pub(super) async fn purge(client: &Client, args: QueueArg, printer: Printer) -> Outcome {
     let dropped = dropped_count(client, &args.queue).await;
     let purged = client.queue(&args.queue).purge().await?;
-    printer.print_warnings(
-        (dropped > 0).then(|| format!("{dropped} dropped message(s) were removed too")),
-    );
+    printer.print_warnings(dropped_removed(dropped));
     if purged == 0
         && let Ok(topic) = client.topic(&args.queue).describe().await
         && topic.info.retained > 0

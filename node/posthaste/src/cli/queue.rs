@@ -1,5 +1,6 @@
 //! `posthaste queue`: creates, shows, changes and deletes one queue. Next: `queues` for its limits.
 
+use super::inspect::{dropped_count, dropped_removed};
 use super::output::{Printer, format_timestamp};
 use super::queues::{self, OrderName, SetArgs};
 use super::setting_flags::{CHANGE, CREATE, SettingFlags};
@@ -158,7 +159,9 @@ pub(super) async fn run(client: &Client, command: QueueCommand, printer: Printer
         QueueCommand::Resume(QueueNameArg { queue }) => pause(client, &queue, false, printer).await,
         QueueCommand::Redrive(args) => redrive(client, args, printer).await,
         QueueCommand::Delete(QueueNameArg { queue }) => {
+            let dropped = dropped_count(client, &queue).await;
             let count = client.queue(&queue).delete().await?;
+            printer.print_warnings(dropped_removed(dropped));
             let text = format!("deleted; messages removed: {count}");
             print_queue_result(printer, &queue, json!({"deleted": true, "removed": count}), &text)
         }

@@ -56,9 +56,29 @@ async fn a_purge_says_how_many_dropped_messages_it_removes() {
     let node = Node::start().await;
     node.run("p queue create q --max-messages 1 --overflow drop-oldest; p subscribe q t", &[])
         .await;
-    for purge in ["purge q", "seek q t --from now --purge"] {
+    for purge in ["purge q", "seek q t --from now --purge", "queue delete q"] {
         node.run(&format!("p send q 1; p send q 2; p {purge}"), &["1 dropped message(s)"]).await;
     }
+}
+
+#[tokio::test]
+async fn a_missed_copy_does_not_keep_its_queue_from_being_created() {
+    let script = "p subscribe q t --outlive; p publish t hat; echo 'queues.q.keep_dropped = \"1h\"' | p apply -";
+    Node::start().await.run(&format!("{script}; p dropped restore q; p receive q"), &["hat"]).await;
+}
+
+#[tokio::test]
+async fn a_file_that_omits_the_dead_letter_queue_of_a_backlog_needs_consent() {
+    let script = "p queue create q --max-deliveries 1 --dead-letter dead; p send q hat
+        echo 'queues.q.max_deliveries = 1' > f; p apply f || p apply f --delete-messages";
+    Node::start().await.run(script, &["removal of `dead_letter`", "allows that"]).await;
+}
+
+#[tokio::test]
+async fn ticks_do_not_wait_for_the_delay_of_their_queue() {
+    let script = "echo 'queues.q.sqs.DelaySeconds = 600' | p apply -
+        p schedule add s hat --queue q --cron '* * * * * *' --ttl 1m; p receive q --wait 20s";
+    Node::start().await.run(script, &["hat"]).await;
 }
 
 #[tokio::test]

@@ -22,7 +22,11 @@ impl QueueModel {
                 let kept = old.filter(|_| options.resets & KEEP_DROPPED_BIT == 0);
                 let is_shortened =
                     self.dropped.is_shortened(name, old, new.keep_dropped_millis.or(kept));
-                self.dropped.arrivals(name).filter(|_| is_shortened).collect()
+                let ends_some = queue.is_some()
+                    || new
+                        .keep_dropped_millis
+                        .is_some_and(|millis| self.dropped.has_aged(name, millis, self.now));
+                self.dropped.arrivals(name).filter(|_| is_shortened && ends_some).collect()
             }
             _ => Vec::new(),
         };

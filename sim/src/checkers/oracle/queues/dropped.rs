@@ -59,6 +59,12 @@ impl Dropped {
         old.or(new).is_some() && millis(new) < kept
     }
 
+    /// Whether a queue's oldest dropped message is at least this old.
+    pub(super) fn has_aged(&self, name: &str, millis: u64, now: Hlc) -> bool {
+        let oldest = self.lists.get(name).and_then(|it| it.messages.values().next());
+        oldest.is_some_and(|it| it.1.arrival.after_millis(millis) <= now)
+    }
+
     fn take(&mut self, name: &str, place: Position) -> QueuedMessage {
         let list = self.lists.get_mut(name).expect("the caller found the list");
         let (_, message) = list.messages.remove(&place).expect("the caller found the message");
@@ -135,8 +141,12 @@ impl QueueModel {
     }
 
     fn keep(&mut self, name: &str, cause: DropCause, mut message: QueuedMessage) {
-        let own =
-            self.numbers.get(name).and_then(|it| self.queues[*it].settings.keep_dropped_millis);
+        let own = match self.numbers.get(name) {
+            None if cause == DropCause::Missed => {
+                self.dropped.lists.get(name).and_then(|it| it.keep_millis)
+            }
+            queue => queue.and_then(|it| self.queues[*it].settings.keep_dropped_millis),
+        };
         let (inherits, all) = (self.has_safe_defaults(), &mut self.dropped);
         if own == Some(0) {
             all.totals.expired += 1;
