@@ -270,14 +270,14 @@ impl<S: StateMachine> Engine<S> {
         let (own, unknown): (Vec<_>, Vec<_>) =
             all.into_iter().flatten().partition(|it| it.is_creator_known);
         let name = user.name.clone();
-        if !own.is_empty() && dependents.is_none() {
-            return Err(AccessError::HasDependents { name, listed: list(&own) });
-        }
         if !unknown.is_empty() {
             return Err(AccessError::MayHaveDependents {
                 name,
                 listed: list(&[unknown, own].concat()),
             });
+        }
+        if !own.is_empty() && dependents.is_none() {
+            return Err(AccessError::HasDependents { name, listed: list(&own) });
         }
         Ok(())
     }

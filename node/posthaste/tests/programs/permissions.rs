@@ -103,6 +103,11 @@ fn routing_messages_to_another_queue_needs_the_permission_to_read_them() {
     }
     let revoke = "user set deploy --receive mine";
     assert_contains(&refused(&admin, revoke), "the route from queue `payroll` to `mine`");
+    // Also beside a schedule of its own, and after it has lost the permission to set routes.
+    ok(&admin, "user set deploy --manage mine --send mine --receive mine --browse payroll");
+    ok(&user, "schedule add s --queue mine --cron @yearly");
+    assert_contains(&refused(&admin, revoke), "the route from queue `payroll` to `mine`");
+    ok(&user, "schedule delete s --queue mine");
     ok(&admin, "queue change payroll --unset dead-letter --unset expired-to");
     ok(&admin, revoke);
 }

@@ -3,7 +3,7 @@
 //! From level 11 on each records its creator. A revocation ends them when it is applied, so which rights they need is a
 //! replicated rule. Routes between queues are settings, which record no creator: they are only reported.
 
-use super::{check_route, may_read};
+use super::may_read;
 use crate::access::compat::topic_pattern;
 use crate::access::{Right, Rights, User};
 use crate::ids::UserId;
@@ -83,17 +83,15 @@ impl State {
         all.chain(routes.map(|title| Dependent { title, is_creator_known: false })).collect()
     }
 
-    /// The dead-letter and expiry queues that `user` may have set, and through which it would still read a queue that
-    /// `rights` close to it.
+    /// The dead-letter and expiry queues through which `user` would still read a queue that `rights` close to it. It may
+    /// have set them with rights that it has lost earlier.
     fn routes_exposed_by(&self, user: &User, rights: &Rights) -> impl Iterator<Item = String> {
         self.queues.iter().flat_map(move |(_, queue)| {
             let from = public_name(&queue.name);
             let expired_to = queue.meta.settings.as_ref().and_then(|it| it.expired_to.as_ref());
             let routes = queue.retention().dead_letter.iter().chain(expired_to);
             let exposed = routes.filter(move |to| {
-                may_read(rights, to)
-                    && !may_read(rights, from)
-                    && check_route(user, from, Some(to.as_str())).is_ok()
+                may_read(rights, to) && !may_read(rights, from) && may_read(&user.rights, from)
             });
             exposed.map(move |to| format!("the route from queue `{from}` to `{to}`"))
         })
