@@ -269,11 +269,14 @@ impl<S: StateMachine> Engine<S> {
         }
         let mut logged_id = None;
         if let TimeRequest::Once { id, seen, .. } = request {
+            let is_outdated = seen != self.leaps.timeline.fingerprint();
+            crate::probes::Probe("a correction of the time arrives after another one")
+                .hit_if(is_outdated);
             if self.leaps.timeline.has_applied_request(id) {
                 // An entry that changes nothing gives the retry its answer.
                 return self.change_settings(now, token, &SettingsChange::default());
             }
-            if seen != self.leaps.timeline.fingerprint() {
+            if is_outdated {
                 let reason =
                     "log time has jumped or was corrected meanwhile; check `posthaste time`";
                 return Err(Rejection::Malformed { reason: reason.into() }.into());

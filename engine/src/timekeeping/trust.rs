@@ -74,8 +74,12 @@ impl Timekeeper {
         let has_middle = claim.error() <= wall.error() + TOLERANCE;
         Probe("a restarted member sets its log time while a leap second is announced")
             .hit_if(has_middle && !is_exact(&claim, now));
+        let is_in_step = cluster.latest <= time + TOLERANCE && time <= cluster.earliest + TOLERANCE;
         if self.awaits_servers(now, &witnesses, has_middle) {
-            return None;
+            if !is_in_step || !self.have_servers_confirmed(now, &witnesses) {
+                return None;
+            }
+            Probe("time servers confirm a more precise wall clock of a new member").hit();
         }
         // With voters missing, one wrong clock or one imprecise answer widens the claim, and its middle is half as wrong.
         let (claims, _) = self.voter_claims(now, &self.voters, witnesses.margin);
@@ -117,9 +121,7 @@ impl Timekeeper {
         let awaits_first = !witnesses.cluster.is_known || !has_middle && answering == 0;
         // The first server to answer is a lone one only if no other follows.
         let awaits_second = witnesses.dissent.is_some() && answering < usable;
-        is_early
-            && (awaits_second
-                || awaits_first && usable > 0 && !self.have_servers_confirmed(now, witnesses))
+        is_early && (awaits_second || awaits_first && usable > 0)
     }
 
     /// Whether all servers have answered, and agree with wall clocks that are more precise than they are.

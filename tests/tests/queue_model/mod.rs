@@ -51,7 +51,7 @@ struct Model {
     bodies: BTreeMap<Position, Body>,
     /// For each copy that ever was in a queue, the position of its published message.
     copies: BTreeMap<Position, Position>,
-    /// Whether any queue was ever given limits, or a message a time to live.
+    /// Whether any queue was ever given limits, or a message a time to live or a key.
     is_configured: bool,
 }
 
@@ -77,7 +77,7 @@ impl Model {
         };
         self.is_configured |= !put.is_empty()
             || matches!(action, Some(Action::Create(_) | Action::Update(_)))
-            || matches!(&action, Some(Action::Send(all)) if all[0].1.ttl_millis.is_some());
+            || matches!(&action, Some(Action::Send(all)) if all[0].1.ttl_millis.is_some() || all.iter().any(|it| it.1.key.is_some()));
         let each: Vec<_> = match (command, &reply, &action, Outcome::of(&reply)) {
             (Command::Send { messages }, Reply::SentOne(sent), ..) => vec![(&messages[0], *sent)],
             (Command::Send { messages }, Reply::SentMany(each), ..) => {
