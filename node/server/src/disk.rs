@@ -153,8 +153,8 @@ impl DiskPort for FileDisk {
 pub struct Directory {
     path: PathBuf,
     handle: Arc<OwnedFd>,
-    /// Held only because closing it releases the lock.
-    lock: Arc<Option<OwnedFd>>,
+    /// Held only because dropping it releases the lock.
+    lock: Arc<lock::Lock>,
     purpose: AccessMode,
     files: BTreeMap<FileName, OwnedFd>,
     open_files_max: usize,
@@ -234,10 +234,11 @@ impl Directory {
             }
             Err(errno) => return Err(io_error(path, &errno)),
         };
+        let handle = Arc::new(handle);
         let lock = lock::lock(path, &handle, purpose)?;
         Ok(Self {
             path: path.to_owned(),
-            handle: Arc::new(handle),
+            handle,
             lock: Arc::new(lock),
             purpose,
             files: BTreeMap::new(),

@@ -12,6 +12,7 @@ use rustix::io::Errno;
 use std::fs;
 use std::os::fd::OwnedFd;
 use std::path::Path;
+use std::sync::Arc;
 
 /// Locked while a process uses the directory; names the last writer, for error messages.
 const LOCK_FILE: &str = "lock";
@@ -25,8 +26,33 @@ pub(super) enum AccessMode {
     Look,
 }
 
-/// Locks a directory for as long as the directory's handle and the returned lock file's handle are open.
+/// Both locks of a directory, until it is dropped.
+#[derive(Debug)]
+pub(super) struct Lock {
+    directory: Arc<OwnedFd>,
+    file: Option<OwnedFd>,
+}
+
+impl Drop for Lock {
+    /// Closing would not do: a child that another thread is starting has copies of the handles until its `exec`.
+    fn drop(&mut self) {
+        for handle in self.file.iter().chain([&*self.directory]) {
+            let _ = rustix::fs::flock(handle, FlockOperation::Unlock);
+        }
+    }
+}
+
 pub(super) fn lock(
+    path: &Path,
+    directory: &Arc<OwnedFd>,
+    purpose: AccessMode,
+) -> Result<Lock, DirectoryError> {
+    let mut lock = Lock { directory: directory.clone(), file: None };
+    lock.file = lock_both(path, directory, purpose)?;
+    Ok(lock)
+}
+
+fn lock_both(
     path: &Path,
     directory: &OwnedFd,
     purpose: AccessMode,

@@ -169,6 +169,14 @@ fn the_lock_of_older_builds_is_respected_and_they_are_kept_out() {
 }
 
 #[test]
+fn a_handle_that_a_child_has_inherited_keeps_no_directory_locked() {
+    let home = tempfile::tempdir().unwrap();
+    let open = || Directory::open(home.path(), AccessMode::Write).unwrap();
+    let _inherited = open().handle.try_clone().unwrap();
+    open();
+}
+
+#[test]
 fn every_new_directory_is_synced_in_its_parent() {
     let home = tempfile::tempdir().unwrap();
     let made = home.path().join("a/b/c");
