@@ -14,7 +14,7 @@ use client::{
 };
 use engine::agreement::{
     Agreement, LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS,
-    LEVEL_OPERATIONS, LEVEL_SAFE_DEFAULTS,
+    LEVEL_OPERATIONS,
 };
 use engine::queue::KeepDropped;
 use gateway::topic_forms::if_supported;
@@ -71,8 +71,8 @@ pub(super) struct ClusterState {
     pub(super) now_millis: Option<u64>,
     pub(super) state_bytes_max: Option<u64>,
     pub(super) dropped: DroppedStatus,
-    /// Whether the cluster itself refuses a change that would destroy messages unasked.
-    pub(super) checks_consent: bool,
+    /// When each missing queue dropped its oldest message, in milliseconds since 1970, if the caller may know.
+    pub(super) oldest_dropped: BTreeMap<String, u64>,
     /// Ordered by topic, target and id.
     pub(super) subscriptions: Vec<Subscription>,
     /// `None` for a caller without a pass.
@@ -87,7 +87,6 @@ impl ClusterState {
         wanted: Option<&BTreeSet<Target>>,
     ) -> Result<Self, Error> {
         let mut state = Self { caller: client.whoami().await?, ..Self::default() };
-        state.checks_consent = agreement.level >= LEVEL_SAFE_DEFAULTS;
         let is_wanted = |target: Target| wanted.is_none_or(|wanted| wanted.contains(&target));
         if agreement.level >= LEVEL_DROPPED_MESSAGES {
             state.dropped = client.dropped_status().await?;
@@ -99,6 +98,14 @@ impl ClusterState {
                 keeping.contains(name) || is_wanted(Target::Queue(name.to_owned()))
             })
             .await?;
+        for name in keeping.iter().filter(|it| !state.queues.contains_key(*it)) {
+            if is_wanted(Target::Queue(name.clone()))
+                && let Ok(page) = client.queue(name).dropped(Default::default(), 1).await
+                && let Some(oldest) = page.messages.first()
+            {
+                state.oldest_dropped.insert(name.clone(), oldest.info.dropped_at.millis());
+            }
+        }
         let mut state_bytes_max = None;
         if agreement.level >= LEVEL_IDEMPOTENT_CALLS {
             state.read_topics(client, |name| is_wanted(Target::Topic(name.to_owned()))).await?;

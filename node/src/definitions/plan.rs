@@ -261,10 +261,19 @@ impl<'a> Planner<'a> {
                 note_of(loss, is_at_risk.then(|| self.check_abandonment(new.line, name, count)));
             let retentions =
                 self.keep_dropped_of_queue([&before, &after].map(|it| it.keep_dropped_millis));
-            // For a new queue, the cluster checks whether any of them is older than the retention.
-            let is_checked_here = old.is_some() || !self.cluster.checks_consent;
-            let dropped = dropped_in(self.cluster, |it| is_checked_here && it == name);
-            let loss = note_of(loss, self.check_keep_dropped(new.line, dropped, retentions));
+            let dropped = dropped_in(self.cluster, |it| it == name);
+            let oldest = self.cluster.oldest_dropped.get(name).zip(self.cluster.now_millis);
+            let ends_none = oldest.is_some_and(|(at, now)| now.saturating_sub(*at) < retentions[1]);
+            let shortening = match ends_none {
+                true => (retentions[1] < retentions[0]).then(|| {
+                    format!(
+                        "its `keep_dropped` also applies to {} dropped before",
+                        messages(dropped)
+                    )
+                }),
+                false => self.check_keep_dropped(new.line, dropped, retentions),
+            };
+            let loss = note_of(loss, shortening);
             self.add(action_for(old), new.line, step, differences).note =
                 note_of(loss, warnings::of_queue(name, &after));
         }

@@ -74,7 +74,12 @@ pub async fn apply_at_start(
         let (changes, mut outstanding) = startup.select(name, changes, &problems);
         history.keep_unapplied_parts();
         history.record(client, caller, &[&changes[..], &outstanding].concat()).await?;
-        for (made, change) in changes.iter().enumerate() {
+        for change in &changes {
+            // A change may depend on one that was refused, but a revocation must not wait for it.
+            if startup.is_unfinished && !matches!(change.step, Step::User { .. }) {
+                outstanding.push(change.clone());
+                continue;
+            }
             match change.perform_as_planned(client).await {
                 Ok(true) => {
                     startup.changes += 1;
@@ -93,10 +98,12 @@ pub async fn apply_at_start(
                         startup.problems.insert(0, what);
                         continue;
                     }
-                    startup.problems.insert(0, format!("{name}: cannot {}: {why}", change.title()));
+                    let at = if startup.is_unfinished { startup.problems.len() } else { 0 };
+                    startup
+                        .problems
+                        .insert(at, format!("{name}: cannot {}: {why}", change.title()));
                     startup.is_unfinished = true;
-                    outstanding.extend_from_slice(&changes[made..]);
-                    break;
+                    outstanding.push(change.clone());
                 }
                 Err(error) => return Err(error),
             }

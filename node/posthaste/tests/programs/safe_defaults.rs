@@ -64,14 +64,24 @@ async fn a_purge_says_how_many_dropped_messages_it_removes() {
 #[tokio::test]
 async fn a_missed_copy_does_not_keep_its_queue_from_being_created() {
     let script = "p subscribe q t --outlive; p publish t hat; echo 'queues.q.keep_dropped = \"1h\"' | p apply -";
-    Node::start().await.run(&format!("{script}; p dropped restore q; p receive q"), &["hat"]).await;
+    Node::start()
+        .await
+        .run(&format!("{script}; p dropped restore q; p receive q"), &["hat", "dropped before"])
+        .await;
+}
+
+#[tokio::test]
+async fn a_dry_run_refuses_a_new_queue_that_would_end_its_missed_copies() {
+    let script = "p subscribe q t --outlive; p publish t hat
+        echo 'queues.q.keep_dropped = \"0s\"' > f; ! p apply f --dry-run";
+    Node::start().await.run(script, &["discards up to 1 message"]).await;
 }
 
 #[tokio::test]
 async fn a_file_that_omits_the_dead_letter_queue_of_a_backlog_needs_consent() {
     let script = "p queue create q --max-deliveries 1 --dead-letter dead; p send q hat
         echo 'queues.q.max_deliveries = 1' > f; p apply f || p apply f --delete-messages";
-    Node::start().await.run(script, &["removal of `dead_letter`", "allows that"]).await;
+    Node::start().await.run(script, &["removal of `dead_letter`", "allow that with"]).await;
 }
 
 #[tokio::test]

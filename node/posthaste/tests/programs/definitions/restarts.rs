@@ -103,6 +103,16 @@ async fn a_start_revokes_permissions_beside_what_their_users_have_created() {
 }
 
 #[tokio::test]
+async fn a_start_revokes_permissions_after_a_change_that_the_cluster_refuses() {
+    let site = Site::secured().await;
+    start(&site, "users.ann.receive = 'payroll'").await;
+    let queue = |name| format!("queues.{name}.tags.t = '{}'\n", "x".repeat(60_000));
+    let rest = "settings.state_bytes_max = '64KiB'\nusers.ann.receive = 'a'";
+    assert!(start(&site, &(["a", "b", "c"].map(queue).concat() + rest)).await.is_unfinished);
+    assert_eq!(site.client.users().await.unwrap()[0].rights.receive, ["a"]);
+}
+
+#[tokio::test]
 async fn naming_the_former_default_policy_is_an_edit() {
     let (site, text) = (Site::open().await, "queues.q.max_messages = 5\n");
     start(&site, text).await;
