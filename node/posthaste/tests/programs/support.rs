@@ -7,6 +7,8 @@ use client::{
 use engine::agreement::LEVEL_MAX;
 use engine::ids::{ClusterId, NodeId};
 use rustix::process::{Pid, Signal, kill_process};
+use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Read};
 use std::net::{TcpListener, UdpSocket};
@@ -172,6 +174,8 @@ pub(crate) use node::launcher::KillOnDrop;
 pub(crate) struct Process {
     child: KillOnDrop,
     lines: Receiver<String>,
+    /// Lines that came before the log was recovered, and that no test has read yet.
+    early_lines: RefCell<VecDeque<String>>,
 }
 
 impl Process {
@@ -202,19 +206,33 @@ impl Process {
                 let _ = sender.send(line);
             }
         });
-        Self { child: KillOnDrop(child), lines }
+        Self { child: KillOnDrop(child), lines, early_lines: RefCell::default() }
     }
 
     /// Waits for a line of the log that contains `what`.
     pub(crate) fn wait_for_line(&self, what: &str) -> String {
-        let start = Instant::now();
+        self.read_lines_up_to(what).pop_back().expect("the last one matches")
+    }
+
+    /// Waits until the node has recovered its log. Tasks that only need the other nodes may have ended by then.
+    fn wait_for_recovery(&self) {
+        let mut lines = self.read_lines_up_to("log recovered");
+        lines.pop_back();
+        self.early_lines.replace(lines);
+    }
+
+    fn read_lines_up_to(&self, what: &str) -> VecDeque<String> {
+        let (start, mut lines) = (Instant::now(), VecDeque::new());
         loop {
             // Bound the total wait too, as other lines may keep arriving.
             let left = (3 * TEST_TIMEOUT).saturating_sub(start.elapsed());
-            let line = self.lines.recv_timeout(left.min(TEST_TIMEOUT));
+            let early = self.early_lines.borrow_mut().pop_front();
+            let line = early.map_or_else(|| self.lines.recv_timeout(left.min(TEST_TIMEOUT)), Ok);
             let line = line.unwrap_or_else(|_| panic!("no line with {what:?} in the node's log"));
-            if line.contains(what) {
-                return line;
+            let is_it = line.contains(what);
+            lines.push_back(line);
+            if is_it {
+                return lines;
             }
         }
     }
@@ -340,7 +358,7 @@ impl Cluster {
         let mut command = command_of(&self.server, &["start", "--data", &self.data(node)]);
         command.args(flags);
         let process = Process::spawn(command);
-        process.wait_for_line("log recovered");
+        process.wait_for_recovery();
         *self.process_slot(node) = Some(process);
     }
 
@@ -360,7 +378,7 @@ impl Cluster {
         let mut command = command_of(Path::new(wrapper[0]), &wrapper[1..]);
         command.arg(&self.server).args(["start", "--data", &self.data(node)]).args(flags);
         let process = Process::spawn(command);
-        process.wait_for_line("log recovered");
+        process.wait_for_recovery();
         *self.process_slot(node) = Some(process);
     }
 
