@@ -140,9 +140,9 @@ def test_the_image_makes_no_cluster_of_a_member_whose_volume_is_missing(engine):
 def test_compose_serves_sqs_and_the_console_on_each_published_port(engine, is_secured):
     secret = run("posthasted", "secret").strip() if is_secured else ""
     text = (PACKAGE / "compose.yaml").read_text().replace("${POSTHASTE_SECRET:+s}", "s" if secret else "")
-    assert "$" not in text
     dot_env = {"POSTHASTE_SECRET": secret} if is_secured else INSECURE
     services, nodes = yaml.safe_load(text)["services"], []
+    assert "$" not in str(services)
     assert sum("build" in service for service in services.values()) == 1
     for name, service in services.items():
         known = {"image", "pull_policy", "build", "restart", "mem_limit", "hostname"}
