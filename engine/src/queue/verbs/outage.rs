@@ -49,6 +49,11 @@ impl State {
                 self.outage.ended = None;
             }
         }
+        // A snapshot is restored before its timeline, whose downtime can end a grace period sooner.
+        if self.timeline.downtime().last_end().is_none() && timeline.downtime().last_end().is_some()
+        {
+            self.drops.outdated_from = Some(0);
+        }
         (self.timeline, self.leases.ahead_millis) = (*timeline, timeline.ahead_millis());
     }
 
@@ -210,7 +215,7 @@ impl State {
         count
     }
 
-    /// After a suspension, schedules the drops of some more queues. Returns whether none is left.
+    /// After a change of the timeline, schedules the drops of some more queues. Returns whether none is left.
     #[inline]
     pub(super) fn reschedule_after_suspension(&mut self) -> bool {
         let Some(from) = self.drops.outdated_from else { return true };
