@@ -4,7 +4,8 @@ use sim::contract::Workload;
 use sim::lockstep;
 use sim::outcome::{Outcome, Verdict};
 use sim::scenario::WorkloadKind::{
-    self, Contract, Generated, Liveness, Pipeline, Replay, Schedules, TimeLimits, Workers,
+    self, Cleanup, Contract, Deadlines, Generated, Liveness, Pipeline, Replay, Schedules,
+    TimeLimits, Workers,
 };
 use sim::scenario::{Fault, Scenario, TimedFault, World};
 
@@ -41,6 +42,16 @@ fn applications_get_what_was_promised() {
 #[test]
 fn generated_applications_get_what_was_promised() {
     sweep(World::Lockstep, 40, Generated);
+}
+
+#[test]
+fn a_late_command_destroys_nothing_newer() {
+    sweep(World::Lockstep, 20, Cleanup);
+}
+
+#[test]
+fn deadlines_hold_through_stalls_outages_and_wrong_clocks() {
+    sweep(World::Lockstep, 20, Deadlines);
 }
 
 #[test]

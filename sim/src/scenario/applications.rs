@@ -5,6 +5,8 @@ use super::{EngineSettings, Fault, Scenario, Workload, WorkloadKind};
 use crate::support::streams::Stream;
 
 pub(crate) const OUTAGE_MS_MIN: u64 = 7_000;
+/// An age limit whose grace period never fits between two of the repeated stalls.
+pub(crate) const STALLED_AGE_LIMIT_MS: u64 = 3_000;
 /// The time that the applications have to drain their queues after the faults.
 const DRAIN_MS: u64 = 300_000;
 /// Longer runs have timeouts of seconds, and would be too expensive at the pace of applications.
@@ -21,7 +23,7 @@ const BOUNDS_KEPT: [&str; 6] = [
 
 impl Scenario {
     pub(super) fn for_applications(seed: u64, workloads: &[WorkloadKind]) -> Self {
-        use WorkloadKind::{Liveness, Pipeline, Schedules};
+        use WorkloadKind::{Deadlines, Liveness, Pipeline, Schedules};
         let stream = &mut Stream::new(seed, "contract scenario");
         let mut it = Self::without_performance_model(seed);
         if it.faults_ms > FAULTS_MS_MAX || stream.one_in(3) {
@@ -36,13 +38,18 @@ impl Scenario {
         if stream.one_in(6) {
             it.draw_links_keeping_faults(stream);
         }
-        // The checker cannot judge time limits, order and leases while clocks are wrong.
+        // Wrong clocks excuse much, so most runs have none.
         if !stream.one_in(3) {
             it.faults.retain(|timed| timed.fault.class() != Some(FaultClass::Clocks));
         }
         it.drop_faults_of_absent_nodes();
         if workloads.contains(&Schedules) && stream.below(workloads.len() + 3) < 3 {
-            it.add_time_jump_for_schedules(stream);
+            it.add_outage_or_wrong_time(stream);
+        } else if workloads.contains(&Deadlines) && stream.below(workloads.len() + 3) < 3 {
+            match stream.one_in(3) {
+                true => it.add_repeated_stalls(stream),
+                false => it.add_outage_or_wrong_time(stream),
+            }
         } else if !it.has_clock_faults() && !stream.one_in(3) {
             let at_ms = stream.between(it.faults_ms / 5, it.faults_ms * 3 / 4);
             it.insert_outage(at_ms, OUTAGE_MS_MIN + stream.between(0, 5_000));
@@ -75,6 +82,25 @@ impl Scenario {
         self.add(at_ms, Fault::CrashAll);
         self.add(at_ms, Fault::Heal);
         (1..=self.machines()).for_each(|node| self.add(at_ms + for_ms, Fault::Restart { node }));
+    }
+
+    /// Freezes all nodes again and again, after the other faults.
+    fn add_repeated_stalls(&mut self, stream: &mut Stream) {
+        for _ in 0..8 {
+            let (at_ms, for_ms) = (self.faults_ms, stream.between(1_100, 1_600));
+            for node in 1..=self.machines() {
+                self.add(at_ms, Fault::Pause { node });
+                self.add(at_ms + for_ms, Fault::Resume { node });
+            }
+            self.faults_ms += for_ms + stream.between(1_500, STALLED_AGE_LIMIT_MS - 500);
+        }
+    }
+
+    /// Whether a response may wait for a disk read for so long that the leader takes it for an outage.
+    pub(crate) fn may_delay_reads(&self) -> bool {
+        use FaultClass::{Corruption, DiskErrors, PerformanceModel, SlowDisks};
+        let mut classes = self.faults.iter().filter_map(|it| it.fault.class());
+        classes.any(|it| matches!(it, SlowDisks | DiskErrors | Corruption | PerformanceModel))
     }
 
     /// From each power failure of all nodes to the next start of any.

@@ -124,6 +124,7 @@ impl World {
             drawn.push(usual[stream.weighted(&[4, 1, 1, 1, 1])]);
             drawn.extend(usual.into_iter().chain([Definitions]).filter(|_| stream.one_in(4)));
             drawn.extend([Schedules, Liveness].into_iter().filter(|_| stream.one_in(6)));
+            drawn.extend([Cleanup, Deadlines].into_iter().filter(|_| stream.one_in(4)));
             for workload in drawn {
                 all.push(workload);
                 if self.check_workloads(&all).is_err() {

@@ -59,7 +59,7 @@ impl Scenario {
 
     /// Adds an outage or a wrong time. It is often so short that the true time reaches ticks which were sent early, or so
     /// long that it spans both changes of daylight saving time.
-    pub(super) fn add_time_jump_for_schedules(&mut self, stream: &mut Stream) {
+    pub(super) fn add_outage_or_wrong_time(&mut self, stream: &mut Stream) {
         let (at_ms, servers) = (stream.between(2_000, 5_000), stream.pick(&[0, 3]));
         let length_ms = [
             Some(stream.between(2_000, 9_000)),

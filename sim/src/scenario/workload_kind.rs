@@ -27,6 +27,10 @@ pub enum WorkloadKind {
     TimeLimits,
     /// An operator who changes and removes things beside a subscriber that has to get everything.
     Housekeeping,
+    /// An operator who purges, deletes and limits while producers go on, and whose commands arrive again later.
+    Cleanup,
+    /// Dates, deduplication keys, times to live and an age limit, through stalls, long outages and wrong clocks.
+    Deadlines,
     /// Nodes that start with a definitions file, and an operator who applies newer ones.
     Definitions,
     /// Schedules that are replaced, paused and deleted.

@@ -5,7 +5,7 @@ use client::Client;
 use sim::contract::native::Native;
 use sim::contract::{Span, Workload};
 use sim::scenario::WorkloadKind::{
-    Definitions, Housekeeping, Pipeline, Replay, Schedules, TimeLimits, Workers,
+    Cleanup, Deadlines, Definitions, Housekeeping, Pipeline, Replay, Schedules, TimeLimits, Workers,
 };
 use std::pin::pin;
 use std::time::Duration;
@@ -65,7 +65,8 @@ async fn a_pipeline_drains_a_full_cluster_through_outages_with_one_output_for_ea
 #[tokio::test]
 async fn applications_lose_nothing_in_an_outage_that_outlasts_their_time_limits() {
     let (cluster, client) = cluster().await;
-    let applications = vec![Workers, Replay, TimeLimits, Housekeeping, Definitions, Schedules];
+    let applications =
+        vec![Workers, Replay, TimeLimits, Housekeeping, Cleanup, Deadlines, Definitions, Schedules];
     let workload = Workload {
         seed: 0,
         applications,

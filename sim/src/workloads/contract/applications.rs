@@ -25,6 +25,8 @@ pub(super) fn run<'a>(workload: WorkloadKind, user: &'a User<'_>, batch: u32) ->
         WorkloadKind::Replay => Box::pin(replay(user)),
         WorkloadKind::TimeLimits => Box::pin(time_limits(user)),
         WorkloadKind::Housekeeping => Box::pin(housekeeping(user)),
+        WorkloadKind::Cleanup => Box::pin(super::cleanup::run(user)),
+        WorkloadKind::Deadlines => Box::pin(super::deadlines::run(user)),
         WorkloadKind::Definitions => Box::pin(definitions(user)),
         WorkloadKind::Schedules => Box::pin(super::schedules::run(user)),
         WorkloadKind::Liveness => Box::pin(canary(user)),
@@ -310,7 +312,7 @@ async fn housekeeping(user: &User<'_>) {
         let settings =
             SubscriptionSettings::to_queue("reader").matching(user.pick(&["*.*", "#"])).into();
         match user.pick(&[0, 1, 2, 3]) {
-            0 => user.purge("scratch").await,
+            0 => user.destroy("scratch", &[Request::Queue("scratch", Action::Purge)]).await,
             1 => drop(user.act("reader", Action::Update(Box::default())).await),
             2 => drop(on_topic(TopicAction::Change { id: reader, settings }).await),
             _ => drop(on_topic(TopicAction::Update(Box::default())).await),

@@ -1,15 +1,18 @@
 //! The way from an application to a cluster.
 
-use super::tick_checker::Entry;
 use crate::history::request;
 use crate::trace::format;
+use engine::hlc::Hlc;
 use engine::queue::{
     self, Action, DroppedFilter, DroppedStatus, Inquiry, LeaseRef, Message, QueueFlow, QueueInfo,
-    RemovalCause, Target, TopicAction, TopicInquiry, TopicOperation, Transaction,
+    Refusal, RemovalCause, Target, TopicAction, TopicInquiry, TopicOperation, Transaction,
 };
 use engine::timekeeping::Timeline;
 use std::fmt;
 use std::pin::Pin;
+
+/// The longest time for which a planted copy of a command is on its way.
+pub(crate) const LATE_MS_MAX: u64 = 5_000;
 
 pub(crate) type Task<'a, T = ()> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
@@ -19,8 +22,8 @@ pub(crate) trait Broker {
     /// The true time, in milliseconds since 1970.
     fn utc_ms(&self) -> u64;
     fn sleep(&self, millis: u64) -> Task<'_>;
-    /// Whether a purge states what its caller has seen. An HTTP request cannot.
-    fn fences_purges(&self) -> bool {
+    /// Whether a change states what its caller has seen. An HTTP request cannot.
+    fn fences_changes(&self) -> bool {
         true
     }
     /// Makes one attempt.
@@ -38,8 +41,8 @@ pub(crate) enum Request {
     Dropped(&'static str, DroppedFilter),
     /// How many dropped messages the cluster has discarded by itself.
     Discards,
-    /// The ticks and markers in a queue.
-    Entries(&'static str),
+    /// The first messages of a queue.
+    Browse(&'static str),
     /// How many ticks a schedule has sent or skipped.
     Ticks {
         queue: &'static str,
@@ -64,8 +67,7 @@ pub(crate) enum Answer {
     Received(Vec<(u64, LeaseRef)>),
     /// Items with their padding, and the filter for the next page.
     Dropped(Vec<(u64, u64)>, Option<DroppedFilter>),
-    /// With their timestamps.
-    Entries(Vec<(Entry, u64)>),
+    Listed(Vec<Listed>),
     Timeline(Box<Timeline>),
     Counts {
         entered: u64,
@@ -89,6 +91,14 @@ pub(crate) enum Answer {
     Unknown,
 }
 
+#[derive(PartialEq, Debug)]
+pub(crate) struct Listed {
+    pub(crate) message: Message,
+    pub(crate) stamp: Hlc,
+    /// The end of its delay or lease.
+    pub(crate) due: Option<Hlc>,
+}
+
 impl Request {
     /// The command or query that carries it; `None` if it is not one of the queues.
     pub(crate) fn for_queues(self) -> Option<request::Request<'static>> {
@@ -109,7 +119,7 @@ impl Request {
             Self::Ticks { queue, schedule } => {
                 Read(Inquiry::Schedule { queue: queue.into(), name: schedule.into() })
             }
-            Self::Entries(name) => {
+            Self::Browse(name) => {
                 Query(queue::Query::Browse { queue: name.into(), after: None, max: 4_096 })
             }
             Self::Apply { .. } | Self::Timeline => return None,
@@ -148,7 +158,7 @@ impl fmt::Display for Answer {
             Self::Dropped(all, _) => {
                 write!(f, "dropped items {:?}", Vec::from_iter(all.iter().map(|it| it.0)))
             }
-            Self::Entries(all) => write!(f, "{} messages", all.len()),
+            Self::Listed(all) => write!(f, "{} messages", all.len()),
             Self::Timeline(it) => write!(f, "set back by {} ms", it.ahead_millis()),
             Self::Counts { held, delayed, .. } => {
                 write!(f, "{held} messages, {delayed} of them delayed")
@@ -203,6 +213,11 @@ impl Answer {
                 .sum(),
         }
     }
+}
+
+/// Whether a change was refused because something else came between its read and its command.
+pub(crate) fn is_overtaken(refusal: Refusal) -> bool {
+    matches!(refusal, Refusal::Changed | Refusal::HoldsMessages { .. })
 }
 
 /// The number of the item that a message carries.

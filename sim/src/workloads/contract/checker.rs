@@ -1,8 +1,9 @@
 //! The black-box checker of the delivery contract. It imports nothing, so it cannot share a mistake with the engine.
 //!
-//! A finding reads `name: details`. Next: `facts` for the history, `loss` and `delivery` for the rules.
+//! A finding reads `name: details`. Next: `facts` for the history, `loss`, `delivery` and `deadlines` for the rules.
 
 pub(super) mod clocks;
+mod deadlines;
 mod delivery;
 pub(super) mod facts;
 mod loss;
@@ -93,6 +94,8 @@ fn judge(queue: &Queue<'_>, source: &Queue<'_>, sends: &BTreeMap<u64, Send>) -> 
         if queue.name == source.name { queue.check_order(&arrivals) } else { Ok(()) },
         queue.check_dead_letters(&arrivals),
         queue.check_dropped(&arrivals),
+        queue.check_dates(),
+        queue.check_age_limit(&arrivals),
         queue.check_progress(&arrivals),
         if queue.may_be_abandoned(queue.name) { Ok(()) } else { queue.check_ticks() },
     ];

@@ -335,7 +335,7 @@ impl Graph<'_> {
                 user.act(queue, restore(user.pick(&[2, 100]))).await;
             }
             if self.uses(Feature::Purges, 6) {
-                user.purge(queue).await;
+                user.destroy(queue, &[Request::Queue(queue, Action::Purge)]).await;
             }
             if self.uses(Feature::Replays, 4) {
                 user.subscribe(

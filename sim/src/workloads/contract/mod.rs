@@ -7,11 +7,13 @@
 mod applications;
 pub(crate) mod broker;
 pub(crate) mod checker;
+mod cleanup;
 mod clock_faults;
+mod deadlines;
 mod generated;
 #[cfg(any(feature = "sim", feature = "processes"))]
 pub mod native;
-pub(crate) mod schedules;
+mod schedules;
 mod tick_checker;
 mod user;
 
@@ -126,12 +128,12 @@ impl History {
             }));
         }
         let outages = &Vec::from_iter(scenario.outages_ms().map(|(from, to)| Span { from, to }));
-        let has_wrong_clocks = scenario.has_wrong_time();
+        let may_stall_unseen = scenario.may_delay_reads();
         let errors = clock_faults::errors(scenario);
         let clocks = ClockErrors(&errors);
         checker::check(
             &self.0,
-            Conditions { outages, has_wrong_clocks, clocks, expects_leap_second },
+            Conditions { outages, may_stall_unseen, clocks, expects_leap_second },
         )
         .map(drop)
     }

@@ -1,7 +1,6 @@
 //! The client library as a broker, on simulated or real nodes.
 
-use super::broker::{Answer, Broker, Request, Task, item_of};
-use super::schedules::entry_of;
+use super::broker::{Answer, Broker, Listed, Request, Task, is_overtaken, item_of};
 use crate::support::runtime::time::{Instant, sleep};
 use client::{CallError, Client, Handle, NewMessage, Queue, QueueError, Topic};
 use engine::queue::{
@@ -45,6 +44,7 @@ impl Broker for Native {
                 QueueError::Call(_) | QueueError::TooOld | QueueError::Aborted(Refusal::Busy) => {
                     Answer::Unavailable
                 }
+                _ if error.refusal().is_some_and(is_overtaken) => Answer::Unavailable,
                 _ => Answer::Refused,
             })
         })
@@ -77,13 +77,13 @@ impl Native {
                 Answer::of_dropped(messages, page.rest)
             }
             Request::Discards => Answer::of_discards(&client.dropped_status().await?),
-            Request::Entries(name) => {
+            Request::Browse(name) => {
                 let all = client.queue(name).browse(None, 4_096).await?;
-                Answer::Entries(
-                    all.iter()
-                        .map(|it| (entry_of(&it.message), it.receipt.stamp.millis()))
-                        .collect(),
-                )
+                Answer::Listed(Vec::from_iter(all.into_iter().map(|it| Listed {
+                    message: it.message,
+                    stamp: it.receipt.stamp,
+                    due: it.unavailable_until,
+                })))
             }
             Request::Ticks { queue, schedule } => {
                 let it = client.queue(queue).schedule(schedule).describe().await?;
@@ -147,7 +147,7 @@ async fn on_queue(queue: Queue, action: Action) -> Result<Answer, QueueError> {
         Action::RestoreDropped { filter, places } => {
             queue.restore_dropped_step(*filter, places.len() as u32).await.map(done)
         }
-        Action::DiscardDropped(filter) => queue.discard_dropped_step(*filter).await.map(done),
+        Action::DiscardDropped(filter) => queue.discard_dropped(*filter).await.map(done),
         Action::Purge => queue.purge().await.map(done),
         Action::Delete => queue.delete().await.map(done),
         Action::StartRedrive { to, per_second } => {
@@ -167,7 +167,7 @@ async fn on_queue(queue: Queue, action: Action) -> Result<Answer, QueueError> {
 async fn on_topic(topic: Topic, action: TopicAction) -> Result<Answer, QueueError> {
     match action {
         TopicAction::Create(settings) => topic.create(*settings).await.map(done),
-        TopicAction::Update(settings) => topic.set(*settings).await.map(done),
+        TopicAction::Update(new) => topic.update(|it| it.clone_from(&new)).await.map(done),
         TopicAction::Delete => topic.delete().await.map(done),
         TopicAction::Isolate(is_on) => topic.isolate_subscribers(is_on).await.map(done),
         TopicAction::Subscribe { settings, from } => {
@@ -175,6 +175,9 @@ async fn on_topic(topic: Topic, action: TopicAction) -> Result<Answer, QueueErro
         }
         TopicAction::Change { id, settings } => topic.change(id, *settings).await.map(done),
         TopicAction::Unsubscribe { id, .. } => topic.unsubscribe(id).await.map(done),
+        TopicAction::Seek { id, to, purge: true, .. } => {
+            topic.purge_and_seek(id, to).await.map(done)
+        }
         TopicAction::Seek { id, to, .. } => topic.seek(id, to).await.map(done),
         other => unreachable!("no application asks {other:?}"),
     }

@@ -12,7 +12,7 @@ use engine::timekeeping::Timeline;
 /// The body of a marker is its index here.
 const MARKERS: [Entry; 4] = [Entry::Running, Entry::Changing, Entry::Stopped, Entry::Probe];
 
-pub(crate) fn entry_of(message: &Message) -> Entry {
+fn entry_of(message: &Message) -> Entry {
     let Some((_, header)) = message.headers.iter().find(|it| it.0 == TICK_HEADER) else {
         return MARKERS[super::broker::item_of(message) as usize];
     };
@@ -105,7 +105,9 @@ async fn judge(user: &User<'_>, queue: Name, promise: Promise) -> Result<(), Str
             mark(user, queue, Entry::Probe).await;
             user.sleep(millis).await;
         }
-        if let Answer::Entries(all) = user.call(Request::Entries(queue)).await.answer
+        if let Answer::Listed(all) = user.call(Request::Browse(queue)).await.answer
+            && let all =
+                Vec::from_iter(all.iter().map(|it| (entry_of(&it.message), it.stamp.millis())))
             && user.call(Request::Timeline).await.answer == before
             && let Answer::Timeline(timeline) = before
             && promise.check(&all, &corrections(&all, &timeline))?

@@ -166,6 +166,10 @@ impl<'a> User<'a> {
         self.broker.now_ms()
     }
 
+    pub(super) fn utc_ms(&self) -> u64 {
+        self.broker.utc_ms()
+    }
+
     pub(super) fn is_producing(&self) -> bool {
         self.broker.now_ms() < self.until_ms
     }
@@ -218,10 +222,15 @@ impl<'a> User<'a> {
         self.call(Request::Queue(queue, action))
     }
 
-    /// However late one of its attempts arrives, a purge explains no loss of a message that was sent after it.
-    pub(super) async fn purge(&self, queue: Name) {
-        let reply = self.act(queue, Action::Purge).await;
-        let span = if self.broker.fences_purges() { reply.span } else { reply.reach() };
+    /// Performs commands that destroy messages of a queue. However late one of their attempts arrives, they explain no
+    /// loss of a message that was sent after the last answer.
+    pub(super) async fn destroy(&self, queue: Name, commands: &[Request]) {
+        let mut span = Span { from: self.now_ms(), to: 0 };
+        for command in commands {
+            let reply = self.call(command.clone()).await;
+            let reach = if self.broker.fences_changes() { reply.span } else { reply.reach() };
+            span.to = span.to.max(reach.to);
+        }
         self.record(queue, span, Fact::Discarded(None));
     }
 
@@ -285,6 +294,9 @@ impl<'a> User<'a> {
         let mut repeated_until = reply.reach().to;
         let keyed = items.iter().filter(|it| it.is_keyed && is_confirmed);
         for item in keyed {
+            if item.repeated_after_ms > 0 {
+                self.sleep(item.repeated_after_ms).await;
+            }
             let repeat = self.submit(&[], [(*item, self.new_number())].into_iter()).await;
             repeats += 1 + repeat.unknown;
             repeated_until = repeated_until.max(repeat.reach().to);
@@ -316,7 +328,7 @@ impl<'a> User<'a> {
             let mut it = put(item, id);
             if self.is_dated(&item) {
                 (it.options.delay_millis, it.options.deliver_at_millis) =
-                    (0, Some(self.broker.utc_ms() + item.delay_ms));
+                    (0, Some(self.utc_ms() + item.delay_ms));
             }
             queue = Some(item.to).filter(|_| item.subject.is_none() && inputs.is_empty());
             it

@@ -16,6 +16,10 @@ pub(crate) struct ClockError {
 pub(crate) struct ClockErrors<'a>(pub(crate) &'a [ClockError]);
 
 impl ClockErrors<'_> {
+    pub(super) fn is_empty(self) -> bool {
+        self.0.is_empty()
+    }
+
     fn total(self, from: u64, to: u64, size: impl Fn(&ClockError) -> u64) -> u64 {
         let during = self.0.iter().filter(|it| it.span.from <= to && from <= it.span.to);
         during.map(size).fold(0, u64::saturating_add)

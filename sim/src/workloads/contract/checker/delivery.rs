@@ -86,6 +86,9 @@ impl Queue<'_> {
                         .any(|b| a.receive != b.receive && a.overlaps(b, self.conditions.clocks))
                 };
                 let Span { to: overtaken_ms, .. } = overtaking.receive;
+                // After a clock jump, an expired message is hidden until an operator keeps it.
+                let may_be_hidden = one.ttl_ms.is_some()
+                    && self.conditions.clocks.early_ms(older.span.from, overtaken_ms) > 0;
                 if is_ahead && is_exclusive && own.clone().any(is_shared) {
                     return Err(format!(
                         "shared: two consumers held {one:?} and {other:?} of one group"
@@ -93,6 +96,7 @@ impl Queue<'_> {
                 } else if is_ahead
                     && older.span.to < newer.span.from
                     && self.delay_ms(one) == 0
+                    && !may_be_hidden
                     && overtaken_ms < first.receive.from.min(seen_until)
                 {
                     return Err(format!(

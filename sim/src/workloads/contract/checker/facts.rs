@@ -40,6 +40,8 @@ pub(crate) struct Item {
     pub(crate) padding: u64,
     /// Whether it has a deduplication key, under which it is sent again.
     pub(crate) is_keyed: bool,
+    /// How long its producer waits before that.
+    pub(crate) repeated_after_ms: u64,
 }
 
 /// How a delivery ended for its consumer.
@@ -117,7 +119,7 @@ pub(crate) enum Fact {
         ended_ms: u64,
         end: End,
     },
-    /// Its topics do not wait for it, so it may miss copies while it is full.
+    /// Its topics do not wait for it, so it may miss copies while it is full or deleted.
     Isolated,
     /// The queue's dropped messages are restored now and then.
     Restores,
@@ -129,6 +131,11 @@ pub(crate) enum Fact {
     /// All those are listed, and by then the cluster had counted this many final discards.
     Listed {
         discards: u64,
+    },
+    /// The date with which a message was sent, and the one that it has at the end unless it is due.
+    Dated {
+        sent_ms: u64,
+        stored_ms: Option<u64>,
     },
     /// A command removed one message, or all.
     Discarded(Option<u64>),
@@ -158,9 +165,9 @@ pub(crate) struct Event {
 pub(crate) struct Conditions<'a> {
     /// The times during which all nodes were down.
     pub(crate) outages: &'a [Span],
-    /// If clocks were wrong, any limit may have dropped a message early.
-    pub(crate) has_wrong_clocks: bool,
-    /// By how much, and when, they excuse deliveries.
+    /// Whether a read may have hung, which is an outage that no send shows.
+    pub(crate) may_stall_unseen: bool,
+    /// By how much, and when, clocks may have been wrong.
     pub(crate) clocks: super::clocks::ClockErrors<'a>,
     /// Time is then known only to a second, so after an outage log time may be that far behind.
     pub(crate) expects_leap_second: bool,

@@ -93,11 +93,10 @@ impl Queue<'_> {
             matches!(fact, Fact::Counted { held: 0, .. }) && sent.to < span.from && !is_elsewhere
         });
         let gone_by = empty.map_or(u64::MAX / 2, |(span, _)| span.to);
-        let is_over = |ttl| sent.from + ttl <= gone_by + CLOCK_ERROR_MS;
+        let is_over = |ttl| sent.from + ttl <= self.log_time_max(sent.from, gone_by);
         let has_expired = message.ttl_ms.is_some_and(|ttl| {
             // One subscriber's copy delay does not keep a message from the others.
-            (ttl > self.delay_ms(&message) || is_shared)
-                && (is_over(ttl) || self.conditions.has_wrong_clocks)
+            (ttl > self.delay_ms(&message) || is_shared) && is_over(ttl)
         });
         let is_too_old = |age| self.was_up_for(age, sent.from + message.delay_ms, gone_by);
         has_expired && !self.first_limits().has_expiry_queue
@@ -158,10 +157,9 @@ impl Queue<'_> {
     }
 
     fn may_be_due(&self, send: &Send, during: &Send) -> bool {
-        self.conditions.has_wrong_clocks
-            || self.has(|it| matches!(it, Fact::Restores))
+        self.has(|it| matches!(it, Fact::Restores))
             || send.span.from + self.delay_ms(&send.message)
-                <= during.span.to.saturating_add(CLOCK_ERROR_MS)
+                <= self.log_time_max(send.span.from, during.span.to)
     }
 
     fn may_be_present(&self, arrival: &Arrival, during: &Send) -> bool {
@@ -252,7 +250,7 @@ impl Queue<'_> {
                 Fact::Ticking => {
                     due += span.to.saturating_sub(span.from + 2 * CLOCK_ERROR_MS) / 1_000
                 }
-                Fact::Ticked(count) if count < due && !self.conditions.has_wrong_clocks => {
+                Fact::Ticked(count) if count < due && self.conditions.clocks.is_empty() => {
                     return Err(format!(
                         "unsent: {due} ticks were due, and {count} were sent or skipped"
                     ));

@@ -128,17 +128,23 @@ impl Queue<'_> {
         }
     }
 
+    /// How far a deadline that was set at `from` may have got at `to`.
+    pub(super) fn log_time_max(&self, from: u64, to: u64) -> u64 {
+        to.saturating_add(self.conditions.clocks.early_ms(from, to)).saturating_add(CLOCK_ERROR_MS)
+    }
+
     /// Whether a limit of `span_ms` may have ended between two times: the cluster was up for that long without a break,
     /// or in total after the limit was due.
     pub(super) fn was_up_for(&self, span_ms: u64, mut from: u64, to: u64) -> bool {
+        let early_ms = self.conditions.clocks.early_ms(from, to).saturating_add(CLOCK_ERROR_MS);
+        let span_ms = span_ms.saturating_sub(early_ms);
         let (due, mut longest, mut overdue) = (from.saturating_add(span_ms), 0, 0);
         for outage in self.conditions.outages.iter().filter(|it| it.from < to) {
             overdue += outage.from.saturating_sub(from.max(due));
             (longest, from) = (longest.max(outage.from.saturating_sub(from)), from.max(outage.to));
         }
         overdue += to.saturating_sub(from.max(due));
-        longest.max(to.saturating_sub(from)).max(overdue) + CLOCK_ERROR_MS >= span_ms
-            || self.conditions.has_wrong_clocks
+        longest.max(to.saturating_sub(from)).max(overdue) >= span_ms
     }
 
     /// Whether a queue's consumers may have stayed away for its idle timeout while the cluster was up.
@@ -167,7 +173,11 @@ impl Queue<'_> {
         let is_failure = |&&Delivery { receive, lease_ms, end, .. }: &&Delivery| match end {
             End::Acknowledged | End::Refused | End::Rejected => false,
             End::Failed => true,
-            End::Lapsed | End::PerhapsAcknowledged if self.conditions.has_wrong_clocks => true,
+            End::Lapsed | End::PerhapsAcknowledged
+                if self.conditions.clocks.early_ms(receive.from, receive.to + lease_ms) > 0 =>
+            {
+                true
+            }
             End::Lapsed | End::PerhapsAcknowledged if self.is_reliable_at(receive.from) => false,
             End::Lapsed | End::PerhapsAcknowledged => !self.conditions.outages.iter().any(|it| {
                 receive.to <= it.from

@@ -96,11 +96,7 @@ fn a_message_is_acknowledged_once_and_within_its_times() {
 fn wrong_clocks_excuse_only_their_error_and_only_while_it_lasts() {
     let span = Span { from: 2_000, to: 20_000 };
     let errors = [ClockError { span, early_ms: 3_000, late_ms: 1_000, is_gradual: false }];
-    let conditions = Conditions {
-        has_wrong_clocks: true,
-        clocks: ClockErrors(&errors),
-        ..Conditions::default()
-    };
+    let conditions = Conditions { clocks: ClockErrors(&errors), ..Conditions::default() };
     let delayed = |delay_ms| Item { delay_ms, ..item(0) };
     let mortal = Item { ttl_ms: Some(2_000), ..item(0) };
     let retry =
@@ -121,6 +117,40 @@ fn wrong_clocks_excuse_only_their_error_and_only_while_it_lasts() {
         (delayed(2_000), Vec::new(), "lost"),
     ] {
         assert_eq!(finding_under(conditions, NONE, message, facts), expected, "{message:?}");
+    }
+}
+
+#[test]
+fn wrong_clocks_explain_only_a_loss_within_their_error() {
+    let span = Span { from: 2_000, to: 20_000 };
+    let errors = [ClockError { span, early_ms: 3_000, late_ms: 0, is_gradual: false }];
+    let conditions = Conditions { clocks: ClockErrors(&errors), ..Conditions::default() };
+    for (limit_ms, expected) in [(13_000, ""), (14_000, "lost")] {
+        let (aging, mortal) = (
+            Limits { max_age_ms: Some(limit_ms), ..NONE },
+            Item { ttl_ms: Some(limit_ms), ..item(0) },
+        );
+        assert_eq!(finding_under(conditions, aging, item(0), vec![counted(0, 0, 0)]), expected);
+        assert_eq!(finding_under(conditions, NONE, mortal, vec![counted(0, 0, 0)]), expected);
+    }
+}
+
+#[test]
+fn a_date_does_not_move() {
+    for (stored_ms, expected) in [(Some(9_000), ""), (Some(9_001), "moved"), (None, "moved")] {
+        let facts = vec![ack(1_000, 0), at(0, Fact::Dated { sent_ms: 9_000, stored_ms })];
+        assert_eq!(finding(NONE, item(0), facts), expected);
+    }
+}
+
+#[test]
+fn an_age_limit_waits_only_for_a_bounded_uptime() {
+    let limits = Limits { max_age_ms: Some(3_000), ..NONE };
+    for (gap_ms, gone, expected) in [(200, 0, "overdue"), (200, 5, ""), (1_000, 0, "")] {
+        let sends = 10_000 / gap_ms;
+        let facts = (1..sends).map(|number| sent(number * gap_ms, item(number)));
+        let facts = facts.chain([counted(sends - gone, 0, 0)]).collect();
+        assert_eq!(finding(limits, item(0), facts), expected);
     }
 }
 

@@ -4,14 +4,16 @@
 //! Each call has a connection and a session to itself. Sans-IO, like `client`. Next: `actors` for the driver.
 
 use super::client::ClientOutput;
+use super::fence;
 use crate::checkers::oracle::{Rule, Violation};
 use crate::history::request::Request::Operation;
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, WorkloadKind};
 use crate::support::streams::Stream;
 use crate::trace::TraceEventKind;
 use crate::workloads::contract::Workload;
-use crate::workloads::contract::broker::{Answer, Broker, Request, Task, item_of};
-use crate::workloads::contract::schedules::entry_of;
+use crate::workloads::contract::broker::{
+    Answer, Broker, LATE_MS_MAX, Listed, Request, Task, is_overtaken, item_of,
+};
 use crate::worlds::lockstep::clock::EPOCH_US;
 use crate::worlds::lockstep::node::ClientRequest;
 use crate::worlds::lockstep::time_servers::TimeServers;
@@ -30,10 +32,10 @@ use std::task::{Context, Poll, Waker};
 pub(super) const APPLICATIONS_ID: u64 = u64::MAX - 2;
 /// The first pause before a refused call is retried, in microseconds. It doubles a few times.
 const RETRY_US: u64 = 4_000;
-/// The longest time for which an earlier attempt of a purge is still on its way.
-const LATE_US_MAX: u64 = 5_000_000;
 
 type AnswerSlot = Rc<Cell<Option<Answer>>>;
+/// The answer to the read that precedes a change, with its log index.
+type Read<'a> = Option<(LogIndex, &'a Reply)>;
 
 #[derive(Default)]
 struct Mailbox {
@@ -57,6 +59,8 @@ struct Call {
     bytes: Bytes,
     is_read: bool,
     slot: AnswerSlot,
+    /// The change that follows this read, and gets its slot.
+    change: Option<Request>,
     /// The number and the destination of the request in flight.
     attempt: Option<(u64, u64)>,
     attempts: u32,
@@ -77,6 +81,8 @@ pub(super) struct Applications {
     requests: u64,
     /// The latest log entry that has answered a command.
     seen: LogIndex,
+    /// Whether changes follow a read, and state it. Otherwise only a purge is fenced, by `seen`, as over HTTP.
+    reads_first: bool,
     pub(super) calls: u64,
     pub(super) answered: u64,
     /// What each connection has to send.
@@ -89,6 +95,7 @@ impl Applications {
     pub(super) fn new(scenario: &Scenario, workload: Workload, is_traced: bool) -> Self {
         let mailbox = Rc::new(Mailbox { wake_ms: Some(0).into(), ..Mailbox::default() });
         let (broker, judged) = (Rc::clone(&mailbox), scenario.clone());
+        let reads_first = workload.applications.contains(&WorkloadKind::Cleanup);
         let has_leap = TimeServers::of_scenario(scenario).has_leap;
         Self {
             mailbox,
@@ -101,6 +108,7 @@ impl Applications {
             stream: Stream::new(scenario.seed, "connections"),
             requests: 0,
             seen: LogIndex::ZERO,
+            reads_first,
             calls: 0,
             answered: 0,
             outputs: Vec::new(),
@@ -130,17 +138,40 @@ impl Applications {
             return verdict.map_err(|what| Violation::new(Rule::Application, now_us, what));
         }
         for (request, slot) in self.mailbox.requests.take() {
-            if matches!(request, Request::Queue(_, Action::Purge)) && self.stream.one_in(2) {
-                let due_us = now_us + self.stream.between(0, LATE_US_MAX);
-                self.begin(request.clone(), AnswerSlot::default(), due_us);
+            if let Some(read) = fence::read_before(&request).filter(|_| self.reads_first) {
+                self.begin(read, None, slot, now_us).change = Some(request);
+            } else if matches!(request, Request::Queue(_, Action::Purge)) {
+                self.begin_with_late_copy(request, None, slot, now_us);
+            } else {
+                self.begin(request, None, slot, now_us);
             }
-            self.begin(request, slot, now_us);
         }
         (0..self.connections.len()).for_each(|at| self.send_if_due(at, now_us));
         Ok(())
     }
 
-    fn begin(&mut self, request: Request, slot: AnswerSlot, due_us: u64) {
+    /// The copy stands for an earlier attempt in another session, which is still on its way.
+    fn begin_with_late_copy(
+        &mut self,
+        request: Request,
+        read: Read<'_>,
+        slot: AnswerSlot,
+        now_us: u64,
+    ) {
+        if self.stream.one_in(2) {
+            let due_us = now_us + self.stream.between(0, LATE_MS_MAX * 1_000);
+            self.begin(request.clone(), read, AnswerSlot::default(), due_us);
+        }
+        self.begin(request, read, slot, now_us);
+    }
+
+    fn begin(
+        &mut self,
+        request: Request,
+        read: Read<'_>,
+        slot: AnswerSlot,
+        due_us: u64,
+    ) -> &mut Call {
         let idle = self.connections.iter().position(|it| it.call.is_none());
         let at = idle.unwrap_or(self.connections.len());
         self.connections.extend(idle.is_none().then(Connection::default));
@@ -150,15 +181,17 @@ impl Applications {
             steps.push((at as u64, TraceEventKind::Asks { operation, what: request.to_string() }));
         }
         let mut request = request.for_queues().expect("the others are answered at once");
-        if let Operation(it) = &mut request
+        if let Some((at, reply)) = read {
+            fence::add_what_was_read(&mut request, at, reply);
+        } else if let Operation(it) = &mut request
             && it.action == Action::Purge
         {
-            // As the client library does.
             it.options.as_of = Some(self.seen);
         }
         let (bytes, is_read) = (request.encode().into(), request.is_read());
-        self.connections[at].call =
-            Some(Call { operation, bytes, is_read, slot, attempt: None, attempts: 0, due_us });
+        let (change, attempt) = (None, None);
+        let call = Call { operation, bytes, is_read, slot, change, attempt, attempts: 0, due_us };
+        self.connections[at].call.insert(call)
     }
 
     fn send_if_due(&mut self, at: usize, now_us: u64) {
@@ -249,7 +282,13 @@ impl Applications {
                     return Err(Violation::new(Rule::ExactlyOnce, now_us, explanation));
                 }
             },
-            Response::Answer { reply, bodies, .. } => self.end(at, decode(&reply, &bodies)),
+            Response::Answer { at: index, reply, bodies } => {
+                let change = call.change.take().map(|it| (it, std::mem::take(&mut call.slot)));
+                self.end(at, decode(&reply, &bodies));
+                if let Some((change, slot)) = change {
+                    self.begin_with_late_copy(change, Some((index, &reply)), slot, now_us);
+                }
+            }
             Response::Invalid { reply, .. } => self.give_up(at, decode(&reply, &[])),
             Response::Rejected(
                 Rejection::NotLeader { leader: Some(leader) }
@@ -306,17 +345,16 @@ impl Broker for Mailbox {
 fn decode(reply: &Reply, bodies: &[Bytes]) -> Answer {
     let messages = bodies.iter().map(|it| Message::decode(it).expect("a body is a message"));
     if let Reply::Browsed(all) = reply {
-        return Answer::Entries(
-            messages
-                .zip(all)
-                .map(|(message, it)| (entry_of(&message), it.receipt.stamp.millis()))
-                .collect(),
-        );
+        return Answer::Listed(Vec::from_iter(messages.zip(all).map(|(message, it)| Listed {
+            message,
+            stamp: it.receipt.stamp,
+            due: it.unavailable_until,
+        })));
     }
     // The cluster has not reached its level yet.
     let Some(outcome) = Outcome::of(reply) else { return Answer::Unavailable };
     match outcome {
-        Outcome::Refused(Refusal::Busy) => Answer::Unavailable,
+        Outcome::Refused(it) if it == Refusal::Busy || is_overtaken(it) => Answer::Unavailable,
         Outcome::Refused(_) | Outcome::PutRefused { .. } | Outcome::BadValue(_) => Answer::Refused,
         Outcome::Full(_) => Answer::Full,
         Outcome::Received { token, handouts, .. } => {

@@ -9,6 +9,7 @@ mod applications;
 mod client;
 mod damage;
 mod faults;
+mod fence;
 pub(super) mod judge;
 mod late_restore;
 mod offline_tools;

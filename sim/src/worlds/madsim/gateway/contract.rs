@@ -43,7 +43,7 @@ impl Broker for Http {
         self.native.sleep(millis)
     }
 
-    fn fences_purges(&self) -> bool {
+    fn fences_changes(&self) -> bool {
         false
     }
 
@@ -51,7 +51,7 @@ impl Broker for Http {
         let stream = &mut self.stream.borrow_mut();
         let encoded = match request {
             Request::Apply { .. }
-            | Request::Entries(_)
+            | Request::Browse(_)
             | Request::Dropped(..)
             | Request::Discards
             | Request::Timeline => {
@@ -92,8 +92,10 @@ impl Broker for Http {
             // Whether a copy would expire depends on its subscription, which the publisher does not know.
             let is_too_brief = response.body.contains(&Refusal::ExpiresBeforeDue.to_string());
             Probe("a publish over HTTP would expire within a copy delay").hit_if(is_too_brief);
+            // The cluster's clock may be far behind.
+            let is_too_far = response.body.contains(&Refusal::DateTooFar.to_string());
             assert!(
-                response.status != 400 || encoded.target == "/" || is_too_brief,
+                response.status != 400 || encoded.target == "/" || is_too_brief || is_too_far,
                 "{encoded:?}: {}",
                 response.body
             );
@@ -225,7 +227,7 @@ fn on_queue(path: &str, action: &Action) -> http::Request {
 }
 
 fn on_topic(path: &str, action: &TopicAction) -> http::Request {
-    let route = |it: &SubscriptionSettings| json!({"queue": it.target.name(), "match": it.pattern});
+    let route = |it: &SubscriptionSettings| json!({"queue": it.target.name(), "match": it.pattern, "outlives": it.outlives_target});
     let place = |it: &SeekTo| if *it == SeekTo::Start { "start" } else { "now" };
     match action {
         TopicAction::Create(it) => {
@@ -245,8 +247,9 @@ fn on_topic(path: &str, action: &TopicAction) -> http::Request {
             with_json("PUT", format!("{path}/subscriptions/{id}"), &route(settings))
         }
         TopicAction::Unsubscribe { id, .. } => bare("DELETE", format!("{path}/subscriptions/{id}")),
-        TopicAction::Seek { id, to, .. } => {
-            bare("POST", format!("{path}/subscriptions/{id}/seek?from={}", place(to)))
+        TopicAction::Seek { id, to, purge, .. } => {
+            let query = query(&json!({"from": place(to), "purge": purge.then_some(true)}));
+            bare("POST", format!("{path}/subscriptions/{id}/seek?{query}"))
         }
         other => unreachable!("no application asks {other:?}"),
     }
