@@ -23,7 +23,7 @@ mod file;
 mod gateway;
 mod last_write;
 mod lasting_faults;
-mod leaps;
+pub(crate) mod leaps;
 mod levels;
 mod liveness;
 mod mix;

@@ -10,6 +10,8 @@ const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 /// The shortest fault phase that fits all steps of a time-jump scenario, in milliseconds.
 const FAULTS_MS_MIN: u64 = 9_000;
+/// How long after the faults a hold may end by itself, before the operator ends it.
+pub(crate) const HOLD_PATIENCE_US: u64 = 5_000_000;
 
 impl Scenario {
     /// The time in which nodes may not have run. With wrong clocks, log time may fail to make up for it.

@@ -7,6 +7,7 @@ use super::hosts::{Subnet, address};
 use super::world::{SharedWorld, kind};
 use crate::history::ChangeAnswer;
 use crate::scenario::Scenario;
+use crate::scenario::leaps::HOLD_PATIENCE_US;
 use crate::support::streams::Stream;
 use crate::trace::{Party, format};
 use crate::workloads::admin::{Operator, OperatorAction};
@@ -64,6 +65,22 @@ impl Admin {
             let scenario = admin.shared.lock().scenario.clone();
             // The result is ignored: the oracles check what reaches the log.
             drop(admin.connect(&scenario).await.change_time(request).await);
+        });
+    }
+
+    /// Ends every hold that outlasts the faults, since the messages that it hides would never leave their queues.
+    pub(super) fn resume_expiry_from_now_on(self: &Arc<Self>) {
+        let admin = Arc::clone(self);
+        self.host.spawn(async move {
+            pause_us(HOLD_PATIENCE_US).await;
+            let scenario = admin.shared.lock().scenario.clone();
+            let client = admin.connect(&scenario).await;
+            loop {
+                if client.timeline_status(None).await.is_ok_and(|it| it.timeline.hold().is_some()) {
+                    drop(client.change_time(TimeRequest::Release).await);
+                }
+                pause_us(1_000_000).await;
+            }
         });
     }
 

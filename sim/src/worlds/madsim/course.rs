@@ -97,6 +97,7 @@ impl RunningCluster {
         if result.is_ok() {
             self.faults.repair();
             self.admin.stop();
+            self.admin.resume_expiry_from_now_on();
             on_repair();
             result = self.converge(deadline_us, all_obstacles).await;
         }

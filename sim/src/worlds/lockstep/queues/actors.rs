@@ -9,7 +9,9 @@ use super::peers::Payload;
 use super::users::USERS_CLIENT_ID;
 use super::{QueueTest, QueueTestEvent};
 use crate::checkers::oracle::Rule;
+use crate::scenario::leaps::HOLD_PATIENCE_US;
 use crate::scenario::tape::Address;
+use crate::scenario::{Fault, LogTimeRemedy};
 use crate::trace::Party;
 use crate::workloads::workload::{body_of, mint};
 use crate::worlds::lockstep::node::node_index;
@@ -93,8 +95,8 @@ impl World<'_, QueueTest> {
         let Some(applications) = &mut self.own.applications else { return Ok(()) };
         let replicas = self.nodes.iter().filter_map(|node| node.latest_replica());
         let newest = replicas.max_by_key(|replica| replica.applied_index());
-        let result =
-            applications.wake(self.now_us, newest.map(|it| *it.timeline()).unwrap_or_default());
+        let timeline = newest.map(|it| *it.timeline()).unwrap_or_default();
+        let result = applications.wake(self.now_us, timeline);
         let steps = applications.steps.as_mut().map(std::mem::take).unwrap_or_default();
         let outputs = std::mem::take(&mut applications.outputs);
         steps
@@ -102,6 +104,10 @@ impl World<'_, QueueTest> {
             .for_each(|(client, what)| self.trace_with_role(Party::Client(client), what));
         outputs.into_iter().for_each(|(client, output)| self.perform_output(client, output));
         self.schedule_wake(APPLICATIONS_ID);
+        // The messages that a hold hides would never leave their queues.
+        if timeline.hold().is_some() && self.now_us > self.scenario.healed_us() + HOLD_PATIENCE_US {
+            self.on_fault(Fault::DecideOnTime { decision: LogTimeRemedy::Release })?;
+        }
         result
     }
 
