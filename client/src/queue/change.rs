@@ -17,6 +17,8 @@ struct Seen {
     queue: Option<Description>,
     /// Whether the cluster has feature level 8, and so takes the options of a call.
     takes_options: bool,
+    /// Whether its size limit drops messages although no command has said so. That ends with the limit.
+    has_implied_overflow: bool,
 }
 
 impl Queue {
@@ -190,7 +192,9 @@ impl Queue {
                 new.attributes.iter().chain(&new.tags).map(|(name, it)| name.len() + it.len());
             let what = "bytes of a queue's attributes and tags";
             check_bounds(what, bytes.sum::<usize>().max(1), limits::QUEUE_LABELS_BYTES_MAX)?;
-            if new.overflow == Overflow::DropOldest && !attempts.has_level_11 {
+            if new.overflow == Overflow::DropOldest
+                && (seen.has_implied_overflow || !attempts.has_level_11)
+            {
                 new.overflow = Overflow::Unset;
             }
             destroys = new.keep_dropped_millis != old.and_then(|it| it.keep_dropped_millis);
@@ -220,18 +224,32 @@ impl Queue {
         match self.read_description(Inquiry::DescribeInDetail { queue }).await {
             Err(QueueError::TooOld) => {
                 let inquiry = Inquiry::Describe { queue: self.name.clone() };
-                let (at, queue) = self.read_description(inquiry).await?;
-                Ok(Seen { at, queue, takes_options: false })
+                Ok(Seen::new(self.read_description(inquiry).await?, false))
             }
-            read => read.map(|(at, queue)| Seen { at, queue, takes_options: true }),
+            read => Ok(Seen::new(read?, true)),
         }
     }
 }
 
 impl Seen {
+    fn new((at, mut queue): (LogIndex, Option<Description>), takes_options: bool) -> Self {
+        let has_implied_overflow =
+            queue.as_mut().is_some_and(|it| name_implied_overflow(&mut it.settings));
+        Self { at, queue, takes_options, has_implied_overflow }
+    }
+
     fn revision(&self) -> Option<u64> {
         self.queue.as_ref().map(|it| it.revision)
     }
+}
+
+/// A stored size limit without a policy drops the oldest messages. Returns whether it is such a limit.
+pub(super) fn name_implied_overflow(stored: &mut QueueSettings) -> bool {
+    let is_implied = stored.overflow == Overflow::Unset && stored.retention.has_size_limit();
+    if is_implied {
+        stored.overflow = Overflow::DropOldest;
+    }
+    is_implied
 }
 
 /// A description names the policy of every size limit, so a limit without one is new.

@@ -30,7 +30,7 @@ use engine::ids::{LogIndex, Position};
 use engine::limits;
 use engine::queue::{
     Action, CallId, CallOptions, Description, Inquiry, Lease, Operation, Outcome, OutcomeDetail,
-    Overflow, Precondition, QueueFlow, Redrive, Refusal, Reply, Target,
+    Precondition, QueueFlow, Redrive, Refusal, Reply, Target,
 };
 use std::pin::Pin;
 use std::time::Duration;
@@ -173,10 +173,13 @@ impl Queue {
     }
 
     async fn fetch_description(&self, inquiry: Inquiry) -> Result<Description, QueueError> {
-        self.read_description(inquiry).await?.1.ok_or_else(|| self.refusal_error(Refusal::NoQueue))
+        let found = self.read_description(inquiry).await?.1;
+        let mut description = found.ok_or_else(|| self.refusal_error(Refusal::NoQueue))?;
+        change::name_implied_overflow(&mut description.settings);
+        Ok(description)
     }
 
-    /// The log index of the answer, and the queue if it exists.
+    /// The log index of the answer, and the queue as it is stored.
     async fn read_description(
         &self,
         inquiry: Inquiry,
@@ -197,10 +200,6 @@ impl Queue {
                 OutcomeDetail::Setting(setting) => description.settings.set(setting),
                 _ => {}
             }
-        }
-        let settings = &mut description.settings;
-        if settings.overflow == Overflow::Unset && settings.retention.has_size_limit() {
-            settings.overflow = Overflow::DropOldest;
         }
         Ok((read.at, Some(*description)))
     }
