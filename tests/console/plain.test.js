@@ -337,7 +337,7 @@ test("dropped messages are listed in pages, restored as room allows, and discard
   assert.equal((await call(`POST ${path}/discard?after=${second.next}`)).discarded, 4);
   assert.deepEqual(bodies((await call(`GET ${path}`)).messages), ["a"], "a cursor excludes later drops");
   await call("DELETE /queues/spill");
-  assert.match((await call(`POST ${path}/restore`, "", { status: 404 })).error, /create it again/);
+  assert.match((await call(`POST ${path}/restore`, "", { status: 404 })).error, /create it, and/);
 });
 
 test("a secured cluster gives each token its user's rights", async (t) => {

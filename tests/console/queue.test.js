@@ -228,7 +228,7 @@ test("the messages of an abandoned queue are found, and restored once it exists 
   await isTidy(page);
   await press(page, "Restore message");
   await press(page.locator("dialog"), "Restore");
-  await says(page, "#failure", /create it again/);
+  await says(page, "#failure", /create it, and/);
   await cluster.create("left");
   await press(page.locator("dialog"), "Restore");
   await lists(page, "#messages .preview", ["hat"]);

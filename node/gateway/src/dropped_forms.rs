@@ -73,9 +73,7 @@ pub fn parse_cause(text: &str) -> Result<DropCause, String> {
 #[must_use]
 pub fn missing_queue_text(error: &QueueError) -> Option<String> {
     let QueueError::Refused { queue, refusal: Refusal::NoQueue } = error else { return None };
-    Some(format!(
-        "queue `{queue}` does not exist; if an idle timeout deleted it, create it again, and then repeat the restore"
-    ))
+    Some(format!("queue `{queue}` does not exist; create it, and then repeat the restore"))
 }
 
 /// Adds the facts of a drop to a JSON object.

@@ -76,7 +76,7 @@ impl SettingTable for QueueSettings {
         dead_letter: Queue(retention.dead_letter),
         /// Delay each redelivery twice as long as the one before, like 1s..5m; 10s is a constant delay
         backoff: Backoff(backoff),
-        /// Delete the queue once it is empty and has had no send or receive for this long
+        /// Delete the queue and its subscriptions once it is empty and has had no send or receive for this long
         max_unused + "_ms": Duration(unused_millis_max),
         /// Memory quota: reject sends while the queue uses this much memory, like 64M
         share + "_bytes": Size(share_bytes),
@@ -84,7 +84,7 @@ impl SettingTable for QueueSettings {
         expired_to: Queue(expired_to),
         /// Delay copies from topics that have no delay of their own; at most 14d
         copy_delay + "_ms": Delay(copy_delay_millis),
-        /// Delete the queue, with its messages and subscriptions, once it has had no consumer for this long
+        /// Delete the queue and its subscriptions, and drop its messages, once it has had no consumer for this long
         abandon_after + "_ms": Duration(abandon_after_millis),
         /// Keep dropped messages restorable for this long, instead of the cluster's default; 0s keeps none
         keep_dropped + "_ms": Duration(keep_dropped_millis),

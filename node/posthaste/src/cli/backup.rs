@@ -85,6 +85,7 @@ async fn write_to_stdout(client: &Client, args: &BackupArgs, printer: Printer) -
         };
         match pull(client, node, write, printer).await {
             Ok(_) => return Ok(out.flush()?),
+            Err(BackupError::Call(error)) if error.denied().is_some() => return Err(error.into()),
             Err(error) => troubles.push((node, error)),
         }
         if written > 0 {
@@ -140,6 +141,7 @@ async fn download_from_any_node(
                 return Ok(header);
             }
             Err(BackupError::Write(error)) => return Err(unwritable(error)),
+            Err(BackupError::Call(error)) if error.denied().is_some() => return Err(error.into()),
             Err(error) => {
                 printer.print_note(
                     &json!({"node": node.0, "failed": error.to_string()}),

@@ -180,6 +180,7 @@ async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome 
     settings.tags.extend(args.tags);
     printer.print_warnings(warnings::of_queue(&args.queue, &settings));
     let queue = client.queue(&args.queue);
+    let dropped = dropped_count(client, &args.queue).await;
     let is_new = match queue.create(settings.clone()).await {
         Err(QueueError::Refused { refusal: Refusal::Exists, .. }) => false,
         other => other.map(|()| true)?,
@@ -200,6 +201,9 @@ async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome 
             ));
         }
     }
+    if is_new {
+        printer.print_warnings(retention_changed(dropped, None, &settings));
+    }
     let text = if is_new { "created" } else { "exists already" };
     print_queue_result(printer, &args.queue, json!({"created": is_new}), text)
 }
@@ -207,12 +211,26 @@ async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome 
 async fn change(client: &Client, args: ChangeArgs, printer: Printer) -> Outcome {
     let queue = client.queue(&args.queue);
     let order = args.order.map(|it| it.with_window(args.window)).transpose()?;
-    let settings = queue.update(|settings| args.settings.apply(settings)).await?;
+    let (dropped, mut kept_millis) = (dropped_count(client, &args.queue).await, None);
+    let change = |settings: &mut QueueSettings| {
+        kept_millis = settings.keep_dropped_millis;
+        args.settings.apply(settings);
+    };
+    let settings = queue.update(change).await?;
+    printer.print_warnings(retention_changed(dropped, kept_millis, &settings));
     if let Some(order) = order {
         queue.set_order(order).await.map_err(Failure::of_later_step)?;
     }
     printer.print_warnings(warnings::of_queue(&args.queue, &settings));
     show(client, &args.queue, printer).await.map_err(Failure::of_later_step)
+}
+
+fn retention_changed(dropped: u64, old_millis: Option<u64>, new: &QueueSettings) -> Option<String> {
+    let span = new.keep_dropped_millis.map_or("the cluster's `keep_dropped`".to_owned(), |it| {
+        Span::from(Duration::from_millis(it)).to_string()
+    });
+    (dropped > 0 && new.keep_dropped_millis != old_millis)
+        .then(|| format!("{dropped} dropped message(s) are now destroyed {span} after their drop"))
 }
 
 async fn tag(client: &Client, args: TagArgs, printer: Printer) -> Outcome {

@@ -100,7 +100,9 @@ pub(super) async fn run(client: &Client, command: TopicCommand, printer: Printer
         TopicCommand::Show(TopicNameArg { topic }) => show(client, &topic, printer).await,
         TopicCommand::Set(args) => set(client, args, printer).await,
         TopicCommand::Change(args) => {
+            let retained = retained_count(client, &args.topic).await;
             let settings = client.topic(&args.topic).update(|it| args.settings.apply(it)).await?;
+            printer.print_warnings(retained_removed(retained).filter(|_| !settings.retains()));
             print_retention(client, &args.topic, &settings, printer).await
         }
         TopicCommand::Isolate(IsolateArgs { topic, off }) => {
@@ -111,10 +113,20 @@ pub(super) async fn run(client: &Client, command: TopicCommand, printer: Printer
         }
         TopicCommand::Browse(args) => browse(client, args, printer).await,
         TopicCommand::Delete(TopicNameArg { topic }) => {
+            let retained = retained_count(client, &topic).await;
             client.topic(&topic).delete().await?;
+            printer.print_warnings(retained_removed(retained));
             print_topic_result(printer, &topic, json!({"deleted": true}), "deleted")
         }
     }
+}
+
+async fn retained_count(client: &Client, topic: &str) -> u64 {
+    client.topic(topic).describe().await.map_or(0, |it| it.info.retained)
+}
+
+fn retained_removed(count: u64) -> Option<String> {
+    (count > 0).then(|| format!("{count} retained message(s) were removed"))
 }
 
 async fn set(client: &Client, SetArgs { topic, settings }: SetArgs, printer: Printer) -> Outcome {

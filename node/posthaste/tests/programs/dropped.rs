@@ -99,7 +99,7 @@ async fn a_restore_into_an_abandoned_queue_says_to_create_it() {
     queue.update(|it| it.abandon_after_millis = Some(1)).await.unwrap();
     until("it is deleted", async || queue.describe().await.is_err()).await;
     node.run("p doctor", &["dropped restore q --cause idle_queue"]).await;
-    node.run("p dropped restore q || echo exit $?", &["create it again", "exit 5"]).await;
+    node.run("p dropped restore q || echo exit $?", &["create it, and", "exit 5"]).await;
     node.run("p queue create q; p dropped restore q; p receive q", &["restored 1", "hat"]).await;
 }
 

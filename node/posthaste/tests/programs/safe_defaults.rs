@@ -1,6 +1,8 @@
 //! What commands do about the flags that they are not given.
 
 use crate::delivery::Node;
+use crate::support::{Cluster, until, wait_for_feature_level};
+use client::{Overflow, QueueSettings};
 
 #[tokio::test]
 async fn a_new_size_limit_rejects_through_every_interface() {
@@ -58,6 +60,40 @@ async fn a_purge_says_how_many_dropped_messages_it_removes() {
         .await;
     for purge in ["purge q", "seek q t --from now --purge", "queue delete q"] {
         node.run(&format!("p send q 1; p send q 2; p {purge}"), &["1 dropped message(s)"]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_change_says_how_many_dropped_or_retained_messages_it_ends() {
+    let node = Node::start().await;
+    node.run("p subscribe q t --outlive; p topic set t --max-age 1h; p publish t hat", &[]).await;
+    for (command, expected) in [
+        ("queue create q --keep-dropped 2h", "1 dropped message(s) are now destroyed 2h after"),
+        ("queue change q --keep-dropped 1h", "1 dropped message(s) are now destroyed 1h after"),
+        ("topic change t --unset max-age", "1 retained message(s) were removed"),
+        ("topic set t --max-age 1h; p publish t hat; p topic delete t", "1 retained message(s)"),
+    ] {
+        node.run(&format!("p {command}"), &[expected]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_policy_that_no_command_has_stored_ends_with_its_limit() {
+    let mut cluster = Cluster::start(1, &["--hold-feature-level=10"]);
+    let client = cluster.connect().await;
+    until("the level is 10", async || client.agreement().await.unwrap().agreement.level == 10)
+        .await;
+    let (queue, mut settings) = (client.queue("q"), QueueSettings::default());
+    (settings.retention.max_messages, settings.overflow) = (Some(2), Overflow::DropOldest);
+    queue.create(settings).await.unwrap();
+    cluster.kill_all();
+    cluster.start_all(&[]);
+    wait_for_feature_level(&client).await;
+    for (limit, policy) in
+        [(Some(3), Overflow::DropOldest), (None, Overflow::Unset), (Some(1), Overflow::Reject)]
+    {
+        queue.update(|it| it.retention.max_messages = limit).await.unwrap();
+        assert_eq!(queue.describe().await.unwrap().settings.overflow, policy);
     }
 }
 
@@ -137,10 +173,7 @@ async fn doctor_and_the_metrics_name_the_queue_and_the_number_of_evicted_message
     node.run("p doctor || true", &[&format!("queue `q` lost {count} message(s) for good")]).await;
     let metric = format!(r#"posthaste_queue_evicted_messages{{queue="q"}} {count}"#);
     let url = format!("http://{}/metrics", node.metrics);
-    crate::support::until("the metric has it", async || {
-        crate::secured::curl(&[&url]).contains(&metric)
-    })
-    .await;
+    until("the metric has it", async || crate::secured::curl(&[&url]).contains(&metric)).await;
 }
 
 #[tokio::test]

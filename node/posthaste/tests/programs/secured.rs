@@ -437,6 +437,9 @@ fn a_restored_cluster_has_the_users_of_its_backup_and_stays_secured() {
     let (shop, backup) = (cluster.file("shop.pass"), cluster.file("backup"));
     run_ok_as_user(&admin, &["user", "add", "shop", "--receive", "*", "--out", &shop]);
     run_ok_as_user(&admin, &["send", "q", "boots"]);
+    for file in [&*backup, "-"] {
+        assert!(!run_expecting_denial(&shop, &["backup", file]).contains("try again"));
+    }
     run_ok_as_user(&admin, &["backup", &backup]);
     let secret = secret_file(&cluster, 1);
     for (name, given) in [("same", &["--secret-file", &secret][..]), ("new", &[])] {

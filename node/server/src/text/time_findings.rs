@@ -31,7 +31,7 @@ pub fn expiry_suspended_warning(status: &TimelineStatus) -> Option<TimeWarning> 
     let (timeline, leap) = (&status.timeline, status.timeline.hold()?);
     let [from, to] = [leap.from, leap.to].map(|stamp| timeline.utc(stamp).to_rfc3339());
     let what = format!(
-        "the clock has jumped by {}, from {from} to {to}, so the expiry of messages and unused queues is suspended, and messages past their time to live are hidden",
+        "the cluster's time has jumped by {}, from {from} to {to}, through a restore, an outage or a wrong clock, so the expiry of messages and unused queues is suspended, and messages past their time to live are hidden",
         format_rounded_duration(leap.millis())
     );
     Some(TimeWarning { what, remedy: RESUME_EXPIRY_ADVICE })
