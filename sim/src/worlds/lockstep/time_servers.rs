@@ -169,6 +169,7 @@ impl TimeServers {
 
 impl Scenario {
     /// Whether a fault, or the time servers that the seed draws, can make log time wrong.
+    #[cfg(feature = "sim")]
     pub(crate) fn has_wrong_time(&self) -> bool {
         self.has_clock_faults() || self.has_misleading_time_servers()
     }
