@@ -6,7 +6,7 @@ use crate::support::{
     single_node_init_arguments, stderr_of, stderr_of_failure, stdout_of_success, until,
     wait_for_feature_level,
 };
-use client::{Client, Members, NewMessage, Options, Pass, QueueError};
+use client::{CallEffect, Client, Members, NewMessage, Options, Pass, QueueError};
 use engine::ids::NodeId;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -396,10 +396,14 @@ fn the_cluster_secret_is_rotated_without_losing_a_call() {
                         .await
                     {
                         Ok(_) => {}
-                        Err(_) if may_fail.load(Ordering::Relaxed) => return sent,
+                        // The last step closes the connection, perhaps after the message is stored.
+                        Err(error) if may_fail.load(Ordering::Relaxed) => {
+                            let is_unknown = error.kind().effect() == CallEffect::Unknown;
+                            return sent..=sent + usize::from(is_unknown);
+                        }
                         Err(error) => panic!("{error}"),
                     },
-                    Err(_) if may_fail.load(Ordering::Relaxed) => return sent,
+                    Err(_) if may_fail.load(Ordering::Relaxed) => return sent..=sent,
                     Err(error) => panic!("{error}"),
                 }
             }
@@ -416,15 +420,13 @@ fn the_cluster_secret_is_rotated_without_losing_a_call() {
             run_ok_as_user(&shop, &["pass", "update"]);
         }
     }
-    let sent: usize = sending.join().unwrap();
-    assert!(sent > 3, "{sent}");
-    assert!(
-        run_ok_as_user(&shop, &["receive", "q", "--take", "--max", "4000", "--json"])
-            .lines()
-            .count()
-            == sent
-    );
-    assert!(run_ok_as_user(&admin, &["doctor"]).contains("nothing is wrong"));
+    let sent = sending.join().unwrap();
+    let taken = run_ok_as_user(&shop, &["receive", "q", "--take", "--max", "4000", "--json"]);
+    let stored = taken.lines().count();
+    assert!(stored > 3 && sent.contains(&stored), "{stored} of {sent:?}");
+    block_on(until("the nodes have reconnected", async || {
+        run_ok_as_user(&admin, &["doctor"]).contains("nothing is wrong")
+    }));
     let data = cluster.data(NodeId(1));
     let output = run(&["secure", "--replace", "begin", "--data", &data, "--secret-file", &secret]);
     assert_contains(&stderr_of(&output), "the secret that the node has already");
