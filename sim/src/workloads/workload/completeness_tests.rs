@@ -30,6 +30,7 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ("Schedules", "worlds/madsim/gateway/tour/library.rs", ".schedules()"),
     ("Order", "worlds/madsim/gateway/tour/library.rs", ".order()"),
     ("deliver_at_millis", "workloads/contract/user.rs", "deliver_at_millis"),
+    ("consent", "worlds/lockstep/queues/fence.rs", "Consent::UpTo"),
     ("attributes", "worlds/madsim/gateway/tour/sns.txt", "SetTopicAttributes"),
 ];
 
