@@ -37,3 +37,24 @@ export function showBanner(id, text) {
 
 /** @param {unknown} error */
 export const showError = (error) => showBanner("error", error instanceof Error ? error.message : String(error));
+
+/**
+ * Gives whether the text was copied. Call it before any `await`: Safari allows a write only within the click.
+ * @param {Promise<string>} text
+ */
+export async function copyText(text) {
+  // There is no clipboard without HTTPS, and a browser may refuse it.
+  try {
+    if (typeof ClipboardItem === "undefined") {
+      await navigator.clipboard.writeText(await text);
+    } else {
+      const blob = text.then((it) => new Blob([it], { type: "text/plain" }));
+      // A browser that refuses the write never reads it.
+      blob.catch(() => {});
+      await navigator.clipboard.write([new ClipboardItem({ "text/plain": blob })]);
+    }
+    return true;
+  } catch {
+    return false;
+  }
+}

@@ -1,6 +1,6 @@
 // Starts the page, and opens and shares runs. Next: `player` for time, and `stage` for the user's actions.
 
-import { byId, create, setText, showBanner, showError } from "./dom.js";
+import { byId, copyText, create, setText, showBanner, showError } from "./dom.js";
 import { decodeLink, encodeLink, readScenario } from "./link.js";
 import { Player } from "./player.js";
 import { Simulator } from "./simulator.js";
@@ -104,14 +104,14 @@ player.addEventListener("run", () => {
 player.addEventListener("error", (event) => showError(/** @type {ErrorEvent} */ (event).error));
 
 byId("copy").onclick = async () => {
+  const link = linkToRun({ at: (player.nowUs / 1e6).toFixed(6) }).then((fragment) => new URL(fragment, location.href).href);
+  const isCopied = copyText(link);
   try {
-    history.replaceState(null, "", await linkToRun({ at: (player.nowUs / 1e6).toFixed(6) }));
+    history.replaceState(null, "", await link);
   } catch (error) {
     return showError(error);
   }
-  // There is no clipboard without HTTPS, and a browser may refuse it.
-  const isCopied = await navigator.clipboard?.writeText(location.href).then(() => true, () => false);
-  setText(byId("share-status"), isCopied ? "The link to this moment is copied." : "Copy the link from the address bar.");
+  setText(byId("share-status"), (await isCopied) ? "The link to this moment is copied." : "Copy the link from the address bar.");
 };
 byId("download").onclick = () => {
   const { scenario, hash } = player.run?.response ?? {};
