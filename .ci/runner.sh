@@ -39,9 +39,10 @@ trap finish EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM
 
-# not_checked TEXT: says here and in the summary that a check could not run.
+# not_checked TEXT: says here and in the summary that a check could not run. In a workflow, that is a failure.
 not_checked() {
     echo "NOT CHECKED: $*" | tee -a "$scratch/summary"
+    [ "${GITHUB_ACTIONS:-}" != true ] || exit 1
 }
 
 # must_test COMMAND... [-- FILTER...]: runs a `cargo test`, and fails if it runs no test, or none that matches one of the filters.

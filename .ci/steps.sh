@@ -42,6 +42,24 @@ with_tool() {
     "${@:3}"
 }
 
+# pytest skips the tests of containers for other users.
+note_unless_root() { [ "$(id -u)" = 0 ] || not_checked "the tests of containers: they need root"; }
+
+# Unpacks Debian's, as the step `alerts` does, since conda-forge has none.
+with_promtool() {
+    local PATH=$PATH:$target/promtool/usr/bin package
+    for package in prometheus promtool; do
+        command -v promtool >/dev/null || (
+            mkdir -p "$target/promtool" && cd "$target/promtool" || exit
+            apt-get download -qq "$package" || { apt-get update -qq && apt-get download -qq "$package"; }
+            dpkg-deb --extract "$package"_*.deb .
+        )
+    done
+    "$@"
+}
+
+with_helm() { with_tool helm kubernetes-helm=4.2.0 "$@"; }
+
 cargo_deny() {
     install_crate cargo-deny 0.20.2
     cargo deny "$@"
@@ -168,10 +186,15 @@ step_sweeps() {
 
 # ---- The full tier: slow checks of behaviour, on the gate's builds
 
-step_deployments() { CI=true POSTHASTE_PROGRAMS=$programs bash tests/clients/run deployments; }
+step_deployments() {
+    note_unless_root
+    CI=true POSTHASTE_PROGRAMS=$programs bash tests/clients/run deployments
+}
 
+# The package of the API server also has the controllers and the scheduler.
 step_kubernetes() {
-    with_tool helm kubernetes-helm=4.2.0 with_tool kubectl kubernetes-client=1.34.3 with_tool etcd etcd \
+    note_unless_root
+    with_promtool with_helm with_tool kubectl kubernetes-client=1.34.3 with_tool etcd etcd \
         with_tool kube-apiserver kubernetes-server=1.34.3 env CI=true "POSTHASTE_PROGRAMS=$programs" bash tests/clients/run kubernetes
 }
 
@@ -260,7 +283,10 @@ step_specification() {
 
 step_manual() { with_tool mdbook mdbook=0.5.2 docs/build; }
 
-step_workflow() { with_tool actionlint actionlint=1.7.12 actionlint -verbose; }
+step_workflow() {
+    with_tool actionlint actionlint=1.7.12 actionlint -verbose
+    .ci/check-release
+}
 
 # On the oldest Python, and in part on a recent one, which Django needs.
 step_python() {
@@ -321,6 +347,9 @@ step_peerbench() {
 step_fuzz() { FUZZ_SEED=1 bash fuzz/smoke 10; }
 
 # ---- In no tier
+
+# For a release. The archive has a copy of the alerts, to which the chart's folder only links.
+step_chart() { with_helm helm package node/package/chart --destination "$target/packages"; }
 
 # Downloads the RustSec database, so its verdict can change without a commit.
 step_advisories() { cargo_deny check advisories; }

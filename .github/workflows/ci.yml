@@ -41,6 +41,10 @@ jobs:
       - uses: actions/setup-node@v7
         with:
           node-version: 20
+      # For the tools of conda-forge, without which a step fails.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: git config --global --add safe.directory '*'
       - name: Gate
         if: env.ALL != 'true'
@@ -100,5 +104,7 @@ jobs:
         with:
           persist-credentials: false
       - if: matrix.step == 'workflow'
-        run: GOBIN="$HOME/.cargo/bin" go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: .ci/run ${{ matrix.step }}

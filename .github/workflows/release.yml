@@ -8,6 +8,11 @@ on:
 permissions:
   contents: read
 
+env:
+  # The maintainer of the .deb, from the repository's variables.
+  DEBEMAIL: ${{ vars.DEBEMAIL }}
+  DEBFULLNAME: ${{ vars.DEBFULLNAME }}
+
 jobs:
   version:
     runs-on: ubuntu-24.04
@@ -18,6 +23,12 @@ jobs:
           persist-credentials: false
       - name: Check that the tag is the version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - name: Check that the chart has that version
+        run: |
+          grep -Fx "version: ${GITHUB_REF_NAME#v}" node/package/chart/Chart.yaml
+          grep -Fx "appVersion: ${GITHUB_REF_NAME#v}" node/package/chart/Chart.yaml
+      - name: Check that the repository has the variable DEBEMAIL
+        run: grep @ <<<"$DEBEMAIL"
 
   ci:
     needs: version
@@ -70,6 +81,45 @@ jobs:
           path: target/packages
       - run: tar -xf target/packages/*.tar.gz -C target --strip-components 1 && target/bin/posthasted demo
       - run: PYTHON=python3.11 client/python/tests/run target/packages/*.whl -k manual
+
+  image:
+    needs: ci
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: docker build -f node/package/Dockerfile -t posthaste -t "posthaste:${GITHUB_REF_NAME#v}" .
+      - run: docker run --rm --init --network none --entrypoint env posthaste -i /usr/bin/posthasted demo
+      - run: docker save --output "posthaste-image-$RUNNER_ARCH.tar" posthaste
+      - uses: actions/upload-artifact@v7
+        with:
+          name: posthaste-${{ github.ref_name }}-image-${{ runner.arch }}
+          path: posthaste-image-*.tar
+          if-no-files-found: error
+
+  chart:
+    needs: ci
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: .ci/run chart
+      - uses: actions/upload-artifact@v7
+        with:
+          name: posthaste-${{ github.ref_name }}-chart
+          path: target/packages
+          if-no-files-found: error
 
   playground:
     needs: ci
