@@ -4,6 +4,12 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: posthaste
+  labels:
+    app.kubernetes.io/name: "posthaste"
+    app.kubernetes.io/instance: "posthaste"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: posthaste-0.2.0
 spec:
   maxUnavailable: 1
   selector:
@@ -14,18 +20,30 @@ apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: posthaste-backups
+  labels:
+    app.kubernetes.io/name: "posthaste"
+    app.kubernetes.io/instance: "posthaste"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: posthaste-0.2.0
   annotations:
     helm.sh/resource-policy: keep
 spec:
   accessModes: ["ReadWriteOnce"]
   resources:
     requests:
-      storage: 50Gi
+      storage: 160Gi
 ---
 apiVersion: v1
 kind: Service
 metadata:
   name: posthaste
+  labels:
+    app.kubernetes.io/name: "posthaste"
+    app.kubernetes.io/instance: "posthaste"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: posthaste-0.2.0
 spec:
   clusterIP: None
   # Members find each other before any of them is ready.
@@ -43,6 +61,12 @@ apiVersion: v1
 kind: Service
 metadata:
   name: posthaste-http
+  labels:
+    app.kubernetes.io/name: "posthaste"
+    app.kubernetes.io/instance: "posthaste"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: posthaste-0.2.0
 spec:
   selector:
     app: posthaste
@@ -51,16 +75,48 @@ spec:
       port: 9324
       targetPort: http
 ---
+# Resolves to the pods that are ready and not terminating. A stopping pod counts them.
+apiVersion: v1
+kind: Service
+metadata:
+  name: posthaste-ready
+  labels:
+    app.kubernetes.io/name: "posthaste"
+    app.kubernetes.io/instance: "posthaste"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: posthaste-0.2.0
+spec:
+  clusterIP: None
+  selector:
+    app: posthaste
+  ports:
+    - name: messages
+      port: 7400
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: posthaste
+  labels:
+    app.kubernetes.io/name: "posthaste"
+    app.kubernetes.io/instance: "posthaste"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: posthaste-0.2.0
+  annotations:
+    checksum/pods: "e6d201a2f623f13941d3e3ffd1244b05ca9f61640664a5b8725da8ac776e922f"
 spec:
   serviceName: posthaste
   replicas: 3
   # All members have to be up for the first start of any.
   podManagementPolicy: Parallel
   minReadySeconds: 5
+  updateStrategy:
+    type: RollingUpdate
+    # Stated, so that Helm owns it and can remove it for a pause.
+    rollingUpdate:
+      partition: 0
   selector:
     matchLabels:
       app: posthaste
@@ -68,9 +124,12 @@ spec:
     metadata:
       labels:
         app: posthaste
+        app.kubernetes.io/name: "posthaste"
+        app.kubernetes.io/instance: "posthaste"
+        app.kubernetes.io/component: node
     spec:
-      # A node finishes its requests and hands over first, which takes up to about 20 s with the stop delay below.
-      terminationGracePeriodSeconds: 30
+      # The longest that the stop hook keeps a pod which the quorum needs. The node itself stops within about 20 s.
+      terminationGracePeriodSeconds: 86400
       # Their variables would begin with POSTHASTE_, like settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
@@ -84,13 +143,11 @@ spec:
           type: RuntimeDefault
       affinity:
         podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                labelSelector:
-                  matchLabels:
-                    app: posthaste
-                topologyKey: kubernetes.io/hostname
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - labelSelector:
+                matchLabels:
+                  app: posthaste
+              topologyKey: kubernetes.io/hostname
       containers:
         - name: posthasted
           image: posthaste:0.2.0
@@ -114,7 +171,7 @@ spec:
                   fieldPath: metadata.namespace
             # Clients learn the members' names, so these must resolve in every namespace.
             - name: DOMAIN
-              value: $(NAMESPACE).svc.cluster.local
+              value: "$(NAMESPACE).svc.cluster.local"
             - name: POSTHASTE_SECRET
               valueFrom:
                 secretKeyRef:
@@ -122,20 +179,51 @@ spec:
                   key: POSTHASTE_SECRET
             - name: POSTHASTE_CLUSTER
               value: "orders"
-            - name: POSTHASTE_MEMBERS
-              value: 1=posthaste-0.posthaste.$(DOMAIN):7400,2=posthaste-1.posthaste.$(DOMAIN):7400,3=posthaste-2.posthaste.$(DOMAIN):7400
             - name: POSTHASTE_HTTP
-              value: 0.0.0.0:9324
-            - name: POSTHASTE_PUBLIC_URL
-              value: https://posthaste-http.$(DOMAIN):9324
+              value: "[::]:9324"
             - name: POSTHASTE_HTTP_NAMES
-              value: posthaste-http,posthaste-http.$(NAMESPACE),posthaste-http.$(NAMESPACE).svc,posthaste-http.$(DOMAIN)
-            # Until every machine has taken a stopping node out of the Service.
+              value: "posthaste-http,posthaste-http.$(NAMESPACE),posthaste-http.$(NAMESPACE).svc,posthaste-http.$(DOMAIN)"
             - name: POSTHASTE_HTTP_STOP_DELAY
-              value: 5s
-            # For `kubectl exec`.
+              value: "5s"
+            - name: POSTHASTE_LISTEN
+              value: "[::]:7400"
+            - name: POSTHASTE_MEMBERS
+              value: "1=posthaste-0.posthaste.$(DOMAIN):7400,2=posthaste-1.posthaste.$(DOMAIN):7400,3=posthaste-2.posthaste.$(DOMAIN):7400"
+            - name: POSTHASTE_METRICS
+              value: "[::]:7401"
             - name: POSTHASTE_PASS
-              value: /var/lib/posthaste/admin.pass
+              value: "/var/lib/posthaste/admin.pass"
+            - name: POSTHASTE_PUBLIC_URL
+              value: "https://posthaste-http.$(DOMAIN):9324"
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - sh
+                  - -c
+                  - |
+                    #!/bin/sh
+                    # Waits until the cluster has a quorum without this pod. $1 is the name of the StatefulSet.
+                    own=$(uname -n).$1.
+                    # An election hides the ready pods for a moment, so it takes several rounds to conclude that there are none.
+                    rounds=0
+                    while [ "$rounds" -lt 5 ]; do
+                        ready=$(getent ahosts "$1-ready.$DOMAIN" | grep -c STREAM)
+                        # With no other pod ready, the quorum is lost already, or all pods are being deleted.
+                        if [ "$ready" -eq 0 ] || ! members=$(posthaste --json --timeout 5s members); then
+                            rounds=$((rounds + 1))
+                        else
+                            rounds=0
+                            voters=$(echo "$members" | grep '"role":"voter"')
+                            quorum=$(($(echo "$voters" | grep -c .) / 2 + 1))
+                            # The leader knows of a dead host long before Kubernetes does.
+                            others=$(echo "$voters" | grep -vF "\"$own" | grep -c '"in_touch":true')
+                            [ "$ready" -lt "$quorum" ] || [ "$others" -lt "$quorum" ] || exit 0
+                        fi
+                        sleep 1
+                    done
+                  - keep-quorum
+                  - posthaste
           resources:
             limits:
               memory: 1Gi
@@ -148,6 +236,7 @@ spec:
               port: metrics
             # A node with much to read opens its log before it serves.
             failureThreshold: 30
+            terminationGracePeriodSeconds: 30
           readinessProbe:
             httpGet:
               path: /readyz
@@ -171,6 +260,12 @@ apiVersion: batch/v1
 kind: CronJob
 metadata:
   name: posthaste-backup
+  labels:
+    app.kubernetes.io/name: "posthaste"
+    app.kubernetes.io/instance: "posthaste"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: posthaste-0.2.0
 spec:
   schedule: "17 2 * * *"
   concurrencyPolicy: Forbid
@@ -179,6 +274,11 @@ spec:
       backoffLimit: 3
       activeDeadlineSeconds: 21600
       template:
+        metadata:
+          labels:
+            app.kubernetes.io/name: "posthaste"
+            app.kubernetes.io/instance: "posthaste"
+            app.kubernetes.io/component: backup
         spec:
           restartPolicy: Never
           # Their variables would begin with POSTHASTE_, like settings.
@@ -205,20 +305,25 @@ spec:
               args:
                 - |
                   #!/bin/sh
-                  # Writes a backup into the current folder, verifies it, and only then deletes all but the newest $KEEP.
+                  # Writes a backup into the current folder and verifies it. The newest $KEEP verified backups always stay.
                   set -eu
                   umask 077
                   if [ -n "${POSTHASTE_SECRET:-}" ]; then
                       export POSTHASTE_PASS=/tmp/admin.pass
                       posthasted secret --admin-pass "$POSTHASTE_NODES" >"$POSTHASTE_PASS"
                   fi
-                  rm -f -- *.unverified *.unverified.tmp
+                  prune() {
+                      rm -f -- *.unverified *.unverified.tmp
+                      printf '%s\n' ????????T??????Z.posthaste | head -n "-$KEEP" | xargs rm -f --
+                  }
+                  # Also at first, so that a lower $KEEP makes room on a full volume.
+                  prune
                   name=$(date -u +%Y%m%dT%H%M%SZ)
                   posthaste backup "$name.unverified"
                   posthaste backup --verify "$name.unverified"
                   mv "$name.unverified" "$name.posthaste"
                   sync .
-                  printf '%s\n' ????????T??????Z.posthaste | head -n "-$KEEP" | xargs rm -f --
+                  prune
               env:
                 - name: NAMESPACE
                   valueFrom:
@@ -226,7 +331,7 @@ spec:
                       fieldPath: metadata.namespace
                 # Clients learn the members' names, so these must resolve in every namespace.
                 - name: DOMAIN
-                  value: $(NAMESPACE).svc.cluster.local
+                  value: "$(NAMESPACE).svc.cluster.local"
                 - name: POSTHASTE_SECRET
                   valueFrom:
                     secretKeyRef:

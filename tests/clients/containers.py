@@ -27,6 +27,8 @@ PACKAGE = ROOT / "node" / "package"
 CLONE_NEWNS, CLONE_NEWNET = 0x0002_0000, 0x4000_0000
 # Reserved for documentation (RFC 5737).
 NETWORK = "198.51.100"
+# Likewise (RFC 3849).
+NETWORK_V6 = "2001:db8:"
 
 Address = tuple[str, int]
 
@@ -66,17 +68,17 @@ def shell(script: str) -> None:
 
 class Container:
     def __init__(self, name: str, address: str, spec: Spec, home: Path) -> None:
-        self.name, self.address, self.spec = name, address, spec
+        self.name, self.hostname, self.address, self.spec = name, name, address, spec
         self.volume, self.log = home / name, home / f"{name}.log"
         self.process: subprocess.Popen[bytes] | None = None
         self.volume.mkdir()
 
     def command(self, words: list[str]) -> list[str]:
         spec = self.spec
-        variables = {"PATH": "/run/programs:/usr/bin:/bin", "HOSTNAME": self.name} | spec.variables
+        variables = {"PATH": "/run/programs:/usr/bin:/bin", "HOSTNAME": self.hostname} | spec.variables
         user = ["setpriv", f"--reuid={spec.user}", f"--regid={spec.group}", "--clear-groups", "--no-new-privs"]
         steps = [
-            ["hostname", self.name],
+            ["hostname", self.hostname],
             ["mkdir", "-p", spec.volume_path],
             ["mount", "--bind", str(self.volume), spec.volume_path],
             *([["mount", "-o", "remount,bind,ro", "/"]] if spec.is_root_read_only else []),
@@ -155,13 +157,13 @@ class Engine(contextlib.ExitStack):
         with self.hosts.open("a") as hosts:
             print(address, name, file=hosts)
 
-    def create(self, name: str, spec: Spec) -> Container:
+    def create(self, name: str, spec: Spec, is_ipv6: bool = False) -> Container:
         self.count += 1
-        address, link = f"{NETWORK}.{self.count}", f"veth{self.count}"
+        address, link = f"{NETWORK_V6}:{self.count}" if is_ipv6 else f"{NETWORK}.{self.count}", f"veth{self.count}"
         shell(f"""
             ip netns add {name}
             ip link add name {link} master switch up type veth peer name eth0 netns {name}
-            ip -n {name} address add {address}/24 dev eth0
+            ip -n {name} address add {address}/{"64 nodad" if is_ipv6 else 24} dev eth0
             ip -n {name} link set dev eth0 up
             ip -n {name} link set dev lo up
         """)

@@ -1,20 +1,25 @@
 {{- if .Values.backup.enabled }}
-{{- $claim := .Values.backup.existingClaim | default (printf "%s-backups" .Release.Name) }}
+{{- $name := include "posthaste.fullname" . }}
+{{- $claim := .Values.backup.existingClaim | default (printf "%s-backups" $name) }}
 {{- if not .Values.backup.existingClaim }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: {{ $claim }}
+  labels:
+    {{- include "posthaste.labels" . | nindent 4 }}
   annotations:
     helm.sh/resource-policy: keep
 spec:
-  {{- include "posthaste.claim" .Values.backup | nindent 2 }}
+  {{- include "posthaste.claim" (dict "className" .Values.backup.className "size" (include "posthaste.backupSize" .)) | nindent 2 }}
 ---
 {{- end }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
-  name: {{ .Release.Name }}-backup
+  name: {{ include "posthaste.cronJob" . }}
+  labels:
+    {{- include "posthaste.labels" . | nindent 4 }}
 spec:
   schedule: {{ quote .Values.backup.schedule }}
   concurrencyPolicy: Forbid
@@ -23,6 +28,10 @@ spec:
       backoffLimit: 3
       activeDeadlineSeconds: {{ int .Values.backup.timeoutSeconds }}
       template:
+        metadata:
+          labels:
+            {{- include "posthaste.podLabels" . | nindent 12 }}
+            app.kubernetes.io/component: backup
         spec:
           restartPolicy: Never
           {{- include "posthaste.pod" . | nindent 10 }}
@@ -37,7 +46,7 @@ spec:
               env:
                 {{- include "posthaste.env" . | nindent 16 }}
                 - name: POSTHASTE_NODES
-                  value: {{ .Release.Name }}.$(DOMAIN):7400
+                  value: {{ $name }}.$(DOMAIN):7400
                 - name: KEEP
                   value: {{ quote .Values.backup.keep }}
               # Verifying restores the state in memory, as a node does.
@@ -60,7 +69,9 @@ spec:
 apiVersion: v1
 kind: Pod
 metadata:
-  name: {{ .Release.Name }}-backups
+  name: {{ $name }}-backups
+  labels:
+    {{- include "posthaste.labels" . | nindent 4 }}
 spec:
   terminationGracePeriodSeconds: 1
   {{- include "posthaste.pod" . | nindent 2 }}

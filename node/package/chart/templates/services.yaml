@@ -1,13 +1,16 @@
+{{- $name := include "posthaste.fullname" . }}
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
+  labels:
+    {{- include "posthaste.labels" . | nindent 4 }}
 spec:
   clusterIP: None
   # Members find each other before any of them is ready.
   publishNotReadyAddresses: true
   selector:
-    app: {{ .Release.Name }}
+    app: {{ $name }}
   ports:
     - name: messages
       port: 7400
@@ -18,11 +21,28 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-http
+  name: {{ $name }}-http
+  labels:
+    {{- include "posthaste.labels" . | nindent 4 }}
 spec:
   selector:
-    app: {{ .Release.Name }}
+    app: {{ $name }}
   ports:
     - name: http
       port: 9324
       targetPort: http
+---
+# Resolves to the pods that are ready and not terminating. A stopping pod counts them.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-ready
+  labels:
+    {{- include "posthaste.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  selector:
+    app: {{ $name }}
+  ports:
+    - name: messages
+      port: 7400
