@@ -1,13 +1,14 @@
 //! Fuzzes the parsing of query strings and JSON bodies in the plain HTTP API.
 //!
-//! Properties checked: parameters, settings and batches are read as they were written; if an option is repeated the
-//! last value wins, and an unknown option is refused. Any other input is parsed or refused with a short error, and
+//! Properties checked: parameters, settings and batches are read as they were written; an option with two values is
+//! refused, and so is an unknown one. Any other input is parsed or refused with a short error, and
 //! printed settings can be parsed again.
 
 use crate::http::{damage, encode, ok_or_short_error, request, text};
 use arbitrary::{Result, Unstructured};
 use gateway::fuzzing;
 use serde_json::json;
+use std::collections::BTreeSet;
 
 const KNOWN_PARAMETERS: [&str; 2] = ["header", "key"];
 
@@ -46,10 +47,8 @@ fn check_query_parsing(input: &mut Unstructured<'_>) -> Result<()> {
         ))
     };
     let values = |name| pairs.iter().filter(move |pair| pair.0 == name).map(|pair| pair.1.clone());
-    assert_eq!(
-        read(&pairs),
-        Some(vec![values("header").collect(), Vec::from_iter(values("key").next_back())])
-    );
+    let keys = Vec::from_iter(BTreeSet::from_iter(values("key")));
+    assert_eq!(read(&pairs), (keys.len() < 2).then(|| vec![values("header").collect(), keys]));
     parse_arbitrary_input(&damage(input, &encode(&pairs))?);
     pairs.push((format!("x{}", text(input)?), String::new()));
     assert_eq!(read(&pairs), None);
