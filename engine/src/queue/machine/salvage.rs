@@ -1,7 +1,9 @@
 //! The queues during a salvage: commands that follow lost log entries, and messages whose bodies are lost.
 //!
 //! After a lost entry a receive would get other messages than it did, and lease tokens no longer match. So receives are
-//! skipped, and acknowledgements remove messages by position. No running node uses this. Next: docs/guide/salvage.md.
+//! skipped, and acknowledgements remove messages by position. Queues then hold messages that had left them, and may have
+//! outdated settings, so no rule refuses or removes anything for their contents. No running node uses this.
+//! Next: docs/guide/salvage.md.
 
 use super::Queues;
 use crate::agreement::LEVEL_OPERATIONS;
@@ -19,12 +21,13 @@ use crate::queue::protocol::response::RefusalCause;
 use crate::queue::protocol::settings::QueueSettings;
 use crate::queue::protocol::transaction::TransactionView;
 use crate::queue::protocol::views::{MessageView, SentMessageView};
+use crate::queue::state::queue::Queue;
 use crate::queue::store::key::MessageIdMask;
 use crate::queue::store::message::Slot;
 use crate::record::Record;
 use crate::state_machine::unstable::Incremental;
 use crate::state_machine::{BodyChanges, CommandContext, StateMachine};
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -57,7 +60,9 @@ pub struct QueueLosses {
     pub missing_bodies: u64,
     /// Receives without a lease, whose messages are delivered again.
     pub skipped_takes: u64,
-    /// Messages that limits and expiry removed after a lost entry.
+    /// The queues that were not purged or deleted, because their messages may have moved to another queue before.
+    pub skipped_removals: BTreeSet<String>,
+    /// Messages that were dropped after a lost entry, such as copies for a queue whose creation is lost.
     pub dropped: u64,
 }
 
@@ -95,6 +100,7 @@ impl SalvagedQueues {
     pub(crate) fn note_hole(&mut self) {
         if self.dropped_before_hole.is_none() {
             self.dropped_before_hole = Some(self.dropped());
+            self.machine.state.is_made_up = true;
             let positions =
                 self.slots().map(|slot| (slot, self.machine.state.messages.position(slot)));
             self.acknowledgeable = positions.map(|it| (it.1, it)).collect();
@@ -125,6 +131,12 @@ impl SalvagedQueues {
                 all.iter().for_each(|(lease, how)| self.settle(name, *lease, *how));
             }
             RequestKind::Fail { .. } => {}
+            RequestKind::Purge | RequestKind::Delete if self.may_hold_moved_messages(name) => {
+                let state = &mut self.machine.state;
+                let queue = state.queues.find(name).expect("it has messages");
+                state.send_keys.invalidate_queue_keys(&mut state.queues, queue);
+                self.losses.skipped_removals.insert(name.into());
+            }
             _ => return drop(self.machine.apply(context, command)),
         }
         let state = &mut self.machine.state;
@@ -197,7 +209,12 @@ impl SalvagedQueues {
 
     /// Returns the number of saved messages, and the losses.
     pub(crate) fn finish(&mut self) -> (u64, QueueLosses) {
-        self.machine.state.finish_step();
+        let state = &mut self.machine.state;
+        if state.is_made_up && state.features.dropped {
+            // Otherwise the new cluster would evict the excess at once.
+            state.queues.iter_mut().filter(|it| !it.is_topic()).for_each(Queue::tolerate_all);
+        }
+        state.finish_step();
         self.end_entry();
         let mut losses = core::mem::take(&mut self.losses);
         losses.dropped = self.dropped_before_hole.map_or(0, |before| self.dropped() - before);
@@ -264,7 +281,15 @@ impl SalvagedQueues {
         self.machine.state.finish_request();
     }
 
-    /// Makes up for a lost creation of a grouped queue. Returns false if the message is refused in any state.
+    /// Whether the queue has messages that the old cluster may have moved on, as dead letters or expired ones.
+    fn may_hold_moved_messages(&self, name: &str) -> bool {
+        let queues = &self.machine.state.queues;
+        queues.find(name).map(|it| &queues[it]).is_some_and(|queue| {
+            queue.len() > 0 && (queue.dead_letter.is_some() || queue.meta.expired_to().is_some())
+        })
+    }
+
+    /// Makes up for a lost creation or change of a grouped queue. Returns false if the message is refused in any state.
     fn prepare(
         &mut self,
         context: CommandContext,
@@ -279,6 +304,11 @@ impl SalvagedQueues {
             // If this is refused, so is the message, which is then listed.
             let _ = state
                 .execute(context, &Request { level: LEVEL_OPERATIONS, queue, terms: None, verb });
+        }
+        match state.queues.find(queue).filter(|_| is_to_queue) {
+            Some(id) if state.queues[id].groups.is_some() => sending.options.priority = 0,
+            Some(_) => sending.options.group = None,
+            None => {}
         }
         sending.resolve_date(state.timeline.utc(state.now)).is_ok()
     }

@@ -89,6 +89,8 @@ pub(crate) struct State {
     pub(crate) unremembered_publications: u64,
     /// The work of the transactions in the entry that is being applied.
     pub(crate) entry_work: u64,
+    /// A salvage has passed over lost entries, so no cluster ever had this state. No limit or timer acts on it.
+    pub(crate) is_made_up: bool,
 }
 
 /// Whether the command that is being applied may pause before it is complete, and whether it has paused.
@@ -135,6 +137,7 @@ impl State {
             message_count: 0,
             unremembered_publications: 0,
             entry_work: 0,
+            is_made_up: false,
         }
     }
 

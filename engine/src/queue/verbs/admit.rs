@@ -155,7 +155,8 @@ impl State {
         ];
         let full =
             share.or_else(|| Some((pools.into_iter().flatten().find(PoolUse::is_full)?, scope)));
-        match full.filter(|_| self.find_duplicated(sent, options, topic).is_none()) {
+        let is_new = || self.find_duplicated(sent, options, topic).is_none();
+        match full.filter(|_| !self.is_made_up && is_new()) {
             Some((pool, queue)) => Err(self.refusal(pool, queue)),
             None => Ok(()),
         }
@@ -164,7 +165,7 @@ impl State {
     /// Whether a stored message may enter a queue now. An empty queue always has room, so nothing waits for ever.
     pub(super) fn has_room(&self, id: QueueId, arrival: Arrival) -> bool {
         let queue = &self.queues[id];
-        if !self.features.contract || queue.len() == 0 || self.is_stalled(id) {
+        if !self.features.contract || queue.len() == 0 || self.is_stalled(id) || self.is_made_up {
             return true;
         }
         let stays_below_quota = |added| {
@@ -212,6 +213,7 @@ impl State {
             self.queues.find(name).filter(|it| self.features.dropped && !self.is_stalled(*it));
         queue
             .and_then(|it| self.queues[it].reached_size_limit())
+            .filter(|_| !self.is_made_up)
             .map_or(Ok(()), |limit| Err(self.refusal(limit, queue)))
     }
 
@@ -237,15 +239,16 @@ impl State {
         share
             .filter(PoolUse::is_full)
             .or_else(|| queue.meta.rejects_overflow().then(|| queue.reached_size_limit())?)
+            .filter(|_| !self.is_made_up)
     }
 
     /// For decisions at the start of an entry, when the size of the sessions is not known yet.
     pub(super) fn is_state_full_without_sessions(&self) -> bool {
-        self.state_size_usage(0).is_full()
+        self.state_size_usage(0).is_full() && !self.is_made_up
     }
 
     pub(super) fn is_state_full(&self) -> bool {
-        self.state_size_usage(self.accounts.sessions_bytes).is_full()
+        self.state_size_usage(self.accounts.sessions_bytes).is_full() && !self.is_made_up
     }
 
     /// Admission check for new settings: refuses them if the state is at its size limit and they add a queue, tags or
@@ -339,7 +342,10 @@ impl State {
     }
 
     fn refuse_if_full(&self, pool: PoolUse) -> AdmissionResult {
-        if self.features.calls && pool.is_full() { Err(self.refusal(pool, None)) } else { Ok(()) }
+        match self.features.calls && pool.is_full() && !self.is_made_up {
+            true => Err(self.refusal(pool, None)),
+            false => Ok(()),
+        }
     }
 
     #[cold]

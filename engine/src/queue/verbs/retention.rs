@@ -176,7 +176,7 @@ impl State {
     /// Applies the size limits to a new message. One that is too large is dropped alone, at the end of its command.
     #[inline(always)]
     pub(super) fn note_new_message(&mut self, queue: QueueId, slot: Slot) {
-        if self.queues[queue].has_retention_limit() && self.features.dropped {
+        if self.queues[queue].has_retention_limit() && self.features.dropped && !self.is_made_up {
             let message = &self.messages[slot];
             if self.queues[queue].is_too_small_for(message.len) {
                 self.drops.oversized.push(slot);
@@ -206,7 +206,7 @@ impl State {
     /// Drops messages that exceed their queue's retention limits, up to the maximum per log entry.
     #[inline]
     pub(super) fn drop_excess(&mut self, may_move: MayMove) {
-        if self.drops.next_deadline().is_some_and(|at| at <= self.now) {
+        if self.drops.next_deadline().is_some_and(|at| at <= self.now) && !self.is_made_up {
             self.drop_due_messages(self.now, may_move);
         }
     }

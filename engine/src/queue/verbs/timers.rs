@@ -51,8 +51,10 @@ impl State {
         self.messages.work.add_allowance(expiries.min(EXPIRIES_PER_ADVANCE_MAX.get()) as u64);
         if self.queues.next_deadline(&self.timeline).is_some_and(|at| at <= log_time) {
             self.continue_redrive();
-            self.delete_unused_queues();
-            self.delete_abandoned_queues();
+            if !self.is_made_up {
+                self.delete_unused_queues();
+                self.delete_abandoned_queues();
+            }
         }
         self.drops.renew_budget();
         self.drop_excess(MayMove::Yes);
@@ -70,7 +72,7 @@ impl State {
         if budget > 0 {
             self.forget_ids(retry_time, budget);
         }
-        if self.dropped.count > 0 {
+        if self.dropped.count > 0 && !self.is_made_up {
             self.discard_due_dropped();
         }
     }

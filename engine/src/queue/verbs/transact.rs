@@ -132,7 +132,7 @@ impl State {
         if let Some(ordinal) = self.find_duplicate_of_input(inputs, puts, routes) {
             return Some((ordinal, Refusal::DuplicateOfInput));
         }
-        inputs.first().filter(|_| self.features.dropped)?;
+        inputs.first().filter(|_| self.features.dropped && !self.is_made_up)?;
         let at = puts.iter().zip(routes).position(|(put, route)| {
             let is_too_small = |queue: &Queue| queue.is_too_small_for(put.sending.sent.len);
             match route {

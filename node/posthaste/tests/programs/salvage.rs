@@ -389,3 +389,84 @@ async fn messages_that_compaction_has_copied_outlive_their_entries_and_the_snaps
     saved.remove(saved.iter().position(|it| *it == body(0)).expect("its copy is saved"));
     assert_eq!(saved, bodies(1..count));
 }
+
+/// Loses the first message, in another queue, of a node on which `story` happens. Returns the report and a client.
+async fn salvage_after(
+    story: impl AsyncFnOnce(&Client, &dyn Fn(&[&str])),
+) -> (Value, Process, Client, Cluster) {
+    let (mut cluster, client) = Cluster::with_client(1, &[]).await;
+    let nodes = format!("--nodes={}", cluster.addresses[0]);
+    let command = |words: &[&str]| _ = stdout_of_success(&posthaste(&[&[&*nodes], words].concat()));
+    client.queue("other").send("the lost one".into(), Default::default()).await.unwrap();
+    story(&client, &command).await;
+    stop_all(&mut cluster);
+    flip_bit_in(&cluster.data(NODE), "the lost one");
+    let report = json_report(&cluster);
+    let (process, client) = salvage(&cluster).await;
+    (report, process, client, cluster)
+}
+
+#[tokio::test]
+async fn no_limit_refuses_or_drops_a_message_for_those_that_a_salvage_brings_back() {
+    let limits: [&[&str]; 3] = [
+        &["--max-messages=100", "--overflow=reject"],
+        &["--max-messages=100", "--overflow=drop-oldest"],
+        &["--share=32k"],
+    ];
+    for limit in limits {
+        let (report, _node, client, _cluster) = salvage_after(async |client, command| {
+            command(&[&["queue", "create", QUEUE], limit].concat());
+            command(&["topic", "create", "news"]);
+            command(&["subscribe", QUEUE, "news"]);
+            for round in 0..9 {
+                for body in bodies(round * 50..round * 50 + 50) {
+                    client.topic("news").publish(body.into(), Default::default()).await.unwrap();
+                }
+                if round < 8 {
+                    assert_eq!(drain(client, QUEUE).await.len(), 50);
+                }
+            }
+        })
+        .await;
+        assert_eq!(
+            (&report["lost_message_count"], &report["dropped_messages"]),
+            (&0.into(), &0.into())
+        );
+        assert_eq!(drain(&client, QUEUE).await, bodies(0..450), "{limit:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_state_limit_refuses_nothing_for_the_messages_that_a_salvage_brings_back() {
+    let (report, _node, _client, _cluster) = salvage_after(async |client, command| {
+        command(&["settings", "set", "state_bytes_max=1MiB"]);
+        let queue = client.queue(QUEUE);
+        for round in 0..16 {
+            send_all(&queue, bodies(0..1_000)).await.unwrap();
+            if round < 15 {
+                assert_eq!(queue.receive(1_000, ReceiveMode::Take).await.unwrap().len(), 1_000);
+            }
+        }
+    })
+    .await;
+    assert_eq!((&report["lost_message_count"], &report["messages"]), (&0.into(), &16_000.into()));
+}
+
+#[tokio::test]
+async fn a_salvage_purges_no_dead_letter_and_refuses_no_message_for_its_group() {
+    let (report, _node, client, _cluster) = salvage_after(async |client, command| {
+        command(&["queue", "create", QUEUE, "--max-deliveries=1", "--dead-letter=dead"]);
+        send_each(client, 0..1).await;
+        let handle = client.queue(QUEUE).receive(1, LEASE).await.unwrap()[0].delivery.handle;
+        command(&["nack", QUEUE, &handle.to_string()]);
+        command(&["purge", QUEUE]);
+        command(&["send", "jobs", "taken"]);
+        command(&["receive", "jobs", "--take"]);
+        command(&["queue", "change", "jobs", "--grouped"]);
+        command(&["send", "jobs", "waiting", "--group=a"]);
+    })
+    .await;
+    assert_eq!(report["skipped_removals"], serde_json::json!([QUEUE]));
+    assert_eq!(drain(&client, QUEUE).await, bodies(0..1));
+    assert_eq!(drain(&client, "jobs").await, ["taken", "waiting"]);
+}

@@ -49,6 +49,11 @@ impl Queue {
         self.cap_tolerated();
     }
 
+    /// Lets all available messages exceed the limits.
+    pub(crate) fn tolerate_all(&mut self) {
+        self.tolerated = self.excess();
+    }
+
     #[inline]
     pub(crate) fn cap_tolerated(&mut self) {
         if self.tolerated != Volume::default() {
