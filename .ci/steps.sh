@@ -180,6 +180,7 @@ step_sweeps() {
     sweep madsim 0 20 --workload map
     sweep madsim 0 20 --workload locks
     sweep madsim 0 20 --workload volumes
+    sweep madsim 0 40 --workload disasters
     sweep gateway 0 20 --workload tour
     "$programs/sim" explore --seed 0 --jobs 1 --runs 400 --no-shrink --corpus "$scratch/corpus"
 }
@@ -228,7 +229,10 @@ step_corruption() {
 
 step_schedules() { sweep madsim 20 200 --workload schedules; }
 
-step_volumes() { sweep madsim 20 280 --workload volumes; }
+step_volumes() {
+    sweep madsim 20 280 --workload volumes
+    sweep madsim 40 460 --workload disasters
+}
 
 step_embedded() { FAULTS=100 real_tests --test embed -- processes:: --show-output; }
 

@@ -19,6 +19,7 @@ use engine::state_machine::unstable::MachineHealth;
 use engine::time::Micros;
 use engine::timekeeping::{TimeRequest, TimeStatus, TimelineStatus};
 use engine::usage::Usage;
+use engine::wire::evidence::{Condition, DataLoss};
 use engine::wire::operator::{AdminRequest, AdminResponse, Holder, Receivers};
 use std::fmt::Debug;
 use std::time::Duration;
@@ -219,6 +220,29 @@ impl Client {
     pub async fn election_status(&self, node: NodeId) -> Result<ElectionStatus, OperateError> {
         match self.admin_query(AdminRequest::Election, Some(node)).await? {
             AdminResponse::Election(status) => Ok(status),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
+    #[doc(hidden)]
+    pub async fn condition(&self, node: NodeId) -> Result<Condition, OperateError> {
+        self.query_condition(AdminRequest::Condition, node).await
+    }
+
+    /// Ends the reports of these losses. `node` tells the other members.
+    #[doc(hidden)]
+    pub async fn dismiss(&self, node: NodeId, losses: &[DataLoss]) -> Result<(), OperateError> {
+        let facts = losses.iter().map(|it| it.fact.clone()).collect();
+        self.query_condition(AdminRequest::Dismiss(facts), node).await.map(drop)
+    }
+
+    async fn query_condition(
+        &self,
+        request: AdminRequest,
+        node: NodeId,
+    ) -> Result<Condition, OperateError> {
+        match self.admin_query(request, Some(node)).await? {
+            AdminResponse::Condition(condition) => Ok(condition),
             other => Err(OperateError::unexpected(&other)),
         }
     }

@@ -70,7 +70,8 @@ number! {
     Sequence(u64)
 }
 number! {
-    /// A fencing token: rises with every lease that the log grants, and is never reused.
+    /// A fencing token: rises with every lease that the log grants, and is never reused. Since level 11 it is at least
+    /// the lease's time in milliseconds.
     LeaseToken(u64)
 }
 

@@ -744,6 +744,13 @@ impl<S: StateMachine> Replica<S> {
         self.engine.failure()
     }
 
+    /// If the [`failure`](Self::failure) is that the leader's log contradicts committed entries, the last of those.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn contradicted_commit(&self) -> Option<LogIndex> {
+        self.raft().conflicting_entry().map(|_| self.raft().known_committed())
+    }
+
     /// Whether the [`failure`](Self::failure) is one of the disk.
     #[must_use]
     pub fn has_disk_failed(&self) -> bool {

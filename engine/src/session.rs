@@ -10,7 +10,7 @@ mod restore;
 
 pub(crate) use restore::RestoringSessions;
 
-use crate::agreement::ReplicatedSettings;
+use crate::agreement::{LEVEL_MIN, LEVEL_SAFE_DEFAULTS, ReplicatedSettings};
 use crate::api::CommandError;
 use crate::encoding;
 use crate::hlc::Hlc;
@@ -301,12 +301,16 @@ impl<R: Clone> Sessions<R> {
 
     /// Opens a session with a new, unique id. If the table is full, the least recently active session expires.
     pub fn open(&mut self, now: Hlc) -> SessionId {
-        self.open_of(UserId::ZERO, now)
+        self.open_of(UserId::ZERO, now, LEVEL_MIN)
     }
 
-    /// Like [`open`](Self::open), for a session that only `owner` may use.
-    pub fn open_of(&mut self, owner: UserId, now: Hlc) -> SessionId {
-        self.id_last = self.id_last.next();
+    /// Like [`open`](Self::open), for a session that only `owner` may use, in a cluster at the feature `level`.
+    ///
+    /// Since level 11 an id is at least the time in milliseconds. A cluster that was rolled back or initialised again
+    /// under its old id therefore gives no new client the session of a surviving one.
+    pub fn open_of(&mut self, owner: UserId, now: Hlc, level: u16) -> SessionId {
+        let floor = if level >= LEVEL_SAFE_DEFAULTS { now.millis() } else { 0 };
+        self.id_last = self.id_last.next().max(SessionId(floor));
         let id = self.id_last;
         self.insert(Session::new(id, owner, now));
         id

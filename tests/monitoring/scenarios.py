@@ -1,6 +1,7 @@
 """What happens to real nodes, and which alerts that raises. Each scenario gets a cluster that is not started yet."""
 
 import json
+import shutil
 
 from faults import MARK, damage_log, damage_memory, slow_disk, wrong_clock
 from nodes import TIMEOUT_SECONDS, Cluster, free_address, run
@@ -92,6 +93,36 @@ def a_bit_flips_in_the_memory_of_a_node(cluster, recording):
     cluster.processes[follower].wait(TIMEOUT_SECONDS)
     recording.minutes(4)
     recording.expect("StatesDiffer", "NodeDown")
+
+
+@scenario(nodes=3)
+def two_nodes_forget_what_the_third_has(cluster, recording):
+    begin(cluster, recording)
+    cluster.kill(3)
+    cluster.kill(2)
+    shutil.copytree(cluster.home / "2", cluster.home / "older")
+    cluster.start(2)
+    cluster.send("orders", 20)
+    applied = max(int(cluster.scrape(node)["posthaste_applied_index"]) for node in (1, 2))
+    cluster.wait_for(1, "applied_index", lambda index: index >= applied)
+    # A graceful shutdown records what is committed.
+    cluster.processes[1].terminate()
+    cluster.processes[1].wait(TIMEOUT_SECONDS)
+    cluster.kill(1)
+    cluster.kill(2)
+    shutil.rmtree(cluster.home / "2")
+    (cluster.home / "older").rename(cluster.home / "2")
+    cluster.start(2)
+    cluster.start(3)
+    work(cluster)
+    cluster.start(1)
+    cluster.wait_for(cluster.leader(), "proven_losses")
+    cluster.processes[1].wait(TIMEOUT_SECONDS)
+    recording.minutes(4)
+    recording.expect("LossProven", "NodeDown")
+    cluster.posthaste("doctor", "--dismiss-losses")
+    recording.minutes(1)
+    recording.expect("NodeDown")
 
 
 @scenario(nodes=3)

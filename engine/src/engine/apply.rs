@@ -319,7 +319,8 @@ impl<S: StateMachine> Engine<S> {
             }
             let response = match block.kind {
                 BlockKind::OpenSession => {
-                    Response::SessionOpened(self.sessions.open_of(block.owner(), log_time))
+                    let level = self.agreement().level;
+                    Response::SessionOpened(self.sessions.open_of(block.owner(), log_time, level))
                 }
                 BlockKind::CloseSession => {
                     self.sessions.close(block.session);

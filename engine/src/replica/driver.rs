@@ -242,6 +242,8 @@ impl<S: StateMachine> Replica<S> {
             PeerMessage::Memory(bytes) => self.note_memory(from, bytes),
             PeerMessage::Digest(digest) => self.on_state_digest(from, digest, effects),
             PeerMessage::LogRepair(message) => self.on_log_repair(now, from, message, effects),
+            // Only drivers exchange it.
+            PeerMessage::Evidence(_) => {}
         }
     }
 

@@ -140,6 +140,11 @@ impl<'a, D: Disk> Salvage<'a, D> {
         &self.report
     }
 
+    /// The entries with the bodies of the saved messages, in ascending order.
+    pub fn live_entries(&self) -> impl Iterator<Item = LogIndex> {
+        self.live.iter().map(|(index, _)| *index)
+    }
+
     /// The highest term that any source has seen.
     #[must_use]
     pub fn term(&self) -> Term {

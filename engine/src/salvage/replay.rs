@@ -199,7 +199,9 @@ impl Replay {
             return;
         }
         match block.kind {
-            BlockKind::OpenSession => _ = self.sessions.open_of(block.owner(), start.log_time),
+            BlockKind::OpenSession => {
+                self.sessions.open_of(block.owner(), start.log_time, self.agreement.level);
+            }
             BlockKind::CloseSession => _ = self.sessions.close(block.session),
             BlockKind::Commands => {
                 let Some(session) =

@@ -18,6 +18,8 @@
 pub mod access;
 pub mod client;
 mod compat;
+#[doc(hidden)]
+pub mod evidence;
 mod handshake;
 pub mod machine;
 pub mod operator;

@@ -6,6 +6,7 @@
 //! [`ServerFrame`](super::client::ServerFrame), which cannot gain variants.
 
 use super::access::{SecretKey, SecurityStatus};
+use super::evidence::{Condition, Fact};
 use super::{Frame, TailCheck, WireError, decode, write_frame};
 use crate::access::{User, VerifiedSenders};
 use crate::agreement::{AgreementStatus, LEVEL_KEY_PERMISSIONS, LEVEL_SAFE_DEFAULTS};
@@ -126,6 +127,11 @@ pub enum AdminRequest {
     MachineHealth,
     #[doc(hidden)]
     Election,
+    #[doc(hidden)]
+    Condition,
+    /// Ends the reports of the losses that these facts prove; any node answers, with its condition.
+    #[doc(hidden)]
+    Dismiss(Vec<Fact>),
 }
 
 impl AdminRequest {
@@ -133,7 +139,7 @@ impl AdminRequest {
     #[must_use]
     pub fn protocol(&self) -> u16 {
         match self {
-            Self::Ask(Ask::AsOf { .. }) => LEVEL_SAFE_DEFAULTS,
+            Self::Ask(Ask::AsOf { .. }) | Self::Condition | Self::Dismiss(_) => LEVEL_SAFE_DEFAULTS,
             Self::Ask(Ask::Access(change)) if change.has_key_patterns() => LEVEL_KEY_PERMISSIONS,
             Self::Ask(Ask::Access(_))
             | Self::Users
@@ -207,6 +213,8 @@ pub enum AdminResponse {
     MachineHealth(MachineHealth),
     #[doc(hidden)]
     Election(ElectionStatus),
+    #[doc(hidden)]
+    Condition(Condition),
 }
 
 /// The client that received a message and so holds its lease.

@@ -4,6 +4,7 @@
 //! [`Caller::Peer`](super::client::Caller::Peer). The log records of an append message are sent in the frame's tail, in
 //! their on-disk format. Next: `raft::message` for what the messages mean.
 
+use super::evidence::Evidence;
 use super::{Frame, TailCheck, WireError, decode, write_frame, write_frame_start};
 use crate::divergence::StateDigest;
 use crate::ids::{GroupId, LogIndex, NodeId, Term};
@@ -42,7 +43,7 @@ struct PeerHead {
 
 /// A [`Body`] without its records or snapshot chunk, which travel in the frame's tail. It is a separate type because
 /// the order of its variants and fields defines the wire format. `Time` exists since level 3, `Memory` and `Digest` since
-/// level 8, and those of log repair since level 10; they ignore the head's term.
+/// level 8, those of log repair since level 10, and `Evidence` since level 11; they ignore the head's term.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 enum PeerBody {
     PreVoteRequest { last: LogPosition },
@@ -66,6 +67,7 @@ enum PeerBody {
     Digest(StateDigest),
     LogRepairRequest { log: LogOutline, first: LogIndex, count: u32 },
     LogRepairResponse { log: LogOutline, records: u32, voters: VotersAt },
+    Evidence(Evidence),
 }
 
 // The name of [`PeerMessage`] in earlier releases, kept for compatibility.
@@ -86,6 +88,8 @@ pub enum PeerMessage {
     Digest(StateDigest),
     #[doc(hidden)]
     LogRepair(LogRepairMessage),
+    #[doc(hidden)]
+    Evidence(Evidence),
 }
 
 /// See `replica::log_repair`.
@@ -126,6 +130,10 @@ pub fn write_peer_message(out: &mut BytesMut, group: GroupId, message: &PeerMess
         PeerMessage::Memory(bytes) => write_memory_report(out, group, *bytes),
         PeerMessage::Digest(digest) => write_state_digest(out, group, *digest),
         PeerMessage::LogRepair(message) => write_log_repair(out, group, message),
+        PeerMessage::Evidence(evidence) => {
+            let body = PeerBody::Evidence(evidence.clone());
+            write_frame(out, &PeerHead { group, term: Term::ZERO, body }, &[], TailCheck::Records);
+        }
     }
 }
 
@@ -255,7 +263,8 @@ pub fn read_message(
         PeerMessage::Time(_)
         | PeerMessage::Memory(_)
         | PeerMessage::Digest(_)
-        | PeerMessage::LogRepair(_) => {
+        | PeerMessage::LogRepair(_)
+        | PeerMessage::Evidence(_) => {
             let reason = "not a Raft message".to_owned();
             Err(WireError::Decode { what: "a Raft message", reason })
         }
@@ -316,6 +325,7 @@ pub fn read_peer_message(
         PeerBody::Time(message) => return Ok(PeerMessage::Time(message)),
         PeerBody::Memory { bytes } => return Ok(PeerMessage::Memory(bytes)),
         PeerBody::Digest(digest) => return Ok(PeerMessage::Digest(digest)),
+        PeerBody::Evidence(evidence) => return Ok(PeerMessage::Evidence(evidence)),
         PeerBody::LogRepairRequest { log, first, count } => {
             return checked_log_repair(log, LogRepairBody::Request { first, count }, &tail);
         }

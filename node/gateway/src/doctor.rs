@@ -6,6 +6,7 @@ mod ambiguity;
 mod election;
 mod losses;
 mod overdue;
+mod proven_losses;
 mod unanswered;
 
 pub use ambiguity::ambiguity_findings;
@@ -28,6 +29,7 @@ use engine::timekeeping::{TimeStatus, TimelineStatus};
 use engine::usage::{LimitReached, Pool, PoolUse, Usage};
 use engine::wire::access::SecurityStatus;
 use engine::wire::client::NodeStatus;
+use engine::wire::evidence::Condition;
 use serde::{Deserialize, Serialize};
 use server::quantities::Span;
 use server::shell::quoted;
@@ -42,7 +44,7 @@ pub const HEALTHY_RESPONSE_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[doc(hidden)]
 pub use HEALTHY_RESPONSE_TIME_MAX as PATIENCE;
-/// How far a member may lag behind its leader. Entries in flight do not explain a larger lag.
+/// How far a member may lag behind its leader, if its build cannot tell whether it has caught up.
 const LAG_ENTRIES_MAX: u64 = 10_000;
 const DAY_SECONDS: u64 = 86_400;
 
@@ -104,6 +106,8 @@ pub(crate) struct NodeReport {
     machine: MachineHealth,
     /// What keeps the node from leading or voting; `None` from an older build.
     election: Option<ElectionStatus>,
+    /// `None` from an older build.
+    condition: Option<Condition>,
     /// Whether other machines can reach the node's address.
     is_exposed: bool,
 }
@@ -134,7 +138,17 @@ impl Examination {
         for Node { node, address, .. } in client.nodes().nodes {
             let client = client.clone();
             asked.push(tokio::spawn(async move {
-                let (status, security, url, timeout, timeline, checks, machine, election) = tokio::join!(
+                let (
+                    status,
+                    security,
+                    url,
+                    timeout,
+                    timeline,
+                    checks,
+                    machine,
+                    election,
+                    condition,
+                ) = tokio::join!(
                     client.status(node),
                     client.security(node),
                     client.http_url(node),
@@ -142,7 +156,8 @@ impl Examination {
                     client.timeline_status(Some(node)),
                     client.state_checks(node),
                     client.machine_health(node),
-                    client.election_status(node)
+                    client.election_status(node),
+                    client.condition(node)
                 );
                 let is_exposed = is_reachable_from_other_machines(&address).await;
                 NodeReport {
@@ -157,6 +172,7 @@ impl Examination {
                     checks: checks.ok(),
                     machine: machine.unwrap_or_default(),
                     election: election.ok(),
+                    condition: condition.ok(),
                     is_exposed,
                 }
             }));
@@ -222,7 +238,16 @@ impl Examination {
                 .iter()
                 .filter_map(|it| election_timeout_finding(it.node, it.timeout.as_ref()?)),
         );
-        found.extend(self.members.iter().flat_map(|it| membership_findings(it, self.is_embedded)));
+        let is_caught_up = |node| {
+            let report = self.nodes.iter().find(|it| it.node == node)?;
+            Some(report.condition.as_ref()?.is_caught_up)
+        };
+        found.extend(
+            self.members
+                .iter()
+                .flat_map(|it| membership_findings(it, is_caught_up, self.is_embedded)),
+        );
+        found.extend(self.proven_losses().iter().map(proven_losses::finding));
         found.extend(self.out_of_touch_findings());
         found.extend(self.state_machine_findings());
         let timelines = self.nodes.iter().filter_map(|it| Some((it.node, it.timeline.as_ref()?)));
@@ -362,12 +387,16 @@ fn usage_findings(usage: &Usage) -> Vec<Finding> {
     near.chain(small).collect()
 }
 
-fn membership_findings(members: &Members, is_embedded: bool) -> Vec<Finding> {
+fn membership_findings(
+    members: &Members,
+    is_caught_up: impl Fn(NodeId) -> Option<bool>,
+    is_embedded: bool,
+) -> Vec<Finding> {
     let mut found = Vec::new();
     for member in members.list.iter().filter(|member| member.is_in_touch()) {
         let node = member.node;
         let lag = members.last_index.0.saturating_sub(member.match_index.0);
-        if lag > LAG_ENTRIES_MAX {
+        if is_caught_up(node).map_or(lag > LAG_ENTRIES_MAX, |it| !it && lag > 0) {
             let what = format!("node {node} is {lag} entries behind the leader");
             found.push(Soon.new_finding(what, "check its disk and network throughput"));
         } else if !member.is_complete {

@@ -26,8 +26,8 @@ pub(crate) async fn readiness(node: &NodeView, gateway: &Lifecycle) -> Response 
     if !node.is_running() {
         return not_ready("the node is starting; see its log");
     }
-    let leader_commit = node.leader_commit();
-    let judged = node.inspect(move |now, replica| check_replica(now, replica, leader_commit));
+    let is_caught_up = node.catch_up_probe();
+    let judged = node.inspect(move |now, replica| check_replica(now, replica, is_caught_up()));
     match timeout(NODE_LOOP_TIMEOUT, judged).await {
         _ if gateway.phase() > Phase::Serving => not_ready("the node is stopping"),
         Err(_) => {

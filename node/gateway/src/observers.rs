@@ -6,6 +6,7 @@ use engine::queue::{Queues, Reply};
 use engine::replica::{Effect, Input, Replica};
 use engine::time::Now;
 use engine::wire::client::ClusterView;
+use engine::wire::evidence::Condition;
 use server::Observer;
 use server::metrics::LoopTime;
 
@@ -35,6 +36,10 @@ impl Observer for CombinedObserver {
 
     fn on_leader_link(&mut self, is_up: bool) {
         self.0.iter_mut().for_each(|observer| observer.on_leader_link(is_up));
+    }
+
+    fn on_condition(&mut self, condition: &Condition) {
+        self.0.iter_mut().for_each(|observer| observer.on_condition(condition));
     }
 
     fn on_loop_time(&mut self, loop_time: LoopTime) {

@@ -2,15 +2,14 @@
 
 use engine::access::Access;
 use engine::engine::Status;
-use engine::ids::LogIndex;
 use engine::limits::bounds::gateway as bounds;
 use engine::queue::{Queues, Reply};
-use engine::replica::{Effect, Event, Input, Replica};
+use engine::replica::{Effect, Event, Replica};
 use engine::time::{Micros, Now};
 use engine::timekeeping::Timeline;
 use engine::wire::client::{ClusterView, Health};
+use engine::wire::evidence::Condition;
 use server::Observer;
-use server::monitor::leader_commit_in;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -43,7 +42,7 @@ struct LoopState {
     is_removed: AtomicBool,
     is_leader_link_down: AtomicBool,
     is_member_down: AtomicBool,
-    leader_commit: AtomicU64,
+    is_caught_up: AtomicBool,
     bytes_moved_at_us: AtomicU64,
     distance_allowance_us: AtomicU64,
 }
@@ -118,9 +117,10 @@ impl NodeView {
         self.facts.is_member_down.load(Ordering::Relaxed)
     }
 
-    /// The highest commit index that the node has heard from a leader.
-    pub(crate) fn leader_commit(&self) -> LogIndex {
-        LogIndex(self.facts.leader_commit.load(Ordering::Relaxed))
+    /// A way to ask, also on the node's thread, whether the node has caught up with its leader.
+    pub(crate) fn catch_up_probe(&self) -> impl Fn() -> bool + use<> {
+        let facts = self.facts.clone();
+        move || facts.is_caught_up.load(Ordering::Relaxed)
     }
 
     /// When the transfer of a large message between the node and another member last made progress, on the node's
@@ -146,10 +146,8 @@ impl Observer for Publisher {
         self.facts.is_open.store(true, Ordering::Relaxed);
     }
 
-    fn on_input(&mut self, _: Now, input: &Input) {
-        if let Some(commit) = leader_commit_in(input) {
-            self.facts.leader_commit.fetch_max(commit.0, Ordering::Relaxed);
-        }
+    fn on_condition(&mut self, condition: &Condition) {
+        self.facts.is_caught_up.store(condition.is_caught_up, Ordering::Relaxed);
     }
 
     fn on_effect(&mut self, _: Now, effect: &Effect<Reply>) {

@@ -141,6 +141,16 @@ groups:
             let it join with an empty directory. Keep the old one until the cluster is verified; see
             docs/guide/failures.md#state-divergence.
 
+      - alert: PosthasteLossProven
+        expr: max by (job) (posthaste_proven_losses) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "A node of {{ $labels.job }} has acknowledged data that the cluster lacks."
+          description: >-
+            `posthaste doctor` names the directory that has it. Keep that, recover its messages, and then run
+            `posthaste doctor --dismiss-losses`; see docs/guide/disasters.md#a-proven-loss.
+
       - alert: PosthasteTimeLeapt
         expr: max by (job) (posthaste_is_holding_back_drops) == 1
         for: 5m

@@ -75,8 +75,10 @@ impl NodeConfig {
 pub(crate) struct GivenAddresses {
     /// Whether the operator gave this node's own address.
     pub(crate) is_own: bool,
-    /// Additional addresses at which to try to reach other members.
+    /// Where other members may be, by their numbers in the list. After a replacement or a restore those are no node ids.
     pub(crate) others: BTreeMap<NodeId, String>,
+    /// The node has moved with this list, or is a copy. Stored addresses that the list lacks may then be the original's.
+    pub(crate) is_exclusive: bool,
 }
 
 /// The host of a `host:port`.

@@ -13,9 +13,11 @@ mod admission;
 mod agreement;
 mod audit;
 mod calls;
+mod catch_up;
 mod clock;
 mod damage;
 mod divergence;
+mod evidence;
 mod guards;
 mod holders;
 mod links;
@@ -27,6 +29,7 @@ mod opener;
 mod opening;
 mod place;
 mod receivers;
+mod rejections;
 mod service;
 mod stop;
 mod time;
@@ -68,10 +71,10 @@ use engine::replica::driver::{Input, LinkEvent, Output, Setup};
 use engine::replica::{Effect, Event, Input as ObservedInput, Replica};
 use engine::state_machine::unstable::MachineHealth;
 use engine::state_machine::{MachineName, StateMachine};
-use engine::storage::Identity;
 use engine::storage::disk::JobDone;
 use engine::time::{Micros, Now};
 use engine::wire::client::{ClusterView, Greeting, ServerFrame, Welcome};
+use engine::wire::evidence::Condition;
 use engine::wire::peer::PeerMessage;
 use holders::Holders;
 use links::LoggedElectionTimeout;
@@ -183,10 +186,12 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     ports.claims.check_machine(&machine.name).map_err(refused_directory_error)?;
     ports.claims.check_not_diverged(config.identity.node).map_err(refused_directory_error)?;
     guards::check_directory(&ports.claims, &options)?;
+    guards::check_is_no_copy(&config, &ports.claims, &options).await?;
     let (inbox, mut inbound) = mpsc::channel(bounds::INBOX_BATCHES_MAX.get());
     let edges = Edges::start(options.threads.min(RunOptions::THREADS_MAX), inbox);
     let listener = listener::bind_on(&edges.clients[0], config.listen.clone()).await?;
     guards::check_listener(&listener, &options)?;
+    ports.claims.record_move(&config.identity);
     let ConnectionLimits { clients, handshakes } =
         descriptors::connection_limits(config.client_connections_max);
     config.client_connections_max = clients;
@@ -218,6 +223,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let mut driver = driver?;
     driver.logged_agreement = LoggedClusterSettings::new(own_settings);
     driver.http_url = options.http_url;
+    driver.add_evidence(driver.dialling.claims.saved_evidence());
     driver.set_memory(options.memory_bytes);
     driver.configure_time_servers(&options.time_servers);
     if let Ok(local) = listener.local_addr() {
@@ -285,6 +291,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
             driver.clock.end_turn();
         }
         if let Err(error) = turn {
+            driver.report_conflict(&edges).await;
             if driver.replica.diverged_at().is_some() {
                 drop(driver.replica);
                 sleep(DIVERGED_LINGER).await;
@@ -327,8 +334,11 @@ struct Driver<D, C, S: Service> {
     log_time: Hlc,
     /// The node is no longer a member: it serves no client, and does not disrupt the remaining members.
     is_removed: bool,
-    /// The peer that remembers a different data directory for this node.
-    disowned_by: Option<NodeId>,
+    rejections: rejections::Rejections,
+    catch_up: catch_up::CatchUp,
+    evidence: evidence::SharedEvidence,
+    /// As the service last got it.
+    condition: Condition,
     /// Set once the node was asked to stop.
     stopping: Option<Stopping>,
     logged_agreement: LoggedClusterSettings,
@@ -430,7 +440,10 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             view_check_interval: config.election_timeout,
             log_time: Hlc::ZERO,
             is_removed: status.is_removed,
-            disowned_by: None,
+            rejections: rejections::Rejections::default(),
+            catch_up: catch_up::CatchUp::default(),
+            evidence: evidence::SharedEvidence::default(),
+            condition: Condition::default(),
             stopping: None,
             logged_agreement: LoggedClusterSettings::new(ReplicatedSettings::of(&config.limits)),
             first_level: match last_index {
@@ -505,10 +518,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
 
     /// Runs the engine on the inputs of this loop iteration, and performs its effects.
     fn run_turn(&mut self) -> Result<(), NodeError> {
-        if let Some(by) = self.disowned_by {
-            let Identity { node, address, .. } = self.dialling.identity.clone();
-            return Err(NodeError::Forgetful { node, address, by });
-        }
+        self.rejections.verdict.take().map_or(Ok(()), Err)?;
         self.step(ObservedInput::Turn);
         let mut outputs = core::mem::take(&mut self.outputs);
         let performed = outputs.drain(..).try_for_each(|output| self.perform(output));
@@ -521,6 +531,10 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.peers.start_dialers(|callee| self.dialling.start(callee));
         if self.now.monotonic >= self.view_check_at {
             self.broadcast_view_if_changed();
+        }
+        if self.catch_up.on_turn(self.now.monotonic, &self.replica) != self.condition.is_caught_up {
+            self.condition.is_caught_up ^= true;
+            self.service.on_condition(&self.condition);
         }
         self.service.on_turn(self.now, &self.replica);
         Ok(())
@@ -657,8 +671,10 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 for message in messages {
                     match message {
                         PeerMessage::Raft(message) => {
+                            self.catch_up.on_message(&message);
                             self.step(ObservedInput::Peer { from, message })
                         }
+                        PeerMessage::Evidence(evidence) => self.add_evidence(evidence),
                         PeerMessage::Digest(_) => {
                             self.handle(Input::Packet { from, packet: message.into() });
                             self.log_state_checks();
@@ -706,8 +722,10 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 self.handle(Input::TimeResponse { server, datagram: packet });
             }
             Inbound::PeerClosed { from } => self.on_link(from, LinkEvent::Disconnected),
-            Inbound::Disowned { by } => self.disowned_by = Some(by),
+            Inbound::Disowned { by } => self.on_rejected(by, None),
+            Inbound::Displaced { peer, by } => self.on_rejected(peer, Some(by)),
             Inbound::Speaks { node, level, machine_version } => {
+                self.note_evidence_reader(node, level);
                 self.on_link(node, LinkEvent::Level(level));
                 self.on_link(node, LinkEvent::MachineVersion(machine_version));
             }
@@ -716,6 +734,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                     self.on_link(to, LinkEvent::MachineVersion(None));
                 }
                 self.peers.on_dialled(self.now.monotonic, dialer, to, reached);
+                self.send_evidence(to);
                 self.view_check_at = self.now.monotonic;
             }
         }
@@ -738,6 +757,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 self.peers.add_own_address(&mut welcome.view);
                 greet(&outbound, &Greeting::Welcome(welcome), tail);
                 self.peers.on_peer_connected(self.now.monotonic, from, address);
+                self.note_evidence_reader(from, protocol);
                 self.on_link(from, LinkEvent::Level(protocol));
             }
         }

@@ -32,7 +32,7 @@ pub enum NodeError {
     #[error(
         "node {node} previously used another data directory, according to node {by}. This directory lacks its votes \
          and acknowledged entries, so the node id cannot be reused. Start it with its original directory. If that is \
-         lost, run `posthaste members remove {node}`, move this one aside until the cluster is verified, and \
+         lost, run `posthaste members remove {node}`, move this one aside, keep it until the cluster is verified, and \
          {join}; for a machine at another address, use `posthaste members replace {node} HOST:PORT`",
         join = join_instruction(&format!(" --data DIR --address {address} --cluster-address HOST:PORT"))
     )]

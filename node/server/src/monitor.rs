@@ -5,10 +5,9 @@
 use crate::metrics::{self, Format, Recorder, Sample};
 use crate::published::Published;
 use crate::security::Security;
-use engine::engine::Status;
-use engine::ids::{LogIndex, Term};
-use engine::raft::{Body, Message};
-use engine::replica::{Effect, Input, Replica};
+use engine::ids::Term;
+use engine::raft::Raft;
+use engine::replica::Replica;
 use engine::state_machine::StateMachine;
 use engine::time::Now;
 use std::sync::Arc;
@@ -16,9 +15,6 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::timeout;
 
-/// A healthy node lags only by the entries in flight. With a larger lag it is still catching up, and a quorum should
-/// not depend on it.
-const LAG_ENTRIES_MAX: u64 = 1_000;
 /// How long a probe waits for the node's event loop to respond.
 pub const NODE_LOOP_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) const DISK_STALLED: &str =
@@ -49,7 +45,7 @@ pub enum Phase {
     Opening,
     /// Its loop runs, and it does not lead.
     Following,
-    /// It leads, and has committed an entry in this term.
+    /// It leads, and has applied an entry of this term, and so all earlier ones.
     Leading(Term),
     Stopped,
 }
@@ -73,7 +69,6 @@ impl Monitor {
             phase: phase.clone(),
             wake: wake.clone(),
             recorder: Recorder::default(),
-            leader_commit: LogIndex::ZERO,
             is_leader_link_up: true,
         };
         (Self { probes, wake, phase }, monitored)
@@ -93,7 +88,8 @@ impl Monitor {
         Ok(metrics::write(self.probe().await?.0, Format::Prometheus))
     }
 
-    /// Whether the node has a leader and keeps up with it, as a readiness probe asks.
+    /// Whether the node has a leader, has caught up with it, and votes unless it is meant to be a learner. It is then
+    /// safe to stop the next node.
     ///
     /// # Errors
     /// Why it does not.
@@ -127,7 +123,6 @@ pub struct Monitored {
     pub(crate) wake: Arc<Notify>,
     probes: mpsc::Receiver<oneshot::Sender<Report>>,
     pub(crate) recorder: Recorder,
-    leader_commit: LogIndex,
     pub(crate) is_leader_link_up: bool,
 }
 
@@ -138,15 +133,6 @@ impl Drop for Monitored {
 }
 
 impl Monitored {
-    pub(crate) fn on_input(&mut self, now: Now, input: &Input) {
-        self.recorder.on_input(now, input);
-        self.leader_commit = self.leader_commit.max(leader_commit_in(input).unwrap_or_default());
-    }
-
-    pub(crate) fn on_effect<R>(&mut self, now: Now, effect: &Effect<R>) {
-        self.recorder.on_effect(now, effect);
-    }
-
     pub(crate) fn on_turn(
         &mut self,
         now: Now,
@@ -156,11 +142,12 @@ impl Monitored {
         let raft = replica.raft();
         self.recorder.on_turn(now, raft);
         // Only a committed entry makes sure that no crash lets the term be used again.
-        let leads = raft.is_leader() && raft.term_at(raft.commit_index()) == Some(raft.term());
+        let leads = raft.is_leader() && raft.term_at(replica.applied_index()) == Some(raft.term());
         self.phase.set(if leads { Phase::Leading(raft.term()) } else { Phase::Following });
         for _ in 0..PROBES_MAX {
             let Ok(answer) = self.probes.try_recv() else { return };
-            let readiness = match check_replica(now, replica, self.leader_commit) {
+            let readiness = match check_replica(now, replica, self.recorder.condition.is_caught_up)
+            {
                 _ if replica.machine_health().is_stalled => Err(MACHINE_STALLED.to_owned()),
                 Ok(_) if !self.is_leader_link_up => Err(LEADER_UNREACHABLE.to_owned()),
                 other => other.map(drop),
@@ -173,48 +160,28 @@ impl Monitored {
     }
 }
 
-/// The commit index that an input brings from a leader.
-#[must_use]
-pub fn leader_commit_in(input: &Input) -> Option<LogIndex> {
-    let Input::Peer { message: Message { body: Body::Append { commit, .. }, .. }, .. } = input
-    else {
-        return None;
-    };
-    Some(*commit)
-}
-
-/// As [`check_readiness`], with the causes that a status does not have.
+/// Returns a remark to append to "ready", or as an error the reason why the node is not ready.
 pub fn check_replica(
     now: Now,
     replica: &Replica<impl StateMachine>,
-    leader_commit: LogIndex,
+    is_caught_up: bool,
 ) -> Result<&'static str, String> {
     let (raft, status) = (replica.raft(), replica.status());
-    check_readiness(&status, leader_commit).map_err(|why| match status.leader {
-        _ if status.is_removed => why,
-        _ if raft.has_stalled_disk(now.monotonic) => DISK_STALLED.to_owned(),
-        None if raft.is_healing() || raft.has_uncertain_tail() => {
-            "the node knows no leader, and its log is torn or corrupt; run `posthaste doctor`"
-                .to_owned()
-        }
-        Some(_) | None => why,
-    })
-}
-
-/// Returns a remark to append to "ready", or as an error the reason why the node is not ready. `leader_commit` is the
-/// highest commit index that the node has heard of.
-pub fn check_readiness(status: &Status, leader_commit: LogIndex) -> Result<&'static str, String> {
-    let commit = status.commit_index.max(leader_commit);
-    let lag = commit.0.saturating_sub(status.applied_index.0);
-    Err(if status.is_removed {
-        "the node was removed from the cluster; stop it".to_owned()
+    if status.is_removed {
+        return Err("the node was removed from the cluster; stop it".to_owned());
+    }
+    let why = if status.leader.is_none() && (raft.is_healing() || raft.has_uncertain_tail()) {
+        "the node knows no leader, and its log is torn or corrupt; run `posthaste doctor`"
+            .to_owned()
     } else if status.leader.is_none() {
         "the node knows no leader; check that a majority of the members is running and reachable"
             .to_owned()
     } else if status.missing > 0 {
         format!("the node is fetching {} missing entries from other nodes", status.missing)
-    } else if lag > LAG_ENTRIES_MAX {
-        format!("the node is catching up: entry {} of {commit}", status.applied_index)
+    } else if !is_caught_up {
+        format!("the node is catching up, and has applied entry {}", status.applied_index)
+    } else if is_joining(raft) {
+        "the node is joining, and does not vote yet; see `posthaste members`".to_owned()
     } else if !status.is_fit {
         "the node's disk, clock or state machine is too slow or unhealthy; see its log".to_owned()
     } else if status.room.shortage.is_some() {
@@ -222,5 +189,18 @@ pub fn check_readiness(status: &Status, leader_commit: LogIndex) -> Result<&'sta
         return Ok(", but the cluster rejects sends because disk space is low");
     } else {
         return Ok(if status.room.is_short { ", but low on disk space" } else { "" });
-    })
+    };
+    Err(if raft.has_stalled_disk(now.monotonic) { DISK_STALLED.to_owned() } else { why })
+}
+
+/// Whether the node is to become a voter, and the others cannot rely on its vote yet.
+fn is_joining(raft: &Raft) -> bool {
+    let (node, (_, committed)) = (raft.node(), raft.membership_at(raft.commit_index()));
+    match committed.member(node) {
+        Some(_) if committed.is_voter(node) => {
+            committed.is_joint() && !committed.outgoing().contains(&node)
+        }
+        Some(learner) => learner.is_joining,
+        None => true,
+    }
 }

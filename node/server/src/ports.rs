@@ -12,6 +12,7 @@ use engine::queue::{Queues, Reply};
 use engine::replica::{Effect, Input, Replica};
 use engine::time::{Micros, Now};
 use engine::wire::client::ClusterView;
+use engine::wire::evidence::Condition;
 use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -90,6 +91,12 @@ pub trait Observer: Send + 'static {
     #[doc(hidden)]
     fn on_leader_link(&mut self, is_up: bool) {
         let _ = is_up;
+    }
+
+    /// Called when the node catches up or falls behind, and when a loss is proven or dismissed.
+    #[doc(hidden)]
+    fn on_condition(&mut self, condition: &Condition) {
+        let _ = condition;
     }
 
     /// Called before each iteration of the driver's loop.

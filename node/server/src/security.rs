@@ -382,8 +382,12 @@ impl Security {
         let connected = Wire::connect(keys.calling.clone(), name, stream).await;
         connected.map_err(|error| {
             let here = keys.fingerprint.clone();
+            if let Some(names) = mismatched_names(&error) {
+                return TlsHandshakeError::OtherNode(
+                    names.iter().find_map(|it| cluster_in_name(it)),
+                );
+            }
             match TlsError::of(&error) {
-                _ if is_name_mismatch(&error) => TlsHandshakeError::OtherNode,
                 TlsError::OtherAuthority => TlsHandshakeError::OtherSecret { here },
                 TlsError::NoTls => TlsHandshakeError::NoTls { here },
                 TlsError::Other => TlsHandshakeError::Io(error),
@@ -392,13 +396,22 @@ impl Security {
     }
 }
 
-/// The name is checked only once the certificate's authority is trusted.
-fn is_name_mismatch(error: &io::Error) -> bool {
+/// The names in a certificate that lacks the wanted one. They are checked only once its authority is trusted.
+fn mismatched_names(error: &io::Error) -> Option<&[String]> {
     use rustls::CertificateError::{NotValidForName, NotValidForNameContext};
-    matches!(
-        error.get_ref().and_then(|error| error.downcast_ref()),
-        Some(rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }))
-    )
+    match error.get_ref()?.downcast_ref()? {
+        rustls::Error::InvalidCertificate(NotValidForName) => Some(&[]),
+        rustls::Error::InvalidCertificate(NotValidForNameContext { presented, .. }) => {
+            Some(presented)
+        }
+        _ => None,
+    }
+}
+
+/// The cluster in a text that has a node's TLS name.
+fn cluster_in_name(text: &str) -> Option<ClusterId> {
+    let (_, name) = text.split_once(PEER_SERVER_NAME_PREFIX)?;
+    Some(ClusterId(hex::FromHex::from_hex(name.split('.').nth(1)?).ok()?))
 }
 
 fn begins_tls(first: &[u8]) -> bool {
@@ -431,7 +444,7 @@ pub(crate) enum TlsHandshakeError {
     )]
     OtherSecret { here: String },
     #[error("the node at that address has the same secret, but another node id or cluster id")]
-    OtherNode,
+    OtherNode(Option<ClusterId>),
     #[error("the peer does not use TLS; give it the cluster secret with the fingerprint {here}")]
     NoTls { here: String },
     #[error(transparent)]

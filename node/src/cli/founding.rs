@@ -14,13 +14,12 @@ use engine::storage::Identity;
 use engine::storage::disk::FileName;
 use server::addresses::{List, list_items};
 use server::bootstrap::{
-    ClusterSelector, DataDirectory, GROUP, InitialState, Plan, identity_if_any,
+    ClusterSelector, DataDirectory, GROUP, InitialState, Plan, identity_if_any, name_id,
 };
 use server::program::program;
 use server::shell::{quoted, variable};
 use std::path::Path;
 use std::str::FromStr;
-use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum length of a cluster's name, in bytes.
 const NAME_BYTES_MAX: usize = 100;
@@ -51,8 +50,7 @@ pub(super) fn look_up(name: &str, settings: &MergedSettings) -> Option<(String, 
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(next_help_heading = "Members")]
 pub(super) struct BootstrapArgs {
-    /// The cluster's name, the same on every node; its id is derived from name and members. Or the id itself, as `init`
-    /// prints it.
+    /// The cluster's name, the same on every node. Or its id, as `init` prints it.
     #[arg(long, value_name = "NAME")]
     cluster: Option<ClusterName>,
     /// A member and its address; repeat the flag or use commas. List all members, in the same way on every node. At
@@ -96,12 +94,9 @@ impl FromStr for ClusterName {
 }
 
 impl ClusterName {
-    /// The cluster id for this name and these founders.
-    fn id(&self, members: &[(NodeId, String)]) -> ClusterId {
-        match self {
-            Self::Id(id) => *id,
-            Self::Name(name) => ClusterId::mint(name_hash(name), GROUP, members),
-        }
+    /// An id with the name that a new cluster gets. An id names one history, so it too is only a name for a new one.
+    fn id(&self) -> ClusterId {
+        name_id(&self.to_string())
     }
 
     /// Whether a cluster has this name, whoever its members are.
@@ -112,7 +107,7 @@ impl ClusterName {
     fn selector(&self) -> ClusterSelector {
         match self {
             Self::Id(id) => ClusterSelector::Id(*id),
-            Self::Name(_) => ClusterSelector::NamedLike(self.id(&[])),
+            Self::Name(_) => ClusterSelector::NamedLike(self.id()),
         }
     }
 }
@@ -124,11 +119,6 @@ pub(super) fn configured_cluster(
     let Some((place, text)) = look_up(VARIABLES[0], settings) else { return Ok(None) };
     let name: ClusterName = text.parse().map_err(|error| format!("{place}: {error}"))?;
     Ok(Some((format!("{place} is {name}"), name.selector())))
-}
-
-/// The hash of the name, which fills the otherwise random half of a cluster id.
-fn name_hash(name: &str) -> [u8; 8] {
-    xxh3_64(name.as_bytes()).to_le_bytes()
 }
 
 impl std::fmt::Display for ClusterName {
@@ -154,7 +144,7 @@ pub(super) struct Founders {
 #[derive(Debug, Default)]
 pub(super) struct MemberAddresses {
     pub(super) own: Option<String>,
-    pub(super) others: Vec<(NodeId, String)>,
+    pub(super) listed: Vec<(NodeId, String)>,
 }
 
 impl BootstrapArgs {
@@ -239,7 +229,7 @@ impl Founders {
 
     /// An id with the cluster's name, if the flags give a name.
     pub(super) fn name_id(&self) -> Option<ClusterId> {
-        self.name.as_ref().filter(|it| matches!(it, ClusterName::Name(_))).map(|it| it.id(&[]))
+        self.name.as_ref().filter(|it| matches!(it, ClusterName::Name(_))).map(ClusterName::id)
     }
 
     /// The cluster's name, if the flags suffice for a first start.
@@ -279,30 +269,31 @@ impl Founders {
 
     /// The addresses that the flags give for this node and for the others.
     pub(super) fn member_addresses(&self, identity: &Identity) -> Result<MemberAddresses, Failure> {
-        let node = identity.node;
-        // A node that has joined under a new id keeps its place in the list, where that id may stand for another host.
-        if let Some((listed, _)) =
-            self.members.iter().find(|(_, address)| *address == identity.address)
-            && *listed != node
-            && self.address.as_ref().is_none_or(|address| *address == identity.address)
-            && self.find_own_node_id().is_ok_and(|own| own == *listed)
-            && identity.members.len() < 2
-        {
-            return Ok(MemberAddresses { own: Some(identity.address.clone()), others: Vec::new() });
-        }
-        let (own, others): (Vec<_>, Vec<_>) =
-            self.members.iter().cloned().partition(|(member, _)| *member == node);
+        let number = self.number_of(identity);
         if let Some(address) = &self.address {
-            self.check_own_address(node, address)?;
-            // Without --member, check against the founders' addresses.
-            let others = if self.members.is_empty() { &identity.members } else { &others };
-            let others = others.iter().filter(|(member, _)| *member != node);
-            check_no_loopback_mix(
-                others.map(|(_, address)| address).chain([address]).map(String::as_str),
-            )?;
+            // The id of a replaced or restored node may be another member's number.
+            let number = self.node.or((identity.members.len() > 1).then_some(identity.node));
+            number.map_or(Ok(()), |number| self.check_own_address(number, address))?;
+            if self.members.is_empty() {
+                let others = identity.members.iter().filter(|(member, _)| *member != identity.node);
+                let all = others.map(|(_, address)| address).chain([address]);
+                check_no_loopback_mix(all.map(String::as_str))?;
+            }
         }
-        let listed = own.into_iter().next().map(|(_, address)| address);
-        Ok(MemberAddresses { own: self.address.clone().or(listed), others })
+        let own = self.members.iter().find(|it| it.0 == number).map(|it| it.1.clone());
+        Ok(MemberAddresses { own: self.address.clone().or(own), listed: self.members.clone() })
+    }
+
+    /// The number in the list of a node that has its directory.
+    fn number_of(&self, identity: &Identity) -> NodeId {
+        // Only the start command has the whole list; the entries of a partial one may be other nodes of this host.
+        let is_start_command = self.name.is_some() && self.members.len() > 1;
+        let by_host = || is_start_command.then(|| self.find_own_node_id().ok()).flatten();
+        let by_address = || {
+            let listed = self.members.iter().find(|(_, address)| *address == identity.address);
+            listed.filter(|_| identity.members.len() < 2).map(|(number, _)| *number)
+        };
+        self.node.or_else(by_host).or_else(by_address).unwrap_or(identity.node)
     }
 
     /// Checks that --address and --member agree on this node's address.
@@ -326,7 +317,7 @@ impl Founders {
         if let Some(address) = &self.address {
             self.check_own_address(node, address)?;
         }
-        let founder = Identity::founder(name.id(&self.members), GROUP, node, self.members.clone());
+        let founder = Identity::founder(name.id(), GROUP, node, self.members.clone());
         Ok(Plan::new(founder, name.selector(), MachineName::Queues, initial))
     }
 
@@ -344,13 +335,9 @@ impl Founders {
             let found = self.members.iter().filter(|(_, address)| is_own(address));
             found.collect::<Vec<_>>()
         };
-        let mut here = find(&is_local_host);
-        // Fall back on `HOSTNAME`: in a new container it is set before the name resolves.
-        if here.is_empty()
-            && let Some(name) = variable("HOSTNAME")
-        {
-            here = find(&|address| has_host_name(address, &name));
-        }
+        // `HOSTNAME` comes first: in a new container, names may not resolve yet, or still have their old addresses.
+        let named = variable("HOSTNAME").map(|name| find(&|address| has_host_name(address, &name)));
+        let here = named.filter(|it| !it.is_empty()).unwrap_or_else(|| find(&is_local_host));
         match here[..] {
             [(node, _)] => Ok(*node),
             [] => Err("no member address belongs to this machine; select the member with --node N, or correct --member. To \
@@ -394,25 +381,14 @@ mod tests {
     }
 
     #[test]
-    fn the_same_name_and_members_make_the_same_cluster_everywhere_and_others_do_not() {
-        let id = |name: &str, list: &str| {
-            let founders = read(&[("POSTHASTE_CLUSTER", name), ("POSTHASTE_MEMBERS", list)]);
-            let founders = founders.unwrap().unwrap();
-            founders.name.unwrap().id(&founders.members)
-        };
-        let orders = id("orders", LIST);
-        assert_eq!(orders.to_string(), "fb7449fa-c9cd-8ca8-9d1f-18b22ea73f78");
-        assert_eq!(orders, id("orders", "3=127.0.0.3:7400,2=127.0.0.2:7400,1=127.0.0.1:7400"));
-        assert_ne!(orders, id("bills", LIST));
-        let longer = id("orders", &format!("{LIST},4=127.0.0.4:7400"));
-        assert_ne!(orders, longer);
-        let name: ClusterName = "orders".parse().unwrap();
-        assert!(
-            name.matches_cluster(orders)
-                && name.matches_cluster(longer)
-                && !name.matches_cluster(id("bills", LIST))
-        );
-        assert_eq!(id(&orders.to_string(), LIST), orders, "the id says the same as the name");
+    fn a_name_selects_its_clusters_of_all_releases_and_an_id_only_itself_and_its_successors() {
+        let named = |text: &str| text.parse::<ClusterName>().unwrap();
+        let released = "fb7449fa-c9cd-8ca8-9d1f-18b22ea73f78";
+        let ClusterName::Id(id) = named(released) else { unreachable!("it is an id") };
+        assert!(named("orders").matches_cluster(id) && !named("bills").matches_cluster(id));
+        assert!(named(released).matches_cluster(id));
+        assert!(named(released).matches_cluster(named(released).id()));
+        assert!(!named(released).matches_cluster(named("orders").id()));
     }
 
     #[test]
@@ -427,7 +403,7 @@ mod tests {
         assert_eq!(find(["198.51.100.1", "127.0.0.1", "198.51.100.3"]), Ok(NodeId(2)));
         let nowhere = find(["198.51.100.1", "198.51.100.2", "198.51.100.3"]).unwrap_err();
         assert!(nowhere.contains("--node N") && nowhere.contains("`join`"), "{nowhere}");
-        let twice = find(["127.0.0.1", "127.0.0.2", "198.51.100.3"]).unwrap_err();
+        let twice = find(["127.0.0.1", "localhost", "198.51.100.3"]).unwrap_err();
         assert!(twice.contains("members 1, 2 are all on this machine"), "{twice}");
     }
 
@@ -470,14 +446,14 @@ mod tests {
             let founders = read(variables).unwrap().unwrap();
             founders.member_addresses(&identity).map_err(|error| error.to_string())
         };
-        let MemberAddresses { own, others } = places(&[("POSTHASTE_MEMBERS", LIST)]).unwrap();
+        let MemberAddresses { own, listed } = places(&[("POSTHASTE_MEMBERS", LIST)]).unwrap();
         assert_eq!(own.unwrap(), "127.0.0.2:7400");
-        assert_eq!(others.len(), 2);
+        assert_eq!(listed.len(), 3);
         let one = ("POSTHASTE_MEMBERS", "1=127.0.0.1:7400");
         let address = |address| ("POSTHASTE_ADDRESS", address);
         assert_eq!(places(&[one]).unwrap().own, None);
         let found = places(&[one, address("127.0.0.9:7400")]).unwrap();
-        assert_eq!((found.own.unwrap().as_str(), found.others.len()), ("127.0.0.9:7400", 1));
+        assert_eq!((found.own.unwrap().as_str(), found.listed.len()), ("127.0.0.9:7400", 1));
         let taken = places(&[one, address("127.0.0.1:7400")]).unwrap_err();
         assert!(taken.contains("--member has node 1 at 127.0.0.1:7400"), "{taken}");
         let other = places(&[("POSTHASTE_MEMBERS", LIST), address("127.0.0.9:7400")]).unwrap_err();

@@ -8,15 +8,18 @@ use crate::DiskPort;
 use crate::disk::{Directory, FileDisk};
 use crate::security::Secret;
 use crate::settings::MergedSettings;
-use engine::backup::{self, Header, State};
+use engine::backup::{self, Header};
 use engine::ids::{ClusterId, NodeId};
-use engine::raft::LogPosition;
 use engine::storage::disk::{Disk, FileName};
-use engine::storage::{Identity, Rescue};
+use engine::storage::{Identity, Rescue, Store};
+use engine::wire::evidence::Fact;
 use server::bootstrap::{
-    DataDirectory, GROUP, InitialState, identity_if_any, successor_cluster_id,
+    DataDirectory, ExaminedCopy, GROUP, InitialState, Offer, copy_folder, identity_if_any,
+    keep_live_entries, kept_copies, successor_cluster_id,
 };
-use server::claims::{METADATA_FILES, custom_machine_of};
+use server::claims::{METADATA_FILES, acknowledged_position, custom_machine_of, initial_limits};
+use server::program::program;
+use server::shell::quoted;
 use server::time_findings::RESUME_EXPIRY_ADVICE;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -35,7 +38,7 @@ pub(super) struct RestoreArgs {
     /// the first member needs the file, and waits for it.
     #[arg(long, value_name = "FILE")]
     restore_backup: Option<PathBuf>,
-    /// Create a new cluster from the newest of the members' data directories that belong to the cluster with this id,
+    /// Create a new cluster from the newest complete one of the members' data directories that belong to the cluster with this id,
     /// such as volume snapshots. Give it on all nodes. With `show`, a node prints that id and exits.
     #[arg(long, value_name = "ID")]
     restore_volumes: Option<String>,
@@ -52,7 +55,7 @@ enum Kind {
     /// `old` is `None` for `show`.
     Volumes {
         old: Option<ClusterId>,
-        last: Option<LogPosition>,
+        copy: Option<ExaminedCopy>,
     },
 }
 
@@ -92,7 +95,7 @@ impl RestoreArgs {
                         "--restore-volumes: `{text}` is not a cluster id; give `show` to print it"
                     )
                 })?;
-                Kind::Volumes { old: old.map(|id| ClusterId(id.into_bytes())), last: None }
+                Kind::Volumes { old: old.map(|id| ClusterId(id.into_bytes())), copy: None }
             }
         };
         let name = name.ok_or("a restore needs --member, and --cluster with a name, because the restored cluster gets a new id")?;
@@ -120,21 +123,22 @@ impl RestoreSource {
                 return Err(format!("{shown} belongs to cluster {cluster}; to restore it, give that id in place of `show`").into());
             }
             (Kind::Volumes { old: None, .. }, None) => {
-                return Err(format!(
-                    "there is no node in {shown}; see another member for the cluster id"
-                )
+                return Err(match kept_copies(data).first() {
+                    Some(old) => format!("{shown} has a copy from cluster {old}; to restore it, give that id in place of `show`"),
+                    None => format!("there is no node in {shown}; see another member for the cluster id"),
+                }
                 .into());
             }
             (Kind::Volumes { old: Some(old), .. }, Some(identity)) if identity.cluster == *old => {
                 if let Some(machine) = custom_machine_of(data, &identity) {
                     return Err(format!("{shown} contains {machine}, not queues").into());
                 }
-                let copy = copy_of(data, *old);
+                let copy = copy_folder(data, *old);
                 move_aside(data, &files, &copy).map_err(|error| {
                     format!("cannot move the old node to {}: {error}", copy.display())
                 })?;
                 tracing::warn!(
-                    "moved node {} of cluster {old} to {}; delete it once the restored cluster is verified",
+                    "moved node {} of cluster {old} to {}; keep it until the restored cluster is verified, and `posthaste doctor` reports no loss",
                     identity.node,
                     copy.display()
                 );
@@ -160,25 +164,32 @@ impl RestoreSource {
                     file.path.display()
                 );
             }
-            Kind::Volumes { old: Some(old), last } if copy_of(data, *old).exists() => {
-                let findings =
-                    with_copy(&copy_of(data, *old), |rescue| Ok(rescue.findings().clone()))?;
-                let LogPosition { term, index } = *last.insert(findings.last);
-                tracing::info!(
-                    "this copy ends with entry {index} of term {term}, at {}",
-                    findings.last_stamp.to_rfc3339()
-                );
+            Kind::Volumes { old: Some(old), copy } if copy_folder(data, *old).exists() => {
+                let folder = copy_folder(data, *old);
+                let examined = examine(&folder).map_err(|error| refusal(&folder, &error))?;
+                let ExaminedCopy { last, last_stamp, flaw } = copy.insert(examined);
+                let at = last_stamp.to_rfc3339();
+                match flaw {
+                    None => tracing::info!(
+                        "this copy ends with entry {} of term {}, at {at}",
+                        last.index,
+                        last.term
+                    ),
+                    Some(flaw) => tracing::warn!(
+                        "this copy is incomplete: {flaw}. An equally new one is restored, if there is one"
+                    ),
+                }
             }
             Kind::Backup(_) | Kind::Volumes { .. } => {}
         }
         Ok(())
     }
 
-    /// The last entry that the node can restore now.
-    pub(super) fn offer(&mut self, data: &Path) -> Option<LogPosition> {
+    /// What the node can restore now.
+    pub(super) fn offer(&mut self, data: &Path) -> Option<Offer> {
         match &mut self.kind {
             Kind::Backup(file) => file.poll(data),
-            Kind::Volumes { last, .. } => *last,
+            Kind::Volumes { copy, .. } => copy.as_ref().map(ExaminedCopy::offer),
         }
     }
 
@@ -193,41 +204,56 @@ impl RestoreSource {
             let members = vec![(node, address.clone())];
             Ok(Identity::founder(successor_cluster_id(self.name, &members)?, GROUP, node, members))
         };
-        set_marker(data, true)?;
-        let identity = match &self.kind {
+        let (identity, fact) = match &self.kind {
             Kind::Backup(BackupFile { path, verified, .. }) => {
                 let header = verified.as_ref().expect("it was offered");
                 let (identity, file) =
                     (identity_of(backup::restored_node(header))?, File::open(path)?);
+                set_marker(data, true)?;
                 backup::restore(
                     disk.recovery(),
                     &identity,
                     |len| read_up_to(&file, len),
                     progress("restoring the backup, at byte"),
                 )?;
-                identity
+                (identity, Fact::Restored { cluster: header.cluster, last: header.meta.last })
             }
-            Kind::Volumes { old, .. } => {
-                with_copy(&copy_of(data, old.expect("it was offered")), |rescue| {
-                    let (identity, mut progress) = (
-                        identity_of(rescue.next_node())?,
-                        progress("restoring the copy, at entry"),
-                    );
-                    rescue.copy(disk.recovery(), &identity, |index| progress(index.0))?;
-                    Ok(identity)
-                })?
+            Kind::Volumes { old, copy } => {
+                let (cluster, copy) = old.zip(copy.as_ref()).expect("it was offered");
+                let folder = copy_folder(data, cluster);
+                if let Some(flaw) = &copy.flaw {
+                    return Err(refusal(&folder, &format!("it is the newest copy, but {flaw}")));
+                }
+                let mut source = Directory::open_to_look(&folder)?;
+                let mut rescue = Rescue::open(&mut source)?;
+                keep_live_entries(&mut rescue)?;
+                let identity = identity_of(rescue.next_node())?;
+                let mut progress = progress("restoring the copy, at entry");
+                set_marker(data, true)?;
+                rescue.copy(disk.recovery(), &identity, |index| progress(index.0)).map_err(
+                    |error| {
+                        format!(
+                            "cannot restore {} into {}: {error}",
+                            folder.display(),
+                            data.display()
+                        )
+                    },
+                )?;
+                (identity, Fact::Restored { cluster, last: copy.last })
             }
         };
         set_marker(data, false)?;
         let Identity { node, cluster, .. } = identity;
         tracing::info!(target: "audit", "restore complete: created node {node} of cluster {cluster}");
-        Ok(DataDirectory::open_with_identity(data, disk, identity)?)
+        let directory = DataDirectory::open_with_identity(data, disk, identity)?;
+        directory.add_evidence(fact);
+        Ok(directory)
     }
 }
 
 impl BackupFile {
     /// Verifies the file after each change, so that it can be uploaded while the node waits.
-    fn poll(&mut self, data: &Path) -> Option<LogPosition> {
+    fn poll(&mut self, data: &Path) -> Option<Offer> {
         let metadata = fs::metadata(&self.path).ok().filter(|_| self.is_needed)?;
         let seen = Some((metadata.len(), metadata.modified().ok()?));
         if seen != self.seen {
@@ -243,7 +269,7 @@ impl BackupFile {
                 ),
             }
         }
-        self.verified.as_ref().map(|header| header.meta.last)
+        self.verified.as_ref().map(|header| Offer { last: header.meta.last, is_complete: true })
     }
 
     fn verify(&self, data: &Path) -> Result<Header, Failure> {
@@ -270,16 +296,27 @@ impl BackupFile {
     }
 }
 
-/// Where the files of the node of cluster `old` are kept.
-fn copy_of(data: &Path, old: ClusterId) -> PathBuf {
-    data.join(format!("before-restore-{old}"))
+/// Lets the cluster that a node has joined know of its copies, which may be newer than what was restored.
+pub(super) fn report_copies(data: &Path, joined: &DataDirectory, source: Option<&RestoreSource>) {
+    for cluster in kept_copies(data) {
+        let folder = copy_folder(data, cluster);
+        let last = match source.map(|it| &it.kind) {
+            Some(Kind::Volumes { old, copy: Some(copy) }) if *old == Some(cluster) => Ok(copy.last),
+            _ => examine(&folder).map(|it| it.last),
+        };
+        let (node, folder) = (joined.identity().node, folder.display().to_string());
+        match last {
+            Ok(last) => joined.add_evidence(Fact::Copy { cluster, last, node, folder }),
+            Err(error) => tracing::warn!("cannot tell how new {folder} is: {error}"),
+        }
+    }
 }
 
 /// The identity moves last, so that the next start resumes an interrupted move.
 fn move_aside(data: &Path, files: &[FileName], copy: &Path) -> Result<(), Failure> {
     let identity = FileName::Identity.to_string();
     if copy.join(&identity).exists() {
-        return Err("it holds an earlier copy; delete or rename it".into());
+        return Err("it holds an earlier copy; rename that folder, and keep it".into());
     }
     fs::create_dir_all(copy)?;
     if server::disk::secured::was_secured(data) {
@@ -295,27 +332,21 @@ fn move_aside(data: &Path, files: &[FileName], copy: &Path) -> Result<(), Failur
     Ok(())
 }
 
-fn with_copy<T>(
-    copy: &Path,
-    action: impl FnOnce(&mut Rescue<'_, Directory>) -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    let opened = || {
-        let mut directory = Directory::open_to_look(copy)?;
-        let mut rescue = Rescue::open(&mut directory)?;
-        if let Some(Ok(state)) = rescue.snapshot().map(|it| State::restore(&it.meta, &it.bytes))
-            && let [first, ..] = rescue.keep_only(&state.live_entries())[..]
-        {
-            tracing::warn!(
-                "this copy lacks older entries, the first of which is {first}; their messages are lost unless they were consumed"
-            );
-        }
-        rescue.check_complete()?;
-        action(&mut rescue)
-    };
-    opened().map_err(|error| {
-        let copy = copy.display();
-        format!("cannot restore from {copy}: {error}. To do without this copy, rename that folder, or begin again with an empty volume for this node").into()
-    })
+fn examine(copy: &Path) -> Result<ExaminedCopy, Failure> {
+    let mut disk = Directory::open_to_look(copy)?;
+    let identity = Store::read_identity(&mut disk)?;
+    let limits = initial_limits(copy, &identity);
+    Ok(ExaminedCopy::of(&mut disk, &limits, acknowledged_position(copy, &identity))?)
+}
+
+fn refusal(copy: &Path, reason: &dyn std::fmt::Display) -> Failure {
+    let (from, aside) = (quoted(copy), quoted(copy.with_extension("unused")));
+    format!(
+        "cannot restore from {from}: {reason}. To restore the best of the other copies, which may be older, run `mv \
+         {from} {aside}` and start this node again. To save what is readable in all copies, see `{} salvage --help`",
+        program()
+    )
+    .into()
 }
 
 fn set_marker(data: &Path, is_restoring: bool) -> Result<(), Failure> {

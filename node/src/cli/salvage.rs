@@ -97,10 +97,7 @@ impl SalvageArgs {
 }
 
 /// Finds the readable records of a directory of queues.
-pub(super) fn survey<'a>(
-    path: &Path,
-    disk: &'a mut Directory,
-) -> Result<Survey<'a, Directory>, Failure> {
+fn survey<'a>(path: &Path, disk: &'a mut Directory) -> Result<Survey<'a, Directory>, Failure> {
     let shown = path.display();
     let mut survey = Survey::of(disk, progress("reading"))
         .map_err(|error| format!("cannot read {shown}: {error}"))?;
@@ -115,7 +112,7 @@ pub(super) fn survey<'a>(
 }
 
 /// Applies the readable log. `path` is the directory of the first survey.
-pub(super) fn replay<'a>(
+fn replay<'a>(
     path: &Path,
     surveys: Vec<Survey<'a, Directory>>,
 ) -> Result<Salvage<'a, Directory>, Failure> {
@@ -189,7 +186,7 @@ fn print_report(cluster: ClusterId, report: &Report, lost_files: &[DiskError]) {
     }
     if losses.dropped > 0 {
         say!(
-            "  dropped       {} message(s), by limits and expiry after a lost entry",
+            "  dropped       {} message(s) after a lost entry; see `posthaste dropped list`",
             losses.dropped
         );
     }
@@ -197,6 +194,12 @@ fn print_report(cluster: ClusterId, report: &Report, lost_files: &[DiskError]) {
         say!(
             "  undone        {} receive(s) without a lease, whose messages are delivered again",
             losses.skipped_takes
+        );
+    }
+    for queue in &losses.skipped_removals {
+        say!(
+            "  undone        a purge or deletion of {}, which may have dead letters",
+            Escaped(queue)
         );
     }
     if !lost_entries.is_empty() {
@@ -238,6 +241,7 @@ fn to_json(
         "lost_messages": Vec::from_iter(messages),
         "lost_message_count": report.losses.message_count,
         "skipped_takes": report.losses.skipped_takes,
+        "skipped_removals": report.losses.skipped_removals,
         "dropped_messages": report.losses.dropped,
         "new": new,
     })

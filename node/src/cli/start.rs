@@ -7,7 +7,7 @@ use super::definitions_file::DefinitionsFile;
 use super::edited_settings::EditedSettings;
 use super::founding::{self, BootstrapArgs, Founders, MemberAddresses};
 use super::log::start_log;
-use super::restore_at_start::{RestoreArgs, RestoreSource};
+use super::restore_at_start::{RestoreArgs, RestoreSource, report_copies};
 use super::secure::{self, SecretArgs, set_up_security, watch};
 use super::signals::stop_signal;
 use super::{Failure, data, runtime};
@@ -330,7 +330,7 @@ impl ValidatedSettings {
             data,
             source.as_ref().map_or(InitialState::Empty, RestoreSource::initial_state),
         )?;
-        let listed = plan.provisional_identity().clone();
+        let listed = plan.provisional_identity();
         self.closure.check(Some(&listed.address))?;
         let (empty, first_start) = EmptyDirectory::open(data, plan)?;
         self.secret.store_secret(data)?;
@@ -345,7 +345,11 @@ impl ValidatedSettings {
             admission = admission => admission?,
         };
         Ok(Some(match admission {
-            Admission::Member(identity) => empty.initialise(identity)?,
+            Admission::Member(identity) => {
+                let directory = empty.initialise(identity)?;
+                report_copies(data, &directory, source.as_ref());
+                directory
+            }
             Admission::Restore => source.expect("it has made an offer").restore(
                 data,
                 empty.into_disk(),
@@ -415,8 +419,8 @@ impl ValidatedSettings {
         stop: impl Future<Output = &'static str> + Send + 'static,
     ) -> Result<ExitCode, Failure> {
         directory.check_machine(&MachineName::Queues)?;
-        let MemberAddresses { own, others } = std::mem::take(&mut self.places);
-        let directory = directory.with_addresses(own, others)?;
+        let MemberAddresses { own, listed } = std::mem::take(&mut self.places);
+        let directory = directory.with_addresses(own, listed);
         let security = self.load_security(directory.identity())?;
         let (mut config, MachinePorts { disk, claims, clock, seed, .. }) =
             directory.into_ports(Box::pin(std::future::pending()))?;

@@ -1,13 +1,12 @@
 //! The checks of `node inspect` beyond the checksums of the log: what a start or a later read would notice.
 
+use super::Failure;
 use super::closed::check_secret_is_kept;
-use super::{Failure, salvage};
 use crate::disk::Directory;
 use crate::security::Secret;
-use engine::backup::State;
 use engine::ids::LogIndex;
-use engine::storage::disk::FileName;
 use engine::storage::{Identity, Inspection, Rescue};
+use server::bootstrap::{check_bodies, keep_live_entries};
 use server::claims;
 use std::path::Path;
 
@@ -32,7 +31,7 @@ pub(super) fn further_problems(
         start.vouched.index,
     ));
     if start.snapshot > LogIndex::ZERO && claims::custom_machine_of(data, identity).is_none() {
-        problems.extend(check_state(data, disk).err().map(|error| error.to_string()));
+        problems.extend(check_state(data, identity, disk).err().map(|error| error.to_string()));
     }
     problems
 }
@@ -51,23 +50,7 @@ pub(super) fn shortened_log(
 }
 
 /// Restores the snapshot, and looks for the bodies that it refers to.
-fn check_state(data: &Path, disk: &mut Directory) -> Result<(), Failure> {
-    let mut rescue = Rescue::open(disk)?;
-    let Some(snapshot) = rescue.snapshot() else { return Ok(()) };
-    let file = FileName::Snapshot(snapshot.meta.last.index);
-    let state = State::restore(&snapshot.meta, &snapshot.bytes);
-    let live = state.map_err(|error| format!("{file} cannot be restored: {error}"))?.live_entries();
-    if rescue.keep_only(&live).is_empty() {
-        return Ok(());
-    }
-    drop(rescue);
-    // Only the log after the snapshot tells whether these messages were consumed since.
-    match salvage::replay(data, vec![salvage::survey(data, disk)?])?.report().losses.missing_bodies
-    {
-        0 => Ok(()),
-        count => Err(format!(
-            "the bodies of {count} message(s) that {file} refers to are corrupt or missing"
-        )
-        .into()),
-    }
+fn check_state(data: &Path, identity: &Identity, disk: &mut Directory) -> Result<(), Failure> {
+    let missing = keep_live_entries(&mut Rescue::open(disk)?)?;
+    check_bodies(disk, &claims::initial_limits(data, identity), &missing)
 }

@@ -94,6 +94,7 @@ impl World {
             (Self::Gateway, WorkloadKind::Operations) => Scenario::for_http_operations(seed),
             (_, WorkloadKind::Operations) => Scenario::for_operations(seed),
             (_, WorkloadKind::Volumes) => Scenario::for_volumes(seed),
+            (_, WorkloadKind::Disasters) => Scenario::for_disasters(seed),
             (_, WorkloadKind::Tour) => Scenario::for_tour(seed),
             (_, it) if it.is_embedded() => Scenario::for_embedded_workload(seed),
             _ => Scenario::for_applications(seed, &workloads),

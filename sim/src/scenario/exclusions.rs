@@ -12,6 +12,8 @@ pub(super) enum Ingredient {
     Applications,
     /// Stands for each workload of embedded nodes.
     Embedded,
+    /// Stands for each workload whose nodes begin with empty volumes.
+    Supervised,
     Faults(FaultClass),
 }
 
@@ -32,8 +34,10 @@ pub(super) enum FaultClass {
 /// Each row excludes one ingredient with each of some others.
 const EXCLUSIONS: &[(Ingredient, &[Ingredient], &str)] = {
     use FaultClass::*;
-    use Ingredient::{Applications, Embedded, Faults, Workload, World as In};
-    use WorkloadKind::{Definitions, Liveness, Locks, Map, Operations, Pipeline, Tour, Volumes};
+    use Ingredient::{Applications, Embedded, Faults, Supervised, Workload, World as In};
+    use WorkloadKind::{
+        Definitions, Disasters, Liveness, Locks, Map, Operations, Pipeline, Tour, Volumes,
+    };
     &[
         (
             Workload(Operations),
@@ -97,19 +101,24 @@ const EXCLUSIONS: &[(Ingredient, &[Ingredient], &str)] = {
             "the simulator sees only the ports of an embedded node, so it cannot count its work, or replace it",
         ),
         (
-            Workload(Volumes),
+            Supervised,
             &[In(World::Lockstep), In(World::Gateway), In(World::Processes)],
-            "it starts whole nodes on empty simulated disks; the test of the Helm chart does so with real processes",
+            "they start whole nodes on empty simulated disks; the test of the Helm chart does so with real processes",
         ),
         (
-            Workload(Volumes),
+            Supervised,
             &[Workload(Operations), Workload(Tour), Applications, Embedded],
             "their checkers take a machine for one node, and here its node id changes",
         ),
         (
-            Workload(Volumes),
+            Supervised,
             &[Faults(Corruption), Faults(Upgrades), Faults(PerformanceModel)],
             "their budgets take a machine for one node too",
+        ),
+        (
+            Workload(Disasters),
+            &[Workload(Volumes), Faults(Membership), Faults(DiskErrors)],
+            "its operator alone exchanges and harms volumes",
         ),
         (
             In(World::Processes),
@@ -142,6 +151,7 @@ impl Ingredient {
         self == other
             || matches!((self, other), (Self::Applications, Self::Workload(it)) if it.is_application())
             || matches!((self, other), (Self::Embedded, Self::Workload(it)) if it.is_embedded())
+            || matches!((self, other), (Self::Supervised, Self::Workload(it)) if it.is_supervised())
     }
 }
 
@@ -152,6 +162,7 @@ impl fmt::Display for Ingredient {
             Self::Workload(workload) => write!(f, "`{workload}`"),
             Self::Applications => f.write_str("applications"),
             Self::Embedded => f.write_str("`map` and `locks`"),
+            Self::Supervised => f.write_str("`volumes` and `disasters`"),
             Self::Faults(class) => f.write_str(match class {
                 FaultClass::Partitions => "partitions",
                 FaultClass::Crashes => "crashes",
@@ -278,21 +289,21 @@ mod tests {
 
     #[test]
     fn exactly_the_listed_pairs_are_never_generated() {
-        use WorkloadKind::{Contract, Locks, Map, Operations, Tour, Volumes};
+        use WorkloadKind::{Contract, Disasters, Locks, Map, Operations, Tour, Volumes};
         let mut runs = Vec::new();
         for world in [World::Lockstep, World::Madsim, World::Gateway] {
-            for (seed, workload) in (0..1_800)
-                .zip([Operations, Tour, Contract, Map, Locks, Volumes].into_iter().cycle())
-            {
+            for (seed, workload) in (0..2_100).zip(
+                [Operations, Tour, Contract, Map, Locks, Volumes, Disasters].into_iter().cycle(),
+            ) {
                 runs.extend(
-                    world.draw_with(seed / 6, &[workload]).map(|it| ingredients(world, &it)),
+                    world.draw_with(seed / 7, &[workload]).map(|it| ingredients(world, &it)),
                 );
             }
         }
         let corrupted = crate::scenario::corruption::CORRUPTION_SEEDS.take(20);
         runs.extend(corrupted.map(|it| ingredients(World::Lockstep, &Scenario::from_seed(it))));
         let all = distinct(runs.iter().flatten().copied());
-        assert_eq!(all.len(), 3 + 16 + 10, "worlds, workloads and classes of faults: {all:?}");
+        assert_eq!(all.len(), 3 + 17 + 10, "worlds, workloads and classes of faults: {all:?}");
         let mut wrong = Vec::new();
         for (at, &one) in all.iter().enumerate() {
             for &other in &all[at + 1..] {

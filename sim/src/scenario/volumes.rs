@@ -1,4 +1,4 @@
-//! The scenarios of the workload `volumes`: the usual faults, and volumes that are lost and return.
+//! The scenarios of the workloads `volumes` and `disasters`: the usual faults, and volumes that are lost and return.
 
 use super::{Fault, Scenario};
 use crate::support::streams::Stream;
@@ -25,6 +25,23 @@ impl Scenario {
         }
         scenario.drop_faults_of_absent_nodes();
         scenario.faults.retain(|it| it.at_ms < scenario.faults_ms);
+        scenario.faults.sort_by_key(|it| it.at_ms);
+        scenario
+    }
+
+    /// The operator draws its actions during the run. It has three machines for production, and three for staging.
+    pub(super) fn for_disasters(seed: u64) -> Self {
+        let stream = &mut Stream::new(seed, "disasters");
+        let mut scenario = Self::for_service(seed).with_slow_io();
+        (scenario.nodes, scenario.spares) = (6, 0);
+        (scenario.healing_ms, scenario.streams.window_bytes) = (2 * HEALING_MS, 0);
+        scenario.faults_ms *= 2 * STRETCH;
+        scenario.faults.iter_mut().for_each(|it| it.at_ms *= 2 * STRETCH);
+        // So that bodies are in older segments than the snapshot.
+        (scenario.engine.snapshot_log_bytes, scenario.engine.segment_bytes_max) = (2_000, 16_384);
+        if stream.one_in(2) {
+            scenario.faults.clear();
+        }
         scenario.faults.sort_by_key(|it| it.at_ms);
         scenario
     }

@@ -43,11 +43,20 @@ pub enum WorkloadKind {
     Locks,
     /// A producer, on nodes that all have one start command, and whose volumes are lost and return.
     Volumes,
+    /// Producers on two such clusters, and an operator who copies, swaps, reinstalls and restores them.
+    Disasters,
 }
 
 impl WorkloadKind {
     pub(crate) const fn is_application(self) -> bool {
-        !matches!(self, Self::Operations | Self::Tour | Self::Volumes) && !self.is_embedded()
+        !matches!(self, Self::Operations | Self::Tour)
+            && !self.is_embedded()
+            && !self.is_supervised()
+    }
+
+    /// Whether its nodes begin with empty volumes and one start command.
+    pub(crate) const fn is_supervised(self) -> bool {
+        matches!(self, Self::Volumes | Self::Disasters)
     }
 
     pub(crate) const fn is_embedded(self) -> bool {

@@ -59,7 +59,9 @@ impl State {
             return;
         }
         if let ReceiveMode::Lease { millis } = mode {
-            self.token_last = self.token_last.next();
+            // A counter would give the handles of another history, such as a restored one, to other messages.
+            let floor = if self.features.safe_defaults { self.now.millis() } else { 0 };
+            self.token_last = self.token_last.next().max(LeaseToken(floor));
             (batch.token, batch.until) = (self.token_last, self.now.after_millis(millis));
         }
         let Batch { token, until, deliveries, relocated, notes } = batch;

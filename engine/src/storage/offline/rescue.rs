@@ -214,6 +214,27 @@ impl<'a, D: Disk> Rescue<'a, D> {
         Ok(())
     }
 
+    /// The last entry that the node has had or acknowledged, even if its log now ends earlier.
+    #[doc(hidden)]
+    pub fn reached(&self) -> LogPosition {
+        let snapshot = self.snapshot().map(|it| it.meta.last).unwrap_or_default();
+        self.findings.last.max(snapshot).max(self.recovered.vouched)
+    }
+
+    /// Reads all that [`copy`](Self::copy) would, and fails if that would.
+    #[doc(hidden)]
+    pub fn verify(&mut self) -> Result<(), RescueError> {
+        self.check_complete()?;
+        for index in Vec::from_iter(self.store.archived()) {
+            self.read(index, index.next())?;
+        }
+        let (mut next, last) = (self.recovered.base.index.next(), self.findings.last.index);
+        while next <= last {
+            next = self.read(next, last.next())?.last().map_or(last, Record::index).next();
+        }
+        Ok(())
+    }
+
     /// Lets the new cluster begin after this term.
     #[doc(hidden)]
     pub fn raise_term(&mut self, term: Term) {

@@ -9,6 +9,8 @@ mod admission;
 #[cfg(target_os = "linux")]
 mod code_size;
 #[cfg(not(feature = "sim"))]
+mod disasters;
+#[cfg(not(feature = "sim"))]
 mod generated;
 #[cfg(feature = "sim")]
 mod history;

@@ -5,6 +5,7 @@ use engine::limits::bounds::gateway as bounds;
 use engine::queue::{Queues, Reply};
 use engine::replica::{Effect, Input, Replica};
 use engine::time::Now;
+use engine::wire::evidence::Condition;
 use server::Observer;
 use server::metrics::LoopTime;
 use server::metrics::Recorder;
@@ -51,6 +52,10 @@ impl Observer for RecordingObserver {
 
     fn on_effect(&mut self, now: Now, effect: &Effect<Reply>) {
         self.recorder.on_effect(now, effect);
+    }
+
+    fn on_condition(&mut self, condition: &Condition) {
+        self.recorder.on_condition(condition);
     }
 
     fn on_loop_time(&mut self, loop_time: LoopTime) {

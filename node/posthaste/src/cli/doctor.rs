@@ -7,7 +7,7 @@ use super::failure::Failure;
 use super::inspect::wait_for_connections;
 use super::output::Printer;
 use clap::{Args, ValueEnum};
-use client::{Client, ErrorKind, QueueError};
+use client::{Client, ErrorKind, Node, QueueError};
 use node::cli::doctor::{
     Examination, Finding, HEALTHY_RESPONSE_TIME_MAX, Urgency, ambiguity_findings,
     dead_letter_finding,
@@ -21,6 +21,9 @@ pub(super) struct DoctorArgs {
     /// Exit with 1 if a finding is this urgent or more; one dead node of three is `soon`
     #[arg(long, value_name = "URGENCY", default_value = "now")]
     fail_on: Threshold,
+    /// First end the reports of lost data that a late copy or a node's conflicting log has proven
+    #[arg(long)]
+    dismiss_losses: bool,
 }
 
 #[derive(ValueEnum, Clone, Copy, Debug)]
@@ -32,6 +35,9 @@ enum Threshold {
 
 pub(super) async fn doctor(client: &Client, args: DoctorArgs, printer: Printer) -> Outcome {
     let client = &client.with_timeout(client.extend_timeout_for_latency(HEALTHY_RESPONSE_TIME_MAX));
+    if args.dismiss_losses {
+        dismiss_losses(client).await?;
+    }
     let mut found = collect_findings(client).await;
     found.sort_by_key(|finding| finding.urgency);
     if found.is_empty() {
@@ -59,6 +65,19 @@ pub(super) async fn doctor(client: &Client, args: DoctorArgs, printer: Printer) 
             format!("{count} of these {verdict}"),
         )),
     }
+}
+
+/// Tells each node that reports a loss, because members under a hold do not tell each other.
+async fn dismiss_losses(client: &Client) -> Outcome {
+    wait_for_connections(client).await;
+    for Node { node, .. } in client.nodes().nodes {
+        // The findings name a node that does not answer.
+        let losses = client.condition(node).await.map(|it| it.losses).unwrap_or_default();
+        if !losses.is_empty() {
+            client.dismiss(node, &losses).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn collect_findings(client: &Client) -> Vec<Finding> {

@@ -109,11 +109,23 @@ async fn the_node_with_the_only_copy_reports_the_conflict_and_its_messages_can_b
     for wrong in ["stale data directory", "on a majority", "disk failed", "start the node again"] {
         assert!(!log.contains(wrong), "{log}");
     }
-    cluster.kill_all();
-    let report =
-        stdout_of_success(&run(&["recover-from-lost-quorum", "--from", &from, "--data", &new]));
+    for node in [shortened, behind] {
+        cluster.kill(node);
+        cluster.start_node(node, &[]);
+    }
+    let (advice, _) = finding(&cluster, "has lost acknowledged data").await;
+    assert!(advice.starts_with("now: "), "{advice}");
+    let address = free_addresses(1).remove(0);
+    let values = [("DIR", &*from), ("NEWDIR", &*new), ("HOST:PORT", &*address)];
+    let report = stdout_of_success(&follow(&advice, "recover-from-lost-quorum", &values));
     let (_node, client) = confirm_and_start(&report, "recover-from-lost-quorum").await;
     assert_eq!(drain(&client, QUEUE).await, bodies(0..101));
+
+    let nodes = format!("--nodes={}", cluster.addresses.join(","));
+    cluster.connect().await.members().await.unwrap();
+    stdout_of_success(&posthaste(&[&nodes, "doctor", "--dismiss-losses"]));
+    stderr_of_failure(1, &run(&["start", "--data", &from]));
+    stdout_of_success(&posthaste(&[&nodes, "doctor"]));
 }
 
 #[tokio::test]

@@ -18,6 +18,7 @@ mod dead_letters;
 mod definitions;
 mod delivery;
 mod directory;
+mod disasters;
 mod disk_reserve;
 mod distance;
 mod docs;

@@ -3,8 +3,8 @@
 
 use crate::Sends;
 use crate::support::{
-    Cluster, Process, TEST_TIMEOUT, assert_contains, connect_to, free_addresses, member_flags,
-    posthaste, run, stderr_of, stderr_of_failure, stdout_of_success,
+    Cluster, TEST_TIMEOUT, assert_contains, connect_to, free_addresses, member_flags, posthaste,
+    run, stderr_of, stderr_of_failure, stdout_of_success,
 };
 use client::Client;
 use engine::ids::NodeId;
@@ -128,12 +128,13 @@ async fn a_copy_of_a_directory_does_not_take_the_place_of_the_node_that_runs() {
     cluster.process(leader).wait_for_line(&format!("disconnected peer={node} "));
     cluster.process(leader).wait_for_line(&format!(" connected peer={node} "));
     let elsewhere = free_addresses(1).remove(0);
-    let twin = Process::start(&["start", "--data", &copy], &["--address", &elsewhere]);
-    let line = cluster.process(leader).wait_for_line("runs TWICE");
-    assert!(line.contains(&cluster.addresses[usize::try_from(node.0).unwrap() - 1]), "{line}");
-    assert_contains(&line, &elsewhere);
-    let line = twin.wait_for_line("no other member has connected to this node");
-    assert_contains(&line, "this is a copy of its data directory");
+    let log = stderr_of_failure(1, &run(&["start", "--data", &copy, "--address", &elsewhere]));
+    assert_contains(&log, "this data directory is a copy");
+    assert_contains(&log, &cluster.addresses[usize::try_from(node.0).unwrap() - 1]);
+    assert_contains(
+        &cluster.process(node).wait_for_line("refused a copy of this node"),
+        &elsewhere,
+    );
     wait_for_addresses(&client, &cluster.addresses).await;
 }
 

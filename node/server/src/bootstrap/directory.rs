@@ -14,6 +14,7 @@ use engine::ids::{ClusterId, GroupId, NodeId};
 use engine::limits::VOTERS_MAX;
 use engine::state_machine::MachineName;
 use engine::storage::{Identity, StorageError, Store};
+use engine::wire::evidence::{Evidence, Fact};
 use std::path::Path;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -72,21 +73,21 @@ impl DataDirectory {
     ) -> Result<Self, SetupError> {
         identity.check_founders()?;
         let mut claims = DirectoryIdRegistry::open(path, &identity)?;
-        let identity = claims.locate(identity, None, [])?;
+        let identity = claims.locate(identity, None, []);
         Ok(Self { disk, claims, identity })
     }
 
-    /// Records that the node has moved to `address`. If other members have moved too, `others` gives their new
-    /// addresses; one is enough.
+    /// Moves the node to `address`, which it records when it starts. If other members have moved too, `others` gives
+    /// their new addresses; one is enough.
     ///
     /// # Errors
-    /// The address cannot be persisted.
+    /// None at present.
     pub fn at(
         self,
         address: &str,
         others: impl IntoIterator<Item = (NodeId, String)>,
     ) -> Result<Self, SetupError> {
-        self.with_addresses(Some(address.to_owned()), others.into_iter().collect())
+        Ok(self.with_addresses(Some(address.to_owned()), others.into_iter().collect()))
     }
 
     #[doc(hidden)]
@@ -94,16 +95,26 @@ impl DataDirectory {
         self.claims.check_machine(own)
     }
 
-    /// As [`at`](Self::at), for a node that may not have moved itself.
+    /// As [`at`](Self::at), for a node that may not have moved itself. `listed` may be the whole member list.
     #[doc(hidden)]
-    pub fn with_addresses(
-        self,
-        own: Option<String>,
-        others: Vec<(NodeId, String)>,
-    ) -> Result<Self, SetupError> {
+    #[must_use]
+    pub fn with_addresses(self, own: Option<String>, listed: Vec<(NodeId, String)>) -> Self {
         let Self { disk, mut claims, identity } = self;
-        let identity = claims.locate(identity, own, others)?;
-        Ok(Self { disk, claims, identity })
+        let identity = claims.locate(identity, own, listed);
+        Self { disk, claims, identity }
+    }
+
+    /// Where the node was at its first start.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn original_address(&self) -> &str {
+        self.claims.original_address()
+    }
+
+    /// Records something that may prove a loss, for the node to tell the others.
+    #[doc(hidden)]
+    pub fn add_evidence(&self, fact: Fact) {
+        self.claims.save_evidence(Evidence::of([fact]));
     }
 
     /// The identity of the directory's node.
@@ -189,11 +200,13 @@ fn cluster_id_with_prefix(
     }
 }
 
-/// This node's address, and then those of the other initial members.
+/// This node's address, and then those of the other initial members. A node that has moved leaves them out: it may be
+/// a copy, and they the original's.
 #[must_use]
 pub fn node_addresses(identity: &Identity) -> Vec<String> {
+    let has_moved = !identity.members.contains(&(identity.node, identity.address.clone()));
     let members = identity.members.iter().map(|(_, address)| address);
-    let others = members.filter(|address| **address != identity.address);
+    let others = members.filter(|address| **address != identity.address && !has_moved);
     [&identity.address].into_iter().chain(others).cloned().collect()
 }
 
@@ -285,12 +298,17 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_has_moved_remembers_it() {
+    fn a_node_remembers_a_move_once_it_has_started_there() {
         let home = tempfile::tempdir().unwrap();
         let list = founders(&[(1, "a:1"), (2, "b:1")]);
         let made = DataDirectory::init(home.path(), "theatre", NodeId(2), list).unwrap();
         let moved = made.at("c:1", founders(&[(1, "d:1")])).unwrap();
         assert_eq!(moved.identity().address, "c:1");
+        drop(moved);
+        let unmoved = DataDirectory::open(home.path()).unwrap();
+        assert_eq!(unmoved.identity().address, "b:1");
+        let moved = unmoved.at("c:1", []).unwrap();
+        moved.claims.record_move(moved.identity());
         drop(moved);
         assert_eq!(DataDirectory::open(home.path()).unwrap().identity().address, "c:1");
     }

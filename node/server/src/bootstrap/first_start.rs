@@ -2,16 +2,19 @@
 //!
 //! Uses only sockets, timers and a [`MetadataStore`], so the simulator runs it too. Next: `empty_directory` for real files.
 
-use super::decision::{Decision, Observation, Plan, Reply};
+use super::copy::Offer;
+use super::decision::{Decision, InitialState, Observation, Plan, Reply, WaitReason};
 use super::error::SetupError;
-use super::roll_call::RollCall;
+use super::roll_call::{Role, RollCall};
 use crate::Failure;
 use crate::disk::claims::{ClaimError, DirectoryIdRegistry, MetadataStore};
 use crate::error::NodeError;
+use crate::locked::Locked;
 use crate::net::listener;
-use crate::security::{Secret, SecretError, Security};
-use client::{Client, Options, Pass};
-use engine::raft::{ChangeRequest, LogPosition, Step};
+use crate::security::{Secret, SecretError};
+use client::{Client, Options};
+use engine::ids::ClusterId;
+use engine::raft::{ChangeRequest, Step};
 use engine::state_machine::MachineName;
 use engine::storage::Identity;
 use std::sync::Arc;
@@ -31,7 +34,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(30);
 pub enum Admission {
     /// An empty log, as an initial member or as one that has joined.
     Member(Identity),
-    /// The data that it has offered, as a new cluster that the others will join.
+    /// The data that it has offered, as a new cluster that the others will join. If that is incomplete, nobody restores.
     Restore,
 }
 
@@ -39,44 +42,49 @@ pub enum Admission {
 #[derive(Debug)]
 pub struct FirstStart {
     roll_call: RollCall,
-    pass: Option<Pass>,
+    secrets: Vec<Secret>,
 }
 
 impl FirstStart {
     /// Resumes an earlier first start in `store`, if there was one.
     pub fn new(plan: Plan, store: MetadataStore) -> Result<Self, SetupError> {
-        let (ids, claim) = match DirectoryIdRegistry::provisional(store, &plan.founder) {
+        let identity = plan.provisional_identity();
+        let (ids, claim) = match DirectoryIdRegistry::provisional(store, &identity) {
             // The id is bound to a node only after the identity is written.
             Err(ClaimError::Damaged { file, .. }) => return Err(SetupError::IdentityLost { file }),
             opened => opened?,
         };
-        let (security, callers, new_caller, pass) = Default::default();
-        Ok(Self { roll_call: RollCall { plan, claim, ids, security, callers, new_caller }, pass })
+        let role = Locked::new(Role::new(identity, &[]).expect("there are no keys to make"));
+        let (offer, callers, new_caller, secrets) = Default::default();
+        Ok(Self {
+            roll_call: RollCall { plan, claim, ids, role, offer, callers, new_caller },
+            secrets,
+        })
     }
 
     /// The first of `secrets` is the active one. An unsecured cluster has none.
-    pub fn with_secrets(mut self, secrets: &[Secret]) -> Result<Self, SecretError> {
-        if let Some(active) = secrets.first() {
-            let founder = &self.roll_call.plan.founder;
-            self.pass = Some(active.administrator(vec![founder.address.clone()])?);
-            self.roll_call.security = Some(Security::of_all(secrets, founder, false)?);
-        }
-        Ok(self)
+    pub fn with_secrets(self, secrets: &[Secret]) -> Result<Self, SecretError> {
+        let role = Role::new(self.roll_call.plan.provisional_identity(), secrets)?;
+        *self.roll_call.role.lock() = role;
+        Ok(Self { secrets: secrets.to_vec(), ..self })
     }
 
-    /// Listens, and returns a future that waits for as long as it takes. `offer` gives the last entry of the data that
-    /// this node can restore.
-    pub async fn listen<O: FnMut() -> Option<LogPosition>>(
+    /// Listens, and returns a future that waits for as long as it takes. `offer` gives the data that this node can
+    /// restore.
+    pub async fn listen<O: FnMut() -> Option<Offer>>(
         self,
         listen: Option<&str>,
         options: Options,
-        offer: O,
+        mut offer: O,
     ) -> Result<impl Future<Output = Result<Admission, SetupError>> + use<O>, NodeError> {
-        let listener =
-            listener::bind(listen.unwrap_or(&self.roll_call.plan.founder.address)).await?;
+        let Self { roll_call, secrets } = self;
+        let own = roll_call.plan.provisional_identity();
+        let listener = listener::bind(listen.unwrap_or(&own.address)).await?;
+        // Nobody may get a statement without it.
+        *roll_call.offer.lock() = offer();
         let options =
             Options { connect_timeout: CONNECT_TIMEOUT, timeout: CALL_TIMEOUT, ..options };
-        let applicant = Applicant { roll_call: Arc::new(self.roll_call), pass: self.pass, options };
+        let applicant = Applicant { roll_call: Arc::new(roll_call), own, secrets, options };
         Ok(Box::pin(async move {
             let roll_call = &applicant.roll_call;
             let admission = tokio::select! {
@@ -84,8 +92,11 @@ impl FirstStart {
                 admission = applicant.wait_for_admission(offer) => admission,
                 never = roll_call.answer_all(listener) => match never {},
             };
-            if !matches!(&admission, Admission::Member(identity) if identity.is_founder()) {
-                roll_call.ids.forget_peers()?;
+            match &admission {
+                Admission::Member(founder) if founder.is_founder() => {
+                    roll_call.ids.hand_over(founder)?
+                }
+                Admission::Member(_) | Admission::Restore => roll_call.ids.forget_peers()?,
             }
             Ok(admission)
         }))
@@ -94,30 +105,59 @@ impl FirstStart {
 
 struct Applicant {
     roll_call: Arc<RollCall>,
-    pass: Option<Pass>,
+    /// The provisional identity.
+    own: Identity,
+    secrets: Vec<Secret>,
     options: Options,
 }
 
+/// A running cluster, and at how many listed addresses it has answered.
+struct Discovered {
+    client: Client,
+    cluster: ClusterId,
+    reached: usize,
+}
+
 impl Applicant {
-    async fn wait_for_admission(
-        &self,
-        mut offer: impl FnMut() -> Option<LogPosition>,
-    ) -> Admission {
-        let plan = &self.roll_call.plan;
-        tracing::info!(target: LOG_TARGET, "first start at {}: the data directory is empty, so the listed members are asked", plan.founder.address);
+    async fn wait_for_admission(&self, mut offer: impl FnMut() -> Option<Offer>) -> Admission {
+        let RollCall { plan, .. } = &*self.roll_call;
+        tracing::info!(target: LOG_TARGET, "first start at {}: the data directory has no node, so the listed members are asked", self.own.address);
         let (mut logged, mut repeat_at) = (Vec::new(), Instant::now() + LOG_INTERVAL);
+        // A running cluster of which this node may be an initial member, and in whose name it asks.
+        let mut running = None;
         loop {
-            let round = self.roll_call.round(offer()).await;
-            let reason = match plan.decide(&round) {
-                Decision::Bootstrap => return Admission::Member(plan.founder.clone()),
+            let offer = offer();
+            *self.roll_call.offer.lock() = offer;
+            let accepted = self.roll_call.ids.accepted();
+            let round = self.roll_call.round().await;
+            // A directory that has called meanwhile may have a better offer, and be about to restore it.
+            if plan.initial != InitialState::Empty && self.roll_call.ids.accepted() != accepted {
+                continue;
+            }
+            let found = match plan.decide(&round, running) {
+                Decision::Bootstrap(cluster) => {
+                    return Admission::Member(plan.identity_in(cluster));
+                }
                 Decision::Restore => return Admission::Restore,
-                Decision::Discover(addresses) => match self.join(&round, addresses).await {
+                Decision::Discover(addresses) => self.discover(addresses).await,
+                Decision::Wait(reason) => Err(reason),
+            };
+            let cluster = found.as_ref().ok().map(|it| it.cluster);
+            let cluster = cluster.filter(|it| plan.may_have_bootstrapped(*it));
+            let still_runs = found.is_err() && round.iter().any(|it| it.reply == Reply::Running);
+            if cluster != running && !still_runs && self.ask_as_member_of(cluster).is_ok() {
+                running = cluster;
+                continue;
+            }
+            let reason = match (found, plan.initial) {
+                (Ok(found), _) => match self.join(&round, found).await {
                     Ok(identity) => return Admission::Member(identity),
                     Err(error) => error.to_string(),
                 },
-                Decision::Wait(reason) => reason.to_string(),
+                (Err(_), InitialState::Unrestored(old)) => WaitReason::Unrestored(old).to_string(),
+                (Err(reason), _) => reason.to_string(),
             };
-            let others = round.iter().filter(|it| it.node != plan.founder.node);
+            let others = round.iter().filter(|it| it.node != self.own.node);
             let lines =
                 Vec::from_iter(others.filter_map(describe).chain([format!("waiting: {reason}")]));
             if Instant::now() >= repeat_at {
@@ -132,49 +172,58 @@ impl Applicant {
         }
     }
 
-    /// One attempt to join the cluster that runs at `addresses`.
-    async fn join(
-        &self,
-        round: &[Observation],
-        addresses: Vec<String>,
-    ) -> Result<Identity, Failure> {
-        let RollCall { plan, claim, .. } = &*self.roll_call;
+    fn ask_as_member_of(&self, running: Option<ClusterId>) -> Result<(), SecretError> {
+        let identity = self.roll_call.plan.identity_in(running.unwrap_or(self.own.cluster));
+        let role = Role::new(identity, &self.secrets)?;
+        *self.roll_call.role.lock() = role;
+        Ok(())
+    }
+
+    /// The one cluster at `addresses` that this node may belong to.
+    async fn discover(&self, addresses: Vec<String>) -> Result<Discovered, WaitReason> {
         let (mut clients, mut found) = (Vec::new(), Vec::new());
         for address in addresses {
             if let Some(client) = self.connect(address).await
                 && let Some(cluster) = client.nodes().cluster
             {
-                found.push((
-                    cluster,
-                    client.custom_machine().cloned().unwrap_or(MachineName::Queues),
-                ));
+                let machine = client.custom_machine().cloned().unwrap_or(MachineName::Queues);
+                found.push((cluster, machine));
                 clients.push(client);
             }
         }
-        let at = plan.choose(&found)?;
-        let (client, cluster) = (&clients[at], found[at].0);
+        let at = self.roll_call.plan.choose(&found)?;
+        let cluster = found[at].0;
+        let reached = found.iter().filter(|it| it.0 == cluster).count();
+        Ok(Discovered { client: clients.swap_remove(at), cluster, reached })
+    }
+
+    /// One attempt to join.
+    async fn join(&self, round: &[Observation], found: Discovered) -> Result<Identity, Failure> {
+        let (RollCall { plan, claim, .. }, Discovered { client, cluster, reached }) =
+            (&*self.roll_call, found);
         let members = client.members().await.map_err(|_| {
             format!(
                 "cluster {cluster} has no reachable leader to admit this node. Start its members, and mount any missing volume. \
-                 If a majority of the data directories is lost, see `posthasted recover-from-lost-quorum --help`"
+                 If a majority of the data directories is lost, start all members with --restore-volumes {cluster}, or \
+                 see `posthasted recover-from-lost-quorum --help`"
             )
         })?;
-        let change = plan.join(round, *claim, cluster, &members)?;
+        let change = plan.join(round, *claim, (cluster, reached), &members)?;
         let changed = client.change_membership(ChangeRequest::Change(change.clone())).await?;
         let member =
             changed.claimed_by(*claim).ok_or("this node was removed while it was joining")?;
-        let (node, address) = (member.node, plan.founder.address.clone());
+        let node = member.node;
         if let [Step::Remove(former), ..] = change.steps[..] {
             tracing::warn!(target: LOG_TARGET, "node {former} has lost its data directory, and is replaced by node {node}");
         }
-        Ok(Identity { cluster, group: plan.founder.group, node, address, members: Vec::new() })
+        Ok(Identity { cluster, node, members: Vec::new(), ..self.own.clone() })
     }
 
     async fn connect(&self, address: String) -> Option<Client> {
         let options = self.options.clone();
-        match self.pass.clone() {
-            Some(mut pass) => {
-                pass.nodes = vec![address];
+        match self.secrets.first() {
+            Some(secret) => {
+                let pass = secret.administrator(vec![address]).ok()?;
                 Client::connect_to_running_as(pass, options).await.ok()
             }
             None => Client::connect_to_running(&[address], options).await.ok(),
@@ -187,6 +236,7 @@ fn describe(Observation { node, address, reply, has_called, .. }: &Observation) 
     let reason = match reply {
         Reply::Waiting | Reply::Running if *has_called => return None,
         Reply::Waiting | Reply::Running => "it is reachable, but has not connected to this node",
+        Reply::Late => "it has not noticed the new cluster yet",
         Reply::Rejects => "it remembers another data directory for this node",
         Reply::OtherNode(reason) | Reply::Unreachable(reason) => reason,
     };

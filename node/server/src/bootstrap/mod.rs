@@ -4,6 +4,7 @@
 //! A node with an empty directory and a member list chooses by itself. `decision` has the rules, `first_start` applies
 //! them, and `roll_call` talks to the other members.
 
+mod copy;
 mod decision;
 mod directory;
 mod empty_directory;
@@ -13,12 +14,13 @@ mod join;
 mod restore;
 mod roll_call;
 
-pub use decision::{ClusterSelector, InitialState, Plan};
+pub use copy::{ExaminedCopy, Offer, check_bodies, keep_live_entries};
+pub use decision::{ClusterSelector, InitialState, Plan, name_id};
 pub use directory::{
     DataDirectory, GROUP, founder_identity, generate_cluster_id, identity_if_any, load_security,
     node_addresses, read_identity, successor_cluster_id,
 };
-pub use empty_directory::EmptyDirectory;
+pub use empty_directory::{EmptyDirectory, copy_folder, kept_copies};
 pub use error::SetupError;
 pub use first_start::{Admission, FirstStart};
 pub use join::JoinRequest;

@@ -9,7 +9,7 @@
 //!
 //! A directory may also have been restored from an older copy. The members remember how far each one's log has reached
 //! (`raft::promises`), and a node persists this now and then, since all nodes may stop together. Owns the files
-//! `claim`, `known`, `vouched`, `settings`, `given`, `address` and `machine`, beside the engine's.
+//! in `files`, beside the engine's.
 //!
 //! Also records the settings under which the log was written before the cluster agreed on any: see
 //! `DirectoryIdRegistry::restore_initial_settings`.
@@ -34,7 +34,11 @@ use engine::raft::{Claim, LogPosition};
 use engine::storage::Identity;
 use engine::wire::client::DirectoryIds;
 use engine::wire::encode;
-use files::{GIVEN_SETTINGS, MEMBER_LOG_POSITIONS, NodeDirectory, PEER_DIRECTORY_IDS, SETTINGS};
+use engine::wire::evidence::Evidence;
+use files::{
+    ACCEPTED_DIRECTORY_IDS, EVIDENCE, GIVEN_SETTINGS, MEMBER_LOG_POSITIONS, NodeDirectory,
+    PEER_DIRECTORY_IDS, SETTINGS,
+};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -71,7 +75,8 @@ pub fn inspect(data: &Path, identity: &Identity) -> Vec<ClaimError> {
         NodeDirectory::without_node_id(data).read_directory_id(&identity.address).map_err(|_| error)
     });
     let others = [
-        home.read_peer_directory_ids().err(),
+        home.read_peer_directory_ids(PEER_DIRECTORY_IDS).err(),
+        home.read_evidence().err(),
         home.read_member_log_positions().err(),
         home.read_settings().err(),
         home.read_given_settings().err(),
@@ -146,6 +151,12 @@ pub struct DirectoryIdRegistry {
     /// Handshakes queue here, so that a hanging disk holds one thread, however often new peers retry.
     write_queue: Arc<tokio::sync::Mutex<()>>,
     given: GivenAddresses,
+    /// Where the node was at its first start.
+    original_address: String,
+    /// Where it last ran, if it is now started elsewhere.
+    previous_address: Option<String>,
+    /// The node has no identity yet.
+    is_provisional: bool,
 }
 
 #[doc(hidden)]
@@ -174,39 +185,60 @@ impl DirectoryIdRegistry {
         let (home, address) =
             (NodeDirectory::for_directory(store.clone(), identity), &identity.address);
         if let Ok(Some(claim)) = NodeDirectory::without_node_id(store).read_directory_id(address) {
+            home.remove(&[ACCEPTED_DIRECTORY_IDS.name])?;
             // The node has just joined with this directory id (claim). Rewrite the file to bind it to the new node id.
             home.write_directory_id(claim, address)?;
         }
         let claim = home.read_or_make_claim(address)?;
         // The file of the peers' directory ids may be lost without harm: other nodes store them too, and each peer is
         // recorded again when it connects.
-        let known = Mutex::new(or_default_with_warning(home.read_peer_directory_ids()));
-        Ok(Self { own: Some((claim, home)), known, ..Self::default() })
+        let known =
+            Mutex::new(or_default_with_warning(home.read_peer_directory_ids(PEER_DIRECTORY_IDS)));
+        let original_address = address.clone();
+        Ok(Self { own: Some((claim, home)), known, original_address, ..Self::default() })
     }
 
-    /// Determines and persists the node's address: the `given` one, or else the last recorded one. `others` are
-    /// additional addresses to try for other members.
-    ///
-    /// # Errors
-    /// It cannot be written.
+    /// Determines the node's address: the `given` one, or else the last recorded one. `listed` are the addresses at
+    /// which the operator expects members. A new address is recorded only when the node starts to serve there.
+    #[doc(hidden)]
     pub fn locate(
         &mut self,
         identity: Identity,
         given: Option<String>,
-        others: impl IntoIterator<Item = (NodeId, String)>,
-    ) -> Result<Identity, ClaimError> {
-        self.given =
-            GivenAddresses { is_own: given.is_some(), others: others.into_iter().collect() };
-        let Some((_, home)) = &self.own else { return Ok(identity) };
-        let last = or_default_with_warning(home.read_address())
-            .unwrap_or_else(|| identity.address.clone());
-        let address = given.unwrap_or_else(|| last.clone());
-        if address != last {
-            home.write_address(&address)?;
-            let node = identity.node;
-            log::info!("node {node} was at {last}, and is at {address} from now on");
+        listed: impl IntoIterator<Item = (NodeId, String)>,
+    ) -> Identity {
+        let recorded = self.own.as_ref().map(|(_, home)| home.read_address());
+        let last = recorded.and_then(or_default_with_warning);
+        let last = last.unwrap_or_else(|| identity.address.clone());
+        let (is_own, address) = (given.is_some(), given.unwrap_or_else(|| last.clone()));
+        let (own, others): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            listed.into_iter().partition(|(_, listed)| *listed == address);
+        let is_exclusive =
+            !own.is_empty() && !others.is_empty() && address != self.original_address;
+        self.given = GivenAddresses { is_own, others, is_exclusive };
+        self.previous_address = Some(last).filter(|last| *last != address);
+        Identity { address, ..identity }
+    }
+
+    /// Where the node was at its first start.
+    pub(crate) fn original_address(&self) -> &str {
+        &self.original_address
+    }
+
+    /// Where the node last ran, if it is now started elsewhere.
+    pub(crate) fn previous_address(&self) -> Option<&str> {
+        self.previous_address.as_deref()
+    }
+
+    /// Records the address that [`locate`](Self::locate) has determined.
+    pub(crate) fn record_move(&self, Identity { node, address, .. }: &Identity) {
+        let (Some((_, home)), Some(last)) = (&self.own, &self.previous_address) else { return };
+        match home.write_address(address) {
+            Ok(()) => log::info!("node {node} was at {last}, and is at {address} from now on"),
+            Err(error) => {
+                log::warn!("{error}; start this node with --address {address} from now on")
+            }
         }
-        Ok(Identity { address, ..identity })
     }
 
     /// The addresses that the operator gave at this start.
@@ -232,6 +264,22 @@ impl DirectoryIdRegistry {
     /// Saves how far each member's log has reached, for the next start.
     pub(crate) fn save_log_positions(&self, by: &BTreeMap<NodeId, LogPosition>) -> io::Result<()> {
         self.own.iter().try_for_each(|(_, home)| home.write(MEMBER_LOG_POSITIONS, &encode(by)))
+    }
+
+    pub(crate) fn saved_evidence(&self) -> Evidence {
+        let Some((_, home)) = &self.own else { return Evidence::default() };
+        or_default_with_warning(home.read_evidence())
+    }
+
+    /// Adds to the saved evidence of lost data. A failure is only logged: the other members have it too.
+    #[doc(hidden)]
+    pub fn save_evidence(&self, new: Evidence) {
+        let (Some((_, home)), mut all) = (&self.own, self.saved_evidence()) else { return };
+        if all.merge(new)
+            && let Err(error) = home.write(EVIDENCE, &encode(&all))
+        {
+            log::warn!("cannot write {}: {error}", home.path_of(EVIDENCE));
+        }
     }
 
     /// False in a simulation.
@@ -338,7 +386,8 @@ impl DirectoryIdRegistry {
             known.pop_first();
         }
         known.insert(caller, said.caller);
-        match home.write(PEER_DIRECTORY_IDS, &encode(&known)) {
+        let file = if self.is_provisional { ACCEPTED_DIRECTORY_IDS } else { PEER_DIRECTORY_IDS };
+        match home.write(file, &encode(&known)) {
             Ok(()) => *lock(&self.known) = known,
             // A full disk must not partition the cluster. The write is retried at the peer's next connection.
             Err(error) => {

@@ -262,7 +262,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             ));
         }
         let checked = match question {
-            AdminRequest::Users | AdminRequest::Ask(_) => {
+            AdminRequest::Users | AdminRequest::Ask(_) | AdminRequest::Dismiss(_) => {
                 self.replica.check(who, User::check_administer)
             }
             AdminRequest::Security
@@ -272,6 +272,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             | AdminRequest::StateChecks
             | AdminRequest::MachineHealth
             | AdminRequest::Election
+            | AdminRequest::Condition
             | AdminRequest::Usage => self.replica.check(who, User::check_observe),
             _ => Ok(()),
         };

@@ -13,6 +13,7 @@ use engine::api::{AskError, Rejection};
 use engine::limits::{self, Limits};
 use engine::replica::Input;
 use engine::time::Micros;
+use engine::wire::evidence::Evidence;
 use engine::wire::operator::{AdminRequest, AdminResponse};
 
 /// How long the leader of a new cluster waits for all members before it serves at the lowest feature level:
@@ -146,6 +147,12 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             }
             AdminRequest::MachineHealth => {
                 AdminResponse::MachineHealth(self.replica.machine_health())
+            }
+            AdminRequest::Condition => AdminResponse::Condition(self.condition.clone()),
+            AdminRequest::Dismiss(facts) => {
+                self.audit(connection, &AuditEvent::Dismissal);
+                self.add_evidence(Evidence::dismissing(facts.iter().cloned()));
+                AdminResponse::Condition(self.condition.clone())
             }
             AdminRequest::Http => AdminResponse::Http(self.http_url.clone()),
             AdminRequest::Users => {

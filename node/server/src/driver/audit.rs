@@ -17,13 +17,14 @@ use std::fmt;
 pub(super) enum AuditEvent<'a> {
     Request(&'a Request),
     Ask(&'a Ask),
+    Dismissal,
 }
 
 impl AuditEvent<'_> {
     /// Whether the action is audited. Message traffic is not.
     fn is_audited(&self) -> bool {
         match self {
-            Self::Ask(_) => true,
+            Self::Ask(_) | Self::Dismissal => true,
             // Only the request for the first chunk of a backup is audited.
             Self::Request(Request::Backup(BackupRequest::State { offset, .. })) => *offset == 0,
             Self::Request(request) => {
@@ -42,6 +43,7 @@ impl fmt::Display for AuditEvent<'_> {
             }
             Self::Request(Request::Transfer { to: None }) => f.write_str("transfers leadership"),
             Self::Request(_) => f.write_str("takes a backup"),
+            Self::Dismissal => f.write_str("dismisses reports of lost data"),
             Self::Ask(Ask::Access(change)) => match change {
                 AccessChange::Add { name, .. } => write!(f, "creates the user `{name}`"),
                 AccessChange::SetRights { name, .. } => {
@@ -89,7 +91,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             AuditEvent::Request(Request::Change(_) | Request::Transfer { .. }) => {
                 self.is_leader_and_authorized(connection, User::check_administer)
             }
-            AuditEvent::Ask(_) | AuditEvent::Request(_) => true,
+            AuditEvent::Ask(_) | AuditEvent::Request(_) | AuditEvent::Dismissal => true,
         };
         if deed.is_audited() && is_done {
             self.write_audit_line(connection, deed);

@@ -1,13 +1,48 @@
-//! Keeps a node without keys from serving a secured directory, or other hosts. Programs check both earlier, in their
-//! own words; no way of running a node gets around this.
+//! What no way of running a node gets around: without keys it serves no secured directory and no other hosts, and a
+//! copy does not run beside its original. Programs check the keys earlier, in their own words.
 
 use crate::compat::refused_directory_error;
 use crate::disk::claims::DirectoryIdRegistry;
 use crate::disk::secured;
+use crate::net::dialer::call_once;
 use crate::net::exposure::check_is_loopback;
-use crate::{NodeError, RunOptions, log};
+use crate::{NodeConfig, NodeError, RunOptions, log};
+use engine::wire::client::{Greeting, Refusal};
 use std::io::{self, ErrorKind};
+use std::time::Duration;
 use tokio::net::TcpListener;
+use tokio::time::timeout;
+
+/// How long a start waits for an answer from where the node last ran: if it has moved, and otherwise.
+const ORIGINAL_TIMEOUTS: [Duration; 2] = [Duration::from_secs(2), Duration::from_millis(300)];
+
+/// Call before the node listens. If it has not moved and listens at its own address, that is proof enough.
+pub(super) async fn check_is_no_copy(
+    NodeConfig { identity, listen, .. }: &NodeConfig,
+    directory: &DirectoryIdRegistry,
+    options: &RunOptions,
+) -> Result<(), NodeError> {
+    let (address, limit) = match directory.previous_address() {
+        Some(address) => (address, ORIGINAL_TIMEOUTS[0]),
+        None if *listen != identity.address && !directory.original_address().is_empty() => {
+            (identity.address.as_str(), ORIGINAL_TIMEOUTS[1])
+        }
+        None => return Ok(()),
+    };
+    let (node, cluster) = (identity.node, identity.cluster);
+    let call = call_once((identity, options.security.as_ref()), (node, address), None);
+    let Ok(Ok((Greeting::Refused(Refusal::NotAMember { .. }), _))) =
+        timeout(limit, Box::pin(call)).await
+    else {
+        return Ok(());
+    };
+    let reason = format!(
+        "node {node} of cluster {cluster} is running at {address}, so this data directory is a copy. To move the \
+         node, stop it there first. To make a separate cluster from copies, start all of them with \
+         --restore-volumes {cluster}, or see `posthasted recover-from-lost-quorum --help`"
+    );
+    Err(refused_directory_error(io::Error::other(reason)).into())
+}
 
 pub(super) fn check_directory(
     directory: &DirectoryIdRegistry,

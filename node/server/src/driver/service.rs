@@ -22,6 +22,7 @@ use engine::state_machine::StateMachine;
 use engine::time::{Micros, Now};
 use engine::wire;
 use engine::wire::client::{ClusterView, MachineBuild};
+use engine::wire::evidence::Condition;
 use std::marker::PhantomData;
 
 /// The reply type of a service's state machine.
@@ -110,6 +111,9 @@ pub(crate) trait Service: Send + 'static {
 
     /// See [`Observer::on_leader_link`].
     fn on_leader_link(&mut self, _is_up: bool) {}
+
+    /// See [`Observer::on_condition`].
+    fn on_condition(&mut self, condition: &Condition);
 
     /// See [`Observer::on_turn`].
     fn on_turn(&mut self, _now: Now, _replica: &Replica<Self::Machine>) {}
@@ -251,6 +255,10 @@ impl Service for QueueService {
         }
     }
 
+    fn on_condition(&mut self, condition: &Condition) {
+        self.0.iter_mut().for_each(|it| it.on_condition(condition));
+    }
+
     fn is_observed(&self) -> bool {
         self.0.is_some()
     }
@@ -294,15 +302,19 @@ impl<M: StateMachine<Reply: Send> + Send + 'static> Service for MachineService<M
     }
 
     fn on_input(&mut self, now: Now, input: &Input) {
-        self.monitored.iter_mut().for_each(|it| it.on_input(now, input));
+        self.monitored.iter_mut().for_each(|it| it.recorder.on_input(now, input));
     }
 
     fn on_effect(&mut self, now: Now, effect: &Effect<M::Reply>) {
-        self.monitored.iter_mut().for_each(|it| it.on_effect(now, effect));
+        self.monitored.iter_mut().for_each(|it| it.recorder.on_effect(now, effect));
     }
 
     fn on_leader_link(&mut self, is_up: bool) {
         self.monitored.iter_mut().for_each(|it| it.is_leader_link_up = is_up);
+    }
+
+    fn on_condition(&mut self, condition: &Condition) {
+        self.monitored.iter_mut().for_each(|it| it.recorder.on_condition(condition));
     }
 
     fn is_observed(&self) -> bool {

@@ -11,6 +11,7 @@ use engine::raft::Raft;
 use engine::replica::{Effect, Input};
 use engine::storage::disk::{DiskOp, Job, JobId, Lane};
 use engine::time::{Micros, Now};
+use engine::wire::evidence::Condition;
 
 /// The measurements of one node. Its methods are those of [`Observer`](crate::Observer).
 #[derive(Default, Debug)]
@@ -20,6 +21,7 @@ pub struct Recorder {
     pub(super) commits: CommitTimer,
     pub(super) loop_time: LoopTime,
     pub(super) watches: Watches,
+    pub(crate) condition: Condition,
     /// The flush under way, and when it began. The store has one write at a time.
     flush: Option<(JobId, Micros)>,
 }
@@ -55,6 +57,12 @@ impl Recorder {
             Effect::Respond { token, .. } => self.watches.remove(*token),
             Effect::Disk(_) | Effect::Send { .. } | Effect::Event(_) => {}
         }
+    }
+
+    /// Call at each change.
+    #[doc(hidden)]
+    pub fn on_condition(&mut self, condition: &Condition) {
+        self.condition.clone_from(condition);
     }
 
     /// Call before each turn.

@@ -37,6 +37,7 @@ pub struct Sample {
     status: Status,
     wear: DamageStats,
     checks: StateChecks,
+    losses: u64,
     segments: u64,
     log_bytes: u64,
     flushes: u64,
@@ -73,6 +74,7 @@ impl Sample {
         let (segments, log_bytes) = replica.store_size();
         Self {
             status: replica.status(),
+            losses: recorder.condition.losses.len() as u64,
             wear: replica.wear(),
             checks: replica.state_checks(),
             segments,
@@ -133,6 +135,7 @@ impl Sample {
             ("posthaste_snapshot_index", "last entry in the newest snapshot", Some(status.snapshot_index.0)),
             ("posthaste_confirmed_index", "last entry at which the node's state matched the majority's; 0 before the first comparison", Some(self.checks.confirmed_at.0)),
             ("posthaste_diverged_members", "members whose state differs from that of a majority", Some(self.checks.diverged.len() as u64)),
+            ("posthaste_proven_losses", "proofs that the cluster lacks acknowledged data, until `posthaste doctor --dismiss-losses`", Some(self.losses)),
             ("posthaste_is_state_disputed", "1 if the states of the voters differ, and no majority agrees", Some(self.checks.disputed_at.is_some().into())),
             ("posthaste_messages", "messages that wait or are leased, over all queues, and those that topics retain", queues.map(|it| it.message_count)),
             ("posthaste_queues", "number of queues", queues.map(|it| it.queue_count)),

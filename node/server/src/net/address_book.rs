@@ -51,6 +51,8 @@ pub(crate) struct AddressBook {
 struct MemberAddresses {
     /// The member's address in the newest membership.
     registered: String,
+    /// Whether the node has had `registered` since its start.
+    is_stored: bool,
     /// When `registered` last changed, or the member last answered.
     since: Micros,
     /// The address that the member advertises when it connects.
@@ -74,17 +76,19 @@ impl AddressBook {
     /// Records the newest membership, and returns whether this node adopts a new address from it. It does not if the
     /// operator gave its address at this start.
     pub(crate) fn on_membership(&mut self, now: Micros, membership: &Membership) -> bool {
+        let is_stored = self.members.is_empty();
         self.members.retain(|node, _| membership.contains(*node));
         let mut is_own_new = false;
         for member in membership.members() {
             let registered = member.address.clone();
             match self.members.get_mut(&member.node) {
                 None => {
-                    let place = MemberAddresses { registered, since: now, ..Default::default() };
+                    let place =
+                        MemberAddresses { registered, is_stored, since: now, ..Default::default() };
                     self.members.insert(member.node, place);
                 }
                 Some(place) if place.registered != registered => {
-                    (place.registered, place.since) = (registered, now);
+                    (place.registered, place.is_stored, place.since) = (registered, false, now);
                     is_own_new |= member.node == self.this_node;
                 }
                 Some(_) => {}
@@ -120,19 +124,43 @@ impl AddressBook {
         match &place.answered {
             _ if node == self.this_node && !self.own.is_empty() => &self.own,
             Some(answered) => answered,
-            None => &place.registered,
+            None if self.may_dial(place) => &place.registered,
+            None => self.listed_addresses(node, place).first().map_or("", |it| it),
         }
+    }
+
+    fn is_listed(&self, address: &str) -> bool {
+        self.given.others.values().any(|listed| listed == address)
+    }
+
+    /// Whether a member's registered address may be used.
+    fn may_dial(&self, place: &MemberAddresses) -> bool {
+        !(self.given.is_exclusive && place.is_stored) || self.is_listed(&place.registered)
+    }
+
+    /// The listed addresses at which a member may be instead of its registered one. That of its own number is first.
+    fn listed_addresses(&self, node: NodeId, place: &MemberAddresses) -> Vec<&String> {
+        // If this node has moved, the others may have exchanged their addresses.
+        let is_moving = self.has_own_address_changed();
+        if self.is_listed(&place.registered) && !is_moving {
+            return Vec::new();
+        }
+        let is_free =
+            |address: &&String| self.members.values().all(|it| it.registered != **address);
+        let listed = self.given.others.get(&node).into_iter().chain(self.given.others.values());
+        listed.filter(|address| is_moving || is_free(address)).collect()
     }
 
     /// A member's candidate addresses, likeliest first. The one that last answered comes first, so that a process on a
     /// copied directory cannot displace the original node.
     pub(crate) fn candidate_addresses(&self, node: NodeId) -> Vec<String> {
         let Some(place) = self.members.get(&node) else { return Vec::new() };
-        let given = self.given.others.get(&node);
-        let known =
-            [place.answered.as_ref(), place.advertised.as_ref(), given, Some(&place.registered)];
+        let listed = self.listed_addresses(node, place);
+        let numbered = self.given.others.get(&node).filter(|it| listed.contains(it));
+        let registered = Some(&place.registered).filter(|_| self.may_dial(place));
+        let known = [place.answered.as_ref(), place.advertised.as_ref(), numbered, registered];
         let mut places: Vec<String> = Vec::new();
-        for address in known.into_iter().flatten().filter(|address| !address.is_empty()) {
+        for address in known.into_iter().flatten().chain(listed).filter(|it| !it.is_empty()) {
             if !places.contains(address) {
                 places.push(address.clone());
             }

@@ -32,13 +32,28 @@ fn candidate_addresses(address_book: &AddressBook, node: u64) -> Vec<String> {
 #[test]
 fn addresses_are_tried_in_order_last_reached_then_advertised_then_registered() {
     let others = BTreeMap::from([(NodeId(2), address("told"))]);
-    let mut address_book = new_address_book("a", GivenAddresses { is_own: false, others });
+    let mut address_book = new_address_book("a", GivenAddresses { others, ..Default::default() });
     assert_eq!(candidate_addresses(&address_book, 2), ["told", "b"]);
     address_book.on_peer_connected(NodeId(2), address("said"));
     assert_eq!(candidate_addresses(&address_book, 2), ["said", "told", "b"]);
     address_book.on_dial_succeeded(START, NodeId(2), &dialled_addresses("b", None, "a"));
     assert_eq!(candidate_addresses(&address_book, 2), ["b", "said", "told"]);
-    assert_eq!(candidate_addresses(&address_book, 3), ["c"]);
+    assert_eq!(candidate_addresses(&address_book, 3), ["c", "told"]);
+}
+
+#[test]
+fn a_node_that_has_moved_with_a_list_uses_no_stored_address_that_the_list_lacks() {
+    let others = BTreeMap::from([(NodeId(2), address("b2")), (NodeId(7), address("c2"))]);
+    let mut address_book =
+        new_address_book("a2", GivenAddresses { is_own: true, others, is_exclusive: true });
+    assert_eq!(candidate_addresses(&address_book, 2), ["b2", "c2"]);
+    assert_eq!(candidate_addresses(&address_book, 3), ["b2", "c2"]);
+    assert_eq!(address_book.address_for_clients(NodeId(2)), address("b2"));
+    address_book.on_membership(START, &membership(["a2", "b2", "c"]));
+    assert_eq!(candidate_addresses(&address_book, 2), ["b2"]);
+    assert_eq!(candidate_addresses(&address_book, 3), ["c2"]);
+    address_book.on_membership(START, &membership(["a2", "b2", "d"]));
+    assert_eq!(candidate_addresses(&address_book, 3), ["d", "c2"]);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::net::peers::DialerId;
 use crate::net::proposal_room::ProposalReservation;
 use crate::security::PresentedIdentity;
 use bytes::{Bytes, BytesMut};
-use engine::ids::NodeId;
+use engine::ids::{ClusterId, NodeId};
 use engine::limits::bounds::network as bounds;
 use engine::wire::client::{ClientFrame, read_client_frame};
 use engine::wire::operator::{self, AdminRequest};
@@ -80,6 +80,8 @@ pub(crate) enum Inbound {
     ServerTime { server: usize, packet: Vec<u8> },
     /// Peer `by` has recorded a different data directory id for this node, so this node has lost its earlier data.
     Disowned { by: NodeId },
+    /// A node of another cluster with this one's name answers in the place of a peer.
+    Displaced { peer: NodeId, by: ClusterId },
 }
 
 impl Inbound {

@@ -4,6 +4,7 @@
 //! connection only to detect that it has ended. Messages for a node that is not connected are dropped; Raft repeats
 //! what matters. Next: `listener` for the other end.
 
+use crate::bootstrap::ClusterSelector;
 use crate::disk::claims::DirectoryIdRegistry;
 use crate::log;
 use crate::net::address_book::DialledAddresses;
@@ -25,7 +26,7 @@ use engine::ids::{GroupId, NodeId};
 use engine::state_machine::MachineName;
 use engine::storage::Identity;
 use engine::wire::access::{Denial, read_denial};
-use engine::wire::client::{Caller, Greeting, Hello, MachineBuild, Refusal, Welcome};
+use engine::wire::client::{Caller, DirectoryIds, Greeting, Hello, MachineBuild, Refusal, Welcome};
 use engine::wire::peer::ACK_STILL_RECEIVING;
 use engine::wire::{self, TailCheck};
 use rand::rngs::Xoshiro256PlusPlus;
@@ -149,14 +150,10 @@ impl Dialer {
                     }
                     log::info!(peer = to.0, address, "disconnected");
                 }
-                Err(DialError::Refused(Refusal::Forgetful { node }))
-                    if node == self.shared.identity.node =>
-                {
-                    // The peer knows this node by a different data directory. That is permanent, so the node stops.
-                    let _ = self.shared.edge.inbox.send(Inbound::Disowned { by: to }).await;
-                    return;
-                }
                 Err(error) => {
+                    if let Some(rejection) = self.rejection_in(&error) {
+                        let _ = self.shared.edge.inbox.send(rejection).await;
+                    }
                     let failure = Some(error.to_string());
                     if failure != last_failure {
                         let address = self.callee.places.join(" or ");
@@ -170,6 +167,23 @@ impl Dialer {
         }
     }
 
+    /// What the driver has to know of a failed attempt.
+    fn rejection_in(&self, error: &DialError) -> Option<Inbound> {
+        let (Identity { cluster, node: own, .. }, peer) = (&self.shared.identity, self.callee.node);
+        match *error {
+            DialError::Refused(Refusal::Forgetful { node }) if node == *own => {
+                Some(Inbound::Disowned { by: peer })
+            }
+            DialError::Refused(Refusal::WrongCluster { here: by, .. })
+            | DialError::NotEncrypted(TlsHandshakeError::OtherNode(Some(by)))
+                if by != *cluster && ClusterSelector::NamedLike(*cluster).matches(by) =>
+            {
+                Some(Inbound::Displaced { peer, by })
+            }
+            _ => None,
+        }
+    }
+
     /// Tries all candidate addresses. A connection on which the peer advertises a different address is only a fallback.
     async fn try_candidate_addresses(
         &self,
@@ -179,21 +193,17 @@ impl Dialer {
         if let [place] = places {
             return self.connect(place).await;
         }
-        let (mut fallback, mut troubles) = (None, Vec::new());
+        let (mut fallback, mut rejection, mut troubles) = (None, None, Vec::new());
         for (address, place) in self.callee.places.iter().zip(places) {
             let connected = tokio::time::timeout(patience, self.connect(place)).await;
             match connected.unwrap_or(Err(DialError::Timeout(patience))) {
                 Ok(connected) if connected.reached.is_advertised() => return Ok(connected),
                 Ok(connected) => fallback = fallback.or(Some(connected)),
-                Err(DialError::Refused(refusal @ Refusal::Forgetful { node }))
-                    if node == self.shared.identity.node =>
-                {
-                    return Err(DialError::Refused(refusal));
-                }
+                Err(error) if self.rejection_in(&error).is_some() => rejection = Some(error),
                 Err(error) => troubles.push(format!("{address}: {error}")),
             }
         }
-        fallback.ok_or_else(|| DialError::Nowhere(troubles.join("; ")))
+        fallback.ok_or_else(|| rejection.unwrap_or_else(|| DialError::Nowhere(troubles.join("; "))))
     }
 
     /// Tries each socket address that the peer's host name resolves to, until one answers.
@@ -358,13 +368,28 @@ fn version_if_same(own: &MachineBuild, theirs: MachineBuild) -> Result<u8, DialE
 }
 
 /// The first handshake message (hello) that the node of `identity` sends when it dials peer `to`.
-pub(crate) fn hello_for_peer(to: NodeId, identity: &Identity) -> Hello {
+fn hello_for_peer(to: NodeId, identity: &Identity) -> Hello {
     let Identity { cluster, group, node: from, .. } = *identity;
     Hello::new(Caller::Peer { cluster, group, from, to, address: identity.address.clone() })
 }
 
+/// Makes a connection for one handshake with `to`, in which the node of `identity` sends `ids`.
+pub(crate) async fn call_once(
+    (identity, security): (&Identity, Option<&Security>),
+    (to, address): (NodeId, &str),
+    ids: Option<DirectoryIds>,
+) -> Result<(Greeting, Bytes), DialError> {
+    let stream = TcpStream::connect(address).await?;
+    let mut stream = match security {
+        Some(security) => security.connect(to, stream).await?,
+        None => Wire::Plain(stream),
+    };
+    let ids = ids.map(|ids| wire::encode(&ids).into());
+    initiate_handshake(&mut stream, &hello_for_peer(to, identity), ids).await
+}
+
 /// The caller's side of the handshake: sends the hello, and reads the greeting and its tail.
-pub(crate) async fn initiate_handshake(
+async fn initiate_handshake(
     stream: &mut Wire,
     hello: &Hello,
     tail: Option<Bytes>,

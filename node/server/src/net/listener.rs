@@ -24,6 +24,7 @@ use crate::net::levels::ProtocolLevels;
 use crate::net::proposal_room::ProposalBudget;
 use crate::net::responses::ResponseMemory;
 use crate::security::{PresentedIdentity, PresentedTlsIdentity, Revocation};
+use crate::text::escape::Escaped;
 use admitted::{Admitted, Connection};
 use bytes::BytesMut;
 use client::tls::Wire;
@@ -234,6 +235,9 @@ impl Shared {
                 () = slot.wait_until_evicted() => return Ok(None),
             };
             if let Err(who) = verdict {
+                if who == DirectoryMismatch::Callee {
+                    let _ = edge.inbox.send(Inbound::Disowned { by: from }).await;
+                }
                 let node = if who == DirectoryMismatch::Caller { from } else { identity.node };
                 admitted = Err(Refusal::Forgetful { node });
             }
@@ -241,12 +245,18 @@ impl Shared {
         let (protocol, admission) = match admitted {
             Ok(admitted) => admitted,
             Err(refusal) => {
-                self.warn(format_args!("refused the connection from {address}: {refusal}"));
-                if let (Refusal::Forgetful { node }, Caller::Peer { from, .. }) =
-                    (&refusal, &hello.caller)
-                    && *node == self.node.identity.node
-                {
-                    let _ = edge.inbox.send(Inbound::Disowned { by: *from }).await;
+                match (&refusal, &hello.caller) {
+                    (Refusal::NotAMember { caller, .. }, Caller::Peer { address, .. })
+                        if *caller == identity.node =>
+                    {
+                        let address = Escaped(address);
+                        self.warn(format_args!("refused a copy of this node, started at {address}"));
+                    }
+                    (Refusal::Forgetful { .. }, Caller::Peer { from, .. }) => self.warn(format_args!(
+                        "refused node {from} at {address}: it and this node do not know each other by the same data \
+                         directories"
+                    )),
+                    _ => self.warn(format_args!("refused the connection from {address}: {refusal}")),
                 }
                 return refuse(&mut wire, refusal).await.map(|()| None);
             }

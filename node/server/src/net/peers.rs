@@ -291,14 +291,21 @@ impl Peers {
 
     /// Sends a message that is not worth a new connection.
     pub(crate) fn send_if_connected(&self, to: NodeId, message: &PeerMessage) {
-        if let Some(peer) = self.peers.get(&to).filter(|peer| peer.is_connected) {
-            let _ = peer.outbound.append(|out| write_peer_message(out, self.group, message));
+        if self.is_connected(to) {
+            self.send_unchecked(to, message);
         }
     }
 
     /// Sends a message to all connected members.
     pub(crate) fn broadcast(&self, message: &PeerMessage) {
         for peer in self.peers.values().filter(|peer| peer.is_connected && peer.until.is_none()) {
+            let _ = peer.outbound.append(|out| write_peer_message(out, self.group, message));
+        }
+    }
+
+    /// Sends a message on a connection that the driver may not know to be up.
+    pub(crate) fn send_unchecked(&self, to: NodeId, message: &PeerMessage) {
+        if let Some(peer) = self.peers.get(&to) {
             let _ = peer.outbound.append(|out| write_peer_message(out, self.group, message));
         }
     }

@@ -1,4 +1,6 @@
 //! Writes log lines on a thread of its own, so that a reader of standard error who hangs does not stop the node.
+//!
+//! tracing-appender would bound the number of waiting lines, but not their memory.
 
 use std::io::{self, Write};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};

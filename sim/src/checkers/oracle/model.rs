@@ -253,7 +253,8 @@ impl Model {
         if self.sessions.len() >= self.sessions_max {
             self.evict_least_recent_session();
         }
-        self.session_last = self.session_last.next();
+        let floor = if self.queues.has_safe_defaults() { now.millis() } else { 0 };
+        self.session_last = SessionId(floor.max(self.session_last.0 + 1));
         let session = SessionModel {
             active_at: now,
             active_ordinal: self.ordinal,

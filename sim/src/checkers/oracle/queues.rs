@@ -315,7 +315,7 @@ impl QueueModel {
         self.level >= LEVEL_DROPPED_MESSAGES
     }
 
-    fn has_safe_defaults(&self) -> bool {
+    pub(super) fn has_safe_defaults(&self) -> bool {
         self.level >= LEVEL_SAFE_DEFAULTS
     }
 

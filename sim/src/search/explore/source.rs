@@ -2,7 +2,8 @@
 
 use crate::checkers::outcome::RunStats;
 use crate::scenario::WorkloadKind::{
-    self, Contract, Generated, Liveness, Locks, Map, Operations, Schedules, Tour, Volumes,
+    self, Contract, Disasters, Generated, Liveness, Locks, Map, Operations, Schedules, Tour,
+    Volumes,
 };
 use crate::scenario::World::{self, Gateway, Lockstep, Madsim};
 use crate::scenario::corruption::CORRUPTION_SEEDS;
@@ -29,7 +30,7 @@ pub(super) enum Family {
 pub(super) const SOURCES: &[(World, Family, u64)] = &[
     (Lockstep, Family::Dense(Focus::Queues), 5),
     (Lockstep, Family::Dense(Focus::Topics), 5),
-    (Lockstep, Family::Dense(Focus::Consensus), 7),
+    (Lockstep, Family::Dense(Focus::Consensus), 6),
     (Lockstep, Family::Dense(Focus::Storage), 5),
     (Lockstep, Family::Dense(Focus::Elections), 6),
     (Lockstep, Family::Dense(Focus::Reads), 5),
@@ -39,7 +40,7 @@ pub(super) const SOURCES: &[(World, Family, u64)] = &[
     (Lockstep, Family::Performance, 3),
     (Lockstep, Family::Corruption, 3),
     (Lockstep, Family::Workload(Contract), 4),
-    (Lockstep, Family::Workload(Generated), 7),
+    (Lockstep, Family::Workload(Generated), 6),
     (Lockstep, Family::Workload(Liveness), 4),
     (Madsim, Family::Dense(Focus::Queues), 2),
     (Madsim, Family::Dense(Focus::Topics), 3),
@@ -52,6 +53,7 @@ pub(super) const SOURCES: &[(World, Family, u64)] = &[
     (Madsim, Family::Workload(Map), 2),
     (Madsim, Family::Workload(Locks), 1),
     (Madsim, Family::Workload(Volumes), 1),
+    (Madsim, Family::Workload(Disasters), 2),
     (Gateway, Family::Ordinary, 5),
     (Gateway, Family::Workload(Tour), 3),
     (Gateway, Family::Workload(Contract), 3),
@@ -72,7 +74,7 @@ impl Family {
     pub(super) const fn cost(self, world: World, counts: &RunStats) -> u64 {
         match self {
             // The simulator sees few events of these nodes.
-            Self::Workload(own) if own.is_embedded() || matches!(own, Volumes) => {
+            Self::Workload(own) if own.is_embedded() || own.is_supervised() => {
                 counts.simulated_us / 700
             }
             _ => counts.events * event_cost(world),

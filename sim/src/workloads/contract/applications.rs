@@ -35,7 +35,8 @@ pub(super) fn run<'a>(workload: WorkloadKind, user: &'a User<'_>, batch: u32) ->
         | WorkloadKind::Contract
         | WorkloadKind::Map
         | WorkloadKind::Locks
-        | WorkloadKind::Volumes => {
+        | WorkloadKind::Volumes
+        | WorkloadKind::Disasters => {
             unreachable!("`{workload}` is no application")
         }
     }

@@ -19,6 +19,7 @@ mod cluster;
 mod contract;
 mod course;
 mod damage;
+mod disasters;
 mod disk;
 mod explain;
 mod faults;
@@ -85,6 +86,10 @@ pub fn run_traced(scenario: &Scenario, trace: Trace) -> Run {
     }
     if scenario.runs(WorkloadKind::Volumes) {
         let outcome = simulate(scenario.clone(), |scenario| supervised::run(scenario, trace));
+        return without_history(outcome.unwrap_or_else(|message| panic!("{message}")));
+    }
+    if scenario.runs(WorkloadKind::Disasters) {
+        let outcome = simulate(scenario.clone(), |scenario| disasters::run(scenario, trace));
         return without_history(outcome.unwrap_or_else(|message| panic!("{message}")));
     }
     if scenario.workloads()[0].is_embedded() {

@@ -173,27 +173,37 @@ fn reopen(
         }
         secret.keep(&settings.data)?;
     }
-    let identity = directory.identity();
-    let (mut own, others): (Vec<_>, _) =
-        moved_founders(identity, settings).into_iter().partition(|it| it.0 == identity.node);
-    let own = settings.address.clone().or(own.pop().map(|(_, address)| address));
-    Ok(directory.with_addresses(own, others)?)
+    let (own, listed) = listed_addresses(&directory, settings);
+    Ok(directory.with_addresses(settings.address.clone().or(own), listed))
 }
 
-/// The initial members that are listed at another address than at the first start. A list that has gained, lost or
+/// The node's new address, if the list of initial members gives one, and that list. One that has gained, lost or
 /// reordered members says nothing about addresses.
-fn moved_founders(identity: &Identity, settings: &Settings) -> Vec<(NodeId, String)> {
-    let Some(FirstStart::Found { node, founders }) = &settings.first_start else {
-        return Vec::new();
+fn listed_addresses(
+    directory: &DataDirectory,
+    settings: &Settings,
+) -> (Option<String>, Vec<(NodeId, String)>) {
+    let (identity, Some(FirstStart::Found { node, founders })) =
+        (directory.identity(), &settings.first_start)
+    else {
+        return (None, Vec::new());
     };
-    let moved: Vec<_> =
-        founders.iter().filter(|it| !identity.members.contains(it)).cloned().collect();
-    let is_reordered = moved.iter().any(|new| identity.members.iter().any(|old| old.1 == new.1));
-    if *node == identity.node && founders.len() == identity.members.len() && !is_reordered {
-        moved
-    } else {
-        Vec::new()
+    let mut moved = founders.iter().filter(|it| !identity.members.contains(it));
+    let is_usable = match identity.members.len() {
+        // After a replacement or a restore, the node's number in the list is not its id.
+        count if count == 0 || count == 1 && identity.members[0].0 != NodeId(1) => {
+            founders.iter().all(|it| it.0 == *node || it.1 != identity.address)
+        }
+        count => {
+            let is_reordered = moved.any(|new| identity.members.iter().any(|old| old.1 == new.1));
+            *node == identity.node && founders.len() == count && !is_reordered
+        }
+    };
+    if !is_usable {
+        return (None, Vec::new());
     }
+    let own = founders.iter().find(|it| it.0 == *node && it.1 != directory.original_address());
+    (own.map(|it| it.1.clone()), founders.clone())
 }
 
 /// The secret comes before the node, so that no interruption leaves one that is open.

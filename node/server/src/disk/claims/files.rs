@@ -48,8 +48,15 @@
 //!  +--------+-----+---+-----------------------+
 //!  |checksum|"PHD"|ver| bincode of `LogIndex` |
 //!  +--------+-----+---+-----------------------+
+//!
+//!  evidence: what the members know of lost data
+//!  0        8     11  12
+//!  +--------+-----+---+-----------------------+
+//!  |checksum|"PHE"|ver| bincode of `Evidence` |
+//!  +--------+-----+---+-----------------------+
 //! ```
 //!
+//! During a first start, `accepted` takes the place of `known`.
 //! The checksum is seeded with cluster, node and group, like that of a flush. A joining node has no number yet; until
 //! it gets one, its claim uses the seed of node 0 of cluster 0.
 
@@ -60,6 +67,7 @@ use engine::raft::{Claim, LogPosition};
 use engine::state_machine::MachineName;
 use engine::storage::Identity;
 use engine::storage::format::Owner;
+use engine::wire::evidence::Evidence;
 use engine::wire::{decode, encode};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -83,6 +91,12 @@ pub(super) const OWN_DIRECTORY_ID: MetadataFile = MetadataFile {
 /// The file with the directory ids (claims) of other nodes.
 pub(super) const PEER_DIRECTORY_IDS: MetadataFile =
     MetadataFile { name: "known", magic: *b"PHK", remedy: "it is rebuilt from the other nodes" };
+/// The directory ids that a node has accepted during its first start.
+pub(super) const ACCEPTED_DIRECTORY_IDS: MetadataFile =
+    MetadataFile { name: "accepted", ..PEER_DIRECTORY_IDS };
+/// The file with what the members know of lost data.
+pub(super) const EVIDENCE: MetadataFile =
+    MetadataFile { name: "evidence", magic: *b"PHE", remedy: PEER_DIRECTORY_IDS.remedy };
 /// The file that records how far each member's log has reached.
 pub(super) const MEMBER_LOG_POSITIONS: MetadataFile =
     MetadataFile { name: "vouched", magic: *b"PHP", remedy: PEER_DIRECTORY_IDS.remedy };
@@ -114,7 +128,7 @@ pub(super) const DIVERGED: MetadataFile = MetadataFile {
     remedy: "the node does not start while this file exists",
 };
 /// The names of all metadata files.
-pub const METADATA_FILES: [&str; 8] = [
+pub const METADATA_FILES: [&str; 10] = [
     OWN_DIRECTORY_ID.name,
     PEER_DIRECTORY_IDS.name,
     MEMBER_LOG_POSITIONS.name,
@@ -123,6 +137,8 @@ pub const METADATA_FILES: [&str; 8] = [
     ADDRESS_FILE.name,
     MACHINE.name,
     DIVERGED.name,
+    ACCEPTED_DIRECTORY_IDS.name,
+    EVIDENCE.name,
 ];
 /// The format version of all the metadata files.
 pub(super) const VERSION: u8 = 1;
@@ -223,6 +239,11 @@ impl NodeDirectory {
         self.store.write(kind.name, [&checksum, &covered[..]].concat())
     }
 
+    pub(super) fn remove(&self, names: &[&str]) -> Result<(), ClaimError> {
+        let removed = self.store.remove(names);
+        removed.map_err(|error| ClaimError::Io { file: self.store.path_of(""), error })
+    }
+
     fn damaged_file_error(&self, kind: MetadataFile, reason: String) -> ClaimError {
         ClaimError::Damaged { file: self.path_of(kind), reason, remedy: kind.remedy }
     }
@@ -256,10 +277,19 @@ impl NodeDirectory {
         Ok(claim)
     }
 
-    pub(super) fn read_peer_directory_ids(&self) -> Result<BTreeMap<NodeId, Claim>, ClaimError> {
-        let Some(content) = self.read(PEER_DIRECTORY_IDS)? else { return Ok(BTreeMap::new()) };
+    pub(super) fn read_peer_directory_ids(
+        &self,
+        file: MetadataFile,
+    ) -> Result<BTreeMap<NodeId, Claim>, ClaimError> {
+        let Some(content) = self.read(file)? else { return Ok(BTreeMap::new()) };
         decode("known claims", &content)
-            .map_err(|error| self.damaged_file_error(PEER_DIRECTORY_IDS, error.to_string()))
+            .map_err(|error| self.damaged_file_error(file, error.to_string()))
+    }
+
+    pub(super) fn read_evidence(&self) -> Result<Evidence, ClaimError> {
+        let Some(content) = self.read(EVIDENCE)? else { return Ok(Evidence::default()) };
+        decode("evidence", &content)
+            .map_err(|error| self.damaged_file_error(EVIDENCE, error.to_string()))
     }
 
     pub(super) fn read_member_log_positions(

@@ -155,7 +155,8 @@ fn a_new_address_is_persisted_and_older_builds_can_still_read_the_directory_id()
     let home = tempfile::tempdir().unwrap();
     let locate = |given: Option<&str>| {
         let mut claims = open(home.path()).unwrap();
-        let located = claims.locate(identity(1, 1), given.map(str::to_owned), []).unwrap();
+        let located = claims.locate(identity(1, 1), given.map(str::to_owned), []);
+        claims.record_move(&located);
         assert_eq!(address_of(home.path(), &identity(1, 1)), located.address);
         located.address
     };

@@ -265,7 +265,8 @@ impl QueueModel {
             });
             return (LeaseToken::ZERO, Hlc::ZERO, handouts);
         };
-        self.token_last = self.token_last.next();
+        let floor = if self.has_safe_defaults() { self.now.millis() } else { 0 };
+        self.token_last = LeaseToken(floor.max(self.token_last.0 + 1));
         let (token, until) = (self.token_last, self.now.after_millis(millis));
         for DeliveryInfo { delivered, first_delivered, .. } in &handouts {
             let level_supports_idempotent_calls = self.level_supports_idempotent_calls();

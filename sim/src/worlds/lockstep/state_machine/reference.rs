@@ -136,7 +136,10 @@ impl<S: StateMachine> Reference<S> {
 
     fn apply_block(&mut self, entry: &CommittedEntry, start: usize, block: &Block<'_>) {
         match block.kind {
-            BlockKind::OpenSession => drop(self.sessions.open(entry.stamp)),
+            BlockKind::OpenSession => {
+                let level = self.agreement.map_or(0, |it| it.level);
+                self.sessions.open_of(block.owner(), entry.stamp, level);
+            }
             BlockKind::CloseSession => drop(self.sessions.close(block.session)),
             BlockKind::Commands => {
                 let session = self.sessions.touch(block.session, block.acked_below, entry.stamp);

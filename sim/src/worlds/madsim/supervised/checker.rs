@@ -40,6 +40,8 @@ impl Deployment {
 #[derive(Default)]
 pub(super) struct Checker {
     cluster: Option<ClusterId>,
+    /// The cluster that has had a leader.
+    led: Option<ClusterId>,
     directories: BTreeMap<NodeId, (u8, u8)>,
     votes: Votes,
     leaders: BTreeMap<Term, NodeId>,
@@ -62,7 +64,11 @@ impl Checker {
         self.joins += u64::from(volume.node.replace(*node).is_none() && !identity.is_founder());
         let (name, first) = (volume.name, *self.directories.entry(*node).or_insert(volume.name));
         world.trace_text(Party::Node(machine), format_args!("runs as node {node}"));
-        if self.cluster.get_or_insert(*cluster) != cluster {
+        let is_second = self.cluster.get_or_insert(*cluster) != cluster;
+        if is_second && first == name && Volumes::lost_in_bootstrap(&world.volumes) > 1 {
+            // The others have seen other directories. Only one of the two clusters may ever get a leader.
+            self.is_excused = true;
+        } else if is_second {
             world.report_violation(
                 Rule::Membership,
                 format!("n{machine} has started a second cluster"),
@@ -136,6 +142,7 @@ pub(super) struct PodObserver {
     pub(super) deployment: Deployment,
     pub(super) machine: u64,
     pub(super) node: NodeId,
+    pub(super) cluster: ClusterId,
 }
 
 impl Observer for PodObserver {
@@ -153,6 +160,12 @@ impl Observer for PodObserver {
         let (mut world, raft) = (self.deployment.cluster.shared.lock(), replica.raft());
         if raft.is_leader() {
             world.last_leader = world.last_leader.max(Some((raft.term(), self.machine)));
+            if *lock(&self.deployment.checker).led.get_or_insert(self.cluster) != self.cluster {
+                world.report_violation(
+                    Rule::Membership,
+                    "two clusters have had a leader".to_owned(),
+                );
+            }
         }
         let volume = &mut world.volumes[node_index(self.machine)].attached;
         volume.awaits_voter = raft.leader().is_none() && raft.awaited_voters().next().is_some();

@@ -5,7 +5,7 @@
 
 mod checker;
 mod operator;
-mod pod;
+pub(super) mod pod;
 
 use super::admin::Admin;
 use super::cluster::Cluster;

@@ -26,37 +26,39 @@ use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// madsim frees a port only once the tasks of its connections are dropped.
-const PORT_RELEASE_DELAY: Duration = Duration::from_millis(2);
+pub(in crate::worlds::madsim) const PORT_RELEASE_DELAY: Duration = Duration::from_millis(2);
+
+/// Returns the process's configuration, seed and stop signal.
+pub(in crate::worlds::madsim) fn begin_incarnation(
+    port: &MachineHandle,
+) -> (NodeConfig, u64, Shutdown) {
+    let (world, machine) = (&mut *port.shared.lock(), port.node);
+    let now_us = world.now_us();
+    let (mut config, seed) =
+        world.machines[node_index(machine)].start_incarnation(&world.scenario, now_us);
+    let life = world.machine(machine).life;
+    world.hash_event(kind::START, machine, [life, seed]);
+    world.trace_node_event(machine, NodeEventKind::Starts, &format!("starts incarnation {life}"));
+    if tcp_faults::needs_fault_proxies(&world.scenario) {
+        config.listen = address_behind_proxy(machine);
+        madsim_tokio::spawn(tcp_faults::run_fault_proxy(port.clone(), life));
+    }
+    (config, seed, Box::pin(world.machine(machine).shutdown()))
+}
 
 /// Runs one process.
 pub(super) async fn run(deployment: Deployment, machine: u64) {
     let port = MachineHandle { shared: deployment.cluster.shared.clone(), node: machine };
-    let (config, seed, shutdown) = {
-        let world = &mut *port.shared.lock();
-        let now_us = world.now_us();
-        let (mut config, seed) =
-            world.machines[node_index(machine)].start_incarnation(&world.scenario, now_us);
-        let life = world.machine(machine).life;
-        world.hash_event(kind::START, machine, [life, seed]);
-        world.trace_node_event(
-            machine,
-            NodeEventKind::Starts,
-            &format!("starts incarnation {life}"),
-        );
-        if tcp_faults::needs_fault_proxies(&world.scenario) {
-            config.listen = address_behind_proxy(machine);
-            madsim_tokio::spawn(tcp_faults::run_fault_proxy(port.clone(), life));
-        }
-        (config, seed, Box::pin(world.machine(machine).shutdown()))
-    };
+    let (config, seed, shutdown) = begin_incarnation(&port);
     let result = start(&deployment, port.clone(), config, seed, shutdown).await;
     let mut world = port.shared.lock();
     world.trace_node_event(machine, NodeEventKind::Refuses, &format!("exits: {result:?}"));
     world.machine(machine).end_incarnation(ProcessState::Stopped);
-    let is_rejected = matches!(
-        result.as_ref().map_err(|it| it.downcast_ref()),
-        Err(Some(NodeError::Forgetful { .. }))
-    );
+    let is_rejected = match result.as_ref().map_err(|it| it.downcast_ref()) {
+        Err(Some(NodeError::Forgetful { .. })) => true,
+        Err(Some(NodeError::Disk { reason })) => reason.contains("directory is from cluster"),
+        _ => false,
+    };
     if is_rejected && Volumes::lost_in_bootstrap(&world.volumes) > 1 {
         // Its directory was accepted by a volume that was lost, whose successor has met only a later one.
         lock(&deployment.checker).is_excused = true;
@@ -105,6 +107,7 @@ async fn start(
             deployment: deployment.clone(),
             machine,
             node: identity.node,
+            cluster: identity.cluster,
         })),
     };
     Ok(Box::pin(node::run_with(config, ports, options)).await?)

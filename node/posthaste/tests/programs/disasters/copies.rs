@@ -1,0 +1,103 @@
+//! Nodes can move, and a copy at other addresses never talks to its original.
+
+use super::*;
+use crate::advice::send_each;
+
+fn copy_of(original: &Site) -> Site {
+    let copy = Site::new(&[]).secured(original.secret.clone());
+    (1..=3).for_each(|number| copy_directory(&original.data(number), &copy.data(number)));
+    copy
+}
+
+#[tokio::test]
+async fn a_copy_of_a_running_cluster_refuses_to_start_and_is_restored_as_it_advises() {
+    for secret in secrets() {
+        let mut original = Site::new(&[]).secured(secret);
+        let client = original.with_messages(0..5).await;
+        let mut copy = copy_of(&original);
+        send_each(&client, 5..10).await;
+        let [log, ..] = [1, 2, 3, 1].map(|number| copy.refusal(number, &[]));
+        assert_contains(&log, "this data directory is a copy");
+        copy.start_all(&[&advised_restore(&log)]);
+        copy.assert_has(0..5).await;
+        original.assert_has(0..10).await;
+    }
+}
+
+#[tokio::test]
+async fn a_copy_whose_own_original_is_down_reaches_none_of_the_others() {
+    for secret in secrets() {
+        let mut original = Site::new(&[]).secured(secret);
+        let client = original.with_messages(0..5).await;
+        let mut copy = copy_of(&original);
+        original.kill(1);
+        send_each(&client, 5..10).await;
+        copy.start(1, &[]).wait_for_line("cannot reach node");
+        let way_in = match copy.secret {
+            Some(_) => format!("--pass={}/admin.pass", copy.data(1)),
+            None => format!("--nodes={}", copy.addresses[0]),
+        };
+        stderr_of_failure(4, &posthaste(&[&way_in, "--timeout=3s", "receive", QUEUE, "--take"]));
+        original.start(1, &[]);
+        original.assert_has(0..10).await;
+    }
+}
+
+#[tokio::test]
+async fn a_cloned_machine_with_the_same_command_refuses_to_start() {
+    let mut original = Site::new(&[]);
+    original.with_messages(0..1).await;
+    let mut clone = copy_of(&original);
+    let listen = format!("--listen={}", clone.addresses[0]);
+    clone.addresses.clone_from(&original.addresses);
+    assert_contains(&clone.refusal(1, &[&listen]), "this data directory is a copy");
+}
+
+#[tokio::test]
+async fn all_nodes_move_by_their_list_after_a_replacement_and_after_a_restore() {
+    for secret in secrets() {
+        let mut site = Site::new(&[]).secured(secret);
+        let old = id_of(&site.with_messages(0..3).await);
+        site.detach(3);
+        for flags in [&[][..], &[&*format!("--restore-volumes={old}")]] {
+            site.start_all(flags);
+            site.whole().await;
+            site.kill_all();
+            site.addresses = free_addresses(3);
+            site.start_all(&[]);
+            site.whole().await;
+        }
+        site.assert_has(0..3).await;
+    }
+}
+
+#[tokio::test]
+async fn a_replaced_node_moves_alone_also_with_its_address_as_a_flag() {
+    let mut site = Site::new(&[]);
+    site.with_messages(0..3).await;
+    site.detach(3);
+    site.start(3, &[]);
+    site.whole().await;
+    site.addresses[2] = free_addresses(1).remove(0);
+    site.start(3, &[&format!("--address={}", site.addresses[2])]);
+    site.assert_has(0..3).await;
+}
+
+#[tokio::test]
+async fn nodes_whose_volumes_were_swapped_go_on_at_each_others_addresses() {
+    let mut site = Site::new(&[]);
+    site.with_messages(0..3).await;
+    let [one, other] = [1, 2].map(|number| site.detach(number));
+    site.attach(1, &other);
+    site.attach(2, &one);
+    site.start_all(&[]);
+    let client = site.connect().await;
+    until("the members have their new addresses", async || {
+        client
+            .members()
+            .await
+            .is_ok_and(|it| it.membership.members()[0].address == site.addresses[1])
+    })
+    .await;
+    site.assert_has(0..3).await;
+}

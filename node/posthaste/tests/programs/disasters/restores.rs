@@ -1,0 +1,152 @@
+//! A restore decides from all the copies, or waits.
+
+use super::*;
+use crate::advice::{body, confirm_and_start, files_with, flip_bit_in, follow, send_each};
+
+const SMALL_FILES: [&str; 2] = ["--segment-bytes-max=19MiB", "--snapshot-log-bytes=1MiB"];
+
+/// Starts a cluster whose first segment, with messages 0 to 9, is older than its snapshot. Returns the flag to restore it.
+async fn start_with_an_archived_segment(site: &mut Site) -> (Client, String) {
+    let client = site.with_messages(0..10).await;
+    while (1..=3).any(|it| files_with(&site.data(it), "seg").len() < 3) {
+        client.queue("bulk").send(vec![7; 1 << 20].into(), Default::default()).await.unwrap();
+    }
+    let restore = format!("--restore-volumes={}", id_of(&client));
+    (client, restore)
+}
+
+fn delete_oldest_segment(site: &Site, number: usize) {
+    std::fs::remove_file(&files_with(&site.data(number), "seg")[0]).unwrap();
+}
+
+/// Does what the `mv` command in a refusal does.
+fn rename_as_advised(log: &str) {
+    let (_, advice) = log.split_once("`mv ").expect(log);
+    let [from, to] = Vec::from_iter(advice.split('`').next().unwrap().split(' '))[..] else {
+        panic!("{log}")
+    };
+    std::fs::rename(from, to).unwrap();
+}
+
+#[tokio::test]
+async fn a_copy_without_old_bodies_or_with_a_corrupt_one_loses_against_an_equally_new_one() {
+    let mut site = Site::new(&SMALL_FILES);
+    let (client, restore) = start_with_an_archived_segment(&mut site).await;
+    site.kill_all();
+    drop(client);
+    // All three get the same log, whatever was in flight.
+    for number in [1, 2] {
+        site.detach(number);
+        copy_directory(&site.data(3), &site.data(number));
+    }
+    delete_oldest_segment(&site, 1);
+    flip_bit_in(&site.data(2), &body(5));
+    site.start_all(&[&restore]);
+    for number in [1, 2] {
+        site.node(number).wait_for_line("this copy is incomplete");
+    }
+    site.node(3).wait_for_line("restore complete");
+    site.assert_has(0..10).await;
+    assert_eq!(site.doctor_until(|it| !it.contains("soon:")).await.0, 0);
+}
+
+#[tokio::test]
+async fn an_incomplete_newest_copy_is_not_restored_and_says_how_to_do_without_it() {
+    let mut site = Site::new(&SMALL_FILES);
+    let (client, restore) = start_with_an_archived_segment(&mut site).await;
+    site.wait_for_all(&client).await;
+    site.kill(3);
+    send_each(&client, 10..12).await;
+    site.kill_all();
+    site.detach(2);
+    delete_oldest_segment(&site, 1);
+    [2, 3].into_iter().for_each(|number| _ = site.start(number, &[&restore]));
+    let log = site.refusal(1, &[&restore]);
+    assert_contains(&log, "the bodies of");
+    rename_as_advised(&log);
+    site.start(1, &[&restore]);
+    site.assert_has(0..10).await;
+}
+
+#[tokio::test]
+async fn an_abandoned_restore_starts_no_empty_cluster_and_names_the_way_back() {
+    let mut site = Site::new(&[]);
+    let old = id_of(&site.with_messages(0..100).await);
+    site.kill_all();
+    for number in 1..=3 {
+        site.start(number, &[&format!("--restore-volumes={old}")])
+            .wait_for_line("this copy ends with");
+        site.kill(number);
+    }
+    assert_contains(&site.refusal(1, &["--restore-volumes=show"]), &old.to_string());
+    site.detach(3);
+    site.start_all(&[]);
+    let [advice, _] = [1, 2].map(|number| site.node(number).wait_for_line("was never restored"));
+    site.node(3).wait_for_line("no node of this cluster is running");
+    site.start_all(&[&advised_restore(&advice)]);
+    site.assert_has(0..100).await;
+}
+
+#[tokio::test]
+async fn an_empty_majority_names_the_restore_that_brings_the_cluster_back() {
+    let mut site = Site::new(&[]);
+    site.with_messages(0..10).await;
+    [1, 2].into_iter().for_each(|number| _ = site.detach(number));
+    site.start_all(&[]);
+    let advice = site.node(1).wait_for_line("has no reachable leader");
+    site.start_all(&[&advised_restore(&advice)]);
+    site.assert_has(0..10).await;
+}
+
+#[tokio::test]
+async fn a_newer_copy_that_comes_late_is_reported_until_it_is_dismissed() {
+    let mut site = Site::new(&[]);
+    let client = site.with_messages(0..10).await;
+    let restore = format!("--restore-volumes={}", id_of(&client));
+    site.kill_all();
+    let older = [1, 2].map(|number| site.file(&format!("snapshot-{number}")));
+    (1..).zip(&older).for_each(|(number, to)| copy_directory(&site.data(number), to));
+    site.with_messages(10..20).await;
+    site.kill_all();
+    let newest = site.detach(3);
+    (1..).zip(&older).for_each(|(number, volume)| site.attach(number, volume));
+    site.start_all(&[&restore]);
+    site.assert_has(0..10).await;
+    assert_eq!(site.doctor_until(|it| !it.contains("soon:")).await.0, 0);
+
+    site.attach(3, &newest);
+    site.start(3, &[&restore]).wait_for_line("is newer than what was restored");
+    site.whole().await;
+    site.kill_all();
+    [1, 2].into_iter().for_each(|number| _ = site.start(number, &[]));
+    let (code, findings) =
+        site.doctor_until(|it| it.contains("newer than what was restored")).await;
+    assert_eq!(code, 1);
+
+    let (new, address) = (site.file("new"), free_addresses(1).remove(0));
+    let advice = findings.lines().find(|it| it.contains("newer than")).unwrap();
+    let report =
+        follow(advice, "recover-from-lost-quorum", &[("NEWDIR", &new), ("HOST:PORT", &address)]);
+    let (_node, rescued) =
+        confirm_and_start(&stdout_of_success(&report), "recover-from-lost-quorum").await;
+    assert_eq!(drain(&rescued, QUEUE).await, bodies(0..20));
+
+    assert_contains(advice, "`posthaste doctor --dismiss-losses`");
+    site.connect().await.members().await.unwrap();
+    stdout_of_success(&site.posthaste(&["doctor", "--dismiss-losses"]));
+    site.start_all(&[]);
+    site.whole().await;
+    site.doctor_until(str::is_empty).await;
+}
+
+#[tokio::test]
+async fn a_volume_that_is_mounted_while_the_others_wait_is_restored() {
+    let mut site = Site::new(&[]);
+    let restore = format!("--restore-volumes={}", id_of(&site.with_messages(0..10).await));
+    let [.., volume] = [1, 2, 3].map(|number| site.detach(number));
+    site.start_all(&[&restore]);
+    site.node(1).wait_for_line("no member has data to restore yet");
+    site.attach(3, &volume);
+    site.start(3, &[&restore]);
+    site.assert_has(0..10).await;
+}

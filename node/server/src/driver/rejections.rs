@@ -1,0 +1,59 @@
+//! Stops a node whose data directory is not that of the cluster at its members' addresses.
+//!
+//! A peer's word may itself come from an old or foreign directory. So a node that has any data stops only if those
+//! who reject it leave it no quorum, and no minority can stop a working cluster. Next: `net::dialer`, which reports them.
+
+use super::Driver;
+use crate::compat::reason_with_sound_disk;
+use crate::driver::service::Service;
+use crate::error::NodeError;
+use crate::ports::{ClockPort, DiskPort};
+use engine::ids::{ClusterId, LogIndex, NodeId};
+use engine::raft::Tally;
+use engine::storage::Identity;
+use engine::time::Micros;
+use std::collections::BTreeMap;
+
+/// Several attempts of a dialer.
+const REJECTION_LIFETIME: Micros = Micros::from_secs(3);
+
+#[derive(Default, Debug)]
+pub(super) struct Rejections {
+    /// When each peer last rejected this node.
+    at: BTreeMap<NodeId, Micros>,
+    pub(super) verdict: Option<NodeError>,
+}
+
+impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
+    /// `peer` knows this node by another directory, or its address belongs to the cluster `other`.
+    pub(super) fn on_rejected(&mut self, peer: NodeId, other: Option<ClusterId>) {
+        let (now, raft, all) = (self.now.monotonic, self.replica.raft(), &mut self.rejections.at);
+        all.insert(peer, now);
+        all.retain(|node, at| {
+            now.since(*at) < REJECTION_LIFETIME
+                && raft.membership().is_voter(*node)
+                && !self.peers.is_connected(*node)
+        });
+        let tally = raft.membership().tally(|node| all.contains_key(&node).then_some(false));
+        // A node that has joined a restored cluster first gets the memberships of the old one.
+        let is_outvoted = tally == Tally::Lost && raft.membership().was_given_out(self.node);
+        // It must not vote, and has nothing to lose.
+        let is_new = other.is_none() && raft.last_index() == LogIndex::ZERO;
+        if !is_outvoted && !is_new {
+            return;
+        }
+        let Identity { cluster, node, address, .. } = self.dialling.identity.clone();
+        self.rejections.verdict = Some(match other {
+            None => NodeError::Forgetful { node, address, by: peer },
+            Some(other) => NodeError::Disk {
+                reason: reason_with_sound_disk(format_args!(
+                    "its data directory is from cluster {cluster}, but the other members' addresses belong to \
+                     {other}, an earlier or later cluster of that name. Keep this directory: it may have the only \
+                     copy of its messages. To join {other}, move it aside and start the node on an empty one. To go \
+                     back to {cluster}, mount the other members' old volumes, or see `posthasted \
+                     recover-from-lost-quorum --help`"
+                )),
+            },
+        });
+    }
+}
