@@ -70,7 +70,8 @@ impl Judge {
         let is_majority =
             |sum: &&u64| 2 * votes.iter().filter(|other| other == sum).count() > voters.len();
         let Some(majority) = votes.iter().find(is_majority) else {
-            if votes.len() == voters.len() {
+            // A node that has just joined knows no voters yet.
+            if votes.len() == voters.len() && !voters.is_empty() {
                 self.disputed_at = self.disputed_at.max(index);
             }
             return;
@@ -150,6 +151,7 @@ mod tests {
     #[test]
     fn without_a_majority_states_are_only_disputed() {
         let split = [(1, 9, 1, 7), (2, 9, 1, 8)];
+        assert_eq!(judged(0, &split), StateChecks::default());
         assert_eq!(
             judged(2, &split),
             StateChecks { disputed_at: Some(LogIndex(9)), ..StateChecks::default() }

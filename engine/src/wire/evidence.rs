@@ -16,10 +16,18 @@ const FACTS_MAX: usize = 64;
 /// Something that a member has seen.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Encode, Decode)]
 pub enum Fact {
-    /// The cluster was restored from the log of `cluster`, up to `last`.
-    Restored { cluster: ClusterId, last: LogPosition },
+    /// The cluster, or the first one of those that it was restored from, began empty.
+    Bootstrapped,
+    /// The cluster was restored from the log of `cluster`, up to `last`. `terms` has an early entry of its last terms.
+    Restored { cluster: ClusterId, last: LogPosition, terms: Vec<LogPosition> },
     /// A member has joined with a copy of the log of `cluster` in `folder`.
-    Copy { cluster: ClusterId, last: LogPosition, node: NodeId, folder: String },
+    Copy {
+        cluster: ClusterId,
+        last: LogPosition,
+        committed: LogPosition,
+        node: NodeId,
+        folder: String,
+    },
     /// A member has committed entries that the leader's log contradicts.
     Conflict { node: NodeId, committed: LogIndex },
 }
@@ -54,6 +62,14 @@ impl Evidence {
         self.0.is_empty()
     }
 
+    /// Whether a copy of `cluster` that ends with `last` is known.
+    #[must_use]
+    pub fn has_copy(&self, of: ClusterId, end: LogPosition) -> bool {
+        self.0.keys().any(
+            |it| matches!(it, Fact::Copy { cluster, last, .. } if (*cluster, *last) == (of, end)),
+        )
+    }
+
     /// Returns whether anything was new.
     pub fn merge(&mut self, other: Self) -> bool {
         let before = self.clone();
@@ -79,23 +95,41 @@ impl Evidence {
 
     fn loss_by(&self, fact: &Fact) -> Option<String> {
         match fact {
-            Fact::Restored { .. } => None,
+            Fact::Bootstrapped | Fact::Restored { .. } => None,
             Fact::Conflict { node, committed } => Some(format!(
                 "the cluster has lost acknowledged data: node {node} has committed up to entry {committed}, and the \
                  other nodes have other entries"
             )),
-            Fact::Copy { cluster, last, node, folder } => {
+            Fact::Copy { cluster, last, committed, node, folder } => {
+                let copy = format!("the copy in {folder} on node {node}");
                 let restored = self.0.keys().find_map(|it| match it {
-                    Fact::Restored { cluster: from, last } if from == cluster => Some(last),
-                    Fact::Restored { .. } | Fact::Copy { .. } | Fact::Conflict { .. } => None,
+                    Fact::Restored { cluster: from, last, terms } if from == cluster => {
+                        Some((last, terms))
+                    }
+                    _ => None,
                 });
-                restored.filter(|it| *it < last).map(|restored| {
-                    format!(
-                        "the copy in {folder} on node {node} is newer than what was restored: it ends with entry {} of \
-                         term {}, and the restore with entry {} of term {}",
+                let Some((restored, terms)) = restored else {
+                    let what = format!(
+                        "{copy} is from cluster {cluster}, which was never restored: this cluster began empty"
+                    );
+                    return self.0.contains_key(&Fact::Bootstrapped).then_some(what);
+                };
+                if restored < last {
+                    return Some(format!(
+                        "{copy} is newer than what was restored: it ends with entry {} of term {}, and the restore with \
+                         entry {} of term {}",
                         last.index, last.term, restored.index, restored.term
-                    )
-                })
+                    ));
+                }
+                // A later term overwrites committed entries only if old snapshots of the volumes were started.
+                let fork = terms
+                    .iter()
+                    .find(|it| it.term > committed.term && it.index <= committed.index)?;
+                Some(format!(
+                    "{copy} has acknowledged entries that the restore lacks: it has committed up to entry {}, and what \
+                     was restored had been rolled back to before entry {}",
+                    committed.index, fork.index
+                ))
             }
         }
     }
@@ -118,7 +152,7 @@ mod tests {
 
     fn copy(cluster: ClusterId, index: u64) -> Fact {
         let last = LogPosition { term: Term(2), index: LogIndex(index) };
-        Fact::Copy { cluster, last, node: NodeId(5), folder: "copy".into() }
+        Fact::Copy { cluster, last, committed: last, node: NodeId(5), folder: "copy".into() }
     }
 
     #[test]
@@ -127,11 +161,25 @@ mod tests {
         let all = Evidence::of([copy(OLD, 50), copy(OLD, 51), copy(ClusterId([2; 16]), 90)]);
         let mut known = all.clone();
         assert_eq!(known.losses(), []);
-        assert!(known.merge(Evidence::of([Fact::Restored { cluster: OLD, last }])));
+        assert!(known.merge(Evidence::of([Fact::Restored {
+            cluster: OLD,
+            last,
+            terms: Vec::new()
+        }])));
         assert_eq!(Vec::from_iter(known.losses().into_iter().map(|it| it.fact)), [copy(OLD, 51)]);
         assert!(known.merge(Evidence::dismissing([copy(OLD, 51)])));
         assert!(!known.merge(all), "a member that was down revives nothing");
         assert_eq!(known.losses(), []);
+    }
+
+    #[test]
+    fn a_copy_is_a_loss_if_a_later_term_has_replaced_what_it_had_committed_or_it_was_never_restored()
+     {
+        let at = |index| LogPosition { term: Term(3), index: LogIndex(index) };
+        let losses = |fact| Evidence::of([copy(OLD, 50), fact]).losses().len();
+        let restored =
+            |first| Fact::Restored { cluster: OLD, last: at(90), terms: alloc::vec![at(first)] };
+        assert_eq!([restored(50), restored(51), Fact::Bootstrapped].map(losses), [1, 0, 1]);
     }
 
     #[test]

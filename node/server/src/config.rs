@@ -6,7 +6,7 @@ use engine::limits::{self, Limits};
 use engine::raft::Membership;
 use engine::storage::Identity;
 use engine::time::Micros;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The configuration of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,8 +77,10 @@ pub(crate) struct GivenAddresses {
     pub(crate) is_own: bool,
     /// Where other members may be, by their numbers in the list. After a replacement or a restore those are no node ids.
     pub(crate) others: BTreeMap<NodeId, String>,
-    /// The node has moved with this list, or is a copy. Stored addresses that the list lacks may then be the original's.
-    pub(crate) is_exclusive: bool,
+    /// Whether the list has this node, and others.
+    pub(crate) is_whole: bool,
+    /// What [`AddressBook::shunned`](crate::net::address_book::AddressBook::shunned) was when the node last ran.
+    pub(crate) shunned: BTreeSet<String>,
 }
 
 /// The host of a `host:port`.

@@ -82,6 +82,7 @@ use memory::MemoryReportState;
 use opener::{Cancellation, open_unless_stopped};
 use opening::RecoveryProgress;
 use service::{MachineService, MachineWithService, QueueService, ReplyOf, Service};
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -191,7 +192,6 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let edges = Edges::start(options.threads.min(RunOptions::THREADS_MAX), inbox);
     let listener = listener::bind_on(&edges.clients[0], config.listen.clone()).await?;
     guards::check_listener(&listener, &options)?;
-    ports.claims.record_move(&config.identity);
     let ConnectionLimits { clients, handshakes } =
         descriptors::connection_limits(config.client_connections_max);
     config.client_connections_max = clients;
@@ -224,6 +224,8 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     driver.logged_agreement = LoggedClusterSettings::new(own_settings);
     driver.http_url = options.http_url;
     driver.add_evidence(driver.dialling.claims.saved_evidence());
+    driver.save_shunned_addresses();
+    driver.dialling.claims.record_move(&driver.dialling.identity);
     driver.set_memory(options.memory_bytes);
     driver.configure_time_servers(&options.time_servers);
     if let Ok(local) = listener.local_addr() {
@@ -335,6 +337,8 @@ struct Driver<D, C, S: Service> {
     /// The node is no longer a member: it serves no client, and does not disrupt the remaining members.
     is_removed: bool,
     rejections: rejections::Rejections,
+    /// As the directory has them.
+    shunned_addresses: BTreeSet<String>,
     catch_up: catch_up::CatchUp,
     evidence: evidence::SharedEvidence,
     /// As the service last got it.
@@ -410,6 +414,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         for member in replica.stranded_members() {
             peers.remember_non_member(now.monotonic, member.node, member.address.clone());
         }
+        let shunned_addresses = peers.shunned_addresses().clone();
         peers.on_membership(now.monotonic, &status.membership);
         let (node, membership) = (status.node, &status.membership);
         if status.is_removed {
@@ -441,6 +446,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             log_time: Hlc::ZERO,
             is_removed: status.is_removed,
             rejections: rejections::Rejections::default(),
+            shunned_addresses,
             catch_up: catch_up::CatchUp::default(),
             evidence: evidence::SharedEvidence::default(),
             condition: Condition::default(),
@@ -628,6 +634,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 log::info!(index = index.0, "members: {}", describe(&membership));
                 self.peers.on_membership(self.now.monotonic, &membership);
                 self.dialling.adopt_address(self.peers.own_address());
+                self.save_shunned_addresses();
                 self.view_check_at = self.now.monotonic;
             }
             Event::Removed { index } => {
@@ -722,8 +729,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 self.handle(Input::TimeResponse { server, datagram: packet });
             }
             Inbound::PeerClosed { from } => self.on_link(from, LinkEvent::Disconnected),
-            Inbound::Disowned { by } => self.on_rejected(by, None),
-            Inbound::Displaced { peer, by } => self.on_rejected(peer, Some(by)),
+            Inbound::Disowned { by } => self.on_rejected(by, by.to_string(), None),
+            Inbound::Displaced { peer, at, by } => self.on_rejected(peer, at, Some(by)),
             Inbound::Speaks { node, level, machine_version } => {
                 self.note_evidence_reader(node, level);
                 self.on_link(node, LinkEvent::Level(level));
@@ -734,6 +741,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                     self.on_link(to, LinkEvent::MachineVersion(None));
                 }
                 self.peers.on_dialled(self.now.monotonic, dialer, to, reached);
+                self.save_shunned_addresses();
                 self.send_evidence(to);
                 self.view_check_at = self.now.monotonic;
             }

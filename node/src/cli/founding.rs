@@ -12,6 +12,7 @@ use engine::ids::{ClusterId, NodeId};
 use engine::state_machine::MachineName;
 use engine::storage::Identity;
 use engine::storage::disk::FileName;
+use server::address_book::host_of;
 use server::addresses::{List, list_items};
 use server::bootstrap::{
     ClusterSelector, DataDirectory, GROUP, InitialState, Plan, identity_if_any, name_id,
@@ -288,7 +289,15 @@ impl Founders {
     fn number_of(&self, identity: &Identity) -> NodeId {
         // Only the start command has the whole list; the entries of a partial one may be other nodes of this host.
         let is_start_command = self.name.is_some() && self.members.len() > 1;
-        let by_host = || is_start_command.then(|| self.find_own_node_id().ok()).flatten();
+        // A member at another port of the host that this node has not left is its neighbour.
+        let is_neighbour = |number: &NodeId| {
+            let mut listed = self.members.iter().filter(|it| it.0 == *number).map(|it| &it.1);
+            listed.any(|it| *it != identity.address && host_of(it) == host_of(&identity.address))
+        };
+        let by_host = || {
+            let found = is_start_command.then(|| self.find_own_node_id().ok()).flatten();
+            found.filter(|it| self.address.is_some() || !is_neighbour(it))
+        };
         let by_address = || {
             let listed = self.members.iter().find(|(_, address)| *address == identity.address);
             listed.filter(|_| identity.members.len() < 2).map(|(number, _)| *number)
@@ -436,6 +445,21 @@ mod tests {
             assert_eq!(founders.check_directory(home.path()), None, "it has begun");
             std::fs::remove_file(home.path().join("identity")).unwrap();
         }
+    }
+
+    #[test]
+    fn a_node_that_the_list_lacks_does_not_take_the_address_of_its_neighbour() {
+        let founder = Identity::founder(
+            ClusterId([1; 16]),
+            GROUP,
+            NodeId(4),
+            vec![(NodeId(4), "127.0.0.1:7404".into())],
+        );
+        let joined = Identity { members: Vec::new(), ..founder };
+        let list = ("POSTHASTE_MEMBERS", "1=127.0.0.1:7400");
+        let mut founders = read(&[("POSTHASTE_CLUSTER", "orders"), list]).unwrap().unwrap();
+        founders.members.push((NodeId(2), "198.51.100.2:7400".to_owned()));
+        assert_eq!(founders.member_addresses(&joined).unwrap().own, None);
     }
 
     #[test]

@@ -119,6 +119,7 @@ impl Init {
             None if self.secure => Some(Secret::mint()?),
             given => given,
         };
+        server::bootstrap::check_has_no_copy(&self.data)?;
         let mut disk = data::create(&self.data, secret.as_ref())?;
         data::format(&mut disk, &self.data, &identity)?;
         let data = self.data.display();

@@ -96,7 +96,10 @@ impl Inspect {
                 say!("  cluster       {}", identity.cluster);
                 say!("  node          {} at {}", identity.node, identity.address);
             }
-            Err(error) => say!("  identity      {error}"),
+            Err(error) => match server::bootstrap::check_has_no_copy(self.data()) {
+                Ok(()) => say!("  identity      {error}"),
+                Err(unrestored) => say!("  identity      none; {unrestored}"),
+            },
         }
         print_startup_state(&inspection.start);
         if let Some(agreement) = agreement {

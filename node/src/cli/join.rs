@@ -5,6 +5,7 @@
 //! node runs, and `engine::raft::membership` for how the leader uses the claim.
 
 use super::addresses::{DialAddress, check_no_loopback_mix, parse_address};
+use super::restore_at_start::report_copies;
 use super::signals::stop_signal;
 use super::start::RunArgs;
 use super::{Failure, data, founding, runtime};
@@ -67,6 +68,7 @@ impl Join {
         runtime()?.block_on(async {
             let mut stop = Box::pin(stop_signal()?);
             let (data, secret, nodes) = (&setup.data, &setup.secret, &cluster_addresses);
+            let is_new = data::recorded_address(data).is_none();
             let joined = DataDirectory::join_with(data, &address, learner, |request| async move {
                 secret.store_secret(data)?;
                 request_join(&request, data, nodes, named).await
@@ -76,6 +78,9 @@ impl Join {
                 _ = &mut stop => return Ok(ExitCode::SUCCESS),
                 directory = joined => directory?,
             };
+            if is_new {
+                report_copies(data, &directory, None);
+            }
             let (node, data) = (directory.identity().node, setup.data.clone());
             let _teller = AbortOnDrop(tokio::spawn(async move {
                 // This only logs progress; joining does not depend on it.

@@ -9,15 +9,17 @@ use crate::disk::{Directory, FileDisk};
 use crate::security::Secret;
 use crate::settings::MergedSettings;
 use engine::backup::{self, Header};
-use engine::ids::{ClusterId, NodeId};
+use engine::ids::{ClusterId, LogPosition, NodeId};
 use engine::storage::disk::{Disk, FileName};
 use engine::storage::{Identity, Rescue, Store};
-use engine::wire::evidence::Fact;
+use engine::wire::evidence::{Evidence, Fact};
 use server::bootstrap::{
     DataDirectory, ExaminedCopy, GROUP, InitialState, Offer, copy_folder, identity_if_any,
     keep_live_entries, kept_copies, successor_cluster_id,
 };
-use server::claims::{METADATA_FILES, acknowledged_position, custom_machine_of, initial_limits};
+use server::claims::{
+    METADATA_FILES, acknowledged_position, custom_machine_of, evidence_of, initial_limits,
+};
 use server::program::program;
 use server::shell::quoted;
 use server::time_findings::RESUME_EXPIRY_ADVICE;
@@ -29,6 +31,8 @@ use std::time::{Duration, Instant, SystemTime};
 const MARKER_FILE: &str = "restoring";
 /// A backup is read once its file has not changed for this long.
 const UPLOAD_PAUSE: Duration = Duration::from_secs(1);
+/// How many of a restored log's last terms are remembered, to compare later copies with.
+const TERMS_KEPT: usize = 32;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default, clap::Args)]
@@ -167,7 +171,7 @@ impl RestoreSource {
             Kind::Volumes { old: Some(old), copy } if copy_folder(data, *old).exists() => {
                 let folder = copy_folder(data, *old);
                 let examined = examine(&folder).map_err(|error| refusal(&folder, &error))?;
-                let ExaminedCopy { last, last_stamp, flaw } = copy.insert(examined);
+                let ExaminedCopy { last, last_stamp, flaw, .. } = copy.insert(examined);
                 let at = last_stamp.to_rfc3339();
                 match flaw {
                     None => tracing::info!(
@@ -216,7 +220,9 @@ impl RestoreSource {
                     |len| read_up_to(&file, len),
                     progress("restoring the backup, at byte"),
                 )?;
-                (identity, Fact::Restored { cluster: header.cluster, last: header.meta.last })
+                let Header { cluster, meta, .. } = &**header;
+                let terms = meta.term_runs.iter().map(|&(index, term)| LogPosition { term, index });
+                (identity, restored(*cluster, meta.last, terms.collect()))
             }
             Kind::Volumes { old, copy } => {
                 let (cluster, copy) = old.zip(copy.as_ref()).expect("it was offered");
@@ -239,14 +245,15 @@ impl RestoreSource {
                         )
                     },
                 )?;
-                (identity, Fact::Restored { cluster, last: copy.last })
+                (identity, restored(cluster, copy.last, rescue.terms()))
             }
         };
         set_marker(data, false)?;
         let Identity { node, cluster, .. } = identity;
         tracing::info!(target: "audit", "restore complete: created node {node} of cluster {cluster}");
         let directory = DataDirectory::open_with_identity(data, disk, identity)?;
-        directory.add_evidence(fact);
+        directory.add_evidence(Evidence::of([fact]));
+        report_copies(data, &directory, Some(&self));
         Ok(directory)
     }
 }
@@ -296,20 +303,42 @@ impl BackupFile {
     }
 }
 
-/// Lets the cluster that a node has joined know of its copies, which may be newer than what was restored.
-pub(super) fn report_copies(data: &Path, joined: &DataDirectory, source: Option<&RestoreSource>) {
-    for cluster in kept_copies(data) {
+fn restored(cluster: ClusterId, last: LogPosition, mut terms: Vec<LogPosition>) -> Fact {
+    Fact::Restored { cluster, last, terms: terms.split_off(terms.len().saturating_sub(TERMS_KEPT)) }
+}
+
+/// Lets a node's new cluster know of its copies, which may have what the cluster lacks, and of the losses that they knew.
+pub(super) fn report_copies(data: &Path, new: &DataDirectory, source: Option<&RestoreSource>) {
+    let (&Identity { node, cluster: own, .. }, mut evidence) =
+        (new.identity(), Evidence::default());
+    for cluster in kept_copies(data).into_iter().filter(|it| *it != own) {
         let folder = copy_folder(data, cluster);
-        let last = match source.map(|it| &it.kind) {
-            Some(Kind::Volumes { old, copy: Some(copy) }) if *old == Some(cluster) => Ok(copy.last),
-            _ => examine(&folder).map(|it| it.last),
+        let mut report = || -> Result<(), Failure> {
+            let identity = Store::read_identity(&mut Directory::open_to_look(&folder)?)?;
+            evidence.merge(evidence_of(&folder, &identity));
+            let ExaminedCopy { last, committed, .. } = match source.map(|it| &it.kind) {
+                Some(Kind::Volumes { old, copy: Some(copy) }) if *old == Some(cluster) => {
+                    copy.clone()
+                }
+                _ => examine(&folder)?,
+            };
+            if !evidence.has_copy(cluster, last) {
+                let folder = folder.display().to_string();
+                evidence.merge(Evidence::of([Fact::Copy {
+                    cluster,
+                    last,
+                    committed,
+                    node,
+                    folder,
+                }]));
+            }
+            Ok(())
         };
-        let (node, folder) = (joined.identity().node, folder.display().to_string());
-        match last {
-            Ok(last) => joined.add_evidence(Fact::Copy { cluster, last, node, folder }),
-            Err(error) => tracing::warn!("cannot tell how new {folder} is: {error}"),
+        if let Err(error) = report() {
+            tracing::warn!("cannot tell how new {} is: {error}", folder.display());
         }
     }
+    new.add_evidence(evidence);
 }
 
 /// The identity moves last, so that the next start resumes an interrupted move.
@@ -321,6 +350,8 @@ fn move_aside(data: &Path, files: &[FileName], copy: &Path) -> Result<(), Failur
     fs::create_dir_all(copy)?;
     if server::disk::secured::was_secured(data) {
         server::disk::secured::mark(copy)?;
+        // A secret that is unreadable here is reported when the node needs it.
+        Secret::of(data).ok().flatten().map_or(Ok(()), |secret| secret.keep(copy))?;
     }
     let all = files.iter().map(ToString::to_string).chain(METADATA_FILES.map(str::to_owned));
     let others = Vec::from_iter(all.filter(|name| *name != identity && data.join(name).exists()));

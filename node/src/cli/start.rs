@@ -21,7 +21,7 @@ use client::Options;
 use engine::state_machine::MachineName;
 use engine::storage::Identity;
 use gateway::{DefinitionsState, HostNames, Lifecycle};
-use server::bootstrap::{Admission, EmptyDirectory, InitialState};
+use server::bootstrap::{Admission, EmptyDirectory, InitialState, kept_copies};
 use server::disk::secured::check_has_secret;
 use server::task::AbortOnDrop;
 use std::env;
@@ -335,7 +335,12 @@ impl ValidatedSettings {
         let (empty, first_start) = EmptyDirectory::open(data, plan)?;
         self.secret.store_secret(data)?;
         source.iter_mut().try_for_each(|source| source.examine(data, &listed))?;
-        let first_start = first_start.with_secrets(&Secret::all_of(data)?)?;
+        let secrets = Secret::all_of(data)?;
+        // That of a copied directory has the addresses of the original.
+        if let Some(active) = secrets.first().filter(|_| !kept_copies(data).is_empty()) {
+            active.keep_pass(data, vec![listed.address.clone()])?;
+        }
+        let first_start = first_start.with_secrets(&secrets)?;
         let offer = || source.as_mut()?.offer(data);
         let admission =
             first_start.listen(self.settings.listen.as_deref(), Options::default(), offer).await?;

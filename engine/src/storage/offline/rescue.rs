@@ -221,6 +221,28 @@ impl<'a, D: Disk> Rescue<'a, D> {
         self.findings.last.max(snapshot).max(self.recovered.vouched)
     }
 
+    /// The first known entry of each term.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn terms(&self) -> Vec<LogPosition> {
+        let earlier = self.snapshot().into_iter().flat_map(|it| &it.meta.term_runs);
+        let runs = earlier.chain(&self.recovered.term_runs);
+        let mut terms = Vec::from_iter(runs.map(|&(index, term)| LogPosition { term, index }));
+        terms.sort_unstable();
+        terms.dedup_by_key(|it| it.term);
+        terms
+    }
+
+    /// The last entry that is known to be committed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn committed(&self) -> LogPosition {
+        let Findings { hard_state, last, snapshot, .. } = &self.findings;
+        let index = hard_state.commit.min(last.index).max(*snapshot);
+        let run = self.terms().into_iter().rfind(|it| it.index <= index);
+        run.map(|it| LogPosition { index, ..it }).unwrap_or_default()
+    }
+
     /// Reads all that [`copy`](Self::copy) would, and fails if that would.
     #[doc(hidden)]
     pub fn verify(&mut self) -> Result<(), RescueError> {

@@ -150,8 +150,9 @@ fn lost_quorum_finding(membership: &Membership, silent: &[NodeId]) -> Finding {
     finding(
         &format!("only {} of {voters} voters answer, which is no quorum", voters - silent.len()),
         format!(
-            "start {}, or restore the network; if a majority is lost for good, stop the other nodes, keep their \
-             directories, and run `posthasted recover-from-lost-quorum --from DIR --data NEWDIR`",
+            "start {}, or restore the network; if a majority is lost for good, start all members with \
+             --restore-volumes, or else stop the other nodes, keep their directories, and run `posthasted \
+             recover-from-lost-quorum --from DIR --data NEWDIR`",
             list(silent)
         ),
     )

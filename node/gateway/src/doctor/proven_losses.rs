@@ -22,7 +22,7 @@ pub(super) fn finding(loss: &DataLoss) -> Finding {
         Fact::Conflict { node, .. } => {
             (format!("the data directory of node {node}"), "DIR".to_owned())
         }
-        Fact::Restored { .. } => ("the old data".to_owned(), "DIR".to_owned()),
+        Fact::Bootstrapped | Fact::Restored { .. } => ("the old data".to_owned(), "DIR".to_owned()),
     };
     Now.new_finding(
         loss.what.clone(),

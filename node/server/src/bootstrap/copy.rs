@@ -21,10 +21,11 @@ pub struct Offer {
 }
 
 /// What reading a whole copy has shown.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ExaminedCopy {
     pub last: LogPosition,
     pub last_stamp: Hlc,
+    pub committed: LogPosition,
     /// Why a restore from it would lose something.
     pub flaw: Option<String>,
 }
@@ -38,6 +39,7 @@ impl ExaminedCopy {
     ) -> Result<Self, StorageError> {
         let mut rescue = Rescue::open(disk)?;
         let (reached, last_stamp) = (rescue.reached(), rescue.findings().last_stamp);
+        let committed = rescue.committed().max(acknowledged);
         let missing = keep_live_entries(&mut rescue);
         let missing = rescue.verify().map_err(Failure::from).and(missing);
         drop(rescue);
@@ -50,7 +52,7 @@ impl ExaminedCopy {
             false => check_bodies(disk, limits, &missing),
         });
         let flaw = checked.err().map(|error| error.to_string());
-        Ok(Self { last: reached.max(acknowledged), last_stamp, flaw })
+        Ok(Self { last: reached.max(acknowledged), last_stamp, committed, flaw })
     }
 
     #[must_use]

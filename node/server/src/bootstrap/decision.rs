@@ -13,9 +13,9 @@
 use super::copy::Offer;
 use super::directory::GROUP;
 use bincode::{Decode, Encode};
-use client::{MemberRole, Members};
+use client::{MemberRole, MemberStatus, Members};
 use engine::ids::{ClusterId, NodeId};
-use engine::raft::{Change, Claim, Step};
+use engine::raft::{Change, Claim, FlowStatus, Step};
 use engine::state_machine::MachineName;
 use engine::storage::Identity;
 use std::cmp::Reverse;
@@ -164,6 +164,16 @@ pub(super) enum WaitReason {
          directory, run `posthaste members remove {0}`"
     )]
     AddressUnconfirmed(NodeId),
+    #[error(
+        "node {0} does not answer, and the member list lacks its address. If this node replaces it, run `posthaste \
+         members remove {0}`; otherwise start it"
+    )]
+    UnlistedVoter(NodeId),
+    #[error(
+        "cluster {0} is still running at the other addresses. To restore it, start all members with \
+         --restore-volumes; to join it again, start this node without"
+    )]
+    StillRuns(ClusterId),
 }
 
 impl Plan {
@@ -278,7 +288,9 @@ impl Plan {
             let is_superseded = self.initial == InitialState::Volumes(*cluster);
             self.selector.matches(*cluster) && *machine == self.machine && !is_superseded
         });
-        let (at, (first, _)) = fitting.next().ok_or(WaitReason::NoCluster)?;
+        let old = found.iter().find(|it| self.initial == InitialState::Volumes(it.0));
+        let none = old.map_or(WaitReason::NoCluster, |it| WaitReason::StillRuns(it.0));
+        let (at, (first, _)) = fitting.next().ok_or(none)?;
         match fitting.find(|(_, (other, _))| other != first) {
             Some((_, (other, _))) => Err(WaitReason::TwoClusters(*first, *other)),
             None => Ok(at),
@@ -319,7 +331,20 @@ impl Plan {
             members.membership.members().iter().filter(|it| it.address == *address);
         let former = at_address.find(|it| it.claim.is_some_and(|other| other != claim));
         let steps = match former.and_then(|it| members.member(it.node)) {
-            None => vec![add(true)],
+            None => {
+                // This node's former self may be registered at an address from before a move.
+                let is_missing = |it: &&MemberStatus| {
+                    let is_silent =
+                        it.silent_for >= SILENCE_MIN || it.flow == Some(FlowStatus::Probe);
+                    it.role == MemberRole::Voter && !is_listed(&it.node) && is_silent
+                };
+                let is_surplus = voters >= round.len()
+                    && members.membership.members().iter().all(|it| it.claim != Some(claim));
+                match members.list.iter().find(is_missing).filter(|_| is_surplus) {
+                    Some(missing) => return Err(WaitReason::UnlistedVoter(missing.node)),
+                    None => vec![add(true)],
+                }
+            }
             // Silence alone may be a partition.
             Some(former) if self.own(round).reply != Reply::Waiting => {
                 return Err(WaitReason::AddressUnconfirmed(former.node));
@@ -434,6 +459,8 @@ mod tests {
         assert_eq!(usual.choose(&[(OLD, MachineName::Unnamed)]), Err(WaitReason::NoCluster));
         assert_eq!(usual.choose(&found[..2]), Ok(1));
         assert_eq!(usual.choose(&found), Err(WaitReason::TwoClusters(OLD, restored)));
-        assert_eq!(plan(1, InitialState::Volumes(OLD)).choose(&found), Ok(2));
+        let restoring = plan(1, InitialState::Volumes(OLD));
+        assert_eq!(restoring.choose(&found), Ok(2));
+        assert_eq!(restoring.choose(&found[..2]), Err(WaitReason::StillRuns(OLD)));
     }
 }

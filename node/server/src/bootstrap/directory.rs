@@ -3,6 +3,7 @@
 //! Never creates a missing directory unasked: only an operator, or all other initial members, know whether it was lost.
 
 use super::decision::NAME_BYTES;
+use super::empty_directory::check_has_no_copy;
 use super::error::SetupError;
 use crate::clock::SystemClock;
 use crate::config::NodeConfig;
@@ -14,7 +15,7 @@ use engine::ids::{ClusterId, GroupId, NodeId};
 use engine::limits::VOTERS_MAX;
 use engine::state_machine::MachineName;
 use engine::storage::{Identity, StorageError, Store};
-use engine::wire::evidence::{Evidence, Fact};
+use engine::wire::evidence::Evidence;
 use std::path::Path;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -113,8 +114,8 @@ impl DataDirectory {
 
     /// Records something that may prove a loss, for the node to tell the others.
     #[doc(hidden)]
-    pub fn add_evidence(&self, fact: Fact) {
-        self.claims.save_evidence(Evidence::of([fact]));
+    pub fn add_evidence(&self, evidence: Evidence) {
+        self.claims.save_evidence(evidence);
     }
 
     /// The identity of the directory's node.
@@ -140,14 +141,18 @@ impl DataDirectory {
 
 /// The identity of the directory at `path`, which must have one.
 pub fn read_identity(disk: &mut FileDisk, path: &Path) -> Result<Identity, SetupError> {
-    Store::read_identity(disk.recovery()).map_err(|error| storage_error(path, error))
+    let Some(identity) = identity_if_any(disk, path)? else {
+        check_has_no_copy(path)?;
+        return Err(storage_error(path, StorageError::NoIdentity));
+    };
+    Ok(identity)
 }
 
 /// As [`read_identity`], for a directory that may hold no node yet.
 pub fn identity_if_any(disk: &mut FileDisk, path: &Path) -> Result<Option<Identity>, SetupError> {
-    match read_identity(disk, path) {
-        Err(SetupError::Storage { error: StorageError::NoIdentity, .. }) => Ok(None),
-        read => read.map(Some),
+    match Store::read_identity(disk.recovery()) {
+        Err(StorageError::NoIdentity) => Ok(None),
+        read => read.map(Some).map_err(|error| storage_error(path, error)),
     }
 }
 

@@ -8,7 +8,7 @@ use crate::disk::FileDisk;
 use crate::ports::DiskPort;
 use engine::ids::ClusterId;
 use engine::storage::disk::{Disk, FileName};
-use engine::storage::{Identity, StorageError, Store};
+use engine::storage::{Identity, Store};
 use std::path::{Path, PathBuf};
 
 const COPY_FOLDER_PREFIX: &str = "before-restore-";
@@ -33,6 +33,18 @@ pub fn kept_copies(data: &Path) -> Vec<ClusterId> {
     copies.into_iter().rev().map(|(_, cluster)| cluster).collect()
 }
 
+/// Fails if a directory that holds no node has the copy of one, whose restore was abandoned.
+pub fn check_has_no_copy(data: &Path) -> Result<(), SetupError> {
+    let has_node = data.join(FileName::Identity.to_string()).exists();
+    match kept_copies(data).first().filter(|_| !has_node) {
+        Some(&cluster) => Err(SetupError::Unrestored {
+            folder: copy_folder(data, cluster).display().to_string(),
+            cluster,
+        }),
+        None => Ok(()),
+    }
+}
+
 #[derive(Debug)]
 pub struct EmptyDirectory {
     data: PathBuf,
@@ -51,7 +63,9 @@ impl EmptyDirectory {
         if let Some((file, _)) =
             files.into_iter().find(|(file, len)| !Store::is_left_by_format(*file, *len))
         {
-            return Err(storage_error(data, StorageError::NotEmpty { file }));
+            return Err(SetupError::IdentityLost {
+                file: data.join(file.to_string()).display().to_string(),
+            });
         }
         Ok((Self { data: data.to_owned(), disk }, first_start))
     }

@@ -3,7 +3,7 @@
 use crate::disk::DirectoryError;
 use crate::disk::claims::ClaimError;
 use client::CallError;
-use engine::ids::NodeId;
+use engine::ids::{ClusterId, NodeId};
 use engine::limits::VOTERS_MAX;
 use engine::storage::{FoundersError, StorageError};
 
@@ -77,15 +77,26 @@ pub enum SetupError {
         /// The node's advertised address.
         address: String,
     },
-    /// The directory has a node's id, but not its identity.
+    /// The directory has a node's files, but not its identity.
     #[error(
         "incomplete data directory: {file} exists, but the identity file is missing. Restore the whole directory; if \
          that is impossible, move it aside and keep it until the cluster is verified. Then start again to \
          rejoin, or see `posthasted salvage --help` if no other node has the data"
     )]
     IdentityLost {
-        /// The file with the directory's id.
+        /// One of the files.
         file: String,
+    },
+    /// The directory's node was moved aside for a restore that never happened.
+    #[error(
+        "{folder} has a copy from cluster {cluster} that was never restored. To restore it, start all members with \
+         their member list and --restore-volumes {cluster}; otherwise move it elsewhere, and keep it"
+    )]
+    Unrestored {
+        /// The path of the copy.
+        folder: String,
+        /// The cluster that it is from.
+        cluster: ClusterId,
     },
     /// A new directory has the id of a peer's earlier one.
     #[error(

@@ -20,7 +20,7 @@ pub use directory::{
     DataDirectory, GROUP, founder_identity, generate_cluster_id, identity_if_any, load_security,
     node_addresses, read_identity, successor_cluster_id,
 };
-pub use empty_directory::{EmptyDirectory, copy_folder, kept_copies};
+pub use empty_directory::{EmptyDirectory, check_has_no_copy, copy_folder, kept_copies};
 pub use error::SetupError;
 pub use first_start::{Admission, FirstStart};
 pub use join::JoinRequest;

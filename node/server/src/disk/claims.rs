@@ -37,9 +37,9 @@ use engine::wire::encode;
 use engine::wire::evidence::Evidence;
 use files::{
     ACCEPTED_DIRECTORY_IDS, EVIDENCE, GIVEN_SETTINGS, MEMBER_LOG_POSITIONS, NodeDirectory,
-    PEER_DIRECTORY_IDS, SETTINGS,
+    PEER_DIRECTORY_IDS, SETTINGS, SHUNNED_ADDRESSES,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -77,6 +77,7 @@ pub fn inspect(data: &Path, identity: &Identity) -> Vec<ClaimError> {
     let others = [
         home.read_peer_directory_ids(PEER_DIRECTORY_IDS).err(),
         home.read_evidence().err(),
+        home.read_shunned_addresses().err(),
         home.read_member_log_positions().err(),
         home.read_settings().err(),
         home.read_given_settings().err(),
@@ -118,6 +119,13 @@ pub fn address_of(data: &Path, identity: &Identity) -> String {
 pub fn acknowledged_position(data: &Path, identity: &Identity) -> LogPosition {
     let all = NodeDirectory::for_directory(data, identity).read_member_log_positions();
     all.unwrap_or_default().remove(&identity.node).unwrap_or_default()
+}
+
+/// What this directory's node knew of lost data.
+#[doc(hidden)]
+#[must_use]
+pub fn evidence_of(data: &Path, identity: &Identity) -> Evidence {
+    or_default_with_warning(NodeDirectory::for_directory(data, identity).read_evidence())
 }
 
 /// The default limits, with the replicated settings of this directory's first start.
@@ -213,9 +221,10 @@ impl DirectoryIdRegistry {
         let (is_own, address) = (given.is_some(), given.unwrap_or_else(|| last.clone()));
         let (own, others): (BTreeMap<_, _>, BTreeMap<_, _>) =
             listed.into_iter().partition(|(_, listed)| *listed == address);
-        let is_exclusive =
-            !own.is_empty() && !others.is_empty() && address != self.original_address;
-        self.given = GivenAddresses { is_own, others, is_exclusive };
+        let is_whole = !own.is_empty() && !others.is_empty();
+        let shunned = self.own.as_ref().map(|(_, home)| home.read_shunned_addresses());
+        let shunned = shunned.map(or_default_with_warning).unwrap_or_default();
+        self.given = GivenAddresses { is_own, others, is_whole, shunned };
         self.previous_address = Some(last).filter(|last| *last != address);
         Identity { address, ..identity }
     }
@@ -244,6 +253,14 @@ impl DirectoryIdRegistry {
     /// The addresses that the operator gave at this start.
     pub(crate) fn configured_addresses(&self) -> &GivenAddresses {
         &self.given
+    }
+
+    /// Saves the addresses that the node does not dial, for its next start.
+    pub(crate) fn save_shunned_addresses(&self, addresses: &BTreeSet<String>) {
+        let Some((_, home)) = &self.own else { return };
+        if let Err(error) = home.write(SHUNNED_ADDRESSES, &encode(addresses)) {
+            log::warn!("cannot write {}: {error}", home.path_of(SHUNNED_ADDRESSES));
+        }
     }
 
     /// Persists a new address that the cluster has assigned to this node.

@@ -28,6 +28,10 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         if !self.evidence.known.merge(new) {
             return;
         }
+        // A restored cluster has one initial member.
+        if self.dialling.identity.members.len() > 1 {
+            self.evidence.known.merge(Evidence::of([Fact::Bootstrapped]));
+        }
         self.dialling.claims.save_evidence(self.evidence.known.clone());
         self.evidence.readers.iter().for_each(|peer| self.send_evidence(*peer));
         let losses = self.evidence.known.losses();

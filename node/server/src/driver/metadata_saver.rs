@@ -2,8 +2,11 @@
 //!
 //! The positions reveal a stale data directory even after all nodes crashed. Next: `engine::raft::promises`.
 
+use super::Driver;
+use super::service::Service;
 use crate::disk::claims::DirectoryIdRegistry;
 use crate::log;
+use crate::ports::{ClockPort, DiskPort};
 use engine::ids::NodeId;
 use engine::raft::LogPosition;
 use engine::time::Micros;
@@ -14,6 +17,16 @@ use std::thread::{Builder, JoinHandle};
 const SAVE_INTERVAL: Micros = Micros::from_secs(10);
 
 type Positions = BTreeMap<NodeId, LogPosition>;
+
+impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
+    /// Waits for the disk, but only during a move.
+    pub(super) fn save_shunned_addresses(&mut self) {
+        if *self.peers.shunned_addresses() != self.shunned_addresses {
+            self.shunned_addresses.clone_from(self.peers.shunned_addresses());
+            self.dialling.claims.save_shunned_addresses(&self.shunned_addresses);
+        }
+    }
+}
 
 pub(super) struct MetadataSaver {
     directory: Arc<DirectoryIdRegistry>,

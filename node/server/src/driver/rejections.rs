@@ -21,20 +21,26 @@ const REJECTION_LIFETIME: Micros = Micros::from_secs(3);
 pub(super) struct Rejections {
     /// When each peer last rejected this node.
     at: BTreeMap<NodeId, Micros>,
+    /// The same by source. One process may answer at an address that is tried for several peers, and counts once.
+    sources: BTreeMap<String, Micros>,
     pub(super) verdict: Option<NodeError>,
 }
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
-    /// `peer` knows this node by another directory, or its address belongs to the cluster `other`.
-    pub(super) fn on_rejected(&mut self, peer: NodeId, other: Option<ClusterId>) {
-        let (now, raft, all) = (self.now.monotonic, self.replica.raft(), &mut self.rejections.at);
+    /// `peer` knows this node by another directory, or its address `source` belongs to the cluster `other`.
+    pub(super) fn on_rejected(&mut self, peer: NodeId, source: String, other: Option<ClusterId>) {
+        let (now, raft) = (self.now.monotonic, self.replica.raft());
+        let Rejections { at: all, sources, .. } = &mut self.rejections;
+        sources.insert(source, now);
+        sources.retain(|_, at| now.since(*at) < REJECTION_LIFETIME);
         all.insert(peer, now);
         all.retain(|node, at| {
             now.since(*at) < REJECTION_LIFETIME
                 && raft.membership().is_voter(*node)
                 && !self.peers.is_connected(*node)
         });
-        let tally = raft.membership().tally(|node| all.contains_key(&node).then_some(false));
+        let has_rejected = |node| all.keys().take(sources.len()).any(|it| *it == node);
+        let tally = raft.membership().tally(|node| has_rejected(node).then_some(false));
         // A node that has joined a restored cluster first gets the memberships of the old one.
         let is_outvoted = tally == Tally::Lost && raft.membership().was_given_out(self.node);
         // It must not vote, and has nothing to lose.

@@ -8,7 +8,7 @@ use crate::config::GivenAddresses;
 use engine::ids::NodeId;
 use engine::raft::Membership;
 use engine::time::Micros;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A member may not yet know that its address in the membership has changed. For this long, its advertised address does
 /// not override the membership.
@@ -25,6 +25,8 @@ pub(crate) struct DialledAddresses {
     pub(crate) own: Option<String>,
     /// This node's address, according to the peer.
     pub(crate) caller: Option<String>,
+    /// The addresses that the peer uses for all members.
+    pub(crate) all: Vec<String>,
 }
 
 impl DialledAddresses {
@@ -51,8 +53,6 @@ pub(crate) struct AddressBook {
 struct MemberAddresses {
     /// The member's address in the newest membership.
     registered: String,
-    /// Whether the node has had `registered` since its start.
-    is_stored: bool,
     /// When `registered` last changed, or the member last answered.
     since: Micros,
     /// The address that the member advertises when it connects.
@@ -76,24 +76,30 @@ impl AddressBook {
     /// Records the newest membership, and returns whether this node adopts a new address from it. It does not if the
     /// operator gave its address at this start.
     pub(crate) fn on_membership(&mut self, now: Micros, membership: &Membership) -> bool {
-        let is_stored = self.members.is_empty();
+        let is_start = self.members.is_empty();
         self.members.retain(|node, _| membership.contains(*node));
         let mut is_own_new = false;
         for member in membership.members() {
             let registered = member.address.clone();
             match self.members.get_mut(&member.node) {
                 None => {
-                    let place =
-                        MemberAddresses { registered, is_stored, since: now, ..Default::default() };
+                    let place = MemberAddresses { registered, since: now, ..Default::default() };
                     self.members.insert(member.node, place);
                 }
                 Some(place) if place.registered != registered => {
-                    (place.registered, place.is_stored, place.since) = (registered, false, now);
+                    (place.registered, place.since) = (registered, now);
                     is_own_new |= member.node == self.this_node;
                 }
                 Some(_) => {}
             }
         }
+        let has_moved = is_start && self.given.is_whole && self.has_own_address_changed();
+        let others = self.members.iter().filter(|(node, _)| **node != self.this_node);
+        let is_shunned = |address: &&String| {
+            !self.is_listed(address) && (has_moved || self.given.shunned.contains(*address))
+        };
+        self.given.shunned =
+            others.map(|(_, it)| &it.registered).filter(is_shunned).cloned().collect();
         let registered = self.registered_address(self.this_node).unwrap_or_default();
         if !is_own_new || self.given.is_own || registered == self.own || registered.is_empty() {
             return false;
@@ -101,6 +107,12 @@ impl AddressBook {
         self.own = registered.to_owned();
         self.is_own_confirmed = false;
         true
+    }
+
+    /// The registered addresses that the list lacked when this node moved. It may be a copy, and they the original's, so
+    /// they are not used until they are listed, or a peer uses them.
+    pub(crate) fn shunned(&self) -> &BTreeSet<String> {
+        &self.given.shunned
     }
 
     /// Whether a node is in the newest membership.
@@ -135,7 +147,7 @@ impl AddressBook {
 
     /// Whether a member's registered address may be used.
     fn may_dial(&self, place: &MemberAddresses) -> bool {
-        !(self.given.is_exclusive && place.is_stored) || self.is_listed(&place.registered)
+        !self.given.shunned.contains(&place.registered)
     }
 
     /// The listed addresses at which a member may be instead of its registered one. That of its own number is first.
@@ -184,6 +196,7 @@ impl AddressBook {
         node: NodeId,
         reached: &DialledAddresses,
     ) {
+        self.given.shunned.retain(|address| !reached.all.contains(address));
         self.is_own_confirmed |= reached.caller.as_ref() == Some(&self.own);
         if let Some(place) = self.members.get_mut(&node) {
             place.answered = Some(reached.at.clone());

@@ -14,7 +14,8 @@ fn membership(names: [&str; 3]) -> Membership {
 }
 
 fn dialled_addresses(at: &str, own: Option<&str>, caller: &str) -> DialledAddresses {
-    DialledAddresses { at: address(at), own: own.map(address), caller: Some(address(caller)) }
+    let (at, own, caller) = (address(at), own.map(address), Some(address(caller)));
+    DialledAddresses { at, own, caller, all: Vec::new() }
 }
 
 /// The address book of node 1, started with these addresses.
@@ -44,8 +45,10 @@ fn addresses_are_tried_in_order_last_reached_then_advertised_then_registered() {
 #[test]
 fn a_node_that_has_moved_with_a_list_uses_no_stored_address_that_the_list_lacks() {
     let others = BTreeMap::from([(NodeId(2), address("b2")), (NodeId(7), address("c2"))]);
-    let mut address_book =
-        new_address_book("a2", GivenAddresses { is_own: true, others, is_exclusive: true });
+    let mut address_book = new_address_book(
+        "a2",
+        GivenAddresses { is_own: true, others, is_whole: true, ..Default::default() },
+    );
     assert_eq!(candidate_addresses(&address_book, 2), ["b2", "c2"]);
     assert_eq!(candidate_addresses(&address_book, 3), ["b2", "c2"]);
     assert_eq!(address_book.address_for_clients(NodeId(2)), address("b2"));
@@ -54,6 +57,17 @@ fn a_node_that_has_moved_with_a_list_uses_no_stored_address_that_the_list_lacks(
     assert_eq!(candidate_addresses(&address_book, 3), ["c2"]);
     address_book.on_membership(START, &membership(["a2", "b2", "d"]));
     assert_eq!(candidate_addresses(&address_book, 3), ["d", "c2"]);
+}
+
+#[test]
+fn an_address_is_shunned_after_a_restart_until_a_peer_uses_it() {
+    let shunned = BTreeSet::from(["b", "c"].map(address));
+    let mut address_book = new_address_book("a", GivenAddresses { shunned, ..Default::default() });
+    assert_eq!(candidate_addresses(&address_book, 3), [""; 0]);
+    let reached =
+        DialledAddresses { all: vec![address("c")], ..dialled_addresses("b2", None, "a") };
+    address_book.on_dial_succeeded(START, NodeId(2), &reached);
+    assert_eq!(candidate_addresses(&address_book, 3), ["c"]);
 }
 
 #[test]

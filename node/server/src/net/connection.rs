@@ -81,7 +81,7 @@ pub(crate) enum Inbound {
     /// Peer `by` has recorded a different data directory id for this node, so this node has lost its earlier data.
     Disowned { by: NodeId },
     /// A node of another cluster with this one's name answers in the place of a peer.
-    Displaced { peer: NodeId, by: ClusterId },
+    Displaced { peer: NodeId, at: String, by: ClusterId },
 }
 
 impl Inbound {

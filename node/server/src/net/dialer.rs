@@ -151,9 +151,6 @@ impl Dialer {
                     log::info!(peer = to.0, address, "disconnected");
                 }
                 Err(error) => {
-                    if let Some(rejection) = self.rejection_in(&error) {
-                        let _ = self.shared.edge.inbox.send(rejection).await;
-                    }
                     let failure = Some(error.to_string());
                     if failure != last_failure {
                         let address = self.callee.places.join(" or ");
@@ -167,8 +164,8 @@ impl Dialer {
         }
     }
 
-    /// What the driver has to know of a failed attempt.
-    fn rejection_in(&self, error: &DialError) -> Option<Inbound> {
+    /// What the driver has to know of a failed attempt at an address.
+    fn rejection_in(&self, error: &DialError, at: &str) -> Option<Inbound> {
         let (Identity { cluster, node: own, .. }, peer) = (&self.shared.identity, self.callee.node);
         match *error {
             DialError::Refused(Refusal::Forgetful { node }) if node == *own => {
@@ -178,7 +175,7 @@ impl Dialer {
             | DialError::NotEncrypted(TlsHandshakeError::OtherNode(Some(by)))
                 if by != *cluster && ClusterSelector::NamedLike(*cluster).matches(by) =>
             {
-                Some(Inbound::Displaced { peer, by })
+                Some(Inbound::Displaced { peer, at: at.to_owned(), by })
             }
             _ => None,
         }
@@ -190,20 +187,29 @@ impl Dialer {
         places: &mut [Resolver],
         patience: Duration,
     ) -> Result<Connected, DialError> {
-        if let [place] = places {
-            return self.connect(place).await;
-        }
-        let (mut fallback, mut rejection, mut troubles) = (None, None, Vec::new());
+        let (mut fallback, mut failures, is_only) = (None, Vec::new(), places.len() == 1);
         for (address, place) in self.callee.places.iter().zip(places) {
-            let connected = tokio::time::timeout(patience, self.connect(place)).await;
+            let connected = match is_only {
+                true => Ok(self.connect(place).await),
+                false => tokio::time::timeout(patience, self.connect(place)).await,
+            };
             match connected.unwrap_or(Err(DialError::Timeout(patience))) {
                 Ok(connected) if connected.reached.is_advertised() => return Ok(connected),
                 Ok(connected) => fallback = fallback.or(Some(connected)),
-                Err(error) if self.rejection_in(&error).is_some() => rejection = Some(error),
-                Err(error) => troubles.push(format!("{address}: {error}")),
+                Err(error) => failures.push((address, error)),
             }
         }
-        fallback.ok_or_else(|| rejection.unwrap_or_else(|| DialError::Nowhere(troubles.join("; "))))
+        if let Some(connected) = fallback {
+            return Ok(connected);
+        }
+        for rejection in failures.iter().filter_map(|(at, error)| self.rejection_in(error, at)) {
+            let _ = self.shared.edge.inbox.send(rejection).await;
+        }
+        if is_only {
+            return Err(failures.remove(0).1);
+        }
+        let troubles = Vec::from_iter(failures.iter().map(|(at, error)| format!("{at}: {error}")));
+        Err(DialError::Nowhere(troubles.join("; ")))
     }
 
     /// Tries each socket address that the peer's host name resolves to, until one answers.
@@ -268,7 +274,8 @@ impl Dialer {
                 .map(|member| member.address.clone())
         };
         let (own, caller) = (place_of(self.callee.node), place_of(self.shared.identity.node));
-        let reached = DialledAddresses { at: at.to_owned(), own, caller };
+        let all = view.nodes.into_iter().map(|member| member.address).collect();
+        let reached = DialledAddresses { at: at.to_owned(), own, caller, all };
         let revocation = revocation.for_wire(self.shared.security.as_ref(), &stream);
         Ok(Connected { stream, window, reached, silence_max, revocation })
     }

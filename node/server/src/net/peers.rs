@@ -17,7 +17,7 @@ use engine::raft::{Membership, Message};
 use engine::time::Micros;
 use engine::wire::client::{ClusterView, Health, NodeView};
 use engine::wire::peer::{PeerMessage, write_message_start, write_peer_message};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Reconnect after sending for this long, plus the allowance for network latency, without receiving anything: after a
@@ -135,12 +135,7 @@ impl Peers {
     /// Updates the dialers after a change of membership.
     pub(crate) fn on_membership(&mut self, now: Micros, membership: &Membership) {
         let is_own_new = self.address_book.on_membership(now, membership);
-        for node in self.address_book.members().collect::<Vec<_>>() {
-            self.strangers.remove(&node);
-            if node != self.this_node {
-                self.dial_member(node, is_own_new);
-            }
-        }
+        self.dial_members(is_own_new);
         let mut departed = Vec::new();
         for (node, peer) in &mut self.peers {
             if !self.address_book.is_member(*node) && peer.until.is_none() {
@@ -151,6 +146,15 @@ impl Peers {
         }
         for (node, address) in departed {
             self.remember_non_member(now, node, address);
+        }
+    }
+
+    fn dial_members(&mut self, is_anew: bool) {
+        for node in self.address_book.members().collect::<Vec<_>>() {
+            self.strangers.remove(&node);
+            if node != self.this_node {
+                self.dial_member(node, is_anew);
+            }
         }
     }
 
@@ -363,7 +367,15 @@ impl Peers {
                  one that runs on a copy of the data directory, and keep the copy until the cluster is verified"
             );
         }
+        let shunned = self.shunned_addresses().len();
         self.address_book.on_dial_succeeded(now, to, &reached);
+        if self.shunned_addresses().len() < shunned {
+            self.dial_members(false);
+        }
+    }
+
+    pub(crate) fn shunned_addresses(&self) -> &BTreeSet<String> {
+        self.address_book.shunned()
     }
 
     /// On the leader, returns the members whose confirmed address differs from the membership, so that it can be

@@ -80,7 +80,12 @@ fn connect_at(peers: &mut Peers, node: u64, at: &str) -> DialerId {
 }
 
 fn dialled_addresses(at: &str) -> Option<DialledAddresses> {
-    Some(DialledAddresses { at: at.to_owned(), own: Some(at.to_owned()), caller: None })
+    Some(DialledAddresses {
+        at: at.to_owned(),
+        own: Some(at.to_owned()),
+        caller: None,
+        all: Vec::new(),
+    })
 }
 
 fn dialled_nodes(peers: &Peers) -> Vec<u64> {

@@ -24,7 +24,6 @@ pub(crate) fn record(level: u16) -> String {
         requests: Requests::new(level.into()),
         text: String::new(),
         sessions: Vec::new(),
-        sessions_opened: 0,
         blocks: Vec::new(),
     };
     it.step("elect 0".into());
@@ -55,7 +54,6 @@ struct Recorder {
     text: String,
     /// The sessions that are believed open, each with its next sequence number.
     sessions: Vec<(u64, u64)>,
-    sessions_opened: u64,
     /// The blocks so far, as the words of a step after its time.
     blocks: Vec<String>,
 }
@@ -160,8 +158,7 @@ impl Recorder {
 
     fn open_session(&mut self) -> u64 {
         self.step("open 0".into());
-        self.sessions_opened += 1;
-        self.sessions_opened
+        self.follower.newest_session()
     }
 
     fn commands(&mut self, millis: u64) {

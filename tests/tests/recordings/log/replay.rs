@@ -140,6 +140,10 @@ impl Follower {
         format!(" {digest:x} {deadline:x} {} {checksum:x}", self.state_bytes())
     }
 
+    pub(super) fn newest_session(&self) -> u64 {
+        sessions_in(&self.snapshot().bytes).open(Hlc::ZERO).0 - 1
+    }
+
     pub(super) fn state_bytes(&self) -> u64 {
         let pools = self.engine.usage().pools;
         pools.iter().find(|it| it.pool == Pool::State).map_or(0, |it| it.used)

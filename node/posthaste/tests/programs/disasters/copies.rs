@@ -101,3 +101,68 @@ async fn nodes_whose_volumes_were_swapped_go_on_at_each_others_addresses() {
     .await;
     site.assert_has(0..3).await;
 }
+
+#[tokio::test]
+async fn a_copy_reaches_no_original_after_a_restart_without_its_list_or_at_the_first_addresses() {
+    let mut original = Site::new(&[]);
+    original.with_messages(0..5).await;
+    let first = std::mem::replace(&mut original.addresses, free_addresses(3));
+    original.with_messages(5..10).await;
+    let mut copy = copy_of(&original);
+    copy.addresses = first;
+    original.kill(1);
+    copy.start(1, &[]).wait_for_line("cannot reach node");
+    let take = |site: &Site| site.posthaste(&["--timeout=3s", "receive", QUEUE, "--take"]);
+    stderr_of_failure(4, &take(&copy));
+    copy.kill(1);
+    let restarted = Process::start(&["start".to_owned(), format!("--data={}", copy.data(1))], &[]);
+    restarted.wait_for_line("listening on");
+    stderr_of_failure(4, &take(&copy));
+    original.start(1, &[]);
+    original.assert_has(0..10).await;
+}
+
+#[tokio::test]
+async fn the_credentials_of_a_copy_that_waits_for_its_restore_do_not_lead_to_the_original() {
+    let mut original = Site::new(&[]).secured(Some(Secret::mint().unwrap()));
+    let restore = format!("--restore-volumes={}", id_of(&original.with_messages(0..5).await));
+    let mut copy = copy_of(&original);
+    copy.start(1, &[&restore]).wait_for_line("waiting for node");
+    let pass = Pass::read(&Path::new(&copy.data(1)).join("admin.pass")).unwrap();
+    assert_eq!(pass.nodes, copy.addresses[..1]);
+}
+
+#[tokio::test]
+async fn one_node_of_another_history_does_not_stop_a_node_that_moves() {
+    let mut site = Site::new(&[]);
+    site.with_messages(0..1).await;
+    let [old, ..] = [1, 2, 3].map(|number| site.detach(number));
+    site.with_messages(1..3).await;
+    let own = site.detach(1);
+    site.attach(1, &old);
+    site.kill_all();
+    site.addresses = free_addresses(3);
+    for number in [1, 2] {
+        site.start(number, &[]).wait_for_line("cannot reach node");
+    }
+    // It would have stopped by now.
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    site.start(3, &[]);
+    site.attach(1, &own);
+    site.start(1, &[]);
+    site.assert_has(1..3).await;
+}
+
+#[tokio::test]
+async fn a_disk_that_is_lost_in_a_move_leaves_no_dead_voter() {
+    let mut site = Site::new(&[]);
+    site.with_messages(0..3).await;
+    site.detach(3);
+    site.kill_all();
+    site.addresses = free_addresses(3);
+    site.start_all(&[]);
+    site.node(3).wait_for_line("run `posthaste members remove 3`");
+    until("it is removed", async || site.posthaste(&["members", "remove", "3"]).status.success())
+        .await;
+    site.assert_has(0..3).await;
+}

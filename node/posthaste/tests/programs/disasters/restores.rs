@@ -79,6 +79,12 @@ async fn an_abandoned_restore_starts_no_empty_cluster_and_names_the_way_back() {
         site.kill(number);
     }
     assert_contains(&site.refusal(1, &["--restore-volumes=show"]), &old.to_string());
+    let (data, member) =
+        (format!("--data={}", site.data(1)), format!("--member=1={}", site.addresses[0]));
+    for command in [&["start", &data][..], &["init", &data, "--cluster=new", "--node=1", &member]] {
+        assert_contains(&stderr_of_failure(1, &run(command)), "was never restored");
+    }
+    assert_contains(&stdout_of_success(&run(&["inspect", &site.data(1)])), "was never restored");
     site.detach(3);
     site.start_all(&[]);
     let [advice, _] = [1, 2].map(|number| site.node(number).wait_for_line("was never restored"));
@@ -116,6 +122,9 @@ async fn a_newer_copy_that_comes_late_is_reported_until_it_is_dismissed() {
 
     site.attach(3, &newest);
     site.start(3, &[&restore]).wait_for_line("is newer than what was restored");
+    // The report outlives another restore.
+    let again = format!("--restore-volumes={}", id_of(&site.whole().await));
+    site.start_all(&[&again]);
     site.whole().await;
     site.kill_all();
     [1, 2].into_iter().for_each(|number| _ = site.start(number, &[]));
@@ -149,4 +158,39 @@ async fn a_volume_that_is_mounted_while_the_others_wait_is_restored() {
     site.attach(3, &volume);
     site.start(3, &[&restore]);
     site.assert_has(0..10).await;
+}
+
+#[tokio::test]
+async fn a_copy_that_joins_a_reinstalled_cluster_is_reported_and_can_be_recovered() {
+    let mut site = Site::new(&[]).secured(Some(Secret::mint().unwrap()));
+    let restore = format!("--restore-volumes={}", id_of(&site.with_messages(0..10).await));
+    let [.., old] = [1, 2, 3].map(|number| site.detach(number));
+    site.with_messages(10..11).await;
+    site.attach(3, &old);
+    site.start(3, &[&restore]);
+    site.node(1).wait_for_line("which was never restored");
+    let pass = format!("--pass={}/admin.pass", site.data(1));
+    let (_, findings) = doctor_until(&[&pass], |it| it.contains("never restored")).await;
+    let advice = findings.lines().find(|it| it.contains("never restored")).unwrap();
+    let (new, address) = (site.file("new"), free_addresses(1).remove(0));
+    let report =
+        follow(advice, "recover-from-lost-quorum", &[("NEWDIR", &new), ("HOST:PORT", &address)]);
+    assert_contains(&stdout_of_success(&report), "--confirm-cluster");
+}
+
+#[tokio::test]
+async fn a_copy_that_loses_against_older_snapshots_with_a_later_term_is_reported() {
+    let mut site = Site::new(&[]);
+    let restore = format!("--restore-volumes={}", id_of(&site.with_messages(0..5).await));
+    let older = [1, 2].map(|number| site.file(&format!("snapshot-{number}")));
+    (1..).zip(&older).for_each(|(number, to)| copy_directory(&site.data(number), to));
+    let client = site.connect().await;
+    send_each(&client, 5..30).await;
+    site.wait_for_all(&client).await;
+    site.kill_all();
+    (1..).zip(&older).for_each(|(number, volume)| site.attach(number, volume));
+    [1, 2].into_iter().for_each(|number| _ = site.start(number, &[]));
+    send_each(&site.connect().await, 30..31).await;
+    site.start_all(&[&restore]);
+    site.doctor_until(|it| it.contains("has acknowledged entries that the restore lacks")).await;
 }

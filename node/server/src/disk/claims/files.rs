@@ -54,6 +54,12 @@
 //!  +--------+-----+---+-----------------------+
 //!  |checksum|"PHE"|ver| bincode of `Evidence` |
 //!  +--------+-----+---+-----------------------+
+//!
+//!  shunned: the members' addresses from before a move, which may be those of a copy's original
+//!  0        8     11  12
+//!  +--------+-----+---+-------------------------------+
+//!  |checksum|"PHX"|ver| bincode of `BTreeSet<String>` |
+//!  +--------+-----+---+-------------------------------+
 //! ```
 //!
 //! During a first start, `accepted` takes the place of `known`.
@@ -69,7 +75,7 @@ use engine::storage::Identity;
 use engine::storage::format::Owner;
 use engine::wire::evidence::Evidence;
 use engine::wire::{decode, encode};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 
 /// The name, magic bytes and repair advice of one of a node's metadata files.
@@ -115,6 +121,12 @@ pub(super) const ADDRESS_FILE: MetadataFile = MetadataFile {
     magic: *b"PHA",
     remedy: "the node advertises its original address until it is started with --address HOST:PORT",
 };
+/// The file with the addresses that a node does not dial since it has moved.
+pub(super) const SHUNNED_ADDRESSES: MetadataFile = MetadataFile {
+    name: "shunned",
+    magic: *b"PHX",
+    remedy: "the node may connect to the members' addresses from before its move",
+};
 /// The file that names the state machine.
 pub(super) const MACHINE: MetadataFile = MetadataFile {
     name: "machine",
@@ -128,7 +140,7 @@ pub(super) const DIVERGED: MetadataFile = MetadataFile {
     remedy: "the node does not start while this file exists",
 };
 /// The names of all metadata files.
-pub const METADATA_FILES: [&str; 10] = [
+pub const METADATA_FILES: [&str; 11] = [
     OWN_DIRECTORY_ID.name,
     PEER_DIRECTORY_IDS.name,
     MEMBER_LOG_POSITIONS.name,
@@ -139,6 +151,7 @@ pub const METADATA_FILES: [&str; 10] = [
     DIVERGED.name,
     ACCEPTED_DIRECTORY_IDS.name,
     EVIDENCE.name,
+    SHUNNED_ADDRESSES.name,
 ];
 /// The format version of all the metadata files.
 pub(super) const VERSION: u8 = 1;
@@ -290,6 +303,12 @@ impl NodeDirectory {
         let Some(content) = self.read(EVIDENCE)? else { return Ok(Evidence::default()) };
         decode("evidence", &content)
             .map_err(|error| self.damaged_file_error(EVIDENCE, error.to_string()))
+    }
+
+    pub(super) fn read_shunned_addresses(&self) -> Result<BTreeSet<String>, ClaimError> {
+        let Some(content) = self.read(SHUNNED_ADDRESSES)? else { return Ok(BTreeSet::new()) };
+        decode("addresses", &content)
+            .map_err(|error| self.damaged_file_error(SHUNNED_ADDRESSES, error.to_string()))
     }
 
     pub(super) fn read_member_log_positions(

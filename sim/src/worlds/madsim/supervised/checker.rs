@@ -7,6 +7,7 @@ use crate::scenario::Scenario;
 use crate::trace::{Party, format};
 use crate::worlds::madsim::cluster::Cluster;
 use crate::worlds::madsim::hosts::address;
+use crate::worlds::madsim::volume::Volumes;
 use crate::worlds::madsim::world::{World, kind};
 use crate::worlds::real_nodes::{lock, node_index};
 use engine::engine::RoleName;
