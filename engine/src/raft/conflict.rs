@@ -26,7 +26,28 @@ impl Raft {
         records: &[Record],
     ) -> bool {
         let entries = records.iter().map(|it| LogPosition { term: it.term(), index: it.index() });
-        previous == self.log.last() || self.agrees_with([previous].into_iter().chain(entries))
+        previous == self.log.last()
+            || self.agrees_with([previous].into_iter().chain(entries))
+                && self.agrees_in_time(records)
+    }
+
+    /// A quorum that has forgotten a term may use it again. Its entries are then later than all of this log.
+    fn agrees_in_time(&mut self, records: &[Record]) -> bool {
+        let entries = records.iter().filter(|it| it.hlc() > self.log.last_stamp());
+        let conflict = entries
+            .map(|it| LogPosition { term: it.term(), index: it.index() })
+            .find(|it| it.index > self.log.base().index && self.log.matches(*it));
+        self.conflicting_entry = self.conflicting_entry.or(conflict);
+        conflict.is_none()
+    }
+
+    /// Whether the leader looks for a match before its term, although this member has committed entries of that term.
+    /// It has to send them again, for [`agrees_in_time`](Self::agrees_in_time).
+    pub(super) fn doubts_term(&self, previous: LogPosition, last_new: LogIndex) -> bool {
+        let is_probe = previous.index == last_new && last_new > self.log.base().index;
+        is_probe
+            && previous.term < self.term
+            && self.log.term_at(self.commit_index) == Some(self.term)
     }
 
     pub(super) fn agrees_with_snapshot(&mut self, meta: &SnapshotMeta) -> bool {

@@ -44,7 +44,13 @@ impl Raft {
         // Only up to the last entry that this append validated: what follows in our log may still
         // differ from the leader's (§5.3, Figure 2, AppendEntries step 5).
         self.commit_index = self.commit_index.max(commit.min(last_new));
-        if !was_news {
+        if self.doubts_term(previous, last_new) {
+            self.respond_to_append(
+                from,
+                AppendOutcome::Matched { match_index: last_new.min(self.log.durable_index()) },
+                out,
+            );
+        } else if !was_news {
             self.answer_append(from, out);
         }
     }

@@ -1,6 +1,6 @@
 //! The configuration that a node needs to run. `settings` reads it from flags, environment and file.
 
-use engine::ids::NodeId;
+use engine::ids::{ClusterId, NodeId};
 use engine::limits::bounds::network as bounds;
 use engine::limits::{self, Limits};
 use engine::raft::Membership;
@@ -81,6 +81,13 @@ pub(crate) struct GivenAddresses {
     pub(crate) is_whole: bool,
     /// What [`AddressBook::shunned`](crate::net::address_book::AddressBook::shunned) was when the node last ran.
     pub(crate) shunned: BTreeSet<String>,
+}
+
+/// The first bytes of a cluster id come from the cluster's name, and a restore keeps them.
+pub(crate) const NAME_BYTES: usize = 4;
+
+pub(crate) fn have_same_name(one: ClusterId, other: ClusterId) -> bool {
+    one.0[..NAME_BYTES] == other.0[..NAME_BYTES]
 }
 
 /// The host of a `host:port`.

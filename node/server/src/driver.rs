@@ -188,6 +188,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     ports.claims.check_not_diverged(config.identity.node).map_err(refused_directory_error)?;
     guards::check_directory(&ports.claims, &options)?;
     guards::check_is_no_copy(&config, &ports.claims, &options).await?;
+    guards::check_new_address(&config, &ports.claims, &options).await?;
     let (inbox, mut inbound) = mpsc::channel(bounds::INBOX_BATCHES_MAX.get());
     let edges = Edges::start(options.threads.min(RunOptions::THREADS_MAX), inbox);
     let listener = listener::bind_on(&edges.clients[0], config.listen.clone()).await?;
@@ -226,6 +227,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     driver.add_evidence(driver.dialling.claims.saved_evidence());
     driver.save_shunned_addresses();
     driver.dialling.claims.record_move(&driver.dialling.identity);
+    driver.warn_of_shunned_addresses();
     driver.set_memory(options.memory_bytes);
     driver.configure_time_servers(&options.time_servers);
     if let Ok(local) = listener.local_addr() {

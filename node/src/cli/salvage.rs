@@ -41,6 +41,7 @@ pub(super) struct SalvageArgs {
 
 impl SalvageArgs {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
+        self.from.iter().try_for_each(|it| server::bootstrap::check_has_no_copy(it))?;
         let disks = self.from.iter().map(|it| Directory::open_to_look(it));
         let mut disks = disks.collect::<Result<Vec<_>, _>>()?;
         check_is_empty(&self.new.data)?;

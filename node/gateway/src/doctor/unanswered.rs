@@ -53,7 +53,8 @@ impl Examination {
         if self.nodes.iter().any(|it| it.handshake_failure.is_some()) {
             finding.remedy =
                 "fix the nodes listed here, so that a majority can communicate; after a torn write all voters may be \
-                 needed, and the nodes' logs name them".to_owned();
+                 needed, and the nodes' logs name them; if a majority has lost its data, start all members with \
+                 --restore-volumes".to_owned();
             return Some(finding);
         }
         self.of_missing_leader().or(Some(finding))
@@ -151,6 +152,11 @@ impl Cause {
 }
 
 pub(crate) fn no_answer_finding(node: NodeId, address: &str, has_leader: bool) -> Finding {
+    if address.is_empty() {
+        let what = format!("the other nodes have moved with a member list that lacks node {node}");
+        return Soon
+            .new_finding(what, "start them with a list of all members, or remove that member");
+    }
     let mut remedy =
         "start it: `posthasted start --data DIR`; if it runs, see its log and the network"
             .to_owned();

@@ -2,19 +2,21 @@
 //!
 //! Next: `gateway::doctor` for the rules; `status`, `members`, `time` and `security` for the details.
 
-use super::Outcome;
 use super::failure::Failure;
 use super::inspect::wait_for_connections;
 use super::output::Printer;
+use super::{GlobalArgs, Outcome};
 use clap::{Args, ValueEnum};
-use client::{Client, ErrorKind, Node, QueueError};
+use client::{Client, ErrorKind, Node, Options, QueueError};
 use node::cli::doctor::{
     Examination, Finding, HEALTHY_RESPONSE_TIME_MAX, Urgency, ambiguity_findings,
     dead_letter_finding,
 };
 use node::cli::escape::Escaped;
 use serde_json::json;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
+
+const OTHER_CLUSTER_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Args, Debug)]
 pub(super) struct DoctorArgs {
@@ -33,12 +35,19 @@ enum Threshold {
     Later,
 }
 
-pub(super) async fn doctor(client: &Client, args: DoctorArgs, printer: Printer) -> Outcome {
+pub(super) async fn doctor(
+    client: &Client,
+    shared: &GlobalArgs,
+    args: DoctorArgs,
+    printer: Printer,
+) -> Outcome {
     let client = &client.with_timeout(client.extend_timeout_for_latency(HEALTHY_RESPONSE_TIME_MAX));
     if args.dismiss_losses {
         dismiss_losses(client).await?;
     }
-    let mut found = collect_findings(client).await;
+    let (mut found, others) =
+        tokio::join!(collect_findings(client), other_clusters(client, shared));
+    found.extend(others?);
     found.sort_by_key(|finding| finding.urgency);
     if found.is_empty() {
         return Ok(
@@ -65,6 +74,37 @@ pub(super) async fn doctor(client: &Client, args: DoctorArgs, printer: Printer) 
             format!("{count} of these {verdict}"),
         )),
     }
+}
+
+/// A finding for each given address at which another cluster answers. Clients use whichever answers first.
+async fn other_clusters(client: &Client, shared: &GlobalArgs) -> Result<Vec<Finding>, Failure> {
+    let (pass, mut found) = (shared.read_pass()?, Vec::new());
+    let given = pass.as_ref().map_or(&shared.nodes, |it| &it.nodes);
+    for address in given.iter().filter(|_| given.len() > 1) {
+        let options = Options { connect_timeout: OTHER_CLUSTER_TIMEOUT, ..Options::default() };
+        let other = match pass.clone() {
+            Some(mut pass) => {
+                pass.nodes = vec![address.clone()];
+                Client::connect_to_running_as(pass, options).await
+            }
+            None => Client::connect_to_running(std::slice::from_ref(address), options).await,
+        };
+        let cluster = other.ok().and_then(|it| it.nodes().cluster);
+        if let Some((other, own)) =
+            cluster.zip(client.nodes().cluster).filter(|(it, own)| it != own)
+        {
+            found.push(Finding {
+                urgency: Urgency::Now,
+                what: format!(
+                    "two clusters answer at the given addresses: {own}, and {other} at {address}"
+                ),
+                remedy:
+                    "stop the nodes of one and keep their directories, or correct the addresses"
+                        .to_owned(),
+            });
+        }
+    }
+    Ok(found)
 }
 
 /// Tells each node that reports a loss, because members under a hold do not tell each other.

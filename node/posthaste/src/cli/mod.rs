@@ -357,7 +357,7 @@ async fn run_with_client(
         Command::Status(args) => status::status(client, args, shared.timeout, printer).await,
         Command::Members(args) => members::members(client, args, shared.timeout, printer).await,
         Command::Settings(args) => settings::settings(client, args, printer).await,
-        Command::Doctor(args) => doctor::doctor(client, args, printer).await,
+        Command::Doctor(args) => doctor::doctor(client, shared, args, printer).await,
         Command::Top => top::top(client, shared.read_pass()?, printer).await,
         Command::Time(args) => time::time(client, args, printer).await,
         Command::Transfer(args) => members::transfer(client, args, printer).await,

@@ -12,6 +12,7 @@
 
 use super::copy::Offer;
 use super::directory::GROUP;
+use crate::config::{NAME_BYTES, have_same_name};
 use bincode::{Decode, Encode};
 use client::{MemberRole, MemberStatus, Members};
 use engine::ids::{ClusterId, NodeId};
@@ -23,8 +24,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The first bytes of a cluster id come from the cluster's name, and a restore keeps them.
-pub(super) const NAME_BYTES: usize = 4;
 /// A member is replaced only after its leader has not heard from it for this long.
 const SILENCE_MIN: Duration = Duration::from_secs(2);
 
@@ -45,7 +44,7 @@ impl ClusterSelector {
             Self::Id(id) => {
                 id == cluster || Self::NamedLike(name_id(&id.to_string())).matches(cluster)
             }
-            Self::NamedLike(id) => id.0[..NAME_BYTES] == cluster.0[..NAME_BYTES],
+            Self::NamedLike(id) => have_same_name(id, cluster),
             Self::Any => true,
         }
     }

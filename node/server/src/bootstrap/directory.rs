@@ -2,11 +2,10 @@
 //!
 //! Never creates a missing directory unasked: only an operator, or all other initial members, know whether it was lost.
 
-use super::decision::NAME_BYTES;
 use super::empty_directory::check_has_no_copy;
 use super::error::SetupError;
 use crate::clock::SystemClock;
-use crate::config::NodeConfig;
+use crate::config::{NAME_BYTES, NodeConfig};
 use crate::disk::claims::{ClaimError, DirectoryIdRegistry, OtherMachine};
 use crate::disk::{DirectoryError, FileDisk};
 use crate::ports::{DiskPort, MachinePorts, Shutdown};

@@ -90,7 +90,8 @@ pub enum SetupError {
     /// The directory's node was moved aside for a restore that never happened.
     #[error(
         "{folder} has a copy from cluster {cluster} that was never restored. To restore it, start all members with \
-         their member list and --restore-volumes {cluster}; otherwise move it elsewhere, and keep it"
+         their member list and --restore-volumes {cluster}; otherwise move it elsewhere and keep it, or \
+         give that folder to `salvage`"
     )]
     Unrestored {
         /// The path of the copy.

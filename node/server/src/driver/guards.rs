@@ -4,8 +4,9 @@
 use crate::compat::refused_directory_error;
 use crate::disk::claims::DirectoryIdRegistry;
 use crate::disk::secured;
-use crate::net::dialer::call_once;
+use crate::net::dialer::{DialError, call_once};
 use crate::net::exposure::check_is_loopback;
+use crate::security::TlsHandshakeError;
 use crate::{NodeConfig, NodeError, RunOptions, log};
 use engine::wire::client::{Greeting, Refusal};
 use std::io::{self, ErrorKind};
@@ -40,6 +41,31 @@ pub(super) async fn check_is_no_copy(
         "node {node} of cluster {cluster} is running at {address}, so this data directory is a copy. To move the \
          node, stop it there first. To make a separate cluster from copies, start all of them with \
          --restore-volumes {cluster}, or see `posthasted recover-from-lost-quorum --help`"
+    );
+    Err(refused_directory_error(io::Error::other(reason)).into())
+}
+
+/// Call before the node listens. Binding proves that its new address is free, unless it listens at another.
+pub(super) async fn check_new_address(
+    NodeConfig { identity, listen, .. }: &NodeConfig,
+    directory: &DirectoryIdRegistry,
+    options: &RunOptions,
+) -> Result<(), NodeError> {
+    let (node, address) = (identity.node, &identity.address);
+    if directory.previous_address().is_none() || listen == address {
+        return Ok(());
+    }
+    let call = call_once((identity, options.security.as_ref()), (node, address), None);
+    let is_taken = matches!(
+        timeout(ORIGINAL_TIMEOUTS[1], Box::pin(call)).await,
+        Ok(Ok((Greeting::Refused(Refusal::WrongNode { .. }), _))
+            | Err(DialError::NotEncrypted(TlsHandshakeError::OtherNode(_))))
+    );
+    if !is_taken {
+        return Ok(());
+    }
+    let reason = format!(
+        "another node runs at {address}, so node {node} cannot move there; check --node and --address"
     );
     Err(refused_directory_error(io::Error::other(reason)).into())
 }

@@ -19,6 +19,15 @@ const SAVE_INTERVAL: Micros = Micros::from_secs(10);
 type Positions = BTreeMap<NodeId, LogPosition>;
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
+    pub(super) fn warn_of_shunned_addresses(&self) {
+        for address in self.peers.shunned_addresses() {
+            log::warn!(
+                "this node has moved with a member list that lacks {address}, and does not connect there unless a \
+                 listed member does; if a member is still there, list it"
+            );
+        }
+    }
+
     /// Waits for the disk, but only during a move.
     pub(super) fn save_shunned_addresses(&mut self) {
         if *self.peers.shunned_addresses() != self.shunned_addresses {

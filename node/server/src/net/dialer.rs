@@ -4,7 +4,7 @@
 //! connection only to detect that it has ended. Messages for a node that is not connected are dropped; Raft repeats
 //! what matters. Next: `listener` for the other end.
 
-use crate::bootstrap::ClusterSelector;
+use crate::config::have_same_name;
 use crate::disk::claims::DirectoryIdRegistry;
 use crate::log;
 use crate::net::address_book::DialledAddresses;
@@ -173,7 +173,7 @@ impl Dialer {
             }
             DialError::Refused(Refusal::WrongCluster { here: by, .. })
             | DialError::NotEncrypted(TlsHandshakeError::OtherNode(Some(by)))
-                if by != *cluster && ClusterSelector::NamedLike(*cluster).matches(by) =>
+                if by != *cluster && have_same_name(by, *cluster) =>
             {
                 Some(Inbound::Displaced { peer, at: at.to_owned(), by })
             }

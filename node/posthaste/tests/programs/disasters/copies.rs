@@ -166,3 +166,29 @@ async fn a_disk_that_is_lost_in_a_move_leaves_no_dead_voter() {
         .await;
     site.assert_has(0..3).await;
 }
+
+#[tokio::test]
+async fn a_node_does_not_move_to_the_address_of_a_running_member() {
+    for secret in secrets() {
+        let mut site = Site::new(&[]).secured(secret);
+        site.with_messages(0..1).await;
+        let listen = format!("--listen={}", site.addresses[0]);
+        site.addresses.swap(0, 1);
+        assert_contains(&site.refusal(1, &[&listen]), "cannot move there");
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_the_list_of_a_move_lacks_is_named() {
+    let mut site = Site::new(&[]);
+    site.with_messages(0..1).await;
+    let mut all = std::mem::replace(&mut site.addresses, free_addresses(2));
+    [1, 2].into_iter().for_each(|number| site.kill(number));
+    for number in [1, 2] {
+        site.start(number, &[]).wait_for_line(&format!("a member list that lacks {}", all[2]));
+    }
+    site.doctor_until(|it| it.contains("a member list that lacks node 3")).await;
+    site.addresses.extend(all.pop());
+    [1, 2].into_iter().for_each(|number| _ = site.start(number, &[]));
+    site.assert_has(0..1).await;
+}

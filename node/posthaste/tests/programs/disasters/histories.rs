@@ -145,3 +145,30 @@ async fn a_second_cluster_whose_list_has_one_address_of_the_first_does_not_join_
     second.with_messages(10..11).await;
     second.assert_has(10..11).await;
 }
+
+#[tokio::test]
+async fn doctor_reports_two_clusters_at_the_given_addresses() {
+    let (mut first, mut second) = (Site::new(&[]), Site::new(&[]));
+    first.with_messages(0..1).await;
+    second.with_messages(0..1).await;
+    first.addresses[2].clone_from(&second.addresses[2]);
+    assert_eq!(first.doctor_until(|it| it.contains("two clusters answer")).await.0, 1);
+}
+
+#[tokio::test]
+async fn a_majority_that_was_rolled_back_and_uses_a_term_again_is_found_out() {
+    for later in [0, 20] {
+        let mut site = Site::new(&[]);
+        site.with_messages(0..5).await;
+        site.kill_all();
+        let older = [1, 2].map(|number| site.file(&format!("snapshot-{number}")));
+        (1..).zip(&older).for_each(|(number, to)| copy_directory(&site.data(number), to));
+        site.with_messages(5..15).await;
+        site.kill_all();
+        (1..).zip(&older).for_each(|(number, volume)| site.attach(number, volume));
+        [1, 2].into_iter().for_each(|number| _ = site.start(number, &[]));
+        send_each(&site.connect().await, 20..21 + later).await;
+        site.start(3, &[]);
+        site.doctor_until(|it| it.contains("has lost acknowledged data")).await;
+    }
+}
