@@ -119,7 +119,8 @@ impl<S: StateMachine> Engine<S> {
     ) {
         let (node, last_index) = (self.raft.node(), self.raft.last_index());
         if !self.repair.count.was_cut && !self.repair.count.lacks_discarded_write {
-            return self.fail(stale_directory_error(node, last_index, acknowledged), effects);
+            let reason = stale_directory_error(node, last_index, acknowledged);
+            return self.fail_without_disk_fault(reason, effects);
         }
         crate::probes::Probe("a node learns that it acknowledged a discarded write")
             .hit_if(!self.repair.count.was_cut);

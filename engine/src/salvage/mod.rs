@@ -46,6 +46,11 @@ pub enum SalvageError {
         "entry {index} has become unreadable; copy the directory to a working disk, and salvage that copy"
     )]
     Vanished { index: LogIndex },
+    #[error(
+        "node {node} has committed entry {index}, and node {other} has another in its place, so a majority was once \
+         started on older copies. Both have acknowledged data; salvage their directories separately"
+    )]
+    Forked { node: NodeId, index: LogIndex, other: NodeId },
 }
 
 /// Consecutive entries that no source has.
@@ -102,6 +107,13 @@ impl<'a, D: Disk> Salvage<'a, D> {
     ) -> Result<Self, SalvageError> {
         assert!(sources.iter().all(|it| it.whose().cluster == sources[0].whose().cluster));
         sources.sort_by_key(|it| Reverse(it.reached()));
+        let (best, others) = sources.split_first_mut().expect("there is a source");
+        for source in others {
+            if let Some(index) = source.conflict_with(best)? {
+                let (node, other) = (source.whose().node, best.whose().node);
+                return Err(SalvageError::Forked { node, index, other });
+            }
+        }
         let mut salvage = Self {
             sources,
             replay: Replay::new(limits),

@@ -77,8 +77,8 @@ pub(crate) struct GivenAddresses {
     pub(crate) is_own: bool,
     /// Where other members may be, by their numbers in the list. After a replacement or a restore those are no node ids.
     pub(crate) others: BTreeMap<NodeId, String>,
-    /// Whether the list has this node, and others.
-    pub(crate) is_whole: bool,
+    /// Whether the operator gave this node's address, and those of others.
+    pub(crate) has_both: bool,
     /// What [`AddressBook::shunned`](crate::net::address_book::AddressBook::shunned) was when the node last ran.
     pub(crate) shunned: BTreeSet<String>,
 }

@@ -282,6 +282,14 @@ impl Founders {
             }
         }
         let own = self.members.iter().find(|it| it.0 == number).map(|it| it.1.clone());
+        let is_other = identity.members.len() > 1 && number != identity.node;
+        if let Some(own) = own.as_ref().filter(|it| is_other && **it != identity.address) {
+            tracing::warn!(
+                "this directory is node {}, but is started as member {number}, and moves to {own}; unless the volumes \
+                 were swapped, correct --node or --data",
+                identity.node
+            );
+        }
         Ok(MemberAddresses { own: self.address.clone().or(own), listed: self.members.clone() })
     }
 

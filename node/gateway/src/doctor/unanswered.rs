@@ -113,7 +113,7 @@ impl NodeReport {
                 format!(
                     "the server at {address} is not node {node}, or runs an incompatible release"
                 ),
-                "check which process listens there; to change a node's address, see `posthaste members --help`",
+                "check which process listens there, and its log if it is a node that waits with an empty directory; to change a node's address, see `posthaste members --help`",
             ),
         };
         Some(Soon.new_finding(what, remedy))

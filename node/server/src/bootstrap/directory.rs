@@ -78,7 +78,7 @@ impl DataDirectory {
     }
 
     /// Moves the node to `address`, which it records when it starts. If other members have moved too, `others` gives
-    /// their new addresses; one is enough.
+    /// their new addresses; one is enough if all have moved, or if that one has not.
     ///
     /// # Errors
     /// None at present.

@@ -221,10 +221,10 @@ impl DirectoryIdRegistry {
         let (is_own, address) = (given.is_some(), given.unwrap_or_else(|| last.clone()));
         let (own, others): (BTreeMap<_, _>, BTreeMap<_, _>) =
             listed.into_iter().partition(|(_, listed)| *listed == address);
-        let is_whole = !own.is_empty() && !others.is_empty();
+        let has_both = (is_own || !own.is_empty()) && !others.is_empty();
         let shunned = self.own.as_ref().map(|(_, home)| home.read_shunned_addresses());
         let shunned = shunned.map(or_default_with_warning).unwrap_or_default();
-        self.given = GivenAddresses { is_own, others, is_whole, shunned };
+        self.given = GivenAddresses { is_own, others, has_both, shunned };
         self.previous_address = Some(last).filter(|last| *last != address);
         Identity { address, ..identity }
     }

@@ -20,7 +20,8 @@ type Positions = BTreeMap<NodeId, LogPosition>;
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     pub(super) fn warn_of_shunned_addresses(&self) {
-        for address in self.peers.shunned_addresses() {
+        let own = self.peers.own_address();
+        for address in self.peers.shunned_addresses().iter().filter(|it| *it != own) {
             log::warn!(
                 "this node has moved with a member list that lacks {address}, and does not connect there unless a \
                  listed member does; if a member is still there, list it"

@@ -93,7 +93,7 @@ impl AddressBook {
                 Some(_) => {}
             }
         }
-        let has_moved = is_start && self.given.is_whole && self.has_own_address_changed();
+        let has_moved = is_start && self.given.has_both && self.has_own_address_changed();
         let others = self.members.iter().filter(|(node, _)| **node != self.this_node);
         let is_shunned = |address: &&String| {
             !self.is_listed(address) && (has_moved || self.given.shunned.contains(*address))

@@ -47,7 +47,7 @@ fn a_node_that_has_moved_with_a_list_uses_no_stored_address_that_the_list_lacks(
     let others = BTreeMap::from([(NodeId(2), address("b2")), (NodeId(7), address("c2"))]);
     let mut address_book = new_address_book(
         "a2",
-        GivenAddresses { is_own: true, others, is_whole: true, ..Default::default() },
+        GivenAddresses { is_own: true, others, has_both: true, ..Default::default() },
     );
     assert_eq!(candidate_addresses(&address_book, 2), ["b2", "c2"]);
     assert_eq!(candidate_addresses(&address_book, 3), ["b2", "c2"]);

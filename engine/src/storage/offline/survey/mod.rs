@@ -114,6 +114,25 @@ impl<'a, D: Disk> Survey<'a, D> {
         self.hard_state.term.max(self.reached.term)
     }
 
+    /// An entry that this directory has committed, and in whose place `other` has another.
+    pub(crate) fn conflict_with(
+        &mut self,
+        other: &mut Self,
+    ) -> Result<Option<LogIndex>, StorageError> {
+        let last_until = |of: &Self, index| {
+            of.records.range(..=index).next_back().map(|(index, it)| (*index, it.term))
+        };
+        // A record of an earlier term may have been replaced by a write that is lost.
+        let own =
+            last_until(self, self.hard_state.commit).filter(|it| it.1 == self.hard_state.term);
+        let Some((index, term)) = own else { return Ok(None) };
+        let is_replaced = last_until(other, index).is_some_and(|it| it.1 > term);
+        let both = self.read(index)?.zip(other.read(index)?);
+        let is_reused =
+            both.is_some_and(|(own, its)| own.term() == its.term() && own.hlc() != its.hlc());
+        Ok((is_replaced || is_reused).then_some(index))
+    }
+
     /// The first readable entry after `index`.
     pub(crate) fn first_after(&self, index: LogIndex) -> Option<LogPosition> {
         let (&index, location) = self.records.range(index.next()..).next()?;

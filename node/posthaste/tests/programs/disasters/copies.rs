@@ -192,3 +192,25 @@ async fn a_member_that_the_list_of_a_move_lacks_is_named() {
     [1, 2].into_iter().for_each(|number| _ = site.start(number, &[]));
     site.assert_has(0..1).await;
 }
+
+#[tokio::test]
+async fn copies_that_are_given_only_each_other_reach_no_original() {
+    let mut original = Site::new(&[]);
+    original.with_messages(0..1).await;
+    original.kill_all();
+    let copy = copy_of(&original);
+    let _copies = [(1, 2), (2, 1)].map(|(own, other)| {
+        let flags = [
+            format!("--data={}", copy.data(own)),
+            format!("--address={}", copy.addresses[own - 1]),
+            format!("--member={other}={}", copy.addresses[other - 1]),
+        ];
+        Process::start(&[&["start".to_owned()], &flags[..]].concat(), &[])
+    });
+    original.start(3, &[]);
+    let client = copy.connect().await;
+    send_each(&client, 1..2).await;
+    copy.doctor_until(|it| it.contains("a member list that lacks node 3")).await;
+    original.start_all(&[]);
+    original.assert_has(0..1).await;
+}

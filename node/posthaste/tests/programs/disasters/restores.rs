@@ -191,6 +191,14 @@ async fn a_copy_that_loses_against_older_snapshots_with_a_later_term_is_reported
     (1..).zip(&older).for_each(|(number, volume)| site.attach(number, volume));
     [1, 2].into_iter().for_each(|number| _ = site.start(number, &[]));
     send_each(&site.connect().await, 30..31).await;
+    site.kill_all();
+    let from = [1, 2, 3].map(|number| format!("--from={}", site.data(number)));
+    let salvage = |from: &[String]| {
+        let fixed = ["salvage".to_owned(), format!("--data={}", site.file("new"))];
+        run(&[&fixed, from].concat())
+    };
+    assert_contains(&stderr_of_failure(1, &salvage(&from)), "salvage their directories separately");
+    assert_contains(&stdout_of_success(&salvage(&from[2..])), "30 message(s)");
     site.start_all(&[&restore]);
     site.doctor_until(|it| it.contains("has acknowledged entries that the restore lacks")).await;
 }

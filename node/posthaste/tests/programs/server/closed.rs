@@ -214,6 +214,9 @@ fn the_copy_that_a_restore_sets_aside_stays_secured() {
         ["--cluster=shop", "--node=1", &members[0], &members[1], "--restore-volumes", &id];
     Process::start(&["start", "--data", &data], &restore).wait_for_line("moved node 1");
     let (copy, new) = (format!("{data}/before-restore-{id}"), cluster.file("new"));
+    let secret = |folder: &str| fs::read(format!("{folder}/secret")).unwrap();
+    assert_eq!(secret(&copy), secret(&data));
+    fs::remove_file(format!("{copy}/secret")).unwrap();
     assert_contains(
         &stderr_of_failure(1, &run(&["salvage", "--from", &copy, "--data", &new])),
         LOST,
