@@ -117,8 +117,8 @@ const EXCLUSIONS: &[(Ingredient, &[Ingredient], &str)] = {
         ),
         (
             Workload(Disasters),
-            &[Workload(Volumes), Faults(Membership), Faults(DiskErrors)],
-            "its operator alone exchanges and harms volumes",
+            &[Workload(Volumes), Faults(Membership)],
+            "its operator alone exchanges volumes",
         ),
         (
             In(World::Processes),

@@ -408,6 +408,8 @@ async fn inspecting(
     check("http_url", None, client.http_url(node).await?)?;
     client.timeout_status(node).await?;
     client.election_status(node).await?;
+    client.dismiss(node, &[]).await?;
+    check("condition", Vec::new(), client.condition(node).await?.losses)?;
     check_without_faults("time", true, client.time().await?.cluster.is_some())?;
     client.receivers(name).await?;
     if is_secured {
