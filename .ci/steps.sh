@@ -16,7 +16,7 @@ real_build=(
 threaded_tests=(acknowledged_messages a_client_ crowds:: damage:: https:: membership:: pipeline:: secured:: topics:: work::)
 # The tests that keep a core busy, or that have short timeouts. The others mostly wait, so more of them run at once.
 busy_tests=(
-    allocator:: backup:: certificates:: compat::concurrent contract:: distance:: fake_cluster:: full:: leaps:: machines::
+    allocator:: backup:: certificates:: compact_calls::concurrent contract:: distance:: fake_cluster:: full:: leaps:: machines::
     overload:: processes:: quorum_recovery_ignores terminal:: the_demo_ time::
 )
 waiting_tests=("--test-threads=$((2 * $(nproc)))" "${busy_tests[@]/#/--skip=}" "${threaded_tests[@]/#/--skip=}")

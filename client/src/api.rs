@@ -6,7 +6,6 @@
 use crate::connection::TIMEOUT_EXTRA_ROUND_TRIPS;
 use crate::driver::{Driver, DriverChannels, DriverStatus};
 use crate::entropy::Entropy;
-use crate::error::compat::{no_queues, to_call_error};
 use crate::error::{
     CallError, ConnectError, Rejected, client_closed_error, entropy_unavailable_error,
     full_or_unexpected_error, invalid,
@@ -151,14 +150,12 @@ impl Client {
         };
         if !is_up {
             let DriverStatus { troubles: mut attempts, denial, .. } = published.borrow().clone();
-            if let Some(denial) = denial {
-                crate::error::mark_access_denied_attempts(&mut attempts, &denial);
-            }
+            let denial = denial.filter(|denial| attempts.iter().any(|it| it.1 == *denial));
             if attempts.is_empty() {
                 let untold = |address: &String| (address.clone(), "no answer".to_owned());
                 attempts = addresses.iter().map(untold).collect();
             }
-            return Err(ConnectError { waited: start.elapsed(), attempts });
+            return Err(ConnectError { waited: start.elapsed(), attempts, denial });
         }
         Ok(self)
     }
@@ -259,7 +256,8 @@ impl Client {
 
     /// Rejects a call on queues that another state machine would take for one of its own.
     pub(crate) fn check_has_queues(&self) -> Result<(), CallError> {
-        self.custom_machine().map_or(Ok(()), |machine| Err(no_queues(machine).into()))
+        self.custom_machine()
+            .map_or(Ok(()), |machine| Err(Rejected::NoQueues(machine.clone()).into()))
     }
 
     pub(crate) fn credentials(&self) -> Option<&Pass> {
@@ -306,7 +304,7 @@ impl Client {
         {
             Reply::SentOne(sent) => Ok(vec![sent]),
             Reply::SentMany(sent) => Ok(sent),
-            other => Err(to_call_error(full_or_unexpected_error(&other))),
+            other => Err(full_or_unexpected_error(&other)),
         }
     }
 

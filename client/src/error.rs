@@ -3,19 +3,19 @@
 //! There are two cases, because callers react in two ways: after [`Rejected`] nothing happened and nothing will; after
 //! [`Unknown`] the caller must check the outcome or retry idempotently.
 
-pub(crate) mod compat;
 mod kind;
 mod queue;
 
 pub use kind::{CallEffect, ErrorKind};
 pub use queue::QueueError;
 
-use compat::malformed_error_text;
-pub(crate) use compat::{denied, mark_access_denied_attempts};
+use engine::access::Denied;
 use engine::api::{Shortage, TransferError};
 use engine::ids::LogIndex;
 use engine::queue::{Invalid, Outcome, Reply};
 use engine::raft::ChangeError;
+use engine::state_machine::MachineName;
+use engine::usage::LimitReached;
 use std::fmt;
 use std::time::Duration;
 use thiserror::Error;
@@ -41,10 +41,25 @@ impl CallError {
             Self::Unknown(unknown) => unknown.remedy(),
         }
     }
+
+    /// The reason, if the call was [denied](Rejected::Denied).
+    #[must_use]
+    pub fn denied(&self) -> Option<String> {
+        let Self::Rejected(Rejected::Denied { reason }) = self else { return None };
+        Some(reason.clone())
+    }
+
+    /// The exhausted resource, if the cluster or the queue is [full](Rejected::Full).
+    #[must_use]
+    pub fn full(&self) -> Option<LimitReached> {
+        let Self::Rejected(Rejected::Full(full)) = self else { return None };
+        Some(LimitReached::clone(full))
+    }
 }
 
 /// Why a call had no effect.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[non_exhaustive]
 pub enum Rejected {
     /// The request is not a valid queue operation.
     #[error("{0}")]
@@ -57,13 +72,25 @@ pub enum Rejected {
         /// The size limit of a block, in bytes.
         max: usize,
     },
-    /// A node could not parse the request, the user lacks a permission, or the cluster is full; [`CallError::denied`] and
-    /// [`CallError::full`] tell which.
-    #[error("{}", malformed_error_text(reason))]
+    /// A node could not parse the request.
+    #[error("the leader could not decode the request: {reason}")]
     Malformed {
         /// The reason given by the node.
         reason: String,
     },
+    /// The user lacks a permission, or the credentials are no longer valid. A command that was in flight when they
+    /// became invalid has an [`Unknown`] outcome instead.
+    #[error("{reason}")]
+    Denied {
+        /// Who was denied what, and how to get the permission.
+        reason: String,
+    },
+    /// The cluster or the queue is at capacity. A retry may succeed later.
+    #[error("{0}")]
+    Full(Box<LimitReached>),
+    /// The call needs queues, and the cluster replicates this other state machine.
+    #[error("this cluster has no queues: it replicates {0}")]
+    NoQueues(MachineName),
     /// Too many of the cluster's disks are nearly full for anything to be added.
     #[error("{0}")]
     NoSpace(Shortage),
@@ -101,6 +128,14 @@ pub enum Rejected {
 }
 
 impl Rejected {
+    /// On the wire, a denial is the text of a malformed request.
+    pub(crate) fn of_malformed(reason: String) -> Self {
+        match Denied::of_text(&reason) {
+            Some(Denied { reason, .. }) => Self::Denied { reason },
+            None => Self::Malformed { reason },
+        }
+    }
+
     /// What the caller can do next, as a sentence without a full stop.
     #[must_use]
     pub fn remedy(&self) -> &'static str {
@@ -108,7 +143,10 @@ impl Rejected {
             Self::Invalid(_) => "correct the request",
             Self::TooLarge { .. } => "split it into several sends",
             Self::NoSpace(_) => "receive or delete messages, or add disk space, then retry",
-            Self::Malformed { reason } => compat::remedy_for_malformed_error(reason),
+            Self::Malformed { .. } => "check that client and nodes are of compatible versions",
+            Self::Denied { .. } => "`posthaste whoami` shows this user's permissions",
+            Self::Full(full) => full.remedy(),
+            Self::NoQueues(_) => "check the addresses, or use the client for that state machine",
             Self::Deadline { .. } => {
                 "check with `posthaste nodes` that a majority of the nodes is running, then retry"
             }
@@ -124,6 +162,7 @@ impl Rejected {
 
 /// Why the outcome of a call is unknown.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[non_exhaustive]
 pub enum Unknown {
     /// The call was sent to a leader, and no answer arrived in time.
     #[error("the request was sent to the leader, but timed out after {} ms: {trouble}", timeout.as_millis())]
@@ -166,11 +205,21 @@ impl Unknown {
 
 /// No node could be reached, or the cluster has [denied](Self::denied) access.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub struct ConnectError {
     /// How long the client tried.
     pub waited: Duration,
     /// Each address with its last error.
     pub attempts: Vec<(String, String)>,
+    pub(crate) denial: Option<String>,
+}
+
+impl ConnectError {
+    /// The reason for the denial, if the credentials are missing or invalid. Trying again will not help.
+    #[must_use]
+    pub fn denied(&self) -> Option<String> {
+        self.denial.clone()
+    }
 }
 
 impl fmt::Display for ConnectError {
@@ -190,7 +239,7 @@ impl std::error::Error for ConnectError {}
 
 pub(crate) fn entropy_unavailable_error(error: getrandom::Error) -> ConnectError {
     let attempts = vec![("entropy".to_owned(), error.to_string())];
-    ConnectError { waited: Duration::ZERO, attempts }
+    ConnectError { waited: Duration::ZERO, attempts, denial: None }
 }
 
 pub(crate) fn client_closed_error(_: oneshot::error::RecvError) -> CallError {
@@ -202,10 +251,10 @@ pub(crate) fn invalid(invalid: Invalid) -> CallError {
 }
 
 /// Converts an unsuccessful reply to a command that stores data into an error: either "full" or "unexpected reply".
-pub(crate) fn full_or_unexpected_error(reply: &Reply) -> QueueError {
+pub(crate) fn full_or_unexpected_error(reply: &Reply) -> CallError {
     match Outcome::of(reply) {
-        Some(Outcome::Full(full)) => QueueError::Full(full),
-        _ => unexpected(reply).into(),
+        Some(Outcome::Full(full)) => Rejected::Full(full).into(),
+        _ => unexpected(reply),
     }
 }
 

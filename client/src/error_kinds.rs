@@ -6,7 +6,7 @@ use crate::machine::MachineError;
 use crate::operate::OperateError;
 use crate::queue::QueueError;
 use crate::worker::WorkError;
-use engine::access::AccessError;
+use engine::access::{AccessError, Denied};
 use engine::api::{AskError, Rejection, TransferError};
 use engine::queue::{Invalid, Refusal};
 use engine::raft::ChangeError;
@@ -22,10 +22,9 @@ impl CallError {
                     ErrorKind::TooLarge
                 }
                 Rejected::Invalid(_) => ErrorKind::InvalidArgument,
-                Rejected::Malformed { .. } if self.full().is_some() && self.denied().is_none() => {
-                    ErrorKind::QuotaExceeded
-                }
-                Rejected::Malformed { reason } => of_malformed(reason),
+                Rejected::Malformed { .. } | Rejected::NoQueues(_) => ErrorKind::Unsupported,
+                Rejected::Denied { .. } => ErrorKind::PermissionDenied,
+                Rejected::Full(_) => ErrorKind::QuotaExceeded,
                 Rejected::NoSpace(_) => ErrorKind::DiskFull,
                 Rejected::Deadline { .. } => ErrorKind::Unavailable,
                 Rejected::BodyLost { .. } => ErrorKind::DataLoss,
@@ -144,8 +143,9 @@ impl<R: std::fmt::Debug> MachineError<R> {
     }
 }
 
+/// In a [`MachineError`], the text of a denial has a prefix.
 fn of_malformed(reason: &str) -> ErrorKind {
-    if crate::error::compat::is_denial(reason) {
+    if Denied::of_text(reason.strip_prefix("malformed request: ").unwrap_or(reason)).is_some() {
         ErrorKind::PermissionDenied
     } else {
         ErrorKind::Unsupported

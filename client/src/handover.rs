@@ -1,7 +1,7 @@
 //! Calls that a `Client` passes to its background task, the driver: the request, its deadline, and the channel for its
 //! answer.
 
-use crate::error::{CallError, Rejected, Unknown, denied};
+use crate::error::{CallError, Rejected, Unknown};
 use crate::freshness::{Read, ReadFrom};
 use crate::members::Changed;
 use crate::withdrawal::Withdrawal;
@@ -70,7 +70,7 @@ impl<R> WaitingCaller<R> {
 
     /// Rejects a call that had no effect, because the cluster denies this client access.
     pub(crate) fn fail_as_denied(self, why: &str) {
-        self.end(Err(denied(why).into()));
+        self.end(Err(Rejected::Denied { reason: why.to_owned() }.into()));
     }
 
     /// Reports an unknown outcome: access was revoked, but a leader may already have applied the call.
@@ -284,7 +284,7 @@ impl IdempotentRequest {
             Self::Raw { caller, unanswered: 1.., call: Call::Propose, .. } => {
                 caller.fail_as_revoked(now, why)
             }
-            ask => ask.reject(denied(why)),
+            ask => ask.reject(Rejected::Denied { reason: why.to_owned() }),
         }
     }
 

@@ -39,7 +39,6 @@ pub mod ambiguity;
 mod api;
 mod attempts;
 mod backup;
-mod compat;
 mod connection;
 mod driver;
 mod entropy;
@@ -85,8 +84,6 @@ pub use engine::access::{AccessError, Dependents, Rights, TokenHash, User, Verif
 pub use engine::agreement::{
     Agreement, AgreementStatus, MemberLevel, OutOfRange, ReplicatedSettings, SettingsChange,
 };
-#[doc(hidden)]
-pub use engine::api::Bounded;
 pub use engine::api::{
     AskError, DamageStats, DiskSpace, LimitedResource, Rejection, Shortage, TransferError,
 };
@@ -108,7 +105,7 @@ pub use engine::queue::{
     TopicSettings,
 };
 #[doc(hidden)]
-pub use engine::queue::{CallId, DroppedPage, Held};
+pub use engine::queue::{CallId, DroppedPage};
 pub use engine::queue::{
     DropCause, DroppedFilter, DroppedInfo, DroppedProgress, DroppedStatus, DroppedTotals, Overflow,
 };
@@ -138,7 +135,7 @@ pub use operate::OperateError;
 pub use options::{Cluster, Node, Options};
 pub use pass::{Pass, PassError};
 pub use queue::{DroppedList, DroppedMessage};
-pub use queue::{NackOptions, Queue, QueueError, Receive, Received, Schedule, Settle};
+pub use queue::{Queue, QueueError, Receive, Received, Schedule, Settle};
 pub use reader::Reader;
 pub use topic::{Subscribed, Topic};
 pub use transaction::Transaction;

@@ -57,8 +57,7 @@ impl Resolver {
             Ok(addresses) => self.cache_addresses(addresses),
             Err(error) if self.known.is_empty() => return Poll::Ready(Err(error)),
             Err(error) => {
-                // Keep this log target: users' log filters for earlier releases refer to it.
-                tracing::debug!(target: "client::names", name = self.name, %error, "DNS lookup failed; using the cached address")
+                tracing::debug!(name = self.name, %error, "DNS lookup failed; using the cached address")
             }
         }
         Poll::Ready(Ok(self.known.clone()))

@@ -140,10 +140,6 @@ impl Wire {
     }
 }
 
-// The name of `TlsError` in earlier releases.
-#[doc(hidden)]
-pub use TlsError as Trouble;
-
 /// Why a TLS handshake failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TlsError {

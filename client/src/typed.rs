@@ -49,7 +49,7 @@ impl Client {
             Answer::Answer { .. } | Answer::Stale { .. } => unframe(&tail).map(Some),
             Answer::TooLarge { .. } => Ok(None),
             Answer::Rejected(Rejection::Malformed { reason }) => {
-                Err(Rejected::Malformed { reason }.into())
+                Err(Rejected::of_malformed(reason).into())
             }
             other => Err(unexpected(&other)),
         }

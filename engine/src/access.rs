@@ -9,7 +9,9 @@
 
 mod change;
 mod codec;
-pub mod compat;
+mod topics;
+
+pub use topics::{as_topic_pattern, topic_pattern};
 mod users;
 
 use crate::ids::{LogIndex, Position, UserId};
@@ -17,8 +19,6 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
-#[doc(hidden)]
-pub use change::Decided;
 pub use change::{AccessChange, AccessError, Dependents, ResolvedAccessChange};
 use users::Users;
 
@@ -188,7 +188,7 @@ impl User {
             Right::Manage => "manage",
         };
         let patterns = self.rights.patterns(right).iter().map(String::as_str);
-        let patterns = patterns.filter(|it| compat::as_topic_pattern(it).is_none());
+        let patterns = patterns.filter(|it| as_topic_pattern(it).is_none());
         Err(self.denied(&format!("{to} `{queue}`, {}", only(patterns, "queue"))))
     }
 
@@ -197,7 +197,7 @@ impl User {
     /// # Errors
     /// The user lacks the right.
     pub fn check_topic(&self, right: Right, topic: &str) -> Result<(), Denied> {
-        if self.rights.allow(right, &compat::topic_pattern(topic)) {
+        if self.rights.allow(right, &topic_pattern(topic)) {
             return Ok(());
         }
         let to = match right {
@@ -207,7 +207,7 @@ impl User {
             Right::Manage => "manage",
         };
         let patterns = self.rights.patterns(right).iter();
-        let patterns = patterns.filter_map(|it| compat::as_topic_pattern(it));
+        let patterns = patterns.filter_map(|it| as_topic_pattern(it));
         Err(self.denied(&format!("{to} the topic `{topic}`, {}", only(patterns, "topic"))))
     }
 

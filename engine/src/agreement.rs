@@ -27,7 +27,7 @@ use crate::encoding::{self, WireError};
 use crate::ids::{LogIndex, NodeId};
 use crate::limits::{self, Limits};
 use crate::record::EntryKind;
-use crate::record::compat::Control;
+use crate::record::control::Control;
 use alloc::vec::Vec;
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
@@ -45,24 +45,16 @@ pub const LEVEL_SETTINGS: u16 = 2;
 /// The first cluster level at which members exchange their estimates of the current time.
 pub const LEVEL_WITH_TIME_EXCHANGE: u16 = 3;
 
-#[doc(hidden)]
-pub use LEVEL_WITH_TIME_EXCHANGE as LEVEL_TIME;
 /// The first cluster level (feature version) with user accounts; see [`access`](crate::access).
 pub const LEVEL_USER_ACCOUNTS: u16 = 4;
 
-#[doc(hidden)]
-pub use LEVEL_USER_ACCOUNTS as LEVEL_ACCESS;
 /// The first cluster level (feature version) that records [`VerifiedSenders`](crate::access::VerifiedSenders).
 pub const LEVEL_VERIFIED_SENDERS: u16 = 5;
 
-#[doc(hidden)]
-pub use LEVEL_VERIFIED_SENDERS as LEVEL_SENDERS;
 /// From this cluster level on, purge, delete, get and list also see the messages left in a queue's reorder buffer after
 /// ordering by send time was turned off; see [`order_by_sent_at`](crate::queue::order_by_sent_at).
 pub const LEVEL_LEFTOVER_REORDER_BUFFERS: u16 = 6;
 
-#[doc(hidden)]
-pub use LEVEL_LEFTOVER_REORDER_BUFFERS as LEVEL_LASTING_ROOMS;
 /// The first cluster level that supports [`Operation`](crate::queue::Operation) commands.
 pub const LEVEL_OPERATIONS: u16 = 7;
 /// The first cluster level at which an operation is safe to repeat or to arrive late: it can carry a call id, and the

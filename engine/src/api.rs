@@ -3,7 +3,7 @@
 //! Each request is identified by a token, and gets exactly one [`Response`]. Next: `engine` for how requests are
 //! served, `wire::client` for how they travel.
 
-mod compat;
+mod denial;
 
 use crate::access::{AccessChange, AccessError, Dependents};
 use crate::agreement::{OutOfRange, SettingsChange};
@@ -413,10 +413,6 @@ pub enum Rejection {
     ShuttingDown,
 }
 
-// The name of [`DiskSpace`] in earlier releases, kept for compatibility.
-#[doc(hidden)]
-pub use DiskSpace as Room;
-
 /// A node's free disk space, and whether the cluster as a whole is low on space.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 pub struct DiskSpace {
@@ -429,10 +425,6 @@ pub struct DiskSpace {
     /// Set if the cluster refuses new data because of low disk space, as of this node's last applied entry.
     pub shortage: Option<Shortage>,
 }
-
-// The name of [`DamageStats`] in earlier releases, kept for compatibility.
-#[doc(hidden)]
-pub use DamageStats as Wear;
 
 /// Counters of the disk corruption that a node has found and repaired since the process started.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
@@ -457,9 +449,6 @@ pub enum LimitedResource {
     /// Bytes of pending queries, and of responses that wait for disk reads.
     WaitingBytes,
 }
-
-#[doc(hidden)]
-pub use LimitedResource as Bounded;
 
 impl core::fmt::Display for LimitedResource {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {

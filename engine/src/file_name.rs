@@ -1,7 +1,5 @@
 //! The names of the files in a data directory. Next: `storage::format` for their contents.
 
-mod compat;
-
 use crate::ids::LogIndex;
 use core::fmt;
 
@@ -14,9 +12,10 @@ pub enum FileName {
     IdentityTemporary,
     /// `vote`: the latest term and the vote cast in it. The log holds a second copy of both.
     Vote,
-    /// `NNNNNNNNNNNNNNNN.seg` in hexadecimal: a segment of the log, numbered from 1. The upper half of the numbers
-    /// stands for [spare](Self::is_spare) segments.
+    /// `NNNNNNNNNNNNNNNN.seg` in hexadecimal: a segment of the log, numbered from 1.
     Segment(u64),
+    /// `NNNNNNNNNNNNNNNN.spare`: a deleted segment, whose file a node of feature level 8 has kept. Recovery deletes it.
+    Spare(u64),
     /// `NNNNNNNNNNNNNNNN.idx` in hexadecimal: the index of the segment of this number.
     Index(u64),
     /// `NNNNNNNNNNNNNNNN.snap` in hexadecimal: a snapshot, named after the last entry in it.
@@ -27,14 +26,12 @@ pub enum FileName {
 
 impl fmt::Display for FileName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(number) = self.spare_number() {
-            return write!(f, "{number:016x}.spare");
-        }
         match self {
             Self::Identity => f.write_str("identity"),
             Self::IdentityTemporary => f.write_str("identity.tmp"),
             Self::Vote => f.write_str("vote"),
             Self::Segment(number) => write!(f, "{number:016x}.seg"),
+            Self::Spare(number) => write!(f, "{number:016x}.spare"),
             Self::Index(number) => write!(f, "{number:016x}.idx"),
             Self::Snapshot(last) => write!(f, "{:016x}.snap", last.0),
             Self::SnapshotTemporary => f.write_str("snapshot.tmp"),
@@ -56,7 +53,7 @@ impl FileName {
                 let number = u64::from_str_radix(digits, 16).ok()?;
                 let file = match ending {
                     "seg" => Self::Segment(number),
-                    "spare" => Self::spare(number),
+                    "spare" => Self::Spare(number),
                     "idx" => Self::Index(number),
                     "snap" => Self::Snapshot(LogIndex(number)),
                     _ => return None,

@@ -123,9 +123,6 @@ pub enum SlewTarget {
     Pace(Micros),
 }
 
-#[doc(hidden)]
-pub use SlewTarget as Guide;
-
 /// Issues strictly increasing timestamps, even if the wall clock jumps.
 ///
 /// Between two timestamps, log time advances as measured by a monotonic clock, and is slewed towards its time source, a

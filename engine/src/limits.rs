@@ -175,9 +175,6 @@ pub const VOUCHED_INTERVAL: Micros = Micros::from_secs(1);
 /// flush from a torn write.
 pub const IDLE_SEAL_DELAY: Micros = Micros::from_secs(1);
 
-#[doc(hidden)]
-pub use IDLE_SEAL_DELAY as SEAL_AFTER;
-
 /// Highest scrub rate, bytes per second; 0 turns scrubbing off. The whole store is checked once per [`SCRUB_ROUND`],
 /// unless that would exceed this rate.
 pub const SCRUB_BYTES_PER_SECOND: u64 = 16 * 1024 * 1024;
@@ -220,13 +217,9 @@ pub const HEARTBEAT_INTERVAL_DEFAULT: Micros = Micros::from_millis(30);
 /// are woken.
 pub const LONG_POLL_HEAD_START: Micros = Micros::from_millis(200);
 
-#[doc(hidden)]
-pub use LONG_POLL_HEAD_START as WAKE_UP_TERM;
 /// A member keeps a backup's data for this long after the client's last request.
 pub const BACKUP_IDLE_TIMEOUT: Micros = Micros::from_secs(60);
 
-#[doc(hidden)]
-pub use BACKUP_IDLE_TIMEOUT as BACKUP_PATIENCE;
 /// The maximum number of records in one backup request.
 pub const BACKUP_RECORDS_MAX: usize = 4_096;
 

@@ -101,8 +101,8 @@
 //! [`Command::Receive`]: crate::queue::Command::Receive
 //! [`Command::Send`]: crate::queue::Command::Send
 //! [`LeaseRef`]: crate::queue::Held
-//! [`Input::Disk`]: crate::replica::Input::Disk
-//! [`Input::Turn`]: crate::replica::Input::Turn
+//! [`Input::Disk`]: crate::replica::driver::Input::Disk
+//! [`Input::Turn`]: crate::replica::driver::Input::Turn
 //! [`Job`]: crate::storage::disk::Job
 //! [`LeaseToken`]: crate::ids::LeaseToken
 //! [`MessageId`]: crate::ids::MessageId

@@ -19,7 +19,7 @@
 //! has one, with a checksum for each page of the payload (`pages`); a leader writes it for long payloads from
 //! [`LEVEL_PAGE_CHECKSUMS`](crate::agreement::LEVEL_PAGE_CHECKSUMS) on.
 
-pub(crate) mod compat;
+pub(crate) mod control;
 pub(crate) mod pages;
 
 use crate::hlc::Hlc;
@@ -70,7 +70,7 @@ pub enum EntryKind {
     Membership = 4,
     /// A change of cluster-wide state, such as the start or end of a disk space shortage, or a new cluster level or
     /// settings; see `engine::space` and `engine::agreement`.
-    Space = 5,
+    Control = 5,
     /// Live message bodies, copied out of old entries that are mostly unreferenced; see `engine::relocation`.
     Relocation = 6,
 }
@@ -82,7 +82,7 @@ impl EntryKind {
             2 => Some(Self::Commands),
             3 => Some(Self::Tick),
             4 => Some(Self::Membership),
-            5 => Some(Self::Space),
+            5 => Some(Self::Control),
             6 => Some(Self::Relocation),
             _ => None,
         }

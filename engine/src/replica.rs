@@ -1,14 +1,12 @@
 //! A replica: an engine and its store behind one interface, which is all that a driver needs.
 //!
-//! New drivers use [`Replica::handle`]; see [`driver`]. [`Replica::step`] and its [`Input`] and [`Effect`] cover Raft
-//! alone, with [`Input::Turn`] after each batch of inputs.
+//! A driver calls [`Replica::handle`]; see [`driver`].
 //!
 //! Never has more than one write job in flight: writes queued meanwhile share the next job (group commit). A write to
 //! a full disk is retried (`space`), and unreadable data is repaired (`reads`, `log_repair`). Any other failure is
 //! fatal.
 //! Next: `engine` and `storage` for the two halves.
 
-mod compat;
 pub mod driver;
 mod log_repair;
 mod packet;
@@ -20,7 +18,7 @@ mod state_checks;
 
 use crate::access::{Access, Denied, User, VerifiedSenders, Who};
 use crate::agreement::{Agreement, AgreementStatus};
-use crate::api::{Ask, AskError, DamageStats, Rejection, Request, Response, Token};
+use crate::api::{Ask, AskError, DamageStats, Rejection, Request, Token};
 use crate::engine::{self, Config, Engine, Status, request_bytes};
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits::IDLE_SEAL_DELAY;
@@ -28,7 +26,7 @@ use crate::raft::{Body, LogPosition, Message, Raft};
 use crate::record::Record;
 use crate::state_machine::unstable::MachineHealth;
 use crate::state_machine::{RestoreError, StateMachine};
-use crate::storage::disk::{Disk, Job, JobDone, JobId};
+use crate::storage::disk::{Disk, JobDone, JobId};
 use crate::storage::format::Owner;
 use crate::storage::{Damaged, Load, StorageError, Store};
 use crate::time::{Micros, Now};
@@ -39,6 +37,9 @@ use crate::work::{BYTES_PER_UNIT, WorkAmount};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+#[cfg(doc)]
+use driver::Input;
+use driver::Output;
 use log_repair::LogRepair;
 use reads::PendingRead;
 use space::SpaceMonitor;
@@ -46,80 +47,8 @@ use space::SpaceMonitor;
 pub use crate::engine::Event;
 pub use shutdown::Shutdown;
 
-/// An input to a replica.
-#[derive(Clone, PartialEq, Debug)]
-pub enum Input {
-    /// A message came from another member.
-    Peer {
-        /// The sending member.
-        from: NodeId,
-        /// The received message.
-        message: Message,
-    },
-    /// A client request arrived.
-    Client {
-        /// The caller's id for the request, returned with the response.
-        token: Token,
-        /// The request to serve.
-        request: Request,
-    },
-    /// The client is gone and no longer needs a response. The request may still take effect.
-    Forget {
-        /// The token of the request.
-        token: Token,
-    },
-    /// A disk job that the replica requested has completed.
-    Disk(JobDone),
-    /// Signals that the driver has passed in all pending inputs: the replica appends the batched proposals and checks
-    /// deadlines. Must follow the other inputs of a turn, and must be sent when a deadline has passed.
-    Turn,
-}
-
-impl Input {
-    /// The size of the input's variable-length data, in bytes.
-    fn payload_bytes(&self) -> usize {
-        match self {
-            Self::Peer { message, .. } => match &message.body {
-                Body::Append { records, .. } | Body::Records { records, .. } => {
-                    records.iter().map(|record| record.bytes().len()).sum()
-                }
-                Body::Snapshot { chunk, .. } => chunk.len(),
-                // The other peer messages are small and of fixed size.
-                _ => 0,
-            },
-            Self::Client { request, .. } => request_bytes(request),
-            Self::Disk(done) => done.result.iter().flatten().map(|read| read.len()).sum(),
-            Self::Forget { .. } | Self::Turn => 0,
-        }
-    }
-}
-
-/// An action for the driver. Each is safe to perform at once, and different kinds in any order; only disk writes must
-/// keep their order.
-#[derive(Clone, PartialEq, Debug)]
-pub enum Effect<R> {
-    /// Perform this disk job, and report its result with [`Input::Disk`].
-    Disk(Job),
-    /// Send a message to another member. Delivery need not be reliable.
-    Send {
-        /// The receiving member.
-        to: NodeId,
-        /// The message to send.
-        message: Message,
-    },
-    /// Send a response to a client.
-    Respond {
-        /// The token that came with the request.
-        token: Token,
-        /// The outcome of the request.
-        response: Response<R>,
-    },
-    /// A notification for operators and for the simulator's correctness checks. Only [`Event::Fatal`] requires action.
-    Event(Event),
-}
-
-/// The effects of a step, in order.
-type Effects<S> = Vec<Effect<<S as StateMachine>::Reply>>;
+/// What the driver has to do, in order.
+type Effects<S> = Vec<Output<<S as StateMachine>::Reply>>;
 
 /// Why a replica cannot be opened.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -139,7 +68,7 @@ const SCRUB_START_DELAY: Micros = Micros::from_millis(10);
 ///
 /// A driver needs [`open`](Self::open), [`handle`](Self::handle), [`next_deadline`](Self::next_deadline) and, for a
 /// graceful shutdown, [`shut_down`](Self::shut_down). The methods that take `&self` only look. Each of the others does
-/// what one of the [inputs](driver::Input) of `handle` does.
+/// what one of the [inputs](Input) of `handle` does.
 #[derive(Debug)]
 pub struct Replica<S: StateMachine> {
     engine: Engine<S>,
@@ -167,7 +96,7 @@ pub struct Replica<S: StateMachine> {
     /// Whether no input has arrived since the last [`Input::Turn`] ended an event loop iteration.
     is_turn_over: bool,
     turn_work: WorkAmount,
-    driven: driver::State<S::Reply>,
+    driven: driver::State,
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -239,58 +168,74 @@ impl<S: StateMachine> Replica<S> {
         })
     }
 
-    /// Handles one input and appends its effects to `effects`. Never panics on external input.
-    pub fn step(&mut self, now: Now, input: Input, effects: &mut Vec<Effect<S::Reply>>) {
-        if self.engine.failure().is_some() {
+    fn on_message(&mut self, now: Now, from: NodeId, message: Message, effects: &mut Effects<S>) {
+        let bytes = match &message.body {
+            Body::Append { records, .. } | Body::Records { records, .. } => {
+                records.iter().map(|record| record.bytes().len()).sum()
+            }
+            Body::Snapshot { chunk, .. } => chunk.len(),
+            // The other peer messages are small and of fixed size.
+            _ => 0,
+        };
+        if !self.admit_input(bytes) {
             return;
         }
-        self.meter_input_work(input.payload_bytes());
-        match input {
-            Input::Peer { from, message } => {
-                if let Body::Snapshot { meta, .. } = &message.body
-                    && meta.is_sound()
-                {
-                    self.store.note_committed(self.engine.raft().durable_prefix_of(meta));
-                }
-                self.step_engine(now, engine::Input::Peer { from, message }, effects);
-            }
-            Input::Client { token, request } => {
-                self.step_engine(now, engine::Input::Client { token, request }, effects);
-            }
-            Input::Forget { token } => {
-                self.step_engine(now, engine::Input::Forget { token }, effects);
-            }
-            Input::Disk(done) => self.on_disk(now, done, effects),
-            Input::Turn => {
-                if self.seal_at.is_some_and(|at| at <= now.monotonic) {
-                    self.seal_at = None;
-                    self.store.seal();
-                }
-                self.begin_scrub(now, effects);
-                self.continue_missing_entry_check();
-                self.step_engine(now, engine::Input::Turn, effects);
-                self.continue_log_repair(now, effects);
-                self.store.pin_snapshots(self.engine.snapshots_in_transfer());
-                // Start the disk write only at the end of the turn, so that all of the turn's inputs share it (group
-                // commit).
-                self.begin_write(effects);
-                self.begin_compaction_read(effects);
-                self.poll_free_space(now, effects);
-                if !self.reads.is_empty() {
-                    let entry_bytes = self.reads.values().map(PendingRead::entry_bytes).sum();
-                    self.engine.note_reads_in_flight(now, entry_bytes);
-                }
-                (self.is_turn_over, self.turn_work) = (true, self.engine.turn_work());
-            }
+        if let Body::Snapshot { meta, .. } = &message.body
+            && meta.is_sound()
+        {
+            self.store.note_committed(self.engine.raft().durable_prefix_of(meta));
+        }
+        self.step_engine(now, engine::Input::Peer { from, message }, effects);
+    }
+
+    fn on_request(&mut self, now: Now, token: Token, request: Request, effects: &mut Effects<S>) {
+        if self.admit_input(request_bytes(&request)) {
+            self.step_engine(now, engine::Input::Client { token, request }, effects);
         }
     }
 
+    fn on_cancel(&mut self, now: Now, token: Token, effects: &mut Effects<S>) {
+        if self.admit_input(0) {
+            self.step_engine(now, engine::Input::Forget { token }, effects);
+        }
+    }
+
+    /// Appends the batched proposals, checks deadlines and starts disk jobs.
+    pub(crate) fn end_turn(&mut self, now: Now, effects: &mut Effects<S>) {
+        if !self.admit_input(0) {
+            return;
+        }
+        if self.seal_at.is_some_and(|at| at <= now.monotonic) {
+            self.seal_at = None;
+            self.store.seal();
+        }
+        self.begin_scrub(now, effects);
+        self.continue_missing_entry_check();
+        self.step_engine(now, engine::Input::Turn, effects);
+        self.continue_log_repair(now, effects);
+        self.store.pin_snapshots(self.engine.snapshots_in_transfer());
+        // Start the disk write only at the end of the turn, so that all of the turn's inputs share it (group commit).
+        self.begin_write(effects);
+        self.begin_compaction_read(effects);
+        self.poll_free_space(now, effects);
+        if !self.reads.is_empty() {
+            let entry_bytes = self.reads.values().map(PendingRead::entry_bytes).sum();
+            self.engine.note_reads_in_flight(now, entry_bytes);
+        }
+        (self.is_turn_over, self.turn_work) = (true, self.engine.turn_work());
+    }
+
+    /// Charges the work of an input with this much variable-length data. A failed replica admits no input.
     #[inline]
-    fn meter_input_work(&mut self, bytes: usize) {
+    fn admit_input(&mut self, bytes: usize) -> bool {
+        if self.engine.failure().is_some() {
+            return false;
+        }
         if core::mem::take(&mut self.is_turn_over) {
             self.engine.discard_work();
         }
         self.engine.charge_bounded_work(1 + (bytes / BYTES_PER_UNIT) as u64);
+        true
     }
 
     /// The work done in the last turn, including the inputs that preceded its [`Input::Turn`].
@@ -407,7 +352,7 @@ impl<S: StateMachine> Replica<S> {
         self.engine.agreement_status(now.monotonic)
     }
 
-    /// Handles an administrative request that has no variant in [`Request`], in the same way as an [`Input::Client`].
+    /// Handles an administrative request that has no variant in [`Request`], in the same way as an [`Input::Request`].
     /// The token gets its response as usual.
     ///
     /// # Errors
@@ -419,19 +364,18 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Handles a client request in a secured cluster, like a step with an [`Input::Client`]. If `who` lacks the right,
+    /// Handles a client request in a secured cluster, like an [`Input::Request`]. If `who` lacks the right,
     /// the response is a [`Rejection`] made from a [`Denied`].
     pub fn request_of(
         &mut self,
         now: Now,
         who: Who,
         asked: (Token, Request),
-        effects: &mut Vec<Effect<S::Reply>>,
+        effects: &mut Vec<Output<S::Reply>>,
     ) {
-        if self.engine.failure().is_some() {
+        if !self.admit_input(request_bytes(&asked.1)) {
             return;
         }
-        self.meter_input_work(request_bytes(&asked.1));
         self.engine.request_of(now, who, asked, &mut self.scratch);
         self.route_effects(effects);
         self.drain_engine_inputs(now, effects);
@@ -593,11 +537,11 @@ impl<S: StateMachine> Replica<S> {
                     self.engine_inputs.push_back(engine::Input::Sparse(sparse));
                 }
                 engine::Effect::Fetch(fetch) => self.begin_read(fetch, effects),
-                engine::Effect::Send { to, message } => effects.push(Effect::Send { to, message }),
+                engine::Effect::Send { to, message } => effects.push(self.raft_output(to, message)),
                 engine::Effect::Respond { token, response } => {
-                    effects.push(Effect::Respond { token, response });
+                    effects.push(Output::Respond { token, response });
                 }
-                engine::Effect::Event(event) => effects.push(Effect::Event(event)),
+                engine::Effect::Event(event) => effects.push(Output::Event(event)),
             }
         }
         self.scratch = scratch;
@@ -619,11 +563,14 @@ impl<S: StateMachine> Replica<S> {
             self.charge_write(&job);
             self.seal_at = None;
             self.engine.note_unwritten_snapshot_bytes(self.store.unwritten_snapshot_bytes());
-            effects.push(Effect::Disk(job));
+            effects.push(Output::Disk(job));
         }
     }
 
     fn on_disk(&mut self, now: Now, done: JobDone, effects: &mut Effects<S>) {
+        if !self.admit_input(done.result.iter().flatten().map(|read| read.len()).sum()) {
+            return;
+        }
         if self.write == Some(done.id) {
             return match done.result {
                 Ok(_) => self.on_written(now, effects),

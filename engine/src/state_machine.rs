@@ -432,9 +432,6 @@ pub enum WatchOutcome {
     Invalid,
 }
 
-#[doc(hidden)]
-pub use WatchOutcome as Watched;
-
 /// A part of an entry's payload that a reply refers to instead of holding a copy.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub struct BodyRef {

@@ -63,10 +63,6 @@ pub mod definitions;
 pub mod launcher;
 pub mod settings;
 
-#[doc(hidden)]
-pub use server::Wall;
-#[doc(hidden)]
-pub use server::WindowPort;
 #[doc(inline)]
 pub use server::{
     ClockPort, DataDirectory, DiskPort, FlowControlPort, MachinePorts, Monitor, NodeConfig,
@@ -74,8 +70,5 @@ pub use server::{
     WriteCreditFuture, claims, clock, disk, run, run_machine, run_machine_with, run_with, security,
 };
 
-// `WriteCreditFuture` was called `Room` in earlier releases.
-#[doc(hidden)]
-pub use WriteCreditFuture as Room;
 #[doc(hidden)]
 pub use server::bootstrap;

@@ -13,8 +13,6 @@ mod startup;
 mod threads;
 mod time;
 
-#[doc(hidden)]
-pub use gathered::Gathered;
 pub use gathered::MergedSettings;
 pub use http::HttpSettings;
 pub use memory::MemorySettings;

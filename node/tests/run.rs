@@ -5,7 +5,8 @@
 use bytes::BytesMut;
 use engine::ids::{ClusterId, GroupId, NodeId};
 use engine::queue::Reply;
-use engine::replica::{Effect, Event};
+use engine::replica::Event;
+use engine::replica::driver::Output;
 use engine::storage::disk::{DiskError, DiskOp, Job, JobDone};
 use engine::storage::{Identity, Store};
 use engine::time::Now;
@@ -102,8 +103,8 @@ struct StopWhenLeading {
 }
 
 impl Observer for StopWhenLeading {
-    fn on_effect(&mut self, _: Now, effect: &Effect<Reply>) {
-        let Effect::Event(event) = effect else { return };
+    fn on_output(&mut self, _: Now, output: &Output<Reply>) {
+        let Output::Event(event) = output else { return };
         self.events.lock().unwrap().push(event.clone());
         let is_led = matches!(event, Event::Role { leader: Some(_), .. });
         if let Some(stop) = self.stop.take_if(|_| is_led) {

@@ -11,16 +11,13 @@ use engine::api::{Request, Response, Token};
 use engine::host::{self, Host, Session};
 use engine::limits::{LEASE_MILLIS_MAX, Limits, SLACK_BYTES, SNAPSHOT_LOG_BYTES};
 use engine::queue::{Command, LeaseRef, Queues, ReceiveMode, Reply};
-use engine::replica::Input;
+use engine::replica::driver::Input;
 use engine::storage::disk::{Disk, FileName, Job, Lane};
 use engine::time::{Micros, Now};
 
 /// How far disk usage may exceed twice the live bytes. This covers garbage too small to be worth cleaning, the snapshot
 /// files, and the log since the older of the two retained snapshots while a third is being written.
 pub const DISK_OVERHEAD_BYTES_MAX: u64 = SLACK_BYTES + 4 * SNAPSHOT_LOG_BYTES;
-
-#[doc(hidden)]
-pub use DISK_OVERHEAD_BYTES_MAX as BEYOND_TWICE_BYTES_MAX;
 
 const QUEUE: &str = "bench";
 const COLD_QUEUE: &str = "cold";
@@ -91,9 +88,6 @@ pub fn measure_disk_usage(load: Load, mut tell: impl FnMut(Sample)) {
         }
     }
 }
-
-#[doc(hidden)]
-pub use measure_disk_usage as space;
 
 /// The benchmarked node with its disk, and the message counts of its only client.
 struct BenchNode {
@@ -190,7 +184,7 @@ impl BenchNode {
     fn serve_request(&mut self, request: Request) -> Response<Reply> {
         self.host.jobs.append(&mut self.held);
         self.host.perform_jobs();
-        self.host.run_with(Input::Client { token: Token(1), request }, |host| {
+        self.host.run_with(Input::Request { token: Token(1), who: None, request }, |host| {
             if !host.responses.is_empty() {
                 self.held.extend(host.jobs.extract_if(.., |job| job.lane == Lane::Write));
             }

@@ -1,6 +1,6 @@
 //! Fixtures that the unit tests share.
 
-use crate::history::{Action, History, Outcome};
+use crate::history::{Action, History, Outcome, Request};
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, MessageId};
 use engine::queue::{Message, Query, Reply};
@@ -21,10 +21,11 @@ pub(crate) fn replied(index: u64, reply: Reply) -> Outcome {
 }
 
 /// Builds a history of completed reads, each given as (start time, end time, log index of the reply).
-pub(crate) fn reads(action: fn(Query) -> Action, reads: &[(u64, u64, u64)]) -> History {
+pub(crate) fn reads(action: fn(Request) -> Action, reads: &[(u64, u64, u64)]) -> History {
     let mut history = History::default();
     for &(invoked_us, returned_us, index) in reads {
-        let read = history.invoke(0, invoked_us, None, action(Query::List { after: None, max: 1 }));
+        let read =
+            history.invoke(0, invoked_us, None, action(Query::List { after: None, max: 1 }.into()));
         history.conclude(read, returned_us, replied(index, Reply::Queues(Vec::new())));
     }
     history

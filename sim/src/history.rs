@@ -7,43 +7,48 @@
 
 pub(crate) mod request;
 
+pub use request::{PlannedRequest, Request};
+
 use bytes::Bytes;
 use engine::agreement::Agreement;
 use engine::api::CommandError;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, MessageId, NodeId, Sequence, SessionId, Term};
-use engine::queue::{Command, Query, Reply, Sent};
+use engine::queue::{Command, Reply, Sent};
 use engine::raft::Membership;
 use engine::record::EntryKind;
 use engine::timekeeping::TimeChange;
-use request::Request;
 
 /// What a client asked for.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Action {
-    /// A write to the queues, made in a session. Commands and queries may wrap operations in an
-    /// [`envelope`](crate::envelope).
-    Command(Command),
+    /// A write to the queues, made in a session.
+    Command(Request),
     /// A linearizable read.
-    Query(Query),
+    Query(Request),
     /// A read of one node's local state, which may be arbitrarily stale.
-    StaleQuery(Query),
+    StaleQuery(Request),
 }
 
 impl Action {
-    pub(crate) fn of(request: Request<'_>, is_stale: bool) -> Self {
+    pub(crate) fn of(request: Request, is_stale: bool) -> Self {
         match (request.is_read(), is_stale) {
-            (false, _) => Self::Command(request.into_command()),
-            (true, false) => Self::Query(request.into_query()),
-            (true, true) => Self::StaleQuery(request.into_query()),
+            (false, _) => Self::Command(request),
+            (true, false) => Self::Query(request),
+            (true, true) => Self::StaleQuery(request),
         }
     }
 
-    pub(crate) fn request(&self) -> Request<'_> {
-        match self {
-            Self::Command(command) => command.into(),
-            Self::Query(query) | Self::StaleQuery(query) => query.into(),
-        }
+    pub(crate) const fn request(&self) -> &Request {
+        let (Self::Command(request) | Self::Query(request) | Self::StaleQuery(request)) = self;
+        request
+    }
+
+    /// The command, if this is a write in the compact encoding.
+    #[must_use]
+    pub const fn compact(&self) -> Option<&Command> {
+        let Request::Command(command) = self.request() else { return None };
+        Some(command)
     }
 }
 
@@ -184,7 +189,7 @@ impl History {
     /// # Panics
     /// If the operation is a read.
     #[must_use]
-    pub fn command(&self, operation: OperationId) -> &Command {
+    pub fn command(&self, operation: OperationId) -> &Request {
         match &self.operations[operation].action {
             Action::Command(command) => command,
             read @ (Action::Query(_) | Action::StaleQuery(_)) => unreachable!("{read:?}"),

@@ -1,9 +1,9 @@
 //! Posthaste's simulator: clusters on faulty networks, disks and clocks, replayed from a seed.
 //!
 //! A [`scenario::Scenario`] describes a run; a *world* (an execution environment) runs it and writes a
-//! [`history::History`]; [`oracle`]s judge it. Two worlds are simulated: [`lockstep`], engines in one plain event loop,
-//! for sweeps of thousands of seeds; and, with feature `sim`, the madsim cluster that runs the real node and client.
-//! They are deterministic to the bit: neither reads a clock, entropy or the order of a hash map. The third runs real
+//! [`history::History`]; [`oracle`]s judge it. Three worlds are simulated: [`lockstep`], engines in one plain event
+//! loop, for sweeps of thousands of seeds; and, with feature `sim`, the real node and client, with or without gateways.
+//! They are deterministic to the bit: none reads a clock, entropy or the order of a hash map. The fourth runs real
 //! processes in real time, with feature `processes` and without `sim`.
 //!
 //! Users can test their own code here too: [`state_machine`] is for replicated state machines, `app` (with feature
@@ -33,7 +33,6 @@ pub mod check;
 mod checkers;
 #[cfg(not(target_family = "wasm"))]
 pub mod cli;
-mod compat;
 #[cfg(test)]
 mod fixtures;
 mod hardware;
@@ -52,7 +51,6 @@ mod workloads;
 mod worlds;
 
 pub use checkers::{clocks, coverage, oracle, outcome};
-pub use compat::envelope;
 pub use hardware::{damage, disk};
 pub use search::{corpus, determinism, mutants, shrink, watchdog};
 pub use support::{line_parser, streams};
@@ -63,7 +61,7 @@ pub use worlds::madsim::{self, app};
 pub use worlds::processes;
 pub use worlds::{damage_budget, lockstep, lockstep::state_machine};
 #[doc(hidden)]
-pub use {damage_budget as atlas, line_parser as words, support::releases, workloads::contract};
+pub use {support::releases, workloads::contract};
 
 #[cfg(all(feature = "sim", not(madsim)))]
 compile_error!(

@@ -8,7 +8,6 @@
 
 pub(crate) mod applications;
 mod bounds;
-pub(crate) mod compat;
 mod compose;
 mod continuation;
 pub(crate) mod corruption;
@@ -32,6 +31,7 @@ mod network;
 mod physics;
 mod plan;
 mod point;
+pub(crate) mod seed_ranges;
 mod service;
 mod streams;
 pub mod tape;
@@ -42,27 +42,16 @@ mod world;
 
 #[doc(hidden)]
 pub(crate) use continuation::BranchPoint;
-pub use fault::LeaderFault as Blow;
-#[doc(hidden)]
-pub use fault::Moment;
 pub use fault::{
     Fault, IoKind, IsolationTrigger, LeaderFault, LogTimeRemedy, TimedFault, follow_time_server,
 };
 pub use mix::Mix;
-#[doc(hidden)]
-pub use network::Shape;
 pub use network::{LatencyDistribution, Network, PoorLink};
 #[cfg(any(test, feature = "sim"))]
 pub(crate) use physics::Link;
 pub use physics::PERFORMANCE_MODEL_SEEDS;
 pub(crate) use physics::PerformanceModel;
-#[doc(hidden)]
-pub use point::Point;
-#[doc(hidden)]
-pub use point::Points;
 pub use point::{BuggifyPoint, InjectionPoints};
-#[doc(hidden)]
-pub use streams::Streams;
 pub use streams::TcpFaultSettings;
 pub use workload_kind::WorkloadKind;
 pub use world::World;
@@ -288,9 +277,6 @@ pub struct EventLoopScheduling {
     /// The enabled fault-injection points, which make rare code paths more likely.
     pub points: InjectionPoints,
 }
-
-#[doc(hidden)]
-pub use EventLoopScheduling as Turns;
 
 impl Default for EventLoopScheduling {
     fn default() -> Self {

@@ -47,9 +47,6 @@ pub fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     result.map_err(|_| PANIC.take())
 }
 
-#[doc(hidden)]
-pub use catch_panic as guarded;
-
 /// Runs a scenario with the runner `world`; a panic becomes [`Verdict::Crash`].
 #[must_use]
 pub fn run_guarded(scenario: &Scenario, world: fn(&Scenario) -> Outcome) -> Outcome {

@@ -8,17 +8,10 @@ mod operations;
 pub(crate) mod raft;
 pub mod step;
 
-#[doc(hidden)]
-pub use self::format as phrase;
-
 use crate::scenario::Scenario;
 use crate::support::line_parser::Seconds;
 use core::fmt;
 use raft::{NodeTracer, RaftTrace};
-#[doc(hidden)]
-pub use step::Sign;
-#[doc(hidden)]
-pub use step::What;
 pub use step::{NodeEventKind, NodeState, Party, Role, Step, Topic, TraceEventKind};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -27,9 +20,6 @@ pub type LineSink = Box<dyn FnMut(&str) + Send>;
 
 /// A callback for the steps of a run.
 pub type StepCallback = Box<dyn FnMut(Step) + Send>;
-
-#[doc(hidden)]
-pub use StepCallback as Reader;
 
 /// The fields of an event that go into the trace hash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,9 +33,6 @@ pub struct HashedEvent {
     /// Details that distinguish events of the same kind.
     pub numbers: [u64; 2],
 }
-
-#[doc(hidden)]
-pub use HashedEvent as Mark;
 
 impl fmt::Display for HashedEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -66,9 +53,6 @@ pub fn line_formatting_reader(mut lines: LineSink) -> StepCallback {
         }
     })
 }
-
-#[doc(hidden)]
-pub use line_formatting_reader as in_lines;
 
 /// Hashes events, and passes steps to an optional reader.
 pub struct Trace {

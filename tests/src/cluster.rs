@@ -15,7 +15,8 @@ use engine::limits::Limits;
 use engine::queue::{Command, Query, Queues, Reply};
 use engine::raft::{Body, Change, ChangeRequest, Step};
 use engine::record::{ChecksumSeed, RECORD_HEADER_BYTES, Record, RecordBuilder};
-use engine::replica::{Event, Input, Replica};
+use engine::replica::driver::Input;
+use engine::replica::{Event, Replica};
 use engine::storage::Identity;
 use engine::storage::disk::FileName;
 use engine::time::Micros;
@@ -289,7 +290,7 @@ impl Cluster {
     pub fn ask(&mut self, node: u64, request: Request) -> Option<Response<Reply>> {
         let token = Token(self.nodes.elapsed().0);
         self.nodes.responses.clear();
-        self.step(node, Input::Client { token, request });
+        self.step(node, Input::Request { token, who: None, request });
         for _ in 0..2_000 {
             if !self.nodes.responses.is_empty() {
                 break;
@@ -478,7 +479,7 @@ impl Cluster {
                 return;
             }
             let request = Request::Transfer { to: Some(NodeId(to)) };
-            self.step(leader, Input::Client { token, request });
+            self.step(leader, Input::Request { token, who: None, request });
             (0..100).for_each(|_| self.pass());
         }
         panic!("node {to} does not get to lead");

@@ -8,7 +8,7 @@ use engine::ids::{NodeId, SessionId};
 use engine::limits::Limits;
 use engine::queue::{Queues, Reply};
 use engine::raft::{Message, Raft, Standing};
-use engine::replica::Input;
+use engine::replica::driver::Input;
 use engine::time::Micros;
 
 /// Member 1 of a group, on a disk that completes every job at once.
@@ -49,7 +49,7 @@ impl SingleReplica {
 
     /// Delivers a message from `from`.
     pub fn hear(&mut self, from: u64, message: Message) {
-        self.host.run(Input::Peer { from: NodeId(from), message });
+        self.host.run(Input::Packet { from: NodeId(from), packet: message.into() });
     }
 
     /// Submits a client request and returns the immediate response, if any.

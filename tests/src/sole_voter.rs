@@ -8,7 +8,7 @@ use engine::host::{self, GROUP, Host, Session};
 use engine::ids::{ClusterId, NodeId};
 use engine::limits::Limits;
 use engine::queue::{Command, Message, Queues, Reply};
-use engine::replica::Input;
+use engine::replica::driver::Input;
 use engine::storage::Identity;
 use engine::storage::disk::DiskOp;
 use engine::time::{Micros, Now};
@@ -82,7 +82,7 @@ impl SoleVoter {
 
     /// Submits a request and returns the response.
     pub fn ask(&mut self, request: Request) -> Response<Reply> {
-        self.host.run_with(Input::Client { token: Token(1), request }, |host| {
+        self.host.run_with(Input::Request { token: Token(1), who: None, request }, |host| {
             let ops = host.jobs.iter().flat_map(|job| &job.ops);
             self.reads += ops.filter(|op| matches!(op, DiskOp::Read { .. })).count();
         });

@@ -5,7 +5,7 @@ use engine::api::{LimitedResource, Rejection, Response, Token};
 use engine::ids::LogIndex;
 use engine::limits::{self, Limits};
 use engine::queue::Reply;
-use engine::replica::Input;
+use engine::replica::driver::Input;
 use engine::storage::disk::{Job, Lane};
 use engine::wire::client::{Answer, ServerFrame, read_server_frame, write_response};
 use tests::commands::{proposal, send, take};
@@ -36,9 +36,12 @@ impl SlowReads {
     fn take(&mut self, first: u64, count: u64) -> Option<Response<Reply>> {
         let takes = vec![take("big", 1); count as usize];
         let request = proposal(self.node.session.id, first, 1, &takes);
-        self.node.host.run_with(Input::Client { token: Token(first), request }, |host| {
-            self.held.extend(host.jobs.extract_if(.., |job| job.lane == Lane::Read));
-        });
+        self.node.host.run_with(
+            Input::Request { token: Token(first), who: None, request },
+            |host| {
+                self.held.extend(host.jobs.extract_if(.., |job| job.lane == Lane::Read));
+            },
+        );
         self.node.host.take_response(Token(first))
     }
 

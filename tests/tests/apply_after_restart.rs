@@ -9,7 +9,8 @@ use engine::limits::Limits;
 use engine::queue::Queues;
 use engine::raft::Message;
 use engine::record::{EntryKind, Record};
-use engine::replica::{Event, Input};
+use engine::replica::Event;
+use engine::replica::driver::Input;
 use engine::storage::disk::{DiskOp, Lane};
 use engine::time::Micros;
 use tests::messages::{append, position};
@@ -32,7 +33,7 @@ fn restarted_with(records: Vec<Record>) -> Host<Queues> {
 
 /// Delivers the message and runs one turn of the event loop. Disk jobs stay pending.
 fn hear(host: &mut Host<Queues>, from: u64, message: Message) {
-    host.step(Input::Peer { from: NodeId(from), message });
+    host.step(Input::Packet { from: NodeId(from), packet: message.into() });
     host.turn();
 }
 

@@ -7,7 +7,7 @@ use engine::host::{self, Host};
 use engine::ids::NodeId;
 use engine::limits::Limits;
 use engine::queue::{Command, Message, Queues};
-use engine::replica::Input;
+use engine::replica::driver::Input;
 use engine::storage::disk::DiskOp;
 use engine::storage::read_ahead::ReadAhead;
 use engine::time::Micros;
@@ -85,7 +85,7 @@ impl Backlog {
     fn take(&mut self, first: u64, count: u32) {
         let request = self.node.session.request(&host::encode(&take(&self.queue_of(first), count)));
         let Self { node, read_ahead, reads, .. } = self;
-        node.host.run_with(Input::Client { token: Token(1), request }, |host| {
+        node.host.run_with(Input::Request { token: Token(1), who: None, request }, |host| {
             for op in host.jobs.iter().flat_map(|job| &job.ops) {
                 let DiskOp::Read { file, offset, len } = *op else { continue };
                 let ahead = read_ahead.after(file, offset..offset + len as u64).unwrap_or_default();
@@ -170,7 +170,10 @@ fn an_answer_that_comes_while_other_pages_of_its_entry_are_read_gets_its_own() {
         let hold_reads = |host: &mut Host<Queues, SimDisk>| {
             held.extend(host.jobs.extract_if(.., |job| matches!(job.ops[0], DiskOp::Read { .. })));
         };
-        backlog.node.host.run_with(Input::Client { token: Token(queue), request }, hold_reads);
+        backlog
+            .node
+            .host
+            .run_with(Input::Request { token: Token(queue), who: None, request }, hold_reads);
     }
     assert_eq!(held.len(), 1);
     backlog.node.host.jobs.append(&mut held);

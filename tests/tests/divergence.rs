@@ -7,7 +7,7 @@ use engine::host::Cluster;
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::limits::Limits;
 use engine::queue::{Command, Query, Queues, Retention};
-use engine::replica::Input;
+use engine::replica::driver::Input;
 use engine::state_machine::unstable::Capabilities;
 use engine::state_machine::{CommandContext, StateMachine};
 use engine::time::Micros;
@@ -72,7 +72,9 @@ fn a_member_whose_queues_differ_is_named_by_all_and_answers_no_read() {
             assert_eq!(replica.diverged_at().is_some(), replica.raft().node() == NodeId(odd));
         }
         let request = Request::QueryStale(Query::List { after: None, max: 9 }.encode().into());
-        cluster.with(NodeId(odd), |host| host.step(Input::Client { token: Token(1), request }));
+        cluster.with(NodeId(odd), |host| {
+            host.step(Input::Request { token: Token(1), who: None, request })
+        });
         assert_eq!(cluster.responses, []);
     }
 }

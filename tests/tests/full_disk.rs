@@ -10,7 +10,7 @@ use engine::limits::{self, Limits};
 use engine::queue::{Command, LeaseRef, Queues, ReceiveMode, Reply};
 use engine::raft::{Body, Standing};
 use engine::record::EntryKind;
-use engine::replica::Input;
+use engine::replica::driver::Input;
 use engine::storage::disk::{DiskOp, FileName};
 use engine::time::Micros;
 use sim::disk::{SimDisk, UnsyncedOutcome};
@@ -69,7 +69,7 @@ impl Node {
     /// Opens the session and runs the script until a command gets no immediate response. Three of every four messages
     /// are taken, so that old segments are deleted.
     fn run_script(&mut self) {
-        self.step(Input::Client { token: Token(1), request: Session::open_request() });
+        self.step(Input::Request { token: Token(1), who: None, request: Session::open_request() });
         self.resume_script();
     }
 
@@ -82,7 +82,7 @@ impl Node {
             let sequence = self.answered() + 1;
             let command = if sequence.is_multiple_of(5) { take("q", 3) } else { send(sequence) };
             let request = self.session.request(&host::encode(&command));
-            self.step(Input::Client { token: Token(1), request });
+            self.step(Input::Request { token: Token(1), who: None, request });
         }
     }
 
@@ -230,7 +230,7 @@ fn purge() -> Command {
 fn entries_about_space(node: &SingleReplica) -> usize {
     let cached = |index| node.raft().cached(LogIndex(index)).expect("the log is short");
     let records = (1..=node.raft().last_index().0).map(cached);
-    records.filter(|record| record.kind() == EntryKind::Space).count()
+    records.filter(|record| record.kind() == EntryKind::Control).count()
 }
 
 #[test]

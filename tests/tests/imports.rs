@@ -151,8 +151,7 @@ fn the_queues_have_no_circle_and_import_only_lower_layers() {
     let mut found = circles(&graph);
     found.retain(|circle| circle.iter().any(|module| is_within(module, "queue")));
     assert!(found.is_empty(), "{found:?}");
-    let layers =
-        ["features", "protocol", "compat", "store", "state", "verbs", "snapshot", "machine"];
+    let layers = ["legacy", "protocol", "store", "state", "verbs", "snapshot", "machine"];
     let height = |module: &String| {
         layers.iter().position(|it| *module == format!("queue::{it}")).expect("a layer")
     };

@@ -15,7 +15,7 @@ use engine::queue::{
     Action, Command, Message, Operation, Outcome, QueueSettings, Queues, ReceiveMode, Reply,
     Retention, SendOptions, Sent,
 };
-use engine::replica::Input;
+use engine::replica::driver::Input;
 use engine::storage::{Identity, restore};
 use engine::time::{Micros, Now};
 use engine::timekeeping::TimeRequest;

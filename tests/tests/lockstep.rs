@@ -5,7 +5,7 @@ use engine::record::EntryKind;
 use sim::cli::World;
 use sim::coverage::Coverage;
 use sim::damage::Decay;
-use sim::history::{Action, History, Outcome};
+use sim::history::{History, Outcome};
 use sim::lockstep::{Run, record, run_scenario, run_traced};
 use sim::oracle::{self, Rule, Violation, search};
 use sim::outcome::Verdict;
@@ -271,8 +271,8 @@ fn a_message_that_is_delivered_twice_is_noticed_by_both_checks() {
 fn deliver_twice(history: &mut History) -> bool {
     let is_take = |ordinal: &usize| {
         let operation = &history.operations[*ordinal];
-        let is_command = matches!(&operation.action, Action::Command(command)
-            if matches!(command, engine::queue::Command::Receive { .. }));
+        let is_command =
+            matches!(operation.action.compact(), Some(engine::queue::Command::Receive { .. }));
         // Exclude the simulator's probe client, which uses a separate queue.
         is_command && operation.client < 3
     };

@@ -58,7 +58,7 @@ fn acknowledged(history: &History) -> BTreeSet<Position> {
 /// The positions of the messages that clients took, in chronological order.
 fn taken(history: &History) -> Vec<Position> {
     let takes = history.operations.iter().filter_map(|operation| {
-        let Action::Command(Command::Receive { mode: ReceiveMode::Take, .. }) = &operation.action
+        let Some(Command::Receive { mode: ReceiveMode::Take, .. }) = operation.action.compact()
         else {
             return None;
         };
@@ -297,7 +297,7 @@ fn a_retry_through_fail_over_takes_effect_once() {
         .history
         .operations
         .iter()
-        .filter(|operation| matches!(&operation.action, Action::Command(Command::Send { .. })));
+        .filter(|operation| matches!(operation.action.compact(), Some(Command::Send { .. })));
     let slow = sends.filter(|operation| {
         operation.reply().is_some() && operation.returned_us - operation.invoked_us > 150_000
     });
@@ -314,7 +314,7 @@ fn leases_are_fenced_while_leaders_pause_and_come_back() {
     scenario.workload.lease_ms_max = 500;
     let run = run(&scenario);
     let settled = answered(&run.history, |action| {
-        matches!(action, Action::Command(Command::Acknowledge { .. }))
+        matches!(action.compact(), Some(Command::Acknowledge { .. }))
     });
     assert!(settled > 50, "only {settled} acknowledgements were answered");
 }

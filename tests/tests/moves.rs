@@ -4,7 +4,7 @@
 use engine::api::{Ask, AskError, Rejection, Response, Token};
 use engine::ids::NodeId;
 use engine::raft::{Change, ChangeError, ChangeRequest, Step};
-use engine::replica::Input;
+use engine::replica::driver::Input;
 use engine::time::Micros;
 use tests::cluster::Cluster;
 
@@ -80,7 +80,7 @@ fn a_change_that_waits_for_a_member_which_has_moved_goes_on_when_that_is_said() 
     let change = Change { steps: vec![Step::Remove(NodeId(gone))], ..Change::default() };
     let request = engine::api::Request::Change(ChangeRequest::Change(change));
     cluster.nodes.responses.clear();
-    cluster.step(leader, Input::Client { token: Token(1), request });
+    cluster.step(leader, Input::Request { token: Token(1), who: None, request });
     assert!(cluster.status(leader).membership.is_joint());
     let host = cluster.member(leader);
     host.replica.ask(host.now, Token(2), &to(moved, "m:7000")).unwrap();

@@ -3,7 +3,7 @@
 
 use engine::host::{self, Host};
 use engine::limits::Limits;
-use engine::replica::Input;
+use engine::replica::driver::Input;
 use engine::time::Micros;
 use tests::sole_voter::SoleVoter;
 

@@ -9,7 +9,7 @@ use engine::limits::Limits;
 use engine::queue::{
     Action, Command, Inquiry, Operation, Outcome, QueueSettings, ReceiveMode, Retention, Target,
 };
-use engine::replica::Input;
+use engine::replica::driver::Input;
 use engine::state_machine::StateMachine;
 use engine::storage::disk::Lane;
 use engine::time::Micros;
@@ -37,7 +37,7 @@ fn loaded() -> SoleVoter {
 /// Submits `request`, and holds back the disk jobs of `lane` for `millis`.
 fn hang(node: &mut SoleVoter, lane: Lane, request: Request, millis: u64) {
     let mut held = Vec::new();
-    let mut input = Some(Input::Client { token: Token(7), request });
+    let mut input = Some(Input::Request { token: Token(7), who: None, request });
     for _ in 0..millis / STEP_MILLIS {
         node.host.run_with(input.take().unwrap_or(Input::Turn), |host| {
             held.extend(host.jobs.extract_if(.., |job| job.lane == lane));

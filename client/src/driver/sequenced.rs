@@ -7,7 +7,6 @@
 
 use super::batch_ids::BatchIds;
 use super::{Driver, Session};
-use crate::error::compat::rejection_for_denial;
 use crate::error::{Rejected, Unknown};
 use crate::handover::{CommandCall, IdOrigin, Payload, WaitingCaller};
 use crate::peers::LinkId;
@@ -316,7 +315,7 @@ impl Driver {
         let Session::Open(window) = self.take_session() else { return Ok(()) };
         window.expire(Some(request), |caller, fate| match fate {
             OutcomeAtExpiry::NeverApplied(_) => {
-                caller.end(Err(Rejected::Malformed { reason: reason.to_owned() }.into()));
+                caller.end(Err(Rejected::of_malformed(reason.to_owned()).into()));
             }
             OutcomeAtExpiry::Refused(ended) => answer_command(caller, ended),
             OutcomeAtExpiry::Unknown => caller.end(Err(Unknown::SessionExpired.into())),
@@ -375,7 +374,7 @@ fn answer_command(caller: WaitingCaller, ended: CommandOutcome) {
         CommandOutcome::Refused(reply) if Outcome::of(&reply).is_some() => Ok((reply, Vec::new())),
         CommandOutcome::Refused(_) => Err(Rejected::Invalid(Invalid::Undecodable).into()),
         CommandOutcome::NoSpace(shortage) => Err(Rejected::NoSpace(shortage).into()),
-        CommandOutcome::Denied(denied) => Err(rejection_for_denial(&denied).into()),
+        CommandOutcome::Denied(denied) => Err(Rejected::Denied { reason: denied.reason }.into()),
         CommandOutcome::Withdrawn => return caller.reject_as_timed_out("the call was cancelled"),
         CommandOutcome::Forgotten => Err(Unknown::ReplyForgotten.into()),
         CommandOutcome::BodiesMissing => {

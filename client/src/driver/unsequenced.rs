@@ -226,7 +226,7 @@ impl UnsequencedRequests {
                 | Response::Invalid { reply: Reply::Invalid(invalid), .. },
             ) => ask.reject(Rejected::Invalid(invalid)),
             (ask, Response::Rejected(Rejection::Malformed { reason })) => {
-                ask.reject(Rejected::Malformed { reason });
+                ask.reject(Rejected::of_malformed(reason));
             }
             (mut ask, Response::Rejected(Rejection::Change(error))) => {
                 if is_retryable(&ask, &error) {

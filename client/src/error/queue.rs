@@ -1,7 +1,7 @@
 //! The error of calls on queues, topics and transactions.
 
-use super::{CallError, compat};
-use engine::queue::{BadValue, Refusal};
+use super::{CallError, Rejected};
+use engine::queue::{BadValue, Invalid, Refusal};
 use engine::usage::LimitReached;
 
 /// Why a call on a [`Queue`](crate::Queue), a [`Topic`](crate::Topic) or a
@@ -78,6 +78,11 @@ impl QueueError {
 
 impl From<CallError> for QueueError {
     fn from(error: CallError) -> Self {
-        if compat::is_unsupported_by_cluster(&error) { Self::TooOld } else { Self::Call(error) }
+        match error {
+            // A cluster decodes no request of a higher feature level than its own.
+            CallError::Rejected(Rejected::Invalid(Invalid::Undecodable)) => Self::TooOld,
+            CallError::Rejected(Rejected::Full(full)) => Self::Full(full),
+            error => Self::Call(error),
+        }
     }
 }

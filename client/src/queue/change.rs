@@ -102,7 +102,7 @@ impl Queue {
             Err(QueueError::TooOld)
                 if self.precondition == Precondition::None && self.may_destroy =>
             {
-                Ok(self.client.purge_v1(&self.name).await?)
+                Ok(self.client.purge_compact(&self.name).await?)
             }
             outcome => count_removed(outcome?),
         }

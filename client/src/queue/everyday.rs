@@ -13,14 +13,14 @@ impl Queue {
     /// Sends a message to this queue, whatever its `to` says, and waits until it is stored. [`send`](Self::send) also
     /// accepts a delay, a message group or a deduplication key.
     pub async fn push(&self, message: NewMessage) -> Result<Sent, QueueError> {
-        self.start_push(message).await?.typed_result().await
+        Ok(self.start_push(message).await?.await?)
     }
 
     /// Like [`push`](Self::push), but returns once the message is queued after this client's earlier calls, which
     /// happens at once unless the limit of commands in flight is reached. Await the [`Pending`] for the result.
     pub async fn start_push(&self, mut message: NewMessage) -> Result<Pending<Sent>, QueueError> {
         message.to.clone_from(&self.name);
-        Ok(self.require_no_precondition("push")?.enqueue_v1(message).await?)
+        Ok(self.require_no_precondition("push")?.enqueue_compact(message).await?)
     }
 
     /// Receives messages, oldest first; none if there are none within `options.wait`. After an unknown outcome messages
@@ -30,20 +30,20 @@ impl Queue {
     /// client or a clone, if that has the same mode, no smaller `max`, and starts within half their lease. Otherwise
     /// leased messages become available again when their lease ends, and messages removed on delivery are lost.
     pub async fn pull(&self, options: ReceiveOptions) -> Result<Vec<Delivery>, QueueError> {
-        self.require_no_precondition("pull")?.receive_v1(self, options).await
+        self.require_no_precondition("pull")?.receive_compact(self, options).await
     }
 
     /// Acknowledges deliveries, which removes the messages. Returns for each whether its lease was still held; if not,
     /// the message may be redelivered, or already has been. [`settle`](Self::settle) accepts a lease after its end.
     pub async fn ack(&self, handles: &[Handle]) -> Result<Vec<bool>, QueueError> {
-        Ok(self.require_no_precondition("ack")?.ack_v1(&self.name, handles).await?)
+        Ok(self.require_no_precondition("ack")?.ack_compact(&self.name, handles).await?)
     }
 
     /// Returns delivered messages to the queue, to become available after `delay` (at most 12 h), or with zero after
-    /// the queue's back-off. Returns for each whether its lease was still held. [`nack_with`](Self::nack_with) gives a
+    /// the queue's back-off. Returns for each whether its lease was still held. [`settle`](Self::settle) gives a
     /// reason.
     pub async fn nack(&self, handles: &[Handle], delay: Duration) -> Result<Vec<bool>, QueueError> {
-        Ok(self.require_no_precondition("nack")?.nack_v1(&self.name, handles, delay).await?)
+        Ok(self.require_no_precondition("nack")?.nack_compact(&self.name, handles, delay).await?)
     }
 
     /// Sets leases to end `lease` from now (1 ms to 12 h). Returns for each whether it was still held.
@@ -52,12 +52,15 @@ impl Queue {
         handles: &[Handle],
         lease: Duration,
     ) -> Result<Vec<bool>, QueueError> {
-        Ok(self.require_no_precondition("extend")?.extend_v1(&self.name, handles, lease).await?)
+        Ok(self
+            .require_no_precondition("extend")?
+            .extend_compact(&self.name, handles, lease)
+            .await?)
     }
 
     /// Removes messages by id, waiting or leased. Returns for each whether it was found.
     pub async fn remove(&self, ids: &[MessageId]) -> Result<Vec<bool>, QueueError> {
-        Ok(self.require_no_precondition("remove")?.delete_v1(&self.name, ids).await?)
+        Ok(self.require_no_precondition("remove")?.delete_compact(&self.name, ids).await?)
     }
 
     /// Looks a message up by id, if it is waiting or leased. [`Client::reader`] reads from other nodes than the leader.
@@ -83,7 +86,7 @@ impl Queue {
     pub async fn set_order(&self, order: Order) -> Result<(), QueueError> {
         let client = self.require_no_precondition("set_order")?;
         match client.reorder_buffer_settings(&self.name, order).await {
-            Ok((buffer, retention)) => client.configure_v1(&buffer, retention).await,
+            Ok((buffer, retention)) => client.configure_compact(&buffer, retention).await,
             Err(OperateError::Call(error)) => Err(error.into()),
             Err(_) => Err(QueueError::TooOld),
         }

@@ -1,7 +1,6 @@
 //! Deliveries that fail: nacks with a reason, why a dead letter failed, and its way back.
 
 use super::{Queue, QueueError};
-use crate::api::millis;
 use crate::error::unexpected;
 use crate::message::Handle;
 use engine::ids::{MessageId, Position};
@@ -12,45 +11,8 @@ use engine::queue::{
 };
 use std::time::Duration;
 
-/// How [`Queue::nack_with`] gives messages back.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
-#[non_exhaustive]
-pub struct NackOptions {
-    /// The messages are available again after this long, at most 12 h. With zero, the queue's
-    /// [back-off](crate::QueueSettings::backoff) applies if it has one.
-    pub delay: Duration,
-    /// Why the messages failed; empty for no reason. A message that becomes a dead letter keeps the first 512 bytes.
-    pub reason: String,
-}
-
-impl NackOptions {
-    /// Sets [`delay`](Self::delay).
-    #[must_use]
-    pub fn delay(self, delay: Duration) -> Self {
-        Self { delay, ..self }
-    }
-
-    /// Sets [`reason`](Self::reason).
-    #[must_use]
-    pub fn reason(self, reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), ..self }
-    }
-}
-
 impl Queue {
-    /// Gives deliveries back and says why. Like [`settle`](Self::settle), it accepts a lease after its end. A cluster
-    /// below level 8 keeps no reason.
-    pub async fn nack_with(
-        &self,
-        handles: &[Handle],
-        options: NackOptions,
-    ) -> Result<Vec<Settled>, QueueError> {
-        let delay_millis = millis(options.delay);
-        let release = |handle: &Handle| (*handle, Settlement::Release { delay_millis });
-        self.settle(&Vec::from_iter(handles.iter().map(release))).reason(&options.reason).await
-    }
-
-    /// Like [`nack_with`](Self::nack_with), but refused below level 8.
+    /// Nacks deliveries with a reason. Needs feature level 8.
     #[doc(hidden)]
     pub async fn nack_with_reason(
         &self,

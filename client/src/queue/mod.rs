@@ -4,9 +4,11 @@
 //! `send`, `receive` and `settle` for messages, and `everyday` for the calls that work at every level.
 
 mod change;
+mod compact;
 mod dropped;
 mod everyday;
 mod failures;
+mod order;
 mod receive;
 mod schedule;
 mod send;
@@ -14,7 +16,6 @@ mod settle;
 
 pub use crate::error::QueueError;
 pub use dropped::{DroppedList, DroppedMessage};
-pub use failures::NackOptions;
 pub use receive::{Receive, Received};
 pub use schedule::Schedule;
 pub(crate) use send::encoded_send_bytes_max;

@@ -24,15 +24,16 @@ pub(super) async fn start<F: Future>(call: F) -> impl Future<Output = F::Output>
 
 /// Whether the same call may succeed later.
 pub(super) fn is_transient(error: &QueueError) -> bool {
-    match error {
+    matches!(
+        error,
         QueueError::Full(_)
-        | QueueError::Call(
-            CallError::Unknown(_)
-            | CallError::Rejected(
-                Rejected::Deadline { .. } | Rejected::NoSpace(_) | Rejected::BodyLost { .. },
-            ),
-        ) => true,
-        QueueError::Call(error) => error.full().is_some(),
-        _ => false,
-    }
+            | QueueError::Call(
+                CallError::Unknown(_)
+                    | CallError::Rejected(
+                        Rejected::Deadline { .. }
+                            | Rejected::NoSpace(_)
+                            | Rejected::BodyLost { .. },
+                    ),
+            )
+    )
 }

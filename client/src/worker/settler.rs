@@ -8,9 +8,10 @@ use super::calls::{RETRY_PAUSE, is_transient, start};
 use super::event::WorkEvent;
 use super::options::WorkOptions;
 use super::throttle::Throttle;
+use crate::api::millis;
 use crate::leases::{Lease, Leases};
 use crate::message::Handle;
-use crate::queue::{NackOptions, Queue, QueueError};
+use crate::queue::{Queue, QueueError};
 use engine::ids::MessageId;
 use engine::queue::{Settled, Settlement};
 use std::sync::Arc;
@@ -276,7 +277,8 @@ async fn nack(
 ) -> Result<Settled, QueueError> {
     // A delay of zero asks for the queue's back-off.
     let delay = delay.map_or(Duration::ZERO, |delay| delay.max(Duration::from_millis(1)));
-    match queue.nack_with(&[handle], NackOptions::default().reason(reason).delay(delay)).await {
+    let release = [(handle, Settlement::Release { delay_millis: millis(delay) })];
+    match queue.settle(&release).reason(reason).await {
         Err(QueueError::TooOld) => {
             Ok(settled_if_held(queue.nack(&[handle], delay).await? == [true]))
         }

@@ -10,7 +10,8 @@ use engine::host::{Cluster, Host, Packet, Session};
 use engine::ids::NodeId;
 use engine::limits::Limits;
 use engine::queue::{Queues, Reply};
-use engine::replica::{Input, Replica};
+use engine::replica::Replica;
+use engine::replica::driver::Input;
 use engine::time::Micros;
 use engine::work::WorkAmount;
 use std::time::Duration;
@@ -87,7 +88,10 @@ impl<'a> ScenarioCluster<'a> {
             });
             for Packet { from, to, message, .. } in std::mem::take(&mut self.cluster.network) {
                 if self.cluster.is_linked(from, to) {
-                    self.cluster.host(to).inbox.push_back(Input::Peer { from, message });
+                    self.cluster
+                        .host(to)
+                        .inbox
+                        .push_back(Input::Packet { from, packet: message.into() });
                 }
             }
         }

@@ -10,7 +10,7 @@ use crate::encoding::{self, WireError};
 use crate::ids::{LogIndex, UserId};
 use crate::limits;
 use crate::record::EntryKind;
-use crate::record::compat::Control;
+use crate::record::control::Control;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
@@ -157,9 +157,6 @@ pub enum ResolvedAccessChange {
     Revoked(UserId, Option<Rights>),
 }
 
-#[doc(hidden)]
-pub use ResolvedAccessChange as Decided;
-
 impl ResolvedAccessChange {
     pub(crate) fn write(&self, payload: &mut Vec<u8>) {
         payload.push(Control::Users.tag());
@@ -196,7 +193,7 @@ impl Rights {
         }
         let is_wrong = |pattern: &&String| {
             let name = pattern.strip_suffix('*').unwrap_or(pattern);
-            let is_too_long = match super::compat::as_topic_pattern(name) {
+            let is_too_long = match super::as_topic_pattern(name) {
                 Some(topic) => topic.len() > limits::TOPIC_NAME_BYTES_MAX,
                 None => name.len() > limits::NAME_BYTES_MAX,
             };
@@ -376,8 +373,8 @@ mod tests {
         let mut payload = Vec::new();
         ResolvedAccessChange::Removed(UserId(3)).write(&mut payload);
         let read = |kind| ResolvedAccessChange::read(kind, &payload).unwrap();
-        assert_eq!(read(EntryKind::Space), Some(ResolvedAccessChange::Removed(UserId(3))));
+        assert_eq!(read(EntryKind::Control), Some(ResolvedAccessChange::Removed(UserId(3))));
         assert_eq!(read(EntryKind::Commands), None);
-        assert!(ResolvedAccessChange::read(EntryKind::Space, &[Control::Users.tag()]).is_err());
+        assert!(ResolvedAccessChange::read(EntryKind::Control, &[Control::Users.tag()]).is_err());
     }
 }

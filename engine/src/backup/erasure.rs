@@ -9,7 +9,7 @@ use crate::block;
 use crate::engine::relocation::parse_relocated_bodies;
 use crate::ids::Position;
 use crate::queue::Queues;
-use crate::record::compat::Control;
+use crate::record::control::Control;
 use crate::record::{EntryKind, Record, RecordBuilder};
 use alloc::vec::Vec;
 
@@ -63,14 +63,15 @@ impl LiveBodies {
         };
         match (record.kind(), payload) {
             (EntryKind::Commands, _) => block::commands_in_payload(payload).for_each(add_command),
-            (EntryKind::Space, [tag, command @ ..]) if *tag == Control::LeaderCommand.tag() => {
+            (EntryKind::Control, [tag, command @ ..]) if *tag == Control::LeaderCommand.tag() => {
                 Queues::sends_of_leader_command(command).for_each(add_command);
             }
             (EntryKind::Relocation, _) => {
                 let bodies = parse_relocated_bodies(payload).into_iter().flatten();
                 erased.extend(bodies.map(|it| it.body).filter(|body| !has_live_body(body)));
             }
-            (EntryKind::Space | EntryKind::Noop | EntryKind::Tick | EntryKind::Membership, _) => {}
+            (EntryKind::Control | EntryKind::Noop | EntryKind::Tick | EntryKind::Membership, _) => {
+            }
         }
         erased
     }

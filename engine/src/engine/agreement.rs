@@ -16,7 +16,7 @@ use crate::agreement::{
 use crate::api::{AskError, Response, Token};
 use crate::ids::{LogIndex, NodeId};
 use crate::limits::Limits;
-use crate::record::compat::CONTROL_ENTRY_KIND;
+use crate::record::EntryKind;
 use crate::state_machine::StateMachine;
 use crate::state_machine::unstable::Capabilities;
 use crate::time::{Micros, Now};
@@ -220,7 +220,7 @@ impl<S: StateMachine> Engine<S> {
         write: impl FnOnce(&mut Vec<u8>),
     ) {
         self.agreeing.appended =
-            Some(self.append_entry_with_payload(now, CONTROL_ENTRY_KIND, write));
+            Some(self.append_entry_with_payload(now, EntryKind::Control, write));
         self.agreeing.waiting = token.or(self.agreeing.waiting);
     }
 

@@ -13,7 +13,7 @@ use crate::agreement::Agreement;
 use crate::api::{CommandError, Response};
 use crate::block::{self, Block, BlockKind};
 use crate::ids::Sequence;
-use crate::record::compat::{CONTROL_ENTRY_KIND, Control};
+use crate::record::control::Control;
 use crate::record::{EntryKind, Record};
 use crate::session::Verdict;
 use crate::state_machine::unstable::Capabilities;
@@ -224,8 +224,8 @@ impl<S: StateMachine> Engine<S> {
             _ if !progress.is_advanced => Ok(false),
             EntryKind::Noop | EntryKind::Tick | EntryKind::Membership => Ok(true),
             EntryKind::Commands => self.apply_blocks(&record, &mut progress),
-            CONTROL_ENTRY_KIND if self.must_defer_leader_command(&record) => Ok(false),
-            CONTROL_ENTRY_KIND => self.apply_control(&record, effects).map(|()| true),
+            EntryKind::Control if self.must_defer_leader_command(&record) => Ok(false),
+            EntryKind::Control => self.apply_control(&record, effects).map(|()| true),
             EntryKind::Relocation => self.apply_relocation(&record).map(|()| true),
         };
         match is_done {

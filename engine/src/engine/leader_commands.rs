@@ -6,7 +6,8 @@
 use super::Engine;
 use super::apply::ApplyError;
 use crate::hlc::Hlc;
-use crate::record::compat::{CONTROL_ENTRY_KIND, Control};
+use crate::record::EntryKind;
+use crate::record::control::Control;
 use crate::state_machine::{CommandContext, StateMachine};
 use crate::time::{Micros, Now};
 use alloc::vec::Vec;
@@ -83,7 +84,7 @@ impl<S: StateMachine> Engine<S> {
         });
         self.append_timestamp_error_bound(now);
         let index =
-            self.append_entry_with_payload(now, CONTROL_ENTRY_KIND, |it| it.append(&mut payload));
+            self.append_entry_with_payload(now, EntryKind::Control, |it| it.append(&mut payload));
         self.last_leader_command = (self.raft.term(), index);
     }
 }

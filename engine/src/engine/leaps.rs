@@ -12,7 +12,6 @@ use crate::api::{AskError, Rejection, Token};
 use crate::hlc::Hlc;
 use crate::limits::OUTAGE_GRACE_MILLIS_MAX;
 use crate::limits::bounds::LEAP_MILLIS_MAX;
-use crate::record::compat::CONTROL_ENTRY_KIND;
 use crate::record::{EntryKind, Record};
 use crate::state_machine::StateMachine;
 use crate::state_machine::unstable::Capabilities;
@@ -326,7 +325,7 @@ impl<S: StateMachine> Engine<S> {
                 self.change_timeline(record, None)
             }
             // A time change that does not decode is skipped here, and stops the engine when the entry is applied.
-            CONTROL_ENTRY_KIND => {
+            EntryKind::Control => {
                 let read = TimeChange::read_with_request(record.kind(), record.payload());
                 if let Ok(Some((change, request))) = read {
                     self.leaps.is_restored = false;

@@ -50,7 +50,7 @@ mod tests {
     use crate::host::{Cluster, Session};
     use crate::ids::SessionId;
     use crate::limits::Limits;
-    use crate::replica::Input;
+    use crate::replica::driver::Input;
     use crate::state_machine::{CommandContext, RestoreError};
     use alloc::vec::Vec;
     use core::cell::RefCell;
@@ -102,8 +102,9 @@ mod tests {
         let leader = cluster.elect();
         let host = cluster.host(leader);
         for (number, session) in (0..).zip(&mut sessions) {
-            host.step(Input::Client {
+            host.step(Input::Request {
                 token: Token(number.into()),
+                who: None,
                 request: session.request(&[number]),
             });
         }

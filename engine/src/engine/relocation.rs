@@ -173,7 +173,7 @@ fn bodies_in<S: StateMachine>(machine: &S, record: &Record) -> Vec<BodyRef> {
             let moved = parse_relocated_bodies(record.payload()).unwrap_or_default();
             moved.iter().for_each(|it| push(it.offset as usize, it.body.len()));
         }
-        EntryKind::Space => {
+        EntryKind::Control => {
             let all = super::leader_commands::bodies_in(machine, record.payload());
             all.into_iter().for_each(|it| push(it.start, it.len()));
         }

@@ -21,8 +21,8 @@ use crate::block::Block;
 use crate::encoding;
 use crate::ids::{LogIndex, Sequence};
 use crate::limits::bounds::DISPENSABLE_BYTES_MAX;
-use crate::record::compat::CONTROL_ENTRY_KIND;
-use crate::record::compat::Control;
+use crate::record::EntryKind;
+use crate::record::control::Control;
 use crate::state_machine::StateMachine;
 use crate::state_machine::unstable::Capabilities;
 use crate::time::{Micros, Now};
@@ -145,7 +145,7 @@ impl<S: StateMachine> Engine<S> {
         }
         let shortage = is_short.then(|| self.raft.shortage(now.monotonic));
         let write = |out: &mut _| encoding::encode_into(&(Control::Shortage.tag(), shortage), out);
-        self.space.appended = Some(self.append_entry_with_payload(now, CONTROL_ENTRY_KIND, write));
+        self.space.appended = Some(self.append_entry_with_payload(now, EntryKind::Control, write));
     }
 
     /// Applies a committed entry that starts or ends a shortage of disk space.

@@ -7,7 +7,7 @@ use super::Engine;
 use crate::agreement::LEVEL_WITH_TIME_EXCHANGE;
 use crate::hlc::{Hlc, SlewTarget};
 use crate::ids::NodeId;
-use crate::record::compat::CONTROL_ENTRY_KIND;
+use crate::record::EntryKind;
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
 use crate::timekeeping::{
@@ -187,7 +187,7 @@ impl<S: StateMachine> Engine<S> {
         let utc = self.log_time(now) - self.utc_offset();
         let needed = StampBound::needed(utc, self.time.cluster_time(now));
         if let Some(bound) = self.stamping.error_bound_to_log(needed, now.monotonic) {
-            self.append_entry_with_payload(now, CONTROL_ENTRY_KIND, |payload| bound.write(payload));
+            self.append_entry_with_payload(now, EntryKind::Control, |payload| bound.write(payload));
             (self.stamping.said, self.stamping.narrower) = (Some(bound), None);
         }
     }

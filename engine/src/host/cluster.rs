@@ -7,7 +7,8 @@ use super::single::{Host, Packet};
 use crate::api::{Request, Response, Token};
 use crate::ids::NodeId;
 use crate::limits::Limits;
-use crate::replica::{Input, Replica};
+use crate::replica::Replica;
+use crate::replica::driver::Input;
 use crate::state_machine::StateMachine;
 use crate::storage::disk::Disk;
 use crate::time::Micros;
@@ -115,7 +116,7 @@ impl<S: StateMachine, D: Disk> Cluster<S, D> {
     pub fn submit(&mut self, node: NodeId, request: Request) -> Token {
         self.tokens += 1;
         let token = Token(self.tokens);
-        self.host(node).inbox.push_back(Input::Client { token, request });
+        self.host(node).inbox.push_back(Input::Request { token, who: None, request });
         token
     }
 
@@ -180,7 +181,7 @@ impl<S: StateMachine, D: Disk> Cluster<S, D> {
             self.host(node).perform_jobs();
             for Packet { from, to, message } in core::mem::take(&mut self.network) {
                 if self.is_linked(from, to) {
-                    self.host(to).inbox.push_back(Input::Peer { from, message });
+                    self.host(to).inbox.push_back(Input::Packet { from, packet: message.into() });
                 }
             }
         }
@@ -198,7 +199,7 @@ impl<S: StateMachine, D: Disk> Cluster<S, D> {
     pub fn deliver(&mut self, packet: Packet) {
         let Packet { from, to, message } = packet;
         if self.is_linked(from, to) {
-            self.with(to, |host| host.step(Input::Peer { from, message }));
+            self.with(to, |host| host.step(Input::Packet { from, packet: message.into() }));
         }
     }
 

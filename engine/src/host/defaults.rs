@@ -16,9 +16,6 @@ pub const GROUP: GroupId = GroupId(0);
 pub const HEALTHY_FOLLOWER_STATUS: Standing =
     Standing { priority: 0, is_fit: true, is_complete: true, is_short: false, promise_ms: 0 };
 
-#[doc(hidden)]
-pub use HEALTHY_FOLLOWER_STATUS as STANDING;
-
 /// The identity of `node` in a cluster founded by the nodes 1 to `founders`. Node 1 has the address `node1:7000`.
 #[must_use]
 pub fn founder(node: u64, founders: u64) -> Identity {

@@ -38,8 +38,6 @@ mod requests;
 mod single;
 
 pub use cluster::Cluster;
-#[doc(hidden)]
-pub use defaults::STANDING;
 pub use defaults::{CLUSTER, GROUP, HEALTHY_FOLLOWER_STATUS, clocks, config, founder};
 pub use disk::{MemoryDisk, formatted};
 pub use feeder::Feeder;

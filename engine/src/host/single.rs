@@ -6,11 +6,12 @@ use crate::api::{Request, Response, Token};
 use crate::engine::Config;
 use crate::ids::NodeId;
 use crate::raft::Message;
-use crate::replica::driver::{self, Output};
-use crate::replica::{Effect, Event, Input, OpenError, Replica};
+use crate::replica::driver::{self, Input, Output};
+use crate::replica::{Event, OpenError, Replica};
 use crate::state_machine::StateMachine;
 use crate::storage::disk::{Disk, Job};
 use crate::time::{Micros, Now};
+use crate::wire::peer::PeerMessage;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
@@ -89,7 +90,7 @@ impl<S: StateMachine, D: Disk> Host<S, D> {
 
     /// Submits a request, runs until the replica is idle, and takes the response if there is one by then.
     pub fn ask(&mut self, token: Token, request: Request) -> Option<Response<S::Reply>> {
-        self.run(Input::Client { token, request });
+        self.run(Input::Request { token, who: None, request });
         self.take_response(token)
     }
 
@@ -131,12 +132,12 @@ impl<S: StateMachine, D: Disk> Host<S, D> {
     }
 
     /// Passes one input to [`Replica::handle`], and collects the outputs.
-    pub fn handle(&mut self, input: driver::Input) {
+    pub fn handle(&mut self, input: Input) {
         self.pass(input);
         self.check_invariants();
     }
 
-    /// Like [`handle`](Self::handle), for the inputs of [`Replica::step`]. A turn leaves the replica's time effects and
+    /// Like [`handle`](Self::handle), but a turn leaves the replica's time effects and
     /// state digest for the caller to take, as do those of [`turn`](Self::turn) and [`run`](Self::run).
     pub fn step(&mut self, input: Input) {
         self.step_all([input]);
@@ -160,11 +161,11 @@ impl<S: StateMachine, D: Disk> Host<S, D> {
     /// If there is no such job.
     pub fn complete(&mut self, at: usize) {
         let done = self.jobs.remove(at).perform(&mut self.disk);
-        self.handle(driver::Input::Disk(done));
+        self.handle(Input::Disk(done));
     }
 
     /// Calls a method of the replica that has effects, such as [`Replica::request_of`], and collects them.
-    pub fn act(&mut self, act: impl FnOnce(&mut Replica<S>, Now, &mut Vec<Effect<S::Reply>>)) {
+    pub fn act(&mut self, act: impl FnOnce(&mut Replica<S>, Now, &mut Vec<Output<S::Reply>>)) {
         self.collect_effects_of(act);
         self.check_invariants();
     }
@@ -173,41 +174,40 @@ impl<S: StateMachine, D: Disk> Host<S, D> {
         for input in inputs {
             if matches!(input, Input::Turn) {
                 // `Replica::handle` would take the time effects and the state digest.
-                self.collect_effects_of(|replica, now, effects| replica.step(now, input, effects));
+                self.collect_effects_of(Replica::end_turn);
             } else {
-                self.pass(input.into());
+                self.pass(input);
             }
         }
         self.check_invariants();
     }
 
-    fn pass(&mut self, input: driver::Input) {
-        let mut outputs = Vec::new();
-        self.replica.handle(self.now, input, &mut outputs);
-        for output in outputs {
-            match Effect::try_from(output) {
-                Ok(effect) => self.collect(effect),
-                Err(other) => self.other_outputs.push(other),
-            }
-        }
+    fn pass(&mut self, input: Input) {
+        self.collect_effects_of(|replica, now, outputs| replica.handle(now, input, outputs));
     }
 
     fn collect_effects_of(
         &mut self,
-        act: impl FnOnce(&mut Replica<S>, Now, &mut Vec<Effect<S::Reply>>),
+        act: impl FnOnce(&mut Replica<S>, Now, &mut Vec<Output<S::Reply>>),
     ) {
         let mut effects = Vec::new();
         act(&mut self.replica, self.now, &mut effects);
         effects.into_iter().for_each(|effect| self.collect(effect));
     }
 
-    fn collect(&mut self, effect: Effect<S::Reply>) {
+    fn collect(&mut self, output: Output<S::Reply>) {
         let from = self.replica.raft().node();
-        match effect {
-            Effect::Disk(job) => self.jobs.push(job),
-            Effect::Send { to, message } => self.sent.push(Packet { from, to, message }),
-            Effect::Respond { token, response } => self.responses.push((token, response)),
-            Effect::Event(event) => self.events.push(event),
+        match output {
+            Output::Disk(job) => self.jobs.push(job),
+            Output::Send {
+                to,
+                packet: driver::Packet { message: PeerMessage::Raft(message), .. },
+            } => {
+                self.sent.push(Packet { from, to, message });
+            }
+            Output::Respond { token, response } => self.responses.push((token, response)),
+            Output::Event(event) => self.events.push(event),
+            other => self.other_outputs.push(other),
         }
     }
 

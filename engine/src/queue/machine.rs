@@ -6,9 +6,8 @@ pub(super) mod leases;
 pub(super) mod salvage;
 mod ticks;
 
-use super::compat::v1::{Command, Query, Reply};
-use super::compat::{self, carrier, reorder, v1_codec};
 use super::protocol::calendar::{TimeZoneData, bundled_time_zone};
+use super::protocol::command::{Command, Query, Reply};
 use super::protocol::dropped::{DroppedStatus, KeepDropped};
 use super::protocol::inquiry::Inquiry;
 use super::protocol::invalid::{BadValue, Invalid};
@@ -17,6 +16,7 @@ use super::protocol::request::{Request, RequestKind, SendMessages};
 use super::protocol::response::Page;
 use super::protocol::topic::{TopicInfo, TopicOperation};
 use super::protocol::transaction::{PutView, TransactionView};
+use super::protocol::{self, command_codec, outcome_codec, reorder};
 use super::snapshot::{self, Snapshots};
 use super::state::dedup::Dedup;
 use super::state::queue::watch_key;
@@ -26,7 +26,10 @@ use super::verbs::read::Summary;
 use super::verbs::rights::{check_command, check_query, redaction};
 use super::{Settlement, Transaction};
 use crate::access::{Denied, Rights, User};
-use crate::agreement::{Agreement, LEVEL_DELIVERY_CONTRACT};
+use crate::agreement::{
+    Agreement, LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS,
+    LEVEL_OPERATIONS, LEVEL_SAFE_DEFAULTS,
+};
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, UserId};
@@ -138,7 +141,7 @@ impl Queues {
         self.state
             .queues
             .find(queue)
-            .filter(|_| self.state.features.contract)
+            .filter(|_| self.state.legacy.has_level(LEVEL_DELIVERY_CONTRACT))
             .map(|it| self.state.flow(it))
     }
 
@@ -163,7 +166,7 @@ impl Queues {
     #[doc(hidden)]
     #[must_use]
     pub fn dropped_status(&self) -> Option<DroppedStatus> {
-        self.state.features.dropped.then(|| self.state.dropped_status())
+        self.state.legacy.has_level(LEVEL_DROPPED_MESSAGES).then(|| self.state.dropped_status())
     }
 
     /// Whether a part of the latest definitions file could not be applied.
@@ -199,9 +202,9 @@ impl Queues {
     #[inline(never)]
     fn execute(&mut self, context: CommandContext, command: &[u8]) -> Reply {
         // Use the hard limit on body size: the configured limits may differ between nodes.
-        let mut request = compat::decode(command, limits::BODY_BYTES_MAX);
+        let mut request = protocol::decode(command, limits::BODY_BYTES_MAX);
         // A request that needs a higher cluster level gets the reply that older builds give: undecodable.
-        let Some(request) = request.as_mut().filter(|it| self.state.features.has_level(it.level))
+        let Some(request) = request.as_mut().filter(|it| self.state.legacy.has_level(it.level))
         else {
             return self.execute_across_queues(context, command);
         };
@@ -214,11 +217,11 @@ impl Queues {
             return reply;
         }
         match (self.state.execute(context, request), &request.terms) {
-            (Ok(response), None) => v1_codec::reply(response),
+            (Ok(response), None) => command_codec::reply(response),
             (Ok(response), Some(terms)) => {
-                carrier::response_to_reply(response, terms.options.is_detailed)
+                outcome_codec::response_to_reply(response, terms.options.is_detailed)
             }
-            (Err(refused), _) => carrier::refusal(refused),
+            (Err(refused), _) => outcome_codec::refusal(refused),
         }
     }
 
@@ -231,7 +234,7 @@ impl Queues {
             RequestKind::Send { messages: SendMessages::WithOptions(all), .. } => all
                 .iter_mut()
                 .try_for_each(|it| it.resolve_date(utc))
-                .map_err(|it| carrier::refusal(it.into())),
+                .map_err(|it| outcome_codec::refusal(it.into())),
             _ => Ok(()),
         }
     }
@@ -241,18 +244,22 @@ impl Queues {
     fn execute_across_queues(&mut self, context: CommandContext, command: &[u8]) -> Reply {
         let position = Position { index: context.index, offset: context.offset };
         let outcome = match decode_across_queues(command, limits::BODY_BYTES_MAX) {
-            _ if !self.state.features.calls => return Reply::Invalid(Invalid::Undecodable),
+            _ if !self.state.legacy.has_level(LEVEL_IDEMPOTENT_CALLS) => {
+                return Reply::Invalid(Invalid::Undecodable);
+            }
             Ok(
                 AcrossQueues::Definitions(_)
                 | AcrossQueues::Topic(TopicOperation { action: TopicAction::Isolate(_), .. }),
-            ) if !self.state.features.contract => return Reply::Invalid(Invalid::Undecodable),
-            _ if !self.state.features.dropped
+            ) if !self.state.legacy.has_level(LEVEL_DELIVERY_CONTRACT) => {
+                return Reply::Invalid(Invalid::Undecodable);
+            }
+            _ if !self.state.legacy.has_level(LEVEL_DROPPED_MESSAGES)
                 && (KeepDropped::decode(command).is_some()
                     || PartsRecord::decode(command).is_some()) =>
             {
                 return Reply::Invalid(Invalid::Undecodable);
             }
-            _ if !self.state.features.safe_defaults && needs_level_11(command) => {
+            _ if !self.state.legacy.has_level(LEVEL_SAFE_DEFAULTS) && needs_level_11(command) => {
                 return Reply::Invalid(Invalid::Undecodable);
             }
             Err(reply) => return reply,
@@ -268,8 +275,8 @@ impl Queues {
                 Ok(Outcome::Done)
             }
             Ok(AcrossQueues::Transaction(it))
-                if !self.state.features.contract && it.needs_level_9()
-                    || !self.state.features.dropped
+                if !self.state.legacy.has_level(LEVEL_DELIVERY_CONTRACT) && it.needs_level_9()
+                    || !self.state.legacy.has_level(LEVEL_DROPPED_MESSAGES)
                         && it.put.iter().any(PutView::is_body_unreadable) =>
             {
                 return Reply::Invalid(Invalid::Undecodable);
@@ -285,7 +292,7 @@ impl Queues {
             }
             Ok(AcrossQueues::Topic(operation)) => self.state.execute_on_topic(position, &operation),
         };
-        outcome.map_or_else(carrier::refusal, |outcome| outcome.wrap_in_reply())
+        outcome.map_or_else(outcome_codec::refusal, |outcome| outcome.wrap_in_reply())
     }
 }
 
@@ -332,7 +339,7 @@ impl StateMachine for Queues {
     /// Does not check the cluster level, which is checked when the command is applied: a new leader may not have
     /// applied the entry that raised the level yet.
     fn validate(&self, command: &[u8]) -> Result<(), Reply> {
-        match &compat::decode(command, self.body_bytes_max) {
+        match &protocol::decode(command, self.body_bytes_max) {
             Some(request) => {
                 request.check(self.body_bytes_max).map_err(Reply::Invalid)?;
                 let RequestKind::Schedule { name, action } = &request.verb else { return Ok(()) };
@@ -416,10 +423,12 @@ impl StateMachine for Queues {
     }
 
     fn query(&self, query: &[u8]) -> Reply {
-        if let Some(inquiry) = Inquiry::decode(query).filter(|_| self.state.features.operations) {
+        if let Some(inquiry) =
+            Inquiry::decode(query).filter(|_| self.state.legacy.has_level(LEVEL_OPERATIONS))
+        {
             return self
-                .answer_inquiry(&inquiry, compat::level_9::is_inquiry(query))
-                .unwrap_or_else(|it| carrier::refusal(it.into()));
+                .answer_inquiry(&inquiry, protocol::level_9::is_inquiry(query))
+                .unwrap_or_else(|it| outcome_codec::refusal(it.into()));
         }
         match Query::decode(query) {
             Err(invalid) => Reply::Invalid(invalid),
@@ -519,7 +528,7 @@ impl StateMachine for Queues {
 
     fn bodies_of(command: &[u8], bodies: &mut Vec<Range<usize>>) {
         if let Some(Request { verb: RequestKind::Send { messages, .. }, .. }) =
-            compat::decode(command, limits::BODY_BYTES_MAX)
+            protocol::decode(command, limits::BODY_BYTES_MAX)
         {
             bodies.extend(messages.iter().map(|(sent, _)| sent.span()));
         } else if let Some(transaction) = TransactionView::decode(command) {

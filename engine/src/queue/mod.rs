@@ -13,14 +13,12 @@
 //! | `verbs` | the effects of requests and of advancing time |
 //! | `state` | the parts of the state, each with its own invariants |
 //! | `store` | the containers of message metadata |
-//! | `compat` | the types and encodings of earlier releases |
 //! | `protocol` | the model of requests and answers, and its bytes |
-//! | `features` | what each level allows |
+//! | `legacy` | the rules of older feature levels |
 //!
 //! docs/internals/queues.md says how to add a setting or a verb.
 
-mod compat;
-mod features;
+mod legacy;
 mod machine;
 mod protocol;
 #[cfg(test)]
@@ -34,14 +32,6 @@ pub(crate) mod tests;
 mod verbs;
 
 pub use crate::limits::DROPS_PER_ENTRY_MAX;
-pub use compat::group_header::GROUP_HEADER;
-#[doc(hidden)]
-pub use compat::reorder::ordered_queue;
-pub use compat::reorder::{
-    ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, order_by_sent_at, queue_and_reorder_window,
-    reorder_buffer_list_cursor,
-};
-pub use compat::v1::{Command, Query, Reply};
 pub use machine::Queues;
 #[doc(hidden)]
 pub use machine::leases::QueueLeases;
@@ -53,6 +43,7 @@ pub use protocol::accounting::{
 };
 #[doc(hidden)]
 pub use protocol::calendar::{TimeZoneData, bundled_time_zone, bundled_time_zone_version};
+pub use protocol::command::{Command, Query, Reply};
 #[doc(hidden)]
 pub use protocol::definitions::{
     AppliedDefinitions, DefinitionsRecord, Part, PartHistory, PartOwner, PartsRecord,
@@ -60,6 +51,7 @@ pub use protocol::definitions::{
 #[doc(hidden)]
 pub use protocol::failure::truncate_reason;
 pub use protocol::failure::{Backoff, Failure, FailureCause};
+pub use protocol::group_header::GROUP_HEADER;
 pub use protocol::inquiry::Inquiry;
 pub use protocol::invalid::{BadValue, Invalid};
 pub use protocol::message::{Browsed, Delivered, LeaseRef, Message, Receipt, ReceiveMode, Sent};
@@ -70,6 +62,10 @@ pub use protocol::outcome::Published;
 pub use protocol::outcome::{
     Accepted, DeliveryInfo, Description, Lease, Outcome, OutcomeDetail, QueueInfo, Redrive,
     RedriveSkippedMessages, RedriveState, Refusal, Settled,
+};
+pub use protocol::reorder::{
+    ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, order_by_sent_at, queue_and_reorder_window,
+    reorder_buffer_list_cursor,
 };
 #[doc(hidden)]
 pub use protocol::schedule::ScheduleAction;
@@ -90,7 +86,6 @@ pub use protocol::transaction::{FilterChoice, Put, Transaction};
 pub use protocol::views::{HeadersView, MessageView};
 pub use verbs::read::Summary;
 
-// Aliases for the names that earlier releases exported.
 pub use protocol::dropped::{
     DropCause, DroppedFilter, DroppedInfo, DroppedProgress, DroppedStatus, DroppedTotals,
 };
@@ -101,7 +96,3 @@ pub use protocol::consent::Consent;
 pub use protocol::settings::Overflow;
 #[doc(hidden)]
 pub use store::holds::UNTIL_EXPIRY_RESUMES;
-#[doc(hidden)]
-pub use {
-    DeliveryInfo as Handout, LeaseRef as Held, reorder_buffer_list_cursor as before_waiting_rooms,
-};

@@ -157,10 +157,6 @@ pub struct Raft {
     role: Role,
 }
 
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use HealthFlags as Handicap;
-
 /// Reasons why a member should not lead, as detected outside Raft.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub struct HealthFlags {

@@ -11,13 +11,13 @@
 
 pub use super::packet::Packet;
 
-use super::{Effect, Event, Input as RaftInput, Replica};
+use super::{Effects, Event, Replica};
 use crate::access::Who;
 use crate::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_LOG_REPAIR, LEVEL_MAX};
 use crate::api::{Ask, AskError, Request, Response, Token};
 use crate::engine::ResponseBudget;
 use crate::ids::NodeId;
-use crate::raft::LogPosition;
+use crate::raft::{LogPosition, Message};
 use crate::state_machine::StateMachine;
 use crate::storage::disk::{Job, JobDone};
 use crate::time::{Micros, Now};
@@ -136,41 +136,35 @@ pub enum Output<R> {
 }
 
 /// What `handle` keeps between calls.
-#[derive(Debug)]
-pub(super) struct State<R> {
-    effects: Vec<Effect<R>>,
+#[derive(Default, Debug)]
+pub(super) struct State {
     memory_bytes: Option<u64>,
     report_memory_at: Micros,
-}
-
-impl<R> Default for State<R> {
-    fn default() -> Self {
-        Self { effects: Vec::new(), memory_bytes: None, report_memory_at: Micros::ZERO }
-    }
 }
 
 impl<S: StateMachine> Replica<S> {
     /// Handles one input, and adds what the driver has to do to `outputs`. Never panics on external input.
     pub fn handle(&mut self, now: Now, input: Input, outputs: &mut Vec<Output<S::Reply>>) {
-        let mut buffer = core::mem::take(&mut self.driven.effects);
-        let (effects, is_turn) = (&mut buffer, matches!(input, Input::Turn));
         match input {
             Input::Start(setup) => self.on_start(*setup),
-            Input::Packet { from, packet } => self.on_packet(now, from, packet, effects),
+            Input::Packet { from, packet } => self.on_packet(now, from, packet, outputs),
             Input::Request { token, who: None, request } => {
-                self.step(now, RaftInput::Client { token, request }, effects)
+                self.on_request(now, token, request, outputs)
             }
             Input::Request { token, who: Some(who), request } => {
-                self.request_of(now, who, (token, request), effects)
+                self.request_of(now, who, (token, request), outputs)
             }
-            Input::Disk(done) => self.step(now, RaftInput::Disk(done), effects),
-            Input::Turn => self.step(now, RaftInput::Turn, effects),
+            Input::Disk(done) => self.on_disk(now, done, outputs),
+            Input::Turn => {
+                self.end_turn(now, outputs);
+                self.add_periodic_outputs(now, outputs);
+            }
             Input::Ask { token, ask } => {
                 outputs.extend(
                     self.ask(now, token, &ask).err().map(|error| Output::Refuse { token, error }),
                 );
             }
-            Input::Cancel { token } => self.step(now, RaftInput::Forget { token }, effects),
+            Input::Cancel { token } => self.on_cancel(now, token, outputs),
             Input::SteadyClock(steady) => self.note_steady(now, steady),
             Input::TimeResponse { server, datagram } => self.on_time_server(now, server, &datagram),
             Input::Link { peer, event } => match event {
@@ -183,25 +177,11 @@ impl<S: StateMachine> Replica<S> {
             Input::Addresses(addresses) => self.note_places(addresses),
             Input::ResponseBudget(budget) => self.set_response_budget(budget),
         }
-        if !effects.is_empty() {
-            outputs.extend(effects.drain(..).map(|effect| self.output_of(effect)));
-        }
-        self.driven.effects = buffer;
-        if is_turn {
-            self.add_periodic_outputs(now, outputs);
-        }
     }
 
     #[inline]
-    fn output_of(&self, effect: Effect<S::Reply>) -> Output<S::Reply> {
-        match effect {
-            Effect::Disk(job) => Output::Disk(job),
-            Effect::Send { to, message } => {
-                Output::Send { to, packet: self.packet(PeerMessage::Raft(message)) }
-            }
-            Effect::Respond { token, response } => Output::Respond { token, response },
-            Effect::Event(event) => Output::Event(event),
-        }
+    pub(super) fn raft_output(&self, to: NodeId, message: Message) -> Output<S::Reply> {
+        Output::Send { to, packet: self.packet(PeerMessage::Raft(message)) }
     }
 
     fn packet(&self, message: PeerMessage) -> Packet {
@@ -223,25 +203,17 @@ impl<S: StateMachine> Replica<S> {
         self.driven.memory_bytes = setup.memory_bytes;
     }
 
-    fn on_packet(
-        &mut self,
-        now: Now,
-        from: NodeId,
-        packet: Packet,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
+    fn on_packet(&mut self, now: Now, from: NodeId, packet: Packet, outputs: &mut Effects<S>) {
         if let Some((level, version)) = packet.build {
             self.note_level(from, level);
             self.note_machine_version(from, Some(version));
         }
         match packet.message {
-            PeerMessage::Raft(message) => {
-                self.step(now, RaftInput::Peer { from, message }, effects)
-            }
+            PeerMessage::Raft(message) => self.on_message(now, from, message, outputs),
             PeerMessage::Time(message) => self.on_time_message(now, from, &message),
             PeerMessage::Memory(bytes) => self.note_memory(from, bytes),
-            PeerMessage::Digest(digest) => self.on_state_digest(from, digest, effects),
-            PeerMessage::LogRepair(message) => self.on_log_repair(now, from, message, effects),
+            PeerMessage::Digest(digest) => self.on_state_digest(from, digest, outputs),
+            PeerMessage::LogRepair(message) => self.on_log_repair(now, from, message, outputs),
             // Only drivers exchange it.
             PeerMessage::Evidence(_) => {}
         }

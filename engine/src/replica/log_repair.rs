@@ -8,7 +8,7 @@
 
 mod server;
 
-use super::{Effect, Effects, Replica};
+use super::{Effects, Replica};
 use crate::agreement::LEVEL_LOG_REPAIR;
 use crate::ids::{LogIndex, LogPosition, NodeId};
 use crate::raft::{Body, LogOutline, Member, Membership, Message};
@@ -202,7 +202,7 @@ impl<S: StateMachine> Replica<S> {
         if to != self.raft().node() && self.engine.peer_level(to) < LEVEL_LOG_REPAIR {
             // Every build answers this, and so reports its level to a driver that has no handshake.
             let body = Body::RecordsRequest { indices: Vec::new() };
-            let ping = Effect::Send { to, message: Message { term: self.raft().term(), body } };
+            let ping = self.raft_output(to, Message { term: self.raft().term(), body });
             effects.extend((goal != Goal::MissingRecord).then_some(ping));
             return false;
         }

@@ -1,6 +1,7 @@
 //! The one message between replicas.
 
 use super::Replica;
+use crate::raft::Message;
 use crate::state_machine::StateMachine;
 use crate::state_machine::unstable::Capabilities;
 use crate::wire::peer::{PeerMessage, read_peer_message, write_peer_message};
@@ -20,6 +21,21 @@ pub struct Packet {
 impl From<PeerMessage> for Packet {
     fn from(message: PeerMessage) -> Self {
         Self { build: None, message }
+    }
+}
+
+impl From<Message> for Packet {
+    fn from(message: Message) -> Self {
+        PeerMessage::Raft(message).into()
+    }
+}
+
+impl Packet {
+    /// The Raft message, if this packet is one.
+    #[must_use]
+    pub const fn raft(&self) -> Option<&Message> {
+        let PeerMessage::Raft(message) = &self.message else { return None };
+        Some(message)
     }
 }
 

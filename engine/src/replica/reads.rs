@@ -4,7 +4,8 @@
 //! that was deleted meanwhile is not a failure. Data that the disk cannot return is treated as damaged. Next:
 //! `engine::repair`, which fetches it from other members.
 
-use super::{Effect, Effects, Event, Replica};
+use super::driver::Output;
+use super::{Effects, Event, Replica};
 use crate::engine::{self, Fetch, FetchStrategy, SnapshotRead};
 use crate::ids::{LogIndex, NodeId};
 use crate::limits::bounds;
@@ -80,7 +81,7 @@ impl<S: StateMachine> Replica<S> {
             FetchStrategy::Whole(end) => self.begin_read_until(fetch, end, effects),
             FetchStrategy::Excerpts(plan) => {
                 let id = self.next_job();
-                effects.push(Effect::Disk(plan.job(id)));
+                effects.push(Output::Disk(plan.job(id)));
                 self.reads.insert(id, PendingRead::Excerpts(fetch, plan));
             }
         }
@@ -92,7 +93,7 @@ impl<S: StateMachine> Replica<S> {
         match self.store.plan_read(fetch.first, end, fetch.bytes_max, id) {
             Some((job, plan)) => {
                 self.reads.insert(id, PendingRead::Entries(fetch, plan));
-                effects.push(Effect::Disk(job));
+                effects.push(Output::Disk(job));
             }
             None => {
                 let records = Vec::new();
@@ -106,7 +107,7 @@ impl<S: StateMachine> Replica<S> {
         match self.store.plan_snapshot_read(read.index, read.offset, read.len, id) {
             Some(job) => {
                 self.reads.insert(id, PendingRead::Snapshot(read));
-                effects.push(Effect::Disk(job));
+                effects.push(Output::Disk(job));
             }
             None => {
                 let bytes = Bytes::new();
@@ -122,7 +123,7 @@ impl<S: StateMachine> Replica<S> {
         let id = self.next_job();
         if let Some((job, plan)) = self.store.plan_cleaning(id) {
             self.reads.insert(id, PendingRead::Cleaning(plan));
-            effects.push(Effect::Disk(job));
+            effects.push(Output::Disk(job));
         }
     }
 
@@ -151,7 +152,7 @@ impl<S: StateMachine> Replica<S> {
         let by_rate = Micros(read_bytes * 1_000_000 / self.scrub_bytes_per_second);
         self.scrub_at = Some(now.monotonic + by_round.max(by_rate).max(SCRUB_PAUSE_MIN));
         self.reads.insert(id, PendingRead::Scrub(plan));
-        effects.push(Effect::Disk(job));
+        effects.push(Output::Disk(job));
     }
 
     pub(super) fn on_read(
@@ -296,6 +297,6 @@ impl<S: StateMachine> Replica<S> {
             Scrubbed::File(damaged) => Event::FileDamaged(damaged),
         };
         self.damaged_since += 1;
-        effects.push(Effect::Event(event));
+        effects.push(Output::Event(event));
     }
 }

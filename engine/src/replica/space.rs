@@ -6,7 +6,8 @@
 //! any partial result, and a refused truncation, deletion or rename has not happened. A sync is never retried: its
 //! failure stops the node, whatever the cause. Next: `engine::space` for how the numbers are used.
 
-use super::{Effect, Replica};
+use super::Replica;
+use super::driver::Output;
 
 use crate::engine::Space;
 use crate::limits::{self, Limits};
@@ -68,7 +69,7 @@ impl SpaceMonitor {
 
 impl<S: StateMachine> Replica<S> {
     /// Polls the free disk space and retries a write that failed on a full disk, when they are due.
-    pub(super) fn poll_free_space(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn poll_free_space(&mut self, now: Now, effects: &mut Vec<Output<S::Reply>>) {
         let completed = self.room.written_bytes - self.write.map_or(0, |_| self.room.job_bytes);
         let is_outdated =
             completed >= self.room.written_at_poll.saturating_add(self.room.poll_every_bytes);
@@ -77,7 +78,7 @@ impl<S: StateMachine> Replica<S> {
             let id = self.next_job();
             self.room.asked = Some(id);
             self.room.ask_at = now.monotonic + limits::SPACE_CHECK_INTERVAL;
-            effects.push(Effect::Disk(Job { id, lane: Lane::Read, ops: vec![DiskOp::Space] }));
+            effects.push(Output::Disk(Job { id, lane: Lane::Read, ops: vec![DiskOp::Space] }));
             self.engine
                 .reclaim_space(now.monotonic, |index| self.store.archived_entry_bytes(index));
         }
@@ -98,7 +99,7 @@ impl<S: StateMachine> Replica<S> {
         }
         ops.append(&mut refused.ops);
         self.write = Some(id);
-        effects.push(Effect::Disk(Job { id, lane: Lane::Write, ops }));
+        effects.push(Output::Disk(Job { id, lane: Lane::Write, ops }));
     }
 
     /// If `done` is the result of the free-space poll, records it and returns true.

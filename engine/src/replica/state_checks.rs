@@ -1,6 +1,7 @@
 //! What a driver does so that members compare their states. Next: `engine::state_checks`.
 
-use super::{Effect, Replica};
+use super::Replica;
+use super::driver::Output;
 use crate::divergence::{StateChecks, StateDigest};
 use crate::ids::{LogIndex, NodeId};
 use crate::state_machine::StateMachine;
@@ -22,7 +23,7 @@ impl<S: StateMachine> Replica<S> {
         &mut self,
         from: NodeId,
         digest: StateDigest,
-        effects: &mut Vec<Effect<S::Reply>>,
+        effects: &mut Vec<Output<S::Reply>>,
     ) {
         self.engine.on_state_digest(from, digest, &mut self.scratch);
         self.route_effects(effects);

@@ -18,7 +18,7 @@ use crate::ids::{LogIndex, LogPosition, NodeId, Sequence, SessionId, UserId};
 use crate::limits::Limits;
 use crate::queue::{Queues, Reply, SalvagedQueues};
 use crate::raft::{Membership, Snapshot};
-use crate::record::compat::{CONTROL_ENTRY_KIND, Control};
+use crate::record::control::Control;
 use crate::record::{EntryKind, Record};
 use crate::session::{Sessions, Verdict};
 use crate::snapshot_state::{AgreementSection, encode_agreement_section, split_sections};
@@ -123,7 +123,7 @@ impl Replay {
                     self.apply_block(CommandContext { offset: offset as u32, ..entry }, &block);
                 }
             }
-            CONTROL_ENTRY_KIND => self.apply_control(entry, record.payload())?,
+            EntryKind::Control => self.apply_control(entry, record.payload())?,
             EntryKind::Relocation => {
                 let bodies =
                     parse_relocated_bodies(record.payload()).ok_or("unknown compaction format")?;
@@ -224,7 +224,7 @@ impl Replay {
         entry: CommandContext,
         payload: &[u8],
     ) -> Result<(), Box<dyn Error>> {
-        let (kind, index) = (CONTROL_ENTRY_KIND, entry.index);
+        let (kind, index) = (EntryKind::Control, entry.index);
         match Control::from_payload(payload).ok_or("unknown type of control entry")? {
             Control::Shortage | Control::TimeChange => {}
             Control::StampBound => {

@@ -31,12 +31,12 @@ impl Files {
     pub(super) fn segments(&self) -> impl DoubleEndedIterator<Item = (u64, u64)> {
         self.0.iter().filter_map(|(file, len)| {
             let FileName::Segment(number) = file else { return None };
-            (!file.is_spare()).then_some((*number, *len))
+            Some((*number, *len))
         })
     }
 
     pub(super) fn spares(&self) -> impl Iterator<Item = FileName> {
-        self.0.keys().copied().filter(|file| file.is_spare())
+        self.0.keys().copied().filter(|file| matches!(file, FileName::Spare(_)))
     }
 
     pub(super) fn indices(&self) -> impl DoubleEndedIterator<Item = (u64, u64)> {

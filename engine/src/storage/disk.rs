@@ -214,7 +214,7 @@ mod tests {
             FileName::Vote,
             FileName::Segment(0x12_3456),
             FileName::Index(7),
-            FileName::spare(7),
+            FileName::Spare(7),
             FileName::Snapshot(LogIndex(u64::MAX)),
             FileName::SnapshotTemporary,
         ];

@@ -268,10 +268,6 @@ impl Store {
         self.log.fill_ahead(is_on);
     }
 
-    /// Has no effect: in a recycled file, corruption of the last write cannot be told from old contents.
-    #[deprecated(note = "segments are never recycled")]
-    pub fn recycle_segments(&mut self, _is_on: bool) {}
-
     /// The last position that this node may have acknowledged. It is beyond the log if recovery removed a last write
     /// that may have been torn or corrupt. Pass it to [`Raft::note_possibly_acknowledged`](crate::raft::Raft::note_possibly_acknowledged).
     #[must_use]
@@ -559,6 +555,7 @@ impl Store {
             FileName::Identity
             | FileName::IdentityTemporary
             | FileName::SnapshotTemporary
+            | FileName::Spare(_)
             | FileName::Vote => true,
         }
     }

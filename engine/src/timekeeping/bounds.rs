@@ -8,7 +8,7 @@ use super::ClusterTime;
 use crate::encoding::{self, WireError};
 use crate::ids::LogIndex;
 use crate::record::EntryKind;
-use crate::record::compat::Control;
+use crate::record::control::Control;
 use crate::time::Micros;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -168,10 +168,11 @@ mod tests {
         let mut payload = Vec::new();
         bound(0, Some(16)).write(&mut payload);
         let read = |kind| StampBound::read(kind, LogIndex(7), &payload).unwrap();
-        assert_eq!(read(EntryKind::Space), Some(bound(7, Some(16))));
+        assert_eq!(read(EntryKind::Control), Some(bound(7, Some(16))));
         assert_eq!(read(EntryKind::Commands), None);
         assert!(
-            StampBound::read(EntryKind::Space, LogIndex(7), &[Control::StampBound.tag()]).is_err()
+            StampBound::read(EntryKind::Control, LogIndex(7), &[Control::StampBound.tag()])
+                .is_err()
         );
     }
 }

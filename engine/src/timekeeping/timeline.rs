@@ -10,7 +10,7 @@ use crate::encoding::{self, WireError};
 use crate::hlc::Hlc;
 use crate::limits::bounds::LEAP_MILLIS_MAX;
 use crate::record::EntryKind;
-use crate::record::compat::Control;
+use crate::record::control::Control;
 use alloc::vec::Vec;
 use bincode::de::Decoder;
 use bincode::enc::Encoder;

@@ -22,10 +22,6 @@ pub use super::handshake::{
 };
 pub use super::status::{ClusterView, Health, NodeStatus, NodeView};
 
-// The name of [`DirectoryIds`] in earlier releases, kept for compatibility.
-#[doc(hidden)]
-pub use DirectoryIds as Acquaintance;
-
 /// From client to node.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum ClientFrame {

@@ -15,7 +15,6 @@
 
 use super::WireError;
 use super::client::{Answer, response_head, write_answer};
-use super::compat::PLACEHOLDER_REPLY;
 use crate::api::{Rejection, Response};
 use crate::limits::ANSWER_BODIES_BYTES_MAX;
 use crate::queue::Reply;
@@ -23,6 +22,8 @@ use crate::state_machine::StateMachine;
 use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::{self, Vec};
+
+const PLACEHOLDER_REPLY: Reply = Reply::Configured;
 use bytes::{Bytes, BytesMut};
 
 /// Bytes of the body count that precedes a reply.

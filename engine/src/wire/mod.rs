@@ -17,7 +17,6 @@
 
 pub mod access;
 pub mod client;
-mod compat;
 #[doc(hidden)]
 pub mod evidence;
 mod handshake;

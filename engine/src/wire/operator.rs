@@ -29,22 +29,16 @@ pub const PROTOCOL: u16 = 2;
 /// The first protocol version with requests for the cluster's time and clock status.
 pub const PROTOCOL_WITH_TIME_REQUESTS: u16 = 3;
 
-#[doc(hidden)]
-pub use PROTOCOL_WITH_TIME_REQUESTS as PROTOCOL_TIME;
 /// The first protocol with requests about users.
 pub const PROTOCOL_ACCESS: u16 = 4;
 /// The first protocol with requests about verified senders.
 pub const PROTOCOL_WITH_VERIFIED_SENDERS: u16 = 5;
 
-#[doc(hidden)]
-pub use PROTOCOL_WITH_VERIFIED_SENDERS as PROTOCOL_SENDERS;
 /// The first protocol version with the requests that the web console needs.
 pub const PROTOCOL_CONSOLE: u16 = 7;
 /// The first protocol version with the request for a secret access key for AWS clients.
 pub const PROTOCOL_WITH_ACCESS_KEYS: u16 = 7;
 
-#[doc(hidden)]
-pub use PROTOCOL_WITH_ACCESS_KEYS as PROTOCOL_KEYS;
 /// The first protocol in which a watch can be cancelled.
 pub const PROTOCOL_WITH_UNWATCH: u16 = 8;
 /// The first protocol with the request for a node's election timeout.
@@ -63,10 +57,6 @@ const PROTOCOL_WITH_TIME_REQUEST_IDS: u16 = 11;
 
 const ADMIN_REQUEST_TAG: u8 = 2;
 const ADMIN_RESPONSE_TAG: u8 = 4;
-
-// The name of [`AdminRequest`] in earlier releases, kept for compatibility.
-#[doc(hidden)]
-pub use AdminRequest as Question;
 
 /// An operator's request.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
@@ -164,10 +154,6 @@ impl AdminRequest {
     }
 }
 
-// The name of [`AdminResponse`] in earlier releases, kept for compatibility.
-#[doc(hidden)]
-pub use AdminResponse as Told;
-
 /// The answer to an [`AdminRequest`].
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
@@ -262,9 +248,6 @@ pub fn is_admin_request(frame: &Frame) -> bool {
     frame.head.first() == Some(&ADMIN_REQUEST_TAG)
 }
 
-#[doc(hidden)]
-pub use is_admin_request as is_question;
-
 /// Decodes an [`AdminRequest`] and its number.
 ///
 /// # Errors
@@ -274,25 +257,16 @@ pub fn read_admin_request(frame: &Frame) -> Result<(u64, AdminRequest), WireErro
     Ok((request, question))
 }
 
-#[doc(hidden)]
-pub use read_admin_request as read_question;
-
 /// Appends the response to the [`AdminRequest`] with the number `request`.
 pub fn write_admin_response(out: &mut BytesMut, request: u64, told: &AdminResponse) {
     write_frame(out, &(ADMIN_RESPONSE_TAG, request, told), &[], TailCheck::Frame);
 }
-
-#[doc(hidden)]
-pub use write_admin_response as write_told;
 
 /// Whether a node's frame is an [`AdminResponse`].
 #[must_use]
 pub fn is_admin_response(frame: &Frame) -> bool {
     frame.head.first() == Some(&ADMIN_RESPONSE_TAG)
 }
-
-#[doc(hidden)]
-pub use is_admin_response as is_told;
 
 /// Decodes an [`AdminResponse`] and the number of its request.
 ///
@@ -302,9 +276,6 @@ pub fn read_admin_response(frame: &Frame) -> Result<(u64, AdminResponse), WireEr
     let (_, request, told): (u8, _, _) = decode("an admin response", &frame.head)?;
     Ok((request, told))
 }
-
-#[doc(hidden)]
-pub use read_admin_response as read_told;
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test may fail")]

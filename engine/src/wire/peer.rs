@@ -27,8 +27,6 @@ use bytes::{Bytes, BytesMut};
 /// whatever TCP reports.
 pub const ACK_DATA_RECEIVED: u8 = 0;
 
-#[doc(hidden)]
-pub use ACK_DATA_RECEIVED as HEARD;
 /// An acknowledgement byte like [`ACK_DATA_RECEIVED`], which also says that a long message is still arriving. Sent once
 /// a heartbeat interval, from protocol [`PROTOCOL_LONG_FRAME_KEEPALIVE`](super::PROTOCOL_LONG_FRAME_KEEPALIVE) on. It
 /// is sent in the opposite direction to the messages, so it is never queued behind one.
@@ -69,10 +67,6 @@ enum PeerBody {
     LogRepairResponse { log: LogOutline, records: u32, voters: VotersAt },
     Evidence(Evidence),
 }
-
-// The name of [`PeerMessage`] in earlier releases, kept for compatibility.
-#[doc(hidden)]
-pub use PeerMessage as Said;
 
 /// A message from one node to another.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -343,9 +337,6 @@ pub fn read_peer_message(
     }
     Ok(PeerMessage::Raft(Message { term: head.term, body }))
 }
-
-#[doc(hidden)]
-pub use read_peer_message as read_said;
 
 /// Takes `count` verified records off the front of a tail.
 fn take_records(

@@ -13,8 +13,6 @@ pub use ambiguity::ambiguity_findings;
 pub(crate) use election::no_leader_finding;
 pub(crate) use unanswered::no_answer_finding;
 pub use unanswered::query_failed_finding;
-#[doc(hidden)]
-pub use unanswered::query_failed_finding as unseen;
 
 use Urgency::{Later, Now, Soon};
 use client::tls::HandshakeFailure;
@@ -42,8 +40,6 @@ use tokio::net::lookup_host;
 /// A healthy node on a low-latency link answers within this time.
 pub const HEALTHY_RESPONSE_TIME_MAX: Duration = Duration::from_secs(1);
 
-#[doc(hidden)]
-pub use HEALTHY_RESPONSE_TIME_MAX as PATIENCE;
 /// How far a member may lag behind its leader, if its build cannot tell whether it has caught up.
 const LAG_ENTRIES_MAX: u64 = 10_000;
 const DAY_SECONDS: u64 = 86_400;
@@ -487,9 +483,6 @@ pub fn dead_letter_finding(name: &str, dead_letter: Option<&str>, count: u64) ->
     );
     Some(Later.new_finding(what, format!("see why: `posthaste browse {}`", quoted(dead))))
 }
-
-#[doc(hidden)]
-pub use dead_letter_finding as of_queue;
 
 /// Checks the security status of the nodes that reported one.
 fn security_findings(

@@ -3,7 +3,8 @@
 use engine::api::Token;
 use engine::engine::Status;
 use engine::queue::{Queues, Reply};
-use engine::replica::{Effect, Input, Replica};
+use engine::replica::Replica;
+use engine::replica::driver::{Input, Output};
 use engine::time::Now;
 use engine::wire::client::ClusterView;
 use engine::wire::evidence::Condition;
@@ -26,8 +27,8 @@ impl Observer for CombinedObserver {
         self.0.iter_mut().for_each(|observer| observer.on_watch(token, query));
     }
 
-    fn on_effect(&mut self, now: Now, effect: &Effect<Reply>) {
-        self.0.iter_mut().for_each(|observer| observer.on_effect(now, effect));
+    fn on_output(&mut self, now: Now, output: &Output<Reply>) {
+        self.0.iter_mut().for_each(|observer| observer.on_output(now, output));
     }
 
     fn on_view(&mut self, view: &ClusterView) {

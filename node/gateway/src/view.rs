@@ -4,7 +4,8 @@ use engine::access::Access;
 use engine::engine::Status;
 use engine::limits::bounds::gateway as bounds;
 use engine::queue::{Queues, Reply};
-use engine::replica::{Effect, Event, Replica};
+use engine::replica::driver::Output;
+use engine::replica::{Event, Replica};
 use engine::time::{Micros, Now};
 use engine::timekeeping::Timeline;
 use engine::wire::client::{ClusterView, Health};
@@ -150,8 +151,8 @@ impl Observer for Publisher {
         self.facts.is_caught_up.store(condition.is_caught_up, Ordering::Relaxed);
     }
 
-    fn on_effect(&mut self, _: Now, effect: &Effect<Reply>) {
-        if let Effect::Event(Event::Removed { .. }) = effect {
+    fn on_output(&mut self, _: Now, output: &Output<Reply>) {
+        if let Output::Event(Event::Removed { .. }) = output {
             self.facts.is_removed.store(true, Ordering::Relaxed);
         }
     }

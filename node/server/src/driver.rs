@@ -35,7 +35,6 @@ mod stop;
 mod time;
 
 use crate::clock::SystemClock;
-use crate::compat::refused_directory_error;
 use crate::config::NodeConfig;
 use crate::descriptors::{self, ConnectionLimits};
 use crate::disk::FileDisk;
@@ -68,7 +67,7 @@ use engine::limits::bounds::network as bounds;
 use engine::queue::Queues;
 use engine::raft::Membership;
 use engine::replica::driver::{Input, LinkEvent, Output, Setup};
-use engine::replica::{Effect, Event, Input as ObservedInput, Replica};
+use engine::replica::{Event, Replica};
 use engine::state_machine::unstable::MachineHealth;
 use engine::state_machine::{MachineName, StateMachine};
 use engine::storage::disk::JobDone;
@@ -184,8 +183,8 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     if let Some(detached) = served.machine.detached() {
         (machine.name, machine.version) = (detached.name(), detached.version());
     }
-    ports.claims.check_machine(&machine.name).map_err(refused_directory_error)?;
-    ports.claims.check_not_diverged(config.identity.node).map_err(refused_directory_error)?;
+    ports.claims.check_machine(&machine.name).map_err(NodeError::refused)?;
+    ports.claims.check_not_diverged(config.identity.node).map_err(NodeError::refused)?;
     guards::check_directory(&ports.claims, &options)?;
     guards::check_is_no_copy(&config, &ports.claims, &options).await?;
     guards::check_new_address(&config, &ports.claims, &options).await?;
@@ -284,7 +283,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
         bounds::TURN_INPUTS_MAX.note(batches.len());
         bounds::INBOX_BATCHES_MAX.note(batches.len());
         driver.begin_turn();
-        reports.drain(..).for_each(|report| driver.step(ObservedInput::Disk(report)));
+        reports.drain(..).for_each(|report| driver.step(Input::Disk(report)));
         batches.drain(..).for_each(|batch| driver.on_inbound(batch));
         if std::mem::take(&mut is_asked_to_stop) {
             driver.begin_to_stop();
@@ -515,9 +514,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.replica.handle(self.now, input, &mut self.outputs);
     }
 
-    fn step(&mut self, input: ObservedInput) {
+    fn step(&mut self, input: Input) {
         self.service.on_input(self.now, &input);
-        self.handle(input.into());
+        self.handle(input);
     }
 
     fn on_link(&mut self, peer: NodeId, event: LinkEvent) {
@@ -527,7 +526,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     /// Runs the engine on the inputs of this loop iteration, and performs its effects.
     fn run_turn(&mut self) -> Result<(), NodeError> {
         self.rejections.verdict.take().map_or(Ok(()), Err)?;
-        self.step(ObservedInput::Turn);
+        self.step(Input::Turn);
         let mut outputs = core::mem::take(&mut self.outputs);
         let performed = outputs.drain(..).try_for_each(|output| self.perform(output));
         self.outputs = outputs;
@@ -549,39 +548,34 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     }
 
     fn perform(&mut self, output: Output<ReplyOf<S>>) -> Result<(), NodeError> {
-        match Effect::try_from(output) {
-            Ok(effect) => return self.perform_observed(effect),
-            Err(Output::Send { to, packet }) => {
-                if matches!(packet.message, PeerMessage::LogRepair(_)) {
-                    self.peers.keep_dialling(self.now.monotonic, to);
+        self.service.on_output(self.now, &output);
+        match output {
+            Output::Disk(job) => self.disk.submit(job),
+            Output::Send { to, packet } => match &packet.message {
+                PeerMessage::Raft(message) => self.peers.send(self.now.monotonic, to, message),
+                message => {
+                    if matches!(message, PeerMessage::LogRepair(_)) {
+                        self.peers.keep_dialling(self.now.monotonic, to);
+                    }
+                    self.peers.send_if_connected(to, message);
                 }
-                self.peers.send_if_connected(to, &packet.message);
-            }
-            Err(Output::Broadcast(packet)) => {
+            },
+            Output::Broadcast(packet) => {
                 self.peers.broadcast(&packet.message);
                 self.log_state_checks();
             }
-            Err(Output::TimeRequest { server, datagram }) => {
-                self.time_servers.queue_request(server, datagram)
-            }
-            Err(_) => {}
-        }
-        Ok(())
-    }
-
-    fn perform_observed(&mut self, effect: Effect<ReplyOf<S>>) -> Result<(), NodeError> {
-        self.service.on_effect(self.now, &effect);
-        match effect {
-            Effect::Disk(job) => self.disk.submit(job),
-            Effect::Send { to, message } => self.peers.send(self.now.monotonic, to, &message),
-            Effect::Respond { token, response } => {
-                if !self.handle_handover_response(token, &response)
-                    && !self.handle_admission_response(token, &response)
-                {
+            Output::Respond { token, response } => {
+                let is_own = self.handle_handover_response(token, &response)
+                    || self.handle_admission_response(token, &response);
+                if !is_own {
                     self.respond(token, response);
                 }
             }
-            Effect::Event(event) => return self.on_event(event),
+            Output::TimeRequest { server, datagram } => {
+                self.time_servers.queue_request(server, datagram)
+            }
+            Output::Event(event) => return self.on_event(event),
+            _ => {}
         }
         Ok(())
     }
@@ -681,7 +675,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                     match message {
                         PeerMessage::Raft(message) => {
                             self.catch_up.on_message(&message);
-                            self.step(ObservedInput::Peer { from, message })
+                            self.step(Input::Packet { from, packet: message.into() })
                         }
                         PeerMessage::Evidence(evidence) => self.add_evidence(evidence),
                         PeerMessage::Digest(_) => {
@@ -724,7 +718,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 self.admission.on_closed(connection);
                 self.clients.on_closed(connection, &mut forgotten);
                 for token in forgotten {
-                    self.step(ObservedInput::Forget { token });
+                    self.step(Input::Cancel { token });
                 }
             }
             Inbound::ServerTime { server, packet } => {

@@ -1,16 +1,24 @@
 //! Errors that keep a node from starting, or stop it.
 
 use crate::text::program::join_instruction;
-use engine::ids::NodeId;
+use engine::ids::{ClusterId, NodeId};
 use engine::replica::OpenError;
 use std::io;
 
 /// Why [`run`](crate::run) ended without a shutdown signal.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum NodeError {
-    /// The data directory cannot be used, belongs to another state machine, or holds a state that has diverged.
-    #[error("{}", crate::compat::open_error_text(.0))]
+    /// The data directory cannot be read.
+    #[error("cannot open the data directory: {0}")]
     Open(#[from] OpenError),
+    /// The data directory is intact, but must not run here: for example, it belongs to another state machine, its state
+    /// has diverged, or it is a copy of a running node.
+    #[error("{reason}")]
+    Refused {
+        /// The cause, and what to do.
+        reason: String,
+    },
     /// The listening address is already in use.
     #[error(
         "cannot listen on {address}: the port is already in use; stop the other process, or choose another address \
@@ -44,12 +52,40 @@ pub enum NodeError {
         /// The peer that remembers the other directory.
         by: NodeId,
     },
-    /// The disk failed while the node ran, or its state machine cannot go on.
-    #[error("{}", crate::compat::stop_error_text(.reason))]
+    /// The other members' addresses belong to another cluster of the same name.
+    #[error(
+        "the node has stopped: its data directory is from cluster {own}, but the other members' addresses belong to \
+         {other}, an earlier or later cluster of that name. Keep this directory: it may have the only copy of its \
+         messages. To join {other}, move it aside and start the node on an empty one. To go back to {own}, mount the \
+         other members' old volumes, or see `posthasted recover-from-lost-quorum --help`"
+    )]
+    OtherCluster {
+        /// The cluster of this node's directory.
+        own: ClusterId,
+        /// The cluster of its peers.
+        other: ClusterId,
+    },
+    /// The node cannot go on because of its state or its build, as when its state has diverged. Its disk is sound.
+    #[error("the node has stopped: {reason}")]
+    Halted {
+        /// The cause, and what to do.
+        reason: String,
+    },
+    /// The disk failed while the node ran.
+    #[error(
+        "the node stopped because its disk failed: {reason}. Keep its data directory, which may have the only copy of \
+         some messages. Check the disk, then start the node again"
+    )]
     Disk {
         /// The failed operation and its error.
         reason: String,
     },
+}
+
+impl NodeError {
+    pub(crate) fn refused(reason: impl ToString) -> Self {
+        Self::Refused { reason: reason.to_string() }
+    }
 }
 
 fn listen_advice(error: &io::Error) -> &'static str {

@@ -24,7 +24,6 @@ extern crate madsim_tokio as tokio;
 #[doc(hidden)]
 pub mod bootstrap;
 pub mod clock;
-mod compat;
 mod config;
 #[doc(hidden)]
 pub mod descriptors;
@@ -65,19 +64,11 @@ pub use error::NodeError;
 pub use monitor::{Monitor, NotReady};
 pub use net::{address_book, exposure, time_servers};
 pub use options::RunOptions;
-#[doc(hidden)]
-pub use ports::Wall;
-#[doc(hidden)]
-pub use ports::WindowPort;
 pub use ports::{
     ClockPort, DiskPort, FlowControlPort, MachinePorts, Observer, Ports, Shutdown,
     WallClockReading, WriteCreditFuture,
 };
 pub use text::{addresses, escape, program, quantities, shell, time_findings};
-
-// `WriteCreditFuture` was called `Room` in earlier releases.
-#[doc(hidden)]
-pub use WriteCreditFuture as Room;
 
 /// The error of a command: a readable message that names the remedy.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;

@@ -9,7 +9,8 @@ use crate::monitor::{Monitor, Monitored};
 use engine::api::Token;
 use engine::engine::Status;
 use engine::queue::{Queues, Reply};
-use engine::replica::{Effect, Input, Replica};
+use engine::replica::Replica;
+use engine::replica::driver::{Input, Output};
 use engine::time::{Micros, Now};
 use engine::wire::client::ClusterView;
 use engine::wire::evidence::Condition;
@@ -31,9 +32,6 @@ pub struct WallClockReading {
     /// The maximum error of `time`.
     pub error: Micros,
 }
-
-#[doc(hidden)]
-pub use WallClockReading as Wall;
 
 /// The clocks that `tokio::time` does not provide. Timers are not included: the simulator replaces tokio's timers
 /// directly.
@@ -77,8 +75,8 @@ pub trait Observer: Send + 'static {
     }
 
     /// Called before the driver performs an effect.
-    fn on_effect(&mut self, now: Now, effect: &Effect<Reply>) {
-        let _ = (now, effect);
+    fn on_output(&mut self, now: Now, output: &Output<Reply>) {
+        let _ = (now, output);
     }
 
     /// Called with the current leader and the reachable members: at every change, and once per election timeout.
@@ -122,9 +120,6 @@ pub trait FlowControlPort: Send + Sync + fmt::Debug + 'static {
     /// `wanted`. The node writes them at once.
     fn room(&self, caller: SocketAddr, wanted: usize) -> WriteCreditFuture;
 }
-
-#[doc(hidden)]
-pub use FlowControlPort as WindowPort;
 
 /// A future that resolves to the number of bytes that may be written.
 pub type WriteCreditFuture = Pin<Box<dyn Future<Output = usize> + Send>>;

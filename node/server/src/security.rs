@@ -33,10 +33,6 @@ use engine::storage::Identity;
 use engine::wire::access::{Credentials, Denial};
 use engine::wire::client::Caller;
 use keys::{ADMINISTRATOR_TOKEN_LABEL, Keys};
-#[doc(hidden)]
-pub use own::Own;
-#[doc(hidden)]
-pub use own::OwnError;
 pub use own::{OperatorCertificates, OperatorTlsFileError, OwnFiles};
 use rate_limit::RateLimit;
 pub use revocation::Revocation;

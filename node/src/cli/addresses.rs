@@ -114,9 +114,6 @@ pub fn check_no_loopback_mix<'a>(
     }
 }
 
-#[doc(hidden)]
-pub use check_no_loopback_mix as check_reach;
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test may fail")]
 mod tests {

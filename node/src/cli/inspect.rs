@@ -223,7 +223,7 @@ fn name_of_kind(kind: EntryKind) -> &'static str {
         EntryKind::Commands => "commands",
         EntryKind::Tick => "tick",
         EntryKind::Membership => "membership",
-        EntryKind::Space => "space",
+        EntryKind::Control => "space",
         EntryKind::Relocation => "relocation",
     }
 }

@@ -44,8 +44,6 @@ use server::runtime::runtime;
 use std::io::Write;
 use std::process::ExitCode;
 
-#[doc(hidden)]
-pub use addresses::check_reach;
 pub use addresses::{check_no_loopback_mix, parse_address};
 #[doc(hidden)]
 pub use allocator::AllocatorHooks;

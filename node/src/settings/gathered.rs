@@ -43,9 +43,6 @@ pub struct MergedSettings {
     places: BTreeMap<&'static str, String>,
 }
 
-#[doc(hidden)]
-pub use MergedSettings as Gathered;
-
 impl MergedSettings {
     /// Takes the settings of a command line.
     #[must_use]

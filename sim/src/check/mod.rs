@@ -150,9 +150,6 @@ pub fn audit_state_deduplication(bounds: Bounds) -> usize {
     explore_all_states(bounds, true).catalog.assert_canonical_forms_sound()
 }
 
-#[doc(hidden)]
-pub use audit_state_deduplication as audit_members;
-
 /// Audits symmetry reduction: visits every state within `bounds`, then checks that steps which differ only in node ids
 /// have results which differ only in node ids. Returns the number of pairs compared.
 ///
@@ -162,9 +159,6 @@ pub use audit_state_deduplication as audit_members;
 pub fn audit_symmetry_reduction(bounds: Bounds) -> usize {
     explore_all_states(bounds, false).catalog.assert_node_id_symmetry()
 }
-
-#[doc(hidden)]
-pub use audit_symmetry_reduction as audit_names;
 
 fn explore_all_states(bounds: Bounds, keeps_aliases: bool) -> Arc<SharedSearchState> {
     let group = RaftGroupModel::new(bounds, keeps_aliases);

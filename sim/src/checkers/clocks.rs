@@ -11,9 +11,6 @@ pub struct ClockErrorHistogram {
     buckets: Vec<u64>,
 }
 
-#[doc(hidden)]
-pub use ClockErrorHistogram as Errors;
-
 impl ClockErrorHistogram {
     /// Records an error, in microseconds.
     pub fn add(&mut self, micros: u64) {

@@ -53,9 +53,6 @@ pub enum RaftMessageKind {
     Vouched,
 }
 
-#[doc(hidden)]
-pub use RaftMessageKind as Said;
-
 impl RaftMessageKind {
     const ALL: [Self; 24] = [
         Self::PreVoteRequest,
@@ -125,9 +122,6 @@ pub enum TermComparison {
     Later,
 }
 
-#[doc(hidden)]
-pub use TermComparison as TermIs;
-
 /// The receiver's log compared with the sender's when the message arrives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogComparison {
@@ -140,9 +134,6 @@ pub enum LogComparison {
     /// The logs conflict.
     Forked,
 }
-
-#[doc(hidden)]
-pub use LogComparison as LogIs;
 
 /// A protocol state: a member and the message that it receives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

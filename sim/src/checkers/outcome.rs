@@ -119,9 +119,6 @@ pub struct RunStats {
     pub excused: u64,
 }
 
-#[doc(hidden)]
-pub use RunStats as Counts;
-
 /// A finished run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Outcome {

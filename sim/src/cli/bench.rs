@@ -31,9 +31,6 @@ pub struct OraclesBenchArgs {
     json: bool,
 }
 
-#[doc(hidden)]
-pub use OraclesBenchArgs as Oracles;
-
 /// The arguments of `sim bench space`.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct SpaceBenchArgs {
@@ -59,9 +56,6 @@ pub struct SpaceBenchArgs {
     #[arg(long)]
     json: bool,
 }
-
-#[doc(hidden)]
-pub use SpaceBenchArgs as Space;
 
 /// Runs the benchmark. Returns false if a check fails or standard output is closed.
 #[must_use]

@@ -40,9 +40,6 @@ pub enum ScenarioSource {
     File(PathBuf),
 }
 
-#[doc(hidden)]
-pub use ScenarioSource as Subject;
-
 impl FromStr for ScenarioSource {
     type Err = std::convert::Infallible;
 

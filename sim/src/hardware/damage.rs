@@ -98,9 +98,6 @@ pub enum DamageCause {
     Misdirect,
 }
 
-#[doc(hidden)]
-pub use DamageCause as Harm;
-
 impl DamageCause {
     fn can_damage(self, file: FileName) -> bool {
         match self {
@@ -142,7 +139,7 @@ fn kind_of(file: FileName) -> &'static str {
         FileName::Identity => 0,
         FileName::IdentityTemporary => 1,
         FileName::Vote => 2,
-        FileName::Segment(_) => 3,
+        FileName::Segment(_) | FileName::Spare(_) => 3,
         FileName::Index(_) => 4,
         FileName::Snapshot(_) => 5,
         FileName::SnapshotTemporary => 6,
@@ -164,13 +161,10 @@ pub struct DamageLocation {
     pub detail: u64,
 }
 
-#[doc(hidden)]
-pub use DamageLocation as Spot;
-
 /// Spare segments are left out: nothing reads them.
 pub(crate) fn files_in_use(disk: &mut SimDisk) -> Vec<(FileName, u64)> {
     let mut files = disk.list().expect("a simulated directory can be listed");
-    files.retain(|(file, _)| !file.is_spare());
+    files.retain(|(file, _)| !matches!(file, FileName::Spare(_)));
     files
 }
 

@@ -26,9 +26,6 @@ const CRASH_STATES_MAX: usize = 1 << 16;
 /// [`SimDisk::crash_states`] tries every subset of a write's sectors only up to this many sectors.
 pub const EXHAUSTIVE_SUBSET_SECTORS_MAX: usize = 8;
 
-#[doc(hidden)]
-pub use EXHAUSTIVE_SUBSET_SECTORS_MAX as SECTORS_OF_ALL_SETS;
-
 /// An operation that a power failure may still undo.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Pending {
@@ -81,9 +78,6 @@ pub enum UnsyncedOutcome {
     /// unwritten bytes read as zero. Other kinds of operation are lost.
     Sectors(Vec<bool>),
 }
-
-#[doc(hidden)]
-pub use UnsyncedOutcome as Fate;
 
 /// How a simulated power failure treats unsynced operations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -201,9 +195,6 @@ pub enum FileDamageKind {
     /// The file has vanished, or has reappeared after its removal.
     Existence,
 }
-
-#[doc(hidden)]
-pub use FileDamageKind as Injury;
 
 /// A simulated disk: one directory, held in memory. A clone is a snapshot that includes the unsynced operations.
 #[derive(Clone, Debug)]

@@ -1,46 +1,80 @@
-//! The one type in which workloads, worlds and oracles handle a request to the queues.
-//!
-//! Next: `compat::envelope`, which converts it where a released type, such as a history, is accepted or returned.
+//! The one type in which workloads, worlds, histories and oracles handle a request to the queues.
 
 use engine::queue::{
-    Action, Command, Inquiry, Message, Operation, Query, TopicOperation, Transaction,
+    Action, Command, Inquiry, Invalid, Message, Operation, Query, TopicOperation, Transaction,
 };
-use std::borrow::Cow;
 
 /// A write or a read.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) enum Request<'a> {
-    /// Borrowed from a history, as its bodies may be large.
-    Command(Cow<'a, Command>),
+pub enum Request {
+    /// A write in the compact encoding.
+    Command(Command),
+    /// A write to one queue.
     Operation(Operation),
+    /// A transaction or a publish.
     Transaction(Transaction),
+    /// A write to one topic.
     Topic(TopicOperation),
+    /// A read in the compact encoding.
     Query(Query),
+    /// Any other read.
     Inquiry(Inquiry),
 }
 
 /// A request that a client is about to make.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct PlannedRequest {
-    pub(crate) request: Request<'static>,
+pub struct PlannedRequest {
+    /// The request.
+    pub request: Request,
     /// The queue at which it first waits for a message, and the timeout in milliseconds.
-    pub(crate) watch: Option<(String, u64)>,
+    pub watch: Option<(String, u64)>,
 }
 
-impl From<Request<'static>> for PlannedRequest {
-    fn from(request: Request<'static>) -> Self {
+impl From<Request> for PlannedRequest {
+    fn from(request: Request) -> Self {
         Self { request, watch: None }
     }
 }
 
-impl Request<'_> {
-    pub(crate) const fn is_read(&self) -> bool {
+impl From<Command> for Request {
+    fn from(command: Command) -> Self {
+        Self::Command(command)
+    }
+}
+
+impl From<Query> for Request {
+    fn from(query: Query) -> Self {
+        Self::Query(query)
+    }
+}
+
+impl Request {
+    /// Decodes a write.
+    ///
+    /// # Errors
+    /// The bytes are no write.
+    pub fn decode_write(bytes: &[u8]) -> Result<Self, Invalid> {
+        Operation::decode(bytes)
+            .map(Self::Operation)
+            .or_else(|_| Transaction::decode(bytes).map(Self::Transaction))
+            .or_else(|_| TopicOperation::decode(bytes).map(Self::Topic))
+            .or_else(|_| Command::decode(bytes).map(Self::Command))
+    }
+
+    pub(crate) fn decode_read(bytes: &[u8]) -> Result<Self, Invalid> {
+        Inquiry::decode(bytes)
+            .map_or_else(|| Query::decode(bytes).map(Self::Query), |it| Ok(Self::Inquiry(it)))
+    }
+
+    /// Whether the request changes nothing.
+    #[must_use]
+    pub const fn is_read(&self) -> bool {
         matches!(self, Self::Query(_) | Self::Inquiry(_))
     }
 
     pub(crate) fn is_send(&self) -> bool {
         match self {
-            Self::Command(it) => matches!(**it, Command::Send { .. }),
+            Self::Command(it) => matches!(it, Command::Send { .. }),
             Self::Operation(it) => matches!(it.action, Action::Send(_)),
             Self::Transaction(it) => !it.put.is_empty(),
             Self::Topic(_) | Self::Query(_) | Self::Inquiry(_) => false,
@@ -49,30 +83,35 @@ impl Request<'_> {
 
     pub(crate) fn change_messages(&mut self, change: impl Fn(&mut Message)) {
         match self {
-            Self::Command(it) => {
-                if let Command::Send { messages } = it.to_mut() {
-                    messages.iter_mut().for_each(change);
-                }
-            }
+            Self::Command(Command::Send { messages }) => messages.iter_mut().for_each(change),
             Self::Operation(Operation { action: Action::Send(all), .. }) => {
                 all.iter_mut().for_each(|(message, _)| change(message));
             }
             Self::Transaction(it) => it.put.iter_mut().for_each(|put| change(&mut put.message)),
-            Self::Operation(_) | Self::Topic(_) | Self::Query(_) | Self::Inquiry(_) => {}
+            Self::Command(_)
+            | Self::Operation(_)
+            | Self::Topic(_)
+            | Self::Query(_)
+            | Self::Inquiry(_) => {}
+        }
+    }
+
+    pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Command(it) => it.encode_into(out),
+            Self::Operation(it) => it.encode_into(out),
+            Self::Transaction(it) => it.encode_into(out),
+            Self::Topic(it) => it.encode_into(out),
+            Self::Query(it) => out.extend(it.encode()),
+            Self::Inquiry(it) => out.extend(it.encode()),
         }
     }
 
     /// The wire encoding.
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        match self {
-            Self::Command(it) => it.encode_into(&mut bytes),
-            Self::Operation(it) => it.encode_into(&mut bytes),
-            Self::Transaction(it) => it.encode_into(&mut bytes),
-            Self::Topic(it) => it.encode_into(&mut bytes),
-            Self::Query(it) => return it.encode(),
-            Self::Inquiry(it) => return it.encode(),
-        }
+        self.encode_into(&mut bytes);
         bytes
     }
 }

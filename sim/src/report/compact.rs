@@ -54,9 +54,6 @@ pub struct CompactLogPrinter {
     lines: LineSink,
 }
 
-#[doc(hidden)]
-pub use CompactLogPrinter as Compact;
-
 impl CompactLogPrinter {
     /// A log of `machines` nodes, which begins with its legend.
     #[must_use]

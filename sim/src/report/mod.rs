@@ -19,9 +19,6 @@ use std::sync::{Arc, Mutex};
 /// A function that runs a scenario and writes to the given trace.
 pub type TracedRunner = fn(&Scenario, Trace) -> Outcome;
 
-#[doc(hidden)]
-pub use TracedRunner as Traced;
-
 /// If no rule was violated, the report focuses on the moment this many microseconds after the last election.
 const FOCUS_AFTER_ELECTION_US: u64 = 20_000;
 

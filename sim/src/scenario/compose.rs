@@ -5,7 +5,7 @@
 
 use super::corruption::CORRUPTION_SEEDS;
 use super::exclusions::{Ingredient, reason_to_exclude};
-use super::{Fault, Scenario, TimedFault, WorkloadKind, World, compat};
+use super::{Fault, Scenario, TimedFault, WorkloadKind, World, seed_ranges};
 use crate::support::streams::Stream;
 
 impl Scenario {
@@ -62,7 +62,7 @@ impl World {
     /// Generates the scenario of a seed for this environment.
     #[must_use]
     pub fn draw(self, seed: u64) -> Scenario {
-        self.compose(seed, &[compat::workload_of_seed(self, seed)])
+        self.compose(seed, &[seed_ranges::workload_of_seed(self, seed)])
     }
 
     /// Like [`draw`](Self::draw), for these workloads, if there are any.

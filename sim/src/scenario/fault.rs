@@ -424,9 +424,6 @@ pub enum IsolationTrigger {
     TransferBegun,
 }
 
-#[doc(hidden)]
-pub use IsolationTrigger as Moment;
-
 /// A fault that is applied to the current leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -509,6 +506,7 @@ pub fn follow_time_server(nodes: &[u64], by_ms: i64, slew_ppm: u32) -> Vec<(u64,
 
 impl Fault {
     /// The name in scenario files.
+    #[cfg_attr(any(feature = "sim", not(feature = "processes")), allow(dead_code))]
     pub(crate) fn name(&self) -> String {
         let fields = serde_json::to_value(self).expect("a fault is an object");
         fields["fault"].as_str().unwrap_or_default().to_owned()

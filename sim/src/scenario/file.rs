@@ -3,7 +3,7 @@
 use super::tape::Tape;
 use super::{
     Admin, DiskSettings, EngineSettings, EventLoopScheduling, Fault, Network, Scenario,
-    ScenarioError, TcpFaultSettings, TimedFault, Workload, WorkloadKind, World, compat,
+    ScenarioError, TcpFaultSettings, TimedFault, Workload, WorkloadKind, World, seed_ranges,
 };
 use serde::{Deserialize, Serialize};
 
@@ -51,7 +51,7 @@ macro_rules! convert {
 impl From<Scenario> for ScenarioFile {
     fn from(mut scenario: Scenario) -> Self {
         let mut workloads = scenario.workloads();
-        let implied = compat::workload_of_seed(World::Gateway, scenario.seed);
+        let implied = seed_ranges::workload_of_seed(World::Gateway, scenario.seed);
         workloads.retain(|it| [*it, implied] != [WorkloadKind::Operations; 2]);
         scenario.faults.retain(|timed| !matches!(timed.fault, Fault::Workload { .. }));
         convert!(scenario into ScenarioFile { workloads })
@@ -61,7 +61,7 @@ impl From<Scenario> for ScenarioFile {
 impl ScenarioFile {
     fn into_scenario(mut self, world: World) -> Scenario {
         if self.workloads.is_empty() {
-            self.workloads.push(compat::workload_of_seed(world, self.seed));
+            self.workloads.push(seed_ranges::workload_of_seed(world, self.seed));
         }
         let (workloads, file) = (world.resolve_workloads(self.seed, &self.workloads), self);
         convert!(file into Scenario {}).with_workloads(&workloads)

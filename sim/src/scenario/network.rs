@@ -47,9 +47,6 @@ pub enum LatencyDistribution {
     Bimodal,
 }
 
-#[doc(hidden)]
-pub use LatencyDistribution as Shape;
-
 /// A link that is worse than the others, in one direction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -24,9 +24,6 @@ pub enum BuggifyPoint {
     TurnForNothing,
 }
 
-#[doc(hidden)]
-pub use BuggifyPoint as Point;
-
 impl BuggifyPoint {
     /// All injection points.
     pub const ALL: [Self; 6] = [
@@ -48,9 +45,6 @@ pub struct InjectionPoints {
     /// The enabled points.
     pub on: Vec<BuggifyPoint>,
 }
-
-#[doc(hidden)]
-pub use InjectionPoints as Points;
 
 impl InjectionPoints {
     /// The probability of a point, in parts per million.

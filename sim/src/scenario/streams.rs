@@ -26,9 +26,6 @@ pub struct TcpFaultSettings {
     pub window_bytes: usize,
 }
 
-#[doc(hidden)]
-pub use TcpFaultSettings as Streams;
-
 impl TcpFaultSettings {
     /// Whether any TCP fault is enabled.
     #[must_use]

@@ -56,26 +56,16 @@
 //! Next: [`record`](crate::lockstep::record) makes a tape, [`shrink`](crate::shrink) shortens it.
 
 pub(crate) mod ask;
-mod compat;
 mod crash;
 mod damage;
 mod message;
 mod operation;
-pub(crate) mod spec;
 pub(crate) mod task;
 pub(crate) mod topic_task;
 
 pub use crash::Crash;
 pub use damage::Damage;
-#[doc(hidden)]
-pub use message::Fate;
 pub use message::{Address, Kind, MessageDeliveryDelays, MessageFate, MessageName};
-#[doc(hidden)]
-pub use operation::Deed;
-#[doc(hidden)]
-pub use operation::Place;
-#[doc(hidden)]
-pub use operation::TimedDeed;
 pub(crate) use operation::step_text;
 pub use operation::{Operation, OperatorAction, ReadTarget, Stall, TimedAdminAction};
 

@@ -28,9 +28,6 @@ pub struct Divergence {
     pub after: [Vec<String>; 2],
 }
 
-#[doc(hidden)]
-pub use Divergence as Parting;
-
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum TraceItem {
     Event(HashedEvent),
@@ -79,9 +76,6 @@ pub fn run_twice_and_compare<T: Send>(
         (runs.map(|run| run.join().expect("runs are guarded")), parting)
     })
 }
-
-#[doc(hidden)]
-pub use run_twice_and_compare as side_by_side;
 
 /// Creates a trace that sends its events to a channel, and that channel's receiver. Once the receiver is dropped, the
 /// run continues without blocking.

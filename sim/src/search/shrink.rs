@@ -123,9 +123,6 @@ pub fn with_recorded_events(scenario: &Scenario, target: &Target) -> Option<Scen
     is_same.then_some(taped)
 }
 
-#[doc(hidden)]
-pub use with_recorded_events as on_tape;
-
 /// Records in the scenario where disks are damaged and which writes survive each power failure; `None` if it then no
 /// longer reproduces the `target` failure. This is done only after shrinking: during the search the files keep
 /// changing, so these choices are left to the seed.
@@ -137,9 +134,6 @@ pub fn with_recorded_disk_faults(scenario: &Scenario, target: &Target) -> Option
     let is_same = target.is_hit(&run_guarded(&settled, lockstep::run_scenario).verdict);
     is_same.then_some(settled)
 }
-
-#[doc(hidden)]
-pub use with_recorded_disk_faults as with_disks;
 
 /// Writes into the scenario the old builds that its seed implies, if the failure needs them.
 pub(crate) fn with_needed_builds(

@@ -262,20 +262,20 @@ pub(super) fn id(id: MessageId) -> String {
 #[must_use]
 pub fn action(action: &Action) -> String {
     match action {
-        Action::Command(command) => request(&command.into()),
-        Action::Query(query) => self::query(query),
-        Action::StaleQuery(query) => format!("{} (stale read)", self::query(query)),
+        Action::Command(command) => request(command),
+        Action::Query(query) => request(query),
+        Action::StaleQuery(query) => format!("{} (stale read)", request(query)),
     }
 }
 
 /// Describes a request.
-pub(crate) fn request(request: &Request<'_>) -> String {
+pub(crate) fn request(request: &Request) -> String {
     let text = match request {
         Request::Command(it) => command(it),
         Request::Operation(it) => operations::format_operation(it),
         Request::Transaction(it) => operations::format_transaction(it),
         Request::Topic(it) => operations::format_topic_operation(it),
-        Request::Query(it) => basic_query(it),
+        Request::Query(it) => query(it),
         Request::Inquiry(it) => operations::format_inquiry(it),
     };
     // The name of a reorder buffer has NUL bytes, for which tools would take the trace as binary.
@@ -329,13 +329,7 @@ pub(crate) fn discarded_torn_write(result: &Result<bool, impl std::fmt::Display>
     }
 }
 
-/// Describes a read.
-#[must_use]
-pub fn query(query: &Query) -> String {
-    request(&query.into())
-}
-
-fn basic_query(query: &Query) -> String {
+fn query(query: &Query) -> String {
     match query {
         Query::Get { queue, id } => format!("get message {} from {queue}", self::id(*id)),
         Query::Browse { queue, max, .. } => format!("browse up to {max} messages in {queue}"),

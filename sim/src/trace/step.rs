@@ -89,9 +89,6 @@ pub enum NodeEventKind {
     Space,
 }
 
-#[doc(hidden)]
-pub use NodeEventKind as Sign;
-
 impl NodeEventKind {
     /// All kinds of major event, in the order of the report's legend.
     pub const ALL: [Self; 19] = [
@@ -298,9 +295,6 @@ pub enum TraceEventKind {
         what: String,
     },
 }
-
-#[doc(hidden)]
-pub use TraceEventKind as What;
 
 /// One event of a trace, with its time and actor.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]

@@ -5,8 +5,6 @@
 //! that the node id that the log assigns matches the machine at that address.
 //! Next: `scenario::Admin` for the settings.
 
-#[doc(hidden)]
-pub use crate::scenario::tape::Deed;
 pub use crate::scenario::tape::OperatorAction;
 
 use crate::scenario::Scenario;

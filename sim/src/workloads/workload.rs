@@ -6,17 +6,12 @@
 //! Next: [`ClientOperation`] for the operations, [`Workload`] for the parameters, `lockstep::queues::client` for a
 //! caller.
 
-mod compat;
 #[cfg(test)]
 mod completeness_tests;
 mod swarm;
 mod tasks;
 mod topics;
 
-#[doc(hidden)]
-pub use crate::scenario::tape::ask::Ask;
-#[doc(hidden)]
-pub use crate::scenario::tape::ask::Letter;
 pub use crate::scenario::tape::ask::{
     ClientOperation, Id, Limit, MessageToSend, Receive, mint, queue_name,
 };
@@ -24,7 +19,6 @@ pub use crate::scenario::tape::ask::{
 use crate::history::request::{PlannedRequest, Request};
 use crate::scenario::tape::ReadTarget;
 use crate::scenario::tape::ask::{REORDER_BUFFER_NUMBER_BASE, SEQUENCE_ORDINAL_MIN};
-use crate::scenario::tape::spec::RequestSpec;
 use crate::scenario::{Workload, dense};
 use crate::support::fixed_hash::DeterministicHash;
 use crate::support::streams::Stream;
@@ -32,8 +26,6 @@ use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
 use engine::queue::{Command, Inquiry, LeaseRef, Message, Outcome, Query, Reply, order_by_sent_at};
 use std::collections::{HashMap, VecDeque};
-
-pub use compat::{Intent, next_page};
 
 /// Limit on the deliveries that a client remembers in order to acknowledge, nack or extend them; the oldest are
 /// forgotten.
@@ -101,11 +93,12 @@ pub fn is_intact(id: MessageId, body: &[u8]) -> bool {
     }
 }
 
-/// Whether `command` is a send that has only single-use ids, and so may mark them as transient.
-pub(crate) fn has_single_use_ids(command: &Command) -> bool {
+/// Whether `request` is a send that has only single-use ids, and so may mark them as transient.
+pub(crate) fn has_single_use_ids(request: &Request) -> bool {
     let is_single_use =
         |id| (SINGLE_USE_ORDINAL_MIN..SEQUENCE_ORDINAL_MIN).contains(&Id::of(id).ordinal);
-    matches!(command, Command::Send { messages } if messages.iter().all(|it| is_single_use(it.id)))
+    matches!(request, Request::Command(Command::Send { messages })
+        if messages.iter().all(|it| is_single_use(it.id)))
 }
 
 /// The request for the next page, if `reply` is a full page of queues.
@@ -246,15 +239,8 @@ impl Generator {
     }
 
     /// Converts an operation to a request; `None` for session operations, and for settlements if no lease is held.
-    pub(crate) fn plan(&self, spec: &RequestSpec) -> Option<PlannedRequest> {
-        match spec {
-            RequestSpec::Basic(it) => self.request_for_basic(it),
-            RequestSpec::Queue(it) => self.request_for_task(it),
-            RequestSpec::Topic(it) => self.request_for_topic_task(it).map(Into::into),
-        }
-    }
-
-    fn request_for_basic(&self, ask: &ClientOperation) -> Option<PlannedRequest> {
+    #[must_use]
+    pub fn plan(&self, ask: &ClientOperation) -> Option<PlannedRequest> {
         let command = match *ask {
             ClientOperation::Send(ref letters) => {
                 let messages = letters.iter().map(|letter| self.message(letter)).collect();
@@ -311,6 +297,10 @@ impl Generator {
                 });
             }
             ClientOperation::Leave | ClientOperation::Resume => return None,
+            ClientOperation::Queue(ref task) => return self.request_for_task(task),
+            ClientOperation::Topic(ref task) => {
+                return self.request_for_topic_task(task).map(Into::into);
+            }
         };
         Some(Request::from(command).into())
     }
@@ -323,14 +313,14 @@ impl Generator {
     }
 
     /// Updates what the client knows of leases, queues and topics from a reply.
-    pub(crate) fn observe(&mut self, request: Request<'_>, reply: &Reply) {
+    pub fn observe(&mut self, request: &Request, reply: &Reply) {
         match (request, Outcome::of(reply)) {
-            (Request::Command(it), _) => self.update_from_command(&it, reply),
-            (Request::Operation(it), told) => self.update_from_outcome(it, told),
-            (Request::Transaction(it), Some(told)) => self.update_from_transaction(&it, told),
-            (Request::Topic(it), Some(told)) => self.update_from_topic_operation(it, told),
+            (Request::Command(it), _) => self.update_from_command(it, reply),
+            (Request::Operation(it), told) => self.update_from_outcome(it.clone(), told),
+            (Request::Transaction(it), Some(told)) => self.update_from_transaction(it, told),
+            (Request::Topic(it), Some(told)) => self.update_from_topic_operation(it.clone(), told),
             (Request::Inquiry(Inquiry::Topics(it)), Some(told)) => {
-                self.update_from_inquiry(it, told)
+                self.update_from_inquiry(it.clone(), told)
             }
             (_, told) => self.update_from_description(told),
         }
@@ -516,25 +506,28 @@ mod tests {
         let deliveries =
             vec![engine::queue::Delivered { position: Position::default(), len: 1, attempt: 1 }];
         let (token, until) = (LeaseToken(1), Hlc::ZERO);
-        generator.learn(&command, &Reply::Received { token, until, deliveries });
-        let drawn: Vec<Intent> = (0..2_000).map(|_| generator.draw_intent()).collect();
-        let has = |is_it: fn(&Intent) -> bool| drawn.iter().any(is_it);
-        assert!(has(|intent| matches!(intent, Intent::Command(Command::Send { .. }))));
-        assert!(has(|intent| matches!(intent, Intent::Command(Command::Receive { .. }))));
-        assert!(has(|intent| matches!(intent, Intent::Command(Command::Acknowledge { .. }))));
-        assert!(has(|intent| matches!(intent, Intent::Command(Command::Nack { .. }))));
-        assert!(has(|intent| matches!(intent, Intent::Command(Command::Extend { .. }))));
-        assert!(has(|intent| matches!(intent, Intent::Command(Command::Delete { .. }))));
-        assert!(has(|intent| matches!(intent, Intent::Command(Command::Purge { .. }))));
-        assert!(has(|intent| matches!(intent, Intent::Command(Command::Configure { .. }))));
-        let limits_bytes = |intent: &Intent| {
-            matches!(intent, Intent::Command(Command::Configure { retention, .. })
+        generator.observe(&command.into(), &Reply::Received { token, until, deliveries });
+        let drawn = Vec::from_iter((0..2_000).map(|_| {
+            let ask = generator.draw();
+            generator.plan(&ask).expect("only held leases are settled")
+        }));
+        let has = |is_it: fn(&Request) -> bool| drawn.iter().any(|it| is_it(&it.request));
+        assert!(has(|it| matches!(it, Request::Command(Command::Send { .. }))));
+        assert!(has(|it| matches!(it, Request::Command(Command::Receive { .. }))));
+        assert!(has(|it| matches!(it, Request::Command(Command::Acknowledge { .. }))));
+        assert!(has(|it| matches!(it, Request::Command(Command::Nack { .. }))));
+        assert!(has(|it| matches!(it, Request::Command(Command::Extend { .. }))));
+        assert!(has(|it| matches!(it, Request::Command(Command::Delete { .. }))));
+        assert!(has(|it| matches!(it, Request::Command(Command::Purge { .. }))));
+        assert!(has(|it| matches!(it, Request::Command(Command::Configure { .. }))));
+        let limits_bytes = |it: &Request| {
+            matches!(it, Request::Command(Command::Configure { retention, .. })
                 if retention.max_bytes.is_some())
         };
         assert!(has(limits_bytes));
-        assert!(has(|intent| matches!(intent, Intent::Query(Query::Get { .. }))));
-        assert!(has(|intent| matches!(intent, Intent::Query(Query::Browse { .. }))));
-        assert!(has(|intent| matches!(intent, Intent::Query(Query::List { .. }))));
-        assert!(has(|intent| matches!(intent, Intent::Watch { .. })));
+        assert!(has(|it| matches!(it, Request::Query(Query::Get { .. }))));
+        assert!(has(|it| matches!(it, Request::Query(Query::Browse { .. }))));
+        assert!(has(|it| matches!(it, Request::Query(Query::List { .. }))));
+        assert!(drawn.iter().any(|it| it.watch.is_some()));
     }
 }

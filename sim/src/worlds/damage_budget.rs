@@ -5,14 +5,10 @@
 //! beside older builds, has to leave a quorum of intact nodes; that rule is [`may_damage`].
 //! Next: `survey` for the decision, `copies` for what is intact, [`crate::damage`] for the damage.
 
-mod compat;
 mod copies;
 mod last_write;
 mod survey;
 
-#[doc(hidden)]
-pub use compat::RaftHardState as Promises;
-pub use compat::RaftHardState;
 pub(crate) use copies::CorruptionLedger;
 pub(crate) use last_write::LastWriteDamage;
 pub(crate) use survey::{ObservedLog, ObservedMachine, Permit, Survey, is_lasting_voter};
@@ -22,7 +18,8 @@ use engine::engine::Config;
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::queue::Queues;
 use engine::raft::{LogPosition, Membership};
-use engine::replica::{Input, Replica};
+use engine::replica::Replica;
+use engine::replica::driver::Input;
 use engine::time::Now;
 use std::fmt;
 
@@ -31,9 +28,6 @@ use std::fmt;
 pub struct RecoveredReplica {
     replica: Replica<Queues>,
 }
-
-#[doc(hidden)]
-pub type Copy = RecoveredReplica;
 
 impl RecoveredReplica {
     /// Opens a replica on the synced data, which survives a power failure; `None` if entries are missing or lost.
@@ -84,7 +78,7 @@ fn start_after_crash(
     let (queues, now) = (Queues::new(&config.limits), Now::default());
     let mut replica = Replica::open(config, queues, now, &mut disk).ok()?;
     // Run one event-loop turn, in which the replica detects missing entries.
-    replica.step(now, Input::Turn, &mut Vec::new());
+    replica.handle(now, Input::Turn, &mut Vec::new());
     Some(replica)
 }
 
@@ -104,9 +98,6 @@ pub struct StateToPreserve {
     /// The term in which a vote may have been cast by the node whose disk is to be damaged.
     pub term: Term,
 }
-
-#[doc(hidden)]
-pub use StateToPreserve as Needs;
 
 impl StateToPreserve {
     /// Whether `copy` holds the entries `committed` and `claimed`, and its term is at least `term`.
@@ -129,9 +120,6 @@ pub struct MachineFacts {
     /// Whether it is a candidate in an undecided election.
     pub is_campaigning: bool,
 }
-
-#[doc(hidden)]
-pub use MachineFacts as Place;
 
 /// Why a disk may not be damaged now.
 #[derive(Clone, PartialEq, Eq, Debug)]

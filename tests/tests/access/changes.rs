@@ -1,7 +1,7 @@
 //! Changes of users and settings that come late or twice, and what outlives a revocation.
 
 use super::{ask, change, denied, is_applied, open, to_send, with_shop};
-use engine::access::compat::topic_pattern;
+use engine::access::topic_pattern;
 use engine::access::{AccessChange, AccessError, Dependents, Rights, TokenHash, Who};
 use engine::agreement::{LEVEL_DROPPED_MESSAGES, LEVEL_MAX, SettingsChange};
 use engine::api::{AdminChange, Ask, AskError, Request, Response};

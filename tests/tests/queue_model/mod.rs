@@ -15,12 +15,12 @@ use engine::host::encode;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position, Term};
 use engine::limits::Limits;
 use engine::queue::{
-    Action, Browsed, Command, LeaseRef, Message, MessageView, Outcome, Query, QueueInfo, Queues,
-    Receipt, ReceiveMode, Reply, Retention, reorder_buffer_list_cursor,
+    Action, Browsed, Command, Inquiry, LeaseRef, Message, MessageView, Outcome, Query, QueueInfo,
+    Queues, Receipt, ReceiveMode, Reply, Retention, reorder_buffer_list_cursor,
 };
 use engine::state_machine::{BodyChanges, BodyRef, CommandContext, StateMachine, WatchOutcome};
 use proptest::prelude::*;
-use sim::envelope::{self, Wrapped};
+use sim::history::Request;
 use sim::oracle::queues::QueueModel;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,21 +66,23 @@ impl Model {
         self.copies.extend(self.queues.copies());
     }
 
-    fn apply(&mut self, context: CommandContext, command: &Command) -> Reply {
-        self.is_configured |= matches!(command, Command::Configure { .. });
+    fn apply(&mut self, context: CommandContext, command: &Request) -> Reply {
+        self.is_configured |= matches!(command, Request::Command(Command::Configure { .. }));
         let reply = self.queues.apply(context, command);
         self.copies.extend(self.queues.copies());
-        let (action, put) = match envelope::unwrap(command) {
-            Some(Wrapped::Operation(operation)) => (Some(operation.action), Vec::new()),
-            Some(Wrapped::Transaction(transaction)) => (None, transaction.put),
+        let (action, put) = match command.clone() {
+            Request::Operation(operation) => (Some(operation.action), Vec::new()),
+            Request::Transaction(transaction) => (None, transaction.put),
             _ => (None, Vec::new()),
         };
         self.is_configured |= !put.is_empty()
             || matches!(action, Some(Action::Create(_) | Action::Update(_)))
             || matches!(&action, Some(Action::Send(all)) if all[0].1.ttl_millis.is_some() || all.iter().any(|it| it.1.key.is_some()));
         let each: Vec<_> = match (command, &reply, &action, Outcome::of(&reply)) {
-            (Command::Send { messages }, Reply::SentOne(sent), ..) => vec![(&messages[0], *sent)],
-            (Command::Send { messages }, Reply::SentMany(each), ..) => {
+            (Request::Command(Command::Send { messages }), Reply::SentOne(sent), ..) => {
+                vec![(&messages[0], *sent)]
+            }
+            (Request::Command(Command::Send { messages }), Reply::SentMany(each), ..) => {
                 messages.iter().zip(each.clone()).collect()
             }
             (.., Some(Action::Send(all)), Some(Outcome::Sent(each))) => {
@@ -298,9 +300,9 @@ impl Run {
         self.twin.advance(context.index, context.log_time);
     }
 
-    fn command(&self, step: &Step) -> Option<Command> {
+    fn command(&self, step: &Step) -> Option<Request> {
         let name = |queue: &usize| QUEUES[*queue].to_string();
-        Some(match step {
+        let command = match step {
             Step::Send(messages) => Command::Send {
                 messages: messages.iter().map(|(n, to, body)| message(*n, *to, *body)).collect(),
             },
@@ -350,12 +352,13 @@ impl Run {
                 };
                 Command::Configure { queue: name(queue), retention }
             }
-            Step::Operate(seed) => operations::draw(self, *seed),
-            Step::UseTopics(seed) => topics::draw(self, *seed),
+            Step::Operate(seed) => return Some(operations::draw(self, *seed)),
+            Step::UseTopics(seed) => return Some(topics::draw(self, *seed)),
             Step::Wait { .. } | Step::Restore | Step::Agree { .. } | Step::Relocate(_) => {
                 return None;
             }
-        })
+        };
+        Some(command.into())
     }
 
     fn perform(&mut self, step: &Step, new_entry: bool) {
@@ -374,17 +377,15 @@ impl Run {
         self.command(step).into_iter().for_each(|command| self.apply(command));
     }
 
-    fn apply(&mut self, command: Command) {
-        let bytes = envelope::encode(&command);
-        assert_eq!(envelope::decode(&bytes), Ok(command.clone()));
+    fn apply(&mut self, command: Request) {
+        let bytes = command.encode();
+        assert_eq!(Request::decode_write(&bytes), Ok(command.clone()));
         assert_eq!(self.machine.validate(&bytes), Ok(()));
         let expected = self.model.apply(self.context, &command);
         let reply = self.machine.apply(self.context, &bytes);
         assert_eq!(self.twin.apply(self.context, &bytes), reply);
         let reply = self.model.client_reply(reply);
-        assert_same(&reply, &expected, || {
-            format!("{:?}", envelope::unwrap(&command).ok_or(&command))
-        });
+        assert_same(&reply, &expected, || format!("{command:?}"));
         let leases = operations::leases(&reply).into_iter();
         self.received.extend(leases.filter(|held| held.token != LeaseToken::ZERO));
         self.context.offset += 4 + bytes.len() as u32;
@@ -437,7 +438,7 @@ impl Run {
     fn perform_unmodelled(&mut self, step: &Step) {
         self.next_entry(if let Step::Wait { millis } = step { *millis } else { 0 });
         let Some(command) = self.command(step) else { return };
-        let bytes = envelope::encode(&command);
+        let bytes = command.encode();
         self.machine.apply(self.context, &bytes);
     }
 
@@ -471,9 +472,9 @@ impl Run {
         self.machine.check_invariants();
         assert_eq!(self.machine.digest(), self.twin.digest());
         assert_eq!(snapshot(&self.machine), snapshot(&self.twin));
-        let inquire = |it: engine::queue::Inquiry| Outcome::of(&self.machine.query(&it.encode()));
+        let inquire = |it: Inquiry| Outcome::of(&self.machine.query(&it.encode()));
         assert_eq!(self.model.queues.audit_dropped(&inquire), Ok(()));
-        let check = |query| self.check(query);
+        let check = |query: Query| self.check(query);
         let infos = self.model.list(None);
         assert_eq!(self.machine.queue_count(), infos.len() as u64);
         let in_queues = |info: &QueueInfo| info.available + info.leased + info.delayed;
@@ -507,8 +508,8 @@ impl Run {
             let watch = Query::Available { queue: name.into() };
             assert_eq!(self.machine.watch(&watch.encode()) == WatchOutcome::Ready, is_available);
             check(watch);
-            check(envelope::describe(name));
-            check(envelope::describe_in_detail(name));
+            self.check(Request::Inquiry(Inquiry::Describe { queue: name.into() }));
+            self.check(Request::Inquiry(Inquiry::DescribeInDetail { queue: name.into() }));
         }
     }
 
@@ -518,7 +519,7 @@ impl Run {
                 .for_each(|number| self.check(Query::Get { queue: name.into(), id: id(number) }));
             let ids = Vec::from_iter((0..=u8::MAX).map(id));
             let expected = Vec::from_iter(ids.iter().map(|id| self.model.queues.failure(name, id)));
-            let inquiry = engine::queue::Inquiry::Failures { queue: name.into(), ids };
+            let inquiry = Inquiry::Failures { queue: name.into(), ids };
             match Outcome::of(&self.machine.query(&inquiry.encode())) {
                 Some(found) => assert_eq!(found, Outcome::Failures(expected)),
                 None => assert!(expected.iter().all(Option::is_none), "{expected:?}"),
@@ -526,9 +527,10 @@ impl Run {
         }
     }
 
-    fn check(&self, query: Query) {
-        let reply = self.model.client_reply(self.machine.query(&envelope::encode_query(&query)));
-        assert_same(&reply, &self.model.queues.query(&query), || format!("{query:?}"));
+    fn check(&self, query: impl Into<Request>) {
+        let query = query.into();
+        let reply = self.model.client_reply(self.machine.query(&query.encode()));
+        assert_same(&reply, &self.model.queues.read(&query), || format!("{query:?}"));
     }
 }
 

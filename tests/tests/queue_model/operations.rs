@@ -7,7 +7,7 @@ use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_LEFTOVER_REORDER_BUFFERS, 
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
 use engine::queue::{
-    Action, Backoff, CallId, CallOptions, Command, LeaseRef, Message, Operation, Outcome,
+    Action, Backoff, CallId, CallOptions, Inquiry, LeaseRef, Message, Operation, Outcome,
     Precondition, Query, QueueSettings, Queues, ReceiveMode, Reply, SendOptions, Settlement,
     order_by_sent_at,
 };
@@ -15,7 +15,7 @@ use engine::queue::{Consent, DropCause, DroppedFilter, Overflow};
 use engine::state_machine::{StateMachine, WatchOutcome};
 use proptest::collection::vec;
 use proptest::prelude::*;
-use sim::envelope;
+use sim::history::Request;
 use sim::streams::Stream;
 use std::sync::LazyLock;
 
@@ -32,16 +32,18 @@ pub(super) fn leases(reply: &Reply) -> Vec<LeaseRef> {
 }
 
 /// Generates a random request that is usually valid for its queue's current state.
-pub(super) fn draw(run: &Run, seed: u64) -> Command {
+pub(super) fn draw(run: &Run, seed: u64) -> Request {
     let stream = &mut Stream::new(seed, "operation");
     let queue = stream.weighted(&[3, 2, 1]);
     let name = QUEUES[queue];
-    let described = Outcome::of(&run.model.queues.query(&envelope::describe(name)));
+    let described = Outcome::of(
+        &run.model.queues.read(&Request::Inquiry(Inquiry::Describe { queue: name.into() })),
+    );
     let (settings, revision, redrive) = match described {
         Some(Outcome::Described(it)) => (it.settings, it.revision, it.redrives.first().cloned()),
         _ if stream.one_in(2) => {
             let settings = changed(stream, name, QueueSettings::default());
-            return envelope::wrap(&Operation::new(name, Action::Create(settings)));
+            return Request::Operation(Operation::new(name, Action::Create(settings)));
         }
         _ => Default::default(),
     };
@@ -84,7 +86,7 @@ pub(super) fn draw(run: &Run, seed: u64) -> Command {
             places: vec![0; count.end as usize],
         },
         13 => Action::DiscardDropped(filter(stream, run)),
-        _ => return order_by_sent_at(name, stream.pick(&[None, Some(5), Some(30)])),
+        _ => return order_by_sent_at(name, stream.pick(&[None, Some(5), Some(30)])).into(),
     };
     let revision = Precondition::Revision(revision + stream.pick(&[0, 0, 1]));
     let precondition =
@@ -99,7 +101,7 @@ pub(super) fn draw(run: &Run, seed: u64) -> Command {
         options.is_detailed = !stream.one_in(4);
         options.consent = consent(stream, run);
     }
-    envelope::wrap(&Operation::new(name, action).provided(precondition).with(options))
+    Request::Operation(Operation::new(name, action).provided(precondition).with(options))
 }
 
 /// Often for a command that the current level takes with one, and rarely below it.

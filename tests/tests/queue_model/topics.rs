@@ -8,14 +8,14 @@ use engine::agreement::LEVEL_MAX;
 use engine::bound::lowered::LoweredBoundsGuard;
 use engine::ids::Position;
 use engine::queue::{
-    Action, CallId, Command, Condition, FilterChoice, FilterScope, Operation, Outcome,
+    Action, CallId, Condition, FilterChoice, FilterScope, Inquiry, Operation, Outcome,
     Precondition, Put, QueueSettings, SUBJECT_HEADER, SeekTo, SendOptions, Subscription,
     SubscriptionSettings, SubscriptionsOf, Target, TopicAction, TopicInquiry, TopicOperation,
     TopicSettings, Transaction,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
-use sim::envelope;
+use sim::history::Request;
 use sim::streams::Stream;
 
 /// The first has the name of a queue.
@@ -53,20 +53,24 @@ fn lower_bounds(seed: u64) -> LoweredBoundsGuard {
 }
 
 fn inquire(run: &Run, inquiry: TopicInquiry) -> Option<Outcome> {
-    Outcome::of(&run.model.queues.query(&envelope::wrap_inquiry(inquiry)))
+    Outcome::of(&run.model.queues.read(&Request::Inquiry(Inquiry::Topics(inquiry))))
 }
 
 /// Generates a random request that is usually valid for the current state.
-pub(super) fn draw(run: &Run, seed: u64) -> Command {
+pub(super) fn draw(run: &Run, seed: u64) -> Request {
     let stream = &mut Stream::new(seed, "topics");
     let queue = stream.weighted(&[3, 2, 1]);
-    let settings = match Outcome::of(&run.model.queues.query(&envelope::describe(QUEUES[queue]))) {
+    let settings = match Outcome::of(
+        &run.model
+            .queues
+            .read(&Request::Inquiry(Inquiry::Describe { queue: QUEUES[queue].into() })),
+    ) {
         Some(Outcome::Described(it)) => Some(it.settings),
         _ => None,
     };
     let action = match stream.weighted(&[10, 8, 2, 2]) {
-        0 => return envelope::wrap_transaction(&transaction(stream, run)),
-        1 => return envelope::wrap_topic_operation(&topic_operation(stream, run)),
+        0 => return Request::Transaction(transaction(stream, run)),
+        1 => return Request::Topic(topic_operation(stream, run)),
         2 => {
             let is_grouped = settings.is_some_and(|it| it.grouped);
             let (message, options) = sending(stream, run, queue, is_grouped);
@@ -75,7 +79,7 @@ pub(super) fn draw(run: &Run, seed: u64) -> Command {
         _ if settings.is_none() => Action::Create(queue_settings(stream, queue, settings)),
         _ => Action::Update(queue_settings(stream, queue, settings)),
     };
-    envelope::wrap(&Operation::new(QUEUES[queue], action))
+    Request::Operation(Operation::new(QUEUES[queue], action))
 }
 
 fn queue_settings(
@@ -250,7 +254,7 @@ fn seek(stream: &mut Stream, run: &Run) -> SeekTo {
 
 /// Compares every read of topics.
 pub(super) fn compare(run: &Run) {
-    let check = |inquiry| run.check(envelope::wrap_inquiry(inquiry));
+    let check = |inquiry| run.check(Request::Inquiry(Inquiry::Topics(inquiry)));
     let list = |of, after| check(TopicInquiry::Subscriptions { of, after, max: 5 });
     check(TopicInquiry::List { after: None, max: 9 });
     check(TopicInquiry::List { after: Some("a".into()), max: 1 });
@@ -287,7 +291,7 @@ fn the_first_topic_of_a_cluster_is_not_the_queue_of_its_name() {
     let mut run = Run::new();
     run.agree(WINDOW_MILLIS, LEVEL_MAX);
     let create = TopicOperation::new(QUEUES[0], TopicAction::Create(Box::default()));
-    run.apply(envelope::wrap_topic_operation(&create));
+    run.apply(Request::Topic(create));
     run.compare();
 }
 

@@ -8,10 +8,10 @@ use engine::queue::{
     Precondition, Query, QueueSettings, ReceiveMode, Reply, Retention, SendOptions, Settlement,
     order_by_sent_at, reorder_buffer_list_cursor,
 };
-use sim::envelope::{self, Wrapped};
+use sim::history::Request;
 use sim::scenario::Workload;
 use sim::streams::Stream;
-use sim::workload::{Generator, Intent};
+use sim::workload::Generator;
 
 pub(crate) fn record(level: u16, seed: u64) -> String {
     let mut workload = Workload { body_bytes_max: 2, send_messages_max: 2, ..Workload::default() };
@@ -160,21 +160,15 @@ impl Recorder {
     fn request_with_topics(&mut self) {
         self.generator.draw_pause_us();
         let ask = self.generator.draw_any();
-        match self.generator.intent(&ask).expect("only held leases are settled") {
-            Intent::Query(query) => {
-                self.step(format!("query {}", hex(&envelope::encode_query(&query))));
-                self.generator.learn_from_read(&query, &self.player.reply);
-            }
-            Intent::Command(command) | Intent::Watch { then: command, .. } => {
-                self.step(format!("apply {}", hex(&envelope::encode(&command))));
-                self.generator.learn(&command, &self.player.reply);
-                if let (Some(Wrapped::Transaction(it)), Some(Outcome::Committed(all))) =
-                    (envelope::unwrap(&command), Outcome::of(&self.player.reply))
-                {
-                    let positions = all.iter().map(|it| it.accepted.sent.receipt.position);
-                    self.bodies.extend(positions.zip(it.put.into_iter().map(|put| put.message)));
-                }
-            }
+        let request = self.generator.plan(&ask).expect("only held leases are settled").request;
+        let verb = if request.is_read() { "query" } else { "apply" };
+        self.step(format!("{verb} {}", hex(&request.encode())));
+        self.generator.observe(&request, &self.player.reply);
+        if let (Request::Transaction(it), Some(Outcome::Committed(all))) =
+            (request, Outcome::of(&self.player.reply))
+        {
+            let positions = all.iter().map(|it| it.accepted.sent.receipt.position);
+            self.bodies.extend(positions.zip(it.put.into_iter().map(|put| put.message)));
         }
     }
 

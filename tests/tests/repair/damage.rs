@@ -7,7 +7,7 @@ use engine::ids::{LogIndex, NodeId};
 use engine::limits::Limits;
 use engine::raft::{Body, Message};
 use engine::record::EntryKind;
-use engine::replica::Input;
+use engine::replica::driver::Input;
 use engine::time::Micros;
 use std::collections::BTreeSet;
 use tests::cluster::{Cluster, small_limits};
@@ -104,7 +104,7 @@ fn nothing_is_lost_while_a_member_that_may_have_it_is_away() {
     let request = cluster.request(&take("q", 1));
     cluster.nodes.responses.clear();
     let leader = cluster.leader().expect("a leader exists");
-    cluster.step(leader, Input::Client { token: Token(77), request });
+    cluster.step(leader, Input::Request { token: Token(77), who: None, request });
     cluster.wait(Micros::from_secs(4));
     assert_eq!(cluster.nodes.responses, [], "it waits");
     assert!((1..=3).all(|node| cluster.reports(node).lost.is_empty()));
@@ -122,7 +122,7 @@ fn a_leader_that_cannot_get_what_it_lacks_hands_over_to_one_that_lacks_nothing()
     cluster.take_all(1..=6);
     cluster.is_dropped = |body| matches!(body, Body::Records { .. });
     let request = cluster.request(&take("q", 1));
-    cluster.step(leader, Input::Client { token: Token(77), request });
+    cluster.step(leader, Input::Request { token: Token(77), who: None, request });
     cluster.run_until("it is unfit", |cluster| {
         let Status { is_fit, missing, .. } = cluster.status(leader);
         !is_fit && missing == 1
@@ -214,7 +214,7 @@ fn a_record_of_another_term_takes_no_damaged_ones_place() {
     let forged = sealed(index.0, term.next().0, Hlc(1), EntryKind::Noop, &[]);
     let body = Body::Records { records: vec![forged], absent: Vec::new(), applied };
     let from = NodeId(follower % 3 + 1);
-    cluster.step(follower, Input::Peer { from, message: Message { term, body } });
+    cluster.step(follower, Input::Packet { from, packet: Message { term, body }.into() });
     cluster.wait(Micros::from_millis(100));
     assert!(cluster.status(follower).applied_index < index, "it waits for the right one");
     cluster.is_dropped = |_| false;

@@ -3,7 +3,7 @@
 use engine::ids::{LogIndex, NodeId};
 use engine::limits::Limits;
 use engine::raft::{Body, Message};
-use engine::replica::Input;
+use engine::replica::driver::Input;
 use tests::cluster::{Cluster, small_limits};
 
 #[test]
@@ -115,7 +115,7 @@ fn who_did_not_have_a_record_is_asked_again_though_another_never_answers() {
             let (absent, applied) = ((1..=100).map(LogIndex).collect(), LogIndex(1));
             let body = Body::Records { records: Vec::new(), absent, applied };
             let message = Message { term: cluster.status(3).term, body };
-            cluster.step(3, Input::Peer { from: NodeId(other), message });
+            cluster.step(3, Input::Packet { from: NodeId(other), packet: message.into() });
         }
         cluster.is_dropped = |_| false;
         cluster.run_until("it lacks nothing", |cluster| cluster.is_complete(3));

@@ -11,7 +11,8 @@ use engine::ids::NodeId;
 use engine::limits::{Limits, SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES_MAX};
 use engine::queue::Queues;
 use engine::raft::Body;
-use engine::replica::{Event, Input};
+use engine::replica::Event;
+use engine::replica::driver::Input;
 use engine::state_machine::StateMachine;
 use engine::storage::disk::FileName;
 use engine::time::Micros;
@@ -106,7 +107,7 @@ impl<S: StateMachine> Joining<S> {
                 self.moved += chunk.len() as u64;
             }
             let Packet { from, to, message, .. } = packet;
-            self.host(to).inbox.push_back(Input::Peer { from, message });
+            self.host(to).inbox.push_back(Input::Packet { from, packet: message.into() });
         }
         if self.link.is_empty() {
             self.crossed = 0;

@@ -4,7 +4,7 @@ use super::Queues;
 use crate::encoding::reader::Reader;
 use crate::ids::Position;
 use crate::limits::BODY_BYTES_MAX;
-use crate::queue::compat;
+use crate::queue::protocol;
 use crate::queue::protocol::request::{Request, RequestKind};
 use crate::queue::protocol::tick;
 use crate::queue::protocol::transaction::TransactionView;
@@ -44,7 +44,7 @@ impl Queues {
             }
         };
         if let Some(Request { verb: RequestKind::Send { messages, .. }, .. }) =
-            compat::decode(command, BODY_BYTES_MAX)
+            protocol::decode(command, BODY_BYTES_MAX)
         {
             messages.iter().for_each(|(sent, options)| add(sent.span(), options.is_some()));
         } else if let Some(transaction) = TransactionView::decode(command) {

@@ -1,13 +1,16 @@
 //! Answers inquiries. Next: `verbs::read` and `verbs::read_topics`.
 
+use crate::agreement::{
+    LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS, LEVEL_SAFE_DEFAULTS,
+};
 use crate::limits;
-use crate::queue::compat::level_9;
-use crate::queue::compat::reorder::window_millis;
-use crate::queue::compat::v1::Reply;
 use crate::queue::machine::Queues;
+use crate::queue::protocol::command::Reply;
 use crate::queue::protocol::inquiry::Inquiry;
 use crate::queue::protocol::invalid::Invalid;
+use crate::queue::protocol::level_9;
 use crate::queue::protocol::outcome::{Outcome, Refusal};
+use crate::queue::protocol::reorder::window_millis;
 use crate::queue::protocol::response::Page;
 use crate::queue::protocol::topic::{Target, TopicInquiry};
 use alloc::vec::Vec;
@@ -26,7 +29,9 @@ impl Queues {
                 Outcome::Leases(state.find_leases(queue, positions))
             }
             Inquiry::Describe { queue } => Outcome::Described(describe(queue)?.0.into()),
-            _ if !state.features.calls => return Ok(Reply::Invalid(Invalid::Undecodable)),
+            _ if !state.legacy.has_level(LEVEL_IDEMPOTENT_CALLS) => {
+                return Ok(Reply::Invalid(Invalid::Undecodable));
+            }
             Inquiry::DescribeInDetail { queue } => {
                 let description;
                 (description, details) = describe(queue)?;
@@ -34,7 +39,9 @@ impl Queues {
             }
             Inquiry::Topics(inquiry) => return self.answer_topic_inquiry(inquiry),
             Inquiry::Failures { queue, ids } => Outcome::Failures(state.find_failures(queue, ids)),
-            _ if !state.features.contract => return Ok(Reply::Invalid(Invalid::Undecodable)),
+            _ if !state.legacy.has_level(LEVEL_DELIVERY_CONTRACT) => {
+                return Ok(Reply::Invalid(Invalid::Undecodable));
+            }
             Inquiry::Details { queue, messages } => {
                 Outcome::Details(state.find_details(queue, messages))
             }
@@ -63,7 +70,9 @@ impl Queues {
                 )
             }
             Inquiry::Definitions => Outcome::Definitions(state.definitions.files.clone().into()),
-            _ if !state.features.dropped => return Ok(Reply::Invalid(Invalid::Undecodable)),
+            _ if !state.legacy.has_level(LEVEL_DROPPED_MESSAGES) => {
+                return Ok(Reply::Invalid(Invalid::Undecodable));
+            }
             Inquiry::Dropped { queue, filter, max } => {
                 let (page, relocated) = state.list_dropped(queue, **filter, *max);
                 return Ok(Outcome::Dropped(page.into())
@@ -77,7 +86,9 @@ impl Queues {
             Inquiry::DefinedParts(parts) => Outcome::DefinedParts(
                 state.find_parts(parts.iter().take(limits::PARTS_PER_REQUEST_MAX)),
             ),
-            _ if !state.features.safe_defaults => return Ok(Reply::Invalid(Invalid::Undecodable)),
+            _ if !state.legacy.has_level(LEVEL_SAFE_DEFAULTS) => {
+                return Ok(Reply::Invalid(Invalid::Undecodable));
+            }
             Inquiry::Overdue => Outcome::Overdue(state.overdue_limits()),
         };
         if is_of_level_9 {

@@ -6,10 +6,10 @@
 //! Next: docs/guide/salvage.md.
 
 use super::Queues;
-use crate::agreement::LEVEL_OPERATIONS;
+use crate::agreement::{LEVEL_DROPPED_MESSAGES, LEVEL_OPERATIONS};
 use crate::ids::{LogIndex, MessageId, Position};
 use crate::limits::{BODY_BYTES_MAX, Limits};
-use crate::queue::compat;
+use crate::queue::protocol;
 use crate::queue::protocol::accounting::RemovalCause;
 use crate::queue::protocol::message::{LeaseRef, ReceiveMode};
 use crate::queue::protocol::operation::{Precondition, Settlement};
@@ -109,7 +109,7 @@ impl SalvagedQueues {
 
     pub(crate) fn apply_after_hole(&mut self, context: CommandContext, command: &[u8]) {
         let request =
-            compat::decode(command, BODY_BYTES_MAX).filter(|it| it.check(BODY_BYTES_MAX).is_ok());
+            protocol::decode(command, BODY_BYTES_MAX).filter(|it| it.check(BODY_BYTES_MAX).is_ok());
         let Some(request) = request else {
             return match TransactionView::decode(command)
                 .filter(|it| it.check(BODY_BYTES_MAX).is_ok())
@@ -210,7 +210,7 @@ impl SalvagedQueues {
     /// Returns the number of saved messages, and the losses.
     pub(crate) fn finish(&mut self) -> (u64, QueueLosses) {
         let state = &mut self.machine.state;
-        if state.is_made_up && state.features.dropped {
+        if state.is_made_up && state.legacy.has_level(LEVEL_DROPPED_MESSAGES) {
             // Otherwise the new cluster would evict the excess at once.
             state.queues.iter_mut().filter(|it| !it.is_topic()).for_each(Queue::tolerate_all);
         }
@@ -370,7 +370,7 @@ impl SalvagedQueues {
     fn queue_name(&self, slot: Slot) -> &str {
         let state = &self.machine.state;
         let name = &state.queues[state.messages[slot].queue].name;
-        compat::reorder::queue_of_buffer(name).unwrap_or(name)
+        protocol::reorder::queue_of_buffer(name).unwrap_or(name)
     }
 
     fn dropped(&self) -> u64 {

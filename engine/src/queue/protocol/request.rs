@@ -1,8 +1,8 @@
-//! The common representation of the commands of all releases, and the bounds of its values.
+//! The common representation of the commands of both encodings, and the bounds of its values.
 //!
 //! A request borrows the bytes of its log entry, because a message's offset in them is part of its position.
 //! Differences in behaviour between the encodings are represented as fields.
-//! Next: `operation_codec` and `compat::v1` decode requests, `verbs` applies them.
+//! Next: `operation_codec` and `command_codec` decode requests, `verbs` applies them.
 
 use super::dropped::DroppedFilter;
 use super::invalid::{
@@ -31,7 +31,7 @@ pub(crate) struct Request<'a> {
     pub(crate) level: u16,
     /// The name of the target queue; empty for a send whose messages each name their own queue.
     pub(crate) queue: &'a str,
-    /// The precondition and options; `None` for a command of the first release, which has neither.
+    /// The precondition and options; `None` for a compact command, which has neither.
     pub(crate) terms: Option<CallParameters>,
     pub(crate) verb: RequestKind<'a>,
 }

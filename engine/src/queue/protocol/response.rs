@@ -1,4 +1,4 @@
-//! The common representation of the answers to commands of all releases. Next: `compat` encodes a response in the
+//! The common representation of the answers to commands. Next: `command_codec` and `outcome_codec` encode a response in the
 //! format of the release that its request came from.
 
 use super::dropped::DroppedProgress;

@@ -1,5 +1,9 @@
 //! A checksum of the replicated state, with which members compare their replicas. Slow: it walks everything.
 
+use crate::agreement::{
+    LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS,
+    LEVEL_SAFE_DEFAULTS,
+};
 use crate::encoding;
 use crate::ids::Position;
 use crate::queue::protocol::message::Receipt;
@@ -26,31 +30,31 @@ impl State {
         if let Some(PerQueueIdParams { secret, since }) = self.queues.id_scope().0 {
             hashed.update_u64s([secret, since.0]);
         }
-        if self.features.operations {
+        if self.legacy.has_level(LEVEL_OPERATIONS) {
             hashed.update_u64s(self.operation_counters());
             for record in self.send_keys.records.records() {
                 hashed.update_u64s([]);
-                record.write(self.features, &mut hashed.bytes);
+                record.write(self.legacy, &mut hashed.bytes);
             }
         }
-        if self.features.calls {
+        if self.legacy.has_level(LEVEL_IDEMPOTENT_CALLS) {
             hashed.update_encoded(&(&self.calls.deletions, self.subscriptions.replayed_last));
             hashed.update_u64s(self.calls.call_and_receive_counts());
             self.calls.done.records().for_each(|record| hashed.update_encoded(record));
             self.calls.receives.records().for_each(|record| hashed.update_encoded(record));
         }
-        if self.features.contract {
+        if self.legacy.has_level(LEVEL_DELIVERY_CONTRACT) {
             hashed.update_encoded(&(self.outage, &self.losses.by_cause, &self.definitions));
             hashed.update_encoded(&self.schedules.counters);
             for schedule in self.schedules.iter() {
                 hashed.update_u64s([]);
-                schedule.write(self.features, &mut hashed.bytes);
+                schedule.write(self.legacy, &mut hashed.bytes);
             }
         }
-        if self.features.dropped {
+        if self.legacy.has_level(LEVEL_DROPPED_MESSAGES) {
             hashed.update_encoded(&self.dropped.ledger);
         }
-        if self.features.safe_defaults {
+        if self.legacy.has_level(LEVEL_SAFE_DEFAULTS) {
             hashed.update_encoded(&(&self.losses.evicted, self.dropped.keep_set_in));
         }
         for range in self.id_ranges.iter() {
@@ -69,23 +73,23 @@ impl State {
             let max = [max_age_millis, max_bytes, max_messages, max_deliveries.map(u64::from)];
             hashed.update_u64s(max.map(Option::unwrap_or_default));
             hashed.update_u64s([dead_letter.as_ref().map_or(0, |name| watch_key(name))]);
-            if self.features.operations {
+            if self.legacy.has_level(LEVEL_OPERATIONS) {
                 hashed.update_encoded(&queue.meta);
             }
-            if self.features.calls {
+            if self.legacy.has_level(LEVEL_IDEMPOTENT_CALLS) {
                 hashed.update_encoded(&(&queue.history, queue.meta.tagged_settings()));
             }
-            if self.features.contract {
+            if self.legacy.has_level(LEVEL_DELIVERY_CONTRACT) {
                 hashed.update_encoded(&(queue.removals, queue.routing));
             }
-            if self.features.dropped {
+            if self.legacy.has_level(LEVEL_DROPPED_MESSAGES) {
                 hashed.update_encoded(&(queue.namespace() as u8, queue.tolerated, queue.scheduled));
             }
             if let Some(topic) = &queue.topic {
                 hashed.update_encoded(&(topic.counters, topic.subscribers.len()));
                 for (id, subscriber) in topic.subscribers.iter() {
                     hashed.update_encoded(id);
-                    subscriber.write(self.features, &mut hashed.bytes);
+                    subscriber.write(self.legacy, &mut hashed.bytes);
                 }
             }
             for slot in queue.messages_after(&self.messages, None) {
@@ -137,17 +141,17 @@ impl State {
         let extras = self.messages.extras(slot);
         if extras != OptionalMessageFields::default() {
             hashed.update_u64s([]);
-            extras.write(self.features, &mut hashed.bytes);
+            extras.write(self.legacy, &mut hashed.bytes);
         }
         if let Some(extension) = self.messages.extension_at(StateVersion::Now, slot) {
-            extension.write(self.features, &mut hashed.bytes);
+            extension.write(self.legacy, &mut hashed.bytes);
         }
         if let Some(CopyOf { publication, .. }) = self.messages.copy_of(slot) {
             let MessageKey { low, high } = self.messages.key(publication);
             hashed.update_u64s([low, high]);
             let extension = self.messages.extension_at(StateVersion::Now, publication);
             hashed.update_encoded(&extension.is_some());
-            extension.iter().for_each(|it| it.write(self.features, &mut hashed.bytes));
+            extension.iter().for_each(|it| it.write(self.legacy, &mut hashed.bytes));
         }
         if matches!(message.state(), MessageState::Leased | MessageState::Delayed) {
             let hold = self.leases.find(position).expect("the message has a hold");

@@ -74,7 +74,8 @@
 //! entry. The end of a lease or delay, a dead letter's stamp and place index, and a moved body's index are deltas from
 //! the message's own stamp and index. The flags show which fields are omitted, as unchanged or absent.
 
-use crate::queue::features::Features;
+use crate::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
+use crate::queue::legacy::Legacy;
 
 /// The format version while message ids are unique across all queues.
 pub(crate) const VERSION: u8 = 4;
@@ -108,8 +109,9 @@ pub(crate) const FLAG_HAS_ATTEMPTS: u8 = 1 << 6;
 pub(crate) const FLAG_LEASE_OR_DELAY_CHANGED: u8 = 1 << 7;
 
 /// The number of flag bits below the delivery count in the attempts field.
-pub(crate) fn attempts_shift(features: Features) -> u32 {
-    2 + u32::from(features.operations) + u32::from(features.calls)
+pub(crate) fn attempts_shift(legacy: Legacy) -> u32 {
+    2 + u32::from(legacy.has_level(LEVEL_OPERATIONS))
+        + u32::from(legacy.has_level(LEVEL_IDEMPOTENT_CALLS))
 }
 
 /// The bit of the attempts field that says that an `Extension` follows. Only in version 7.

@@ -1,5 +1,6 @@
 //! The invariants that span the parts of the state. Slow on purpose: tests and simulations check them after each step.
 
+use crate::agreement::LEVEL_OPERATIONS;
 use crate::ids::Position;
 use crate::queue::state::State;
 use crate::queue::state::groups::Groups;
@@ -22,7 +23,8 @@ impl State {
             self.check_lease_records(queue);
             queue.check_age_index(&self.messages);
             queue.check_urgency_index(&self.messages);
-            let is_placed = self.features.operations || queue.ends_with_undelivered(&self.messages);
+            let is_placed = self.legacy.has_level(LEVEL_OPERATIONS)
+                || queue.ends_with_undelivered(&self.messages);
             assert!(is_placed, "fresh_messages_are_the_end");
             let derived = queue.meta.is_grouped().then(|| self.rebuild_groups(queue));
             assert!(queue.groups.as_deref() == derived.as_ref(), "groups_have_their_messages");

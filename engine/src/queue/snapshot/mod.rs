@@ -45,7 +45,7 @@ impl Snapshots {
         state.free_detached(usize::MAX);
         state.queues.free_tombstones(&state.messages.work);
         self.writer = Some(Box::new(SnapshotWriter::new(state, StateVersion::Freeze)));
-        state.queues.freeze(state.features);
+        state.queues.freeze(state.legacy);
         state.messages.freeze();
         state.send_keys.records.freeze();
         state.calls.done.freeze();

@@ -11,12 +11,16 @@ use super::format::{
 use super::previous_message::PreviousMessage;
 use super::read_dropped::read_ledger;
 use super::read_topics;
+use crate::agreement::{
+    LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS,
+    LEVEL_SAFE_DEFAULTS,
+};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};
 use crate::limits;
-use crate::queue::compat::reorder::queue_of_buffer;
 use crate::queue::protocol::accounting::TopicRouting;
 use crate::queue::protocol::message::Receipt;
+use crate::queue::protocol::reorder::queue_of_buffer;
 use crate::queue::protocol::settings::{Retention, Setting};
 use crate::queue::snapshot::format::{
     VERSION_WITH_DELIVERY_CONTRACT, VERSION_WITH_DROPPED_MESSAGES, VERSION_WITH_SAFE_DEFAULTS,
@@ -95,7 +99,7 @@ impl State {
         }
         let mut counts = HeaderCounts::default();
         if version >= VERSION_WITH_OPERATIONS {
-            self.features.operations = true;
+            self.legacy.level = LEVEL_OPERATIONS;
             self.queues.serial_last = reader.number(COUNTER_MAX, "the last serial number")?;
             self.turn_last = reader.number(COUNTER_MAX, "the last turn")?;
             self.send_keys.scope_last = reader.number(COUNTER_MAX, "the last scope of keys")?;
@@ -103,7 +107,7 @@ impl State {
             counts.keys = reader.number(keys_max, "the number of keys")?;
         }
         if version >= VERSION_WITH_IDEMPOTENT_CALLS {
-            self.features.calls = true;
+            self.legacy.level = LEVEL_IDEMPOTENT_CALLS;
             self.calls.deletions = reader.value("the last deletions")?;
             counts.calls = reader.number(limits::CALLS_MAX as u64, "the number of calls")?;
             counts.receives = reader.number(limits::CALLS_MAX as u64, "the number of receives")?;
@@ -111,7 +115,7 @@ impl State {
             counts.subscriptions = reader.number(COUNTER_MAX, "the number of subscriptions")?;
         }
         if version >= VERSION_WITH_DELIVERY_CONTRACT {
-            self.features.contract = true;
+            self.legacy.level = LEVEL_DELIVERY_CONTRACT;
             (self.outage, self.losses.by_cause, self.definitions) =
                 reader.value("outages, losses and definitions")?;
             let latest = self.outage.jump.0.max(self.outage.ended.unwrap_or_default());
@@ -124,11 +128,12 @@ impl State {
                 reader.number(limits::SCHEDULES_MAX as u64, "the number of schedules")?;
         }
         if version >= VERSION_WITH_DROPPED_MESSAGES {
-            (self.features.dropped, self.dropped.ledger) = (true, read_ledger(reader)?);
+            self.legacy.level = LEVEL_DROPPED_MESSAGES;
+            self.dropped.ledger = read_ledger(reader)?;
             counts.id_ranges = reader.number(u32::MAX.into(), "the number of id ranges")?;
         }
         if version >= VERSION_WITH_SAFE_DEFAULTS {
-            self.features.safe_defaults = true;
+            self.legacy.level = LEVEL_SAFE_DEFAULTS;
             (self.losses.evicted, self.dropped.keep_set_in) = reader.value("the evictions")?;
         }
         self.token_last = LeaseToken(reader.number(COUNTER_MAX, "the last token")?);
@@ -141,7 +146,7 @@ impl State {
         &mut self,
         reader: &mut SnapshotReader<'_>,
     ) -> Result<(), RestoreError> {
-        let it = Schedule::read(self.features, reader)?;
+        let it = Schedule::read(self.legacy, reader)?;
         let is_valid = it.settings.check().is_ok()
             && it.version <= self.schedules.counters.version_last
             && [&it.key.0, &it.key.1]
@@ -160,9 +165,12 @@ impl State {
     }
 
     fn read_namespace(&self, reader: &mut SnapshotReader<'_>) -> Result<Namespace, RestoreError> {
-        let max = 1 + u64::from(self.features.dropped);
-        let number =
-            if self.features.calls { reader.number(max, "whether it is a topic")? } else { 0 };
+        let max = 1 + u64::from(self.legacy.has_level(LEVEL_DROPPED_MESSAGES));
+        let number = if self.legacy.has_level(LEVEL_IDEMPOTENT_CALLS) {
+            reader.number(max, "whether it is a topic")?
+        } else {
+            0
+        };
         Ok([Namespace::Queues, Namespace::Topics, Namespace::DroppedQueues][number as usize])
     }
 
@@ -189,7 +197,7 @@ impl State {
         let dead_lettered = reader.number(gone - dropped, "a queue's dead letters")?;
         let retention = read_retention(reader)?;
         let (mut meta, mut history) = (None, None);
-        if self.features.operations {
+        if self.legacy.has_level(LEVEL_OPERATIONS) {
             let read: &QueueMeta = meta.insert(reader.value("a queue's settings")?);
             reader.check(read.is_consistent(name), "a queue's settings contradict each other")?;
             reader.check(
@@ -197,7 +205,7 @@ impl State {
                 "a reorder buffer has settings",
             )?;
         }
-        if self.features.calls {
+        if self.legacy.has_level(LEVEL_IDEMPOTENT_CALLS) {
             let read: &QueueHistory = history.insert(reader.value("a queue's history")?);
             let is_counted = read.skipped.iter().all(|it| it.count <= COUNTER_MAX);
             reader.check(is_counted, "a redrive has skipped too many messages")?;
@@ -224,13 +232,13 @@ impl State {
             None => None,
         };
         let acknowledged = history.as_ref().map_or(0, |it| it.acknowledged_total);
-        let (removals, routing) = match self.features.contract {
+        let (removals, routing) = match self.legacy.has_level(LEVEL_DELIVERY_CONTRACT) {
             true => read_accounting(reader, gone)?,
             false => {
                 (Removals::from_totals(gone, dead_lettered, acknowledged), TopicRouting::default())
             }
         };
-        let tolerated = if self.features.dropped {
+        let tolerated = if self.legacy.has_level(LEVEL_DROPPED_MESSAGES) {
             reader.value("a queue's excess")?
         } else {
             Volume::default()
@@ -310,7 +318,7 @@ impl State {
 
     /// Reads one deduplication key. All queues must have been restored.
     pub(super) fn read_key(&mut self, reader: &mut SnapshotReader<'_>) -> Result<(), RestoreError> {
-        if let Some(queue) = self.send_keys.restore_key(&self.queues, self.features, reader)? {
+        if let Some(queue) = self.send_keys.restore_key(&self.queues, self.legacy, reader)? {
             self.accounts.recount(&mut self.queues, &self.send_keys, queue);
         }
         Ok(())
@@ -333,7 +341,7 @@ impl State {
         // Below cluster level 8, ids expire in log order, so no message outside the dedup window may follow one within
         // it. Later levels skip the check, because transient ids are never in the window.
         reader.check(
-            self.features.calls || is_remembered >= last.is_remembered,
+            self.legacy.has_level(LEVEL_IDEMPOTENT_CALLS) || is_remembered >= last.is_remembered,
             "remembered ids do not expire in log order",
         )?;
         last.is_remembered = is_remembered;
@@ -356,17 +364,18 @@ impl State {
         if flags & FLAG_LEN_CHANGED != 0 {
             last.len = reader.number(u64::from(u32::MAX), "a message's length")? as u32;
         }
-        let shift = attempts_shift(self.features);
+        let shift = attempts_shift(self.legacy);
         let attempts = match flags & FLAG_HAS_ATTEMPTS {
             0 => 0,
             _ => reader
                 .number(((u64::from(ATTEMPTS_MAX) + 1) << shift) - 1, "a message's attempts")?
                 as u32,
         };
-        let extension = match self.features.calls && attempts & HAS_EXTENSION != 0 {
-            true => read_topics::read_extension(self.features, reader)?,
-            false => Extension::default(),
-        };
+        let extension =
+            match self.legacy.has_level(LEVEL_IDEMPOTENT_CALLS) && attempts & HAS_EXTENSION != 0 {
+                true => read_topics::read_extension(self.legacy, reader)?,
+                false => Extension::default(),
+            };
         let letter = match attempts & 1 {
             0 => None,
             _ => Some(self.read_dead_letter(reader, last, extension.role)?),
@@ -433,7 +442,7 @@ impl State {
             state != MessageState::Leased || attempts >> shift > 0,
             INCONSISTENT_MESSAGE_ERROR,
         )?;
-        if self.features.operations && attempts & 0b100 != 0 {
+        if self.legacy.has_level(LEVEL_OPERATIONS) && attempts & 0b100 != 0 {
             self.read_optional_message_fields(reader, slot)?;
         }
         if letter.is_none() {
@@ -452,7 +461,7 @@ impl State {
         reader: &mut SnapshotReader<'_>,
         slot: Slot,
     ) -> Result<(), RestoreError> {
-        let read = OptionalMessageFields::read(self.features, reader)?;
+        let read = OptionalMessageFields::read(self.legacy, reader)?;
         let message = &self.messages[slot];
         let turn_max = self.queues[message.queue].groups.as_ref().map_or(0, |_| self.turn_last);
         reader.check(read.turn <= turn_max, "a message's group sequence number is out of range")?;
@@ -567,14 +576,14 @@ impl State {
                 Some(QueueId(reader.number(queue_last, "where a dead letter was sent to")? as u32));
         }
         let mut source = None;
-        if self.features.calls {
+        if self.legacy.has_level(LEVEL_IDEMPOTENT_CALLS) {
             let ordinal =
                 reader.number(self.queues.id_count() as u64, "where a dead letter failed")?;
             source = (ordinal as u32).checked_sub(1).map(QueueId);
         }
         let mut letter =
             DeadLetter::new(place, deliveries, stamp, sent_to).with_source_queue(source);
-        if self.features.dropped {
+        if self.legacy.has_level(LEVEL_DROPPED_MESSAGES) {
             (letter.dropped, letter.is_undated_copy) = reader.value("why a message was dropped")?;
         }
         Ok(letter)

@@ -5,7 +5,7 @@ use super::format::{COUNTER_MAX, STAMP_MAX};
 use super::previous_message::PreviousMessage;
 use crate::ids::Position;
 use crate::limits;
-use crate::queue::features::Features;
+use crate::queue::legacy::Legacy;
 use crate::queue::protocol::failure::FailureCause;
 use crate::queue::protocol::message::Receipt;
 use crate::queue::protocol::settings::{QueueSettings, Retention};
@@ -49,10 +49,10 @@ pub(super) fn read_counters(
 }
 
 pub(super) fn read_extension(
-    features: Features,
+    legacy: Legacy,
     reader: &mut SnapshotReader<'_>,
 ) -> Result<Extension, RestoreError> {
-    let extension = Extension::read(features, reader)?;
+    let extension = Extension::read(legacy, reader)?;
     let Extension { role, urgency, subject, cause, pending } = &extension;
     let is_urgency_possible = |urgency: &Urgency| match urgency.ttl_millis {
         0 => *urgency == Urgency { priority: urgency.priority, ..Urgency::default() },
@@ -157,7 +157,7 @@ impl State {
         reader: &mut SnapshotReader<'_>,
     ) -> Result<(), RestoreError> {
         let (ordinal, id): (u32, u64) = reader.value("a subscription")?;
-        let subscriber = Subscriber::read(self.features, reader)?;
+        let subscriber = Subscriber::read(self.legacy, reader)?;
         let topic = QueueId(ordinal);
         let is_new = (1..=self.queues.serial_last).contains(&id)
             && !self.subscriptions.topic_of.contains_key(&id);

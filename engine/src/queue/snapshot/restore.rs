@@ -4,6 +4,7 @@
 
 use super::previous_message::PreviousMessage;
 use super::read::{HeaderCounts, INCONSISTENT_MESSAGE_ERROR, MESSAGE_BYTES_MAX, read_record};
+use crate::agreement::LEVEL_OPERATIONS;
 use crate::hlc::Hlc;
 use crate::ids::Position;
 use crate::limits::PREFETCH_MAX;
@@ -270,7 +271,7 @@ impl State {
         // available, and at the end of the queue.
         let message = &messages[slot];
         at.has_fresh |= message.is_never_delivered();
-        let is_placed = self.features.operations
+        let is_placed = self.legacy.has_level(LEVEL_OPERATIONS)
             || !at.has_fresh
             || message.is_never_delivered() && message.state() == MessageState::Available;
         reader.check(

@@ -6,10 +6,14 @@ use super::format::{
     VERSION_WITH_OPERATIONS, VERSION_WITH_PER_QUEUE_IDS, attempts_shift,
 };
 use super::runs::{RunSearch, Walk, next_in_run};
+use crate::agreement::{
+    LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS,
+    LEVEL_SAFE_DEFAULTS,
+};
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};
-use crate::queue::features::Features;
+use crate::queue::legacy::Legacy;
 use crate::queue::protocol::message::Receipt;
 use crate::queue::protocol::settings::Retention;
 use crate::queue::snapshot::format::{
@@ -71,8 +75,8 @@ fn put_if_changed(flag: u8, value: u32, last: &mut u32, flags: &mut u8, out: &mu
 }
 
 impl QueueHeader {
-    fn write(&self, features: Features, out: &mut Vec<u8>) {
-        if features.calls {
+    fn write(&self, legacy: Legacy, out: &mut Vec<u8>) {
+        if legacy.has_level(LEVEL_IDEMPOTENT_CALLS) {
             out.push(self.namespace as u8);
         }
         encoding::encode_into(&&*self.name, out);
@@ -85,17 +89,17 @@ impl QueueHeader {
             put_varint(max.unwrap_or(0), out);
         }
         encoding::encode_into(&dead_letter.as_deref().unwrap_or(""), out);
-        if features.operations {
+        if legacy.has_level(LEVEL_OPERATIONS) {
             encoding::encode_into(&self.meta, out);
         }
         if let Some(history) = &self.history {
             encoding::encode_into(&(history, self.meta.tagged_settings()), out);
         }
         self.topic.iter().for_each(|(counters, _)| encoding::encode_into(counters, out));
-        if features.contract {
+        if legacy.has_level(LEVEL_DELIVERY_CONTRACT) {
             encoding::encode_into(&(self.removals, self.routing), out);
         }
-        if features.dropped {
+        if legacy.has_level(LEVEL_DROPPED_MESSAGES) {
             encoding::encode_into(&self.tolerated, out);
         }
     }
@@ -134,7 +138,7 @@ pub(crate) struct SnapshotWriter {
     at: StateVersion,
     stage: Stage,
     per_queue: Option<PerQueueIdParams>,
-    features: Features,
+    legacy: Legacy,
     token_last: LeaseToken,
     sends_since_forgetting: u64,
     used: u64,
@@ -204,7 +208,7 @@ impl SnapshotWriter {
             at,
             stage: Stage::Head,
             per_queue: state.queues.id_scope().0,
-            features: state.features,
+            legacy: state.legacy,
             token_last: state.token_last,
             sends_since_forgetting: state.dedup.sends_since_forgetting,
             used: state.message_count
@@ -214,14 +218,17 @@ impl SnapshotWriter {
             headers: Vec::with_capacity(state.queues.id_count()),
             sorting: BTreeMap::new(),
             by_name: Vec::new(),
-            counters: state.features.operations.then(|| state.operation_counters()),
-            deletions: state.features.calls.then(|| state.calls.deletions.clone()),
+            counters: state.legacy.has_level(LEVEL_OPERATIONS).then(|| state.operation_counters()),
+            deletions: state
+                .legacy
+                .has_level(LEVEL_IDEMPOTENT_CALLS)
+                .then(|| state.calls.deletions.clone()),
             records_left: [keys, calls, receives],
             replayed_last: state.subscriptions.replayed_last,
             subscriptions: state.subscriptions.topic_of.len() as u64,
             schedules: state.schedules.iter().cloned().collect(),
             id_ranges: (state.id_ranges.first_number(), state.id_ranges.len()),
-            contract_fields: state.features.contract.then(|| {
+            contract_fields: state.legacy.has_level(LEVEL_DELIVERY_CONTRACT).then(|| {
                 let schedules = (state.schedules.counters, state.schedules.iter().len() as u64);
                 let mut fields = encoding::encode(&(
                     state.outage,
@@ -229,11 +236,11 @@ impl SnapshotWriter {
                     &state.definitions,
                     schedules,
                 ));
-                if state.features.dropped {
+                if state.legacy.has_level(LEVEL_DROPPED_MESSAGES) {
                     let ranges = state.id_ranges.len();
                     encoding::encode_into(&(state.dropped.ledger, ranges), &mut fields);
                 }
-                if state.features.safe_defaults {
+                if state.legacy.has_level(LEVEL_SAFE_DEFAULTS) {
                     let added = (&state.losses.evicted, state.dropped.keep_set_in);
                     encoding::encode_into(&added, &mut fields);
                 }
@@ -256,7 +263,7 @@ impl SnapshotWriter {
     /// Copies the headers of a state that does not change while it is written.
     pub(crate) fn copy_all_headers(&mut self, state: &State) {
         self.headers
-            .extend(state.queues.iter().map(|(_, it)| QueueHeader::from_queue(it, state.features)));
+            .extend(state.queues.iter().map(|(_, it)| QueueHeader::from_queue(it, state.legacy)));
         self.by_name = state.queues_in_snapshot();
     }
 
@@ -324,13 +331,13 @@ impl SnapshotWriter {
         match self.per_queue {
             None => out.push(VERSION),
             Some(PerQueueIdParams { secret, since }) => {
-                out.push(match self.features {
-                    Features { safe_defaults: true, .. } => VERSION_WITH_SAFE_DEFAULTS,
-                    Features { dropped: true, .. } => VERSION_WITH_DROPPED_MESSAGES,
-                    Features { contract: true, .. } => VERSION_WITH_DELIVERY_CONTRACT,
-                    Features { calls: true, .. } => VERSION_WITH_IDEMPOTENT_CALLS,
-                    Features { operations: true, .. } => VERSION_WITH_OPERATIONS,
-                    Features { .. } => VERSION_WITH_PER_QUEUE_IDS,
+                out.push(match self.legacy.level {
+                    LEVEL_SAFE_DEFAULTS.. => VERSION_WITH_SAFE_DEFAULTS,
+                    LEVEL_DROPPED_MESSAGES.. => VERSION_WITH_DROPPED_MESSAGES,
+                    LEVEL_DELIVERY_CONTRACT.. => VERSION_WITH_DELIVERY_CONTRACT,
+                    LEVEL_IDEMPOTENT_CALLS.. => VERSION_WITH_IDEMPOTENT_CALLS,
+                    LEVEL_OPERATIONS.. => VERSION_WITH_OPERATIONS,
+                    _ => VERSION_WITH_PER_QUEUE_IDS,
                 });
                 put_varint(secret, out);
                 put_varint(since.0, out);
@@ -355,7 +362,7 @@ impl SnapshotWriter {
             return Stage::Firsts(0);
         };
         self.ordinals[id.index()] = ordinal as u32;
-        self.headers[id.index()].write(self.features, out);
+        self.headers[id.index()].write(self.legacy, out);
         Stage::Names(ordinal + 1)
     }
 
@@ -374,7 +381,7 @@ impl SnapshotWriter {
         let (record, belongs) = next.expect("as many as were counted");
         if belongs {
             *left -= 1;
-            record.write(self.features, out);
+            record.write(self.legacy, out);
         }
         Some(record.end())
     }
@@ -389,14 +396,14 @@ impl SnapshotWriter {
             return Stage::Subscriptions(ordinal + 1, 0);
         };
         encoding::encode_into(&(ordinal as u32, id), out);
-        subscriber.write(self.features, out);
+        subscriber.write(self.legacy, out);
         self.subscriptions -= 1;
         Stage::Subscriptions(ordinal, *id)
     }
 
     fn write_schedule(&mut self, out: &mut Vec<u8>) -> Stage {
         let Some(schedule) = self.schedules.pop() else { return Stage::IdRanges };
-        schedule.write(self.features, out);
+        schedule.write(self.legacy, out);
         Stage::Schedules
     }
 
@@ -599,10 +606,10 @@ impl SnapshotWriter {
                 if may_be_extended { state.messages.extension_at(self.at, slot) } else { None };
             let what = what | u32::from(extras.is_some()) << 2;
             let what = what | if extension.is_some() { HAS_EXTENSION } else { 0 };
-            let attempts = message.attempts() << attempts_shift(self.features);
+            let attempts = message.attempts() << attempts_shift(self.legacy);
             put_if_changed(FLAG_HAS_ATTEMPTS, attempts | what, &mut 0, &mut flags, out);
             if what != 0 {
-                extension.iter().for_each(|extension| extension.write(self.features, out));
+                extension.iter().for_each(|extension| extension.write(self.legacy, out));
                 self.write_optional_fields(state, slot, extras, out);
             }
             if message_state != MessageState::Available {
@@ -629,13 +636,13 @@ impl SnapshotWriter {
             put_varint(u64::from(letter.deliveries), out);
             let sent_to = letter.sent_to().map(|queue| self.ordinals[queue.index()]);
             sent_to.into_iter().for_each(|ordinal| put_varint(u64::from(ordinal), out));
-            if self.features.calls {
+            if self.legacy.has_level(LEVEL_IDEMPOTENT_CALLS) {
                 put_varint(
                     letter.source().map_or(0, |it| u64::from(self.ordinals[it.index()]) + 1),
                     out,
                 );
             }
-            if self.features.dropped {
+            if self.legacy.has_level(LEVEL_DROPPED_MESSAGES) {
                 encoding::encode_into(&(letter.dropped, letter.is_undated_copy), out);
             }
         }
@@ -645,7 +652,7 @@ impl SnapshotWriter {
             put_varint(index.0 - receipt.position.index.0, out);
             put_varint(u64::from(offset), out);
         }
-        extras.into_iter().for_each(|extras| extras.write(self.features, out));
+        extras.into_iter().for_each(|extras| extras.write(self.legacy, out));
     }
 
     /// Writes the current message's deadline and lease token, unless they equal the last ones written. Returns

@@ -10,7 +10,7 @@ use super::meta::SortKey;
 use super::queue::Queue;
 use super::quotas::keys_per_queue_max;
 use super::send_keys::DeduplicationKeys;
-use crate::queue::compat::reorder;
+use crate::queue::protocol::reorder;
 use crate::queue::protocol::settings::QueueSettings;
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::message::QueueId;

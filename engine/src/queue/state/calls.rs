@@ -8,7 +8,7 @@
 use super::queue::watch_key;
 use crate::encoding;
 use crate::ids::{LeaseToken, LogIndex, Position};
-use crate::queue::features::Features;
+use crate::queue::legacy::Legacy;
 use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable, Expiry, ScopedKeyHash};
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
@@ -66,7 +66,7 @@ impl ExpiringRecord for CallRecord {
         self.end
     }
 
-    fn write(&self, _: Features, out: &mut Vec<u8>) {
+    fn write(&self, _: Legacy, out: &mut Vec<u8>) {
         encoding::encode_into(self, out);
     }
 }
@@ -80,7 +80,7 @@ impl ExpiringRecord for ReceiveRecord {
         self.end
     }
 
-    fn write(&self, _: Features, out: &mut Vec<u8>) {
+    fn write(&self, _: Legacy, out: &mut Vec<u8>) {
         encoding::encode_into(self, out);
     }
 

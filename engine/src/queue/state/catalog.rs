@@ -13,8 +13,8 @@ use super::meta::{Namespace, QueueMeta, Timer};
 use super::queue::{Queue, QueueKind, watch_key};
 use crate::hlc::Hlc;
 use crate::limits::{self, bounds::FREED_PER_STEP_MAX};
-use crate::queue::compat::reorder;
-use crate::queue::features::Features;
+use crate::queue::legacy::Legacy;
+use crate::queue::protocol::reorder;
 use crate::queue::protocol::settings::Retention;
 use crate::queue::protocol::topic::Target;
 use crate::queue::store::garbage::Garbage;
@@ -151,8 +151,8 @@ impl Catalog {
         })
     }
 
-    pub(crate) fn freeze(&mut self, features: Features) {
-        self.frozen = Frozen::new(self.list.len(), features);
+    pub(crate) fn freeze(&mut self, legacy: Legacy) {
+        self.frozen = Frozen::new(self.list.len(), legacy);
     }
 
     /// The header of the next id, as it was at [`freeze`](Self::freeze).

@@ -11,7 +11,7 @@ use crate::agreement::ReplicatedSettings;
 use crate::hlc::Hlc;
 use crate::limits::PREFETCH_MAX;
 use crate::limits::bounds::FORGET_PER_ADVANCE_MIN;
-use crate::queue::features::Features;
+use crate::queue::legacy::Legacy;
 use crate::queue::store::expiring::CLEANUP_DELAY_MILLIS;
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::id_expiry::IdExpiryQueue;
@@ -60,10 +60,11 @@ impl Dedup {
     }
 
     /// Applies new limits. Ids that are already forgotten stay forgotten.
-    pub(crate) fn apply_limits(&mut self, settings: &ReplicatedSettings, features: Features) {
+    pub(crate) fn apply_limits(&mut self, settings: &ReplicatedSettings, legacy: Legacy) {
         self.window_millis = settings.dedup_window_millis;
         // From level 8 on no id is forgotten early: `verbs::admit` refuses sends at the limit instead.
-        self.gone_max = if features.calls { u64::MAX } else { settings.remembered_ids_max };
+        self.gone_max =
+            if legacy.ids_and_keys_are_evicted() { settings.remembered_ids_max } else { u64::MAX };
         self.none_is_over_until = Hlc::ZERO;
     }
 

@@ -28,7 +28,7 @@ pub(crate) mod subscribers;
 pub(crate) mod subscriptions;
 mod urgency;
 
-use super::features::Features;
+use super::legacy::Legacy;
 use super::store::extension::Sharing;
 use super::store::garbage::Garbage;
 use super::store::key::{IdScope, MessageIdMask};
@@ -63,7 +63,7 @@ pub(crate) struct State {
     pub(crate) definitions: DefinitionsHistory,
     pub(crate) detached: detached::DetachedMessages,
     pub(crate) garbage: Garbage,
-    pub(crate) features: Features,
+    pub(crate) legacy: Legacy,
     /// The record of jumps in log time. The engine replicates it separately, so it is not in the queues' snapshot or
     /// digest.
     pub(crate) timeline: Timeline,
@@ -124,7 +124,7 @@ impl State {
             definitions: DefinitionsHistory::default(),
             detached: detached::DetachedMessages::default(),
             garbage: Garbage::default(),
-            features: Features::default(),
+            legacy: Legacy::default(),
             timeline: Timeline::default(),
             index: LogIndex::ZERO,
             now: Hlc::ZERO,

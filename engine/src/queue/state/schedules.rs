@@ -1,9 +1,10 @@
 //! The schedules of all queues, and which of them is due next. Next: `verbs::schedules` and `verbs::ticks`.
 
+use crate::agreement::LEVEL_SAFE_DEFAULTS;
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::UserId;
-use crate::queue::features::Features;
+use crate::queue::legacy::Legacy;
 use crate::queue::protocol::calendar::Calendars;
 use crate::queue::protocol::schedule::{ScheduleInfo, ScheduleSettings, TickError};
 use crate::queue::protocol::tick::Cursor;
@@ -61,7 +62,7 @@ impl Schedule {
     }
 
     /// Appends the fields that exist at the current cluster level, for snapshots and digests.
-    pub(crate) fn write(&self, features: Features, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, legacy: Legacy, out: &mut Vec<u8>) {
         let Self {
             key,
             settings,
@@ -76,18 +77,19 @@ impl Schedule {
         } = self;
         let fields = (key, settings, version, cursor, retry, sent, gaps, sent_total, skipped_total);
         encoding::encode_into(&fields, out);
-        if features.safe_defaults {
+        if legacy.has_level(LEVEL_SAFE_DEFAULTS) {
             encoding::encode_into(creator, out);
         }
     }
 
     pub(crate) fn read(
-        features: Features,
+        legacy: Legacy,
         reader: &mut SnapshotReader<'_>,
     ) -> Result<Self, RestoreError> {
         let (key, settings, version, cursor, retry, sent, gaps, sent_total, skipped_total) =
             reader.value("a schedule")?;
-        let creator = if features.safe_defaults { reader.value("a creator")? } else { None };
+        let creator =
+            if legacy.has_level(LEVEL_SAFE_DEFAULTS) { reader.value("a creator")? } else { None };
         Ok(Self {
             key,
             settings,

@@ -9,11 +9,12 @@
 
 use super::catalog::Catalog;
 use super::dedup::Dedup;
+use crate::agreement::{LEVEL_DELIVERY_CONTRACT, LEVEL_IDEMPOTENT_CALLS};
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, MessageId, Position};
 use crate::limits::{self, bounds::FORGOTTEN_PER_ENTRY_MAX};
-use crate::queue::features::Features;
+use crate::queue::legacy::Legacy;
 use crate::queue::protocol::message::Receipt;
 use crate::queue::store::expiring::{
     CLEANUP_DELAY_MILLIS, ExpiringRecord, ExpiringTable, Expiry, ScopedKeyHash,
@@ -85,12 +86,12 @@ impl ExpiringRecord for DedupKeyRecord {
         (self.until, self.receipt.position)
     }
 
-    fn write(&self, features: Features, out: &mut Vec<u8>) {
+    fn write(&self, legacy: Legacy, out: &mut Vec<u8>) {
         encoding::encode_into(&(self.key, self.id, self.receipt, self.until), out);
-        if features.calls {
+        if legacy.has_level(LEVEL_IDEMPOTENT_CALLS) {
             encoding::encode_into(&self.scope, out);
         }
-        if features.contract {
+        if legacy.has_level(LEVEL_DELIVERY_CONTRACT) {
             encoding::encode_into(&self.text, out);
         }
     }
@@ -252,11 +253,11 @@ impl DeduplicationKeys {
         queue: QueueId,
         (key, (text, window_millis)): (ScopedKeyHash, &(String, u64)),
         (id, receipt): (MessageId, Receipt),
-        (features, clock): (Features, KeyClock<'_>),
+        (legacy, clock): (Legacy, KeyClock<'_>),
     ) {
         let until = receipt.stamp.after_millis(*window_millis);
-        let scope = if features.calls { queues[queue].meta.key_scope } else { 0 };
-        let text = features.contract.then(|| text.as_str().into());
+        let scope = if legacy.keys_have_no_scope() { 0 } else { queues[queue].meta.key_scope };
+        let text = (!legacy.keys_have_no_text()).then(|| text.as_str().into());
         let record = DedupKeyRecord { key, id, receipt, until, scope, text };
         let is_first_over = self.records.first().is_some_and(|it| clock.is_over(it));
         let over_by = if is_first_over { receipt.stamp } else { Hlc::ZERO };
@@ -264,7 +265,7 @@ impl DeduplicationKeys {
             self.index.remove(queues, &displaced);
         }
         // Below level 8 a full table evicts a key; later levels refuse the send instead.
-        if !features.calls && self.records.weight() >= limits::KEYS_MAX as u64 {
+        if legacy.ids_and_keys_are_evicted() && self.records.weight() >= limits::KEYS_MAX as u64 {
             self.records
                 .pop_earliest_expiring()
                 .iter()
@@ -375,13 +376,20 @@ impl DeduplicationKeys {
     pub(crate) fn restore_key(
         &mut self,
         queues: &Catalog,
-        features: Features,
+        legacy: Legacy,
         reader: &mut SnapshotReader<'_>,
     ) -> Result<Option<QueueId>, RestoreError> {
         let (key, id, receipt, until) = reader.value("a key")?;
-        let scope =
-            if features.calls { reader.number(self.scope_last, "a key's scope")? } else { 0 };
-        let text = if features.contract { reader.value("a key's text")? } else { None };
+        let scope = if legacy.has_level(LEVEL_IDEMPOTENT_CALLS) {
+            reader.number(self.scope_last, "a key's scope")?
+        } else {
+            0
+        };
+        let text = if legacy.has_level(LEVEL_DELIVERY_CONTRACT) {
+            reader.value("a key's text")?
+        } else {
+            None
+        };
         let record = DedupKeyRecord { key, id, receipt, until, scope, text };
         let keys = self.index.scopes.get(&scope).map(|scope| &scope.keys);
         let is_alone = keys.is_none_or(|keys| !keys.contains_key(&record.receipt.position));

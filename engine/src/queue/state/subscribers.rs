@@ -3,9 +3,10 @@
 //! They are shared with the snapshot that is being written, and copied at their first change after its start. The
 //! indexes are derived. Next: `subscriptions`, through which they change, and `verbs::route` for their use.
 
+use crate::agreement::{LEVEL_DELIVERY_CONTRACT, LEVEL_SAFE_DEFAULTS};
 use crate::encoding;
 use crate::ids::{Position, UserId};
-use crate::queue::features::Features;
+use crate::queue::legacy::Legacy;
 use crate::queue::protocol::pattern;
 use crate::queue::protocol::topic::{SubscriptionSettings, Target};
 use crate::queue::store::garbage::Garbage;
@@ -132,24 +133,29 @@ impl Subscriber {
     }
 
     /// Appends the fields that exist at the current cluster level, for snapshots and digests.
-    pub(crate) fn write(&self, features: Features, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, legacy: Legacy, out: &mut Vec<u8>) {
         let Self { settings, copies_total, missed_total, cursor, replay, creator } = self;
         encoding::encode_into(&(settings, copies_total, missed_total, cursor), out);
-        if features.contract {
+        if legacy.has_level(LEVEL_DELIVERY_CONTRACT) {
             encoding::encode_into(replay, out);
         }
-        if features.safe_defaults {
+        if legacy.has_level(LEVEL_SAFE_DEFAULTS) {
             encoding::encode_into(creator, out);
         }
     }
 
     pub(crate) fn read(
-        features: Features,
+        legacy: Legacy,
         reader: &mut SnapshotReader<'_>,
     ) -> Result<Self, RestoreError> {
         let (settings, copies_total, missed_total, cursor) = reader.value("a subscription")?;
-        let replay = if features.contract { reader.value("a replay")? } else { Replay::default() };
-        let creator = if features.safe_defaults { reader.value("a creator")? } else { None };
+        let replay = if legacy.has_level(LEVEL_DELIVERY_CONTRACT) {
+            reader.value("a replay")?
+        } else {
+            Replay::default()
+        };
+        let creator =
+            if legacy.has_level(LEVEL_SAFE_DEFAULTS) { reader.value("a creator")? } else { None };
         Ok(Self { settings, copies_total, missed_total, cursor, replay, creator })
     }
 }

@@ -8,7 +8,7 @@ use super::table::Table;
 use crate::hlc::Hlc;
 use crate::ids::Position;
 use crate::limits::bounds::FORGOTTEN_PER_ENTRY_MAX;
-use crate::queue::features::Features;
+use crate::queue::legacy::Legacy;
 use crate::work::WorkMeter;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -26,7 +26,7 @@ pub(crate) trait ExpiringRecord: Clone {
     fn key(&self) -> ScopedKeyHash;
     fn end(&self) -> Expiry;
     /// Appends the fields that exist at the current cluster level, for snapshots and digests.
-    fn write(&self, features: Features, out: &mut Vec<u8>);
+    fn write(&self, legacy: Legacy, out: &mut Vec<u8>);
     /// How much the record counts against the table's size limit.
     fn weight(&self) -> u64 {
         1

@@ -2,9 +2,10 @@
 //! Next: `messages::copies`, which stores it.
 
 use super::message::Slot;
+use crate::agreement::LEVEL_DELIVERY_CONTRACT;
 use crate::encoding;
 use crate::hlc::Hlc;
-use crate::queue::features::Features;
+use crate::queue::legacy::Legacy;
 use crate::queue::protocol::failure::FailureCause;
 use crate::queue::protocol::topic::COPY_OFFSET_FIRST;
 use crate::state_machine::{RestoreError, SnapshotReader};
@@ -66,21 +67,22 @@ pub(crate) struct Extension {
 
 impl Extension {
     /// Appends the fields that exist at the current cluster level.
-    pub(crate) fn write(&self, features: Features, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, legacy: Legacy, out: &mut Vec<u8>) {
         let Self { role, urgency, subject, cause, pending } = self;
         encoding::encode_into(&(role, urgency, subject, cause), out);
-        if features.contract {
+        if legacy.has_level(LEVEL_DELIVERY_CONTRACT) {
             encoding::encode_into(pending, out);
         }
     }
 
     pub(crate) fn read(
-        features: Features,
+        legacy: Legacy,
         reader: &mut SnapshotReader<'_>,
     ) -> Result<Self, RestoreError> {
         let what = "a message's extension";
         let (role, urgency, subject, cause) = reader.value(what)?;
-        let pending = if features.contract { reader.value(what)? } else { None };
+        let pending =
+            if legacy.has_level(LEVEL_DELIVERY_CONTRACT) { reader.value(what)? } else { None };
         Ok(Self { role, urgency, subject, cause, pending })
     }
 }

@@ -1,10 +1,11 @@
 //! The metadata structs that describe one queued message. Next: `messages`, which stores an array of each.
 
 use super::slab::NONE;
+use crate::agreement::{LEVEL_DELIVERY_CONTRACT, LEVEL_IDEMPOTENT_CALLS};
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};
-use crate::queue::features::Features;
+use crate::queue::legacy::Legacy;
 use crate::queue::protocol::dropped::DropCause;
 use crate::state_machine::{RestoreError, SnapshotReader};
 use alloc::vec::Vec;
@@ -256,28 +257,34 @@ pub(crate) struct OptionalMessageFields {
 
 impl OptionalMessageFields {
     /// Appends the fields that exist at the current cluster level, for snapshots and digests.
-    pub(crate) fn write(&self, features: Features, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, legacy: Legacy, out: &mut Vec<u8>) {
         let Self { group, turn, first_delivered, lapsed, previous, is_seen, age_restart, .. } =
             self;
         encoding::encode_into(&(group, turn, first_delivered, lapsed), out);
-        if features.calls {
+        if legacy.has_level(LEVEL_IDEMPOTENT_CALLS) {
             encoding::encode_into(&(previous, is_seen, age_restart), out);
         }
-        if features.contract {
+        if legacy.has_level(LEVEL_DELIVERY_CONTRACT) {
             encoding::encode_into(&(self.excused, self.is_excused, self.is_backing_off), out);
         }
     }
 
     pub(crate) fn read(
-        features: Features,
+        legacy: Legacy,
         reader: &mut SnapshotReader<'_>,
     ) -> Result<Self, RestoreError> {
         let what = "a message's extras";
         let (group, turn, first_delivered, lapsed) = reader.value(what)?;
-        let (previous, is_seen, age_restart) =
-            if features.calls { reader.value(what)? } else { Default::default() };
-        let (excused, is_excused, is_backing_off) =
-            if features.contract { reader.value(what)? } else { Default::default() };
+        let (previous, is_seen, age_restart) = if legacy.has_level(LEVEL_IDEMPOTENT_CALLS) {
+            reader.value(what)?
+        } else {
+            Default::default()
+        };
+        let (excused, is_excused, is_backing_off) = if legacy.has_level(LEVEL_DELIVERY_CONTRACT) {
+            reader.value(what)?
+        } else {
+            Default::default()
+        };
         Ok(Self {
             group,
             turn,

@@ -3,8 +3,8 @@
 //! `transition` and `purge` cannot unlink a message without naming a cause, and the invariant
 //! `each_removal_has_a_cause` holds the sum. Next: `state::removals` and `state::losses`.
 
-use crate::queue::compat::reorder::public_name;
 use crate::queue::protocol::accounting::{LossCause, QueueFlow, RemovalCause};
+use crate::queue::protocol::reorder::public_name;
 use crate::queue::state::State;
 use crate::queue::state::queue::Queue;
 use crate::queue::store::message::QueueId;
@@ -14,7 +14,7 @@ impl State {
     pub(super) fn count_removals(&mut self, id: QueueId, cause: RemovalCause, count: u64) {
         let queue = &mut self.queues[id];
         queue.removals.add(cause, count);
-        if cause == RemovalCause::Acknowledged && self.features.calls {
+        if cause == RemovalCause::Acknowledged && !self.legacy.deliveries_are_uncounted() {
             queue.history.acknowledged_total += count;
         } else if cause == RemovalCause::DeadLettered {
             queue.dead_lettered_total += count;
@@ -36,7 +36,7 @@ impl State {
 
     #[inline(never)]
     pub(super) fn record_loss(&mut self, id: QueueId, cause: LossCause, count: u64) {
-        if self.features.contract {
+        if !self.legacy.losses_are_unreported() {
             let Queue { name, routing, .. } = &mut self.queues[id];
             routing.unroutable_total += if cause == LossCause::Unroutable { count } else { 0 };
             routing.fallback_total += if cause == LossCause::Fallback { count } else { 0 };

@@ -94,7 +94,10 @@ impl State {
             self.dedup_key_usage(),
         ]);
         usage.pools.extend(
-            self.features.calls.then(|| [calls, self.stored_receive_usage()]).into_iter().flatten(),
+            (!self.legacy.state_is_unbounded())
+                .then(|| [calls, self.stored_receive_usage()])
+                .into_iter()
+                .flatten(),
         );
         usage.largest = self.accounts.largest_queue_usage(&self.queues);
         usage.crowded = self.accounts.nearly_full_queues(&self.queues, &self.send_keys);
@@ -111,7 +114,9 @@ impl State {
         let is_full = self.state_size_usage(self.accounts.sessions_bytes).is_full()
             || self.message_id_usage().is_full();
         let has_keys = messages.has_option(|options| options.key.is_some());
-        match self.features.calls && (is_full || has_keys || self.queues.has_queues_with_quota()) {
+        match !self.legacy.state_is_unbounded()
+            && (is_full || has_keys || self.queues.has_queues_with_quota())
+        {
             true => self.admit_each_message(messages, is_transient),
             false => Ok(()),
         }
@@ -165,7 +170,11 @@ impl State {
     /// Whether a stored message may enter a queue now. An empty queue always has room, so nothing waits for ever.
     pub(super) fn has_room(&self, id: QueueId, arrival: Arrival) -> bool {
         let queue = &self.queues[id];
-        if !self.features.contract || queue.len() == 0 || self.is_stalled(id) || self.is_made_up {
+        if self.legacy.stored_messages_need_no_room()
+            || queue.len() == 0
+            || self.is_stalled(id)
+            || self.is_made_up
+        {
             return true;
         }
         let stays_below_quota = |added| {
@@ -176,7 +185,7 @@ impl State {
         };
         let Arrival::Backlog { bytes } = arrival else {
             return stays_below_quota(0)
-                && !(self.features.dropped && queue.reached_size_limit().is_some());
+                && (self.legacy.stored_messages_evict() || queue.reached_size_limit().is_none());
         };
         let ignored = self.undrainable(id);
         // Leased messages may come back, and available ones weigh more once they are leased.
@@ -193,13 +202,17 @@ impl State {
 
     /// The messages for whose room nothing waits, since no consumer can free it.
     pub(super) fn undrainable(&self, id: QueueId) -> Volume {
-        if self.features.dropped { self.queues[id].scheduled } else { Volume::default() }
+        if self.legacy.scheduled_messages_block_room() {
+            Volume::default()
+        } else {
+            self.queues[id].scheduled
+        }
     }
 
     /// Whether a queue has nothing for its consumers, and so takes a stored message from a reserve beyond its limits.
     pub(super) fn is_stalled(&self, id: QueueId) -> bool {
         let queue = &self.queues[id];
-        self.features.dropped
+        !self.legacy.scheduled_messages_block_room()
             && queue.is_stalled()
             && queue
                 .meta
@@ -209,8 +222,10 @@ impl State {
 
     /// Refuses a late tick at a size limit, since it must evict nothing.
     pub(super) fn admit_late_tick(&self, name: &str) -> AdmissionResult {
-        let queue =
-            self.queues.find(name).filter(|it| self.features.dropped && !self.is_stalled(*it));
+        let queue = self
+            .queues
+            .find(name)
+            .filter(|it| !self.legacy.stored_messages_evict() && !self.is_stalled(*it));
         queue
             .and_then(|it| self.queues[it].reached_size_limit())
             .filter(|_| !self.is_made_up)
@@ -227,7 +242,7 @@ impl State {
                 || self.accounts.current_bytes_of(&self.queues, id) - ignored_bytes
                     < bound / RESERVE_QUEUE_DIVISOR
         };
-        self.features.contract
+        !self.legacy.full_cluster_has_no_reserve()
             && self.accounts.backlog_bytes() / RESERVE_FACTOR < bound
             && queues.into_iter().all(is_short)
     }
@@ -287,7 +302,7 @@ impl State {
     #[inline]
     pub(super) fn admit_reply_items(&self, max: u32) -> u32 {
         let share = (self.quotas.state_bytes / 8).max(weight::LARGE_REPLY_BYTES_FREE);
-        if self.accounts.sessions_bytes >= share && self.features.contract {
+        if self.accounts.sessions_bytes >= share && !self.legacy.receives_ignore_memory() {
             max.min(SHORT_RECEIVE_MAX)
         } else {
             max
@@ -300,7 +315,7 @@ impl State {
     pub(super) fn is_delivery_full(&self, bytes: usize) -> bool {
         DELIVERY_BYTES_TARGET.is_exceeded_by(bytes)
             || bytes > 1 << 20
-                && self.features.contract
+                && !self.legacy.receives_ignore_memory()
                 && bytes as u64 > self.quotas.state_bytes / 32
     }
 
@@ -315,7 +330,7 @@ impl State {
             bound / 2,
         );
         if !leases.is_full()
-            || !self.features.contract
+            || self.legacy.receives_ignore_memory()
             || queue.available == 0
             || self.state_size_usage(0).used < bound + bound / 2
         {
@@ -333,7 +348,7 @@ impl State {
 
     /// How much of its reason a dead letter may keep.
     pub(super) fn reason_bytes_max(&self) -> usize {
-        if self.features.contract
+        if !self.legacy.reasons_ignore_the_backlog()
             && self.accounts.backlog_bytes() / 5 >= self.quotas.state_bytes / 4
         {
             return 0;
@@ -342,7 +357,7 @@ impl State {
     }
 
     fn refuse_if_full(&self, pool: PoolUse) -> AdmissionResult {
-        match self.features.calls && pool.is_full() && !self.is_made_up {
+        match !self.legacy.state_is_unbounded() && pool.is_full() && !self.is_made_up {
             true => Err(self.refusal(pool, None)),
             false => Ok(()),
         }

@@ -19,7 +19,7 @@ impl State {
     /// Restarts a message's age at `at`, unless it was already restarted at a later time. The message must not be
     /// receivable now.
     pub(super) fn restart_age(&mut self, slot: Slot, at: Hlc) {
-        if self.features.calls {
+        if !self.legacy.age_never_restarts() {
             self.messages
                 .change_extras(slot, |extras| extras.age_restart = extras.age_restart.max(at));
         }

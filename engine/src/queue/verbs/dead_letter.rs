@@ -47,7 +47,7 @@ impl State {
             FailureCause::Rejected { .. } => queue.dead_letter.is_some(),
             _ => {
                 self.has_no_delivery_left(slot)
-                    && (queue.dead_letter.is_some() || !self.features.contract)
+                    && (queue.dead_letter.is_some() || self.legacy.delivery_limit_drops())
             }
         };
         if leaves { self.dead_letter(slot, cause) } else { self.make_available(slot) }
@@ -79,7 +79,7 @@ impl State {
                 self.now,
                 self.original_queue(slot),
             )
-            .with_source_queue(self.features.calls.then_some(from))
+            .with_source_queue((!self.legacy.dead_letters_have_no_source()).then_some(from))
         } else {
             return self.wait_for_room(slot, cause);
         };
@@ -101,7 +101,10 @@ impl State {
         let to = self.queues[from].dead_letter?;
         let is_new = self.queues[to].meta.is_deleted && !self.queues[to].is_reorder_buffer();
         self.create_from_tombstone(to);
-        if is_new && self.features.contract && self.queues[from].meta.is_grouped() {
+        if is_new
+            && !self.legacy.dead_letters_lose_their_order()
+            && self.queues[from].meta.is_grouped()
+        {
             let settings = QueueSettings { grouped: true, ..QueueSettings::default() };
             self.queues.change_meta(to, |meta| meta.settings = Some(Arc::new(settings)));
         }

@@ -36,7 +36,7 @@ impl State {
         failure: Option<FailureCause>,
     ) -> bool {
         let from = &self.queues[self.messages[slot].queue];
-        if !self.features.dropped || from.kind != QueueKind::Ordinary {
+        if self.legacy.dropped_messages_are_destroyed() || from.kind != QueueKind::Ordinary {
             return false;
         }
         let (name, keep_millis) = (from.name.clone(), from.meta.keep_dropped_millis());
@@ -94,8 +94,9 @@ impl State {
     /// What a dropped queue keeps of the retention of an earlier queue with its name: that, if it exceeds the default.
     fn inherited_retention(&self, id: QueueId) -> Option<u64> {
         let millis = self.queues[id].meta.keep_dropped_millis()?;
-        (self.features.safe_defaults && millis > self.dropped.default_keep_millis())
-            .then_some(millis)
+        (!self.legacy.recreation_shortens_retention()
+            && millis > self.dropped.default_keep_millis())
+        .then_some(millis)
     }
 
     /// Sets the cluster's retention, unless another command has set it after the log entry `as_of`.
@@ -108,7 +109,7 @@ impl State {
             return Err(Refusal::Changed.into());
         }
         self.dropped.ledger.keep_millis = Some(millis);
-        if self.features.safe_defaults {
+        if !self.legacy.default_retention_is_unfenced() {
             self.dropped.keep_set_in = self.index;
         }
         Ok(())
@@ -181,7 +182,7 @@ impl State {
                 Probe("a dropped message is evicted for a budget").hit_if(expired.is_none());
                 let totals = &mut self.dropped.ledger.totals;
                 *if expired.is_some() { &mut totals.expired } else { &mut totals.evicted } += 1;
-                if expired.is_none() && self.features.safe_defaults {
+                if expired.is_none() && !self.legacy.evictions_are_unreported() {
                     self.record_loss(id, LossCause::Evicted, 1);
                 }
                 self.remove(

@@ -29,7 +29,9 @@ impl State {
             let earliest = self.idle_timeout_end(Hlc::ZERO, self.now, millis);
             if earliest > self.now {
                 self.queues.change_meta(queue, |meta| meta.ends_at = Some(earliest));
-            } else if self.is_empty(queue) && !(self.features.calls && self.is_in_use(queue)) {
+            } else if self.is_empty(queue)
+                && (self.legacy.empty_means_unused() || !self.is_in_use(queue))
+            {
                 self.delete_idle_queue(queue);
             } else {
                 let ends_at = self.now.after_millis(millis.max(UNUSED_QUEUE_RECHECK_MILLIS_MIN));
@@ -60,17 +62,19 @@ impl State {
                 self.queues.set_abandon_timer(id, Some(earliest));
                 continue;
             }
-            let is_in_use = match self.features.dropped {
-                true => self.is_in_use(id),
-                false => {
+            let is_in_use = match self.legacy.abandoning_destroys() {
+                false => self.is_in_use(id),
+                true => {
                     queue.meta.is_paused() || queue.leased > 0 || self.has_schedule(&queue.name)
                 }
             };
-            if self.features.dropped && !is_in_use && !self.drop_abandoned_messages(id, &mut budget)
+            if !self.legacy.abandoning_destroys()
+                && !is_in_use
+                && !self.drop_abandoned_messages(id, &mut budget)
             {
                 return;
             }
-            if is_in_use || self.features.dropped && !self.is_empty(id) {
+            if is_in_use || !self.legacy.abandoning_destroys() && !self.is_empty(id) {
                 let at = self.now.after_millis(millis.max(UNUSED_QUEUE_RECHECK_MILLIS_MIN));
                 self.queues.set_abandon_timer(id, Some(at));
             } else {
@@ -124,10 +128,10 @@ impl State {
         queue.meta.is_paused()
             || queue.leased > 0
             || queue.references - queue.weak_references > by_its_buffer
-            || self.features.dropped && queue.meta.redrive_at.is_some()
+            || !self.legacy.redrive_source_can_be_idle() && queue.meta.redrive_at.is_some()
             || self.queues.is_redrive_destination(id)
             || self.has_schedule(&queue.name)
-            || self.features.contract
+            || !self.legacy.destinations_can_be_idle()
                 && (self.queues.is_expiry_destination(id)
                     || self.subscriptions.is_fallback(&queue.name))
     }

@@ -79,7 +79,7 @@ impl State {
     /// The key under which an id belongs in a range; `None` if it is remembered on its own.
     #[inline]
     pub(super) fn sequence_key(&self, mask: MessageIdMask, id: MessageId) -> Option<SequenceKey> {
-        SequenceKey::new(mask, id).filter(|_| self.features.has_id_ranges())
+        SequenceKey::new(mask, id).filter(|_| !self.legacy.ids_have_no_ranges())
     }
 
     /// Whether a slot only waits to be freed: its message was purged and its id is outside the dedup window.

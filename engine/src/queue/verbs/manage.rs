@@ -1,66 +1,25 @@
 //! Creates, updates and deletes queues. Next: `state::catalog` for tombstones, `idle` for idle timeouts.
 
-use crate::agreement::{Agreement, LEVEL_SETTINGS};
+use crate::agreement::Agreement;
 use crate::hlc::Hlc;
-use crate::ids::{LogIndex, Position};
+use crate::ids::LogIndex;
 use crate::queue::protocol::outcome::Refusal;
 use crate::queue::protocol::response::{RefusalCause, Response};
 use crate::queue::protocol::settings::{QueueSettings, Retention};
 use crate::queue::state::State;
-use crate::queue::state::calls::QueueDeletionTable;
 use crate::queue::state::meta::QueueMeta;
 use crate::queue::state::quotas::Quotas;
-use crate::queue::state::removals::Removals;
-use crate::queue::store::key::PerQueueIdParams;
 use crate::queue::store::message::QueueId;
 use alloc::sync::Arc;
 
 impl State {
     /// Applies the level and settings that the members agreed on in the entry at `index`.
     pub(crate) fn apply_agreement(&mut self, index: LogIndex, agreement: &Agreement) {
-        let before = self.features;
-        self.features = before.after_agreeing_on_level(agreement.level);
-        self.dedup.apply_limits(&agreement.settings, self.features);
+        let before = self.legacy;
+        self.legacy = before.after_agreeing_on_level(agreement.level);
+        self.dedup.apply_limits(&agreement.settings, self.legacy);
         self.quotas = Quotas::of(agreement);
-        if agreement.level >= LEVEL_SETTINGS && !self.queues.id_scope().is_per_queue() {
-            self.queues.scope_ids_per_queue(PerQueueIdParams {
-                secret: agreement.id_secret,
-                since: index,
-            });
-            self.dedup.plain = self.messages.used_slot_count();
-        }
-        if self.features.calls && !before.calls {
-            // Earlier creations and deletions of queues were not recorded, so assume that they all happened in this
-            // entry.
-            self.calls.deletions = QueueDeletionTable::all_deleted_at(index);
-            let queues = self.queues.iter_mut().filter(|queue| !queue.meta.is_deleted);
-            queues.for_each(|queue| queue.history.created = index);
-        }
-        if self.features.contract && !before.contract {
-            self.begin_contract(Position { index, offset: 0 });
-        }
-        if self.features.safe_defaults && !before.safe_defaults {
-            self.begin_hiding_expired();
-        }
-        self.relink_buffers(before.reordering);
-    }
-
-    /// Derives the state that level 9 adds from what all members have in common.
-    fn begin_contract(&mut self, here: Position) {
-        for queue in self.queues.iter_mut() {
-            queue.removals = Removals::from_totals(
-                queue.sent_total - queue.len(),
-                queue.dead_lettered_total,
-                queue.history.acknowledged_total,
-            );
-        }
-        for id in &self.subscriptions.replaying {
-            let replay = self.queues[self.subscriptions.topic_of[id]].topic_mut().replay_mut(*id);
-            (replay.history.1, replay.owed_after) = (here, here);
-        }
-        // The upgrade has restarted every member.
-        self.outage.token_before_contract = self.token_last;
-        self.note_outage(here.index, self.now);
+        self.migrate(before, index, agreement);
     }
 
     pub(crate) fn find_or_create(&mut self, name: &str) -> QueueId {
@@ -73,11 +32,11 @@ impl State {
     /// Recreates a deleted queue from its tombstone. Does nothing if the queue exists.
     pub(super) fn create_from_tombstone(&mut self, queue: QueueId) {
         if self.queues[queue].meta.is_deleted {
-            let created = if self.features.operations { self.now } else { Hlc::ZERO };
+            let created = if self.legacy.queues_have_no_revision() { Hlc::ZERO } else { self.now };
             self.queues.change_meta(queue, |meta| {
                 *meta = QueueMeta { created, modified: created, ..QueueMeta::default() }
             });
-            if self.features.calls {
+            if !self.legacy.lifetimes_are_unrecorded() {
                 self.queues[queue].history.created = self.index;
             }
         }
@@ -120,7 +79,7 @@ impl State {
             true => queue.dead_letter,
             false => retention.dead_letter.as_deref().map(|name| self.find_or_create(name)),
         };
-        if self.features.calls && was_paused && !settings.paused {
+        if !self.legacy.age_never_restarts() && was_paused && !settings.paused {
             self.queues[id].history.resumed = (self.now, self.place_next);
         }
         self.queues[id]
@@ -130,7 +89,7 @@ impl State {
             .for_each(|old| settings.inherit_omitted_settings(old, resets));
         let (before, timeouts) =
             (&self.queues[id].meta, [settings.unused_millis_max, settings.abandon_after_millis]);
-        if self.features.contract
+        if !self.legacy.new_timeouts_wake_nobody()
             && timeouts != [None; 2]
             && timeouts != [before.unused_millis_max(), before.abandon_after_millis()]
         {
@@ -154,7 +113,7 @@ impl State {
     /// After a change of settings: gives the queue a new revision and modification time, and restarts its inactivity
     /// timers.
     pub(super) fn bump_revision(&mut self, queue: QueueId) {
-        if self.features.operations {
+        if !self.legacy.queues_have_no_revision() {
             let (revision, now) = (self.queues.next_serial(), self.now);
             self.queues.change_meta(queue, |meta| (meta.revision, meta.modified) = (revision, now));
             self.queues.restart_unused_timer(queue, now);
@@ -171,7 +130,7 @@ impl State {
             self.detach_messages(queue, &[]) + buffer.map_or(0, |buffer| self.delete_queue(buffer));
         self.set_limits(queue, Retention::default(), None);
         self.send_keys.invalidate_queue_keys(&mut self.queues, queue);
-        if self.features.calls {
+        if !self.legacy.lifetimes_are_unrecorded() {
             self.calls.deletions.record_deletion(&self.queues[queue].name, self.index);
         }
         self.unsubscribe_all_leading_to(queue);

@@ -14,6 +14,7 @@ mod dropped;
 mod idle;
 mod lookup;
 mod manage;
+mod migrate;
 mod outage;
 mod publish;
 mod purge;
@@ -36,9 +37,9 @@ mod topics;
 mod transact;
 mod transition;
 
-use super::compat::reorder::queue_of_buffer;
 use super::protocol::operation::{CallOptions, Precondition};
 use super::protocol::outcome::Refusal;
+use super::protocol::reorder::queue_of_buffer;
 use super::protocol::request::{Request, RequestKind};
 use super::protocol::response::{RefusalCause, Response};
 use super::protocol::schedule::ScheduleSettings;
@@ -126,7 +127,7 @@ impl State {
                 let before = self.schedule_as_set(name, schedule);
                 self.change_schedule(name, schedule, action)?;
                 // A new revision stops a change that was made before this one, and arrives after it.
-                if self.features.safe_defaults
+                if !self.legacy.schedules_keep_the_revision()
                     && self.schedule_as_set(name, schedule) != before
                     && let Some(queue) = self.queues.find(name)
                 {

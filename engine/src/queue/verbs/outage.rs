@@ -25,7 +25,7 @@ const OVERDUE_LISTED_MAX: usize = 16;
 
 impl State {
     pub(crate) fn note_outage(&mut self, index: LogIndex, now: Hlc) {
-        if self.features.contract {
+        if !self.legacy.outages_excuse_nothing() {
             (self.outage.ended, self.outage.token_last) = (Some(now), self.token_last);
             self.rewind_schedules_after_clock_correction(now);
             if self.timeline.hold().is_some_and(|leap| leap.to > self.outage.jump.0) {
@@ -36,7 +36,7 @@ impl State {
 
     /// A consumer that is locked out cannot return its messages. Leases do not record their users, so all are excused.
     pub(crate) fn note_access_change(&mut self) {
-        if self.features.dropped {
+        if !self.legacy.lockouts_count_as_failures() {
             self.outage.token_last = self.token_last;
         }
     }
@@ -89,7 +89,7 @@ impl State {
     /// Whether a message's age counts as begun before a jump. Since level 11 that holds in whichever queue it reaches.
     pub(super) fn is_from_before(&self, slot: Slot, jump: Hlc) -> bool {
         self.messages.enqueued_at(slot) <= jump
-            || self.features.safe_defaults
+            || !self.legacy.moves_end_suspension()
                 && self.messages.is_age_restarted(slot)
                 && self.messages.stamp(slot) <= jump
     }
@@ -97,7 +97,7 @@ impl State {
     /// Call before a message enters another queue. A restarted age puts it into the index from which it can be set aside.
     pub(super) fn keep_suspended_on_arrival(&mut self, to: QueueId, slot: Slot) {
         if let Some((jump, _)) = self.suspended_up_to()
-            && self.features.safe_defaults
+            && !self.legacy.moves_end_suspension()
             && self.messages.stamp(slot) <= jump
             && !self.queues[to].is_dropped_queue()
         {
@@ -111,7 +111,8 @@ impl State {
         let message = &self.messages[slot];
         let is_deliverable =
             || message.state() == MessageState::Available && !self.queues[message.queue].is_topic();
-        self.is_ttl_suspended(urgency) && !(self.features.safe_defaults && is_deliverable())
+        self.is_ttl_suspended(urgency)
+            && (self.legacy.suspension_delivers_expired() || !is_deliverable())
     }
 
     /// At the start of level 11: the available messages that were set aside are due, to be hidden.
@@ -154,13 +155,14 @@ impl State {
     /// While expiry is suspended: the time and place up to which messages are kept.
     #[inline]
     pub(super) fn suspended_up_to(&self) -> Option<(Hlc, Position)> {
-        (self.features.contract && self.timeline.hold().is_some()).then_some(self.outage.jump)
+        (!self.legacy.suspension_stops_all_drops() && self.timeline.hold().is_some())
+            .then_some(self.outage.jump)
     }
 
     /// Below level 9, a suspension stops all drops that are due after the jump.
     #[inline]
     pub(super) fn are_all_drops_suspended(&self, due: Hlc) -> bool {
-        !self.features.contract && self.timeline.holds_back(due)
+        self.legacy.suspension_stops_all_drops() && self.timeline.holds_back(due)
     }
 
     pub(super) fn is_ttl_suspended(&self, Urgency { expires_at, ttl_millis, .. }: Urgency) -> bool {

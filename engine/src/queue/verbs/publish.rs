@@ -190,7 +190,9 @@ impl State {
             let owed_to = Box::from_iter(
                 deferred.iter().filter(|it| it.topic == topic).map(|it| it.subscription),
             );
-            if self.features.contract && (original.due.is_some() || !owed_to.is_empty()) {
+            if !self.legacy.replay_has_no_bounds()
+                && (original.due.is_some() || !owed_to.is_empty())
+            {
                 self.messages.set_pending(
                     slot,
                     Some(Arc::new(Pending::Copies { due: original.due, owed_to })),
@@ -211,12 +213,15 @@ impl State {
         let offset = self.messages.take_copy_offset(of.publication)?;
         let queue = &self.queues[to];
         let mut letter = DeadLetter::new(place, 0, self.now, Some(to));
-        letter.is_undated_copy = self.features.dropped && original.due.is_none();
+        letter.is_undated_copy =
+            !self.legacy.undated_copies_are_unmarked() && original.due.is_none();
         let slot =
             self.messages.insert_copy(of, (offset, queue.mask.key_for_id(original.id)), to, letter);
         // A copy may move on to a grouped queue.
         if original.group != 0
-            && (self.features.contract || queue.groups.is_some() || queue.is_topic())
+            && (!self.legacy.copies_lose_their_group()
+                || queue.groups.is_some()
+                || queue.is_topic())
         {
             self.messages.change_extras(slot, |extras| extras.group = original.group);
         }

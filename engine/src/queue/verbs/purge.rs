@@ -211,7 +211,7 @@ impl State {
     fn is_expired_unused_queue_referenced(&self, log_time: Hlc) -> bool {
         let mut due = self.queues.unused_queues_due(log_time).take(ENDINGS_PER_ENTRY_MAX.get());
         due.any(|(_, queue)| self.queues[queue].references > 0)
-            || self.features.dropped
+            || !self.legacy.abandoning_destroys()
                 && self.queues.first_abandon_timer().is_some_and(|it| it.0 <= log_time)
     }
 }

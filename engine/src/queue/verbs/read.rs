@@ -3,9 +3,8 @@
 use crate::hlc::Hlc;
 use crate::ids::{MessageId, Position};
 use crate::limits::{self};
-use crate::queue::compat::failure::for_level_8;
 use crate::queue::protocol::accounting::MessageDetails;
-use crate::queue::protocol::failure::Failure;
+use crate::queue::protocol::failure::{Failure, FailureCause};
 use crate::queue::protocol::message::Browsed;
 use crate::queue::protocol::outcome::{Description, Lease, OutcomeDetail, QueueInfo};
 use crate::queue::protocol::response::Page;
@@ -137,7 +136,14 @@ impl State {
     /// For each id, why that message of the queue became a dead letter.
     pub(crate) fn find_failures(&self, name: &str, ids: &[MessageId]) -> Vec<Option<Failure>> {
         let queue = self.queues.find(name);
-        let failure = |id: &MessageId| self.failure(self.find_by_id(queue?, *id)?).map(for_level_8);
+        let failure = |id: &MessageId| {
+            let mut failure = self.failure(self.find_by_id(queue?, *id)?)?;
+            // This reply has no encoding for a rejection; `find_details` has.
+            if let FailureCause::Rejected { reason } = failure.cause {
+                failure.cause = FailureCause::Nacked { reason };
+            }
+            Some(failure)
+        };
         ids.iter().take(limits::FAILURES_PER_READ_MAX).map(failure).collect()
     }
 

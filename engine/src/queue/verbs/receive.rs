@@ -60,7 +60,7 @@ impl State {
         }
         if let ReceiveMode::Lease { millis } = mode {
             // A counter would give the handles of another history, such as a restored one, to other messages.
-            let floor = if self.features.safe_defaults { self.now.millis() } else { 0 };
+            let floor = if self.legacy.lease_tokens_are_counted() { 0 } else { self.now.millis() };
             self.token_last = self.token_last.next().max(LeaseToken(floor));
             (batch.token, batch.until) = (self.token_last, self.now.after_millis(millis));
         }
@@ -86,7 +86,7 @@ impl State {
         }
         let (history, count) = (&mut self.queues[queue].history, deliveries.len() as u64);
         history.returned = history.returned.saturating_sub(count);
-        if self.features.calls {
+        if !self.legacy.deliveries_are_uncounted() {
             history.delivered_total += count;
         }
     }
@@ -117,7 +117,7 @@ impl State {
             len: message.len,
             attempt: before.saturating_add(message.attempts()),
         };
-        if self.features.calls {
+        if !self.legacy.previous_lease_is_forgotten() {
             self.messages.save_previous_lease_token(slot);
         }
         self.messages.set_lapsed_lease(slot, LeaseToken::ZERO);

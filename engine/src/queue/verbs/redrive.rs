@@ -43,7 +43,7 @@ impl State {
             meta.redrives.insert(0, redrive.clone());
             meta.redrive_at = Some(started);
         });
-        if self.features.calls {
+        if !self.legacy.redrive_never_skips() {
             let Queue { meta, history, .. } = &mut self.queues[queue];
             (history.redriven, history.skipped_last) = (self.index, None);
             history.skipped.retain(|it| meta.redrives.iter().any(|kept| kept.id == it.redrive));
@@ -71,9 +71,9 @@ impl State {
         let is_available = |slot: &Slot| self.messages[*slot].state() == MessageState::Available;
         let found = match position {
             Some(position) => self.find_at(queue, id, position),
-            None => {
-                self.find_first(queue, id, |slot| !self.features.contract || is_available(slot))
-            }
+            None => self.find_first(queue, id, |slot| {
+                self.legacy.redrive_stops_at_first_match() || is_available(slot)
+            }),
         };
         let slot = found.filter(is_available).ok_or(Refusal::NoMessage)?;
         let to = to.map_or_else(|| self.redrive_origin(slot), |to| self.queues.find(to));
@@ -89,7 +89,8 @@ impl State {
 
     /// Whether a queue's size limit would drop the message even if it were alone there.
     fn is_too_large_for(&self, queue: QueueId, slot: Slot) -> bool {
-        self.features.contract && self.queues[queue].is_too_small_for(self.messages[slot].len)
+        !self.legacy.redrive_ignores_size()
+            && self.queues[queue].is_too_small_for(self.messages[slot].len)
     }
 
     /// The queue in which a message last failed, or else the one that it was sent to.
@@ -131,7 +132,7 @@ impl State {
                 }
                 self.move_and_reset_deliveries(slot, to, None);
                 redrive.moved += 1;
-            } else if self.features.calls && (named.is_none() || to.is_some()) {
+            } else if !self.legacy.redrive_never_skips() && (named.is_none() || to.is_some()) {
                 self.record_skipped_message(queue, redrive.id, slot, to.or(source));
                 skipped += 1;
             } else {

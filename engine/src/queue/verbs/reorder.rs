@@ -6,11 +6,11 @@
 //!
 //! A message that arrives at log time `a` counts as sent at `k`: its `sent_at`, clamped between `a - window` and `a`.
 //! It becomes available at `k + window`, so it waits no longer than the window, whatever the sender's clock says.
-//! Next: `compat::reorder` for how a buffer is configured, `settle` for the move.
+//! Next: `protocol::reorder` for how a buffer is configured, `settle` for the move.
 
 use crate::hlc::Hlc;
-use crate::queue::compat::reorder::{queue_of_buffer, window_millis};
-use crate::queue::features::ReorderBufferLink;
+use crate::queue::legacy::ReorderBufferLink;
+use crate::queue::protocol::reorder::{queue_of_buffer, window_millis};
 use crate::queue::protocol::views::SentMessageView;
 use crate::queue::state::State;
 use crate::queue::store::message::{QueueId, Slot};
@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 impl State {
     /// Recomputes the link from each queue to its reorder buffer, by the rules of the agreed cluster level.
     pub(super) fn relink_buffers(&mut self, before: ReorderBufferLink) {
-        match (before, self.features.reordering) {
+        match (before, self.legacy.reordering) {
             (ReorderBufferLink::Always, ReorderBufferLink::Always) => return,
             (ReorderBufferLink::WhileOrdered, ReorderBufferLink::Always) => {
                 self.queues.iter_mut().for_each(|queue| queue.buffer = None)
@@ -34,7 +34,7 @@ impl State {
     pub(super) fn link_buffer(&mut self, id: QueueId) {
         let buffer = &self.queues[id];
         let Some(name) = queue_of_buffer(&buffer.name) else { return };
-        let (queue, is_linked) = match self.features.reordering {
+        let (queue, is_linked) = match self.legacy.reordering {
             ReorderBufferLink::Never => return,
             ReorderBufferLink::WhileOrdered => {
                 (buffer.dead_letter, window_millis(buffer.retention()).is_some())
@@ -56,7 +56,7 @@ impl State {
     pub(super) fn active_reorder_buffer(&self, queue: QueueId) -> Option<QueueId> {
         let buffer = self.queues[queue].buffer?;
         let has_window = window_millis(self.queues[buffer].retention()).is_some();
-        (has_window || self.features.reordering != ReorderBufferLink::Always).then_some(buffer)
+        (has_window || self.legacy.reordering != ReorderBufferLink::Always).then_some(buffer)
     }
 
     /// Adds a message that was just sent to a reorder buffer, delayed until its reordering window ends.
@@ -90,7 +90,7 @@ mod tests {
     use crate::hlc::Hlc;
     use crate::ids::{LogIndex, MessageId, Position, Term};
     use crate::limits::Limits;
-    use crate::queue::compat::reorder::buffer_name;
+    use crate::queue::protocol::reorder::buffer_name;
     use crate::queue::tests::{encoded, message};
     use crate::queue::*;
     use crate::state_machine::{CommandContext, StateMachine};

@@ -51,7 +51,7 @@ impl State {
             Err(Refusal::TooManyReplays { max: REPLAYS_MAX.get() as u64 })
         } else {
             topic
-                .filter(|_| self.features.contract)
+                .filter(|_| !self.legacy.seeks_are_unchecked())
                 .map_or(Ok(to), |topic| self.resolve_seek(topic, to))
         }
     }
@@ -104,7 +104,7 @@ impl State {
                 Some(Position { index, offset: offset - 1 })
             }
         };
-        if self.features.contract {
+        if !self.legacy.replay_has_no_bounds() {
             let (replay, here) = (self.queues[topic].topic_mut().replay_mut(id), self.place_next);
             (replay.history, replay.blocked_bytes) = ((cursor.unwrap_or(here), here), 0);
             if replay.owed == 0 {
@@ -126,7 +126,8 @@ impl State {
         let has_room = |id: &u64| {
             let bytes = self.subscriptions.get(&self.queues, *id).1.replay.blocked_bytes;
             let Some(to) = self.replay_match(*id).queue else {
-                return self.features.contract || !self.is_state_full_without_sessions();
+                return !self.legacy.replay_ignores_size()
+                    || !self.is_state_full_without_sessions();
             };
             (self.is_stalled(to)
                 || !REPLAY_BACKLOG_TARGET.is_reached_by(
@@ -144,7 +145,7 @@ impl State {
     /// Whether a queue and the cluster have room for a message that adds to the state.
     pub(super) fn has_room_for_replay(&self, to: QueueId, bytes: u32) -> bool {
         (!self.is_state_full_without_sessions() || self.has_reserve_for([to]))
-            && (self.features.contract || self.full_share(to).is_none())
+            && (!self.legacy.replay_ignores_size() || self.full_share(to).is_none())
             && self.has_room(to, Arrival::Backlog { bytes })
     }
 
@@ -169,7 +170,7 @@ impl State {
             spent += work;
             if let Some(claim) = claim {
                 let bytes = self.messages[slot].len;
-                if self.features.contract
+                if !self.legacy.replay_ignores_size()
                     && to.queue.is_some_and(|it| !self.has_room_for_replay(it, bytes))
                 {
                     blocked_bytes = bytes;
@@ -181,7 +182,7 @@ impl State {
             cursor = Some(self.messages.queue_position(slot));
             next = Some(self.messages[slot].next).filter(|next| *next != NO_SLOT);
         }
-        if self.features.contract {
+        if !self.legacy.replay_has_no_bounds() {
             let replay = self.queues[topic].topic_mut().replay_mut(id);
             (replay.blocked_bytes, replay.owed_after) =
                 (blocked_bytes, replay.owed_after.max(cursor.unwrap_or_default()));
@@ -213,7 +214,7 @@ impl State {
         if place > replay.owed_after && self.pending_copies(slot).1.contains(&id) {
             return (Some(Claim::Owed), work);
         }
-        let is_sought = !self.features.contract || after < place && place <= up_to;
+        let is_sought = self.legacy.replay_has_no_bounds() || after < place && place <= up_to;
         let is_match =
             is_sought && settings.pattern.as_ref().is_none_or(|it| pattern::matches(it, &words));
         (is_match.then_some(Claim::History), work)

@@ -95,10 +95,10 @@ impl State {
     /// When a queue's next message reaches the age limit, regardless of outages.
     pub(super) fn age_deadline(&self, queue: &Queue) -> Option<DropDeadline> {
         let (first, max_age_millis) = (queue.first_available()?, queue.retention().max_age_millis?);
-        let (since, place) = match self.features.calls {
-            false => (self.messages.enqueued_at(first), self.messages.queue_position(first)),
-            true if queue.meta.is_paused() => return None,
-            true => self.first_to_age(queue)?.0.max(queue.history.resumed),
+        let (since, place) = match self.legacy.age_never_restarts() {
+            true => (self.messages.enqueued_at(first), self.messages.queue_position(first)),
+            false if queue.meta.is_paused() => return None,
+            false => self.first_to_age(queue)?.0.max(queue.history.resumed),
         };
         // Ties in time are broken by the queue position of the first message, which never decreases.
         let kept = (self.timeline.ages_from(), self.messages.queue_position(queue.first()?));
@@ -110,7 +110,7 @@ impl State {
     /// order, since it may have no ready group.
     fn next_to_drop(&self, queue: QueueId) -> Option<Slot> {
         let queue = &self.queues[queue];
-        match !self.features.calls || queue.groups.is_some() && queue.is_over_limit() {
+        match self.legacy.age_never_restarts() || queue.groups.is_some() && queue.is_over_limit() {
             true => queue.first_available(),
             false if queue.is_over_limit() => {
                 queue.oldest_by_age(&self.messages).map(|(_, slot)| slot)
@@ -168,7 +168,7 @@ impl State {
 
     /// Keeps a stored message that has just become available from evicting another.
     pub(super) fn note_stored_arrival(&mut self, queue: QueueId, len: u32) {
-        if self.features.dropped {
+        if !self.legacy.stored_messages_evict() {
             self.queues[queue].tolerate(len);
         }
     }
@@ -176,7 +176,10 @@ impl State {
     /// Applies the size limits to a new message. One that is too large is dropped alone, at the end of its command.
     #[inline(always)]
     pub(super) fn note_new_message(&mut self, queue: QueueId, slot: Slot) {
-        if self.queues[queue].has_retention_limit() && self.features.dropped && !self.is_made_up {
+        if self.queues[queue].has_retention_limit()
+            && !self.legacy.oversized_message_evicts()
+            && !self.is_made_up
+        {
             let message = &self.messages[slot];
             if self.queues[queue].is_too_small_for(message.len) {
                 self.drops.oversized.push(slot);
@@ -229,7 +232,9 @@ impl State {
                     && self.queues[queue].meta.expired_to().is_some();
                 let is_replayed =
                     self.queues[queue].topic.iter().any(|it| !it.replaying.is_empty());
-                if (is_moved || is_replayed && self.features.contract) && may_move == MayMove::No {
+                if (is_moved || is_replayed && !self.legacy.expiry_overtakes_replay())
+                    && may_move == MayMove::No
+                {
                     return;
                 }
                 self.drops.budget -= 1;

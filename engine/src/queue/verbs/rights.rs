@@ -10,21 +10,21 @@ mod topics;
 
 use crate::access::{Denied, Right, Rights, User};
 use crate::limits;
-use crate::queue::compat::reorder::public_name;
-use crate::queue::compat::v1::Query;
-use crate::queue::compat::{self, noop};
+use crate::queue::protocol::command::Query;
 use crate::queue::protocol::definitions::DefinitionsRecord;
 use crate::queue::protocol::dropped::KeepDropped;
 use crate::queue::protocol::inquiry::Inquiry;
+use crate::queue::protocol::reorder::public_name;
 use crate::queue::protocol::request::RequestKind;
 use crate::queue::protocol::topic::{Target, TopicInquiry};
 use crate::queue::protocol::views::MessageView;
+use crate::queue::protocol::{self, noop};
 use alloc::format;
 use send::{check_destination, check_send};
 
 /// Checks that a user may issue a command. An undecodable command passes here; validation rejects it.
 pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
-    let Some(request) = compat::decode(command, limits::BODY_BYTES_MAX) else {
+    let Some(request) = protocol::decode(command, limits::BODY_BYTES_MAX) else {
         return match DefinitionsRecord::decode(command) {
             Some(_) => user.check_administer(),
             None if KeepDropped::decode(command).is_some() => user.check_administer(),

@@ -102,13 +102,14 @@ impl State {
                 if is_undecided {
                     // Nobody has evaluated the policy. The message may be one that this queue's users must not read, so
                     // it is reported, but not kept for them.
-                    let is_reported = topic == first || self.features.safe_defaults;
+                    let is_reported =
+                        topic == first || !self.legacy.forwarded_misses_are_unreported();
                     route.unreadable +=
                         u64::from(is_reported && message.is_taken_by(id, subscriber, &[id]));
                     continue;
                 }
                 let is_replaying = subscriber.cursor.is_some();
-                if is_replaying && !self.features.contract
+                if is_replaying && self.legacy.replay_has_no_bounds()
                     || !message.is_taken_by(id, subscriber, chosen)
                 {
                     continue;
@@ -173,7 +174,7 @@ impl State {
             wrapped: settings.wrapped,
             queue,
             is_kept: queue.is_none()
-                && self.features.safe_defaults
+                && !self.legacy.missed_copies_are_destroyed()
                 && matches!(settings.target, Target::Queue(_)),
             is_fallback: queue != target,
             is_deferred: false,

@@ -44,7 +44,8 @@ impl State {
                 self.schedules.put(Schedule { cursor, ..old });
             }
             (ScheduleAction::Delete, Some(mut old)) => {
-                let last = old.overdue(utc, None).filter(|_| self.features.dropped);
+                let last =
+                    old.overdue(utc, None).filter(|_| !self.legacy.changes_hide_skipped_ticks());
                 let count = old.gaps.uncounted.iter().chain(&last).map(Gap::skipped_min).sum();
                 self.count_skipped_ticks(&mut old, count);
                 self.schedules.remove(&key);
@@ -88,7 +89,7 @@ impl State {
 
     /// Stores a changed schedule, and has the overdue ticks reported that the change gives up.
     fn put_with_gap(&mut self, gap: Option<Gap>, mut schedule: Schedule) {
-        match gap.filter(|_| self.features.dropped) {
+        match gap.filter(|_| !self.legacy.changes_hide_skipped_ticks()) {
             Some(gap) if schedule.gaps.uncounted.len() >= UNCOUNTED_GAPS_MAX => {
                 self.count_skipped_ticks(&mut schedule, gap.skipped_min());
             }

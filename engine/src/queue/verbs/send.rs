@@ -88,7 +88,10 @@ impl State {
         expires_before_due: bool,
     ) -> Result<(), Refusal> {
         let expired_to = || self.queues[self.queues.find(queue?)?].meta.expired_to();
-        match expires_before_due && self.features.contract && expired_to().is_none() {
+        match expires_before_due
+            && !self.legacy.accepts_undeliverable_sends()
+            && expired_to().is_none()
+        {
             true => Err(Refusal::ExpiresBeforeDue),
             false => Ok(()),
         }
@@ -162,7 +165,7 @@ impl State {
                 queue,
                 key,
                 (id, sent.receipt),
-                (self.features, clock),
+                (self.legacy, clock),
             );
         }
         Accepted { id, sent }
@@ -250,7 +253,9 @@ impl State {
         let own = options.filter(|it| it.delay_millis > 0 || it.deliver_at_millis.is_some());
         match (own, &self.queues[queue].meta.settings) {
             (Some(own), _) => own.delay_millis,
-            (None, Some(settings)) if self.features.safe_defaults => settings.send_delay_millis(),
+            (None, Some(settings)) if !self.legacy.queues_have_no_delay() => {
+                settings.send_delay_millis()
+            }
             (None, _) => 0,
         }
     }
@@ -259,7 +264,7 @@ impl State {
     pub(super) fn delay_end(&self, delay_millis: u64, options: Option<&SendOptions>) -> Hlc {
         let utc_millis = self.timeline.utc(self.now).millis() + delay_millis;
         let date = options.and_then(|it| it.deliver_at_millis);
-        match self.features.safe_defaults && date == Some(utc_millis) {
+        match !self.legacy.dates_move_with_log_time() && date == Some(utc_millis) {
             true => until_date(utc_millis),
             false => self.now.after_millis(delay_millis),
         }

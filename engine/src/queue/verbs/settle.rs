@@ -108,7 +108,7 @@ impl State {
         settlement: Settlement,
         reason: Option<&Arc<str>>,
     ) -> Settled {
-        if self.features.calls {
+        if !self.legacy.settling_is_no_use() {
             // A settlement counts as use of the queue: its receiver may be about to ask for the next message.
             let queue = self.messages[hold.slot].queue;
             self.queues.touch_by_receiver(queue, self.now);
@@ -244,7 +244,7 @@ impl State {
         if delay_millis == 0 || self.has_no_delivery_left(hold.slot) {
             return self.end_delivery(hold.slot, cause);
         }
-        let is_backing_off = self.features.contract && backoff.is_some();
+        let is_backing_off = !self.legacy.backoff_restarts_age() && backoff.is_some();
         self.messages.change_extras(hold.slot, |extras| extras.is_backing_off = is_backing_off);
         self.start_lease_or_delay(LeaseOrDelay {
             until: self.now.after_millis(delay_millis),
@@ -264,7 +264,7 @@ impl State {
         }
         let is_leapt = self.timeline.leap().is_some_and(|leap| hold.until <= leap.to);
         let queue = &mut self.queues[self.messages[hold.slot].queue];
-        queue.history.expired_leases_total += u64::from(self.features.calls);
+        queue.history.expired_leases_total += u64::from(!self.legacy.deliveries_are_uncounted());
         if is_leapt && queue.dead_letter.is_none() {
             self.record_lapsed_lease(hold);
             self.make_available(hold.slot);
@@ -275,7 +275,7 @@ impl State {
 
     /// Records the token of a lease that ended unacknowledged, so that it can still be settled.
     fn record_lapsed_lease(&mut self, hold: LeaseOrDelay) {
-        if self.features.operations {
+        if !self.legacy.expired_leases_are_final() {
             self.messages.set_lapsed_lease(hold.slot, hold.token);
         }
     }

@@ -126,7 +126,7 @@ impl State {
             schedule.cursor.map_or(0, |it| utc.millis().saturating_sub(it.utc().millis()));
         let limits = settings.ttl_millis.into_iter().chain([settings.catch_up_millis]);
         let left = limits
-            .filter(|_| self.features.dropped)
+            .filter(|_| !self.legacy.tick_backoff_ignores_limits())
             .filter_map(|it| it.checked_sub(overdue_millis));
         let millis = left.fold(overdue_millis, |millis, left| millis.min(left / 2));
         utc.after_millis(millis.clamp(RETRY_MILLIS_MIN, RETRY_MILLIS_MAX))

@@ -117,10 +117,16 @@ impl State {
             self.send_keys.cleanup_deadline(self.key_clock()),
             self.calls.receives.cleanup_deadline(),
         );
-        let tick =
-            self.send_keys.tick_deadline(self.key_clock()).filter(|_| self.features.safe_defaults);
+        let tick = self
+            .send_keys
+            .tick_deadline(self.key_clock())
+            .filter(|_| !self.legacy.key_clock_has_no_timer());
         let forgetting = [ids, ranges, keys, done, receives, tick];
-        let forgetting = forgetting.into_iter().flatten().min().filter(|_| self.features.calls);
+        let forgetting = forgetting
+            .into_iter()
+            .flatten()
+            .min()
+            .filter(|_| !self.legacy.forgetting_has_no_timer());
         let replay = self.next_replay().map(|_| Hlc::ZERO);
         let discard = if self.dropped.count > 0 { self.next_discard_deadline() } else { None };
         [hold, excess, discard, self.queues.next_deadline(&self.timeline), forgetting, replay]
@@ -171,7 +177,7 @@ impl State {
         let abandoned = queue.history.abandoned_at.zip(queue.meta.abandon_after_millis());
         let is_old = |first| {
             self.messages.enqueued_at(first) < stamp
-                || self.features.safe_defaults
+                || !self.legacy.moves_end_suspension()
                     && Some(self.messages.queue_position(first)) <= queue.late_arrivals_up_to
         };
         first.is_some_and(is_old)

@@ -6,8 +6,8 @@ use crate::limits::COMMAND_WORK_MAX;
 use crate::limits::bounds::{
     FILTERS_PER_TOPIC_MAX, SUBSCRIPTIONS_PER_TARGET_MAX, SUBSCRIPTIONS_PER_TOPIC_MAX,
 };
-use crate::queue::compat::reorder::queue_of_buffer;
 use crate::queue::protocol::outcome::{Outcome, Refusal};
+use crate::queue::protocol::reorder::queue_of_buffer;
 use crate::queue::protocol::response::RefusalCause;
 use crate::queue::protocol::settings::{QueueSettings, Retention};
 use crate::queue::protocol::topic::{
@@ -281,7 +281,9 @@ impl State {
             || self.subscriptions.leading_to(&Target::Topic(topic.into())).is_some();
         let next = target.and_then(|it| self.queues.find_target(it)).map(|it| &self.queues[it]);
         let has_filters = next.is_some_and(|it| it.is_topic() && !it.topic().filtered.is_empty());
-        match self.features.safe_defaults && (adds_filter && is_forwarded_to() || has_filters) {
+        match !self.legacy.allows_filter_behind_forwarding()
+            && (adds_filter && is_forwarded_to() || has_filters)
+        {
             true => Err(Refusal::FilterBehindForwarding),
             false => Ok(()),
         }

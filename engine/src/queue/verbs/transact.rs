@@ -4,10 +4,10 @@
 use super::route::Route;
 use crate::ids::Position;
 use crate::limits::bounds::{COMMAND_WORK_MAX, ENTRY_WORK_MAX, FREED_PER_STEP_MAX};
-use crate::queue::compat::reorder::queue_of_buffer;
 use crate::queue::protocol::operation::Settlement;
 use crate::queue::protocol::outcome::Published;
 use crate::queue::protocol::outcome::{Outcome, Refusal};
+use crate::queue::protocol::reorder::queue_of_buffer;
 use crate::queue::protocol::response::RefusalCause;
 use crate::queue::protocol::transaction::{PutView, TransactionView};
 use crate::queue::state::queue::Queue;
@@ -41,7 +41,7 @@ impl State {
         call.map_or(Ok(()), |call| self.refuse_if_already_applied(call))?;
         let settled = self.check_settlements(transaction)?;
         let removes = |at: &usize| {
-            self.features.contract
+            !self.legacy.output_may_duplicate_input()
                 && matches!(settle[*at].2, Settlement::Acknowledge | Settlement::Remove)
         };
         let acknowledged = Vec::from_iter((0..settled.len()).filter(removes).map(|at| settled[at]));
@@ -59,7 +59,8 @@ impl State {
             Err((ordinal, refusal)) => return Ok(Outcome::PutRefused { ordinal, refusal }),
         };
         let leaves = |at: &usize| {
-            removes(at) || self.features.dropped && settle[*at].2 == Settlement::Reject
+            removes(at)
+                || !self.legacy.transaction_may_lose_output() && settle[*at].2 == Settlement::Reject
         };
         let inputs = Vec::from_iter((0..settled.len()).filter(leaves).map(|at| settled[at]));
         if let Some((ordinal, refusal)) = self.find_lost_output(&inputs, put, &routes) {
@@ -132,7 +133,9 @@ impl State {
         if let Some(ordinal) = self.find_duplicate_of_input(inputs, puts, routes) {
             return Some((ordinal, Refusal::DuplicateOfInput));
         }
-        inputs.first().filter(|_| self.features.dropped && !self.is_made_up)?;
+        inputs
+            .first()
+            .filter(|_| !self.legacy.transaction_may_lose_output() && !self.is_made_up)?;
         let at = puts.iter().zip(routes).position(|(put, route)| {
             let is_too_small = |queue: &Queue| queue.is_too_small_for(put.sending.sent.len);
             match route {
@@ -145,7 +148,7 @@ impl State {
 
     /// Whether a publish reaches queues, and all would drop it. An isolated subscriber never holds up a publisher.
     fn is_lost_in_all_queues(&self, route: &Route, drops: impl Fn(&Queue) -> bool) -> bool {
-        self.features.dropped
+        !self.legacy.transaction_may_lose_output()
             && !self.queues[route.topic].routing.isolates_subscribers
             && route.queues().next().is_some()
             && route.queues().all(|it| drops(&self.queues[it]))

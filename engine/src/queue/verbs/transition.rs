@@ -97,7 +97,7 @@ impl State {
     /// Makes a message whose lease or delay has ended available again, at its old position in the queue.
     pub(super) fn make_available(&mut self, slot: Slot) {
         let queue = self.messages[slot].queue;
-        if self.features.calls {
+        if !self.legacy.age_never_restarts() {
             self.restart_ages_after_lease_or_delay(slot);
             self.queues[queue].history.returned += 1;
         }
@@ -310,7 +310,7 @@ impl State {
             &mut self.turn_last,
         ) {
             self.queues.wake(queue);
-            if self.features.calls {
+            if !self.legacy.age_never_restarts() {
                 self.schedule_drop(queue);
             }
         }

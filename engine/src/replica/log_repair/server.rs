@@ -7,8 +7,9 @@ use crate::limits::bounds;
 use crate::probes;
 use crate::raft::LogOutline;
 use crate::record::Record;
+use crate::replica::driver::Output;
 use crate::replica::reads::{PendingRead, RepairRead};
-use crate::replica::{Effect, Effects, Replica};
+use crate::replica::{Effects, Replica};
 use crate::state_machine::StateMachine;
 use crate::storage::disk::{Job, JobId};
 use crate::storage::{Origin, ReadPlan};
@@ -44,7 +45,7 @@ impl<S: StateMachine> Replica<S> {
         };
         probes::STRANDED_READ.hit_if(is_stranded);
         let id = self.next_job();
-        effects.push(Effect::Disk(Job::read(id, [plan.op()])));
+        effects.push(Output::Disk(Job::read(id, [plan.op()])));
         self.reads
             .insert(id, PendingRead::LogRepair(RepairRead { to, log, plan, origin, is_stranded }));
     }

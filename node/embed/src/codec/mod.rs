@@ -11,8 +11,8 @@
 //!
 //! A frame is a little-endian `u32` and so many bytes.
 
-pub(crate) mod compat;
 pub(crate) mod fingerprint;
+pub(crate) mod legacy;
 mod nesting;
 pub(crate) mod opaque;
 pub(crate) mod parts;
@@ -114,7 +114,7 @@ pub(crate) fn check_applicable<C: DeserializeOwned>(
     bytes: &[u8],
     level: u16,
 ) -> Result<(), String> {
-    decode::<C>(&bytes[1..], compat::committed_depth_max(level))
+    decode::<C>(&bytes[1..], legacy::committed_depth_max(level))
         .map(drop)
         .map_err(|why| format!("{why} at feature level {level}"))
 }

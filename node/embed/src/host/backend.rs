@@ -80,7 +80,7 @@ impl<M: Replicable> Backend for Encoded<M> {
         if let Some(built_in) = self.built_in() {
             return built_in.apply_encoded(at, command, reply_bytes_max).or_else(|why| {
                 let error = unknown(why, "give all members the same key type");
-                Ok(codec::compat::refuse_if_too_deep(at, command).ok_or(error)?)
+                Ok(codec::legacy::refuse_if_too_deep(at, command).ok_or(error)?)
             });
         }
         let command = codec::decode_committed(command)

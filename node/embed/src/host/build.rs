@@ -4,7 +4,7 @@
 use super::backend::{Backend, Encoded};
 use super::panic::catch;
 use crate::built_in::Hooks;
-use crate::codec::compat::committed_depth_max;
+use crate::codec::legacy::committed_depth_max;
 use crate::codec::{self, COMMITTED_DEPTH_MAX};
 use crate::disk::{DiskMachine, StoreError};
 use crate::error::Refusal;

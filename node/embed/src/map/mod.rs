@@ -5,7 +5,6 @@
 
 mod calls;
 mod changes;
-mod compat;
 mod history;
 mod keeper;
 mod key_type;
@@ -13,6 +12,7 @@ mod keys;
 mod lease;
 mod machine;
 mod permissions;
+mod polled_lock;
 mod protocol;
 mod store;
 mod transaction;

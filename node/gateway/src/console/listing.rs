@@ -5,7 +5,7 @@ use super::rates::{RateHistory, Rates};
 use super::state::{QueuePage, QueueStats, SORTS};
 use crate::exchange::Rejection;
 use crate::rest::Parameters;
-use engine::access::compat::as_topic_pattern;
+use engine::access::as_topic_pattern;
 use engine::access::{Right, Rights};
 use hyper::StatusCode;
 use serde::Serialize;

@@ -119,6 +119,3 @@ pub struct QueueStats {
     pub curve_out: Vec<f32>,
     pub may: Vec<String>,
 }
-
-#[doc(hidden)]
-pub use QueueStats as Figures;

@@ -7,7 +7,8 @@ use super::state::{Event, Period, Phase};
 use engine::ids::{NodeId, Term};
 use engine::queue::{Queues, Reply};
 use engine::raft::{Body, Message};
-use engine::replica::{Effect, Input, Replica};
+use engine::replica::Replica;
+use engine::replica::driver::{Input, Output};
 use engine::time::Now;
 use engine::wire::client::{ClusterView, Health};
 use server::Observer;
@@ -190,13 +191,17 @@ impl Recorder {
 
 impl Observer for Recorder {
     fn on_input(&mut self, _: Now, input: &Input) {
-        if let Input::Peer { message, .. } = input {
+        if let Input::Packet { packet, .. } = input
+            && let Some(message) = packet.raft()
+        {
             self.on_message(message);
         }
     }
 
-    fn on_effect(&mut self, _: Now, effect: &Effect<Reply>) {
-        if let Effect::Send { message, .. } = effect {
+    fn on_output(&mut self, _: Now, output: &Output<Reply>) {
+        if let Output::Send { packet, .. } = output
+            && let Some(message) = packet.raft()
+        {
             self.on_message(message);
         }
     }

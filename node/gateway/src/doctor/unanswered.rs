@@ -142,10 +142,10 @@ impl Cause {
 
     fn of_call(error: &CallError) -> Self {
         match error {
-            _ if error.denied().is_some() => Self::Denied,
-            CallError::Rejected(Rejected::Invalid(_) | Rejected::Malformed { .. }) => {
-                Self::Unsupported
-            }
+            CallError::Rejected(Rejected::Denied { .. }) => Self::Denied,
+            CallError::Rejected(
+                Rejected::Invalid(_) | Rejected::Malformed { .. } | Rejected::NoQueues(_),
+            ) => Self::Unsupported,
             _ => Self::NoAnswer,
         }
     }

@@ -3,7 +3,8 @@
 use engine::api::Token;
 use engine::limits::bounds::gateway as bounds;
 use engine::queue::{Queues, Reply};
-use engine::replica::{Effect, Input, Replica};
+use engine::replica::Replica;
+use engine::replica::driver::{Input, Output};
 use engine::time::Now;
 use engine::wire::evidence::Condition;
 use server::Observer;
@@ -50,8 +51,8 @@ impl Observer for RecordingObserver {
         self.recorder.on_watch(token, query);
     }
 
-    fn on_effect(&mut self, now: Now, effect: &Effect<Reply>) {
-        self.recorder.on_effect(now, effect);
+    fn on_output(&mut self, now: Now, output: &Output<Reply>) {
+        self.recorder.on_output(now, output);
     }
 
     fn on_condition(&mut self, condition: &Condition) {

@@ -71,19 +71,15 @@ impl From<CallError> for Rejection {
     fn from(error: CallError) -> Self {
         let status = match &error {
             CallError::Unknown(_) => StatusCode::GATEWAY_TIMEOUT,
-            CallError::Rejected(_) if error.denied().is_some() => StatusCode::FORBIDDEN,
             CallError::Rejected(rejected) => match rejected {
                 Rejected::Invalid(Invalid::Body { .. }) | Rejected::TooLarge { .. } => {
                     StatusCode::PAYLOAD_TOO_LARGE
                 }
                 Rejected::Invalid(_) => StatusCode::BAD_REQUEST,
+                Rejected::Denied { .. } => StatusCode::FORBIDDEN,
                 Rejected::NoSpace(_) => StatusCode::INSUFFICIENT_STORAGE,
                 Rejected::Deadline { .. } | Rejected::Closed => StatusCode::SERVICE_UNAVAILABLE,
-                Rejected::Malformed { .. }
-                | Rejected::BodyLost { .. }
-                | Rejected::NoSuchNode { .. }
-                | Rejected::Change(_)
-                | Rejected::Transfer(_) => StatusCode::INTERNAL_SERVER_ERROR,
+                _ => StatusCode::INTERNAL_SERVER_ERROR,
             },
         };
         Self::with_kind(status, error.kind(), format!("{error}; {}", error.remedy()))

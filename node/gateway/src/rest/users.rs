@@ -3,7 +3,7 @@
 use super::answer::{Answer, ok};
 use super::call::Call;
 use engine::access::User;
-use engine::access::compat::as_topic_pattern;
+use engine::access::as_topic_pattern;
 use serde_json::{Value, json};
 
 const PAGE_SIZE_MAX: u32 = 100;

@@ -38,7 +38,7 @@ mod values;
 mod work;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use client::{Client, ConnectError, Options, Pass};
+use client::{Client, Options, Pass};
 use failure::Failure;
 use output::Printer;
 use std::io;
@@ -405,9 +405,9 @@ impl GlobalArgs {
             match connect(options).await {
                 Ok(client) => return Ok(client),
                 Err(error) if error.denied().is_some() => return Err(error.into()),
-                Err(error) if Instant::now() + CONNECT_PAUSE >= until => {
-                    let ConnectError { attempts, .. } = error;
-                    return Err(ConnectError { waited: patience, attempts }.into());
+                Err(mut error) if Instant::now() + CONNECT_PAUSE >= until => {
+                    error.waited = patience;
+                    return Err(error.into());
                 }
                 Err(_) => tokio::time::sleep(CONNECT_PAUSE).await,
             }

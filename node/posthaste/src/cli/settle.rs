@@ -5,7 +5,7 @@ use super::output::Printer;
 use super::values::{millis, parse_duration};
 use super::{Failure, Outcome};
 use clap::Args;
-use client::{Client, ErrorKind, Handle, NackOptions, Settled, Settlement};
+use client::{Client, ErrorKind, Handle, Settled, Settlement};
 use serde_json::json;
 use std::time::Duration;
 
@@ -68,8 +68,8 @@ pub(super) async fn nack(client: &Client, args: NackArgs, printer: Printer) -> O
     let queue = client.queue(&settle.queue);
     let held = match reason {
         Some(reason) => {
-            let options = NackOptions::default().delay(delay).reason(reason);
-            are_done(&queue.nack_with(&settle.handles, options).await?)
+            let each = Vec::from_iter(settle.handles.iter().map(|it| (*it, release)));
+            are_done(&queue.settle(&each).reason(&reason).await?)
         }
         None if settle.late => settle.settle_allowing_expired_leases(client, release).await?,
         None => queue.nack(&settle.handles, delay).await?,

@@ -1,5 +1,5 @@
 //! Tests with real processes, files and sockets, which the simulator replaces elsewhere. `fake_cluster` tests the
-//! client library and the command line against scripted nodes, and `compat` the older queue calls.
+//! client library and the command line against scripted nodes.
 //!
 //! Nothing here sleeps: tests wait for answers, for lines of a node's log, or for its exit.
 #![cfg(not(feature = "sim"))]
@@ -10,7 +10,7 @@ mod allocator;
 mod backup;
 mod bench;
 mod certificates;
-mod compat;
+mod compact_calls;
 mod contract;
 mod crowds;
 mod damage;

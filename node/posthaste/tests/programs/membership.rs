@@ -12,7 +12,9 @@ use engine::ids::{ClusterId, GroupId, LogIndex, NodeId};
 use engine::raft::{Change, ChangeError, ChangeRequest, Leave, Step};
 use engine::storage::{Identity, Store};
 use engine::wire::client::{Caller, Hello};
-use engine::wire::operator::{AdminRequest, AdminResponse, is_told, read_told, write_question};
+use engine::wire::operator::{
+    AdminRequest, AdminResponse, is_admin_response, read_admin_response, write_question,
+};
 use engine::wire::{self, TailCheck};
 use node::DiskPort;
 use node::claims::read_or_make_claim;
@@ -418,8 +420,8 @@ fn ask_node(address: &str, question: &AdminRequest) -> AdminResponse {
     bytes.clear();
     loop {
         while let Some(frame) = wire::take_frame(&mut bytes).unwrap() {
-            if is_told(&frame) {
-                return read_told(&frame).unwrap().1;
+            if is_admin_response(&frame) {
+                return read_admin_response(&frame).unwrap().1;
             }
         }
         let mut piece = [0; 4_096];

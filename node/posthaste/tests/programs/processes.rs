@@ -5,7 +5,7 @@
 
 use engine::ids::LogIndex;
 use engine::queue::{Command, Query, Reply};
-use sim::history::{Action, CommittedLog, Operation, Outcome};
+use sim::history::{Action, CommittedLog, Operation, Outcome, Request};
 use sim::oracle::Rule;
 use sim::processes::{Evidence, judge, run_scenario};
 use sim::scenario::Scenario;
@@ -40,7 +40,7 @@ fn is_delivery(operation: &&mut Operation) -> bool {
 #[test]
 fn a_scenario_with_every_fault_supported_on_real_processes_breaks_no_rule() {
     let Evidence { history, log, answers, .. } = &*EVIDENCE;
-    let is_send = |it: &&Operation| matches!(it.action, Action::Command(Command::Send { .. }));
+    let is_send = |it: &&Operation| matches!(it.action.compact(), Some(Command::Send { .. }));
     let answered = history.operations.iter().filter(|it| it.reply().is_some());
     assert!(answered.filter(is_send).count() > 10, "clients were served");
     assert!(log.last_index() > LogIndex(10));
@@ -60,20 +60,21 @@ fn clients_replay_exactly_the_recorded_operations() {
     assert_eq!(report.replaced.len(), 1, "{:?}", report.replaced);
     let operations = report.evidence.unwrap().history.operations;
     let of = |client| operations.iter().filter(move |it| it.client == client).map(|it| &it.action);
-    let asked: Vec<_> = of(0).collect();
+    let asked: Vec<_> = of(0).map(Action::compact).collect();
     assert!(
         matches!(
             asked[..],
             [
-                Action::Command(Command::Send { .. }),
-                Action::Command(Command::Receive { .. }),
-                Action::Command(Command::Acknowledge { .. }),
+                Some(Command::Send { .. }),
+                Some(Command::Receive { .. }),
+                Some(Command::Acknowledge { .. }),
             ]
         ),
         "{asked:?}"
     );
     // The read is retried until there is a leader; the nack is skipped, as the client holds no message.
-    let is_read = |action: &Action| matches!(action, Action::Query(Query::List { .. }));
+    let is_read =
+        |action: &Action| matches!(action, Action::Query(Request::Query(Query::List { .. })));
     assert!(of(1).count() > 0 && of(1).all(is_read), "{:?}", of(1).collect::<Vec<_>>());
 }
 

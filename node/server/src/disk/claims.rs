@@ -167,9 +167,6 @@ pub struct DirectoryIdRegistry {
     is_provisional: bool,
 }
 
-#[doc(hidden)]
-pub use DirectoryIdRegistry as Claims;
-
 /// Which side of a handshake has lost its earlier data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]

@@ -16,7 +16,7 @@ use engine::access::{AccessChange, Rights, User, Who};
 use engine::agreement::LEVEL_VERIFIED_SENDERS;
 use engine::api::{AdminChange, Ask, AskError, Request, Response, Token};
 use engine::ids::LogIndex;
-use engine::replica::Input;
+use engine::replica::driver::Input;
 use engine::state_machine::StateMachine;
 use engine::wire::access::{Credentials, Denial, SecretKey, SecurityStatus};
 use engine::wire::operator::{AdminRequest, AdminResponse};
@@ -123,7 +123,11 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let number = self.admission.last;
         self.admission.unknown.insert(number, (newcomer, claimed));
         let request = Request::QueryHere(Bytes::new());
-        self.step(Input::Client { token: Token(number << 32 | INTERNAL_REQUEST_SLOT), request });
+        self.step(Input::Request {
+            token: Token(number << 32 | INTERNAL_REQUEST_SLOT),
+            who: None,
+            request,
+        });
     }
 
     /// Handles the response if `token` belongs to a request of this module, and returns whether it does.

@@ -11,7 +11,7 @@ use crate::text::quantities::Span;
 use engine::agreement::{Agreement, LEVEL_MIN, LEVEL_SETTINGS, ReplicatedSettings};
 use engine::api::{AskError, Rejection};
 use engine::limits::{self, Limits};
-use engine::replica::Input;
+use engine::replica::driver::Input;
 use engine::time::Micros;
 use engine::wire::evidence::Evidence;
 use engine::wire::operator::{AdminRequest, AdminResponse};
@@ -137,7 +137,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             // Cancelling a watch has no response.
             AdminRequest::Unwatch { request } => {
                 let forgotten = self.clients.forget(connection, *request);
-                return forgotten.into_iter().for_each(|token| self.step(Input::Forget { token }));
+                return forgotten.into_iter().for_each(|token| self.step(Input::Cancel { token }));
             }
             AdminRequest::Timeout => AdminResponse::Timeout(self.replica.raft().timeout_status()),
             AdminRequest::Usage => AdminResponse::Usage(Box::new(self.replica.usage())),

@@ -9,7 +9,7 @@ use crate::ports::{ClockPort, DiskPort};
 use bytes::Bytes;
 use engine::access::{User, Who};
 use engine::api::{Rejection, Request, Response};
-use engine::replica::{Input, driver};
+use engine::replica::driver::Input;
 use engine::wire::client::{Call, ClientFrame, NodeStatus, ServerFrame};
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
@@ -58,9 +58,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.audit(connection, &AuditEvent::Request(&asked));
         let who = self.clients.principal(connection);
         if who == Who::Anybody && self.dialling.security.is_none() {
-            return self.step(Input::Client { token, request: asked });
+            return self.step(Input::Request { token, who: None, request: asked });
         }
-        self.handle(driver::Input::Request { token, who: Some(who), request: asked });
+        self.handle(Input::Request { token, who: Some(who), request: asked });
     }
 
     fn send_status(&mut self, connection: ConnectionId, request: u64) {

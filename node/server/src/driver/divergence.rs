@@ -1,7 +1,6 @@
 //! Logs the health of the state machine and what comparisons of states show, and turns a failed replica into an error.
 
 use super::Driver;
-use crate::compat::reason_with_sound_disk;
 use crate::driver::service::Service;
 use crate::error::NodeError;
 use crate::log;
@@ -41,13 +40,13 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
 
     /// The error with which the node stops after the replica has failed for `reason`.
     pub(super) fn stop_error(&self, reason: String) -> NodeError {
-        let reason = match self.replica.diverged_at() {
+        match self.replica.diverged_at() {
             Some(index) => {
-                reason_with_sound_disk(self.dialling.claims.record_diverged(self.node, index))
+                let reason = self.dialling.claims.record_diverged(self.node, index).to_string();
+                NodeError::Halted { reason }
             }
-            None if self.replica.has_disk_failed() => reason,
-            None => reason_with_sound_disk(reason),
-        };
-        NodeError::Disk { reason }
+            None if self.replica.has_disk_failed() => NodeError::Disk { reason },
+            None => NodeError::Halted { reason },
+        }
     }
 }

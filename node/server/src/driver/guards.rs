@@ -1,7 +1,6 @@
 //! What no way of running a node gets around: without keys it serves no secured directory and no other hosts, and a
 //! copy does not run beside its original. Programs check the keys earlier, in their own words.
 
-use crate::compat::refused_directory_error;
 use crate::disk::claims::DirectoryIdRegistry;
 use crate::disk::secured;
 use crate::net::dialer::{DialError, call_once};
@@ -42,7 +41,7 @@ pub(super) async fn check_is_no_copy(
          node, stop it there first. To make a separate cluster from copies, start all of them with \
          --restore-volumes {cluster}, or see `posthasted recover-from-lost-quorum --help`"
     );
-    Err(refused_directory_error(io::Error::other(reason)).into())
+    Err(NodeError::Refused { reason })
 }
 
 /// Call before the node listens. Binding proves that its new address is free, unless it listens at another.
@@ -67,7 +66,7 @@ pub(super) async fn check_new_address(
     let reason = format!(
         "another node runs at {address}, so node {node} cannot move there; check --node and --address"
     );
-    Err(refused_directory_error(io::Error::other(reason)).into())
+    Err(NodeError::Refused { reason })
 }
 
 pub(super) fn check_directory(
@@ -83,7 +82,7 @@ pub(super) fn check_directory(
     } else if secured::was_secured(data) {
         let reason =
             format!("{} belongs to a secured cluster; set `RunOptions::security`", data.display());
-        return Err(refused_directory_error(io::Error::other(reason)).into());
+        return Err(NodeError::Refused { reason });
     }
     Ok(())
 }

@@ -173,6 +173,7 @@ impl<D: Disk, C: Fn() -> Duration, T: FnMut(RecoveryProgress, Duration)> Disk
                 }
                 FileName::Snapshot(_)
                 | FileName::Segment(_)
+                | FileName::Spare(_)
                 | FileName::Identity
                 | FileName::IdentityTemporary
                 | FileName::Vote
@@ -181,9 +182,7 @@ impl<D: Disk, C: Fn() -> Duration, T: FnMut(RecoveryProgress, Duration)> Disk
         }
         self.segments.clear();
         for (file, bytes) in &files {
-            if let FileName::Segment(number) = *file
-                && !file.is_spare()
-            {
+            if let FileName::Segment(number) = *file {
                 let has_index = indices.contains_key(&number);
                 self.segments.push(Segment { number, bytes: *bytes, has_index });
             }

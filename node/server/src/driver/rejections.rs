@@ -4,7 +4,6 @@
 //! who reject it leave it no quorum, and no minority can stop a working cluster. Next: `net::dialer`, which reports them.
 
 use super::Driver;
-use crate::compat::reason_with_sound_disk;
 use crate::driver::service::Service;
 use crate::error::NodeError;
 use crate::ports::{ClockPort, DiskPort};
@@ -51,15 +50,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let Identity { cluster, node, address, .. } = self.dialling.identity.clone();
         self.rejections.verdict = Some(match other {
             None => NodeError::Forgetful { node, address, by: peer },
-            Some(other) => NodeError::Disk {
-                reason: reason_with_sound_disk(format_args!(
-                    "its data directory is from cluster {cluster}, but the other members' addresses belong to \
-                     {other}, an earlier or later cluster of that name. Keep this directory: it may have the only \
-                     copy of its messages. To join {other}, move it aside and start the node on an empty one. To go \
-                     back to {cluster}, mount the other members' old volumes, or see `posthasted \
-                     recover-from-lost-quorum --help`"
-                )),
-            },
+            Some(other) => NodeError::OtherCluster { own: cluster, other },
         });
     }
 }

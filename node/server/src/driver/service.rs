@@ -17,7 +17,8 @@ use engine::queue::{
     Action, Command, KeepDropped, LeaseRef, Loss, Operation, QueueLeases, Queues, Reply,
     ScheduleAction, TickError, TopicAction, TopicOperation,
 };
-use engine::replica::{Effect, Input, Replica};
+use engine::replica::Replica;
+use engine::replica::driver::{Input, Output};
 use engine::state_machine::StateMachine;
 use engine::time::{Micros, Now};
 use engine::wire;
@@ -103,8 +104,8 @@ pub(crate) trait Service: Send + 'static {
     /// See [`Observer::on_watch`].
     fn on_watch(&mut self, _token: Token, _query: &[u8]) {}
 
-    /// See [`Observer::on_effect`].
-    fn on_effect(&mut self, _now: Now, _effect: &Effect<ReplyOf<Self>>) {}
+    /// See [`Observer::on_output`].
+    fn on_output(&mut self, _now: Now, _output: &Output<ReplyOf<Self>>) {}
 
     /// See [`Observer::on_view`].
     fn on_view(&mut self, _view: &ClusterView) {}
@@ -237,9 +238,9 @@ impl Service for QueueService {
         }
     }
 
-    fn on_effect(&mut self, now: Now, effect: &Effect<Reply>) {
+    fn on_output(&mut self, now: Now, output: &Output<Reply>) {
         if let Some(observer) = &mut self.0 {
-            observer.on_effect(now, effect);
+            observer.on_output(now, output);
         }
     }
 
@@ -305,8 +306,8 @@ impl<M: StateMachine<Reply: Send> + Send + 'static> Service for MachineService<M
         self.monitored.iter_mut().for_each(|it| it.recorder.on_input(now, input));
     }
 
-    fn on_effect(&mut self, now: Now, effect: &Effect<M::Reply>) {
-        self.monitored.iter_mut().for_each(|it| it.recorder.on_effect(now, effect));
+    fn on_output(&mut self, now: Now, output: &Output<M::Reply>) {
+        self.monitored.iter_mut().for_each(|it| it.recorder.on_output(now, output));
     }
 
     fn on_leader_link(&mut self, is_up: bool) {

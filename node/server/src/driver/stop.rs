@@ -7,7 +7,8 @@ use crate::log;
 use crate::ports::{ClockPort, DiskPort};
 use engine::api::{Request, Response, Token};
 use engine::engine::RoleName;
-use engine::replica::{Input, Shutdown};
+use engine::replica::Shutdown;
+use engine::replica::driver::Input;
 use engine::storage::disk::JobDone;
 use engine::time::Micros;
 use std::time::Duration;
@@ -45,7 +46,11 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let raft = self.replica.raft();
         let until = now + HANDOVER_TIMEOUT + raft.distance_allowance() + raft.disk_allowance();
         self.stopping = Some(Stopping { until });
-        self.step(Input::Client { token: HANDOVER_TOKEN, request: Request::Transfer { to: None } });
+        self.step(Input::Request {
+            token: HANDOVER_TOKEN,
+            who: None,
+            request: Request::Transfer { to: None },
+        });
     }
 
     /// Handles the response if `token` belongs to the node's own transfer request, and returns whether it does.

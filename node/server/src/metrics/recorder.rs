@@ -8,7 +8,7 @@ use super::histogram::Histogram;
 use super::watches::Watches;
 use engine::api::Token;
 use engine::raft::Raft;
-use engine::replica::{Effect, Input};
+use engine::replica::driver::{Input, Output};
 use engine::storage::disk::{DiskOp, Job, JobId, Lane};
 use engine::time::{Micros, Now};
 use engine::wire::evidence::Condition;
@@ -37,8 +37,8 @@ impl Recorder {
                     self.fsyncs.observe(now.monotonic.since(began_at));
                 }
             }
-            Input::Forget { token } => self.watches.remove(*token),
-            Input::Peer { .. } | Input::Client { .. } | Input::Turn => {}
+            Input::Cancel { token } => self.watches.remove(*token),
+            _ => {}
         }
     }
 
@@ -47,15 +47,15 @@ impl Recorder {
         self.watches.insert(token, query);
     }
 
-    /// Call before the driver performs an effect.
-    pub fn on_effect<R>(&mut self, now: Now, effect: &Effect<R>) {
-        match effect {
-            Effect::Disk(job) if is_flush(job) => {
+    /// Call before the driver performs an output.
+    pub fn on_output<R>(&mut self, now: Now, output: &Output<R>) {
+        match output {
+            Output::Disk(job) if is_flush(job) => {
                 self.flushes += 1;
                 self.flush = Some((job.id, now.monotonic));
             }
-            Effect::Respond { token, .. } => self.watches.remove(*token),
-            Effect::Disk(_) | Effect::Send { .. } | Effect::Event(_) => {}
+            Output::Respond { token, .. } => self.watches.remove(*token),
+            _ => {}
         }
     }
 
@@ -98,9 +98,9 @@ mod tests {
         let at = |micros| Now { monotonic: Micros(micros), wall: Micros(0), wall_error: Micros(0) };
         let done = |id| Input::Disk(JobDone { id: JobId(id), result: Ok(vec![]), rest: vec![] });
         let ops = vec![DiskOp::Sync { file: FileName::Vote }];
-        let flush = Effect::<()>::Disk(Job { id: JobId(7), lane: Lane::Write, ops });
+        let flush = Output::<()>::Disk(Job { id: JobId(7), lane: Lane::Write, ops });
         let mut recorder = Recorder::default();
-        recorder.on_effect(at(100), &flush);
+        recorder.on_output(at(100), &flush);
         recorder.on_input(at(150), &done(8));
         recorder.on_input(at(400), &done(7));
         assert_eq!((recorder.flushes, recorder.fsyncs.totals()), (1, (1, 300)));

@@ -97,9 +97,6 @@ pub fn is_valid_server_address(name: &str) -> bool {
         && !host.contains(char::is_whitespace)
 }
 
-#[doc(hidden)]
-pub use is_valid_server_address as is_name;
-
 async fn serve(
     server: usize,
     mut resolver: Resolver,

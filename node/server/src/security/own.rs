@@ -32,9 +32,6 @@ pub struct OperatorCertificates {
     pub(super) ends_at: Option<u64>,
 }
 
-#[doc(hidden)]
-pub use OperatorCertificates as Own;
-
 impl Clone for OperatorCertificates {
     fn clone(&self) -> Self {
         let shown = self.shown.as_ref().map(|(chain, key)| (chain.clone(), key.clone_key()));
@@ -80,9 +77,6 @@ pub enum OperatorTlsFileError {
         reason: String,
     },
 }
-
-#[doc(hidden)]
-pub use OperatorTlsFileError as OwnError;
 
 impl OwnFiles {
     /// Reads and parses the files.

@@ -205,9 +205,6 @@ pub fn deserialize_string_list<'de, D: Deserializer<'de>>(
     }))
 }
 
-#[doc(hidden)]
-pub use deserialize_string_list as read_written_list;
-
 /// Reads a boolean, or a string that holds one, as environment variables do.
 #[doc(hidden)]
 pub fn deserialize_bool_or_string<'de, D: Deserializer<'de>>(
@@ -227,9 +224,6 @@ pub fn deserialize_bool_or_string<'de, D: Deserializer<'de>>(
     }
 }
 
-#[doc(hidden)]
-pub use deserialize_bool_or_string as read_written_flag;
-
 /// Reads a string or a number as a string; `expected` goes into the error for other types.
 #[doc(hidden)]
 pub fn deserialize_string_or_number<'de, D: Deserializer<'de>>(
@@ -238,9 +232,6 @@ pub fn deserialize_string_or_number<'de, D: Deserializer<'de>>(
 ) -> Result<String, D::Error> {
     deserializer.deserialize_any(StringOrNumberVisitor { expected })
 }
-
-#[doc(hidden)]
-pub use deserialize_string_or_number as read_written;
 
 fn read<'de, D: Deserializer<'de>, T: FromStr<Err = String>>(
     deserializer: D,

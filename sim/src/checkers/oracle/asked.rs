@@ -5,8 +5,7 @@
 
 use super::model::CommandKey;
 use super::{Rule, Violation};
-use crate::envelope;
-use crate::history::{Action, History, OperationId};
+use crate::history::{Action, History, OperationId, Request};
 use crate::support::fixed_hash::DeterministicHash;
 use engine::ids::{LogIndex, Sequence, SessionId};
 use engine::queue::{Command, Message};
@@ -61,10 +60,10 @@ impl SentCommands {
         index: LogIndex,
         name: CommandKey,
         bytes: &[u8],
-    ) -> Result<(OperationId, &'h Command), Violation> {
+    ) -> Result<(OperationId, &'h Request), Violation> {
         let (session, sequence) = name;
         let decode = || {
-            envelope::decode(bytes).map_err(|invalid| {
+            Request::decode_write(bytes).map_err(|invalid| {
                 let explanation = format!("entry {index} holds a bad command: {invalid}");
                 Violation::new(Rule::Integrity, 0, explanation)
             })
@@ -95,11 +94,8 @@ impl SentCommands {
     }
 
     /// Whether `bytes` are the encoding of a command.
-    fn is_encoding_of(&mut self, command: &Command, bytes: &[u8]) -> bool {
-        if let Some(operation) = envelope::wrapped_operation_bytes(command) {
-            return operation == bytes;
-        }
-        if let Command::Send { messages } = command {
+    fn is_encoding_of(&mut self, command: &Request, bytes: &[u8]) -> bool {
+        if let Request::Command(Command::Send { messages }) = command {
             let mut rest = bytes.strip_prefix(&*self.empty_send);
             return messages.iter().all(|message| {
                 rest =
@@ -134,16 +130,16 @@ mod tests {
     use crate::fixtures::message;
     use engine::hlc::Hlc;
 
-    fn send(header: &str, body: &[u8]) -> Command {
+    fn send(header: &str, body: &[u8]) -> Request {
         let headers = vec![("name".to_owned(), header.to_owned())];
         let (from, body) = ("a".to_owned(), body.to_vec());
         let message = Message { from, sent_at: Hlc(7), headers, body, ..message(1, "b") };
-        Command::Send { messages: vec![message.clone(), message] }
+        Command::Send { messages: vec![message.clone(), message] }.into()
     }
 
     #[test]
     fn another_command_than_was_sent_is_noticed() {
-        let purge = |queue: &str| Command::Purge { queue: queue.to_owned() };
+        let purge = |queue: &str| Request::from(Command::Purge { queue: queue.to_owned() });
         let all =
             [send("x", b"body"), send("y", b"body"), send("x", b"bode"), purge("b"), purge("c")];
         for (sent, held) in all.iter().flat_map(|sent| all.iter().map(move |held| (sent, held))) {

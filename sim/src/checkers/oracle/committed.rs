@@ -34,9 +34,6 @@ pub struct CommitTracker {
     installs: u64,
 }
 
-#[doc(hidden)]
-pub use CommitTracker as Committed;
-
 impl CommitTracker {
     /// The initial state of a group with these founding members: nothing is committed yet.
     #[must_use]

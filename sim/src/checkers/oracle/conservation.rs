@@ -75,7 +75,7 @@ impl Ledger {
     pub(super) fn record_changes(
         &mut self,
         model: &mut QueueModel,
-        cause: Option<(&Command, &Reply)>,
+        cause: Option<(&Request, &Reply)>,
     ) -> Result<(), Violation> {
         self.step += 1;
         let facts = model.take_journal();
@@ -148,11 +148,11 @@ impl Ledger {
     /// Checks that a transaction has changed messages if and only if it was committed, and made the copies it reports.
     fn check_transaction(
         &self,
-        command: &Command,
+        command: &Request,
         reply: &Reply,
         facts: &[(Position, MessageChange)],
     ) -> Result<(), Violation> {
-        let Request::Transaction(transaction) = Request::from(command) else {
+        let Request::Transaction(transaction) = command else {
             return Ok(());
         };
         let Some(Outcome::Committed(results)) = Outcome::of(reply) else {
@@ -338,24 +338,24 @@ enum Removal<'a> {
     Positions(BTreeSet<Position>),
     Ids(&'a str, &'a [engine::ids::MessageId]),
     /// All messages of a queue; with an index, only those that had arrived by that entry.
-    Queue(String, Option<LogIndex>),
+    Queue(&'a str, Option<LogIndex>),
     /// All messages that a topic retains.
-    Topic(String),
+    Topic(&'a str),
 }
 
 impl<'a> Removal<'a> {
-    fn of(command: &'a Command, reply: &Reply) -> Option<Self> {
+    fn of(request: &'a Request, reply: &Reply) -> Option<Self> {
         let removes =
             |how| matches!(how, Settlement::Acknowledge | Settlement::Remove | Settlement::Reject);
-        let operation = match (Request::from(command), Outcome::of(reply)) {
+        let operation = match (request, Outcome::of(reply)) {
             (Request::Transaction(it), Some(Outcome::Committed(_))) => {
                 let removed = it.settle.iter().filter(|(.., how)| removes(*how));
                 return Some(Self::Positions(removed.map(|(_, held, _)| held.position).collect()));
             }
             (Request::Topic(it), Some(Outcome::Done)) => {
-                return match it.action {
-                    TopicAction::Delete => Some(Self::Topic(it.topic)),
-                    TopicAction::Update(new) => (!new.retains()).then_some(Self::Topic(it.topic)),
+                return match &it.action {
+                    TopicAction::Delete => Some(Self::Topic(&it.topic)),
+                    TopicAction::Update(new) => (!new.retains()).then_some(Self::Topic(&it.topic)),
                     TopicAction::Seek { queue, purge: true, .. } => Some(Self::Queue(queue, None)),
                     _ => None,
                 };
@@ -364,7 +364,7 @@ impl<'a> Removal<'a> {
             _ => None,
         };
         if let Some(operation) = operation {
-            return Some(match (operation.action, Outcome::of(reply)?) {
+            return Some(match (&operation.action, Outcome::of(reply)?) {
                 (
                     Action::Receive { mode: ReceiveMode::Take, .. },
                     Outcome::Received { handouts, .. },
@@ -379,15 +379,16 @@ impl<'a> Removal<'a> {
                     Self::Positions(done.map(|(held, _)| held.position).collect())
                 }
                 (Action::RemoveAt { position, .. }, Outcome::Done) => {
-                    Self::Positions([position].into())
+                    Self::Positions([*position].into())
                 }
                 (Action::Purge, Outcome::Removed(_)) => {
-                    Self::Queue(operation.queue, operation.options.as_of)
+                    Self::Queue(&operation.queue, operation.options.as_of)
                 }
-                (Action::Delete, Outcome::Removed(_)) => Self::Queue(operation.queue, None),
+                (Action::Delete, Outcome::Removed(_)) => Self::Queue(&operation.queue, None),
                 _ => return None,
             });
         }
+        let Request::Command(command) = request else { return None };
         Some(match (command, reply) {
             (
                 Command::Receive { mode: ReceiveMode::Take, .. },
@@ -398,7 +399,7 @@ impl<'a> Removal<'a> {
                 Self::Positions(done.map(|(held, _)| held.position).collect())
             }
             (Command::Delete { queue, ids }, _) => Self::Ids(queue, ids),
-            (Command::Purge { queue }, _) => Self::Queue(queue.clone(), None),
+            (Command::Purge { queue }, _) => Self::Queue(queue, None),
             _ => return None,
         })
     }

@@ -3,7 +3,7 @@
 //! Reads only replies, so it also works where the log is not accessible.
 
 use super::{Rule, Violation};
-use crate::history::{Action, History, Operation};
+use crate::history::{History, Operation};
 use crate::support::fixed_hash::DeterministicHash;
 use engine::ids::{MessageId, Position};
 use engine::queue::{Command, Delivered, LeaseRef, Message, Receipt, ReceiveMode, Reply, Sent};
@@ -99,9 +99,9 @@ fn map_sized_for<K, V>(history: &History) -> DeterministicMap<K, V> {
 type Send<'a> = (&'a Operation, &'a Message, &'a Sent);
 
 fn messages(operation: &Operation) -> &[Message] {
-    match &operation.action {
-        Action::Command(Command::Send { messages }) => messages,
-        Action::Command(_) | Action::Query(_) | Action::StaleQuery(_) => &[],
+    match operation.action.compact() {
+        Some(Command::Send { messages }) => messages,
+        Some(_) | None => &[],
     }
 }
 
@@ -158,15 +158,14 @@ fn check_removed_once<'h>(
 /// The messages that an operation is known to have removed from their queues.
 fn removed_positions(operation: &Operation) -> impl Iterator<Item = Position> {
     let (taken, held, settled): (&[Delivered], &[LeaseRef], &[bool]) =
-        match (&operation.action, operation.reply()) {
+        match (operation.action.compact(), operation.reply()) {
             (
-                Action::Command(Command::Receive { mode: ReceiveMode::Take, .. }),
+                Some(Command::Receive { mode: ReceiveMode::Take, .. }),
                 Some((_, Reply::Received { deliveries, .. })),
             ) => (deliveries, &[], &[]),
-            (
-                Action::Command(Command::Acknowledge { held, .. }),
-                Some((_, Reply::Settled(settled))),
-            ) => (&[], held, settled),
+            (Some(Command::Acknowledge { held, .. }), Some((_, Reply::Settled(settled)))) => {
+                (&[], held, settled)
+            }
             _ => (&[], &[], &[]),
         };
     let settled = held.iter().zip(settled).filter(|(_, settled)| **settled);
@@ -178,6 +177,7 @@ fn removed_positions(operation: &Operation) -> impl Iterator<Item = Position> {
 mod tests {
     use super::*;
     use crate::fixtures::{message, replied};
+    use crate::history::Action;
     use engine::hlc::Hlc;
     use engine::ids::{LogIndex, Sequence, SessionId, Term};
 
@@ -185,7 +185,8 @@ mod tests {
     fn check_sends_of_one_id(sends: &[(&str, u64, bool)]) -> Result<(), Violation> {
         let mut history = History::default();
         for (ordinal, (queue, index, duplicate)) in (1..).zip(sends) {
-            let command = Action::Command(Command::Send { messages: vec![message(1, queue)] });
+            let command =
+                Action::Command(Command::Send { messages: vec![message(1, queue)] }.into());
             let name = (SessionId(1), Sequence(ordinal));
             let operation = history.invoke(0, ordinal, Some(name), command);
             let position = Position { index: LogIndex(*index), offset: 0 };

@@ -29,9 +29,6 @@ pub enum AcceptedDownReason {
     StopsAgain,
 }
 
-#[doc(hidden)]
-pub use AcceptedDownReason as Excuse;
-
 impl AcceptedDownReason {
     /// Classifies an error from opening this disk as an expected failure; `None` if no injected damage explains it.
     #[must_use]

@@ -4,7 +4,7 @@
 //! message, any settlement (acknowledgement, nack or extension) invoked with an older token must fail.
 
 use super::{Rule, Violation};
-use crate::history::{Action, History, Operation};
+use crate::history::{History, Operation};
 use crate::support::fixed_hash::DeterministicHash;
 use engine::ids::{LeaseToken, Position};
 use engine::queue::{Command, LeaseRef, Reply};
@@ -60,21 +60,20 @@ pub fn check(history: &History) -> Result<(), Violation> {
 
 /// The leases that an operation successfully settled (acknowledged, nacked or extended).
 fn settled_leases(operation: &Operation) -> impl Iterator<Item = &LeaseRef> {
-    let held: &[LeaseRef] = match &operation.action {
-        Action::Command(
+    let held: &[LeaseRef] = match operation.action.compact() {
+        Some(
             Command::Acknowledge { held, .. }
             | Command::Nack { held, .. }
             | Command::Extend { held, .. },
         ) => held,
-        Action::Command(
+        Some(
             Command::Send { .. }
             | Command::Receive { .. }
             | Command::Delete { .. }
             | Command::Purge { .. }
             | Command::Configure { .. },
         )
-        | Action::Query(_)
-        | Action::StaleQuery(_) => &[],
+        | None => &[],
     };
     let settled: &[bool] = match operation.reply() {
         Some((_, Reply::Settled(settled))) => settled,

@@ -21,9 +21,6 @@ pub fn required_level(record: &Record) -> u16 {
     of_form.max(level_needed_by_payload(record))
 }
 
-#[doc(hidden)]
-pub use required_level as needed;
-
 fn level_needed_by_payload(record: &Record) -> u16 {
     let bound = StampBound::read(record.kind(), record.index(), record.payload());
     if !matches!(bound, Ok(None)) {

@@ -29,9 +29,6 @@ pub struct LogTimeRateChecker {
     was_unsettled: bool,
 }
 
-#[doc(hidden)]
-pub use LogTimeRateChecker as Pace;
-
 impl LogTimeRateChecker {
     /// Restarts the measurement of the rate of log time, for use while log time may legitimately jump forward.
     pub fn begin_anew(&mut self) {

@@ -294,9 +294,6 @@ pub fn check_client_visible_rules(
     check_client_guarantees(history, dedup_window_millis)
 }
 
-#[doc(hidden)]
-pub use check_client_visible_rules as check_told;
-
 /// Like [`check_client_visible_rules`], without the check of real-time precedence.
 ///
 /// # Errors
@@ -329,6 +326,3 @@ pub(crate) fn check_client_guarantees_with(
     send_keys::check(seen, entries)?;
     withheld::check(seen)
 }
-
-#[doc(hidden)]
-pub use check_client_guarantees as check_promises;

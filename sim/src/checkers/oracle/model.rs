@@ -5,8 +5,7 @@
 //! Next: `queues` applies the commands, `replay` feeds in the log.
 
 use super::queues::QueueModel;
-use crate::envelope;
-use crate::history::CommittedEntry;
+use crate::history::{CommittedEntry, Request};
 use core::ops::Range;
 use engine::agreement::{Agreement, ReplicatedSettings};
 use engine::api::CommandError;
@@ -14,8 +13,8 @@ use engine::block::{Block, BlockKind};
 use engine::hlc::Hlc;
 use engine::ids::{Sequence, SessionId};
 use engine::limits::bounds::SESSION_WINDOW;
+use engine::queue::Reply;
 use engine::queue::TrimDropped;
-use engine::queue::{Command, Reply};
 use engine::record::EntryKind;
 use engine::state_machine::CommandContext;
 use std::collections::{BTreeMap, VecDeque};
@@ -25,9 +24,6 @@ const TAG_LEADER_COMMAND: u8 = 7;
 
 /// Identifies a command by its session and sequence.
 pub type CommandKey = (SessionId, Sequence);
-
-#[doc(hidden)]
-pub use CommandKey as Name;
 
 /// The number of a reply. Commands that take effect, and their replies, are numbered from 0.
 pub type ReplyNumber = usize;
@@ -73,8 +69,8 @@ pub struct Effect {
     pub session: SessionId,
     /// The command's number in that session.
     pub sequence: Sequence,
-    /// The decoded command, or the [`envelope`] of an operation.
-    pub command: Command,
+    /// The decoded command.
+    pub command: Request,
     /// The expected reply.
     pub reply: Reply,
 }
@@ -110,9 +106,6 @@ pub struct EffectiveCommand<'a> {
     /// The index under which the model will store this command's reply.
     pub reply: ReplyNumber,
 }
-
-#[doc(hidden)]
-pub use EffectiveCommand as Effective;
 
 /// The expected reply to a block (a client's batch of commands).
 #[derive(Clone, PartialEq, Debug)]
@@ -152,7 +145,7 @@ impl Model {
         self.queues.note_sessions(self.sessions.len(), replies);
         let cached = self.sessions.values().flat_map(|session| &session.replies);
         self.queues.note_large_replies(cached.map(|it| self.replies[*it].large_bytes()).sum());
-        if let (EntryKind::Space, [TAG_LEADER_COMMAND, command @ ..]) =
+        if let (EntryKind::Control, [TAG_LEADER_COMMAND, command @ ..]) =
             (entry.kind, &entry.payload[..])
             && let Some(TrimDropped(bytes_max)) = TrimDropped::decode(command)
         {
@@ -214,7 +207,7 @@ impl Model {
     ) -> Result<BlockReply, engine::queue::Invalid> {
         self.walk_block(context, block, |queues, effective| {
             let (session, sequence) = effective.name;
-            let command = envelope::decode(effective.bytes)?;
+            let command = Request::decode_write(effective.bytes)?;
             let reply = queues.apply_logged(effective.context, &command, effective.bytes);
             effects.push(Effect { session, sequence, command, reply: reply.clone() });
             Ok(reply)
@@ -326,7 +319,7 @@ mod tests {
             kind,
             payload: payload.to_vec().into(),
         };
-        model.advance(&entry(1, 4, EntryKind::Space, &payload));
+        model.advance(&entry(1, 4, EntryKind::Control, &payload));
         assert!(model.sessions.keys().eq(&sessions[1..]), "the idlest has no room");
         model.advance(&entry(2, 13, EntryKind::Tick, &[]));
         assert!(model.sessions.keys().eq(&sessions[2..]), "one was idle for too long");

@@ -28,7 +28,7 @@ pub fn check(
     let questions = names.map(|queue| Query::Browse { queue, after: None, max: PAGE_MAX });
     core::iter::once(list)
         .chain(questions)
-        .try_for_each(|it| compare(at_us, node, model, &(&it).into(), &query(&it)))
+        .try_for_each(|it| compare(at_us, node, model, &it.clone().into(), &query(&it)))
 }
 
 /// Like [`check`], but also checks the description and all pages of each queue and topic, for simulations whose nodes can still be
@@ -37,14 +37,14 @@ pub(crate) fn check_all_pages(
     at_us: u64,
     node: NodeId,
     model: &Model,
-    query: impl Fn(&Request<'_>) -> Reply,
+    query: impl Fn(&Request) -> Reply,
 ) -> Result<(), Violation> {
-    check(at_us, node, model, |it| query(&it.into()))?;
-    let ask = |question: Request<'_>| {
+    check(at_us, node, model, |it| query(&it.clone().into()))?;
+    let ask = |question: Request| {
         let found = query(&question);
         compare(at_us, node, model, &question, &found).map(|()| found)
     };
-    let browse = |page: &dyn Fn(Option<Position>) -> Request<'static>| {
+    let browse = |page: &dyn Fn(Option<Position>) -> Request| {
         let mut after = None;
         while let Reply::Browsed(found) = ask(page(after))?
             && let Some(last) = found.last()
@@ -83,7 +83,7 @@ fn compare(
     at_us: u64,
     node: NodeId,
     model: &Model,
-    question: &Request<'_>,
+    question: &Request,
     found: &Reply,
 ) -> Result<(), Violation> {
     let expected = model.queues.read(question);
@@ -111,7 +111,7 @@ mod tests {
             for offset in (0..PAGE_MAX).chain([last]) {
                 let send = Command::Send { messages: vec![message(offset.into(), "q")] };
                 let (term, index, log_time) = (Term(1), LogIndex(1), Hlc::ZERO);
-                model.queues.apply(CommandContext { term, index, log_time, offset }, &send);
+                model.queues.apply(CommandContext { term, index, log_time, offset }, &send.into());
             }
             model
         });

@@ -8,7 +8,7 @@ use crate::history::History;
 use crate::history::request::Request;
 use crate::trace::format;
 use engine::access::Right::{self, Browse, Manage, Receive, Send};
-use engine::access::compat::topic_pattern;
+use engine::access::topic_pattern;
 use engine::access::{Rights, User};
 use engine::queue::{
     Action, Command, Inquiry, Query, Queues, SubscriptionsOf, Target, TopicAction, TopicInquiry,
@@ -57,9 +57,9 @@ fn read(queue: &str) -> Vec<Permission> {
     vec![on_queue(Receive, queue), on_queue(Browse, queue)]
 }
 
-fn needs(request: &Request<'_>) -> Needs {
+fn needs(request: &Request) -> Needs {
     match request {
-        Request::Command(it) => match &**it {
+        Request::Command(it) => match it {
             Command::Send { messages } => all(messages.iter().map(|it| on_queue(Send, &it.to))),
             Command::Receive { queue, .. }
             | Command::Acknowledge { queue, .. }
@@ -176,7 +176,7 @@ fn related(needs: &Needs) -> Vec<Permission> {
 /// Gives `user` just enough permissions for each request, and then all but one that it needs.
 pub(crate) fn check(history: &History, mut user: User) -> Result<(), Violation> {
     for (number, operation) in history.operations.iter().rev().take(REQUESTS_MAX).enumerate() {
-        let mut request = operation.action.request();
+        let mut request = operation.action.request().clone();
         request.change_messages(|it| (it.from, it.body) = (user.name.clone(), Vec::new()));
         let (needs, bytes) = (needs(&request), request.encode());
         let Some(withheld) = needs.get(number % needs.len().max(1)) else { continue };

@@ -80,7 +80,7 @@ mod tests {
     fn a_command_takes_effect_after_what_was_told_before_it_was_invoked() {
         let mut history = reads(Action::Query, &[(0, 10, 5)]);
         let purge = Command::Purge { queue: "q".to_owned() };
-        let id = history.invoke(1, 11, None, Action::Command(purge));
+        let id = history.invoke(1, 11, None, Action::Command(purge.into()));
         // The reply reports entry 7, so only the index at which the command really took effect can reveal a violation.
         history.conclude(id, 20, replied(7, Reply::Purged(0)));
         assert_eq!(check(&history, |_| None), Ok(()));

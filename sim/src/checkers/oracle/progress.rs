@@ -132,6 +132,3 @@ pub fn no_progress_violation(at_us: u64, healed_us: u64, obstacles: &[String]) -
         format!("{} ms after everything was repaired: {}", waited_us / 1_000, obstacles.join("; "));
     Violation::new(Rule::Progress, at_us, explanation)
 }
-
-#[doc(hidden)]
-pub use no_progress_violation as stuck;

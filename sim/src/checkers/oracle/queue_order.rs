@@ -11,7 +11,7 @@ use super::queues::REORDER_PREFIX;
 use super::returns::InFlightOperations;
 use super::seen::ClientObservations;
 use super::{Rule, Violation, group_order};
-use crate::history::{Action, History, Operation, OperationId};
+use crate::history::{History, Operation, OperationId};
 use engine::ids::{LogIndex, Position};
 use engine::queue::{self, Command, Delivered, Reply};
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,7 +69,7 @@ pub(super) fn check_with_observations(
         }
     }
     for (id, operation) in history.operations.iter().enumerate() {
-        let Action::Command(Command::Receive { queue, .. }) = &operation.action else { continue };
+        let Some(Command::Receive { queue, .. }) = operation.action.compact() else { continue };
         let Some((index, Reply::Received { deliveries, .. })) = operation.reply() else { continue };
         let is_exempt = exempt_us.get(&**queue).is_some_and(|us| *us <= operation.returned_us);
         if is_exempt || by_sent_at.contains(&**queue) {
@@ -101,7 +101,7 @@ pub(super) fn check_with_observations(
 
 /// The queue that an operation orders by `sent_at`, if any.
 fn queue_ordered_by_sent_at(operation: &Operation) -> Option<&str> {
-    let Action::Command(Command::Configure { queue, .. }) = &operation.action else { return None };
+    let Command::Configure { queue, .. } = operation.action.compact()? else { return None };
     queue.strip_prefix(REORDER_PREFIX)
 }
 
@@ -119,12 +119,8 @@ fn may_delete(operation: &queue::Operation) -> bool {
 
 /// The queue that an operation configures and its dead-letter queue, if it has one.
 fn dead_letter(operation: &Operation) -> Option<(&str, &str)> {
-    match &operation.action {
-        Action::Command(Command::Configure { queue, retention }) => {
-            Some((queue, retention.dead_letter.as_ref()?))
-        }
-        Action::Command(_) | Action::Query(_) | Action::StaleQuery(_) => None,
-    }
+    let Command::Configure { queue, retention } = operation.action.compact()? else { return None };
+    Some((queue, retention.dead_letter.as_ref()?))
 }
 
 /// Two adjacent deliveries in one reply that are in the wrong order.

@@ -52,7 +52,7 @@ use engine::limits::bounds::{
     DROPS_PER_ENTRY_MAX, EXPIRIES_PER_ADVANCE_MAX, FORGET_PER_ADVANCE_MIN,
 };
 use engine::queue::{
-    Command, DropCause, FailureCause, Invalid, Receipt, RemovalCause, Reply, Retention, Settlement,
+    DropCause, FailureCause, Invalid, Receipt, RemovalCause, Reply, Retention, Settlement,
     TopicAction,
 };
 use engine::state_machine::CommandContext;
@@ -475,8 +475,8 @@ impl QueueModel {
         self.journal_arrival(queue, position);
     }
 
-    /// Applies a command, or the operation in an [`envelope`](crate::envelope), and returns the expected reply.
-    pub fn apply(&mut self, context: CommandContext, command: &Command) -> Reply {
+    /// Applies a write, and returns the expected reply.
+    pub fn apply(&mut self, context: CommandContext, command: &Request) -> Reply {
         self.apply_with(context, command, IdRetention::DedupWindow)
     }
 
@@ -484,7 +484,7 @@ impl QueueModel {
     pub(crate) fn apply_logged(
         &mut self,
         context: CommandContext,
-        command: &Command,
+        command: &Request,
         bytes: &[u8],
     ) -> Reply {
         let is_transient = bytes.first() == Some(&TAG_SEND_TRANSIENT_IDS);
@@ -495,13 +495,13 @@ impl QueueModel {
     fn apply_with(
         &mut self,
         context: CommandContext,
-        command: &Command,
+        command: &Request,
         ids: IdRetention,
     ) -> Reply {
         (self.index, self.now) = (context.index, context.log_time);
         self.place_next = Position { index: context.index, offset: context.offset };
-        let reply = match Request::from(command) {
-            Request::Operation(operation) => self.perform(context, &operation),
+        let reply = match command {
+            Request::Operation(operation) => self.perform(context, operation),
             Request::Transaction(_) | Request::Topic(_)
                 if !self.level_supports_idempotent_calls() =>
             {
@@ -527,13 +527,14 @@ impl QueueModel {
             }
             Request::Transaction(it) => {
                 let call = it.once.map(|call| (CallScope::Cluster, call));
-                self.once(call, |model| model.transact(context, &it)).to_reply()
+                self.once(call, |model| model.transact(context, it)).to_reply()
             }
             Request::Topic(it) => {
                 let call = it.once.map(|call| (CallScope::Topic(it.topic.clone()), call));
-                self.once(call, |model| model.perform_on_topic(&it)).to_reply()
+                self.once(call, |model| model.perform_on_topic(it)).to_reply()
             }
-            _ => self.apply_plain_command(context, command, ids),
+            Request::Command(it) => self.apply_plain_command(context, it, ids),
+            Request::Query(_) | Request::Inquiry(_) => unreachable!("{command:?} is a read"),
         };
         for (queue, position) in std::mem::take(&mut self.oversized) {
             self.drop_message(queue, position, DropCause::SizeLimit, None);

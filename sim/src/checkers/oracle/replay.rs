@@ -154,14 +154,14 @@ impl State {
         let (Action::Query(query) | Action::StaleQuery(query)) = &operation.action else {
             return Ok(());
         };
-        let expected = self.model.queues.query(query);
+        let expected = self.model.queues.read(query);
         if *reply == expected {
             return Ok(());
         }
         let explanation = format!(
             "client {}, `{}` after entry {}: {}",
             operation.client,
-            format::query(query),
+            format::request(query),
             self.last,
             difference::between_replies(&expected, reply)
         );

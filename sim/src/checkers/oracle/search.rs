@@ -60,9 +60,6 @@ pub enum ObservedReply {
     Purged(u64),
 }
 
-#[doc(hidden)]
-pub use ObservedReply as Told;
-
 /// A client operation that the search must place in a linear order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Event {
@@ -162,32 +159,29 @@ pub fn events(history: &History) -> Option<Vec<Event>> {
 }
 
 fn question_from_action(action: &Action) -> Option<Question> {
-    match action {
-        _ if !matches!(action.request(), Request::Command(_) | Request::Query(_)) => None,
-        Action::Command(Command::Send { messages }) => Some(Question::Send(
+    let command = match action {
+        Action::Command(Request::Command(command)) => command,
+        Action::Query(Request::Query(Query::Browse { queue, after: None, max })) => {
+            return Some(Question::Browse { queue: queue.clone(), max: *max as usize });
+        }
+        Action::Command(_) | Action::Query(_) | Action::StaleQuery(_) => return None,
+    };
+    match command {
+        Command::Send { messages } => Some(Question::Send(
             messages.iter().map(|message| (message.to.clone(), message.id)).collect(),
         )),
-        Action::Command(Command::Receive { queue, max, mode: ReceiveMode::Take }) => {
+        Command::Receive { queue, max, mode: ReceiveMode::Take } => {
             Some(Question::Take { queue: queue.clone(), max: *max as usize })
         }
-        Action::Command(Command::Delete { queue, ids }) => {
+        Command::Delete { queue, ids } => {
             Some(Question::Delete { queue: queue.clone(), ids: ids.clone() })
         }
-        Action::Command(Command::Purge { queue }) => Some(Question::Purge { queue: queue.clone() }),
-        Action::Query(Query::Browse { queue, after: None, max }) => {
-            Some(Question::Browse { queue: queue.clone(), max: *max as usize })
-        }
-        Action::Command(
-            Command::Receive { mode: ReceiveMode::Lease { .. }, .. }
-            | Command::Acknowledge { .. }
-            | Command::Nack { .. }
-            | Command::Extend { .. }
-            | Command::Configure { .. },
-        )
-        | Action::Query(
-            Query::Get { .. } | Query::Browse { .. } | Query::List { .. } | Query::Available { .. },
-        )
-        | Action::StaleQuery(_) => None,
+        Command::Purge { queue } => Some(Question::Purge { queue: queue.clone() }),
+        Command::Receive { mode: ReceiveMode::Lease { .. }, .. }
+        | Command::Acknowledge { .. }
+        | Command::Nack { .. }
+        | Command::Extend { .. }
+        | Command::Configure { .. } => None,
     }
 }
 

@@ -85,11 +85,8 @@ pub(super) struct ClientObservations {
 impl ClientObservations {
     /// Extracts the clients' observations from a history; `None` if it has only plain commands and no queue operation.
     pub(super) fn from_history(history: &History) -> Option<Self> {
-        history
-            .operations
-            .iter()
-            .filter_map(command)
-            .find(|it| !matches!((*it).into(), Request::Command(_)))?;
+        let mut requests = history.operations.iter().map(|it| it.action.request());
+        requests.find(|it| !it.is_read() && !matches!(it, Request::Command(_)))?;
         let (mut seen, mut returns, mut floor) =
             (Self::default(), InFlightOperations::default(), Hlc::ZERO);
         seen.shared = history.operations.iter().flat_map(multi_receiver_positions).collect();
@@ -100,10 +97,10 @@ impl ClientObservations {
             let span = EffectInterval { id, invoked_us: request.invoked_us, replied_us, floor };
             let (mut plain, delivered) = (request.clone(), seen.deliveries.len());
             let similar = match request.action.request() {
-                Request::Operation(it) => seen.note_operation(span, it, reply),
-                Request::Transaction(it) => seen.note_transaction(span, it, reply),
+                Request::Operation(it) => seen.note_operation(span, it.clone(), reply),
+                Request::Transaction(it) => seen.note_transaction(span, it.clone(), reply),
                 Request::Topic(it) => {
-                    seen.note_topic_operation(span, it, reply);
+                    seen.note_topic_operation(span, it.clone(), reply);
                     None
                 }
                 _ => {
@@ -114,7 +111,7 @@ impl ClientObservations {
             if let Some((command, told)) = similar
                 && let history::Outcome::Replied { reply, .. } = &mut plain.outcome
             {
-                (plain.action, *reply) = (history::Action::Command(command), told);
+                (plain.action, *reply) = (history::Action::Command(command.into()), told);
             }
             if let history::Outcome::Replied { reply, .. } = &mut plain.outcome {
                 seen.omit_multi_receiver_messages(&plain.action, reply);
@@ -122,8 +119,8 @@ impl ClientObservations {
             let stamps = plain.sent().iter().map(|sent| Some(sent.receipt.stamp));
             let shown = stamps.chain(seen.deliveries[delivered..].iter().map(|it| it.at)).max();
             returns.expect(request, shown.flatten().unwrap_or(Hlc::ZERO));
-            if let history::Action::Command(Command::Send { messages }) = &mut plain.action {
-                messages.iter_mut().for_each(|message| message.body = Vec::new());
+            if let history::Action::Command(write) = &mut plain.action {
+                write.change_messages(|message| message.body = Vec::new());
             }
             seen.plain.operations.push(plain);
         }
@@ -131,7 +128,7 @@ impl ClientObservations {
     }
 
     fn omit_multi_receiver_messages(&self, action: &history::Action, reply: &mut Reply) {
-        match (action, reply) {
+        match (action.compact(), reply) {
             (_, Reply::Received { token, deliveries, .. }) => {
                 let count = deliveries.len();
                 deliveries.retain(|it| !self.shared.contains(&it.position));
@@ -140,7 +137,7 @@ impl ClientObservations {
                 }
             }
             (
-                history::Action::Command(
+                Some(
                     Command::Acknowledge { held, .. }
                     | Command::Nack { held, .. }
                     | Command::Extend { held, .. },
@@ -184,7 +181,7 @@ impl ClientObservations {
 
     fn note_command(&mut self, span: EffectInterval, request: &history::Operation) {
         let reply = request.reply().map(|(_, reply)| reply);
-        let (held, how) = match (command(request), reply) {
+        let (held, how) = match (request.action.compact(), reply) {
             (Some(Command::Send { messages }), _) => {
                 for (message, &sent) in messages.iter().zip(request.sent()) {
                     let accepted = Accepted { id: message.id, sent };
@@ -385,7 +382,7 @@ fn multi_receiver_positions(request: &history::Operation) -> Vec<Position> {
         }
         _ => return Vec::new(),
     };
-    match (operation.action, request.reply().and_then(|(_, reply)| Outcome::of(reply))) {
+    match (&operation.action, request.reply().and_then(|(_, reply)| Outcome::of(reply))) {
         (Action::Settle(all), _) => {
             all.iter().filter(|(_, how)| is_sharing(*how)).map(|(held, _)| held.position).collect()
         }
@@ -411,11 +408,6 @@ pub(super) fn get_or_insert_list<K: PartialEq, L: Default>(
         lists.push((key, L::default()));
     }
     &mut lists[at].1
-}
-
-fn command(request: &history::Operation) -> Option<&Command> {
-    let history::Action::Command(command) = &request.action else { return None };
-    Some(command)
 }
 
 /// Whether the queue may be deleted after this action, at once or when it is unused or abandoned.

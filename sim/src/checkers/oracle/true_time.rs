@@ -47,9 +47,6 @@ pub struct ClockSample {
     pub are_servers_sound: bool,
 }
 
-#[doc(hidden)]
-pub use ClockSample as Moment;
-
 /// How far a leader's appended entries have been checked, and its timekeeping state at that point.
 #[derive(Clone, Copy, Default, Debug)]
 struct LeaderProgress {

@@ -99,7 +99,7 @@ fn what_a_sync_covered_survives_and_other_files_are_not_covered() {
     let ops = [write(OTHER_FILE, 0, b"oo"), DiskOp::SyncDirectory, write(FILE, 4, b"bb")];
     perform(&mut disk, &ops);
     perform(&mut disk, &[DiskOp::Sync { file: FILE }]);
-    disk.crash_with(|_, _| Fate::Lost);
+    disk.crash_with(|_, _| UnsyncedOutcome::Lost);
     assert_eq!(disk.contents(FILE).unwrap(), b"aaaabb");
     assert_eq!(disk.contents(OTHER_FILE).unwrap(), b"", "its name is durable, its bytes are not");
 }
@@ -131,10 +131,10 @@ fn a_failed_sync_keeps_bytes_readable_that_only_writing_them_again_makes_durable
     perform(&mut disk, &[DiskOp::Sync { file: FILE }]);
     assert_eq!(disk.contents(FILE).unwrap(), b"aaaabb");
     let mut left = disk.clone();
-    left.crash_with(|_, _| Fate::Lost);
+    left.crash_with(|_, _| UnsyncedOutcome::Lost);
     assert_eq!(left.contents(FILE).unwrap(), b"aaaa");
     perform(&mut disk, &[write(FILE, 4, b"bb"), DiskOp::Sync { file: FILE }]);
-    disk.crash_with(|_, _| Fate::Lost);
+    disk.crash_with(|_, _| UnsyncedOutcome::Lost);
     assert_eq!(disk.contents(FILE).unwrap(), b"aaaabb");
 }
 
@@ -143,7 +143,7 @@ fn a_lying_sync_makes_nothing_durable() {
     let mut disk = disk_with(b"aaaa");
     disk.set_sync_lying(true);
     perform(&mut disk, &[write(FILE, 4, b"bb"), DiskOp::Sync { file: FILE }]);
-    disk.crash_with(|_, _| Fate::Lost);
+    disk.crash_with(|_, _| UnsyncedOutcome::Lost);
     assert_eq!(disk.contents(FILE).unwrap(), b"aaaa");
 }
 
@@ -203,7 +203,7 @@ fn what_cannot_be_read_is_readable_again_once_it_is_written_anew() {
     assert_eq!(disk.perform(&read(0, 4)).unwrap().as_ref(), b"aaaa");
     assert_eq!(disk.perform(&read(8, 9)).unwrap().as_ref(), b"cccc");
     // Unreadable bytes stay unreadable after a power failure; a write repairs only the bytes that it covers.
-    disk.crash_with(|_, _| Fate::Lost);
+    disk.crash_with(|_, _| UnsyncedOutcome::Lost);
     perform(&mut disk, &[write(FILE, 3, b"ddd")]);
     assert_eq!(disk.perform(&read(3, 3)).unwrap().as_ref(), b"ddd");
     assert!(disk.perform(&read(6, 1)).is_err() && disk.has_unreadable());

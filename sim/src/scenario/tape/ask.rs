@@ -4,8 +4,7 @@
 //! holds when it is executed. So a shortened script is still valid. Next: [`Generator`](crate::workload::Generator)
 //! draws operations and converts them to requests.
 
-use super::spec::RequestSpec;
-use super::task::Task;
+use super::task::{Task, TaskAction};
 use super::topic_task::TopicTask;
 use crate::support::line_parser::Words;
 use core::fmt;
@@ -20,8 +19,7 @@ pub(crate) const REORDER_BUFFER_NUMBER_BASE: u64 = 1 << 63;
 /// An operation of a client. Queues are numbered: `q0`, `q1`, ...
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ClientOperation {
-    /// `send q0 m1.7 120 bytes and q1 m1.8`: messages, with their ids. Messages to the two highest queue numbers encode
-    /// the text of a line that begins with `on`, `topic` or `transact`; see [`tape`](crate::scenario::tape).
+    /// `send q0 m1.7 120 bytes and q1 m1.8`: messages, with their ids.
     Send(Vec<MessageToSend>),
     /// `lease q0 3 for 200 ms` receives messages with a lease; `take q0 3` receives and deletes them.
     Receive(Receive),
@@ -92,10 +90,11 @@ pub enum ClientOperation {
     Leave,
     /// `resume`: the client crashes, and resumes its session with all unanswered commands.
     Resume,
+    /// A line that begins with `on`; see [`tape`](crate::scenario::tape).
+    Queue(Task),
+    /// A line that begins with `topic` or `transact`.
+    Topic(TopicTask),
 }
-
-#[doc(hidden)]
-pub use ClientOperation as Ask;
 
 /// A message id, named after the client that generated it: `m1.7` is the seventh of client 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -166,9 +165,6 @@ pub struct MessageToSend {
     /// Length of its body.
     pub bytes: u64,
 }
-
-#[doc(hidden)]
-pub use MessageToSend as Letter;
 
 /// The parameters of a receive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -289,11 +285,6 @@ impl fmt::Display for Limit {
 
 impl fmt::Display for ClientOperation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match RequestSpec::from(self) {
-            RequestSpec::Queue(task) => return write!(f, "on {task}"),
-            RequestSpec::Topic(task) => return write!(f, "{task}"),
-            RequestSpec::Basic(_) => {}
-        }
         match self {
             Self::Send(letters) => {
                 let letters: Vec<String> = letters.iter().map(ToString::to_string).collect();
@@ -319,6 +310,8 @@ impl fmt::Display for ClientOperation {
             Self::Watch { timeout_ms, then } => write!(f, "watch {timeout_ms} ms then {then}"),
             Self::Leave => f.write_str("leave"),
             Self::Resume => f.write_str("resume"),
+            Self::Queue(task) => write!(f, "on {task}"),
+            Self::Topic(task) => write!(f, "{task}"),
         }
     }
 }
@@ -348,13 +341,21 @@ impl ClientOperation {
         Self::Limit { queue: REORDER_BUFFER_NUMBER_BASE | queue, limit: Limit::Millis(window_ms) }
     }
 
+    pub(crate) fn is_read(&self) -> bool {
+        match self {
+            Self::Queue(task) => task.verb == TaskAction::Describe,
+            Self::Topic(task) => task.is_read(),
+            other => matches!(other, Self::Get { .. } | Self::Browse { .. } | Self::List),
+        }
+    }
+
     /// Parses one operation, and leaves the remaining words of the line.
     ///
     /// # Errors
     /// The words are not an operation.
     pub fn read(words: &mut Words<'_>) -> Result<Self, String> {
         if matches!(words.clone().word("what is asked")?, "topic" | "transact") {
-            return Ok(RequestSpec::Topic(TopicTask::read(words)?).into());
+            return Ok(Self::Topic(TopicTask::read(words)?));
         }
         Ok(match words.word("what is asked")? {
             "send" => {
@@ -387,7 +388,7 @@ impl ClientOperation {
                 max: words.number("")?,
                 is_further: word == "browse-on",
             },
-            "on" => RequestSpec::Queue(Task::read(words)?).into(),
+            "on" => Self::Queue(Task::read(words)?),
             "list" => Self::List,
             "watch" => {
                 let timeout_ms = words.number("")?;

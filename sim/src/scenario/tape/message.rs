@@ -216,9 +216,6 @@ pub struct MessageDeliveryDelays {
     pub copy: Option<u64>,
 }
 
-#[doc(hidden)]
-pub use MessageDeliveryDelays as Fate;
-
 impl MessageDeliveryDelays {
     /// The message arrives once, without extra delay.
     pub const CALM: Self = Self { first: Some(0), copy: None };

@@ -35,9 +35,6 @@ pub enum ReadTarget {
     Stale(u64),
 }
 
-#[doc(hidden)]
-pub use ReadTarget as Place;
-
 /// A request of the operator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum OperatorAction {
@@ -47,9 +44,6 @@ pub enum OperatorAction {
     Transfer(Option<NodeId>),
 }
 
-#[doc(hidden)]
-pub use OperatorAction as Deed;
-
 /// `1.200000 transfer n2`: what the operator asks, and when.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TimedAdminAction {
@@ -58,9 +52,6 @@ pub struct TimedAdminAction {
     /// The operator's request.
     pub deed: OperatorAction,
 }
-
-#[doc(hidden)]
-pub use TimedAdminAction as TimedDeed;
 
 /// `n1 life 2 job 17 stalls 12000 us`: a disk job that takes longer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -10,7 +10,7 @@ use engine::queue::{Precondition, SendOptions, Settlement};
 
 /// A scripted client operation on one queue.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Task {
+pub struct Task {
     pub(crate) queue: u64,
     pub(crate) guard: TaskPrecondition,
     pub(crate) call: TaskOptions,
@@ -31,7 +31,7 @@ pub(crate) struct TaskOptions {
 
 /// The precondition of a scripted queue operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum TaskPrecondition {
+pub enum TaskPrecondition {
     None,
     Exists,
     /// The queue has the revision that the client saw last.

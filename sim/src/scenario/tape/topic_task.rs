@@ -13,7 +13,7 @@ use engine::queue::{Condition, Settlement, Target};
 
 /// A scripted request that involves topics or a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum TopicTask {
+pub enum TopicTask {
     /// An operation on the topic of this number, or a read of it.
     On {
         topic: u64,
@@ -25,7 +25,7 @@ pub(crate) enum TopicTask {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum TopicVerb {
+pub enum TopicVerb {
     Create(Option<Limit>),
     Update(Option<Limit>),
     Delete,
@@ -38,7 +38,7 @@ pub(crate) enum TopicVerb {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum TopicRead {
+pub enum TopicRead {
     Describe,
     Subscriptions,
     /// The subscriptions that lead to the topic.
@@ -62,13 +62,13 @@ const READ_KEYWORDS: [(&str, TopicRead); 7] = [
 
 /// A queue or a topic, by its number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Destination {
+pub enum Destination {
     Queue(u64),
     Topic(u64),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct SubscriptionSpec {
+pub struct SubscriptionSpec {
     pub(crate) target: Destination,
     pub(crate) pattern: Option<String>,
     pub(crate) conditions: Vec<Condition>,
@@ -81,7 +81,7 @@ pub(crate) struct SubscriptionSpec {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum SeekSpec {
+pub enum SeekSpec {
     Start,
     MillisAgo(u64),
     /// The position in the client's newest receipt.
@@ -92,7 +92,7 @@ pub(crate) enum SeekSpec {
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(crate) struct TransactionSpec {
+pub struct TransactionSpec {
     pub(crate) once: Option<u8>,
     /// One settlement for each of the client's leases, the newest first.
     pub(crate) settle: Vec<Settlement>,

@@ -36,9 +36,6 @@ pub struct SearchLimits {
     pub shrinks: bool,
 }
 
-#[doc(hidden)]
-pub use SearchLimits as Effort;
-
 /// The result of one search.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Trial {
@@ -66,9 +63,6 @@ impl Trial {
 pub const fn first_seed(ordinal: u64) -> u64 {
     ordinal * SEED_STRIDE_PER_SEARCH
 }
-
-#[doc(hidden)]
-pub use first_seed as start;
 
 /// The output, exit status and CPU time of a finished child process.
 struct FinishedProcess {
@@ -292,9 +286,6 @@ pub fn run_unpatched_baseline(
     };
     Ok(failed.iter().filter_map(Value::as_u64).collect())
 }
-
-#[doc(hidden)]
-pub use run_unpatched_baseline as control;
 
 #[cfg(test)]
 mod tests {

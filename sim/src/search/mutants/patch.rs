@@ -30,9 +30,6 @@ pub enum DetectionMethod {
     Test(String),
 }
 
-#[doc(hidden)]
-pub use DetectionMethod as Finder;
-
 impl DetectionMethod {
     fn parse(text: &str) -> Option<Self> {
         let mut words = text.split_whitespace();
@@ -87,9 +84,9 @@ impl Mutant {
     /// Where the seeds begin whose rules should see this bug.
     pub(super) fn first_seed(&self) -> u64 {
         if self.seen_by.starts_with("the delivery contract") {
-            crate::scenario::compat::CONTRACT_SEEDS.start
+            crate::scenario::seed_ranges::CONTRACT_SEEDS.start
         } else if self.seen_by.starts_with("the rules of schedules") {
-            crate::scenario::compat::SCHEDULE_SEEDS.start
+            crate::scenario::seed_ranges::SCHEDULE_SEEDS.start
         } else if self.seen_by.starts_with("corruption scenarios") {
             crate::scenario::corruption::CORRUPTION_SEEDS.start
         } else {

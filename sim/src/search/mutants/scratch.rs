@@ -22,9 +22,6 @@ pub enum BuildTarget<'a> {
     Test(&'a str),
 }
 
-#[doc(hidden)]
-pub use BuildTarget as Product;
-
 impl<'a> BuildTarget<'a> {
     /// Equal for targets that are the same program.
     pub(super) fn name(self) -> &'a str {

@@ -29,9 +29,6 @@ pub struct ScenarioSubprocess {
     worker: Option<Worker>,
 }
 
-#[doc(hidden)]
-pub use ScenarioSubprocess as Apart;
-
 #[derive(Debug)]
 struct Worker {
     child: Child,

@@ -3,7 +3,6 @@
 use super::lines::{removable_events, with_only_events};
 use super::{Search, events, tasks, thin, topic_tasks};
 use crate::checkers::outcome::Verdict;
-use crate::scenario::tape::spec::RequestSpec;
 use crate::scenario::tape::{Operation, ReadTarget, Tape};
 use crate::scenario::{Admin, EngineSettings, Fault, PoorLink, Scenario};
 use crate::workloads::workload::{ClientOperation, MessageToSend, Receive};
@@ -392,22 +391,12 @@ fn simpler_variants(operation: &Operation) -> Vec<Operation> {
     if operation.place != ReadTarget::Leader {
         simpler.push(Operation { place: ReadTarget::Leader, ..operation.clone() });
     }
-    let specs: Vec<_> = match RequestSpec::from(&operation.ask) {
-        RequestSpec::Basic(it) => {
-            simpler_basic_variants(&it).into_iter().map(RequestSpec::Basic).collect()
-        }
-        RequestSpec::Queue(it) => {
-            tasks::simpler_variants(&it).into_iter().map(RequestSpec::Queue).collect()
-        }
-        RequestSpec::Topic(it) => {
-            topic_tasks::simpler_variants(&it).into_iter().map(RequestSpec::Topic).collect()
-        }
-    };
-    simpler.extend(specs.into_iter().map(|it| Operation { ask: it.into(), ..operation.clone() }));
+    let asks = simpler_requests(&operation.ask);
+    simpler.extend(asks.into_iter().map(|ask| Operation { ask, ..operation.clone() }));
     simpler
 }
 
-fn simpler_basic_variants(operation: &ClientOperation) -> Vec<ClientOperation> {
+fn simpler_requests(operation: &ClientOperation) -> Vec<ClientOperation> {
     match operation {
         ClientOperation::Send(letters) => {
             let first = |letter: &MessageToSend| MessageToSend { bytes: 0, queue: 0, ..*letter };
@@ -431,6 +420,12 @@ fn simpler_basic_variants(operation: &ClientOperation) -> Vec<ClientOperation> {
         }
         ClientOperation::Browse { queue, is_further: true, max } => {
             vec![ClientOperation::Browse { queue: *queue, is_further: false, max: *max }]
+        }
+        ClientOperation::Queue(task) => {
+            tasks::simpler_variants(task).into_iter().map(ClientOperation::Queue).collect()
+        }
+        ClientOperation::Topic(task) => {
+            topic_tasks::simpler_variants(task).into_iter().map(ClientOperation::Topic).collect()
         }
         _ => Vec::new(),
     }

@@ -72,7 +72,6 @@ pub(super) fn simpler_variants(task: &Task) -> Vec<Task> {
 mod tests {
     use super::*;
     use crate::scenario::tape::ask::ClientOperation;
-    use crate::scenario::tape::spec::RequestSpec;
 
     #[test]
     fn a_task_loses_all_but_the_word_that_matters() {
@@ -85,10 +84,7 @@ mod tests {
             ("on q1 update grouped paused limit 5 ms", "paused", "q1 update paused"),
             ("on q1 receive 5 for 9 ms within 7 ms", "for", "q1 receive 1 for 9 ms"),
         ] {
-            let RequestSpec::Queue(task) = (&line.parse::<ClientOperation>().expect(line)).into()
-            else {
-                panic!("{line}")
-            };
+            let ClientOperation::Queue(task) = line.parse().expect(line) else { panic!("{line}") };
             let next = |it: &Task| {
                 simpler_variants(it).into_iter().find(|it| it.to_string().contains(word))
             };

@@ -79,7 +79,6 @@ fn simpler_transactions(original: &TransactionSpec) -> Vec<TransactionSpec> {
 mod tests {
     use super::*;
     use crate::scenario::tape::ask::ClientOperation;
-    use crate::scenario::tape::spec::RequestSpec;
 
     #[test]
     fn a_task_loses_all_but_the_word_that_matters() {
@@ -95,10 +94,7 @@ mod tests {
                 "topic t0 subscribe q1 match a.#",
             ),
         ] {
-            let RequestSpec::Topic(task) = (&line.parse::<ClientOperation>().expect(line)).into()
-            else {
-                panic!("{line}")
-            };
+            let ClientOperation::Topic(task) = line.parse().expect(line) else { panic!("{line}") };
             let next = |it: &TopicTask| {
                 simpler_variants(it).into_iter().find(|it| it.to_string().contains(word))
             };

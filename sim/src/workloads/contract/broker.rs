@@ -101,7 +101,7 @@ pub(crate) struct Listed {
 
 impl Request {
     /// The command or query that carries it; `None` if it is not one of the queues.
-    pub(crate) fn for_queues(self) -> Option<request::Request<'static>> {
+    pub(crate) fn for_queues(self) -> Option<request::Request> {
         use request::Request::{Inquiry as Read, Operation, Query, Topic, Transaction};
         Some(match self {
             Self::Queue(name, action) => Operation(queue::Operation::new(name, action)),

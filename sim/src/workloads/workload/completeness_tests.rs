@@ -53,7 +53,7 @@ fn dense_workloads_use_every_variant_and_vary_every_field() {
     let mut printed = BTreeSet::new();
     for seed in dense::SEEDS.take(400).filter(|it| Focus::of(*it) == Focus::Topics) {
         let history = run_traced(&Scenario::from_seed(seed), Trace::hash_only()).history;
-        for mut request in history.operations.iter().map(|it| it.action.request()) {
+        for mut request in history.operations.iter().map(|it| it.action.request().clone()) {
             request.change_messages(|it| it.body.clear());
             printed.insert(format!("{request:?}"));
         }

@@ -6,7 +6,6 @@
 
 use super::{ClientOperation, Generator, Limit};
 use crate::scenario::dense;
-use crate::scenario::tape::spec::RequestSpec;
 use crate::scenario::tape::task::{SendSpec, Settings, Task, TaskAction};
 use crate::scenario::tape::topic_task::{SeekSpec, TopicTask, TopicVerb};
 use crate::support::streams::Stream;
@@ -17,8 +16,8 @@ use engine::usage::weight;
 const REJECTIONS_MAX: usize = 16;
 
 impl Generator {
-    /// Draws the next request.
-    pub(crate) fn draw_spec(&mut self) -> RequestSpec {
+    /// Like [`draw`](Self::draw), but the workload's `operations_percent` of the results are tasks on queues and topics.
+    pub fn draw_any(&mut self) -> ClientOperation {
         let mut spec = self.draw_by_weight();
         if !dense::SEEDS.contains(&self.seed) {
             return spec;
@@ -30,9 +29,9 @@ impl Generator {
             spec = self.draw_by_weight();
         }
         match &mut spec {
-            RequestSpec::Basic(it) => self.aim_basic(it),
-            RequestSpec::Queue(it) => self.aim_task(it),
-            RequestSpec::Topic(it) => self.aim_topic_task(it),
+            ClientOperation::Queue(it) => self.aim_task(it),
+            ClientOperation::Topic(it) => self.aim_topic_task(it),
+            basic => self.aim_basic(basic),
         }
         spec
     }
@@ -42,10 +41,9 @@ impl Generator {
         self.stream.chance(Stream::new(self.feature_seed, feature).pick(&[0, 0, 250_000, 800_000]))
     }
 
-    fn accepts(&mut self, spec: &RequestSpec) -> bool {
+    fn accepts(&mut self, spec: &ClientOperation) -> bool {
         let (kind, is_optional) = match spec {
-            RequestSpec::Basic(_) => return true,
-            RequestSpec::Queue(it) => match it.verb {
+            ClientOperation::Queue(it) => match it.verb {
                 TaskAction::Send(_) => ("send", false),
                 TaskAction::Receive { lease_ms: None, .. } => ("take", true),
                 TaskAction::Receive { .. } => ("lease", false),
@@ -58,14 +56,15 @@ impl Generator {
                 TaskAction::Cancel => ("cancel", true),
                 _ => return true,
             },
-            RequestSpec::Topic(TopicTask::Transaction(_)) => ("transact", false),
-            RequestSpec::Topic(TopicTask::On { verb, .. }) => match verb {
+            ClientOperation::Topic(TopicTask::Transaction(_)) => ("transact", false),
+            ClientOperation::Topic(TopicTask::On { verb, .. }) => match verb {
                 TopicVerb::Delete => ("delete a topic", true),
                 TopicVerb::Unsubscribe(_) => ("unsubscribe", true),
                 TopicVerb::Subscribe(..) => ("subscribe", false),
                 TopicVerb::Seek { .. } => ("seek", true),
                 _ => return true,
             },
+            _ => return true,
         };
         let rates_ppm = &[0, 200_000, 1_000_000, 1_000_000][usize::from(!is_optional)..];
         self.stream.chance(Stream::new(self.feature_seed, kind).pick(rates_ppm))

@@ -7,7 +7,7 @@
 use super::{Generator, Id, Limit, MessageToSend, REMEMBERED_IDS_MAX, queue_name};
 use crate::history::request::{PlannedRequest, Request};
 use crate::scenario::dense;
-use crate::scenario::tape::spec::RequestSpec;
+use crate::scenario::tape::ask::ClientOperation;
 use crate::scenario::tape::task::{
     SendSpec, Settings, Task, TaskAction, TaskOptions, TaskPrecondition,
 };
@@ -33,14 +33,14 @@ pub(super) struct LastSeenQueueState {
 
 impl Generator {
     /// Draws a request by the workload's weights.
-    pub(super) fn draw_by_weight(&mut self) -> RequestSpec {
+    pub(super) fn draw_by_weight(&mut self) -> ClientOperation {
         let percent = u64::from(self.workload.mix.operations_percent());
         if percent == 0 || self.stream.between(1, 100) > percent {
-            return RequestSpec::Basic(self.draw());
+            return self.draw();
         }
         let has_topics = self.workload.mix.has_topics();
         if has_topics && self.stream.one_in(2) {
-            return RequestSpec::Topic(self.draw_topic_task());
+            return ClientOperation::Topic(self.draw_topic_task());
         }
         let queue = self.draw_task_queue();
         let guard = [TaskPrecondition::None, TaskPrecondition::Exists, TaskPrecondition::Unchanged]
@@ -60,7 +60,7 @@ impl Generator {
         if Stream::new(self.feature_seed, "dropped").one_in(3) {
             self.add_dropped_features(&mut task.verb);
         }
-        RequestSpec::Queue(task)
+        ClientOperation::Queue(task)
     }
 
     /// Restores and discards dropped messages, shortens their retention, and lets size limits reject.

@@ -224,7 +224,7 @@ impl Generator {
     }
 
     /// Converts a task to a request; `None` for a transaction that has nothing to do.
-    pub(super) fn request_for_topic_task(&self, task: &TopicTask) -> Option<Request<'static>> {
+    pub(super) fn request_for_topic_task(&self, task: &TopicTask) -> Option<Request> {
         let (topic, guard, once, verb) = match task {
             TopicTask::On { topic, guard, once, verb } => (*topic, *guard, *once, verb),
             TopicTask::Transaction(it) => return self.request_for_transaction(it),
@@ -263,7 +263,7 @@ impl Generator {
         Some(Request::Topic(operation))
     }
 
-    fn request_for_transaction(&self, spec: &TransactionSpec) -> Option<Request<'static>> {
+    fn request_for_transaction(&self, spec: &TransactionSpec) -> Option<Request> {
         let mut it = Transaction::default();
         let held = self.held.iter().rev().zip(&spec.settle);
         it.settle = held.map(|((queue, held), how)| (queue.clone(), *held, *how)).collect();

@@ -15,7 +15,7 @@ use super::{
     LastWriteDamage, MachineFacts, RecoveredReplica, Refusal, StateToPreserve, last_position,
     may_damage,
 };
-use crate::checkers::oracle::committed::Committed;
+use crate::checkers::oracle::committed::CommitTracker;
 use crate::hardware::damage::Decay;
 use crate::hardware::disk::{SimDisk, UnsyncedOutcome};
 use crate::support::releases::repairs_logs;
@@ -116,7 +116,7 @@ pub(crate) struct Permit {
 pub(crate) struct Survey<'a> {
     victim: ObservedMachine<'a>,
     others: Vec<ObservedMachine<'a>>,
-    committed: &'a Committed,
+    committed: &'a CommitTracker,
     ledger: &'a CorruptionLedger,
     membership: &'a Membership,
     needs: StateToPreserve,
@@ -126,7 +126,7 @@ pub(crate) struct Survey<'a> {
 impl<'a> Survey<'a> {
     pub(crate) fn new(
         victim: NodeId,
-        committed: &'a Committed,
+        committed: &'a CommitTracker,
         ledger: &'a CorruptionLedger,
         machines: impl Iterator<Item = ObservedMachine<'a>>,
     ) -> Self {

@@ -30,7 +30,7 @@ use engine::limits::Limits;
 use engine::queue::Queues;
 use engine::raft::{LogPosition, Membership, Message};
 use engine::replica::driver::{Input, LinkEvent, Output, Packet, Setup};
-use engine::replica::{Effect, OpenError, Replica};
+use engine::replica::{OpenError, Replica};
 use engine::state_machine::StateMachine;
 use engine::storage::Identity;
 use engine::storage::disk::JobDone;
@@ -154,7 +154,7 @@ pub(super) struct Driver {
     pub(super) works_until_us: u64,
     /// The number of consecutive event-loop iterations that had no input and changed nothing.
     pub(super) idle_turns: u32,
-    /// The outputs of the last turn that are no [`Effect`].
+    /// The outputs of the last turn that concern the time protocol.
     pub(super) time_effects: Vec<TimeEffect>,
     pub(super) log_repairs: Vec<(NodeId, LogRepairMessage)>,
     pub(super) digest: Option<StateDigest>,
@@ -170,31 +170,29 @@ impl Driver {
         self.busy_until_us.max(self.works_until_us)
     }
 
-    fn route<R>(&mut self, output: Output<R>, effects: &mut Vec<Effect<R>>) {
-        match Effect::try_from(output) {
-            Ok(effect) => effects.push(effect),
-            Err(Output::Send {
-                to,
-                packet: Packet { message: PeerMessage::Time(message), .. },
-            }) => self.time_effects.push(TimeEffect::Send { to, message }),
-            Err(Output::Send {
+    fn route<R>(&mut self, output: Output<R>, effects: &mut Vec<Output<R>>) {
+        match output {
+            Output::Send { to, packet: Packet { message: PeerMessage::Time(message), .. } } => {
+                self.time_effects.push(TimeEffect::Send { to, message })
+            }
+            Output::Send {
                 to,
                 packet: Packet { message: PeerMessage::LogRepair(message), .. },
-            }) => self.log_repairs.push((to, message)),
-            Err(Output::TimeRequest { server, datagram }) => {
+            } => self.log_repairs.push((to, message)),
+            Output::TimeRequest { server, datagram } => {
                 self.time_effects.push(TimeEffect::AskServer { server, packet: datagram })
             }
-            Err(Output::Broadcast(Packet { message: PeerMessage::Digest(digest), .. })) => {
+            Output::Broadcast(Packet { message: PeerMessage::Digest(digest), .. }) => {
                 self.digest = Some(digest)
             }
-            Err(Output::Refuse { token, error }) => {
+            Output::Refuse { token, error } => {
                 let rejection = match error {
                     AskError::Rejected(rejection) => rejection,
                     other => Denied::new(other.to_string()).into(),
                 };
-                effects.push(Effect::Respond { token, response: Response::Rejected(rejection) });
+                effects.push(Output::Respond { token, response: Response::Rejected(rejection) });
             }
-            Err(_) => unreachable!("the simulator must perform every output of a replica"),
+            other => effects.push(other),
         }
     }
 }
@@ -446,7 +444,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Panics
     /// If the replica's invariants do not hold.
-    pub(super) fn run_turn(&mut self, now_us: u64, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn run_turn(&mut self, now_us: u64, effects: &mut Vec<Output<S::Reply>>) {
         let now = self.clock.now(now_us);
         let mut arrivals = std::mem::take(&mut self.driver.arrivals);
         self.driver.idle_turns = if arrivals.is_empty() { self.driver.idle_turns + 1 } else { 0 };

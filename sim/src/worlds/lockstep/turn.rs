@@ -12,8 +12,10 @@ use crate::scenario::Fault;
 use crate::scenario::tape::Address;
 use crate::support::streams::Stream;
 use crate::trace::{Party, format};
-use engine::replica::{Effect, Replica};
+use engine::replica::Replica;
+use engine::replica::driver::{Output, Packet};
 use engine::storage::disk::{Job, JobId};
+use engine::wire::peer::PeerMessage;
 
 /// How long the digest of a state takes to reach another node, in microseconds.
 const DIGEST_LATENCY_US: u64 = 1_000;
@@ -90,20 +92,23 @@ impl<T: SimulationTest> World<'_, T> {
 
         // All effects of a turn are simultaneous, so the oracles may see its applied entries before its responses.
         for effect in &effects {
-            if let Effect::Event(event) = effect {
+            if let Output::Event(event) = effect {
                 self.check(|it| T::on_event(it, node, event))?;
             }
         }
         for effect in effects.drain(..) {
             match effect {
                 // The receiver was added as a member but has no machine, so drop the message.
-                Effect::Send { to, .. } if to.0 > self.scenario.machines() => {}
-                Effect::Send { to, message } => T::send_message(self, node, to.0, message)?,
-                Effect::Disk(job) => self.submit(node, job)?,
-                Effect::Respond { token, response } => {
+                Output::Send { to, .. } if to.0 > self.scenario.machines() => {}
+                Output::Send { to, packet: Packet { message: PeerMessage::Raft(message), .. } } => {
+                    T::send_message(self, node, to.0, message)?
+                }
+                Output::Disk(job) => self.submit(node, job)?,
+                Output::Respond { token, response } => {
                     self.check(|it| T::respond(it, node, token, response))?
                 }
-                Effect::Event(_) => {}
+                Output::Event(_) => {}
+                _ => unreachable!("the simulator must perform every output of a replica"),
             }
         }
         self.effects = effects;

@@ -21,7 +21,8 @@ use engine::api::{Response, Token};
 use engine::ids::NodeId;
 use engine::raft::{Membership, Message};
 use engine::record::ChecksumSeed;
-use engine::replica::{self, Effect};
+use engine::replica;
+use engine::replica::driver::Output;
 use engine::state_machine::StateMachine;
 use engine::storage::disk::Job;
 
@@ -130,7 +131,7 @@ pub(super) struct World<'s, T: SimulationTest> {
     pub(super) trace: Trace,
     pub(super) record_seed: ChecksumSeed,
     /// A buffer for the effects of a turn.
-    pub(super) effects: Vec<Effect<ReplyOf<T>>>,
+    pub(super) effects: Vec<Output<ReplyOf<T>>>,
     /// The test's own state, which the loop never looks at.
     pub(super) own: T,
 }

@@ -2,10 +2,10 @@
 //!
 //! Next: `clients` records the calls, `matching` pairs them with the effects.
 
-use crate::history::Action;
+use crate::history::{Action, Request};
 use client::Read;
 use engine::ids::{LogIndex, Sequence, SessionId};
-use engine::queue::{Command, Reply};
+use engine::queue::Reply;
 
 /// How a call ended. Message lengths in replies are 0.
 #[derive(Clone, PartialEq, Debug)]
@@ -88,7 +88,7 @@ pub(super) struct EffectiveCommand {
     pub(super) at_us: u64,
     pub(super) index: LogIndex,
     pub(super) name: (SessionId, Sequence),
-    pub(super) command: Command,
+    pub(super) command: Request,
     pub(super) reply: Reply,
 }
 

@@ -94,7 +94,7 @@ impl Caller for RecordingCaller {
             })
         } else {
             // The messages of a dropped receive may go to a later one, which the matching of calls does not model.
-            let is_receive = matches!(call.request, Request::Command(ref it) if matches!(**it, Command::Receive { .. }))
+            let is_receive = matches!(call.request, Request::Command(Command::Receive { .. }))
                 || !call.wait.is_zero();
             let call = Box::pin(library::perform(client, call, check));
             let result =
@@ -119,7 +119,7 @@ impl Caller for RecordingCaller {
 }
 
 /// Half of the transactions that only publish several messages to one topic stand for as many pipelined publishes.
-fn pipelined_publishes(request: &Request<'_>) -> Option<Vec<Put>> {
+fn pipelined_publishes(request: &Request) -> Option<Vec<Put>> {
     let Request::Transaction(it) = request else { return None };
     let [first, _, ..] = &it.put[..] else { return None };
     let is_plain = |put: &Put| {

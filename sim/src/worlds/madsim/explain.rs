@@ -17,12 +17,12 @@ use super::calls::{Call, CallResult, EffectiveCommand, without_lengths};
 use super::matching::CallMatching;
 use crate::checkers::oracle::model::Model;
 use crate::checkers::oracle::{Rule, Violation};
-use crate::history::{Action, CommittedLog, History, Operation, Outcome, StaleRead};
+use crate::history::{Action, CommittedLog, History, Operation, Outcome, Request, StaleRead};
 use crate::support::difference;
 use crate::trace::format;
 use crate::worlds::real_nodes::verdict::apply;
 use engine::ids::LogIndex;
-use engine::queue::{Query, Reply};
+use engine::queue::Reply;
 use std::collections::BTreeMap;
 
 /// The result of replaying the log.
@@ -108,7 +108,7 @@ fn replay(
 
 /// Answered reads, by the index at which they were answered. A describe-queue call reports no index, so it is listed
 /// under every index at which it may have been answered.
-struct ReadsByIndex<'a>(BTreeMap<LogIndex, Vec<(usize, &'a Query, &'a Reply)>>);
+struct ReadsByIndex<'a>(BTreeMap<LogIndex, Vec<(usize, &'a Request, &'a Reply)>>);
 
 impl<'a> ReadsByIndex<'a> {
     /// Collects the reads, omitting any whose index is impossible for the time of its call.
@@ -140,7 +140,7 @@ impl<'a> ReadsByIndex<'a> {
     /// Compares the reads answered at `index` with the model's answers.
     fn check(&self, index: LogIndex, model: &Model, replay: &mut LogReplay) {
         for (number, query, reply) in self.0.get(&index).into_iter().flatten() {
-            let expected = model.queues.query(query);
+            let expected = model.queues.read(query);
             if without_lengths(&expected) == **reply {
                 replay.reads.entry(*number).or_insert((index, expected));
             } else {
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
     use client::Read;
     use engine::ids::{MessageId, NodeId};
-    use engine::queue::Command;
+    use engine::queue::{Command, Query};
 
     fn explained(call: &Call) -> Result<History, Violation> {
         build_history_from_log(
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn an_answer_to_a_command_that_is_not_in_the_log_is_lost() {
-        let purge = Action::Command(Command::Purge { queue: "q".to_owned() });
+        let purge = Action::Command(Command::Purge { queue: "q".to_owned() }.into());
         let answered = ended(purge.clone(), CallResult::Answered(Reply::Purged(0)));
         let violation = explained(&answered).expect_err("the log is empty");
         assert_eq!(violation.rule, Rule::NothingLost);
@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     fn a_read_of_what_never_was_is_not_explained() {
-        let get = Query::Get { queue: "q".to_owned(), id: MessageId([1; 16]) };
+        let get = Request::from(Query::Get { queue: "q".to_owned(), id: MessageId([1; 16]) });
         for get in [Action::Query(get.clone()), Action::StaleQuery(get)] {
             assert!(explained(&read(get.clone(), Reply::Got(None), 0)).is_ok());
             for (reply, at) in [(Reply::Available(true), 0), (Reply::Got(None), 1)] {
@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     fn only_a_read_for_which_any_state_will_do_may_be_older_than_its_call() {
-        let list = Query::List { after: None, max: 1 };
+        let list = Request::from(Query::List { after: None, max: 1 });
         let empty = Reply::Queues(Vec::new());
         // Entry 1 was applied somewhere before the call began, entry 2 while it was under way.
         let applied_us = [5, 15, 25];

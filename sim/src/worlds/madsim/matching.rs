@@ -11,7 +11,7 @@ use crate::history::request::Request;
 use crate::worlds::real_nodes::library::{self, is_placeholder};
 use engine::hlc::Hlc;
 use engine::queue::{
-    Action as QueueAction, Command, FilterChoice, Invalid, Outcome, Refusal, Reply, TopicAction,
+    Action as QueueAction, FilterChoice, Invalid, Outcome, Refusal, Reply, TopicAction,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -204,7 +204,7 @@ impl<'a> CallMatching<'a> {
 /// details. So does a command that [`is_refusal_of_lookup`] describes.
 fn is_sent_by_library(EffectiveCommand { command, reply, .. }: &EffectiveCommand) -> bool {
     let is_too_new = *reply == Reply::Invalid(Invalid::Undecodable);
-    let is_own = matches!(command.into(), Request::Operation(it) if match &it.action {
+    let is_own = matches!(command, Request::Operation(it) if match &it.action {
         QueueAction::Receive { .. } => {
             is_too_new && it.options.is_detailed && it.options.once.is_none()
         }
@@ -215,13 +215,13 @@ fn is_sent_by_library(EffectiveCommand { command, reply, .. }: &EffectiveCommand
 
 /// Whether this is a refusal that the library may also get from a read of its own, or that makes it send the command
 /// again. A call that ends with it has had no effect, and may have left any number of such commands in the log.
-pub(super) fn is_refusal_of_lookup(command: &Command, reply: &Reply) -> bool {
+pub(super) fn is_refusal_of_lookup(command: &Request, reply: &Reply) -> bool {
     match Outcome::of(reply) {
         Some(Outcome::PutRefused { refusal, .. }) => {
             matches!(refusal, Refusal::NeedsChoice | Refusal::NoTopic)
         }
         Some(Outcome::Refused(Refusal::NoTopic | Refusal::NoSubscription)) => {
-            matches!(command.into(), Request::Topic(it)
+            matches!(command, Request::Topic(it)
                 if matches!(it.action, TopicAction::Unsubscribe { .. } | TopicAction::Seek { .. }))
         }
         _ => false,
@@ -230,8 +230,8 @@ pub(super) fn is_refusal_of_lookup(command: &Command, reply: &Reply) -> bool {
 
 /// The key by which calls and log commands are matched: the command as its caller gave it, before the client library
 /// stamped its messages, chose among filter policies or added a request for delivery details.
-fn matching_key(command: &Command) -> Vec<u8> {
-    let mut request = Request::from(command);
+fn matching_key(command: &Request) -> Vec<u8> {
+    let mut request = command.clone();
     match &mut request {
         Request::Operation(operation) => operation.options.is_detailed = false,
         Request::Transaction(transaction) => {
@@ -262,10 +262,10 @@ mod tests {
     use super::super::calls::CallResult;
     use super::*;
     use engine::ids::{LeaseToken, LogIndex, Position, Sequence, SessionId};
-    use engine::queue::{Delivered, ReceiveMode};
+    use engine::queue::{Command, Delivered, ReceiveMode};
 
-    fn receive() -> Command {
-        Command::Receive { queue: "q".to_owned(), max: 1, mode: ReceiveMode::Take }
+    fn receive() -> Request {
+        Command::Receive { queue: "q".to_owned(), max: 1, mode: ReceiveMode::Take }.into()
     }
 
     fn received(offsets: &[u32]) -> Reply {

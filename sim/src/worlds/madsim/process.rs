@@ -148,7 +148,9 @@ fn check_exit(
     let machine = world.machine(node);
     let violation = |what: String| Err(Violation::new(Rule::Recovery, now_us, what));
     match result {
-        Err(NodeError::Disk { reason }) if machine.has_broken_disk || machine.is_struck => {
+        Err(NodeError::Disk { reason } | NodeError::Halted { reason })
+            if machine.has_broken_disk || machine.is_struck =>
+        {
             // The same failure twice means that restarts do not help: the node must be replaced.
             let stopped_before = machine.last_failure.as_ref() == Some(&reason);
             engine::probes::Probe("a real node on a faulty disk stops twice for the same reason")

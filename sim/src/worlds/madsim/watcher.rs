@@ -23,7 +23,8 @@ use engine::engine::{RoleName, Status};
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::queue::{Queues, Reply};
 use engine::raft::{Body, Membership, Message};
-use engine::replica::{Effect, Event, Input, Replica};
+use engine::replica::driver::{Input, Output};
+use engine::replica::{Event, Replica};
 use engine::state_machine::StateMachine;
 use engine::time::Now;
 use node::Observer;
@@ -302,11 +303,13 @@ impl Observer for NodeObserver {
 
     fn on_input(&mut self, _: Now, input: &Input) {
         match input {
-            Input::Client { token, request: Request::Watch { query, .. } } => {
+            Input::Request { token, who: None, request: Request::Watch { query, .. } } => {
                 self.wake_ups.asked(*token, query);
             }
-            Input::Forget { token } => self.wake_ups.forgotten(*token),
-            Input::Peer { from, message } if matches!(message.body, Body::Snapshot { .. }) => {
+            Input::Cancel { token } => self.wake_ups.forgotten(*token),
+            Input::Packet { from, packet } => {
+                let is_snapshot = |it: &&Message| matches!(it.body, Body::Snapshot { .. });
+                let Some(message) = packet.raft().filter(is_snapshot) else { return };
                 let world = &mut *self.shared.lock();
                 let (now_us, receiver) = (world.now_us(), (self.node, self.life));
                 let result = world.timeliness.on_message_received(now_us, *from, receiver, message);
@@ -316,15 +319,17 @@ impl Observer for NodeObserver {
         }
     }
 
-    fn on_effect(&mut self, _: Now, effect: &Effect<Reply>) {
+    fn on_output(&mut self, _: Now, output: &Output<Reply>) {
         let shared = self.shared.clone();
         let world = &mut *shared.lock();
-        let result = match effect {
-            Effect::Send { to, message } => self.on_send(world, *to, message),
-            Effect::Respond { token, response } => {
+        let result = match output {
+            Output::Send { to, packet } => {
+                packet.raft().map_or(Ok(()), |message| self.on_send(world, *to, message))
+            }
+            Output::Respond { token, response } => {
                 self.wake_ups.answered(world.now_us(), self.node, *token, response)
             }
-            Effect::Event(event) => {
+            Output::Event(event) => {
                 self.on_event(world, event);
                 corruption::check_event(
                     world.now_us(),
@@ -333,7 +338,7 @@ impl Observer for NodeObserver {
                     event,
                 )
             }
-            Effect::Disk(_) => return,
+            _ => return,
         };
         world.record_if_violation(result);
     }

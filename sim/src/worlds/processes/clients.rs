@@ -5,7 +5,6 @@
 
 use crate::scenario::Scenario;
 use crate::scenario::tape::Operation;
-use crate::scenario::tape::spec::RequestSpec;
 use crate::scenario::tape::task::{Task, TaskAction};
 use crate::workloads::workload::ClientOperation;
 use crate::worlds::real_nodes::clients::{Caller, WorkloadClient};
@@ -77,16 +76,16 @@ async fn replay_operations(
             ClientOperation::Acknowledge { .. }
                 | ClientOperation::Nack { .. }
                 | ClientOperation::Extend { .. }
-        ) || matches!(
-            RequestSpec::from(&ask),
-            RequestSpec::Queue(Task {
-                verb: TaskAction::Settle(_) | TaskAction::Nack { .. } | TaskAction::Reject { .. },
-                ..
-            })
+                | ClientOperation::Queue(Task {
+                    verb: TaskAction::Settle(_)
+                        | TaskAction::Nack { .. }
+                        | TaskAction::Reject { .. },
+                    ..
+                })
         ) {
             while calls.join_next().await.is_some() {}
         }
-        let Some(planned) = lock(&actor.generator).plan(&(&ask).into()) else { continue };
+        let Some(planned) = lock(&actor.generator).plan(&ask) else { continue };
         while connection.is_none() {
             connection = actor.connect().await;
         }

@@ -74,12 +74,9 @@ impl Faults {
             Injection::Primitive => return self.inject_primitive(fault).map(|()| Vec::new()),
             Injection::Composite(_) => {}
             Injection::Approximated(how, _) => {
-                *self
-                    .replaced
-                    .entry(format!("{}, by {how}", fault.released_name()))
-                    .or_default() += 1;
+                *self.replaced.entry(format!("{}, by {how}", fault.name())).or_default() += 1;
             }
-            Injection::Skipped => self.note_skipped(&fault.released_name()),
+            Injection::Skipped => self.note_skipped(&fault.name()),
         }
         Ok(injection.into_steps())
     }

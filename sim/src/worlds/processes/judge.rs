@@ -11,12 +11,12 @@ use crate::checkers::oracle::committed::check_logs_match;
 use crate::checkers::oracle::model::Model;
 use crate::checkers::oracle::{Rule, Violation, check_history, nothing_lost, stamps};
 use crate::checkers::outcome::Verdict;
-use crate::history::{Action, CommittedEntry, CommittedLog, History, OperationId};
+use crate::history::{Action, CommittedEntry, CommittedLog, History, OperationId, Request};
 use crate::scenario::Scenario;
 use crate::worlds::real_nodes::verdict::{apply, look_up};
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, NodeId};
-use engine::queue::{Command, Query, Reply};
+use engine::queue::{Query, Reply};
 use engine::record::Record;
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -59,12 +59,12 @@ pub fn judge(evidence: &Evidence) -> Result<(), Violation> {
 /// unchanged.
 pub(super) fn resolve_placeholders(
     evidence: &mut Evidence,
-    placeholders: &BTreeMap<OperationId, Vec<Command>>,
+    placeholders: &BTreeMap<OperationId, Vec<Request>>,
 ) {
     let mut model = Model::new(evidence.dedup_window_millis, evidence.sessions_max);
     // Stop at a malformed entry; `check_history` reports it as an integrity violation.
     let effects = evidence.log.entries().iter().map_while(|entry| apply(&mut model, entry).ok());
-    let mut commands: BTreeMap<_, Command> =
+    let mut commands: BTreeMap<_, Request> =
         effects.flatten().map(|it| ((it.session, it.sequence), it.command)).collect();
     for (operation, others) in placeholders {
         let operation = &mut evidence.history.operations[*operation];

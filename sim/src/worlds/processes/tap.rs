@@ -6,8 +6,9 @@
 //! `judge`, which checks the history.
 
 use crate::checkers::oracle::{Rule, Violation};
-use crate::envelope;
-use crate::history::{Action, Answer, History, OpenedSession, OperationId, Outcome, StaleRead};
+use crate::history::{
+    Action, Answer, History, OpenedSession, OperationId, Outcome, Request, StaleRead,
+};
 use crate::workloads::workload::is_intact;
 use crate::worlds::real_nodes::library::is_placeholder;
 use crate::worlds::real_nodes::{lock, node_index};
@@ -15,7 +16,7 @@ use bytes::{Bytes, BytesMut};
 use engine::api::CommandError;
 use engine::block::{Block, BlockKind};
 use engine::ids::{LogIndex, NodeId, Sequence, SessionId};
-use engine::queue::{Command, Message, Queues, Reply};
+use engine::queue::{Message, Queues, Reply};
 use engine::state_machine::StateMachine;
 use engine::wire::client::{
     Answer as WireAnswer, Call, ClientFrame, ServerFrame, read_client_frame, read_server_frame,
@@ -36,7 +37,7 @@ pub(super) struct Recorder {
     operations: BTreeMap<(SessionId, Sequence), OperationId>,
     /// Other commands sent under the same sequence number as an operation: the no-ops (placeholders) that the client
     /// library sends for an abandoned command, or the original if a placeholder arrived first.
-    pub(super) placeholders: BTreeMap<OperationId, Vec<Command>>,
+    pub(super) placeholders: BTreeMap<OperationId, Vec<Request>>,
     /// For each session, the sequence below which the client has acknowledged all replies.
     acknowledged: BTreeMap<SessionId, Sequence>,
     /// For each node, the number of times that its process was started.
@@ -81,7 +82,7 @@ impl Recorder {
         let acknowledged = self.acknowledged.entry(block.session).or_default();
         *acknowledged = block.acked_below.max(*acknowledged);
         for (sequence, (_, command)) in (block.first_sequence.0..).zip(block.commands()) {
-            let command = envelope::decode(command).map_err(|error| {
+            let command = Request::decode_write(command).map_err(|error| {
                 self.integrity_violation(format!(
                     "client {client} sends what is no command: {error:?}"
                 ))
@@ -98,7 +99,7 @@ impl Recorder {
         client: u64,
         session: SessionId,
         sequence: Sequence,
-        command: Command,
+        command: Request,
     ) -> Result<(), Violation> {
         let name = (session, sequence);
         let Some(operation) = self.operations.get(&name).copied() else {
@@ -115,7 +116,7 @@ impl Recorder {
         others.push(command);
         // The placeholder for an abandoned command may arrive first, on another connection. But each sequence number
         // may have only one real command.
-        let known: Vec<&Command> = others.iter().chain([first]).collect();
+        let known: Vec<&Request> = others.iter().chain([first]).collect();
         if known.iter().filter(|command| !is_placeholder(command)).count() <= 1 {
             return Ok(());
         }
@@ -132,7 +133,7 @@ impl Recorder {
         query: &[u8],
         is_stale: bool,
     ) -> Result<PendingRequest, Violation> {
-        let query = envelope::decode_query(query).map_err(|error| {
+        let query = Request::decode_read(query).map_err(|error| {
             self.integrity_violation(format!("client {client} sends what is no query: {error}"))
         })?;
         let action = if is_stale { Action::StaleQuery(query) } else { Action::Query(query) };

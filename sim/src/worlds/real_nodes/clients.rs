@@ -95,7 +95,7 @@ impl<C: Caller> WorkloadClient<C> {
             let Some(client) = connection.clone() else { return };
             if self.unanswered.load(Relaxed) < 2 * self.workload.window {
                 let mut generator = lock(&self.generator);
-                let spec = generator.draw_spec();
+                let spec = generator.draw_any();
                 let planned = generator.plan(&spec).expect("only held leases are settled");
                 let place = if spec.is_read() {
                     generator.draw_place(machines)
@@ -136,7 +136,7 @@ impl<C: Caller> WorkloadClient<C> {
         self.unanswered.fetch_add(1, Relaxed);
         let reply = self.caller.call(client, call).await;
         self.unanswered.fetch_sub(1, Relaxed);
-        reply.inspect(|reply| lock(&self.generator).observe(request, reply))
+        reply.inspect(|reply| lock(&self.generator).observe(&request, reply))
     }
 
     /// Receives and removes messages until all queues are empty.

@@ -1,26 +1,25 @@
 //! Makes the workload's commands and queries through the client library, and rebuilds the replies from its results.
 //!
 //! Message lengths in these replies are 0, because the library does not expose them. Next: `clients`, the caller.
-#![allow(
-    deprecated,
-    reason = "`Queue` shares their code, and they keep the errors that a history records"
-)]
 
 use super::{operations, topics};
 use crate::history::request::{PlannedRequest, Request};
-use crate::scenario::tape::Place;
-use client::{CallError, Client, Delivery, Handle, Read, ReadFrom, Reader, ReceiveOptions, Stored};
+use crate::scenario::tape::ReadTarget;
+use client::{
+    CallError, Client, Delivery, Handle, QueueError, Read, ReadFrom, Reader, ReceiveOptions,
+    Rejected, Stored,
+};
 use engine::hlc::Hlc;
 use engine::ids::LeaseToken;
 use engine::queue::{
-    Action, Browsed, Command, Delivered, Inquiry, LeaseRef, Message, Operation, Outcome,
+    Action, Browsed, Command, Delivered, Inquiry, Invalid, LeaseRef, Message, Operation, Outcome,
     Precondition, Query, Reply, SendOptions, TopicInquiry,
 };
 use std::time::Duration;
 
 /// A request and the options of its call.
 pub(crate) struct LibraryCall {
-    pub(crate) request: Request<'static>,
+    pub(crate) request: Request,
     /// Which node may answer, if the request is a read.
     pub(crate) from: ReadFrom,
     /// How long to wait for a message, if the request is a receive.
@@ -32,11 +31,14 @@ impl LibraryCall {
     /// chooses the node. Queue descriptions and reads of topics are always linearizable, because the library has no
     /// stale form of them. It reads filter policies and touches
     /// queues only on its own, so a description stands in for those.
-    pub(crate) fn new(PlannedRequest { request, watch }: PlannedRequest, place: Place) -> Self {
+    pub(crate) fn new(
+        PlannedRequest { request, watch }: PlannedRequest,
+        place: ReadTarget,
+    ) -> Self {
         let from = match place {
-            Place::Leader | Place::From(_) => ReadFrom::Leader,
-            Place::Here(_) => ReadFrom::Anywhere,
-            Place::Stale(_) => ReadFrom::Stale,
+            ReadTarget::Leader | ReadTarget::From(_) => ReadFrom::Leader,
+            ReadTarget::Here(_) => ReadFrom::Anywhere,
+            ReadTarget::Stale(_) => ReadFrom::Stale,
         };
         let request = match request {
             Request::Inquiry(Inquiry::Topics(TopicInquiry::Filters { topic, .. })) => {
@@ -62,8 +64,8 @@ impl LibraryCall {
 
 /// Whether this is the no-op that the client library sends in place of an abandoned command, with that command's
 /// sequence number. If the command is still in flight, either of the two may take effect.
-pub(crate) fn is_placeholder(command: &Command) -> bool {
-    command.is_noop()
+pub(crate) fn is_placeholder(request: &Request) -> bool {
+    matches!(request, Request::Command(command) if command.is_noop())
 }
 
 /// Makes a request. `inspect` sees each message that it returns.
@@ -73,7 +75,7 @@ pub(crate) async fn perform(
     inspect: impl Fn(&Message),
 ) -> Result<Reply, CallError> {
     match request {
-        Request::Command(it) => command(client, it.into_owned(), wait, inspect).await,
+        Request::Command(it) => command(client, it, wait, inspect).await,
         Request::Operation(it) => {
             let (reply, messages) = Box::pin(operations::perform(client, it, wait)).await?;
             messages.iter().for_each(inspect);
@@ -97,6 +99,7 @@ async fn command(
     inspect: impl Fn(&Message),
 ) -> Result<Reply, CallError> {
     let handles = |held: Vec<LeaseRef>| held.into_iter().map(Handle).collect::<Vec<Handle>>();
+    let settled = |held: Result<_, QueueError>| held.map(Reply::Settled).map_err(call_error);
     let reply = match command {
         // Half of the sends to one queue go through `Queue`.
         Command::Send { messages }
@@ -111,37 +114,46 @@ async fn command(
                 Err(error) => operations::reply(Err(error), &[]),
             }
         }
-        Command::Send { mut messages } if messages.len() == 1 => {
-            client.send(messages.remove(0)).await.map(Reply::SentOne)
-        }
         Command::Send { messages } => {
-            let messages = messages.into_iter().map(Into::into).collect();
-            client.send_many(messages).await.map(Reply::SentMany)
+            let sent = client.send_many(messages.into_iter().map(Into::into).collect()).await;
+            sent.map(
+                |all| if let [one] = all[..] { Reply::SentOne(one) } else { Reply::SentMany(all) },
+            )
         }
         Command::Receive { queue, max, mode } => {
             let options = ReceiveOptions { max: max as usize, mode, wait };
-            let deliveries = client.receive(&queue, options).await?;
+            let deliveries = client.queue(queue).pull(options).await.map_err(call_error)?;
             deliveries.iter().for_each(|delivery| inspect(&delivery.message));
             Ok(receive_reply(&deliveries))
         }
         Command::Acknowledge { queue, held } => {
-            client.ack(&queue, &handles(held)).await.map(Reply::Settled)
+            settled(client.queue(queue).ack(&handles(held)).await)
         }
         Command::Nack { queue, held, delay_millis } => {
             let delay = Duration::from_millis(delay_millis);
-            client.nack(&queue, &handles(held), delay).await.map(Reply::Settled)
+            settled(client.queue(queue).nack(&handles(held), delay).await)
         }
         Command::Extend { queue, held, lease_millis } => {
             let lease = Duration::from_millis(lease_millis);
-            client.extend(&queue, &handles(held), lease).await.map(Reply::Settled)
+            settled(client.queue(queue).extend(&handles(held), lease).await)
         }
-        Command::Delete { queue, ids } => client.delete(&queue, &ids).await.map(Reply::Deleted),
-        Command::Purge { queue } => client.purge(&queue).await.map(Reply::Purged),
-        Command::Configure { queue, retention } => {
-            client.configure(&queue, retention).await.map(|()| Reply::Configured)
+        Command::Delete { queue, ids } => {
+            client.queue(queue).remove(&ids).await.map(Reply::Deleted).map_err(call_error)
         }
+        // The library would add conditions to these.
+        Command::Purge { .. } | Command::Configure { .. } => client.submit_command(command).await,
     };
     reply.or_else(|error| Ok(Outcome::Full(Box::new(error.full().ok_or(error)?)).to_reply()))
+}
+
+/// A history records the error of a command as a [`CallError`].
+fn call_error(error: QueueError) -> CallError {
+    match error {
+        QueueError::Call(error) => error,
+        QueueError::Full(full) => Rejected::Full(full).into(),
+        QueueError::TooOld => Rejected::Invalid(Invalid::Undecodable).into(),
+        other => panic!("a command has no options to refuse: {other}"),
+    }
 }
 
 /// The reply to a receive. Its fencing token and lease are zero if nothing was delivered.

@@ -65,7 +65,7 @@ impl Follower {
         let words: Vec<&str> = step.split(' ').collect();
         let number = |at: usize| words[at].parse::<u64>().expect("a number");
         // All control entries have this kind, and begin with a tag.
-        let control = |numbers: &[u64]| (EntryKind::Space, varints(numbers));
+        let control = |numbers: &[u64]| (EntryKind::Control, varints(numbers));
         let (kind, payload) = match words[0] {
             "query" => return self.show(&self.engine.machine().query(&unhex(words[1]))),
             "restart" => return self.restart(),
@@ -83,7 +83,7 @@ impl Follower {
             "restored" => control(&[6, 1]),
             "release" => control(&[6, 2]),
             "keep" => control(&[6, 3]),
-            "leader" => (EntryKind::Space, [vec![7], unhex(words[2])].concat()),
+            "leader" => (EntryKind::Control, [vec![7], unhex(words[2])].concat()),
             "agree" => control(&self.agreement(number(2), number(3), number(4))),
             "users" => control(&[4, 1, 9]),
             other => panic!("no step is called {other}"),

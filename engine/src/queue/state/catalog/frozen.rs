@@ -1,6 +1,7 @@
 //! Copy-on-write for the queues' headers, so that a snapshot or digest begins in constant time.
 
-use crate::queue::features::Features;
+use crate::agreement::LEVEL_IDEMPOTENT_CALLS;
+use crate::queue::legacy::Legacy;
 use crate::queue::protocol::accounting::TopicRouting;
 use crate::queue::protocol::settings::Retention;
 use crate::queue::state::meta::{Namespace, QueueHistory, QueueMeta};
@@ -36,13 +37,13 @@ pub(crate) struct QueueHeader {
 }
 
 impl QueueHeader {
-    pub(crate) fn from_queue(queue: &Queue, features: Features) -> Self {
+    pub(crate) fn from_queue(queue: &Queue, legacy: Legacy) -> Self {
         Self {
             name: queue.name.clone(),
             namespace: queue.namespace(),
             topic: queue.topic.as_ref().map(|topic| (topic.counters, topic.subscribers.clone())),
             meta: queue.meta.clone(),
-            history: features.calls.then(|| queue.history.clone()),
+            history: legacy.has_level(LEVEL_IDEMPOTENT_CALLS).then(|| queue.history.clone()),
             first: queue.first().unwrap_or(NO_SLOT),
             has_dead_letters: queue.has_dead_letters,
             unremembered: queue.unremembered,
@@ -63,7 +64,7 @@ pub(super) struct Frozen {
     pending: Range<usize>,
     /// The original headers of those that have changed.
     saved: BTreeMap<usize, QueueHeader>,
-    features: Features,
+    legacy: Legacy,
 }
 
 impl Frozen {
@@ -77,11 +78,11 @@ impl Frozen {
 
     #[cold]
     fn save_pending(&mut self, index: usize, queue: &Queue) {
-        self.saved.entry(index).or_insert_with(|| QueueHeader::from_queue(queue, self.features));
+        self.saved.entry(index).or_insert_with(|| QueueHeader::from_queue(queue, self.legacy));
     }
 
-    pub(super) fn new(queues: usize, features: Features) -> Self {
-        Self { pending: 0..queues, saved: BTreeMap::new(), features }
+    pub(super) fn new(queues: usize, legacy: Legacy) -> Self {
+        Self { pending: 0..queues, saved: BTreeMap::new(), legacy }
     }
 
     pub(super) fn take_next<'a>(
@@ -91,6 +92,6 @@ impl Frozen {
         let index = self.pending.next()?;
         self.saved
             .remove(&index)
-            .or_else(|| Some(QueueHeader::from_queue(current(index), self.features)))
+            .or_else(|| Some(QueueHeader::from_queue(current(index), self.legacy)))
     }
 }

@@ -4,10 +4,10 @@
 //! replicated rule. Routes between queues are settings, which record no creator: they are only reported.
 
 use super::may_read;
-use crate::access::compat::topic_pattern;
+use crate::access::topic_pattern;
 use crate::access::{Right, Rights, User};
 use crate::ids::UserId;
-use crate::queue::compat::reorder::public_name;
+use crate::queue::protocol::reorder::public_name;
 use crate::queue::protocol::schedule::ScheduleAction;
 use crate::queue::protocol::topic::{SubscriptionSettings, Target};
 use crate::queue::state::State;
@@ -39,7 +39,7 @@ fn may_schedule(rights: &Rights, queue: &str) -> bool {
 impl State {
     /// The creator of a subscription or schedule that the current command adds.
     pub(in crate::queue) fn creator(&self) -> Option<UserId> {
-        self.features.safe_defaults.then_some(self.author)
+        (!self.legacy.creators_are_unknown()).then_some(self.author)
     }
 
     /// The creator after the current command has changed the settings. A user takes over; the administrator, whose

@@ -3,11 +3,11 @@
 //! It runs on the way to the client, so the replicated replies are the same for all users. A message keeps the name of
 //! the queue or topic that it came from, which is a part of it.
 
-use crate::access::compat::topic_pattern;
+use crate::access::topic_pattern;
 use crate::access::{Right, Rights};
-use crate::queue::compat::reorder::public_name;
-use crate::queue::compat::v1::Reply;
+use crate::queue::protocol::command::Reply;
 use crate::queue::protocol::outcome::{Description, Outcome, OutcomeDetail};
+use crate::queue::protocol::reorder::public_name;
 use crate::queue::protocol::schedule::{ScheduleInfo, TickError};
 use crate::queue::protocol::settings::Setting;
 use crate::queue::protocol::topic::{Subscription, Target};

@@ -1,8 +1,8 @@
 //! The rights that a user needs to send messages to queues.
 
 use crate::access::{Denied, Right, User};
-use crate::queue::compat::noop;
-use crate::queue::compat::reorder::public_name;
+use crate::queue::protocol::noop;
+use crate::queue::protocol::reorder::public_name;
 use crate::queue::protocol::views::MessageView;
 use alloc::format;
 

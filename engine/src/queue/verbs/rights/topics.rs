@@ -5,9 +5,9 @@
 
 use super::send::check_send;
 use crate::access::{Denied, Right, User};
-use crate::queue::compat::noop;
-use crate::queue::compat::reorder::public_name;
 use crate::queue::protocol::definitions::{PartOwner, PartsRecord};
+use crate::queue::protocol::noop;
+use crate::queue::protocol::reorder::public_name;
 use crate::queue::protocol::topic::{
     SubscriptionsOf, Target, TopicAction, TopicInquiry, TopicOperation,
 };

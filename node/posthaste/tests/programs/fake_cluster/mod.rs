@@ -19,7 +19,7 @@ use engine::limits::Limits;
 use engine::queue::{QueueInfo, Queues, Reply};
 use engine::raft::{ChangeError, ChangeRequest, Membership};
 use engine::session::{Sessions, Verdict};
-use engine::state_machine::{CommandContext, StateMachine, Watched};
+use engine::state_machine::{CommandContext, StateMachine, WatchOutcome};
 use engine::time::Micros;
 use engine::wire::client::{
     Call, ClientFrame, ClusterView, Greeting, Health, Hello, NodeStatus, NodeView, ServerFrame,
@@ -225,7 +225,7 @@ impl ClusterState {
                     } else {
                         LeaderBehavior::Serves
                     };
-                    let what = engine::api::Bounded::UncommittedBytes;
+                    let what = engine::api::LimitedResource::UncommittedBytes;
                     return Some(Response::Rejected(Rejection::Full { what, used: 1, max: 1 }));
                 }
                 LeaderBehavior::NotReady(left @ 1..) => {
@@ -426,7 +426,7 @@ async fn serve(node: NodeId, mut stream: TcpStream, world: Arc<Mutex<ClusterStat
             }
         }
         watches.retain(|(request, query)| {
-            let is_ready = world.lock().unwrap().queues.watch(query) == Watched::Ready;
+            let is_ready = world.lock().unwrap().queues.watch(query) == WatchOutcome::Ready;
             if is_ready {
                 write_response(&mut outbound, *request, Response::Ready);
             }

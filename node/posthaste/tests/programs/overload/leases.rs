@@ -79,11 +79,9 @@ async fn dead_letters_with_long_reasons_are_leased() {
         queue.create(settings).await.unwrap();
         let sent = fill(async |batch| queue.send_many(batch).await).await;
         while let batch @ [_, ..] = &queue.receive(BATCH as u32, HOUR).await.unwrap()[..] {
-            let handles = Vec::from_iter(batch.iter().map(|it| it.delivery.handle));
-            queue
-                .nack_with(&handles, client::NackOptions::default().reason("x".repeat(512)))
-                .await
-                .unwrap();
+            let release = Settlement::Release { delay_millis: 0 };
+            let each = Vec::from_iter(batch.iter().map(|it| (it.delivery.handle, release)));
+            queue.settle(&each).reason(&"x".repeat(512)).await.unwrap();
         }
         assert_eq!(hoard(client.queue("dead")).await, sent);
     })

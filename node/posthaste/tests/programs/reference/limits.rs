@@ -41,7 +41,7 @@ pub(super) fn page() -> String {
         ("body, by default", bytes(BODY_BYTES_DEFAULT), "The leader's setting `body_bytes_max` applies, so use the same value on all nodes."),
         ("body, at the most", bytes(BODY_BYTES_MAX), "Plain HTTP takes [less](../guide/http.md#routes)."),
         ("name of a queue or a sender", bytes(NAME_BYTES_MAX), "Any UTF-8 is allowed. A queue name must not be empty."),
-        ("headers, by `Queue::push` or `Client::send`", count(HEADERS_MAX), ""),
+        ("headers, by `Client::send_many`", count(HEADERS_MAX), ""),
         ("one such header", bytes(HEADER_BYTES_MAX), "This is its name and value together."),
         ("headers, by `Queue::send`, HTTP or SQS", count(OPERATION_HEADERS_MAX), "A subject and a group count as one each."),
         ("all such headers", bytes(OPERATION_HEADERS_BYTES_MAX), "This includes the id, the names of sender and queue, and the encoding."),

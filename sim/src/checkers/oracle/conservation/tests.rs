@@ -3,7 +3,7 @@
 use super::Ledger;
 use crate::checkers::oracle::queues::QueueModel;
 use crate::scenario::Workload;
-use crate::workloads::workload::{Generator, Intent};
+use crate::workloads::workload::Generator;
 use engine::agreement::{Agreement, LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Term};
@@ -28,10 +28,7 @@ fn check_script(level: u16, script: &str) -> Result<(), String> {
             let [asked, done] = tasks.map(|task| {
                 let is_whole = task.starts_with("topic") || task.starts_with("transact");
                 let line = if is_whole { task.to_owned() } else { format!("on q0 {task}") };
-                match generator.intent(&line.parse().expect(task)) {
-                    Some(Intent::Command(command)) => command,
-                    other => panic!("{task}: {other:?}"),
-                }
+                generator.plan(&line.parse().expect(task)).expect(task).request
             });
             let (index, log_time) = (LogIndex(step), Hlc::from_millis(10 * step));
             ledger.begin_entry(index, log_time);
@@ -39,7 +36,7 @@ fn check_script(level: u16, script: &str) -> Result<(), String> {
             ledger.record_changes(&mut model, None)?;
             let reply =
                 model.apply(CommandContext { term: Term(1), index, log_time, offset: 0 }, &done);
-            generator.learn(&asked, &reply);
+            generator.observe(&asked, &reply);
             ledger.record_changes(&mut model, Some((&asked, &reply)))?;
             ledger.end_entry(&mut model)
         })

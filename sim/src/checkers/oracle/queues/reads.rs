@@ -13,15 +13,14 @@ use engine::queue::{
 use std::collections::BTreeMap;
 
 impl QueueModel {
-    /// The expected reply to a read, or to the describe request in an [`envelope`](crate::envelope).
+    /// The expected reply to a read.
+    ///
+    /// # Panics
+    /// If the model does not know the read.
     #[must_use]
-    pub fn query(&self, query: &Query) -> Reply {
-        self.read(&query.into())
-    }
-
-    pub(crate) fn read(&self, request: &Request<'_>) -> Reply {
+    pub fn read(&self, request: &Request) -> Reply {
         match request {
-            Request::Query(query) => self.answer_query(query),
+            Request::Query(query) => self.query(query),
             Request::Inquiry(Inquiry::Describe { queue }) => self.describe(queue, false),
             Request::Inquiry(Inquiry::DescribeInDetail { queue }) => self.describe(queue, true),
             Request::Inquiry(Inquiry::Topics(inquiry)) => self.inquire(inquiry),
@@ -29,7 +28,9 @@ impl QueueModel {
         }
     }
 
-    fn answer_query(&self, query: &Query) -> Reply {
+    /// The expected reply to a read in the compact encoding.
+    #[must_use]
+    pub fn query(&self, query: &Query) -> Reply {
         match query {
             Query::Get { queue, id } => {
                 let queue = self.numbers.get(queue);

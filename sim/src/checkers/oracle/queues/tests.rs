@@ -7,7 +7,7 @@ use crate::fixtures::{id, message};
 use crate::support::streams::Stream;
 use engine::ids::Term;
 use engine::limits::Limits;
-use engine::queue::{LeaseRef, Message, Query, Queues, ReceiveMode, order_by_sent_at};
+use engine::queue::{Command, LeaseRef, Message, Query, Queues, ReceiveMode, order_by_sent_at};
 use engine::state_machine::StateMachine;
 use engine::wire;
 
@@ -70,7 +70,7 @@ impl QueuesAndModel {
         let (context, mut bytes) = (self.advance(), Vec::new());
         command.encode_into(&mut bytes);
         let reply = self.queues.apply(context, &bytes);
-        assert_eq!(reply, self.model.apply(context, command), "{command:?}");
+        assert_eq!(reply, self.model.apply(context, &command.clone().into()), "{command:?}");
         reply
     }
 
@@ -156,7 +156,7 @@ fn an_entry_drops_as_many_messages_as_the_real_queues_do_and_the_same() {
             let context = CommandContext { term: Term(1), index, log_time, offset };
             let mut bytes = Vec::new();
             command.encode_into(&mut bytes);
-            assert_eq!(queues.apply(context, &bytes), model.apply(context, &command));
+            assert_eq!(queues.apply(context, &bytes), model.apply(context, &command.into()));
         }
         for queue in ["a", "b"] {
             let query = Query::Browse { queue: queue.to_owned(), after: None, max: 100 };

@@ -5,7 +5,7 @@ use crate::checkers::oracle::queues::QueueModel;
 use crate::fixtures::replied;
 use crate::history::{Action, History};
 use crate::scenario::Workload;
-use crate::workloads::workload::{Generator, Intent};
+use crate::workloads::workload::Generator;
 use engine::agreement::Agreement;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Sequence, SessionId, Term};
@@ -21,16 +21,13 @@ fn check_script(script: &str, is_faulty: bool) -> Result<(), String> {
     for (step, line) in (1..).zip(script.split("; ")) {
         let [asked, done] =
             <[&str; 2]>::from(line.split_once(" => ").unwrap_or((line, line))).map(|task| {
-                match generator.intent(&format!("on q0 {task}").parse().expect(task)) {
-                    Some(Intent::Command(command)) => command,
-                    other => panic!("{task}: {other:?}"),
-                }
+                generator.plan(&format!("on q0 {task}").parse().expect(task)).expect(task).request
             });
         let (index, log_time) = (LogIndex(step), Hlc::from_millis(10 * step));
         model.advance(index, log_time);
         let context = CommandContext { term: Term(1), index, log_time, offset: 0 };
         let reply = model.apply(context, if is_faulty { &done } else { &asked });
-        generator.learn(&asked, &reply);
+        generator.observe(&asked, &reply);
         let name = Some((SessionId(1), Sequence(step)));
         let id = history.invoke(0, 10 * step, name, Action::Command(asked));
         history.conclude(id, 10 * step + 1, replied(step, reply));

@@ -10,7 +10,6 @@ use crate::checkers::oracle::{Rule, Violation};
 use crate::history::request::{PlannedRequest, Request};
 use crate::history::{Action, Answer, History, OpenedSession, OperationId, Outcome, StaleRead};
 use crate::scenario::Scenario;
-use crate::scenario::tape::spec::RequestSpec;
 use crate::scenario::tape::{Operation, ReadTarget, Recorder};
 use crate::support::streams::Stream;
 use crate::workloads::workload::{
@@ -42,7 +41,7 @@ enum RequestKind {
     Close,
     Block { session: SessionId, first: Sequence, bytes: Bytes },
     Query { operation: OperationId },
-    Watch { then: Request<'static> },
+    Watch { then: Request },
 }
 
 #[derive(Clone, Debug)]
@@ -222,32 +221,29 @@ impl Client {
     }
 
     /// The next operation, from the replay tape or generated randomly.
-    fn next_operation(&mut self, now_us: u64) -> (RequestSpec, ReadTarget) {
+    fn next_operation(&mut self, now_us: u64) -> (ClientOperation, ReadTarget) {
         if let Some(tape) = &mut self.tape {
             let operation = tape.pop_front().expect("a scheduled operation is on the tape");
             self.next_operation_us = tape.front().map(|next| next.at_us);
             self.recorder.note(|tape| tape.operations.push(operation.clone()));
-            return ((&operation.ask).into(), operation.place);
+            return (operation.ask, operation.place);
         }
         self.next_operation_us = Some(now_us + 1 + self.generator.draw_pause_us());
-        let spec = self
-            .generator
-            .draw_churn()
-            .map_or_else(|| self.generator.draw_spec(), RequestSpec::Basic);
+        let spec = self.generator.draw_churn().unwrap_or_else(|| self.generator.draw_any());
         let place = if spec.is_read() {
             self.generator.draw_place(self.machines)
         } else {
             ReadTarget::Leader
         };
-        let line = || Operation { at_us: now_us, client: self.id, ask: spec.clone().into(), place };
+        let line = || Operation { at_us: now_us, client: self.id, ask: spec.clone(), place };
         self.recorder.note(|tape| tape.operations.push(line()));
         (spec, place)
     }
 
-    fn begin(&mut self, spec: &RequestSpec, place: ReadTarget, around: &mut ClientContext<'_>) {
+    fn begin(&mut self, spec: &ClientOperation, place: ReadTarget, around: &mut ClientContext<'_>) {
         match spec {
-            RequestSpec::Basic(ClientOperation::Leave) => self.leave_session(around),
-            RequestSpec::Basic(ClientOperation::Resume) => self.restart(around),
+            ClientOperation::Leave => self.leave_session(around),
+            ClientOperation::Resume => self.restart(around),
             _ if self.script.len() < self.window => {
                 self.generator.set_time(EPOCH_US + around.now_us);
                 self.script.extend(self.generator.plan(spec).map(|planned| (planned, place)));
@@ -268,9 +264,8 @@ impl Client {
                         self.script.push_front((request.into(), place));
                         break;
                     };
-                    let command = request.into_command();
-                    let is_transient = around.accepts_transient_ids && has_single_use_ids(&command);
-                    session.invoke(self.id, around.now_us, command, is_transient, around.history);
+                    let is_transient = around.accepts_transient_ids && has_single_use_ids(&request);
+                    session.invoke(self.id, around.now_us, request, is_transient, around.history);
                 }
                 Some((queue, timeout_ms)) => {
                     let query = Query::Available { queue };
@@ -302,7 +297,7 @@ impl Client {
         }
     }
 
-    fn send_query(&mut self, read: Request<'_>, place: ReadTarget, around: &mut ClientContext<'_>) {
+    fn send_query(&mut self, read: Request, place: ReadTarget, around: &mut ClientContext<'_>) {
         let bytes = Bytes::from(read.encode());
         let call = match place {
             ReadTarget::Stale(_) => ClientRequest::QueryStale(bytes),
@@ -551,7 +546,7 @@ impl Client {
                     let (_, reply) = around.history.operations[operation]
                         .reply()
                         .expect("`finish` recorded the reply");
-                    self.generator.observe(around.history.command(operation).into(), reply);
+                    self.generator.observe(around.history.command(operation), reply);
                 }
             }
             BlockOutcome::Gap => self.retry_with(Some(self.target), at_us),
@@ -571,9 +566,8 @@ impl Client {
             return;
         }
         let commands = lost.iter().rev().map(|operation| history.command(*operation));
-        for command in commands.filter(|it| Request::from(*it).is_send() && !has_single_use_ids(it))
-        {
-            self.script.push_front((Request::from(command.clone()).into(), ReadTarget::Leader));
+        for command in commands.filter(|it| it.is_send() && !has_single_use_ids(it)) {
+            self.script.push_front((command.clone().into(), ReadTarget::Leader));
         }
     }
 }
@@ -621,7 +615,7 @@ mod tests {
         let run = run_traced(&scenario, Trace::hash_only());
         assert!(run.outcome.verdict.is_ok(), "{}", run.outcome.verdict);
         let names = run.history.operations.iter().filter_map(|operation| match &operation.action {
-            Action::Query(Query::List { after, .. }) => after.as_deref(),
+            Action::Query(Request::Query(Query::List { after, .. })) => after.as_deref(),
             _ => None,
         });
         assert!(names.clone().count() > 10);

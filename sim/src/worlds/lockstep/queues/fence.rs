@@ -24,7 +24,7 @@ pub(super) fn read_before(request: &Request) -> Option<Request> {
 }
 
 /// Adds the answer to that read, which is from the log entry `at`.
-pub(super) fn add_what_was_read(request: &mut request::Request<'_>, at: LogIndex, reply: &Reply) {
+pub(super) fn add_what_was_read(request: &mut request::Request, at: LogIndex, reply: &Reply) {
     // Nothing has the revision 0.
     let unchanged = Precondition::Revision(match Outcome::of(reply) {
         Some(Outcome::Described(it)) => it.revision,

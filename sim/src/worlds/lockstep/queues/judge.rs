@@ -275,9 +275,9 @@ mod tests {
         block.push_with(|out| purge.encode_into(out));
         let block = Bytes::from(block.finish());
         commit(&mut log, &block);
-        history.invoke(0, 1, Some(name), Action::Command(purge));
+        history.invoke(0, 1, Some(name), Action::Command(purge.into()));
         let query = Query::Available { queue: "q".to_owned() };
-        let read = history.invoke(0, 1, None, Action::StaleQuery(query));
+        let read = history.invoke(0, 1, None, Action::StaleQuery(query.into()));
         let results = vec![Ok(Reply::Purged(0))];
         let answer = Answer { at_us: 2, index: LogIndex(2), block, results };
         let mut judge = ModelOracle::new(&EngineSettings::default());
@@ -345,8 +345,8 @@ mod tests {
     fn a_read_sees_what_was_applied_before_it_was_asked_for() {
         let (mut judge, mut history, _, _, _) = run();
         let query = Query::Available { queue: "q".to_owned() };
-        let mut ask = |at_us, action: fn(Query) -> Action| {
-            let read = history.invoke(0, at_us, None, action(query.clone()));
+        let mut ask = |at_us, action: fn(_) -> Action| {
+            let read = history.invoke(0, at_us, None, action(query.clone().into()));
             judge.check_read(4, &history, read, LogIndex(1), &Reply::Available(false))
         };
         assert_eq!(ask(2, Action::Query), Ok(()), "applied at the same time");

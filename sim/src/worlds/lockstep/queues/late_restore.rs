@@ -24,7 +24,7 @@ use engine::queue::{
     SubscriptionsOf, TopicInquiry,
 };
 use engine::raft::SnapshotMeta;
-use engine::replica::Input;
+use engine::replica::driver::Input;
 use engine::state_machine::StateMachine;
 use engine::storage::{Identity, restore, restored_node};
 use engine::time::{Micros, Now};

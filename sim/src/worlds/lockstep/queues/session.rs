@@ -4,8 +4,7 @@
 //! first. Next: `client` decides when.
 
 use crate::checkers::oracle::{Rule, Violation};
-use crate::envelope;
-use crate::history::{Action, History, OperationId, Outcome};
+use crate::history::{Action, History, OperationId, Outcome, Request};
 use bytes::Bytes;
 use engine::api::CommandError;
 use engine::block::BlockBuilder;
@@ -70,7 +69,7 @@ impl Session {
         &mut self,
         client: u64,
         now_us: u64,
-        command: Command,
+        command: Request,
         has_transient_ids: bool,
         history: &mut History,
     ) {
@@ -112,10 +111,10 @@ impl Session {
                 break;
             }
             block.push_with(|out| match history.command(pending.operation) {
-                Command::Send { messages } if pending.has_transient_ids => {
+                Request::Command(Command::Send { messages }) if pending.has_transient_ids => {
                     Command::encode_send_with_transient_ids(messages, out);
                 }
-                command => envelope::encode_into(command, out),
+                command => command.encode_into(out),
             });
         }
         if block.is_empty() {

@@ -12,7 +12,6 @@ use crate::trace::{NodeState, Party, Topic, TraceEventKind, format};
 use crate::worlds::lockstep::network::ArrivalDelays;
 use crate::worlds::lockstep::node::ClientRequest;
 use crate::worlds::lockstep::world::World;
-use engine::queue::{Inquiry, Query};
 
 /// The state last reported to the trace.
 #[derive(Default, Debug)]
@@ -131,9 +130,6 @@ fn format_call(call: &ClientRequest) -> String {
 }
 
 fn format_query(query: &[u8]) -> String {
-    match (Inquiry::decode(query), Query::decode(query)) {
-        (Some(inquiry), _) => format::request(&Request::Inquiry(inquiry)),
-        (None, Ok(query)) => format::query(&query),
-        (None, Err(_)) => "a malformed query".to_owned(),
-    }
+    Request::decode_read(query)
+        .map_or_else(|_| "a malformed query".to_owned(), |it| format::request(&it))
 }

@@ -203,7 +203,7 @@ impl AccessControlActors {
             USERS_CLIENT_ID,
             now_us,
             Some((session, sequence)),
-            Action::Command(command),
+            Action::Command(command.into()),
         );
         block.finish().into()
     }

@@ -94,7 +94,7 @@ impl<S: StateMachine> Reference<S> {
                     self.apply_block(entry, start, &block);
                 }
             }
-            EntryKind::Space => {
+            EntryKind::Control => {
                 apply_leader_command(&mut self.machine, context, &entry.payload)
                     .expect("a node has applied it");
                 if let Some(agreement) = entry.agreement() {

@@ -16,7 +16,8 @@ use engine::hlc::Hlc;
 use engine::ids::{ClusterId, LogIndex, MessageId, NodeId, Term};
 use engine::queue::{Query, Queues, Reply};
 use engine::raft::{Claim, Membership};
-use engine::replica::{Effect, Event, Replica};
+use engine::replica::driver::Output;
+use engine::replica::{Event, Replica};
 use engine::state_machine::StateMachine;
 use engine::storage::Identity;
 use engine::time::Now;
@@ -269,8 +270,8 @@ pub(super) struct PodObserver {
 }
 
 impl Observer for PodObserver {
-    fn on_effect(&mut self, _: Now, effect: &Effect<Reply>) {
-        let (Effect::Event(event), Member { history, node, .. }) = (effect, self.member) else {
+    fn on_output(&mut self, _: Now, output: &Output<Reply>) {
+        let (Output::Event(event), Member { history, node, .. }) = (output, self.member) else {
             return;
         };
         let result = self.deployment.lock().checker.histories[history].on_event(node, event);

@@ -278,8 +278,7 @@ impl Operator {
         let mut world = self.deployment.cluster.shared.lock();
         let disk = &mut world.machine(machine).disk;
         let files = disk.list().unwrap_or_default().into_iter().map(|(file, _)| file);
-        let segments =
-            Vec::from_iter(files.filter(|it| matches!(it, FileName::Segment(_)) && !it.is_spare()));
+        let segments = Vec::from_iter(files.filter(|it| matches!(it, FileName::Segment(_))));
         match segments.iter().min() {
             Some(oldest) if deletes && segments.len() > 1 => disk.lose_file(*oldest),
             _ => drop(decay(disk, Decay::Bit, &mut self.stream)),

@@ -15,7 +15,8 @@ use engine::hlc::Hlc;
 use engine::ids::{ClusterId, LogIndex, NodeId, Term};
 use engine::queue::{Queues, Reply};
 use engine::raft::{Body, Membership};
-use engine::replica::{Effect, Event, Replica};
+use engine::replica::driver::Output;
+use engine::replica::{Event, Replica};
 use engine::storage::Identity;
 use engine::time::Now;
 use node::Observer;
@@ -100,22 +101,24 @@ impl Checker {
         (counts.changes, counts.excused) = (self.joins, self.is_excused.into());
     }
 
-    fn on_effect(
+    fn on_output(
         &mut self,
         now_us: u64,
         node: NodeId,
-        effect: &Effect<Reply>,
+        output: &Output<Reply>,
     ) -> Result<(), Violation> {
         let violation = |rule, what| Err(Violation::new(rule, now_us, what));
-        match effect {
-            Effect::Send { to, message } => match message.body {
-                Body::VoteRequest { .. } => self.votes.voted(now_us, node, message.term, node),
-                Body::VoteResponse { granted: true } => {
-                    self.votes.voted(now_us, node, message.term, *to)
+        match output {
+            Output::Send { to, packet } => match packet.raft().map(|it| (it.term, &it.body)) {
+                Some((term, Body::VoteRequest { .. })) => {
+                    self.votes.voted(now_us, node, term, node)
+                }
+                Some((term, Body::VoteResponse { granted: true })) => {
+                    self.votes.voted(now_us, node, term, *to)
                 }
                 _ => Ok(()),
             },
-            Effect::Event(Event::Role { role: RoleName::Leader, term, .. }) => {
+            Output::Event(Event::Role { role: RoleName::Leader, term, .. }) => {
                 match self.leaders.insert(*term, node) {
                     Some(other) if other != node => violation(
                         Rule::OneLeader,
@@ -124,7 +127,7 @@ impl Checker {
                     _ => Ok(()),
                 }
             }
-            Effect::Event(Event::Applied { index, term, hlc }) => {
+            Output::Event(Event::Applied { index, term, hlc }) => {
                 match self.applied.insert(*index, (*term, *hlc)) {
                     Some(other) if other != (*term, *hlc) => violation(
                         Rule::CommittedStays,
@@ -147,13 +150,13 @@ pub(super) struct PodObserver {
 }
 
 impl Observer for PodObserver {
-    fn on_effect(&mut self, _: Now, effect: &Effect<Reply>) {
+    fn on_output(&mut self, _: Now, output: &Output<Reply>) {
         let mut world = self.deployment.cluster.shared.lock();
-        if let Effect::Event(event) = effect {
+        if let Output::Event(event) = output {
             world.hash_event(kind::OTHER, self.machine, [self.node.0, 0]);
             world.trace_step(Party::Node(self.machine), || format::event(event, false));
         }
-        let result = lock(&self.deployment.checker).on_effect(world.now_us(), self.node, effect);
+        let result = lock(&self.deployment.checker).on_output(world.now_us(), self.node, output);
         world.record_if_violation(result);
     }
 

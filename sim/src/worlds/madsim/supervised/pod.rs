@@ -54,11 +54,10 @@ pub(super) async fn run(deployment: Deployment, machine: u64) {
     let mut world = port.shared.lock();
     world.trace_node_event(machine, NodeEventKind::Refuses, &format!("exits: {result:?}"));
     world.machine(machine).end_incarnation(ProcessState::Stopped);
-    let is_rejected = match result.as_ref().map_err(|it| it.downcast_ref()) {
-        Err(Some(NodeError::Forgetful { .. })) => true,
-        Err(Some(NodeError::Disk { reason })) => reason.contains("directory is from cluster"),
-        _ => false,
-    };
+    let is_rejected = matches!(
+        result.as_ref().map_err(|it| it.downcast_ref()),
+        Err(Some(NodeError::Forgetful { .. } | NodeError::OtherCluster { .. }))
+    );
     if is_rejected && Volumes::lost_in_bootstrap(&world.volumes) > 1 {
         // Its directory was accepted by a volume that was lost, whose successor has met only a later one.
         lock(&deployment.checker).is_excused = true;

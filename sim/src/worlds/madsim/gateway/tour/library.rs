@@ -4,7 +4,7 @@ use super::{Stop, rights};
 use crate::support::difference;
 use crate::worlds::madsim::app::Cluster;
 use client::{
-    CallError, Client, JobEnd, NackOptions, NewMessage, OperateError, Order, QueueError, ReadFrom,
+    CallError, Client, JobEnd, NewMessage, OperateError, Order, QueueError, ReadFrom,
     ReceiveOptions, Rejected, ScheduleSettings, SettingsChange, WorkError, WorkOptions,
 };
 use core::fmt::Debug;
@@ -89,7 +89,8 @@ async fn deliveries(client: &Client, name: &str) -> Result<(), Stop> {
     check("give_back", vec![Settled::Done], queue.give_back(&[handle]).await?)?;
     let again = queue.pull(ReceiveOptions::default()).await?;
     check("pull after give_back", vec![1], again.iter().map(|it| it.attempt).collect())?;
-    queue.nack_with(&[again[0].handle], NackOptions::default().reason("broken")).await?;
+    let release = Settlement::Release { delay_millis: 0 };
+    queue.settle(&[(again[0].handle, release)]).reason("broken").await?;
     let failure = dead.failures(&[id]).await?.remove(0);
     check("failures", Some("broken"), failure.as_ref().and_then(|it| it.cause.reason()))?;
     check(
@@ -472,9 +473,8 @@ mod tests {
     use std::path::Path;
 
     /// The calls that no scenario makes, with the reason.
-    const EXEMPT: [(&str, &str); 4] = [
+    const EXEMPT: [(&str, &str); 3] = [
         ("wake_filter.rs", "it is no call to a cluster; every connection of a node awaits it"),
-        ("compat/", "deprecated aliases"),
         ("typed.rs", "the simulated services of `embed` make them"),
         ("machine.rs", "only tests on real nodes make them"),
     ];

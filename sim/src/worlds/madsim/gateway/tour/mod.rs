@@ -17,7 +17,7 @@ use crate::worlds::madsim::app::{Cluster, Simulation};
 use crate::worlds::madsim::hosts::metrics_address;
 use client::{Client, Pass};
 use engine::access::Rights;
-use engine::access::compat::topic_pattern;
+use engine::access::topic_pattern;
 use madsim_tokio::time::{sleep, timeout};
 use script::{Line, Variables};
 use std::collections::BTreeMap;

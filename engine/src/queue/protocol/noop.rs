@@ -1,8 +1,8 @@
-//! The first release has no command that does nothing. A client that must use up a sequence number therefore deletes a
+//! The protocol has no command that does nothing. A client that must use up a sequence number therefore deletes a
 //! message from the queue `-`, which needs no permission. To keep that harmless, in a secured cluster nobody may send
 //! to that queue.
 
-use super::v1::Command;
+use super::command::Command;
 use crate::ids::MessageId;
 use crate::queue::protocol::request::{Request, RequestKind};
 use alloc::vec;

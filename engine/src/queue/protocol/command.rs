@@ -1,5 +1,4 @@
-//! The commands, queries and replies of the first release. Released programs match on these enums exhaustively, so no
-//! field or variant may be added.
+//! The commands without options, the queries, and the replies to both. Next: `command_codec` for their bytes.
 
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId, Position};

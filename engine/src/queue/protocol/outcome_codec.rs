@@ -1,5 +1,4 @@
-//! Wraps each [`Outcome`] in a [`Reply::Moved`], because adding a variant to [`Reply`] would break released programs.
-//! That variant also keeps its original purpose, which is to give the positions of relocated bodies.
+//! Encodes each [`Outcome`] inside a [`Reply::Moved`], which otherwise gives the positions of relocated bodies.
 //!
 //! ```text
 //!  its inner reply   | 255 | the outcome in bincode | its details, if any |
@@ -7,7 +6,7 @@
 //!
 //! No encoded [`Reply`] begins with 255.
 
-use super::v1::Reply;
+use super::command::Reply;
 use crate::encoding;
 use crate::ids::{LeaseToken, Position};
 use crate::queue::protocol::message::{Browsed, Delivered, LeaseRef};

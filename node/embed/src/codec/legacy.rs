@@ -1,4 +1,4 @@
-//! Builds up to feature level 9 admit commands that they cannot apply.
+//! Rules for replaying logs of feature level 9 and below, whose nodes admitted commands that they could not apply.
 
 use super::{COMMITTED_DEPTH_MAX, encode_refusal, nesting};
 use crate::error::Refusal;

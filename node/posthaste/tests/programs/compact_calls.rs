@@ -1,6 +1,4 @@
-//! The older queue calls on real nodes: those of `Queue` that work at every feature level, and the deprecated ones of
-//! `Client`. Released programs make them.
-#![allow(deprecated, reason = "released calls have to go on working")]
+//! The calls of `Queue` that use the compact encoding, on real nodes.
 
 use crate::support::{Cluster, LEASE, TEST_TIMEOUT, assert_contains, until};
 use client::{
@@ -56,36 +54,6 @@ async fn a_precondition_is_checked_or_refused_and_never_ignored() {
 }
 
 #[tokio::test]
-async fn the_client_itself_sends_reads_receives_settles_and_removes() {
-    let (_cluster, client) = Cluster::with_client(1, &[]).await;
-    let retention = Retention { max_messages: Some(9), ..Retention::default() };
-    client.configure("q", retention.clone()).await.unwrap();
-    let id = client.mint_id();
-    let first = client.enqueue(NewMessage::to("q").body("boots")).await.unwrap();
-    let second = client.send(NewMessage::to("q").id(id)).await.unwrap();
-    assert!(first.await.unwrap().receipt.position < second.receipt.position);
-    let again = client.send(NewMessage::to("q").id(id)).await.unwrap();
-    assert_eq!((again.receipt, again.duplicate), (second.receipt, true));
-    assert_eq!(client.get("q", id).await.unwrap().unwrap().receipt, second.receipt);
-    assert_eq!(client.browse("q", None, 9).await.unwrap().len(), 2);
-
-    let handle = client.receive("q", ReceiveOptions::default()).await.unwrap()[0].handle;
-    assert_eq!(client.extend("q", &[handle], Duration::from_secs(60)).await.unwrap(), [true]);
-    assert_eq!(client.ack("q", &[handle]).await.unwrap(), [true]);
-    assert_eq!(client.ack("q", &[handle]).await.unwrap(), [false]);
-    assert_eq!(client.delete("q", &[id, id]).await.unwrap(), [true, false]);
-
-    let window = Duration::from_millis(50);
-    client.set_order("q", Order::SentAt { window }).await.unwrap();
-    assert_eq!(client.ordered_queues().await.unwrap()["q"], window);
-    client.send_many(vec![NewMessage::to("q"); 2]).await.unwrap();
-    let take = ReceiveOptions { max: 1, mode: ReceiveMode::Take, wait: TEST_TIMEOUT };
-    assert_eq!(client.receive("q", take).await.unwrap().len(), 1);
-    assert_eq!(client.purge("q").await.unwrap(), 1);
-    assert_eq!(client.list().await.unwrap()[0].retention, retention);
-}
-
-#[tokio::test]
 async fn ack_refuses_an_expired_lease_that_settle_accepts() {
     let (_cluster, client) = Cluster::with_client(1, &[]).await;
     let orders = client.queue("orders");
@@ -107,7 +75,7 @@ async fn sends_that_begin_at_feature_level_1_survive_kill_9_of_all_nodes() {
     assert_eq!(client.queue("q").receive(1, LEASE).await, Err(QueueError::TooOld));
     for number in 0..600 {
         let message = NewMessage::to("q").body(number.to_string());
-        in_flight.push(client.enqueue(message).await.unwrap());
+        in_flight.push(client.queue("q").start_push(message).await.unwrap());
     }
     for (number, answer) in in_flight.into_iter().enumerate() {
         if number == 200 {
@@ -117,11 +85,11 @@ async fn sends_that_begin_at_feature_level_1_survive_kill_9_of_all_nodes() {
         stored.push(answer.await.unwrap().receipt.position);
     }
     let all = ReceiveOptions { max: 4_096, ..ReceiveOptions::default() };
-    let deliveries = client.receive("q", all).await.unwrap();
+    let deliveries = client.queue("q").pull(all).await.unwrap();
     let handles = Vec::from_iter(deliveries.iter().map(|it| it.handle));
     assert_eq!(Vec::from_iter(handles.iter().map(|it| it.0.position)), stored);
     assert!(stored.is_sorted());
-    assert_eq!(client.ack("q", &handles).await.unwrap(), [true; 600]);
+    assert_eq!(client.queue("q").ack(&handles).await.unwrap(), [true; 600]);
 }
 
 #[tokio::test]
@@ -129,29 +97,29 @@ async fn a_nack_and_an_expired_lease_make_a_dead_letter_whose_lease_survives_kil
     let (mut cluster, client) = Cluster::with_client(3, &[]).await;
     let dead_letter = Some("dead".to_owned());
     let retention = Retention { max_deliveries: Some(2), dead_letter, ..Retention::default() };
-    client.configure("q", retention).await.unwrap();
-    client.send(NewMessage::to("q").body("poison")).await.unwrap();
-    let first = client.receive("q", ReceiveOptions::default()).await.unwrap();
-    assert_eq!(client.nack("q", &[first[0].handle], Duration::ZERO).await.unwrap(), [true]);
+    client.queue("q").set_retention(retention).await.unwrap();
+    client.queue("q").push(NewMessage::to("q").body("poison")).await.unwrap();
+    let first = client.queue("q").pull(ReceiveOptions::default()).await.unwrap();
+    assert_eq!(client.queue("q").nack(&[first[0].handle], Duration::ZERO).await.unwrap(), [true]);
     let brief = ReceiveOptions { mode: ReceiveMode::Lease { millis: 50 }, ..Default::default() };
-    assert_eq!(client.receive("q", brief).await.unwrap()[0].attempt, 2);
+    assert_eq!(client.queue("q").pull(brief).await.unwrap()[0].attempt, 2);
 
     let waiting = ReceiveOptions { wait: TEST_TIMEOUT, ..ReceiveOptions::default() };
-    let dead = client.receive("dead", waiting).await.unwrap().remove(0);
+    let dead = client.queue("dead").pull(waiting).await.unwrap().remove(0);
     assert_eq!((dead.attempt, &*dead.message.body), (3, &b"poison"[..]));
     cluster.kill_all();
     cluster.start_all(&[]);
-    assert_eq!(client.ack("dead", &[dead.handle]).await.unwrap(), [true]);
+    assert_eq!(client.queue("dead").ack(&[dead.handle]).await.unwrap(), [true]);
 }
 
 #[tokio::test]
 async fn concurrent_receives_get_their_messages_even_if_those_exceed_one_response() {
     let (_cluster, client) = Cluster::with_client(1, &[]).await;
     for number in 0..24 {
-        client.send(NewMessage::to("q").body(vec![number; 1 << 20])).await.unwrap();
+        client.queue("q").push(NewMessage::to("q").body(vec![number; 1 << 20])).await.unwrap();
     }
     let receive = |client: Client| {
-        tokio::spawn(async move { client.receive("q", ReceiveOptions::default()).await })
+        tokio::spawn(async move { client.queue("q").pull(ReceiveOptions::default()).await })
     };
     for (number, receive) in (0..).zip([(); 24].map(|()| receive(client.clone()))) {
         let delivery = receive.await.unwrap().unwrap().remove(0);
@@ -163,15 +131,19 @@ async fn concurrent_receives_get_their_messages_even_if_those_exceed_one_respons
 async fn an_oversized_body_and_a_full_queue_are_rejections_with_their_reasons() {
     let (_cluster, client) = Cluster::with_client(1, &["--body-bytes-max", "1KiB"]).await;
     let id = client.mint_id();
-    let error = client.send(NewMessage::to("q").id(id).body(vec![0; 1_025])).await.unwrap_err();
+    let error =
+        client.send_many(vec![NewMessage::to("q").id(id).body(vec![0; 1_025])]).await.unwrap_err();
     let expected = Rejected::Invalid(Invalid::Body { id, bytes: 1_025, max: 1_024 });
     assert_eq!(error, CallError::Rejected(expected));
 
     let mut settings = QueueSettings::default();
     settings.share_bytes = Some(1_024);
     client.queue("q").create(settings).await.unwrap();
-    let error = client.send(NewMessage::to("q")).await.unwrap_err();
-    assert!(matches!(error, CallError::Rejected(_)) && error.full().is_some(), "{error}");
+    let error = client.send_many(vec![NewMessage::to("q")]).await.unwrap_err();
+    assert!(
+        matches!(error, CallError::Rejected(Rejected::Full(_))) && error.full().is_some(),
+        "{error}"
+    );
     assert_contains(&error.to_string(), "queue `q` is full");
     assert_contains(error.remedy(), "raise its memory quota");
 }

@@ -1,4 +1,4 @@
-//! Encodes and decodes the first release's commands and queries, and builds the replies to them. Decoding never panics,
+//! Encodes and decodes the compact commands and queries, and builds the replies to them. Decoding never panics,
 //! whatever the input.
 //!
 //! ```text
@@ -11,7 +11,7 @@
 //!
 //! A query is a version byte and the [`Query`] in bincode.
 
-use super::v1::{Command, Query, Reply};
+use super::command::{Command, Query, Reply};
 use crate::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_MIN};
 use crate::encoding::{self, reader::Reader};
 use crate::ids::MessageId;
@@ -132,7 +132,7 @@ pub(crate) fn reply(response: Response) -> Reply {
         Response::Removed(count) => Reply::Purged(count),
         Response::Done => Reply::Configured,
         Response::Redrive(_) | Response::Dropped(_) => {
-            unreachable!("the first release has no redrive")
+            unreachable!("the compact encoding has no redrive")
         }
     }
 }
@@ -241,7 +241,7 @@ impl Command {
             RequestKind::Remove(ids) => Self::Delete { queue, ids: ids.iter().collect() },
             RequestKind::Purge => Self::Purge { queue },
             RequestKind::Configure(retention) => Self::Configure { queue, retention: *retention },
-            _ => unreachable!("the first release has no other verb"),
+            _ => unreachable!("the compact encoding has no other verb"),
         })
     }
 }

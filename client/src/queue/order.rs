@@ -18,7 +18,7 @@ use std::time::Duration;
 
 impl Client {
     /// The name and limits of the internal queue that gives `queue` this order.
-    pub(crate) async fn reorder_buffer_settings(
+    pub(super) async fn reorder_buffer_settings(
         &self,
         queue: &str,
         order: Order,

@@ -1,12 +1,11 @@
-//! The calls that use the first release's commands, which clusters of every feature level accept. Next:
-//! `queue::everyday`.
+//! Submits [`Command`]s, the compact encoding of the calls without options. Next: `everyday`, which makes them.
 
 use crate::api::{Answer, Client, Pending, millis};
-use crate::error::compat::to_call_error;
 use crate::error::{CallError, client_closed_error, full_or_unexpected_error, invalid, unexpected};
 use crate::handover::{Payload, ReplySize, ReplyWithBodies};
 use crate::message::{
     Delivery, Handle, NewMessage, ReceiveOptions, check_count, check_queue, decode,
+    encoded_bytes_max,
 };
 use crate::queue::{Queue, QueueError};
 use bytes::Bytes;
@@ -22,17 +21,16 @@ const HANDLE_OR_ID_BYTES_MAX: usize = 32;
 const RETENTION_BYTES_MAX: usize = 4 * 10 + 1 + 9;
 
 impl Client {
-    pub(crate) async fn enqueue_v1(
+    pub(super) async fn enqueue_compact(
         &self,
-        message: impl Into<NewMessage>,
+        message: NewMessage,
     ) -> Result<Pending<Sent>, CallError> {
-        let message = message.into();
         let is_minted = message.id.is_none();
         let answer = self.submit_send(vec![self.prepare_message(message)?], is_minted).await?;
-        Ok(Pending { answer, read: |reply| decode_send_reply(reply).map_err(to_call_error) })
+        Ok(Pending { answer, read: decode_send_reply })
     }
 
-    pub(crate) async fn receive_v1(
+    pub(super) async fn receive_compact(
         &self,
         queue: &Queue,
         ReceiveOptions { max, mode, wait }: ReceiveOptions,
@@ -42,7 +40,7 @@ impl Client {
         check_count(max, limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
         let attempt = || {
             let command = Command::Receive { queue: name.to_owned(), max: max as u32, mode };
-            let submit = async { Ok(self.submit(command, name.len()).await?) };
+            let submit = async { Ok(self.submit(command).await?) };
             queue.resume_or_submit(
                 &self.shared.unfinished.pulls,
                 (mode, max),
@@ -53,7 +51,7 @@ impl Client {
         queue.long_poll(wait, attempt).await
     }
 
-    pub(crate) async fn ack_v1(
+    pub(super) async fn ack_compact(
         &self,
         queue: &str,
         handles: &[Handle],
@@ -68,7 +66,7 @@ impl Client {
         Ok(were_held)
     }
 
-    pub(crate) async fn nack_v1(
+    pub(super) async fn nack_compact(
         &self,
         queue: &str,
         handles: &[Handle],
@@ -78,7 +76,7 @@ impl Client {
         self.settle(queue, handles, |queue, held| Command::Nack { queue, held, delay_millis }).await
     }
 
-    pub(crate) async fn extend_v1(
+    pub(super) async fn extend_compact(
         &self,
         queue: &str,
         handles: &[Handle],
@@ -98,38 +96,36 @@ impl Client {
         check_queue(queue).map_err(invalid)?;
         check_count(handles.len(), limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
         let held = handles.iter().map(|handle| handle.0).collect();
-        let bytes = queue.len() + handles.len() * HANDLE_OR_ID_BYTES_MAX;
-        match self.apply(command(queue.to_owned(), held), bytes).await? {
+        match self.submit_command(command(queue.to_owned(), held)).await? {
             Reply::Settled(held) => Ok(held),
             other => Err(unexpected(&other)),
         }
     }
 
-    pub(crate) async fn delete_v1(
+    pub(super) async fn delete_compact(
         &self,
         queue: &str,
         ids: &[MessageId],
     ) -> Result<Vec<bool>, CallError> {
         check_queue(queue).map_err(invalid)?;
         check_count(ids.len(), limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
-        let bytes = queue.len() + ids.len() * HANDLE_OR_ID_BYTES_MAX;
         let command = Command::Delete { queue: queue.to_owned(), ids: ids.to_vec() };
-        match self.apply(command, bytes).await? {
+        match self.submit_command(command).await? {
             Reply::Deleted(found) => Ok(found),
             other => Err(unexpected(&other)),
         }
     }
 
-    pub(crate) async fn purge_v1(&self, queue: &str) -> Result<u64, CallError> {
+    pub(super) async fn purge_compact(&self, queue: &str) -> Result<u64, CallError> {
         check_queue(queue).map_err(invalid)?;
         let command = Command::Purge { queue: queue.to_owned() };
-        match self.apply(command, queue.len()).await? {
+        match self.submit_command(command).await? {
             Reply::Purged(count) => Ok(count),
             other => Err(unexpected(&other)),
         }
     }
 
-    pub(crate) async fn configure_v1(
+    pub(super) async fn configure_compact(
         &self,
         queue: &str,
         retention: Retention,
@@ -137,45 +133,48 @@ impl Client {
         check_queue(queue).map_err(invalid)?;
         let dead_letter = retention.dead_letter.as_deref();
         dead_letter.map_or(Ok(()), check_queue).map_err(invalid)?;
-        let name_bytes = queue.len() + dead_letter.map_or(0, str::len);
         let command = Command::Configure { queue: queue.to_owned(), retention };
-        let bytes = name_bytes + RETENTION_BYTES_MAX;
-        match self.apply(command, bytes).await? {
+        match self.submit_command(command).await? {
             Reply::Configured => Ok(()),
-            other => Err(full_or_unexpected_error(&other)),
+            other => Err(full_or_unexpected_error(&other).into()),
         }
     }
 
-    async fn apply(&self, command: Command, bytes_max: usize) -> Result<Reply, CallError> {
-        Ok(self.submit(command, bytes_max).await?.await.map_err(client_closed_error)??.0)
+    /// Submits a command as it is, and returns its reply.
+    #[doc(hidden)]
+    pub async fn submit_command(&self, command: Command) -> Result<Reply, CallError> {
+        Ok(self.submit(command).await?.await.map_err(client_closed_error)??.0)
     }
 
-    async fn submit(&self, command: Command, bytes_max: usize) -> Result<Answer, CallError> {
-        let reply = reply_size(&command);
+    async fn submit(&self, command: Command) -> Result<Answer, CallError> {
+        let (bytes_max, reply) = sizes_of(&command);
         self.submit_payload(Payload::Fresh(command), bytes_max, reply).await
     }
 }
 
-impl Pending<Sent> {
-    /// Like awaiting it, but a full cluster has its own error variant.
-    pub(crate) async fn typed_result(self) -> Result<Sent, QueueError> {
-        decode_send_reply(self.answer.await.map_err(client_closed_error)??.0)
-    }
-}
-
-fn reply_size(command: &Command) -> ReplySize {
+/// An upper bound on the size of a command's fields, and the size of its reply.
+fn sizes_of(command: &Command) -> (usize, ReplySize) {
+    let items = |queue: &str, count| {
+        (queue.len() + count * HANDLE_OR_ID_BYTES_MAX, ReplySize::Items(count))
+    };
     match command {
-        Command::Send { messages } => ReplySize::Items(messages.len()),
-        Command::Receive { max, .. } => ReplySize::Deliveries(*max as usize),
-        Command::Acknowledge { held, .. }
-        | Command::Nack { held, .. }
-        | Command::Extend { held, .. } => ReplySize::Items(held.len()),
-        Command::Delete { ids, .. } => ReplySize::Items(ids.len()),
-        Command::Purge { .. } | Command::Configure { .. } => ReplySize::Items(1),
+        Command::Send { messages } => {
+            (messages.iter().map(encoded_bytes_max).sum(), ReplySize::Items(messages.len()))
+        }
+        Command::Receive { queue, max, .. } => (queue.len(), ReplySize::Deliveries(*max as usize)),
+        Command::Acknowledge { queue, held }
+        | Command::Nack { queue, held, .. }
+        | Command::Extend { queue, held, .. } => items(queue, held.len()),
+        Command::Delete { queue, ids } => items(queue, ids.len()),
+        Command::Purge { queue } => (queue.len(), ReplySize::Items(1)),
+        Command::Configure { queue, retention } => {
+            let dead_letter_bytes = retention.dead_letter.as_deref().map_or(0, str::len);
+            (queue.len() + dead_letter_bytes + RETENTION_BYTES_MAX, ReplySize::Items(1))
+        }
     }
 }
 
-fn decode_send_reply(reply: Reply) -> Result<Sent, QueueError> {
+fn decode_send_reply(reply: Reply) -> Result<Sent, CallError> {
     match reply {
         Reply::SentOne(sent) => Ok(sent),
         other => Err(full_or_unexpected_error(&other)),
@@ -185,7 +184,7 @@ fn decode_send_reply(reply: Reply) -> Result<Sent, QueueError> {
 fn decode_receive_reply(answered: ReplyWithBodies) -> Result<Vec<Delivery>, QueueError> {
     let (reply, bodies) = answered;
     let Reply::Received { token, until, deliveries } = reply else {
-        return Err(full_or_unexpected_error(&reply));
+        return Err(full_or_unexpected_error(&reply).into());
     };
     let delivery = |(delivered, body): (engine::queue::Delivered, Bytes)| {
         Ok(Delivery {

@@ -8,7 +8,7 @@
 //! A queue listing includes the buffers only if its cursor is at or after the prefix of their names. Next:
 //! `verbs::reorder` for what a buffer does.
 
-use super::v1::Command;
+use super::command::Command;
 use crate::limits;
 use crate::queue::protocol::outcome::QueueInfo;
 use crate::queue::protocol::settings::Retention;
@@ -47,9 +47,6 @@ pub fn reorder_buffer_list_cursor() -> String {
 pub fn queue_and_reorder_window(buffer: &QueueInfo) -> Option<(&str, u64)> {
     Some((queue_of_buffer(&buffer.name)?, window_millis(&buffer.retention)?))
 }
-
-#[doc(hidden)]
-pub use queue_and_reorder_window as ordered_queue;
 
 pub(crate) fn buffer_name(queue: &str) -> String {
     [REORDER_BUFFER_PREFIX, queue].concat()

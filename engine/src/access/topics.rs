@@ -1,5 +1,5 @@
-//! The released encoding of [`Rights`](super::Rights) has four lists of patterns and cannot grow. So rights on topics
-//! stand in the same lists, behind a prefix with NUL characters. The pattern `*` therefore covers all topics too.
+//! How permissions on topics are stored: in the four lists of patterns of [`Rights`](super::Rights), behind a prefix
+//! with NUL characters. The pattern `*` therefore covers all topics too.
 
 use alloc::string::String;
 

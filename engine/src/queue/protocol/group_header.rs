@@ -1,5 +1,4 @@
-//! Adding a field to [`Message`] would break released programs, so receivers learn a message's group from a header. The
-//! queues never read that header, and any sender can set it.
+//! Consumers learn a message's group from a header. The queues never read it, and any producer can set it.
 
 use crate::queue::protocol::message::Message;
 use alloc::string::String;

@@ -1,5 +1,4 @@
-//! Adding a variant to a released error type would break compatibility, so an authorisation failure is encoded in the
-//! text of the existing `Malformed` variant.
+//! How a denial travels in protocol 1: as the text of [`Rejection::Malformed`].
 
 use super::Rejection;
 use crate::access::Denied;

@@ -1,12 +1,8 @@
-//! Adding a variant to [`EntryKind`] would break compatibility. So all *control entries*, which change the state of the
-//! whole cluster, share the kind [`EntryKind::Space`], and the first byte of the payload tells them apart.
+//! The types of [`EntryKind::Control`] entries. The first byte of the payload tells them apart.
 
 use super::EntryKind;
 use crate::encoding::{self, WireError};
 use bincode::BorrowDecode;
-
-/// The entry kind shared by all control entries, which change cluster-wide state.
-pub(crate) const CONTROL_ENTRY_KIND: EntryKind = EntryKind::Space;
 
 /// The type of a control entry, which changes cluster-wide state. A node stops if it encounters a type that its build
 /// does not know.
@@ -46,7 +42,7 @@ impl Control {
         what: &'static str,
         payload: &'a [u8],
     ) -> Result<Option<T>, WireError> {
-        let rest = payload.strip_prefix(&[self.tag()]).filter(|_| kind == CONTROL_ENTRY_KIND);
+        let rest = payload.strip_prefix(&[self.tag()]).filter(|_| kind == EntryKind::Control);
         rest.map(|rest| encoding::decode(what, rest)).transpose()
     }
 }
