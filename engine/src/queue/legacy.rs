@@ -2,7 +2,7 @@
 //!
 //! The tail of a log must be replayed by the rules under which it was written: later commands name positions and tokens
 //! that depend on earlier outcomes. So these rules are a data format. Each is false at the newest level, and a verb reads
-//! as today's rule with a marked exception. `tests/recordings` holds them in place.
+//! as today's rule with a marked exception. The suite `recordings` replays logs of each level.
 
 use crate::agreement::{
     LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS,

@@ -3,6 +3,7 @@
 //! `level-N.txt` drives the queues alone. There is one for each feature level. Each begins at level 1, and uses every
 //! command, operation and query, even at levels that do not support them yet. `log-N.txt` drives a whole engine through
 //! outages and clock jumps, and ends with the raise to level 10. There is one for each level that a release had.
+//! Files that end in `b` are from other seeds, and reach old rules that the first ones miss.
 //!
 //! The files of a released level never change: builds of one level compare their snapshots, and would stop each other.
 //! `RECORD_LEVEL=N cargo test --test suites recordings::` records both files of a level that is not released yet.
@@ -14,6 +15,7 @@ mod replay;
 use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
 use replay::{Player, SEPARATOR};
 use sim::releases::RELEASES;
+use std::fmt::Display;
 
 fn released_level_max() -> u16 {
     RELEASES.iter().map(|it| it.level).max().expect("there is a release")
@@ -27,24 +29,26 @@ fn replay(path: &str, mut play: impl FnMut(&str) -> String) {
     }
 }
 
-fn replay_queues(level: u16) {
+fn replay_queues(name: impl Display) {
     let mut player = Player::new();
-    replay(&format!("tests/recordings/level-{level}.txt"), |step| player.play(step));
+    replay(&format!("tests/recordings/level-{name}.txt"), |step| player.play(step));
 }
 
-fn replay_log(level: u16) {
+fn replay_log(name: impl Display) {
     let mut follower = log::Follower::new();
-    replay(&format!("tests/recordings/log-{level}.txt"), |step| follower.play(step));
+    replay(&format!("tests/recordings/log-{name}.txt"), |step| follower.play(step));
 }
 
 #[test]
 fn the_queues_of_released_levels_answer_as_recorded() {
     (LEVEL_MIN..=released_level_max()).for_each(replay_queues);
+    ["8b", "9b"].into_iter().for_each(replay_queues);
 }
 
 #[test]
 fn the_logs_of_released_levels_apply_as_recorded() {
     RELEASES.iter().for_each(|release| replay_log(release.level));
+    replay_log("8b");
 }
 
 #[test]
