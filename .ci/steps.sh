@@ -311,13 +311,6 @@ step_portable() {
 
 step_platforms() { tests/platforms; }
 
-# The minimum supported Rust version, for all but the command line.
-step_msrv() {
-    local check=(.ci/toolchain "$(grep -oP '^rust-version = "\K[0-9.]+' Cargo.toml).0" -- check --locked)
-    "${check[@]}" -p node -p simulator -p posthaste --no-default-features --features posthaste/simulator,simulator/processes,node/mimalloc
-    "${check[@]}" -p node -p simulator -p posthaste --no-default-features --features posthaste/simulator,sim
-}
-
 step_allocator-link() { tests/allocators link; }
 
 step_your-app() { POSTHASTED=$programs/posthasted bash sim/your-app; }

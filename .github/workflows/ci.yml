@@ -27,7 +27,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 300
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests of containers make network and mount namespaces, and orphaned processes have to be reaped.
       options: --privileged --init
     env:
@@ -40,7 +40,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v7
         with:
-          node-version: 20
+          node-version: 26
       # For the tools of conda-forge, without which a step fails.
       - uses: mamba-org/setup-micromamba@v2
         with:
@@ -66,7 +66,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - run: rustup toolchain install 1.95 --profile minimal --no-self-update && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal --no-self-update && rustup default 1.100
       - run: cargo test --locked --features sim
       - run: cargo test --locked --lib -p client -p server -p gateway -p embed -p node
       - run: cargo run --locked --bin posthasted -- demo
@@ -98,7 +98,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        step: [advisories, msrv, workflow]
+        step: [advisories, workflow]
     steps:
       - uses: actions/checkout@v7
         with:

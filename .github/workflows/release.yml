@@ -43,7 +43,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init
     steps:
       - uses: actions/checkout@v7
@@ -147,7 +147,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - run: rustup toolchain install 1.95 --profile minimal --no-self-update && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal --no-self-update && rustup default 1.100
       - run: node/package/build
       - run: tar -xf target/packages/*.tar.gz -C target --strip-components 1 && target/bin/posthasted demo
       - run: client/python/tests/run target/packages/*.whl

@@ -1,6 +1,6 @@
 # An image with `posthasted` and `posthaste`. Build it from the top of the checkout:
 #     docker build -f node/package/Dockerfile -t posthaste -t posthaste:0.2.0 .
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --locked --profile dist --package posthaste && node/package/notices target/dist/notices

@@ -45,7 +45,6 @@ impl fmt::Display for HashedEvent {
 pub type MarkSink = Box<dyn FnMut(HashedEvent) + Send>;
 
 /// Returns a trace callback that formats each step as a line and passes it to `lines`. Steps without text are skipped.
-#[must_use]
 pub fn line_formatting_reader(mut lines: LineSink) -> StepCallback {
     Box::new(move |step: Step| {
         if step.words().is_some() {

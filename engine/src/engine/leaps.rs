@@ -280,7 +280,7 @@ impl<S: StateMachine> Engine<S> {
                     "log time has jumped or was corrected meanwhile; check `posthaste time`";
                 return Err(Rejection::Malformed { reason: reason.into() }.into());
             }
-            logged_id = Some(id).filter(|_| self.agreement().level >= LEVEL_SAFE_DEFAULTS);
+            logged_id = (self.agreement().level >= LEVEL_SAFE_DEFAULTS).then_some(id);
         }
         let change = match request.change() {
             TimeChange::Step { .. } => self.step_log_time(now)?,

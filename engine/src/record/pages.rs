@@ -51,10 +51,9 @@ pub(super) fn append_checksum_table(seed: ChecksumSeed, record: &mut Vec<u8>) {
     record.resize(end + table_bytes(end - RECORD_HEADER_BYTES), 0);
     let (before, table) = record.split_at_mut(end);
     let (header, payload) = before.split_at(RECORD_HEADER_BYTES);
-    for (place, sum) in
-        table.chunks_exact_mut(PAGE_CHECKSUM_BYTES).zip(page_checksums(seed, header, 0, payload))
-    {
-        place.copy_from_slice(&sum);
+    let (places, _) = table.as_chunks_mut::<PAGE_CHECKSUM_BYTES>();
+    for (place, sum) in places.iter_mut().zip(page_checksums(seed, header, 0, payload)) {
+        *place = sum;
     }
 }
 

@@ -161,7 +161,7 @@ fn a_read_waits_for_a_round_that_began_after_it() {
     group.member(1).raft.read(Token(1));
     group.turn(1);
     // Answers to the first round may not confirm a read that comes in now.
-    let first_round: Vec<_> = group.network.drain(..).collect();
+    let first_round = std::mem::take(&mut group.network);
     group.member(1).raft.read(Token(2));
     group.turn(1);
     group.network.clear();

@@ -258,7 +258,7 @@ mod tests {
             ];
             let (user, is_own) = (user_with(right), queue == "a");
             for (needed, action) in actions {
-                let once = Some(CallId([1; 16])).filter(|_| !matches!(action, Action::Send(_)));
+                let once = (!matches!(action, Action::Send(_))).then_some(CallId([1; 16]));
                 for options in [CallOptions::default(), CallOptions { once, ..Default::default() }]
                 {
                     let mut bytes = Vec::new();

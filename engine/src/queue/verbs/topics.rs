@@ -37,8 +37,7 @@ fn as_queue_settings(settings: &TopicSettings) -> (Retention, QueueSettings) {
 }
 
 fn check_names(settings: &SubscriptionSettings) -> Result<(), Refusal> {
-    let target =
-        Some(settings.target.name()).filter(|_| matches!(settings.target, Target::Queue(_)));
+    let target = matches!(settings.target, Target::Queue(_)).then(|| settings.target.name());
     let mut queues = target.into_iter().chain(settings.fallback.as_deref());
     if queues.any(|name| queue_of_buffer(name).is_some()) { Err(Refusal::Reserved) } else { Ok(()) }
 }

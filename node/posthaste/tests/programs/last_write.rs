@@ -31,7 +31,8 @@ fn corrupt(data: &str, how: Corruption) {
     let path = format!("{data}/0000000000000001.seg");
     let mut bytes = std::fs::read(&path).unwrap();
     let body = bytes.windows(MARKER.len()).rposition(|it| it == MARKER).unwrap();
-    let header = 64 * bytes[..body].chunks_exact(64).rposition(|it| &it[8..11] == b"PHF").unwrap();
+    let header =
+        64 * bytes[..body].as_chunks::<64>().0.iter().rposition(|it| &it[8..11] == b"PHF").unwrap();
     match how {
         Corruption::BodyBit => bytes[body] ^= 1,
         Corruption::HeaderBit => bytes[header + 30] ^= 1,

@@ -116,7 +116,8 @@ async fn corrupt_headers_and_a_corrupt_identity_cost_no_message() {
     stop_all(&mut cluster);
     let data = cluster.data(NODE);
     change_segment(&data, &body(0), |bytes, _| {
-        bytes.chunks_exact_mut(64).filter(|it| &it[8..11] == b"PHF").for_each(|it| it[30] ^= 1);
+        let (blocks, _) = bytes.as_chunks_mut::<64>();
+        blocks.iter_mut().filter(|it| &it[8..11] == b"PHF").for_each(|it| it[30] ^= 1);
     });
     std::fs::write(format!("{data}/identity"), "corrupt").unwrap();
     assert_contains(

@@ -169,7 +169,7 @@ impl AddressBook {
         let Some(place) = self.members.get(&node) else { return Vec::new() };
         let listed = self.listed_addresses(node, place);
         let numbered = self.given.others.get(&node).filter(|it| listed.contains(it));
-        let registered = Some(&place.registered).filter(|_| self.may_dial(place));
+        let registered = self.may_dial(place).then_some(&place.registered);
         let known = [place.answered.as_ref(), place.advertised.as_ref(), numbered, registered];
         let mut places: Vec<String> = Vec::new();
         for address in known.into_iter().flatten().chain(listed).filter(|it| !it.is_empty()) {

@@ -330,7 +330,7 @@ impl<'a> User<'a> {
                 (it.options.delay_millis, it.options.deliver_at_millis) =
                     (0, Some(self.utc_ms() + item.delay_ms));
             }
-            queue = Some(item.to).filter(|_| item.subject.is_none() && inputs.is_empty());
+            queue = (item.subject.is_none() && inputs.is_empty()).then_some(item.to);
             it
         }));
         match queue {
