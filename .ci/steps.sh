@@ -221,6 +221,8 @@ step_upgrades() {
     done < <(grep -oP 'level: \K\d+' sim/src/support/releases.rs)
 }
 
+step_interrupted-upgrades() { simulated_tests "${optimised[@]}" --test suites -- --ignored crash_points::upgrade::; }
+
 step_corruption() {
     sweep lockstep 7000000150 850
     sweep madsim 7000000000 60

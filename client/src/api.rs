@@ -22,22 +22,18 @@ use crate::options::{Cluster, Options};
 use crate::pass::Pass;
 use crate::peers::DIAL_TIMEOUT;
 use crate::tls::HandshakeFailure;
-use crate::transient::TransientIdSupport;
 use crate::unfinished::{InFlightRequest, ResumableRequests};
 use crate::withdrawal::Withdrawal;
 use engine::block::{BLOCK_HEADER_BYTES, LENGTH_BYTES};
 use engine::ids::{MessageId, NodeId};
 use engine::limits;
-use engine::queue::{Command, Message, Query, Reply, Sent};
+use engine::queue::{Message, Query, Reply, Sent};
 use engine::raft::ChangeRequest;
 use engine::sequence_id::SequenceId;
 use engine::state_machine::MachineName;
 use engine::wire::client::NodeStatus;
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock};
-use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -69,7 +65,6 @@ pub(crate) struct Shared {
     pub(crate) keepalive: Mutex<KeepaliveSession>,
     pub(crate) unfinished: ResumableRequests,
     pub(crate) worker_leases: WorkerLeases,
-    transient: TransientIdSupport,
     pub(crate) policies: OnceLock<Arc<PolicyCache>>,
     /// The client's credentials, in a secured cluster.
     pass: Option<Arc<Pass>>,
@@ -186,17 +181,9 @@ impl Client {
         let keepalive = KeepaliveSession::new(addresses, options.clone());
         let (driver, ports) =
             Driver::new(addresses, options, pass.clone(), Arc::clone(&entropy), machine);
-        let (unfinished, worker_leases, transient, policies) = Default::default();
-        let shared = Shared {
-            ports,
-            entropy,
-            keepalive,
-            unfinished,
-            worker_leases,
-            transient,
-            policies,
-            pass,
-        };
+        let (unfinished, worker_leases, policies) = Default::default();
+        let shared =
+            Shared { ports, entropy, keepalive, unfinished, worker_leases, policies, pass };
         (Self { shared: Arc::new(shared), timeout, withdrawal: None }, driver)
     }
 
@@ -449,21 +436,8 @@ impl Client {
         are_minted: bool,
     ) -> Result<Answer, CallError> {
         let (count, bytes_max) = (messages.len(), messages.iter().map(encoded_bytes_max).sum());
-        let payload = self.send_payload(messages, are_minted);
+        let payload = Payload::of_send(messages, are_minted);
         self.submit_payload(payload, bytes_max, ReplySize::Items(count)).await
-    }
-
-    /// Minted ids become transient, if the cluster supports that.
-    pub(crate) fn send_payload(&self, messages: Vec<Message>, are_minted: bool) -> Payload {
-        match are_minted
-            && self.shared.transient.poll_cluster_support(
-                messages.len(),
-                &self.shared.ports.asks,
-                self.timeout,
-            ) {
-            true => Payload::Transient(messages),
-            false => Payload::Fresh(Command::Send { messages }),
-        }
     }
 
     pub(crate) async fn submit_payload(
@@ -542,24 +516,6 @@ async fn send_to_driver<T>(
             let trouble = "too many calls are in flight on this client".to_owned();
             Err(Rejected::Deadline { timeout, trouble }.into())
         }
-    }
-}
-
-/// The future result of a queued command. Dropping it does not cancel the command.
-#[derive(Debug)]
-pub struct Pending<T> {
-    pub(crate) answer: Answer,
-    pub(crate) read: fn(Reply) -> Result<T, CallError>,
-}
-
-impl<T> Future for Pending<T> {
-    type Output = Result<T, CallError>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let read = self.read;
-        Pin::new(&mut self.answer)
-            .poll(cx)
-            .map(|answer| read(answer.map_err(client_closed_error)??.0))
     }
 }
 

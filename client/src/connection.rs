@@ -8,6 +8,7 @@ use crate::pass::Pass;
 use crate::tls::{HandshakeFailure, MIN_BYTES_PROVING_LIVENESS, ProgressReportingStream, Wire};
 use crate::wake_filter::WakeFilter;
 use bytes::{Buf, Bytes, BytesMut};
+use engine::agreement::LEVEL_SERVED_MIN;
 use engine::ids::ClusterId;
 use engine::limits::bounds::network as bounds;
 use engine::state_machine::MachineName;
@@ -193,7 +194,7 @@ async fn perform_handshake(
     let broken = DialError::from_handshake_error;
     let asked_at = Instant::now();
     let mut outbound = BytesMut::new();
-    let hello = Hello::new(Caller::Client { cluster });
+    let hello = Hello { protocol_min: LEVEL_SERVED_MIN, ..Hello::new(Caller::Client { cluster }) };
     wire::write_frame(&mut outbound, &hello, &[credentials], TailCheck::Frame);
     stream.write_all(&outbound).await.map_err(broken)?;
     stream.flush().await.map_err(broken)?;

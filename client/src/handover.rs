@@ -138,6 +138,15 @@ pub(crate) enum IdOrigin {
 }
 
 impl Payload {
+    /// A send without options. The cluster forgets transient ids as soon as their messages leave their queues.
+    pub(crate) fn of_send(messages: Vec<Message>, are_ids_transient: bool) -> Self {
+        if are_ids_transient {
+            Self::Transient(messages)
+        } else {
+            Self::Fresh(Command::Send { messages })
+        }
+    }
+
     /// The queue or topic of each message whose id the driver may replace.
     pub(crate) fn generated_id_destinations(&self) -> impl Iterator<Item = &str> {
         let message = move |at| match self {

@@ -69,7 +69,6 @@ mod session;
 pub mod tls;
 mod topic;
 mod transaction;
-mod transient;
 mod typed;
 mod unfinished;
 mod users;
@@ -77,7 +76,7 @@ mod wake_filter;
 mod withdrawal;
 mod worker;
 
-pub use api::{Client, Pending};
+pub use api::Client;
 pub use backup::{BackupError, BackupProgress};
 pub use bytes::Bytes;
 pub use engine::access::{AccessError, Dependents, Rights, TokenHash, User, VerifiedSenders};
@@ -130,10 +129,12 @@ pub use error::{CallEffect, CallError, ConnectError, ErrorKind, Rejected, Unknow
 pub use freshness::{Read, ReadFrom};
 pub use machine::{MachineAnswer, MachineClient, MachineError};
 pub use members::{Changed, MemberRole, MemberStatus, Members};
-pub use message::{Delivery, Handle, HandleError, NewMessage, Order, ReceiveOptions, Stored};
+pub use message::{Delivery, Handle, HandleError, NewMessage, Order, Stored};
 pub use operate::OperateError;
 pub use options::{Cluster, Node, Options};
 pub use pass::{Pass, PassError};
+#[doc(hidden)]
+pub use queue::compact;
 pub use queue::{DroppedList, DroppedMessage};
 pub use queue::{Queue, QueueError, Receive, Received, Schedule, Settle};
 pub use reader::Reader;

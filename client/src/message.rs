@@ -8,7 +8,7 @@ use engine::access::VerifiedSenders;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
 use engine::limits;
-use engine::queue::{Invalid, LeaseRef, Message, Receipt, ReceiveMode, SUBJECT_HEADER, is_copy};
+use engine::queue::{Invalid, LeaseRef, Message, Receipt, SUBJECT_HEADER, is_copy};
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -147,27 +147,6 @@ pub(crate) fn encoded_bytes_max(message: &Message) -> usize {
     let headers: usize =
         message.headers.iter().map(|(key, value)| key.len() + value.len() + 2 * 9).sum();
     FIXED_BYTES + message.from.len() + message.to.len() + message.body.len() + headers
-}
-
-/// Options of a receive: how many messages, in which mode, and how long to wait.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ReceiveOptions {
-    /// Maximum number of messages, 1 to 4,096. Default 1.
-    pub max: usize,
-    /// Whether messages are leased (the default, for 30 s) or removed on delivery.
-    pub mode: ReceiveMode,
-    /// How long to wait if no message is available. Default 0. The call's timeout starts after this wait.
-    pub wait: Duration,
-}
-
-impl Default for ReceiveOptions {
-    fn default() -> Self {
-        Self {
-            max: 1,
-            mode: ReceiveMode::Lease { millis: limits::LEASE_MILLIS_DEFAULT },
-            wait: Duration::ZERO,
-        }
-    }
 }
 
 /// The order in which a queue delivers its messages.

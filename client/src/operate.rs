@@ -1,4 +1,4 @@
-//! Admin requests that were added after the first release. The cluster must be new enough to support them.
+//! Admin requests about settings, time and the state of nodes.
 //!
 //! Next: `engine::agreement` for what the members agree on.
 
@@ -56,7 +56,7 @@ impl Client {
     /// next level.
     ///
     /// # Errors
-    /// See [`CallError`]. Also, the leader's release may be too old.
+    /// See [`CallError`].
     pub async fn agreement(&self) -> Result<AgreementStatus, OperateError> {
         match self.admin_query(AdminRequest::Agreement, None).await? {
             AdminResponse::Agreement(status) => Ok(*status),
@@ -67,7 +67,7 @@ impl Client {
     /// The usage and limit of each resource pool, as the leader sees it. Needs the right to observe.
     ///
     /// # Errors
-    /// See [`CallError`]. Also, the leader's release may be too old.
+    /// See [`CallError`].
     pub async fn usage(&self) -> Result<Usage, OperateError> {
         match self.admin_query(AdminRequest::Usage, None).await? {
             AdminResponse::Usage(usage) => Ok(*usage),
@@ -88,7 +88,7 @@ impl Client {
     /// accuracy of message timestamps.
     ///
     /// # Errors
-    /// See [`CallError`]. Also, the leader's release may be too old.
+    /// See [`CallError`].
     pub async fn time(&self) -> Result<TimeStatus, OperateError> {
         match self.admin_query(AdminRequest::Time, None).await? {
             AdminResponse::Time(status) => Ok(*status),
@@ -109,7 +109,7 @@ impl Client {
     /// [`Timeline::utc`](engine::timekeeping::Timeline::utc) converts log timestamps to UTC.
     ///
     /// # Errors
-    /// See [`CallError`]. Also, the node's release may be too old.
+    /// See [`CallError`].
     pub async fn timeline_status(
         &self,
         node: Option<NodeId>,
@@ -124,8 +124,7 @@ impl Client {
     /// It takes effect once, and is refused if it arrives after a further jump or correction.
     ///
     /// # Errors
-    /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, or for
-    /// setting the clock while the nodes do not agree on the time.
+    /// See [`CallError`]; also [`OperateError::Refused`] for setting the clock while the nodes do not agree on the time.
     pub async fn change_time(&self, request: TimeRequest) -> Result<Changed, OperateError> {
         let ask = |request| self.request_admin_change(AdminRequest::Ask(Ask::Time(request)));
         let (id, seen) = (u128::from_le_bytes(self.mint_id().0), self.timeline_status(None).await?);
@@ -139,7 +138,7 @@ impl Client {
     /// longer leased, or was removed on delivery. Accepts at most as many deliveries as one receive returns.
     ///
     /// # Errors
-    /// See [`CallError`]. Also, the leader's release may be too old.
+    /// See [`CallError`].
     pub async fn stamps(&self, deliveries: &[Delivery]) -> Result<Vec<Option<Hlc>>, OperateError> {
         let positions = deliveries.iter().map(|delivery| delivery.handle.0.position).collect();
         match self.admin_query(AdminRequest::Stamps(positions), None).await? {
@@ -152,7 +151,7 @@ impl Client {
     /// an earlier leader answered the receive, or too many receives have followed it. Needs the right to observe.
     ///
     /// # Errors
-    /// See [`CallError`]. Also, the leader's release may be too old.
+    /// See [`CallError`].
     pub async fn holders(
         &self,
         tokens: &[LeaseToken],
@@ -166,7 +165,7 @@ impl Client {
     /// The connections that wait for a queue's messages or hold leases on them. Needs the right to observe.
     ///
     /// # Errors
-    /// See [`CallError`]. Also, the leader's release may be too old.
+    /// See [`CallError`].
     #[doc(hidden)]
     pub async fn receivers(&self, queue: &str) -> Result<Receivers, OperateError> {
         match self.admin_query(AdminRequest::Receivers(queue.to_owned()), None).await? {
@@ -178,7 +177,7 @@ impl Client {
     /// The URL at which a node serves SQS, plain HTTP and the console, if it does.
     ///
     /// # Errors
-    /// See [`CallError`]. Also, the node's release may be too old.
+    /// See [`CallError`].
     pub async fn http_url(&self, node: NodeId) -> Result<Option<String>, OperateError> {
         match self.admin_query(AdminRequest::Http, Some(node)).await? {
             AdminResponse::Http(url) => Ok(url),
@@ -189,7 +188,7 @@ impl Client {
     /// A node's election timeout, and its round trips to the other voters. Needs the right to observe.
     ///
     /// # Errors
-    /// See [`CallError`]. Also, the node's release may be too old.
+    /// See [`CallError`].
     pub async fn timeout_status(&self, node: NodeId) -> Result<TimeoutStatus, OperateError> {
         match self.admin_query(AdminRequest::Timeout, Some(node)).await? {
             AdminResponse::Timeout(status) => Ok(status),
@@ -200,7 +199,7 @@ impl Client {
     /// What a node knows from comparing its state with the other members'. Needs the right to observe.
     ///
     /// # Errors
-    /// See [`CallError`]. Also, the node's release may be too old.
+    /// See [`CallError`].
     pub async fn state_checks(&self, node: NodeId) -> Result<StateChecks, OperateError> {
         match self.admin_query(AdminRequest::StateChecks, Some(node)).await? {
             AdminResponse::StateChecks(checks) => Ok(checks),
@@ -255,11 +254,7 @@ impl Client {
     /// same.
     pub async fn wait_until_past(&self, receipt: &Receipt) -> Result<(), OperateError> {
         let (start, timeout) = (Instant::now(), self.timeout());
-        let stamp = match self.timeline_status(None).await {
-            Ok(status) => status.timeline.utc(receipt.stamp),
-            Err(OperateError::TooOld { .. }) => receipt.stamp,
-            Err(error) => return Err(error),
-        };
+        let stamp = self.timeline_status(None).await?.timeline.utc(receipt.stamp);
         let passed = Micros::from_millis(stamp.millis() + 1);
         while start.elapsed() < timeout {
             let now = match self.admin_query(AdminRequest::Now, None).await? {
@@ -280,8 +275,7 @@ impl Client {
     /// Changes the replicated settings. The change takes effect on all nodes at the same log index.
     ///
     /// # Errors
-    /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, if a
-    /// value is outside its range, or if another call has changed the same setting meanwhile.
+    /// See [`CallError`]; also [`OperateError::Refused`] if a value is outside its range, or if another call has changed the same setting meanwhile.
     pub async fn change_settings(&self, change: SettingsChange) -> Result<Changed, OperateError> {
         self.change_as_of_now(AdminChange::Settings(change)).await
     }

@@ -38,7 +38,7 @@ pub(crate) struct AbandonedRequests<T>(Mutex<Vec<InFlightRequest<T>>>);
 pub(crate) struct ResumableRequests {
     pub(crate) receives: AbandonedRequests<ReplyWithBodies>,
     /// Their replies lack the details of a receive.
-    pub(crate) pulls: AbandonedRequests<ReplyWithBodies>,
+    pub(crate) compact_receives: AbandonedRequests<ReplyWithBodies>,
     pub(crate) watches: AbandonedRequests<bool>,
 }
 

@@ -21,7 +21,7 @@ impl Client {
     /// This client's user; `None` for an anonymous client.
     ///
     /// # Errors
-    /// See [`CallError`](crate::CallError). Also, the leader's release may be too old.
+    /// See [`CallError`](crate::CallError).
     pub async fn whoami(&self) -> Result<Option<User>, OperateError> {
         match self.admin_query(AdminRequest::Me, None).await? {
             AdminResponse::Me(user) => Ok(user.map(|user| *user)),
@@ -129,14 +129,15 @@ impl Client {
     /// messages. Without a pass, no request is sent and no message counts as verified.
     ///
     /// # Errors
-    /// See [`CallError`](crate::CallError). Also, the leader's release may be too old.
+    /// See [`CallError`](crate::CallError).
     ///
     /// ```no_run
     /// # async fn work(client: client::Client) -> Result<(), Box<dyn std::error::Error>> {
-    /// let deliveries = client.queue("orders").pull(client::ReceiveOptions::default()).await?;
+    /// let lease = client::ReceiveMode::Lease { millis: 30_000 };
+    /// let received = client.queue("orders").receive(10, lease).await?;
     /// let senders = client.verified_senders().await?;
     /// let (verified, others): (Vec<_>, Vec<_>) =
-    ///     deliveries.into_iter().partition(|delivery| delivery.is_verified(&senders));
+    ///     received.into_iter().partition(|it| it.delivery.is_verified(&senders));
     /// # Ok(()) }
     /// ```
     pub async fn verified_senders(&self) -> Result<VerifiedSenders, OperateError> {

@@ -35,8 +35,11 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use core::ops::RangeInclusive;
 
-/// The cluster level (protocol and format version) that every build supports, and every cluster starts at.
+/// The feature level at which every log begins.
 pub const LEVEL_MIN: u16 = 1;
+/// The lowest feature level at which a node serves clients. Below it, a node only applies entries, and a leader first
+/// raises the level.
+pub const LEVEL_SERVED_MIN: u16 = 10;
 /// The highest cluster level (protocol and format version) that this build supports.
 pub const LEVEL_MAX: u16 = 11;
 
@@ -72,8 +75,6 @@ pub const LEVEL_MACHINE_VERSIONS: u16 = 8;
 pub const LEVEL_STATE_CHECKS: u16 = 8;
 /// The first cluster level at which the queues keep all of the delivery contract; see docs/guide/delivery.md.
 pub const LEVEL_DELIVERY_CONTRACT: u16 = 9;
-/// The level from which users have permissions on keys.
-pub(crate) const LEVEL_KEY_PERMISSIONS: u16 = 9;
 /// The first cluster level at which dropped messages are kept; see docs/guide/dropped.md.
 pub const LEVEL_DROPPED_MESSAGES: u16 = 10;
 /// Two builds of this level repair their logs from each other, whatever the cluster has agreed on.

@@ -5,11 +5,11 @@
 mod changes;
 
 use engine::access::{AccessChange, Denied, Rights, TokenHash, Who};
-use engine::agreement::{LEVEL_MAX, LEVEL_USER_ACCOUNTS, LEVEL_WITH_TIME_EXCHANGE};
+use engine::agreement::LEVEL_MAX;
 use engine::api::{Ask, AskError, CommandError, Request, Response};
 use engine::block::BlockBuilder;
 use engine::host::{Session, message};
-use engine::ids::{LogIndex, MessageId, NodeId, SessionId, UserId};
+use engine::ids::{LogIndex, MessageId, SessionId, UserId};
 use engine::queue::{Command, Message, Query, Reply};
 use engine::time::Micros;
 use tests::cluster::Cluster;
@@ -166,21 +166,6 @@ fn an_answer_goes_by_the_rights_as_of_its_own_moment() {
 }
 
 #[test]
-fn there_are_no_users_before_all_members_know_what_they_are() {
-    let mut cluster = Cluster::new(5);
-    (1..=2).for_each(|node| cluster.speak(node, LEVEL_MAX));
-    cluster.speak(3, LEVEL_WITH_TIME_EXCHANGE);
-    cluster.run_until("they agree", |cluster| cluster.levels() == [LEVEL_WITH_TIME_EXCHANGE; 3]);
-    cluster.wait(Micros::from_secs(1));
-    let remove = Ask::Access(AccessChange::Remove { name: "shop".into() });
-    let refused = cluster.agree(&remove).unwrap_err();
-    assert!(
-        matches!(&refused, AskError::Level { held_back_by, .. } if *held_back_by == [NodeId(3)]),
-        "{refused}"
-    );
-}
-
-#[test]
 fn a_leader_that_others_have_left_behind_refuses_nothing_that_is_allowed_since() {
     let (mut cluster, shop) = with_shop(6);
     let old = cluster.leader().unwrap();
@@ -271,15 +256,4 @@ fn since_when_senders_are_known_outlives_snapshots_and_ends_when_strangers_come_
     cluster.run_until("all know", |cluster| verified_since(cluster) == [None; 4]);
     change(&mut cluster, AccessChange::AdmitStrangers(false));
     assert!(verified_since(&cluster).iter().flatten().all(|later| *later > since));
-}
-
-#[test]
-fn strangers_who_were_sent_away_before_that_was_remembered_are_away_since_it_is() {
-    let mut cluster = Cluster::new(9);
-    cluster.raise_level(LEVEL_USER_ACCOUNTS);
-    change(&mut cluster, AccessChange::AdmitStrangers(false));
-    assert_eq!(verified_since(&cluster), [None; 3]);
-    cluster.raise_level(LEVEL_MAX);
-    let agreed_at = cluster.member(1).replica.agreement().since;
-    assert_eq!(verified_since(&cluster), [Some(agreed_at); 3]);
 }

@@ -2,10 +2,13 @@
 //! that affect the state machine are equal on all nodes, however a node was started.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use engine::agreement::{Agreement, LEVEL_MAX, LEVEL_MIN, LEVEL_SETTINGS, SettingsChange};
-use engine::api::{Ask, AskError, Response};
+use engine::agreement::{Agreement, LEVEL_MAX, LEVEL_MIN, LEVEL_SERVED_MIN, SettingsChange};
+use engine::api::{Ask, AskError, Rejection, Request, Response, Token};
+use engine::host;
 use engine::ids::NodeId;
 use engine::limits::Limits;
+use engine::queue::Query;
+use engine::replica::driver::Input;
 use engine::time::Micros;
 use engine::usage::Pool;
 use sim::history::CommittedEntry;
@@ -30,17 +33,22 @@ fn window(seconds: u64) -> Ask {
 #[test]
 fn the_level_rises_when_every_member_is_there_and_speaks_it() {
     let mut cluster = Cluster::new(1);
+    cluster.raise_level(LEVEL_SERVED_MIN);
     cluster.speak(1, LEVEL_MAX);
     cluster.speak(2, LEVEL_MAX);
     cluster.wait(Micros::from_secs(2));
-    assert_eq!(cluster.levels(), [LEVEL_MIN; 3], "node 3's level is unknown");
+    assert_eq!(cluster.levels(), [LEVEL_SERVED_MIN; 3], "node 3 is older");
     let leader = cluster.leader().unwrap();
     let other = if leader == 3 { 2 } else { 3 };
     cluster.cut_off(other);
     cluster.wait(Micros::from_secs(1));
     cluster.speak(3, LEVEL_MAX);
     cluster.wait(Micros::from_secs(2));
-    assert_eq!(cluster.levels(), [LEVEL_MIN; 3], "node {other} may come back as an older build");
+    assert_eq!(
+        cluster.levels(),
+        [LEVEL_SERVED_MIN; 3],
+        "node {other} may come back as an older build"
+    );
 
     cluster.nodes.cut_off.clear();
     cluster.run_until("all agree", |cluster| cluster.levels() == [LEVEL_MAX; 3]);
@@ -54,17 +62,36 @@ fn a_learner_that_speaks_less_keeps_the_cluster_where_it_is() {
     let mut cluster = Cluster::new(2);
     cluster.join();
     (1..=3).for_each(|node| cluster.speak(node, LEVEL_MAX));
-    cluster.speak(4, LEVEL_MIN);
+    cluster.speak(4, LEVEL_SERVED_MIN);
     cluster.wait(Micros::from_secs(2));
-    assert_eq!(cluster.levels(), [LEVEL_MIN; 4]);
-    let refused = cluster.agree(&window(60)).unwrap_err();
-    let held_back_by = vec![NodeId(4)];
-    let (level, needed) = (LEVEL_MIN, LEVEL_SETTINGS);
-    assert_eq!(refused, AskError::Level { level, needed, held_back_by });
-    assert_eq!(
-        refused.to_string(),
-        "this request needs feature level 2, but the cluster is at level 1; start node 4 with a newer build, and without --hold-feature-level"
-    );
+    assert_eq!(cluster.levels(), [LEVEL_SERVED_MIN; 4]);
+}
+
+#[test]
+fn below_level_10_nobody_is_served_and_a_quorum_raises_the_level() {
+    let mut cluster = Cluster::new(8);
+    cluster.send(1..=5);
+    let leader = cluster.leader().unwrap();
+    let (follower, down) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.cut_off(down);
+    [leader, follower].into_iter().for_each(|node| cluster.speak(node, LEVEL_MAX));
+    assert_eq!(cluster.levels(), [LEVEL_MIN; 3]);
+    let query = || Query::List { after: None, max: 1 }.encode().into();
+    let send = cluster.session.clone().request(&host::encode(&host::send("q", 6..7, 1)));
+    for (node, request, leader) in [
+        (leader, send, None),
+        (leader, Request::Query(query()), None),
+        (follower, Request::QueryStale(query()), Some(NodeId(leader))),
+    ] {
+        let host = cluster.member(node);
+        host.handle(Input::Request { token: Token(0), who: None, request });
+        let rejection = Response::Rejected(Rejection::NotLeader { leader });
+        assert_eq!(host.take_response(Token(0)), Some(rejection));
+    }
+
+    cluster.send(6..=7);
+    assert_eq!(cluster.member(leader).replica.agreement().level, LEVEL_MAX);
+    assert_eq!(cluster.browse(leader), [1, 2, 3, 4, 5, 6, 7]);
 }
 
 #[test]

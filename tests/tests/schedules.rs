@@ -263,10 +263,7 @@ fn late_ticks_wait_at_a_size_limit() {
     it.configure(|it| it.retention.max_messages = Some(2));
     assert_eq!(it.after(3 * MINUTE + 5_000), "00:01 00:02");
     assert_eq!(it.queues.info("q").dropped_total, 0);
-    let inquiry = Inquiry::Schedule { queue: "q".into(), name: "s".into() };
-    let reply = it.queues.feeder.machine.query(&inquiry.encode_for_level_9().unwrap());
-    let Some(Outcome::Schedules(of_level_9)) = Outcome::of(&reply) else { panic!("{reply:?}") };
-    assert!(it.info().error.is_some() && of_level_9[0].error.is_none());
+    assert!(it.info().error.is_some());
     it.act(Action::Purge);
     assert_eq!(it.after(MINUTE), "00:03 00:04");
 }

@@ -10,7 +10,8 @@ mod service;
 mod worker;
 mod worker_faults;
 
-use client::{NewMessage, ReceiveOptions, Withdrawal};
+use client::compact::{CompactCalls, ReceiveOptions};
+use client::{NewMessage, Withdrawal};
 use service::{DedupStrategy, Payments, run_billing_service, run_order_test};
 use sim::app::{Cluster, Simulation, each_seed, find_failure};
 use sim::outcome::{Outcome, Verdict};
@@ -44,10 +45,10 @@ async fn send_and_receive(cluster: Cluster) -> Result<(), String> {
     let client = cluster.connect().await;
     client
         .queue("q")
-        .push(NewMessage::default().body("a"))
+        .send(NewMessage::default().body("a"), Default::default())
         .await
         .map_err(|error| error.to_string())?;
-    let found = client.queue("q").pull(ReceiveOptions::default()).await;
+    let found = client.queue("q").receive_compact(ReceiveOptions::default()).await;
     if found.is_ok_and(|found| found.len() == 1) { Ok(()) } else { Err("nothing came".to_owned()) }
 }
 
@@ -80,7 +81,7 @@ async fn receive_now_and_then(cluster: Cluster) -> Result<(), String> {
             madsim_tokio::time::sleep(Duration::from_millis(7)).await;
             sender
                 .queue("q")
-                .push(NewMessage::default().body(number.to_string()))
+                .send(NewMessage::default().body(number.to_string()), Default::default())
                 .await
                 .expect("all is calm");
         }
@@ -89,7 +90,7 @@ async fn receive_now_and_then(cluster: Cluster) -> Result<(), String> {
     while found.len() < COUNT {
         let options = ReceiveOptions { wait: Duration::from_secs(5), ..ReceiveOptions::default() };
         let queue = client.queue("q");
-        let receiving = queue.pull(options);
+        let receiving = queue.receive_compact(options);
         let pause = Duration::from_micros(2_900 + 37 * (found.len() as u64 % 11));
         if let Ok(received) = madsim_tokio::time::timeout(pause, receiving).await {
             found.extend(received.map_err(|error| error.to_string())?);
@@ -112,12 +113,12 @@ fn a_receive_that_is_dropped_takes_no_message_with_it() {
 fn a_large_command_keeps_its_guard_after_a_cancellation_until_it_is_answered() {
     async fn cancel_a_send(cluster: Cluster) -> Result<(), String> {
         let client = cluster.connect().await;
-        client.queue("q").push(NewMessage::default()).await.unwrap();
+        client.queue("q").send(NewMessage::default(), Default::default()).await.unwrap();
         let (guard, token) = (Arc::new(()), Withdrawal::default());
         token.hold(guard.clone());
         let queue = client.with_cancellation(&token).queue("q");
         let sending = madsim_tokio::spawn(async move {
-            queue.push(NewMessage::default().body(vec![0; 100_000])).await
+            queue.send(NewMessage::default().body(vec![0; 100_000]), Default::default()).await
         });
         madsim_tokio::time::sleep(Duration::from_millis(1)).await;
         token.withdraw();

@@ -275,10 +275,12 @@ impl Output for Undelivered {
 impl Drop for Undelivered {
     fn drop(&mut self) {
         if !self.messages.is_empty() {
-            let handles = Vec::from_iter(self.messages.iter().map(|it| it.delivery.handle));
+            let returns = Vec::from_iter(
+                self.messages.iter().map(|it| (it.delivery.handle, Settlement::Return)),
+            );
             let queue = self.queue.clone();
             // If this fails, the leases expire.
-            drop(self.runtime.spawn(async move { queue.give_back(&handles).await }));
+            drop(self.runtime.spawn(async move { queue.settle(&returns).await }));
         }
     }
 }

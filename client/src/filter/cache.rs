@@ -17,8 +17,6 @@ pub(crate) struct Policies {
     pub(crate) revision: u64,
     pub(crate) by_subscription: Vec<(u64, Policy)>,
     pub(crate) memory_bytes: usize,
-    /// Whether the cluster could count unreadable bodies when these were read.
-    pub(crate) reports_unreadable: bool,
 }
 
 /// A read of one topic's policies, shared by all who need them meanwhile.
@@ -50,7 +48,7 @@ impl Policies {
             Policy::evaluate(self.by_subscription.iter().map(|it| &it.1), message);
         let passed = self.by_subscription.iter().zip(passes).filter(|(_, passes)| *passes);
         let mut choice = FilterChoice::new(self.revision, passed.map(|((id, _), _)| *id).collect());
-        choice.is_body_unreadable = is_unreadable && self.reports_unreadable;
+        choice.is_body_unreadable = is_unreadable;
         choice
     }
 }

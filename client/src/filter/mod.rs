@@ -96,11 +96,6 @@ impl Policy {
         self.root.memory_bytes()
     }
 
-    /// Whether it has an operator for which older nodes would take it as invalid, and so as matching nothing.
-    pub(crate) fn needs_level_10(&self) -> bool {
-        self.root.sum_over_rules(|rule| rule.needs_level_10().into()) > 0
-    }
-
     pub(crate) fn reads_body(&self) -> bool {
         self.scope == FilterScope::Body
     }

@@ -111,13 +111,6 @@ impl Values {
 }
 
 impl Rule {
-    pub(super) fn needs_level_10(&self) -> bool {
-        matches!(
-            self,
-            Self::AnythingButSuffix(_) | Self::Wildcard(_) | Self::AnythingButWildcard(_)
-        )
-    }
-
     pub(super) fn wildcard_count(&self) -> usize {
         let (Self::Wildcard(pattern) | Self::AnythingButWildcard(pattern)) = self else { return 0 };
         // Even a pattern without one may be tried on every value.

@@ -105,20 +105,6 @@ fn each_rule_takes_its_values_and_no_others() {
 }
 
 #[test]
-fn only_the_operators_that_older_nodes_lack_need_level_10() {
-    for (rule, expected) in [
-        (json!({"suffix": "*"}), false),
-        (json!({"anything-but": {"prefix": "a"}}), false),
-        (json!({"anything-but": {"suffix": "a"}}), true),
-        (json!({"anything-but": {"wildcard": "a*"}}), true),
-        (json!({"wildcard": "a"}), true),
-    ] {
-        let policy = json!({"$or": [{"a": [1]}, {"b": {"c": [1, rule]}}]}).to_string();
-        assert_eq!(parse(&policy, FilterScope::Body).unwrap().needs_level_10(), expected, "{rule}");
-    }
-}
-
-#[test]
 fn all_keys_and_one_alternative_must_hold() {
     let policy = r#"{"a":[1],"$or":[{"b":[1]},{"c":{"$or":[{"d":[1]},{"e":[1]}]}}]}"#;
     assert!(body_passes(policy, r#"{"a":1,"b":1}"#));

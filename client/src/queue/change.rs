@@ -7,16 +7,14 @@ use crate::handover::{Payload, ReplySize};
 use engine::ids::LogIndex;
 use engine::limits;
 use engine::queue::{
-    Action, CallOptions, Command, Description, Inquiry, Outcome, Overflow, Precondition,
-    QueueSettings, Refusal, Retention,
+    Action, CallOptions, Command, Description, Outcome, Overflow, Precondition, QueueSettings,
+    Refusal, Retention,
 };
 
 /// A queue as of one log entry.
 struct Seen {
     at: LogIndex,
     queue: Option<Description>,
-    /// Whether the cluster has feature level 8, and so takes the options of a call.
-    takes_options: bool,
     /// Whether its size limit drops messages although no command has said so. That ends with the limit.
     has_implied_overflow: bool,
 }
@@ -98,14 +96,7 @@ impl Queue {
         if self.options.as_of.is_none() {
             self.wait_for_earlier_commands().await?;
         }
-        match self.change(|_| Ok(Action::Purge)).await {
-            Err(QueueError::TooOld)
-                if self.precondition == Precondition::None && self.may_destroy =>
-            {
-                Ok(self.client.purge_compact(&self.name).await?)
-            }
-            outcome => count_removed(outcome?),
-        }
+        count_removed(self.change(|_| Ok(Action::Purge)).await?)
     }
 
     /// A read may overtake the sends that this client has enqueued, but a command does not.
@@ -178,7 +169,7 @@ impl Queue {
     ) -> Result<(Precondition, CallOptions), QueueError> {
         let (mut options, old) = (self.options, seen.queue.as_ref().map(|it| &it.settings));
         let as_of = options.as_of.unwrap_or(seen.at);
-        options.as_of = seen.takes_options.then_some(as_of);
+        options.as_of = Some(as_of);
         let mut destroys = matches!(action, Action::Delete | Action::Purge);
         let has_messages = seen
             .queue
@@ -220,24 +211,14 @@ impl Queue {
     }
 
     async fn look(&self) -> Result<Seen, QueueError> {
-        let queue = self.name.clone();
-        match self.read_description(Inquiry::DescribeInDetail { queue }).await {
-            Err(QueueError::TooOld) => {
-                let inquiry = Inquiry::Describe { queue: self.name.clone() };
-                Ok(Seen::new(self.read_description(inquiry).await?, false))
-            }
-            read => Ok(Seen::new(read?, true)),
-        }
+        let (at, mut queue) = self.read_description().await?;
+        let has_implied_overflow =
+            queue.as_mut().is_some_and(|it| name_implied_overflow(&mut it.settings));
+        Ok(Seen { at, queue, has_implied_overflow })
     }
 }
 
 impl Seen {
-    fn new((at, mut queue): (LogIndex, Option<Description>), takes_options: bool) -> Self {
-        let has_implied_overflow =
-            queue.as_mut().is_some_and(|it| name_implied_overflow(&mut it.settings));
-        Self { at, queue, takes_options, has_implied_overflow }
-    }
-
     fn revision(&self) -> Option<u64> {
         self.queue.as_ref().map(|it| it.revision)
     }

@@ -1,17 +1,18 @@
 //! Submits [`Command`]s, the compact encoding of the calls without options. Next: `everyday`, which makes them.
 
-use crate::api::{Answer, Client, Pending, millis};
+use crate::api::{Answer, Client, millis};
 use crate::error::{CallError, client_closed_error, full_or_unexpected_error, invalid, unexpected};
 use crate::handover::{Payload, ReplySize, ReplyWithBodies};
 use crate::message::{
-    Delivery, Handle, NewMessage, ReceiveOptions, check_count, check_queue, decode,
-    encoded_bytes_max,
+    Delivery, Handle, NewMessage, check_count, check_queue, decode, encoded_bytes_max,
 };
 use crate::queue::{Queue, QueueError};
 use bytes::Bytes;
 use engine::ids::MessageId;
 use engine::limits;
-use engine::queue::{Command, LeaseRef, Reply, Retention, Sent};
+use engine::queue::{Command, LeaseRef, ReceiveMode, Reply, Retention, Sent};
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 /// Maximum bytes of one handle or id in a command.
@@ -20,37 +21,82 @@ const HANDLE_OR_ID_BYTES_MAX: usize = 32;
 /// Upper bound on the encoded size of a queue's retention limits.
 const RETENTION_BYTES_MAX: usize = 4 * 10 + 1 + 9;
 
-impl Client {
-    pub(super) async fn enqueue_compact(
+/// Options of a receive: how many messages, in which mode, and how long to wait.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ReceiveOptions {
+    /// Maximum number of messages, 1 to 4,096. Default 1.
+    pub max: usize,
+    /// Whether messages are leased (the default, for 30 s) or removed on delivery.
+    pub mode: ReceiveMode,
+    /// How long to wait if no message is available. Default 0. The call's timeout starts after this wait.
+    pub wait: Duration,
+}
+
+impl Default for ReceiveOptions {
+    fn default() -> Self {
+        Self {
+            max: 1,
+            mode: ReceiveMode::Lease { millis: limits::LEASE_MILLIS_DEFAULT },
+            wait: Duration::ZERO,
+        }
+    }
+}
+
+/// The future result of a queued send. Dropping it does not cancel the send.
+#[derive(Debug)]
+pub struct QueuedSend(Answer);
+
+impl Future for QueuedSend {
+    type Output = Result<Sent, CallError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.0)
+            .poll(cx)
+            .map(|answer| decode_send_reply(answer.map_err(client_closed_error)??.0))
+    }
+}
+
+/// Cheaper forms of [`Queue::enqueue`] and [`Queue::receive`], for the worker and our own programs.
+pub trait CompactCalls {
+    /// Queues one message, which has no options and low limits on its headers. A generated id is transient.
+    fn enqueue_compact(
         &self,
         message: NewMessage,
-    ) -> Result<Pending<Sent>, CallError> {
+    ) -> impl Future<Output = Result<QueuedSend, QueueError>> + Send;
+
+    /// A cancel-safe receive without timestamps and sources.
+    fn receive_compact(
+        &self,
+        options: ReceiveOptions,
+    ) -> impl Future<Output = Result<Vec<Delivery>, QueueError>> + Send;
+}
+
+impl CompactCalls for Queue {
+    async fn enqueue_compact(&self, mut message: NewMessage) -> Result<QueuedSend, QueueError> {
+        let client = self.require_no_precondition("enqueue_compact")?;
+        message.to.clone_from(&self.name);
         let is_minted = message.id.is_none();
-        let answer = self.submit_send(vec![self.prepare_message(message)?], is_minted).await?;
-        Ok(Pending { answer, read: decode_send_reply })
+        Ok(QueuedSend(client.submit_send(vec![client.prepare_message(message)?], is_minted).await?))
     }
 
-    pub(super) async fn receive_compact(
+    async fn receive_compact(
         &self,
-        queue: &Queue,
         ReceiveOptions { max, mode, wait }: ReceiveOptions,
     ) -> Result<Vec<Delivery>, QueueError> {
-        let name = queue.name();
+        let (client, name) = (self.require_no_precondition("receive_compact")?, self.name());
         check_queue(name).map_err(invalid)?;
         check_count(max, limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
         let attempt = || {
             let command = Command::Receive { queue: name.to_owned(), max: max as u32, mode };
-            let submit = async { Ok(self.submit(command).await?) };
-            queue.resume_or_submit(
-                &self.shared.unfinished.pulls,
-                (mode, max),
-                submit,
-                decode_receive_reply,
-            )
+            let submit = async { Ok(client.submit(command).await?) };
+            let abandoned = &client.shared.unfinished.compact_receives;
+            self.resume_or_submit(abandoned, (mode, max), submit, decode_receive_reply)
         };
-        queue.long_poll(wait, attempt).await
+        self.long_poll(wait, attempt).await
     }
+}
 
+impl Client {
     pub(super) async fn ack_compact(
         &self,
         queue: &str,
@@ -112,15 +158,6 @@ impl Client {
         let command = Command::Delete { queue: queue.to_owned(), ids: ids.to_vec() };
         match self.submit_command(command).await? {
             Reply::Deleted(found) => Ok(found),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    pub(super) async fn purge_compact(&self, queue: &str) -> Result<u64, CallError> {
-        check_queue(queue).map_err(invalid)?;
-        let command = Command::Purge { queue: queue.to_owned() };
-        match self.submit_command(command).await? {
-            Reply::Purged(count) => Ok(count),
             other => Err(unexpected(&other)),
         }
     }

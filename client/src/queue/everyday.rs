@@ -1,38 +1,15 @@
-//! The basic queue calls, without per-message options. They work at every cluster feature level.
+//! The basic queue calls, without per-message options.
 
+use super::order::reorder_buffer_settings;
 use super::{Queue, QueueError};
-use crate::api::{Client, Pending};
+use crate::api::Client;
 use crate::freshness::ReadFrom;
-use crate::message::{Delivery, Handle, NewMessage, Order, ReceiveOptions, Stored};
-use crate::operate::OperateError;
+use crate::message::{Handle, Order, Stored};
 use engine::ids::{MessageId, Position};
-use engine::queue::{CallOptions, Precondition, Sent};
+use engine::queue::{CallOptions, Precondition};
 use std::time::Duration;
 
 impl Queue {
-    /// Sends a message to this queue, whatever its `to` says, and waits until it is stored. [`send`](Self::send) also
-    /// accepts a delay, a message group or a deduplication key.
-    pub async fn push(&self, message: NewMessage) -> Result<Sent, QueueError> {
-        Ok(self.start_push(message).await?.await?)
-    }
-
-    /// Like [`push`](Self::push), but returns once the message is queued after this client's earlier calls, which
-    /// happens at once unless the limit of commands in flight is reached. Await the [`Pending`] for the result.
-    pub async fn start_push(&self, mut message: NewMessage) -> Result<Pending<Sent>, QueueError> {
-        message.to.clone_from(&self.name);
-        Ok(self.require_no_precondition("push")?.enqueue_compact(message).await?)
-    }
-
-    /// Receives messages, oldest first; none if there are none within `options.wait`. After an unknown outcome messages
-    /// may have been leased or removed without reaching the caller; such leases expire normally.
-    ///
-    /// The future may be dropped at any time, as in a `select!`. Messages in flight then go to the next pull of this
-    /// client or a clone, if that has the same mode, no smaller `max`, and starts within half their lease. Otherwise
-    /// leased messages become available again when their lease ends, and messages removed on delivery are lost.
-    pub async fn pull(&self, options: ReceiveOptions) -> Result<Vec<Delivery>, QueueError> {
-        self.require_no_precondition("pull")?.receive_compact(self, options).await
-    }
-
     /// Acknowledges deliveries, which removes the messages. Returns for each whether its lease was still held; if not,
     /// the message may be redelivered, or already has been. [`settle`](Self::settle) accepts a lease after its end.
     pub async fn ack(&self, handles: &[Handle]) -> Result<Vec<bool>, QueueError> {
@@ -81,19 +58,19 @@ impl Queue {
         crate::reader::browse_pages(after, max, page).await
     }
 
-    /// Sets the order of delivery, and creates the queue if it does not exist. Needs cluster feature level 3. A window
+    /// Sets the order of delivery, and creates the queue if it does not exist. A window
     /// outside its range and a name of more than 246 bytes are rejected as invalid.
     pub async fn set_order(&self, order: Order) -> Result<(), QueueError> {
         let client = self.require_no_precondition("set_order")?;
-        match client.reorder_buffer_settings(&self.name, order).await {
-            Ok((buffer, retention)) => client.configure_compact(&buffer, retention).await,
-            Err(OperateError::Call(error)) => Err(error.into()),
-            Err(_) => Err(QueueError::TooOld),
-        }
+        let (buffer, retention) = reorder_buffer_settings(&self.name, order)?;
+        client.configure_compact(&buffer, retention).await
     }
 
     /// Returns the client for a call that cannot carry a precondition; fails if this handle has one.
-    fn require_no_precondition(&self, call: &'static str) -> Result<&Client, QueueError> {
+    pub(super) fn require_no_precondition(
+        &self,
+        call: &'static str,
+    ) -> Result<&Client, QueueError> {
         let is_plain =
             self.precondition == Precondition::None && self.options == CallOptions::default();
         if is_plain { Ok(&self.client) } else { Err(QueueError::NoPrecondition { call }) }

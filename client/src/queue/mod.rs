@@ -1,10 +1,10 @@
 //! A handle on one queue: its description and its redrives.
 //!
-//! Every call here is one [`Operation`] or [`Inquiry`], and needs cluster feature level 7. Next: `change` for settings,
-//! `send`, `receive` and `settle` for messages, and `everyday` for the calls that work at every level.
+//! Every call here is one [`Operation`] or [`Inquiry`]. Next: `change` for settings, `send`, `receive` and `settle` for
+//! messages, and `everyday` for the calls without options.
 
 mod change;
-mod compact;
+pub mod compact;
 mod dropped;
 mod everyday;
 mod failures;
@@ -123,24 +123,17 @@ impl Queue {
 
     /// Reads the queue's counters and settings, linearizably; refused if it does not exist.
     pub async fn describe(&self) -> Result<Description, QueueError> {
-        match self.describe_in_detail().await {
-            // A cluster below feature level 8 supports only the basic description.
-            Err(QueueError::TooOld) => {
-                self.fetch_description(Inquiry::Describe { queue: self.name.clone() }).await
-            }
-            detailed => detailed,
-        }
-    }
-
-    pub(crate) async fn describe_in_detail(&self) -> Result<Description, QueueError> {
-        self.fetch_description(Inquiry::DescribeInDetail { queue: self.name.clone() }).await
+        let mut description =
+            self.read_description().await?.1.ok_or_else(|| self.refusal_error(Refusal::NoQueue))?;
+        change::name_implied_overflow(&mut description.settings);
+        Ok(description)
     }
 
     pub(crate) fn worker_leases(&self) -> &WorkerLeases {
         &self.client.shared.worker_leases
     }
 
-    /// How many messages came to the queue, how many it holds, and why the others left. Needs cluster level 9.
+    /// How many messages came to the queue, how many it holds, and why the others left.
     pub async fn flow(&self) -> Result<QueueFlow, QueueError> {
         match self.run_query(Inquiry::Flow(Target::Queue(self.name.clone()))).await?.0 {
             Outcome::Flow(flow) => Ok(*flow),
@@ -148,7 +141,7 @@ impl Queue {
         }
     }
 
-    /// The order in which the queue delivers. Needs cluster level 9.
+    /// The order in which the queue delivers.
     pub async fn order(&self) -> Result<Order, QueueError> {
         match self.run_query(Inquiry::Order { queue: self.name.clone() }).await?.0 {
             Outcome::OrderWindow(None) => Ok(Order::Log),
@@ -173,19 +166,10 @@ impl Queue {
         Ok(read.await?.at)
     }
 
-    async fn fetch_description(&self, inquiry: Inquiry) -> Result<Description, QueueError> {
-        let found = self.read_description(inquiry).await?.1;
-        let mut description = found.ok_or_else(|| self.refusal_error(Refusal::NoQueue))?;
-        change::name_implied_overflow(&mut description.settings);
-        Ok(description)
-    }
-
     /// The log index of the answer, and the queue as it is stored.
-    async fn read_description(
-        &self,
-        inquiry: Inquiry,
-    ) -> Result<(LogIndex, Option<Description>), QueueError> {
+    async fn read_description(&self) -> Result<(LogIndex, Option<Description>), QueueError> {
         check_queue(&self.name).map_err(invalid)?;
+        let inquiry = Inquiry::DescribeInDetail { queue: self.name.clone() };
         let read = self.client.read_from_leader(inquiry).await?;
         let (outcome, details) = match self.decode_outcome(read.value.0) {
             Err(error) if error.refusal() == Some(Refusal::NoQueue) => return Ok((read.at, None)),

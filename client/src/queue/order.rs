@@ -6,9 +6,6 @@ use crate::api::Client;
 use crate::error::{CallError, invalid};
 use crate::freshness::ReadFrom;
 use crate::message::Order;
-use crate::operate::OperateError;
-use engine::agreement::LEVEL_WITH_TIME_EXCHANGE;
-use engine::api::AskError;
 use engine::queue::{
     Command, Invalid, ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, Retention, order_by_sent_at,
     queue_and_reorder_window, reorder_buffer_list_cursor,
@@ -16,38 +13,29 @@ use engine::queue::{
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-impl Client {
-    /// The name and limits of the internal queue that gives `queue` this order.
-    pub(super) async fn reorder_buffer_settings(
-        &self,
-        queue: &str,
-        order: Order,
-    ) -> Result<(String, Retention), OperateError> {
-        let window = match order {
-            Order::Log => None,
-            Order::SentAt { window } => Some(u64::try_from(window.as_millis()).unwrap_or(u64::MAX)),
-        };
-        let max = ORDER_WINDOW_MILLIS_MAX;
-        if let Some(millis) = window.filter(|window| !(1..=max).contains(window)) {
-            return Err(invalid(Invalid::Span { millis, max }).into());
-        }
-        if queue.len() > ORDERED_NAME_BYTES_MAX {
-            return Err(invalid(Invalid::QueueName { bytes: queue.len() as u64 }).into());
-        }
-        let status = self.agreement().await?;
-        let level = status.agreement.level;
-        if level < LEVEL_WITH_TIME_EXCHANGE {
-            let held_back_by = status.holding_back().map(|member| member.node).collect();
-            let refusal = AskError::Level { level, needed: LEVEL_WITH_TIME_EXCHANGE, held_back_by };
-            return Err(OperateError::Refused(refusal));
-        }
-        let Command::Configure { queue: buffer, retention } = order_by_sent_at(queue, window)
-        else {
-            unreachable!("`order_by_sent_at` returns a `Configure` command")
-        };
-        Ok((buffer, retention))
+/// The name and limits of the internal queue that gives `queue` this order.
+pub(super) fn reorder_buffer_settings(
+    queue: &str,
+    order: Order,
+) -> Result<(String, Retention), CallError> {
+    let window = match order {
+        Order::Log => None,
+        Order::SentAt { window } => Some(u64::try_from(window.as_millis()).unwrap_or(u64::MAX)),
+    };
+    let max = ORDER_WINDOW_MILLIS_MAX;
+    if let Some(millis) = window.filter(|window| !(1..=max).contains(window)) {
+        return Err(invalid(Invalid::Span { millis, max }));
     }
+    if queue.len() > ORDERED_NAME_BYTES_MAX {
+        return Err(invalid(Invalid::QueueName { bytes: queue.len() as u64 }));
+    }
+    let Command::Configure { queue: buffer, retention } = order_by_sent_at(queue, window) else {
+        unreachable!("`order_by_sent_at` returns a `Configure` command")
+    };
+    Ok((buffer, retention))
+}
 
+impl Client {
     /// The queues that deliver in the order of sending, each with its reordering window.
     ///
     /// # Errors

@@ -35,8 +35,7 @@ pub struct Received {
     pub stamp: Hlc,
     /// When [`Queue::receive`] first delivered it.
     pub first_delivered: Hlc,
-    /// For a dead letter, the queue in which it last failed; [`Queue::failures`] says why. Always `None` in a cluster
-    /// below level 8.
+    /// For a dead letter, the queue in which it last failed; [`Queue::failures`] says why.
     pub source: Option<String>,
     /// Whether an earlier attempt of the same call also received this message; see [`Queue::with_idempotency_key`].
     #[doc(hidden)]
@@ -226,26 +225,15 @@ impl Queue {
     ) -> Result<Vec<Received>, QueueError> {
         let is_resumable =
             is_long_poll && self.precondition == Precondition::None && self.options.once.is_none();
-        let receive = |options| async move {
-            let submit = self.submit(Action::Receive { max, mode }, options);
-            if is_resumable {
-                let abandoned = &self.client.shared.unfinished.receives;
-                return self
-                    .resume_or_submit(abandoned, (mode, max as usize), submit, |it| {
-                        self.decode_received(it)
-                    })
-                    .await;
-            }
-            self.decode_received(submit.await?.await.map_err(client_closed_error)??)
-        };
         let mut options = CallOptions::default();
         (options.once, options.is_detailed) = (self.options.once, true);
-        match receive(options).await {
-            Err(QueueError::TooOld) if options.once.is_none() => {
-                receive(CallOptions::default()).await
-            }
-            answered => answered,
+        let submit = self.submit(Action::Receive { max, mode }, options);
+        if is_resumable {
+            let (abandoned, decode) =
+                (&self.client.shared.unfinished.receives, |it| self.decode_received(it));
+            return self.resume_or_submit(abandoned, (mode, max as usize), submit, decode).await;
         }
+        self.decode_received(submit.await?.await.map_err(client_closed_error)??)
     }
 
     fn decode_received(

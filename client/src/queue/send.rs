@@ -1,4 +1,4 @@
-//! Sends. Messages without options use the compact encoding, which every feature level accepts.
+//! Sends. Messages without options use the compact encoding.
 
 use super::{Queue, QueueError, REPLY_ITEMS_PER_MESSAGE, check_bounds, outcome_of};
 use crate::api::Client;
@@ -104,7 +104,7 @@ impl Queue {
         let payload = if are_generated && !self.has_transient_ids {
             Payload::Generated { messages, first_id: Arc::default() }
         } else {
-            self.client.send_payload(messages, are_generated)
+            Payload::of_send(messages, are_generated)
         };
         (payload, bytes_max, ReplySize::Items(count))
     }

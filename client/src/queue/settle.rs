@@ -20,7 +20,7 @@ pub struct Settle<'a> {
 
 impl<'a> Settle<'a> {
     /// Says why the deliveries failed. All settlements must be [`Settlement::Reject`], or the same
-    /// [`Settlement::Release`]. A dead letter keeps the first 512 bytes, from feature level 8 on.
+    /// [`Settlement::Release`]. A dead letter keeps the first 512 bytes.
     pub fn reason(self, reason: &'a str) -> Self {
         Self { reason, ..self }
     }
@@ -63,10 +63,7 @@ impl Queue {
             // Several commands would not fail or succeed together.
             match deliveries.iter().all(|it| it.1 == first).then_some(first) {
                 Some(Settlement::Release { delay_millis }) => {
-                    match self.nack_with_reason(&handles, delay_millis, reason).await {
-                        Err(QueueError::TooOld) => {}
-                        answered => return answered,
-                    }
+                    return self.nack_with_reason(&handles, delay_millis, reason).await;
                 }
                 Some(Settlement::Reject) => {
                     let leases = handles.iter().map(|it| it.0).collect();

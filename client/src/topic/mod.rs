@@ -9,6 +9,7 @@ mod policies;
 use crate::ambiguity::{check_pattern, escape_pattern, unescape_pattern};
 use crate::api::Client;
 use crate::error::{client_closed_error, unexpected};
+use crate::filter::Policy;
 use crate::freshness::{Read, ReadFrom};
 use crate::handover::{IdempotentRequest, Payload, ReplySize, ReplyWithBodies};
 use crate::message::{NewMessage, Stored};
@@ -17,8 +18,8 @@ use crate::reader::to_stored_message;
 use crate::transaction::Transaction;
 use engine::ids::Position;
 use engine::queue::{
-    CallId, Consent, Inquiry, Invalid, Outcome, Precondition, Published, QueueFlow, Refusal, Reply,
-    SeekTo, SendOptions, Subscription, SubscriptionSettings, SubscriptionsOf, Target, TopicAction,
+    CallId, Consent, Inquiry, Outcome, Precondition, Published, QueueFlow, Refusal, Reply, SeekTo,
+    SendOptions, Subscription, SubscriptionSettings, SubscriptionsOf, Target, TopicAction,
     TopicDescription, TopicInfo, TopicInquiry, TopicOperation, TopicRouting, TopicSettings,
 };
 use pipeline::Pipeline;
@@ -146,20 +147,10 @@ impl Client {
         inquiry: Inquiry,
     ) -> Result<Read<ReplyWithBodies>, QueueError> {
         self.check_has_queues()?;
-        let (mut query, mut fallback) = (inquiry.encode(), inquiry.encode_for_level_9());
-        loop {
-            let read = self.send_sessionless_request(|caller| IdempotentRequest::Query {
-                query: query.into(),
-                from: ReadFrom::Leader,
-                caller,
-            });
-            match (read.await?, fallback.take()) {
-                (Read { value: (Reply::Invalid(Invalid::Undecodable), _), .. }, Some(older)) => {
-                    query = older
-                }
-                (answer, _) => return Ok(answer),
-            }
-        }
+        let (query, from) = (inquiry.encode().into(), ReadFrom::Leader);
+        Ok(self
+            .send_sessionless_request(|caller| IdempotentRequest::Query { query, from, caller })
+            .await?)
     }
 
     /// `refused` says what a refusal is about.
@@ -219,12 +210,12 @@ impl Topic {
     }
 
     /// Sets whether no subscriber can hold up publishers. The copies for a subscriber that is full then become its dropped
-    /// messages, unless it has a fallback, and a subscription that would make routing too costly is refused. Needs cluster level 9.
+    /// messages, unless it has a fallback, and a subscription that would make routing too costly is refused.
     pub async fn isolate_subscribers(&self, is_on: bool) -> Result<(), QueueError> {
         self.perform_as_seen(|_| TopicAction::Isolate(is_on)).await
     }
 
-    /// Whether the topic isolates its subscribers, and what did not reach them. Needs cluster level 9.
+    /// Whether the topic isolates its subscribers, and what did not reach them.
     pub async fn routing(&self) -> Result<TopicRouting, QueueError> {
         match self
             .client
@@ -236,7 +227,7 @@ impl Topic {
         }
     }
 
-    /// The balance of the retained messages. Needs cluster level 9.
+    /// The balance of the retained messages.
     #[doc(hidden)]
     pub async fn flow(&self) -> Result<QueueFlow, QueueError> {
         match self
@@ -382,7 +373,7 @@ impl Topic {
     ) -> Result<SubscriptionSettings, QueueError> {
         settings.pattern.as_deref().map(check_pattern).transpose()?;
         settings.pattern = settings.pattern.as_deref().map(unescape_pattern);
-        self.client.check_filter(settings.filter.as_ref()).await?;
+        settings.filter.as_ref().map(Policy::parse).transpose()?;
         Ok(settings)
     }
 

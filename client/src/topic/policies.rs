@@ -1,17 +1,13 @@
-//! Checks and reads the filter policies of a topic. Next: `filter::cache`, which keeps them.
+//! Reads the filter policies of a topic. Next: `filter::cache`, which keeps them.
 
 use crate::api::Client;
 use crate::error::unexpected;
 use crate::filter::cache::Policies;
 use crate::filter::{Policy, PolicyCache};
 use crate::queue::QueueError;
-use crate::{CallError, OperateError, Rejected};
-use engine::queue::{Filter, Outcome, TopicInquiry};
+use crate::{CallError, Rejected};
+use engine::queue::{Outcome, TopicInquiry};
 use std::sync::Arc;
-
-/// From this feature level on, every node can evaluate wildcards and excluded suffixes.
-const LEVEL_WILDCARDS: u16 = 10;
-const LEVEL_UNREADABLE_BODIES: u16 = 10;
 
 impl Client {
     /// Before the first publish: keeps filter policies in a cache that other clients of this cluster use too.
@@ -22,22 +18,6 @@ impl Client {
 
     pub(crate) fn policy_cache(&self) -> &PolicyCache {
         self.shared.policies.get_or_init(|| PolicyCache::new(usize::MAX).into())
-    }
-
-    /// Checks that a policy is valid, also for each node, which evaluates it for publishers over HTTP and SNS.
-    pub(super) async fn check_filter(&self, filter: Option<&Filter>) -> Result<(), QueueError> {
-        if !filter.map(Policy::parse).transpose()?.is_some_and(|it| it.needs_level_10()) {
-            return Ok(());
-        }
-        if self.has_level(LEVEL_WILDCARDS).await? { Ok(()) } else { Err(QueueError::TooOld) }
-    }
-
-    async fn has_level(&self, level: u16) -> Result<bool, QueueError> {
-        match Box::pin(self.agreement()).await {
-            Ok(status) => Ok(status.agreement.level >= level),
-            Err(OperateError::Call(error)) => Err(error.into()),
-            Err(OperateError::TooOld { .. } | OperateError::Refused(_)) => Ok(false),
-        }
     }
 
     /// A topic's policies, after the cluster has refused a choice by their `outdated` revision.
@@ -70,15 +50,7 @@ impl Client {
             };
             let revision = *first_revision.get_or_insert(revision);
             let Some((last, _)) = filters.last() else {
-                let reports_unreadable =
-                    by_subscription.iter().any(|(_, it)| Policy::reads_body(it))
-                        && self.has_level(LEVEL_UNREADABLE_BODIES).await?;
-                return Ok(Policies {
-                    revision,
-                    by_subscription,
-                    memory_bytes,
-                    reports_unreadable,
-                });
+                return Ok(Policies { revision, by_subscription, memory_bytes });
             };
             after = *last;
             self.policy_cache().make_room(memory_bytes);

@@ -12,9 +12,10 @@ use super::options::WorkOptions;
 use super::settler::{Held, Request, Unsettled};
 use super::throttle::Throttle;
 use crate::api::millis;
+use crate::compact::{CompactCalls, ReceiveOptions};
 use crate::error::{CallError, Rejected};
 use crate::leases::Leases;
-use crate::message::{Delivery, ReceiveOptions};
+use crate::message::Delivery;
 use crate::queue::{Queue, QueueError};
 use engine::queue::ReceiveMode;
 use std::sync::Arc;
@@ -177,7 +178,7 @@ impl<'a> Intake<'a> {
         let mut calls = Vec::with_capacity(slots.len());
         for slot in slots {
             let options = ReceiveOptions { max: 1, mode, wait: Duration::ZERO };
-            calls.push((slot, start(queue.pull(options)).await));
+            calls.push((slot, start(queue.receive_compact(options)).await));
         }
         let (mut count, mut failure) = (0, None);
         for (slot, call) in calls {

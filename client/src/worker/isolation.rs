@@ -3,7 +3,7 @@
 //! Messages that were held together are redelivered together, and would reach the delivery limit together. So the intake
 //! pauses while a last delivery runs. Ordinary failures lead to last deliveries too, so the pauses have a budget.
 
-use crate::queue::{Queue, QueueError};
+use crate::queue::Queue;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -32,12 +32,8 @@ impl Isolation {
             return None;
         }
         if self.delivery_limit.is_none_or(|(_, at)| at.elapsed() >= DELIVERY_LIMIT_CACHE_TIME) {
-            let limit = match queue.describe_in_detail().await {
-                Ok(description) => description.settings.retention.max_deliveries,
-                // Such a cluster counts a delivery that is given back.
-                Err(QueueError::TooOld) => None,
-                Err(_) => return self.delivery_limit?.0,
-            };
+            let Ok(description) = queue.describe().await else { return self.delivery_limit?.0 };
+            let limit = description.settings.retention.max_deliveries;
             self.delivery_limit = Some((limit, Instant::now()));
         }
         self.delivery_limit?.0

@@ -50,7 +50,7 @@ impl Job {
     }
 
     /// Fails the message without a retry. It moves to the dead-letter queue with `reason`, or is dropped if there is
-    /// none. Needs cluster level 9.
+    /// none.
     pub fn reject<R: Display>(
         self,
         reason: R,

@@ -249,24 +249,20 @@ impl<'a> Settler<'a> {
     }
 }
 
-/// Settles messages alike. An older cluster gets the plain calls, which refuse a lease that has just ended.
+/// Settles messages alike. An extension is refused once the lease has ended.
 async fn settle_all(
     queue: &Queue,
     handles: Vec<Handle>,
     settlement: Settlement,
 ) -> Result<Vec<Settled>, QueueError> {
-    let each: Vec<_> = handles.iter().map(|handle| (*handle, settlement)).collect();
-    let held = match settlement {
-        Settlement::Return => return queue.give_back(&handles).await,
-        Settlement::Extend { lease_millis } => {
-            queue.extend(&handles, Duration::from_millis(lease_millis)).await?
-        }
-        _ => match queue.settle(&each).await {
-            Err(QueueError::TooOld) => queue.ack(&handles).await?,
-            answered => return answered,
-        },
+    let Settlement::Extend { lease_millis } = settlement else {
+        return queue.settle(&Vec::from_iter(handles.iter().map(|it| (*it, settlement)))).await;
     };
-    Ok(held.into_iter().map(settled_if_held).collect())
+    let held = queue.extend(&handles, Duration::from_millis(lease_millis)).await?;
+    Ok(held
+        .into_iter()
+        .map(|is_held| if is_held { Settled::Done } else { Settled::Expired })
+        .collect())
 }
 
 async fn nack(
@@ -278,14 +274,5 @@ async fn nack(
     // A delay of zero asks for the queue's back-off.
     let delay = delay.map_or(Duration::ZERO, |delay| delay.max(Duration::from_millis(1)));
     let release = [(handle, Settlement::Release { delay_millis: millis(delay) })];
-    match queue.settle(&release).reason(reason).await {
-        Err(QueueError::TooOld) => {
-            Ok(settled_if_held(queue.nack(&[handle], delay).await? == [true]))
-        }
-        answered => Ok(answered?[0]),
-    }
-}
-
-fn settled_if_held(is_held: bool) -> Settled {
-    if is_held { Settled::Done } else { Settled::Expired }
+    Ok(queue.settle(&release).reason(reason).await?[0])
 }

@@ -53,12 +53,6 @@ pub enum AccessChange {
     AdmitStrangers(bool),
 }
 
-impl AccessChange {
-    pub(crate) fn has_key_patterns(&self) -> bool {
-        matches!(self, Self::Add { rights, .. } | Self::SetRights { rights, .. } if rights.has_key_patterns())
-    }
-}
-
 /// What becomes of a user's subscriptions and schedules when the user loses the permissions that they need.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum Dependents {

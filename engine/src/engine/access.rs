@@ -16,9 +16,7 @@ use crate::access::{
     Access, AccessChange, AccessError, Denied, Dependents, ResolvedAccessChange, Rights, User,
     VerifiedSenders, Who,
 };
-use crate::agreement::{
-    LEVEL_KEY_PERMISSIONS, LEVEL_SAFE_DEFAULTS, LEVEL_USER_ACCOUNTS, LEVEL_VERIFIED_SENDERS,
-};
+use crate::agreement::{LEVEL_SAFE_DEFAULTS, LEVEL_VERIFIED_SENDERS};
 use crate::api::{AskError, CommandError, Request, Response, Token};
 use crate::block::{Block, BlockBuilder, BlockKind};
 use crate::ids::{LogIndex, SessionId, UserId};
@@ -229,10 +227,6 @@ impl<S: StateMachine> Engine<S> {
         change: &AccessChange,
         dependents: Option<Dependents>,
     ) -> Result<(), AskError> {
-        self.check_level(now, LEVEL_USER_ACCOUNTS)?;
-        if change.has_key_patterns() {
-            self.check_level(now, LEVEL_KEY_PERMISSIONS)?;
-        }
         self.check_may_append_control_entry()?;
         // Commands already accepted without credentials must precede an entry that makes credentials mandatory.
         self.seal_open_batch(now);

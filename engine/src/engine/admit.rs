@@ -5,6 +5,7 @@
 
 use super::{Effect, Effects, Engine};
 use crate::access::{AccessError, Who};
+use crate::agreement::LEVEL_SERVED_MIN;
 use crate::api::{
     AdminChange, Ask, AskError, LimitedResource, Rejection, Request, Response, Token,
 };
@@ -53,13 +54,16 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Handles an administrative request. Each of these request types needs a cluster level (feature version) above 1.
+    /// Handles an administrative request.
     ///
     /// # Errors
     /// The reason why the request is refused.
     pub fn ask(&mut self, now: Now, token: Token, ask: &Ask) -> Result<(), AskError> {
         self.check_may_append()?;
         self.check_request_limits()?;
+        if self.agreement().level < LEVEL_SERVED_MIN {
+            return Err(AskError::Pending);
+        }
         match ask {
             Ask::Settings(change) => self.make_change(now, token, &AdminChange::Settings(*change)),
             Ask::Move { node, address } => self.change_member_address(now, token, *node, address),
@@ -87,6 +91,16 @@ impl<S: StateMachine> Engine<S> {
     /// Checks that this member can serve the request now.
     fn admit(&self, now: Now, request: &Request) -> Result<(), Rejection> {
         match request {
+            Request::Propose(_)
+            | Request::Query(_)
+            | Request::QueryHere(_)
+            | Request::QueryStale(_)
+            | Request::Watch { .. }
+                if self.is_below_served_level() =>
+            {
+                let leader = self.raft.leader().filter(|_| !self.raft.is_leader());
+                return Err(Rejection::NotLeader { leader });
+            }
             Request::Propose(_)
                 if self.raft.is_leader() && self.is_waiting_for_cluster_time(now) =>
             {

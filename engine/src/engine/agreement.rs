@@ -11,7 +11,7 @@ use super::apply::ApplyError;
 use super::{Effects, Engine, respond_all};
 use crate::agreement::{
     Agreement, AgreementStatus, LEVEL_DELIVERY_CONTRACT, LEVEL_MACHINE_VERSIONS, LEVEL_MAX,
-    LEVEL_MIN, LEVEL_SETTINGS, MemberLevel, SettingsChange,
+    LEVEL_MIN, LEVEL_SERVED_MIN, MemberLevel, SettingsChange,
 };
 use crate::api::{AskError, Response, Token};
 use crate::ids::{LogIndex, NodeId};
@@ -43,8 +43,6 @@ pub(super) struct AgreementState {
     appended: Option<LogIndex>,
     /// The request that waits for the `appended` entry to be applied.
     waiting: Option<Token>,
-    /// When this member became leader; `None` if it is not the leader.
-    pub(super) leads_since: Option<Micros>,
     revisions: Revisions,
 }
 
@@ -58,7 +56,6 @@ impl AgreementState {
             machine_versions: BTreeMap::new(),
             appended: None,
             waiting: None,
-            leads_since: None,
             revisions: Revisions::default(),
         }
     }
@@ -126,6 +123,11 @@ impl<S: StateMachine> Engine<S> {
         self.agreeing.own_level > Some(self.agreeing.agreed.level)
     }
 
+    /// Whether clients have to wait for a raise. A replica without a level of its own writes logs of level 1, for tests.
+    pub(super) fn is_below_served_level(&self) -> bool {
+        self.agreeing.agreed.level < LEVEL_SERVED_MIN && self.own_level() >= LEVEL_SERVED_MIN
+    }
+
     fn member_level(&self, node: NodeId, now: Micros) -> MemberLevel {
         let is_own = node == self.raft.node();
         let hold = self.agreeing.level_hold.unwrap_or(u16::MAX).max(self.agreeing.agreed.level);
@@ -178,8 +180,12 @@ impl<S: StateMachine> Engine<S> {
         let members = self.raft.membership().members().iter().map(|member| member.node);
         let nodes = members.chain(self.raft.followed());
         let levels = nodes.map(|node| self.member_level(node, now.monotonic));
-        let spoken = levels.map(|it| it.level.filter(|_| it.is_there).unwrap_or(LEVEL_MIN));
-        let level = spoken.min().unwrap_or(LEVEL_MIN);
+        let level = match self.is_below_served_level() {
+            // Nobody is served until the raise, so it cannot wait for a member that has never connected.
+            true => levels.filter_map(|it| it.level).min(),
+            false => levels.map(|it| it.level.filter(|_| it.is_there)).min().flatten(),
+        };
+        let level = level.unwrap_or(LEVEL_MIN);
         // A leader that removes itself is no member any more, but it still writes and applies this entry.
         let own = self.member_level(self.raft.node(), now.monotonic).level.unwrap_or(LEVEL_MIN);
         crate::probes::Probe(
@@ -231,28 +237,11 @@ impl<S: StateMachine> Engine<S> {
         token: Token,
         change: &SettingsChange,
     ) -> Result<(), AskError> {
-        self.check_level(now, LEVEL_SETTINGS)?;
         let settings = self.agreeing.agreed.settings.changed(change)?;
         self.check_may_append_control_entry()?;
         let next = Agreement { settings, ..self.agreeing.agreed };
         self.append_control_entry(now, Some(token), |payload| next.write(payload));
         Ok(())
-    }
-
-    /// Checks that the cluster level is at least `needed`.
-    pub(super) fn check_level(&self, now: Now, needed: u16) -> Result<(), AskError> {
-        let level = self.agreeing.agreed.level;
-        if level >= needed {
-            return Ok(());
-        }
-        // A new leader does not know the other members' levels yet, and may raise the level in a moment.
-        let patience = self.twice_election_timeout() + self.twice_election_timeout();
-        if self.agreeing.leads_since.is_none_or(|since| now.monotonic.since(since) < patience) {
-            return Err(AskError::Pending);
-        }
-        let status = self.agreement_status(now.monotonic);
-        let held_back_by = status.holding_back().map(|member| member.node).collect();
-        Err(AskError::Level { level, needed, held_back_by })
     }
 
     /// Checks that a control entry, such as a settings change, may be proposed now: no other may be pending.
@@ -310,7 +299,7 @@ impl<S: StateMachine> Engine<S> {
         leader: Option<NodeId>,
         effects: &mut Effects<S>,
     ) {
-        (self.agreeing.appended, self.agreeing.leads_since) = (None, None);
+        self.agreeing.appended = None;
         respond_all(self.agreeing.waiting.take(), &Response::Unknown { leader }, effects);
     }
 }

@@ -261,7 +261,6 @@ impl<S: StateMachine> Engine<S> {
         token: Token,
         request: TimeRequest,
     ) -> Result<(), AskError> {
-        self.check_level(now, LEVEL_TIMELINE)?;
         self.check_may_append_control_entry()?;
         if self.is_waiting_for_cluster_time(now) {
             return Err(AskError::Pending);

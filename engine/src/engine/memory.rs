@@ -84,7 +84,6 @@ impl<S: StateMachine> Engine<S> {
         token: Token,
         bytes_max: Option<u64>,
     ) -> Result<(), AskError> {
-        self.check_level(now, LEVEL_IDEMPOTENT_CALLS)?;
         let (min, max) = (STATE_LIMIT_BYTES_MIN, STATE_LIMIT_BYTES_MAX);
         let state = match bytes_max {
             None => self.default_state_size_limit(),

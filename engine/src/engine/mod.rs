@@ -581,9 +581,6 @@ impl<S: StateMachine> Engine<S> {
         if leader.is_none() {
             self.abandon_reads(effects);
         }
-        if role == RoleName::Leader {
-            self.agreeing.leads_since = Some(now.monotonic);
-        }
         self.told = (role, term, leader);
         effects.push(Effect::Event(Event::Role { role, term, leader }));
     }

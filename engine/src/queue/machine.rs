@@ -427,7 +427,7 @@ impl StateMachine for Queues {
             Inquiry::decode(query).filter(|_| self.state.legacy.has_level(LEVEL_OPERATIONS))
         {
             return self
-                .answer_inquiry(&inquiry, protocol::level_9::is_inquiry(query))
+                .answer_inquiry(&inquiry)
                 .unwrap_or_else(|it| outcome_codec::refusal(it.into()));
         }
         match Query::decode(query) {

@@ -1,15 +1,14 @@
-//! Operator requests, available from protocol 2.
+//! Operator requests.
 //!
 //! They share the connection with the calls of [`client`](super::client), and get either an ordinary response or an
-//! [`AdminResponse`]. Builds of level 1 close the connection on these frames, so both ends send them only after
-//! negotiating protocol 2 or later. Their tags continue those of [`ClientFrame`](super::client::ClientFrame) and
+//! [`AdminResponse`]. Their tags continue those of [`ClientFrame`](super::client::ClientFrame) and
 //! [`ServerFrame`](super::client::ServerFrame), which cannot gain variants.
 
 use super::access::{SecretKey, SecurityStatus};
 use super::evidence::{Condition, Fact};
 use super::{Frame, TailCheck, WireError, decode, write_frame};
 use crate::access::{User, VerifiedSenders};
-use crate::agreement::{AgreementStatus, LEVEL_KEY_PERMISSIONS, LEVEL_SAFE_DEFAULTS};
+use crate::agreement::{AgreementStatus, LEVEL_SAFE_DEFAULTS, LEVEL_SERVED_MIN};
 use crate::api::{Ask, AskError};
 use crate::divergence::StateChecks;
 use crate::hlc::Hlc;
@@ -24,37 +23,6 @@ use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 use bytes::BytesMut;
 
-/// The first protocol version that supports administrative requests.
-pub const PROTOCOL: u16 = 2;
-/// The first protocol version with requests for the cluster's time and clock status.
-pub const PROTOCOL_WITH_TIME_REQUESTS: u16 = 3;
-
-/// The first protocol with requests about users.
-pub const PROTOCOL_ACCESS: u16 = 4;
-/// The first protocol with requests about verified senders.
-pub const PROTOCOL_WITH_VERIFIED_SENDERS: u16 = 5;
-
-/// The first protocol version with the requests that the web console needs.
-pub const PROTOCOL_CONSOLE: u16 = 7;
-/// The first protocol version with the request for a secret access key for AWS clients.
-pub const PROTOCOL_WITH_ACCESS_KEYS: u16 = 7;
-
-/// The first protocol in which a watch can be cancelled.
-pub const PROTOCOL_WITH_UNWATCH: u16 = 8;
-/// The first protocol with the request for a node's election timeout.
-pub const PROTOCOL_WITH_TIMEOUT_QUERY: u16 = 8;
-/// The first protocol version with requests about resource usage and the limit on the state's size.
-pub const PROTOCOL_USAGE: u16 = 8;
-/// The first protocol version with requests about large jumps of log time.
-pub const PROTOCOL_WITH_TIME_JUMPS: u16 = 8;
-/// The first protocol version with the request for the results of comparing states.
-pub const PROTOCOL_WITH_STATE_CHECKS: u16 = 8;
-/// The first protocol version with the request for a queue's receivers.
-pub const PROTOCOL_WITH_RECEIVERS: u16 = 8;
-const PROTOCOL_WITH_MACHINE_HEALTH: u16 = 9;
-const PROTOCOL_WITH_ELECTION_STATUS: u16 = 10;
-const PROTOCOL_WITH_TIME_REQUEST_IDS: u16 = 11;
-
 const ADMIN_REQUEST_TAG: u8 = 2;
 const ADMIN_RESPONSE_TAG: u8 = 4;
 
@@ -68,13 +36,12 @@ pub enum AdminRequest {
     Agreement,
     /// An administrative change; sent to the leader. Success is reported in an ordinary response.
     Ask(Ask),
-    /// Get the cluster's current time; any node answers. Since protocol [`PROTOCOL_WITH_TIME_REQUESTS`].
+    /// Get the cluster's current time; any node answers.
     Now,
     /// The cluster time, the members' clocks and the error bounds of entry timestamps. Sent to the leader, which has
-    /// the latest bounds. Since protocol [`PROTOCOL_WITH_TIME_REQUESTS`].
+    /// the latest bounds.
     Time,
-    /// The list of users; sent to the leader. This request, `Me`, `Security` and `Authority` exist since protocol
-    /// [`PROTOCOL_ACCESS`].
+    /// The list of users; sent to the leader.
     Users,
     /// Get the caller's own user and rights; sent to the leader.
     Me,
@@ -82,36 +49,30 @@ pub enum AdminRequest {
     Security,
     /// The certificate authority that clients of this cluster should trust.
     Authority,
-    /// The range of entries whose senders are verified; any node answers. Since protocol
-    /// [`PROTOCOL_WITH_VERIFIED_SENDERS`].
+    /// The range of entries whose senders are verified; any node answers.
     Senders,
-    /// The timestamps of the leased messages at these positions; sent to the leader. Since protocol
-    /// [`PROTOCOL_WITH_VERIFIED_SENDERS`].
+    /// The timestamps of the leased messages at these positions; sent to the leader.
     Stamps(Vec<Position>),
-    /// The clients that hold these leases; sent to the leader. This request and `Http` exist since protocol
-    /// [`PROTOCOL_CONSOLE`].
+    /// The clients that hold these leases; sent to the leader.
     Holders(Vec<LeaseToken>),
     /// The URL of the node's HTTP listener.
     Http,
-    /// The secret access key for AWS clients that belongs to the caller's token; any node answers. Since protocol
-    /// [`PROTOCOL_WITH_ACCESS_KEYS`].
+    /// The secret access key for AWS clients that belongs to the caller's token; any node answers.
     SecretKey,
-    /// Cancels a long poll (watch) that was started on this connection. Since protocol [`PROTOCOL_WITH_UNWATCH`].
+    /// Cancels a long poll (watch) that was started on this connection.
     Unwatch {
         /// The client's number for the watch.
         request: u64,
     },
-    /// The node's election timeout and round-trip times; any node answers. Since protocol
-    /// [`PROTOCOL_WITH_TIMEOUT_QUERY`].
+    /// The node's election timeout and round-trip times; any node answers.
     Timeout,
-    /// The usage and the limit of each resource pool; sent to the leader. Since protocol [`PROTOCOL_USAGE`].
+    /// The usage and the limit of each resource pool; sent to the leader.
     Usage,
-    /// The record of log time jumps, and the state of the node's time servers; any node answers. Since protocol
-    /// [`PROTOCOL_WITH_TIME_JUMPS`].
+    /// The record of log time jumps, and the state of the node's time servers; any node answers.
     Timeline,
-    /// What the node knows from comparing states; any node answers. Since protocol [`PROTOCOL_WITH_STATE_CHECKS`].
+    /// What the node knows from comparing states; any node answers.
     StateChecks,
-    /// The receivers of this queue; sent to the leader. Since protocol [`PROTOCOL_WITH_RECEIVERS`].
+    /// The receivers of this queue; sent to the leader.
     Receivers(String),
     #[doc(hidden)]
     MachineHealth,
@@ -125,31 +86,14 @@ pub enum AdminRequest {
 }
 
 impl AdminRequest {
-    /// The first protocol that supports this request.
+    /// The protocol that a node needs for this request.
     #[must_use]
     pub fn protocol(&self) -> u16 {
         match self {
-            Self::Ask(Ask::AsOf { .. }) | Self::Condition | Self::Dismiss(_) => LEVEL_SAFE_DEFAULTS,
-            Self::Ask(Ask::Access(change)) if change.has_key_patterns() => LEVEL_KEY_PERMISSIONS,
-            Self::Ask(Ask::Access(_))
-            | Self::Users
-            | Self::Me
-            | Self::Security
-            | Self::Authority => PROTOCOL_ACCESS,
-            Self::Usage | Self::Ask(Ask::StateBytesMax(_)) => PROTOCOL_USAGE,
-            Self::Ask(Ask::Time(TimeRequest::Once { .. })) => PROTOCOL_WITH_TIME_REQUEST_IDS,
-            Self::Timeline | Self::Ask(Ask::Time(_)) => PROTOCOL_WITH_TIME_JUMPS,
-            Self::Agreement | Self::Ask(_) => PROTOCOL,
-            Self::Holders(_) | Self::Http => PROTOCOL_CONSOLE,
-            Self::Now | Self::Time => PROTOCOL_WITH_TIME_REQUESTS,
-            Self::Senders | Self::Stamps(_) => PROTOCOL_WITH_VERIFIED_SENDERS,
-            Self::SecretKey => PROTOCOL_WITH_ACCESS_KEYS,
-            Self::Unwatch { .. } => PROTOCOL_WITH_UNWATCH,
-            Self::Timeout => PROTOCOL_WITH_TIMEOUT_QUERY,
-            Self::StateChecks => PROTOCOL_WITH_STATE_CHECKS,
-            Self::Receivers(_) => PROTOCOL_WITH_RECEIVERS,
-            Self::MachineHealth => PROTOCOL_WITH_MACHINE_HEALTH,
-            Self::Election => PROTOCOL_WITH_ELECTION_STATUS,
+            Self::Ask(Ask::AsOf { .. } | Ask::Time(TimeRequest::Once { .. }))
+            | Self::Condition
+            | Self::Dismiss(_) => LEVEL_SAFE_DEFAULTS,
+            _ => LEVEL_SERVED_MIN,
         }
     }
 }

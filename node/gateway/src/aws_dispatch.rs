@@ -129,7 +129,7 @@ async fn serve(
         })?,
     };
     let action = action.strip_prefix("AmazonSQS.").unwrap_or(action);
-    gateway.await_level_agreement().await;
+    gateway.await_definitions().await;
     let (caller, input, cluster) = (&*caller, &input, gateway.identity.cluster);
     let call = Call {
         gateway,

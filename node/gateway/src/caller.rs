@@ -13,7 +13,6 @@ use crate::exchange::Request;
 use crate::lifecycle::Lifecycle;
 use crate::traffic::QueueTraffic;
 use client::{CallError, Client, QueueError, Rejected, Withdrawal};
-use engine::agreement::{LEVEL_DELIVERY_CONTRACT, LEVEL_IDEMPOTENT_CALLS};
 use engine::hlc::Hlc;
 use engine::queue::Message;
 use engine::timekeeping::Timeline;
@@ -31,8 +30,6 @@ const MESSAGE_OVERHEAD_BYTES: usize = 1 << 10;
 pub(crate) struct SharedResources {
     pub(crate) budget: Budget,
     pub(crate) lifecycle: Lifecycle,
-    /// The cluster's agreed protocol level, as last applied on this node.
-    pub(crate) level: watch::Receiver<u16>,
     pub(crate) timeline: watch::Receiver<Timeline>,
     pub(crate) chores: Chores,
 }
@@ -80,21 +77,6 @@ impl Caller {
     /// The account's client, whose calls are not cancelled with the request.
     pub(crate) fn main_client(&self) -> &Client {
         self.account.main_client_of(self.edge)
-    }
-
-    /// Whether the cluster's protocol level can detect late and retried calls. False until all members are upgraded.
-    pub(crate) fn supports_call_ids(&self) -> bool {
-        *self.resources.level.borrow() >= LEVEL_IDEMPOTENT_CALLS
-    }
-
-    /// Whether the cluster's protocol level has topics, which came with the same level as call ids.
-    pub(crate) fn supports_topics(&self) -> bool {
-        self.supports_call_ids()
-    }
-
-    /// Whether the cluster's protocol level takes sends with a date.
-    pub(crate) fn supports_dates(&self) -> bool {
-        *self.resources.level.borrow() >= LEVEL_DELIVERY_CONTRACT
     }
 
     /// Converts a log timestamp or deadline to Unix time in milliseconds.

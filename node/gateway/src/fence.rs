@@ -12,11 +12,9 @@ use tokio::time::Instant;
 
 /// A queue handle fenced at the current log index: its changes affect nothing that is committed later.
 pub(crate) async fn fenced_queue(caller: &Caller, queue: &str) -> Result<Queue, QueueError> {
-    // Read the commit index even if the cluster's protocol level does not support fencing: the read waits for a leader,
-    // so a caller who disconnects during an outage leaves no command in flight.
     let queue = caller.client.queue(queue);
     let index = queue.read_index().await?;
-    Ok(if caller.supports_call_ids() { queue.as_of(index) } else { queue })
+    Ok(queue.as_of(index))
 }
 
 /// Runs a change on a handle from [`fenced_queue`], and retries if the queue was created or deleted in between.

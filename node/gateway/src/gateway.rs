@@ -16,7 +16,6 @@ use crate::view::NodeView;
 use client::filter::PolicyCache;
 use client::{Pass, ReadFrom};
 use engine::access::{ADMINISTRATOR, Access, User};
-use engine::agreement::LEVEL_OPERATIONS;
 use engine::ids::{LogIndex, MessageId};
 use engine::memory_budget::MemoryBudget;
 use engine::storage::Identity;
@@ -32,9 +31,9 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use zeroize::Zeroizing;
 
-/// How long a request waits for the members of a new cluster to agree on a protocol level.
-const LEVEL_AGREEMENT_TIMEOUT: Duration = Duration::from_secs(10);
-const LEVEL_AGREEMENT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a request waits for the node to apply its definitions.
+const DEFINITIONS_TIMEOUT: Duration = Duration::from_secs(10);
+const DEFINITIONS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const BEARER_TOKEN_HINT: &str =
     "send a valid token as `Authorization: Bearer TOKEN`; `posthaste pass token` prints it";
 const ANY_CREDENTIALS_HINT: &str = "send the token that `posthaste pass token` prints, or sign with the keys of `posthaste pass aws`";
@@ -75,7 +74,6 @@ impl Gateway {
         let resources = SharedResources {
             budget: Budget::new(config.memory_bytes),
             lifecycle: config.lifecycle.clone(),
-            level: node.level.clone(),
             timeline: node.timeline.clone(),
             chores,
         };
@@ -127,22 +125,19 @@ impl Gateway {
         }
     }
 
-    /// Delays a request until a new cluster has agreed on its protocol level, and the node has applied its definitions.
-    pub(crate) async fn await_level_agreement(&self) {
-        let is_starting = || {
-            *self.node.level.borrow() < LEVEL_OPERATIONS && !self.node.is_member_down()
-                || self.resources.lifecycle.definitions_state() == DefinitionsState::Pending
-        };
+    /// Delays a request until the node has applied its definitions.
+    pub(crate) async fn await_definitions(&self) {
+        let is_starting =
+            || self.resources.lifecycle.definitions_state() == DefinitionsState::Pending;
         if is_starting() {
-            // Poll instead of awaiting the `watch` channel, whose random wake-up order would make simulations
-            // nondeterministic.
-            let agreed = timeout(LEVEL_AGREEMENT_TIMEOUT, async {
+            // Polled, since the random wake-up order of a `watch` channel would make simulations nondeterministic.
+            let applied = timeout(DEFINITIONS_TIMEOUT, async {
                 while is_starting() {
-                    tokio::time::sleep(LEVEL_AGREEMENT_POLL_INTERVAL).await;
+                    tokio::time::sleep(DEFINITIONS_POLL_INTERVAL).await;
                 }
             });
             // A timeout is ignored here: the operation itself then fails, and says why.
-            self.resources.lifecycle.unless_leader_unreachable(agreed).await;
+            self.resources.lifecycle.unless_leader_unreachable(applied).await;
         }
     }
 

@@ -115,10 +115,8 @@ pub(crate) async fn receive_immediately(caller: &Caller, receive: Receive<'_>) -
         (info.bytes / info.available.max(1) * info.available.min(receive.max.into())) as usize
     };
     // A receive that is expected to be small returns its messages to the queue if they exceed its memory reservation.
-    // So this path needs a protocol level at which a return does not count as a delivery, and is not used for receives
-    // with an id, whose retry could race with the return.
-    if caller.supports_call_ids()
-        && receive.id.is_none()
+    // So this path is not used for receives with an id, whose retry could race with the return.
+    if receive.id.is_none()
         && let Some(guess) = traffic.small_receive_bytes(described)
         && let Some(leased) =
             caller.fetch_small_receive(&traffic, guess, lease(caller, receive), messages).await?
@@ -136,16 +134,12 @@ async fn lease(
     let client = client.with_timeout(CHORE_TIMEOUT);
     let source = client.with_cancellation(&caller.withdrawal).queue(queue).provided(precondition);
     let source = id.into_iter().fold(source, Queue::with_idempotency_key);
-    let give_back = match caller.supports_call_ids() {
-        true => Settlement::Return,
-        false => Settlement::Release { delay_millis: 0 },
-    };
     let (queue, resources) = (client.queue(queue), caller.resources.clone());
     let receive = Box::pin(async move {
         let received = source.receive(max, mode).await?;
         drop(lane);
         let unseen = received.iter().filter(|it| !it.is_repeated);
-        let returns = Vec::from_iter(unseen.map(|it| (it.delivery.handle, give_back)));
+        let returns = Vec::from_iter(unseen.map(|it| (it.delivery.handle, Settlement::Return)));
         let is_held = !returns.is_empty();
         let leases = Leases(is_held.then(|| Box::new(Undelivered { queue, returns, resources })));
         Ok((received, leases))

@@ -93,17 +93,6 @@ pub fn flow_json(flow: &QueueFlow) -> Value {
     json!({"entered": flow.entered, "held": flow.held, "removed": removed})
 }
 
-/// `None` in place of the error that the cluster's level is too low.
-///
-/// # Errors
-/// Any other.
-pub fn if_supported<T>(result: Result<T, QueueError>) -> Result<Option<T>, QueueError> {
-    match result {
-        Err(QueueError::TooOld) => Ok(None),
-        other => other.map(Some),
-    }
-}
-
 /// Creates a subscription's fallback queue, unless that exists. Without it, copies would be missed.
 ///
 /// # Errors

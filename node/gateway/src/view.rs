@@ -8,7 +8,6 @@ use engine::replica::driver::Output;
 use engine::replica::{Event, Replica};
 use engine::time::{Micros, Now};
 use engine::timekeeping::Timeline;
-use engine::wire::client::{ClusterView, Health};
 use engine::wire::evidence::Condition;
 use server::Observer;
 use std::sync::Arc;
@@ -19,16 +18,12 @@ use tokio::time::Instant;
 
 const CLOCK_UPDATE_INTERVAL: Micros = Micros::from_millis(250);
 
-/// Members that start together connect within this time.
-const MEMBER_DOWN_AFTER: Duration = Duration::from_secs(2);
-
 type Inspection = Box<dyn FnOnce(Now, &Replica<Queues>) + Send>;
 
 /// The listener's read-only view of its node.
 pub(crate) struct NodeView {
     /// The users and their rights, as last applied on this node.
     pub(crate) access: watch::Receiver<Access>,
-    pub(crate) level: watch::Receiver<u16>,
     pub(crate) timeline: watch::Receiver<Timeline>,
     /// A reference point for converting local monotonic time to cluster time; `None` while cluster time is unknown.
     clock: watch::Receiver<Option<(Instant, u64)>>,
@@ -42,7 +37,6 @@ struct LoopState {
     is_open: AtomicBool,
     is_removed: AtomicBool,
     is_leader_link_down: AtomicBool,
-    is_member_down: AtomicBool,
     is_caught_up: AtomicBool,
     bytes_moved_at_us: AtomicU64,
     distance_allowance_us: AtomicU64,
@@ -51,12 +45,9 @@ struct LoopState {
 /// The observer that updates a [`NodeView`] from the node's loop.
 struct Publisher {
     access: watch::Sender<Access>,
-    level: watch::Sender<u16>,
     timeline: watch::Sender<Timeline>,
     clock: watch::Sender<Option<(Instant, u64)>>,
     clock_due: Micros,
-    /// Since when there has been a leader, and an unreachable member.
-    unreachable_since: Option<Instant>,
     facts: Arc<LoopState>,
     inspections: mpsc::Receiver<Inspection>,
 }
@@ -64,20 +55,10 @@ struct Publisher {
 /// A view, and the observer that feeds it.
 pub(crate) fn new_view_and_observer() -> (NodeView, Box<dyn Observer>) {
     let (inspections, pending) = mpsc::channel(bounds::INSPECTIONS_MAX.get());
-    let (access, level, timeline, clock, clock_due, facts) = Default::default();
-    let publisher = Publisher {
-        access,
-        level,
-        timeline,
-        clock,
-        clock_due,
-        facts,
-        inspections: pending,
-        unreachable_since: None,
-    };
+    let (access, timeline, clock, clock_due, facts) = Default::default();
+    let publisher = Publisher { access, timeline, clock, clock_due, facts, inspections: pending };
     let view = NodeView {
         access: publisher.access.subscribe(),
-        level: publisher.level.subscribe(),
         timeline: publisher.timeline.subscribe(),
         clock: publisher.clock.subscribe(),
         facts: publisher.facts.clone(),
@@ -111,11 +92,6 @@ impl NodeView {
     /// Whether the node receives messages from a leader but cannot connect to it.
     pub(crate) fn is_leader_link_down(&self) -> bool {
         self.facts.is_leader_link_down.load(Ordering::Relaxed)
-    }
-
-    /// Whether the cluster has been running without one of its members, so that its feature level cannot rise.
-    pub(crate) fn is_member_down(&self) -> bool {
-        self.facts.is_member_down.load(Ordering::Relaxed)
     }
 
     /// A way to ask, also on the node's thread, whether the node has caught up with its leader.
@@ -157,16 +133,6 @@ impl Observer for Publisher {
         }
     }
 
-    fn on_view(&mut self, view: &ClusterView) {
-        let is_unreachable =
-            view.leader.is_some() && view.nodes.iter().any(|it| it.health == Health::Unreachable);
-        self.unreachable_since =
-            is_unreachable.then(|| self.unreachable_since.unwrap_or_else(Instant::now));
-        let is_down =
-            self.unreachable_since.is_some_and(|since| since.elapsed() >= MEMBER_DOWN_AFTER);
-        self.facts.is_member_down.store(is_down, Ordering::Relaxed);
-    }
-
     fn on_leader_link(&mut self, is_up: bool) {
         self.facts.is_leader_link_down.store(!is_up, Ordering::Relaxed);
     }
@@ -174,9 +140,6 @@ impl Observer for Publisher {
     fn on_turn(&mut self, now: Now, replica: &Replica<Queues>) {
         if self.access.borrow().changed_at != replica.access().changed_at {
             self.access.send_replace(replica.access().clone());
-        }
-        if *self.level.borrow() != replica.agreement().level {
-            self.level.send_replace(replica.agreement().level);
         }
         if *self.timeline.borrow() != *replica.timeline() {
             self.timeline.send_replace(*replica.timeline());

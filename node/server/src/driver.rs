@@ -54,9 +54,9 @@ use crate::ports::{ClockPort, DiskPort, MachinePorts, Ports};
 use crate::task::AbortOnDrop;
 use crate::text::program::join_instruction;
 use admission::Admission;
-use agreement::{FirstLevelWait, LoggedClusterSettings};
+use agreement::LoggedClusterSettings;
 use clock::Clock;
-use engine::agreement::ReplicatedSettings;
+use engine::agreement::{LEVEL_SERVED_MIN, ReplicatedSettings};
 use engine::api::{LimitedResource, Rejection, Response, Token};
 use engine::divergence::StateChecks;
 use engine::engine::RoleName;
@@ -206,10 +206,10 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let (security, edge) = (options.security, edges.peers.clone());
     let dialling =
         DialerContext { identity, claims, levels, edge, window, seed, security, machine };
-    let (disk, settings) = (ports.disk, config.clone());
+    let (mut disk, settings) = (ports.disk, config.clone());
     let mut setup = Box::<Setup>::default();
     setup.level_max = dialling.levels.max;
-    setup.level_hold = options.level_hold;
+    setup.level_hold = options.level_hold.map(|hold| hold.max(LEVEL_SERVED_MIN));
     // A released machine has no name, and may have got by with snapshots whose bytes differ.
     setup.compares_states = dialling.machine.name != MachineName::Unnamed;
     setup.is_timeout_adaptive = options.is_timeout_adaptive;
@@ -217,6 +217,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     setup.time_servers = options.time_servers.iter().map(|name| poll_interval(name)).collect();
     setup.log_positions = dialling.claims.saved_log_positions();
     let open = move |cancellation: &Cancellation| {
+        dialling.levels.check_hold(disk.recovery())?;
         Driver::open((&settings, setup), clock, disk, cancellation, done, dialling, served)
     };
     let Some(driver) = open_unless_stopped(&mut shutdown, open).await else { return Ok(()) };
@@ -347,7 +348,6 @@ struct Driver<D, C, S: Service> {
     /// Set once the node was asked to stop.
     stopping: Option<Stopping>,
     logged_agreement: LoggedClusterSettings,
-    first_level: FirstLevelWait,
     logged_checks: StateChecks,
     logged_health: MachineHealth,
     admission: Admission,
@@ -453,10 +453,6 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             condition: Condition::default(),
             stopping: None,
             logged_agreement: LoggedClusterSettings::new(ReplicatedSettings::of(&config.limits)),
-            first_level: match last_index {
-                0 => FirstLevelWait::Pending { deadline: None },
-                _ => FirstLevelWait::Over,
-            },
             admission: Admission::default(),
             logged_checks: StateChecks::default(),
             logged_health: MachineHealth::default(),

@@ -3,12 +3,8 @@
 //! Never deletes anything. Next: `crate::definitions` for the file and the changes.
 
 use super::{Failure, data};
-use crate::definitions::{Change, Definitions, Error, Startup, apply_at_start, read_bounded};
-use client::Client;
-use engine::limits::REASON_BYTES_MAX;
-use engine::queue::{DefinitionsRecord, truncate_reason};
+use crate::definitions::{Change, Definitions, Startup, apply_at_start, read_bounded};
 use engine::storage::Identity;
-use gateway::topic_forms::if_supported;
 use gateway::{DefinitionsState, Lifecycle};
 use server::escape::Escaped;
 use server::program::program;
@@ -17,8 +13,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How long one attempt waits for the members of a new cluster to agree on its level.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after an attempt that the cluster did not answer.
 const UNANSWERED_PAUSE: Duration = Duration::from_millis(200);
 /// The pause after an attempt that the cluster refused.
@@ -108,35 +102,8 @@ impl DefinitionsFile {
         let log = |change: &Change| {
             tracing::info!("{}: {}", self.name, change.to_string().replace("\n ", ";"))
         };
-        let applied = match apply_at_start(
-            &client,
-            &self.name,
-            &self.definitions,
-            LEVEL_TIMEOUT,
-            log,
-        )
-        .await
-        {
-            Err(Error::Level(why)) if !self.is_for_tests => self.postpone(&client, &why).await,
-            applied => applied,
-        };
+        let applied = apply_at_start(&client, &self.name, &self.definitions, log).await;
         client.close(CLOSE_TIMEOUT).await;
         applied.map_err(|error| error.to_string())
-    }
-
-    /// Tells the cluster, for `doctor`, that the file waits for a higher feature level. The node must become ready
-    /// meanwhile: a hold may last for days, and a rolling upgrade waits for each node.
-    async fn postpone(&self, client: &Client, why: &str) -> Result<Startup, Error> {
-        let problem = format!(
-            "{} waits until all members are up and upgraded, and none has --hold-feature-level: {why}",
-            self.name
-        );
-        if if_supported(client.applied_definitions().await)?.is_some_and(|it| it.problem.is_none())
-        {
-            let mut record = DefinitionsRecord::default();
-            record.problem = Some(truncate_reason(&problem, REASON_BYTES_MAX).to_owned());
-            client.record_definitions(&record).await?;
-        }
-        Ok(Startup { problems: vec![problem], is_unfinished: true, ..Startup::default() })
     }
 }

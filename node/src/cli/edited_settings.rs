@@ -10,7 +10,6 @@ use client::{Client, SettingsChange};
 use engine::queue::{Part, PartOwner, PartsRecord};
 use engine::storage::Identity;
 use engine::time::Micros;
-use gateway::topic_forms::if_supported;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -89,17 +88,14 @@ async fn apply_once(
 ) -> Result<(), Failure> {
     // No setting can be 0.
     let (part, digest) = (Part::new(PartOwner::Cluster, format!("flag {key}")), value.unwrap_or(0));
-    // Below feature level 10 the cluster remembers no edits, and each node applies its own.
-    let history = if_supported(client.defined_parts(vec![part.clone()]).await)?;
-    if history.iter().flatten().flatten().any(|last| last.digest == digest) {
+    let history = client.defined_parts(vec![part.clone()]).await?;
+    if history.iter().flatten().any(|last| last.digest == digest) {
         return Ok(());
     }
     if let Some(value) = value {
         client.change_settings(change).await?;
         tracing::info!("{key} was edited, and is now {} for the whole cluster", shown(value));
     }
-    if history.is_some() {
-        client.record_parts(&PartsRecord::new(0, vec![(part, digest)])).await?;
-    }
+    client.record_parts(&PartsRecord::new(0, vec![(part, digest)])).await?;
     Ok(())
 }

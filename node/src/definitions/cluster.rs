@@ -9,22 +9,14 @@ use super::subscription::SubscriptionDefinition;
 use super::topic::TopicDefinition;
 use super::user::UserDefinition;
 use client::{
-    AskError, Client, DroppedStatus, Pool, QueueError, QueueFlow, QueueInfo, Refusal, Subscription,
+    Client, DroppedStatus, Pool, QueueError, QueueFlow, QueueInfo, Refusal, Subscription,
     SubscriptionsOf, Target, TopicInfo, User,
 };
-use engine::agreement::{
-    Agreement, LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS,
-    LEVEL_OPERATIONS,
-};
 use engine::queue::KeepDropped;
-use gateway::topic_forms::if_supported;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
 /// The most descriptions that are asked for at a time.
 const READS_IN_FLIGHT_MAX: usize = 64;
-const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A whole cluster as definitions.
 #[derive(Debug)]
@@ -36,16 +28,14 @@ pub struct Export {
     pub lacks_users: bool,
 }
 
-/// Reads a whole cluster. `patience` is how long the members of a new one may take to agree on its level.
+/// Reads a whole cluster.
 ///
 /// # Errors
 /// The cluster cannot be read.
-pub async fn export(client: &Client, patience: Duration) -> Result<Export, Error> {
-    let agreement = wait_for_level(client, LEVEL_OPERATIONS, patience).await?;
-    let state = ClusterState::read(client, &agreement, None).await?;
+pub async fn export(client: &Client) -> Result<Export, Error> {
+    let state = ClusterState::read(client, None).await?;
     let lacks_users = state.caller.is_some() && !state.sees_users();
     let mut definitions = state.definitions;
-    // Without the default, the file also applies to a cluster below feature level 10.
     definitions.settings.keep_dropped_millis.take_if(|it| *it == KeepDropped::DEFAULT.0);
     definitions.subscriptions.extend(state.subscriptions.iter().map(SubscriptionDefinition::of));
     // A dead-letter queue may have been deleted. Applying the file creates it, so the file has it.
@@ -65,8 +55,8 @@ pub(super) struct ClusterState {
     pub(super) definitions: Definitions,
     pub(super) queues: BTreeMap<String, QueueInfo>,
     pub(super) topics: BTreeMap<String, TopicInfo>,
-    /// The revisions of the queues and topics that were asked for, and from cluster level 9 on their balances.
-    pub(super) details: BTreeMap<Target, (u64, Option<QueueFlow>)>,
+    /// The revisions of the queues and topics that were asked for, and their balances.
+    pub(super) details: BTreeMap<Target, (u64, QueueFlow)>,
     /// The cluster's time, in milliseconds since 1970.
     pub(super) now_millis: Option<u64>,
     pub(super) state_bytes_max: Option<u64>,
@@ -83,14 +73,11 @@ impl ClusterState {
     /// Reads the cluster, with the settings of the `wanted` queues and topics, or of all.
     pub(super) async fn read(
         client: &Client,
-        agreement: &Agreement,
         wanted: Option<&BTreeSet<Target>>,
     ) -> Result<Self, Error> {
         let mut state = Self { caller: client.whoami().await?, ..Self::default() };
         let is_wanted = |target: Target| wanted.is_none_or(|wanted| wanted.contains(&target));
-        if agreement.level >= LEVEL_DROPPED_MESSAGES {
-            state.dropped = client.dropped_status().await?;
-        }
+        state.dropped = client.dropped_status().await?;
         // Their settings tell whether a change of the default retention affects them.
         let keeping = BTreeSet::from_iter(state.dropped.queues.iter().map(|it| it.0.clone()));
         state
@@ -106,27 +93,21 @@ impl ClusterState {
                 state.oldest_dropped.insert(name.clone(), oldest.info.dropped_at.millis());
             }
         }
-        let mut state_bytes_max = None;
-        if agreement.level >= LEVEL_IDEMPOTENT_CALLS {
-            state.read_topics(client, |name| is_wanted(Target::Topic(name.to_owned()))).await?;
-            let usage = client.usage().await?;
-            let bound = usage.pool(Pool::State).map(|pool| pool.max);
-            state.state_bytes_max = bound;
-            state.now_millis = client.time().await?.cluster.map(|it| it.claim.middle().as_millis());
-            state_bytes_max = Some(bound.filter(|_| usage.is_bound_set));
+        state.read_topics(client, |name| is_wanted(Target::Topic(name.to_owned()))).await?;
+        let usage = client.usage().await?;
+        let bound = usage.pool(Pool::State).map(|pool| pool.max);
+        state.state_bytes_max = bound;
+        state.now_millis = client.time().await?.cluster.map(|it| it.claim.middle().as_millis());
+        let state_bytes_max = Some(bound.filter(|_| usage.is_bound_set));
+        for it in client.schedules().await? {
+            let paused = it.paused.then_some(true);
+            let schedule = ScheduleDefinition { line: None, settings: it.settings, paused };
+            state.definitions.schedules.insert((it.queue, it.name), schedule);
         }
-        if agreement.level >= LEVEL_DELIVERY_CONTRACT {
-            for it in client.schedules().await? {
-                let paused = it.paused.then_some(true);
-                let schedule = ScheduleDefinition { line: None, settings: it.settings, paused };
-                state.definitions.schedules.insert((it.queue, it.name), schedule);
-            }
-        }
+        let agreement = client.agreement().await?.agreement;
         state.definitions.settings =
             SettingsDefinition::of_cluster(&agreement.settings, state_bytes_max);
-        if agreement.level >= LEVEL_DROPPED_MESSAGES {
-            state.definitions.settings.keep_dropped_millis = Some(state.dropped.keep_millis);
-        }
+        state.definitions.settings.keep_dropped_millis = Some(state.dropped.keep_millis);
         if state.sees_users() {
             let users = client.users().await?.into_iter();
             let users = users.map(|it| (it.name, UserDefinition { line: None, rights: it.rights }));
@@ -150,7 +131,7 @@ impl ClusterState {
         let windows = client.ordered_queues().await?;
         let describe = |name: &str| {
             let queue = client.queue(name);
-            async move { Ok((queue.describe().await?, if_supported(queue.flow().await)?)) }
+            async move { Ok((queue.describe().await?, queue.flow().await?)) }
         };
         for (name, (described, flow)) in
             describe_each(&mut self.queues, is_wanted, describe).await?
@@ -175,19 +156,13 @@ impl ClusterState {
         self.topics.extend(client.topics().await?.into_iter().map(|it| (it.name.clone(), it)));
         let describe = |name: &str| {
             let topic = client.topic(name);
-            async move {
-                Ok((
-                    topic.describe().await?,
-                    if_supported(topic.flow().await)?,
-                    if_supported(topic.routing().await)?,
-                ))
-            }
+            async move { Ok((topic.describe().await?, topic.flow().await?, topic.routing().await?)) }
         };
         for (name, (described, flow, routing)) in
             describe_each(&mut self.topics, is_wanted, describe).await?
         {
             self.details.insert(Target::Topic(name.clone()), (described.revision, flow));
-            let isolates = routing.is_some_and(|it| it.isolates_subscribers);
+            let isolates = routing.isolates_subscribers;
             let topic = TopicDefinition { line: None, settings: described.settings, isolates };
             self.definitions.topics.insert(name, topic);
         }
@@ -226,28 +201,4 @@ pub(super) fn is_missing(error: &QueueError) -> bool {
         error.refusal(),
         Some(Refusal::NoQueue | Refusal::NoTopic | Refusal::NoSubscription | Refusal::NoSchedule)
     )
-}
-
-/// Waits for at most `patience` until the cluster has the level `needed`.
-pub(super) async fn wait_for_level(
-    client: &Client,
-    needed: u16,
-    patience: Duration,
-) -> Result<Agreement, Error> {
-    let until = Instant::now() + patience;
-    loop {
-        let status = client.agreement().await?;
-        let level = status.agreement.level;
-        // The leader reports a level as soon as it has logged it, and serves it once that is committed.
-        let is_served = level < LEVEL_IDEMPOTENT_CALLS
-            || !matches!(client.topics_page(None, 1).await, Err(QueueError::TooOld));
-        if level >= needed && is_served {
-            return Ok(status.agreement);
-        }
-        if Instant::now() >= until {
-            let held_back_by = status.holding_back().map(|member| member.node).collect();
-            return Err(Error::Level(AskError::Level { level, needed, held_back_by }.to_string()));
-        }
-        sleep(LEVEL_POLL_INTERVAL).await;
-    }
 }

@@ -1,6 +1,6 @@
 //! What can be wrong with a file of definitions, or with applying it.
 
-use client::{AskError, CallError, ErrorKind, OperateError, QueueError};
+use client::{CallError, ErrorKind, OperateError, QueueError};
 use server::escape::Escaped;
 use std::fmt;
 
@@ -49,8 +49,6 @@ pub enum Error {
     Problems(Vec<Problem>),
     /// A call was rejected, or its outcome is unknown.
     Call(CallError),
-    /// The cluster's level is too low, until all members are up and upgraded.
-    Level(String),
     /// The cluster refused; the text has the remedy.
     Refused(ErrorKind, String),
 }
@@ -62,7 +60,6 @@ impl Error {
         match self {
             Self::Problems(_) => ErrorKind::InvalidArgument,
             Self::Call(error) => error.kind(),
-            Self::Level(_) => ErrorKind::Unsupported,
             Self::Refused(kind, _) => *kind,
         }
     }
@@ -73,7 +70,7 @@ impl fmt::Display for Error {
         match self {
             Self::Problems(_) => f.write_str("the file conflicts with the state of the cluster"),
             Self::Call(error) => error.fmt(f),
-            Self::Level(text) | Self::Refused(_, text) => f.write_str(text),
+            Self::Refused(_, text) => f.write_str(text),
         }
     }
 }
@@ -90,7 +87,6 @@ impl From<QueueError> for Error {
     fn from(error: QueueError) -> Self {
         match error {
             QueueError::Call(error) => Self::Call(error),
-            QueueError::TooOld => Self::Level(error.to_string()),
             _ if matches!(error.refusal(), Some(client::Refusal::HoldsMessages { .. })) => {
                 Self::Refused(
                     error.kind(),
@@ -106,9 +102,6 @@ impl From<OperateError> for Error {
     fn from(error: OperateError) -> Self {
         match error {
             OperateError::Call(error) => Self::Call(error),
-            OperateError::TooOld { .. } | OperateError::Refused(AskError::Level { .. }) => {
-                Self::Level(error.to_string())
-            }
             _ => Self::Refused(error.kind(), error.to_string()),
         }
     }

@@ -11,9 +11,6 @@ use super::subscription::SubscriptionDefinition;
 use super::topic::TopicDefinition;
 use super::user::UserDefinition;
 use client::Target;
-use engine::agreement::{
-    LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS,
-};
 use engine::limits::Limits;
 use engine::queue::Queues;
 use std::collections::{BTreeMap, BTreeSet};
@@ -124,28 +121,6 @@ impl Definitions {
     pub(super) fn names_nothing(&self) -> bool {
         self.queues.len() + self.topics.len() + self.subscriptions.len() + self.users.len() == 0
             && self.schedules.is_empty()
-    }
-
-    /// The cluster level that the file needs.
-    pub(super) fn level(&self) -> u16 {
-        let needs_topics = !self.topics.is_empty()
-            || !self.subscriptions.is_empty()
-            || self.settings.state_bytes_max.is_some()
-            || self.queues.values().any(|it| it.settings.non_default_settings_mask() != 0);
-        let needs_dropped = self.settings.keep_dropped_millis.is_some()
-            || self.queues.values().any(|it| {
-                it.settings.keep_dropped_millis.is_some()
-                    || it.settings.overflow == client::Overflow::Reject
-            });
-        if needs_dropped {
-            LEVEL_DROPPED_MESSAGES
-        } else if self.topics.values().any(|it| it.isolates) || !self.schedules.is_empty() {
-            LEVEL_DELIVERY_CONTRACT
-        } else if needs_topics {
-            LEVEL_IDEMPOTENT_CALLS
-        } else {
-            LEVEL_OPERATIONS
-        }
     }
 
     /// The queues and topics that have to exist because the file refers to them, each with a line that does.

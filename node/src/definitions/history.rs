@@ -12,7 +12,6 @@ use client::{Client, Overflow, QueueSettings, Target, TopicSettings, User};
 use engine::limits::PARTS_PER_REQUEST_MAX;
 use engine::queue::{Part, PartHistory, PartOwner, PartsRecord, Queues};
 use engine::state_machine::StateMachine;
-use gateway::topic_forms::if_supported;
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
@@ -24,7 +23,7 @@ pub(super) enum Edited {
     Both,
 }
 
-/// The parts of one file, and what the cluster remembers of them. It is empty below level 10.
+/// The parts of one file, and what the cluster remembers of them.
 pub(super) struct History {
     file: u32,
     /// As release 0.1.3 has recorded the file.
@@ -37,7 +36,7 @@ impl History {
         let mut parts = BTreeMap::new();
         for some in file.parts().chunks(PARTS_PER_REQUEST_MAX) {
             let names = some.iter().map(|it| it.0.clone()).collect();
-            let found = if_supported(client.defined_parts(names).await)?.unwrap_or_default();
+            let found = client.defined_parts(names).await?;
             let pairs = some.iter().cloned().zip(found);
             parts.extend(pairs.map(|((part, digest), known)| (part, (digest, known))));
         }

@@ -62,7 +62,7 @@ fn held(cluster: &ClusterState, target: &Target) -> Option<Amounts> {
         Target::Queue(name) => message_count(cluster.queues.get(name)?),
         topic => cluster.topics.get(topic.name())?.retained,
     };
-    let flow = cluster.details.get(target).and_then(|(_, flow)| flow.as_ref());
+    let flow = cluster.details.get(target).map(|(_, flow)| flow);
     let age = flow.and_then(|it| Some(cluster.now_millis?.saturating_sub(it.oldest?.millis())));
     (count > 0).then(|| amounts([age, flow.map(|it| it.held_bytes), Some(count)]))
 }

@@ -5,7 +5,7 @@
 
 use super::attributes::{Attributes, all_entries};
 use super::change::{Action, Change, Step, holds_messages, messages};
-use super::cluster::{ClusterState, wait_for_level};
+use super::cluster::ClusterState;
 use super::entries::{Difference, Entries};
 use super::error::{Error, Problem, check_none};
 use super::file::Definitions;
@@ -47,7 +47,7 @@ pub struct Plan {
     pub changes: Vec<Change>,
 }
 
-/// Compares a file with a cluster. `patience` is how long the members of a new one may take to agree on its level.
+/// Compares a file with a cluster.
 ///
 /// # Errors
 /// The cluster cannot be read, or would refuse a change.
@@ -55,20 +55,10 @@ pub async fn plan(
     client: &Client,
     file: &Definitions,
     options: PlanOptions,
-    patience: Duration,
 ) -> Result<Plan, Error> {
-    let cluster = read_cluster(client, file, patience).await?;
+    let cluster = ClusterState::read(client, Some(&file.named())).await?;
     let (changes, problems) = compare(file, &cluster, options);
     check_none(problems).map(|()| Plan { changes }).map_err(Error::Problems)
-}
-
-pub(super) async fn read_cluster(
-    client: &Client,
-    file: &Definitions,
-    patience: Duration,
-) -> Result<ClusterState, Error> {
-    let agreement = wait_for_level(client, file.level(), patience).await?;
-    ClusterState::read(client, &agreement, Some(&file.named())).await
 }
 
 /// A change cannot be made if a problem has its line.

@@ -206,7 +206,7 @@ impl AwsSettings for QueueSettings {
             let wrong = |_| format!("`{text}` is neither true nor false");
             self.grouped = text.to_lowercase().parse().map_err(wrong)?;
         }
-        sqs::write_attributes(self, &others, true).map_err(|error| {
+        sqs::write_attributes(self, &others).map_err(|error| {
             let (name, message) = (others.last().map_or("", |it| it.0), error.message);
             match sqs::accepted_values(name) {
                 _ if message.starts_with("Unknown") => format!("it needs `{FIFO} = true`"),

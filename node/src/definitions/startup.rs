@@ -1,14 +1,14 @@
 //! What a starting node does with its file: it applies each edit once in the cluster's life, and never drops a message.
 
-use super::change::{Action, Change, Step};
+use super::change::{Change, Step};
+use super::cluster::ClusterState;
 use super::error::{Error, Problem};
 use super::file::Definitions;
 use super::history::{Edited, History};
-use super::plan::{PlanOptions, compare, read_cluster};
+use super::plan::{PlanOptions, compare};
 use client::Client;
 use engine::limits::REASON_BYTES_MAX;
 use engine::queue::{DefinitionsRecord, truncate_reason};
-use gateway::topic_forms::if_supported;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -31,29 +31,25 @@ pub struct Startup {
     pub is_unfinished: bool,
 }
 
-/// Applies what it can of the file called `name`, unless the cluster has had that file before. A cluster below level 9
-/// cannot tell, and only gets what it lacks.
+/// Applies what it can of the file called `name`, unless the cluster has had that file before.
 ///
 /// # Errors
-/// The cluster did not answer, or its level is too low for the file.
+/// The cluster did not answer.
 pub async fn apply_at_start(
     client: &Client,
     name: &str,
     file: &Definitions,
-    patience: Duration,
     on_change: impl Fn(&Change),
 ) -> Result<Startup, Error> {
     let (mut startup, digests) = (Startup::default(), file.digests());
     let options = PlanOptions { is_unattended: true, ..PlanOptions::default() };
     'plan: loop {
-        let cluster = read_cluster(client, file, patience).await?;
+        let cluster = ClusterState::read(client, Some(&file.named())).await?;
         let (changes, problems) = compare(file, &cluster, options);
         // Read after the plan, so that no planned change reverts what was done since the file was applied.
-        let applied = if_supported(client.applied_definitions().await)?;
+        let applied = client.applied_definitions().await?;
         let (mut history, caller) = (History::read(client, file).await?, cluster.caller.as_ref());
-        if let Some(applied) =
-            applied.as_ref().filter(|it| digests.iter().any(|own| it.digests.contains(own)))
-        {
+        if digests.iter().any(|own| applied.digests.contains(own)) {
             // It may have been applied before the cluster recorded parts.
             history.keep_unknown_parts();
             history
@@ -65,12 +61,7 @@ pub async fn apply_at_start(
                 ..Startup::default()
             });
         }
-        let mut changes = history.classify(changes, &cluster);
-        for (edited, it) in changes.iter_mut().filter(|_| applied.is_none()) {
-            if it.action != Action::Create || matches!(it.step, Step::User { .. }) {
-                *edited = Edited::Cluster;
-            }
-        }
+        let changes = history.classify(changes, &cluster);
         let (changes, mut outstanding) = startup.select(name, changes, &problems);
         history.keep_unapplied_parts();
         history.record(client, caller, &[&changes[..], &outstanding].concat()).await?;
@@ -113,9 +104,7 @@ pub async fn apply_at_start(
         record.digest = (!startup.is_unfinished).then_some(digests[0]);
         let problem = startup.problems.first().or(startup.conflicts.first());
         record.problem = problem.map(|it| truncate_reason(it, REASON_BYTES_MAX).to_owned());
-        if applied.is_some() {
-            client.record_definitions(&record).await?;
-        }
+        client.record_definitions(&record).await?;
         return Ok(startup);
     }
 }
@@ -153,7 +142,7 @@ impl Startup {
 }
 
 /// Records that an operator has applied a file, so that no starting node applies it again. This covers the objects that
-/// the caller may manage; below level 10 it needs an administrator.
+/// the caller may manage.
 ///
 /// # Errors
 /// The cluster did not answer.
@@ -172,8 +161,8 @@ pub async fn record_applied_except(
     History::read(client, file).await?.record(client, caller.as_ref(), outstanding).await?;
     let (mut record, [digest, _]) = (DefinitionsRecord::default(), file.digests());
     record.digest = Some(digest);
-    let applied = if_supported(client.applied_definitions().await)?;
-    let is_news = applied.is_some_and(|it| it.problem.is_some() || !it.digests.contains(&digest));
+    let applied = client.applied_definitions().await?;
+    let is_news = applied.problem.is_some() || !applied.digests.contains(&digest);
     if is_news && outstanding.is_empty() && caller.is_none_or(|user| user.rights.administer) {
         client.record_definitions(&record).await?;
     }

@@ -83,7 +83,7 @@ pub(crate) async fn run_billing_service(cluster: Cluster, payments: Payments, ca
 /// id stays the same, so that it is stored once.
 async fn place_order(client: &Client, customer: u64) {
     let order = NewMessage::to(ORDERS_QUEUE).id(client.mint_id()).body(customer.to_le_bytes());
-    while client.queue(&order.to).push(order.clone()).await.is_err() {}
+    while client.queue(&order.to).send(order.clone(), Default::default()).await.is_err() {}
 }
 
 /// Drives the test: places the orders, then checks that each customer is eventually charged exactly once.

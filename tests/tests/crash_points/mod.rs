@@ -8,6 +8,7 @@
 //! cluster. The environment variable `CRASH_POINTS_EVERY` sets n; 1 means all.
 
 mod cluster;
+mod upgrade;
 
 use cluster::{Cluster, MEMBERS, Node, Nodes, Promises, WATCHED, open};
 use engine::api::{Request, Response};

@@ -180,20 +180,6 @@ fn the_queue_that_keeps_most_yields_to_live_messages_and_to_the_disk() {
 }
 
 #[test]
-fn a_client_of_level_9_gets_no_setting_that_it_cannot_decode() {
-    let it = Subject::with(|it| (it.copy_delay_millis, it.keep_dropped_millis) = (5, Some(0)));
-    let inquiry = Inquiry::DescribeInDetail { queue: "q".into() };
-    let counts =
-        [inquiry.encode_for_level_9().expect("it differs"), inquiry.encode()].map(|bytes| {
-            Outcome::from_reply_with_details(&it.queues.feeder.machine.query(&bytes))
-                .expect("an outcome")
-                .1
-                .len()
-        });
-    assert_eq!(counts, [2, 3]);
-}
-
-#[test]
 fn a_queue_that_is_created_again_does_not_shorten_the_retention_of_the_old_one() {
     let mut it = Subject::with(|it| {
         (it.keep_dropped_millis, it.abandon_after_millis) = (Some(30 * DAY), Some(LEASE));

@@ -49,7 +49,7 @@ fn outage() -> Simulation {
 async fn queue_with(client: &Client, name: &str, bodies: &[&str]) -> Queue {
     let queue = client.queue(name);
     for body in bodies {
-        queue.push(NewMessage::default().body(*body)).await.unwrap();
+        queue.send(NewMessage::default().body(*body), Default::default()).await.unwrap();
     }
     queue
 }
@@ -317,7 +317,7 @@ fn a_handler_runs_in_a_span_with_the_senders_trace() {
         let (trace, parent) = ("4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7");
         let job = NewMessage::default().header("traceparent", format!("00-{trace}-{parent}-01"));
         let (queue, id, log) = (client.queue("q"), client.mint_id(), Log::default());
-        queue.push(job.id(id)).await.unwrap();
+        queue.send(job.id(id), Default::default()).await.unwrap();
         // With a single subscriber, `tracing` would let another test's thread disable the span for all threads.
         let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
         let writer = log.clone();
@@ -370,7 +370,7 @@ fn a_last_delivery_is_the_only_one_that_a_worker_holds() {
         queue.update(|it| it.retention.max_deliveries = Some(2)).await.unwrap();
         // The first message is given back, so that the others arrive in a round of several.
         let held = queue.receive(8, ReceiveMode::Lease { millis: 1_000 }).await.unwrap();
-        queue.give_back(&[held[0].delivery.handle]).await.unwrap();
+        queue.settle(&[(held[0].delivery.handle, Settlement::Return)]).await.unwrap();
         sleep(2 * SECOND).await;
         let handler = |job: Delivery| {
             let queue = queue.clone();

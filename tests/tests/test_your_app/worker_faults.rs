@@ -188,7 +188,7 @@ async fn send_jobs(cluster: Cluster, client: Client, ledger: Ledger) {
             let options = SendOptions::default().in_group((number % GROUPS).to_string());
             while queue.send(job.clone(), options.clone()).await.is_err() {}
         } else {
-            while queue.push(job.clone()).await.is_err() {}
+            while queue.send(job.clone(), Default::default()).await.is_err() {}
         }
         sleep(Duration::from_millis(pauses.skewed(1, 800))).await;
     }

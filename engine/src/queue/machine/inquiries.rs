@@ -8,7 +8,6 @@ use crate::queue::machine::Queues;
 use crate::queue::protocol::command::Reply;
 use crate::queue::protocol::inquiry::Inquiry;
 use crate::queue::protocol::invalid::Invalid;
-use crate::queue::protocol::level_9;
 use crate::queue::protocol::outcome::{Outcome, Refusal};
 use crate::queue::protocol::reorder::window_millis;
 use crate::queue::protocol::response::Page;
@@ -16,15 +15,11 @@ use crate::queue::protocol::topic::{Target, TopicInquiry};
 use alloc::vec::Vec;
 
 impl Queues {
-    pub(super) fn answer_inquiry(
-        &self,
-        inquiry: &Inquiry,
-        is_of_level_9: bool,
-    ) -> Result<Reply, Refusal> {
+    pub(super) fn answer_inquiry(&self, inquiry: &Inquiry) -> Result<Reply, Refusal> {
         let (state, mut details) = (&self.state, Vec::new());
         let describe = |queue| state.describe(queue).ok_or(Refusal::NoQueue);
         // The arms are in the order of the levels that added them.
-        let mut outcome = match inquiry {
+        let outcome = match inquiry {
             Inquiry::Leases { queue, positions } => {
                 Outcome::Leases(state.find_leases(queue, positions))
             }
@@ -91,9 +86,6 @@ impl Queues {
             }
             Inquiry::Overdue => Outcome::Overdue(state.overdue_limits()),
         };
-        if is_of_level_9 {
-            level_9::omit_newer_values(&mut outcome, &mut details);
-        }
         Ok(outcome.wrap_in_reply_with_details(&details))
     }
 

@@ -14,7 +14,6 @@ pub(crate) mod failure;
 pub(crate) mod group_header;
 pub(crate) mod inquiry;
 pub(crate) mod invalid;
-pub(crate) mod level_9;
 pub(crate) mod message;
 pub(crate) mod noop;
 pub(crate) mod operation;

@@ -38,8 +38,8 @@ const OPERATION_PREFIX: [u8; 2] = [TAG_OPERATION, 1];
 const SEND_PREFIX: [u8; 3] = [TAG_OPERATION, 1, 0];
 /// The variant tag of [`Action::Schedule`].
 const SCHEDULE_TAG: u8 = 15;
-pub(crate) const INQUIRY_VERSION: u8 = 2;
-/// Says that the client can decode what level 10 adds to an older answer.
+const INQUIRY_VERSION: u8 = 2;
+/// Without it, nodes of 0.1.3 omit from some answers what level 10 has added.
 const INQUIRY_VERSION_OF_LEVEL_10: u8 = 3;
 
 /// The encoding of a precondition and options. The first three variants encode exactly like those of [`Precondition`].

@@ -102,7 +102,7 @@ fn change_call_id(call: &Call<'_>) -> Option<CallId> {
     let query = call.request.uri().query().unwrap_or_default();
     // Leave out the signature parameters: in a presigned URL they differ between attempts.
     let parameters = query.split('&').filter(|pair| !pair.starts_with("X-Amz-")).map(str::as_bytes);
-    let invocation = Invocation::from_call(call).filter(|_| call.caller.supports_call_ids())?;
+    let invocation = Invocation::from_call(call)?;
     Some(invocation.entry_id(parameters.chain([&call.request.body()[..]])))
 }
 

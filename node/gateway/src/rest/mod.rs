@@ -141,7 +141,7 @@ pub(crate) async fn answer(gateway: &Gateway, request: &Request, is_page: bool) 
     let segment = |at| path.split('/').nth(at).unwrap_or_default();
     let queue = caller.client.queue(decode_name(segment(2))?);
     if !parameters.flag("stale")? {
-        gateway.await_level_agreement().await;
+        gateway.await_definitions().await;
     }
     match segment(1) {
         "topics" => body.check_right_on_topic(&caller, queue.name()).await?,

@@ -4,7 +4,7 @@ use super::answer::{Answer, bad_request, ok, with_status, with_warnings};
 use super::call::Call;
 use super::settings::{add_order, apply, with_settings};
 use crate::exchange::{Rejection, header};
-use crate::topic_forms::{flow_json, if_supported};
+use crate::topic_forms::flow_json;
 use crate::{fence, warnings};
 use client::{ErrorKind, Order, Precondition, Queue, QueueSettings, Redrive, RedriveState};
 use engine::queue::{ORDERED_NAME_BYTES_MAX, QueueInfo};
@@ -52,8 +52,8 @@ pub(super) async fn describe(call: Call<'_>) -> Answer {
     value["created_at_millis"] = call.caller.utc_millis(description.created).into();
     value["modified_at_millis"] = call.caller.utc_millis(description.modified).into();
     value["state_bytes"] = description.state_bytes.into();
-    value["flow"] = if_supported(flow)?.as_ref().map(flow_json).into();
-    if_supported(order)?.into_iter().for_each(|it| add_order(&mut value, it));
+    value["flow"] = flow_json(&flow?);
+    add_order(&mut value, order?);
     value["redrives"] =
         description.redrives.iter().map(|it| redrive_progress_json(&call, it)).collect();
     ok(&value)

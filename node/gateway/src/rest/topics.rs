@@ -5,9 +5,7 @@ use super::call::Call;
 use super::settings::apply_table;
 use crate::account::CALL_TIMEOUT;
 use crate::exchange::Rejection;
-use crate::topic_forms::{
-    counters_json, description_json, if_supported, with_routing, with_settings,
-};
+use crate::topic_forms::{counters_json, description_json, with_routing, with_settings};
 use client::{ErrorKind, Precondition, QueueError, Refusal, TopicSettings};
 use hyper::StatusCode;
 use serde_json::{Value, json};
@@ -54,7 +52,7 @@ pub(super) async fn create(call: Call<'_>) -> Answer {
 pub(super) async fn describe(call: Call<'_>) -> Answer {
     let value =
         description_json(&call.topic().describe().await?, |stamp| call.caller.utc_millis(stamp));
-    ok(&with_routing(value, if_supported(call.topic().routing().await)?.unwrap_or_default()))
+    ok(&with_routing(value, call.topic().routing().await?))
 }
 
 pub(super) async fn change(call: Call<'_>) -> Answer {

@@ -213,16 +213,12 @@ pub(super) fn set(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
 
 fn set_pairs(call: &Call<'_>, settings: &mut QueueSettings, pairs: &[(&str, &str)]) -> Result<()> {
     let before = settings.attributes.clone();
-    write_all(settings, pairs, call.caller.supports_topics())?;
+    write_all(settings, pairs)?;
     call.check_enforced(Resource::Queue, &before, &settings.attributes)
 }
 
-/// Applies attributes. With `delays_copies`, `DelaySeconds` holds for copies from topics too.
-pub fn write_all(
-    settings: &mut QueueSettings,
-    pairs: &[(&str, &str)],
-    delays_copies: bool,
-) -> Result<()> {
+/// Applies attributes. `DelaySeconds` holds for copies from topics too.
+pub fn write_all(settings: &mut QueueSettings, pairs: &[(&str, &str)]) -> Result<()> {
     let has_key = pairs.iter().any(|(name, text)| *name == KMS_KEY && !text.is_empty());
     if has_key
         && pairs
@@ -234,7 +230,7 @@ pub fn write_all(
         ));
     }
     pairs.iter().try_for_each(|(name, text)| write(settings, name, text))?;
-    if delays_copies && pairs.iter().any(|it| it.0 == DELAY_SECONDS_ATTRIBUTE.name) {
+    if pairs.iter().any(|it| it.0 == DELAY_SECONDS_ATTRIBUTE.name) {
         settings.copy_delay_millis = delay_millis(settings);
     }
     Ok(())

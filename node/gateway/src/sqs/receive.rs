@@ -38,7 +38,7 @@ pub(super) async fn receive<'a>(call: &Call<'a>, queue: &Description) -> Result<
         .unwrap_or(RECEIVE_WAIT_SECONDS.value_in(settings));
     let attempt_id = input.text("ReceiveRequestAttemptId")?;
     check_id("ReceiveRequestAttemptId", attempt_id)?;
-    let attempt_id = attempt_id.filter(|_| settings.grouped && call.caller.supports_call_ids());
+    let attempt_id = attempt_id.filter(|_| settings.grouped);
     let mut system_names = input.text_list("MessageSystemAttributeNames")?;
     system_names.extend(input.text_list("AttributeNames")?);
     let (seal, patterns) =
@@ -106,11 +106,8 @@ impl MessageFormatter<'_> {
     }
 
     fn receipt_handle(&self, delivery: &Delivery) -> String {
-        // The handle may be sent to any member, so it includes the receive time only if all members can parse that
-        // format.
-        let is_understood = self.call.caller.supports_call_ids();
         let until_millis = self.call.caller.utc_millis(delivery.leased_until);
-        let received_millis = is_understood.then(|| until_millis.saturating_sub(self.lease_millis));
+        let received_millis = Some(until_millis.saturating_sub(self.lease_millis));
         self.seal.encode_receipt(Receipt { handle: delivery.handle, received_millis })
     }
 
@@ -129,10 +126,7 @@ impl MessageFormatter<'_> {
         let Delivery { handle, message, attempt, .. } = delivery;
         let header = |name| message.headers.iter().find(|it| it.0 == name).map(|it| it.1.clone());
         let sender = if message.from.is_empty() { AWS_ACCOUNT_ID } else { &message.from };
-        let source = match self.call.caller.supports_call_ids() || origin.is_some() {
-            true => received.source.as_ref(),
-            false => Some(&message.to).filter(|to| **to != self.queue.info.name),
-        };
+        let source = received.source.as_ref();
         let is_fifo = self.queue.settings.grouped;
         let mut all = Vec::new();
         let mut add = |name, value: &dyn Fn() -> Option<String>| {

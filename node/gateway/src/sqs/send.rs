@@ -25,7 +25,6 @@ struct SendRules {
     deduplicates_by_content: bool,
     deduplicates_by_group: bool,
     delay_seconds: u32,
-    supports_dates: bool,
     bytes_max: usize,
 }
 
@@ -36,7 +35,7 @@ struct Digests {
 }
 
 pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Output<'a>> {
-    let (rules, entries) = (SendRules::new(call, &queue.settings), call.entries()?);
+    let (rules, entries) = (SendRules::new(&queue.settings), call.entries()?);
     let invocation = Invocation::from_call(call);
     let (count, mut bytes) = (entries.len(), 0);
     let (mut messages, mut valid, mut checked) =
@@ -87,14 +86,13 @@ pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Out
 }
 
 impl SendRules {
-    fn new(call: &Call<'_>, settings: &QueueSettings) -> Self {
+    fn new(settings: &QueueSettings) -> Self {
         let is = |name, value| settings.attributes.get(name).is_some_and(|set| set == value);
         Self {
             is_fifo: settings.grouped,
             deduplicates_by_content: is(attributes::CONTENT_DEDUPLICATION, "true"),
             deduplicates_by_group: is(attributes::DEDUPLICATION_SCOPE, "messageGroup"),
             delay_seconds: DELAY_SECONDS_ATTRIBUTE.value_in(settings),
-            supports_dates: call.caller.supports_dates(),
             bytes_max: MAX_MESSAGE_SIZE_ATTRIBUTE.value_in(settings) as usize,
         }
     }
@@ -174,9 +172,7 @@ impl SendRules {
             message.headers.extend(group.map(Message::group_header));
             return Ok(match delay.unwrap_or(self.delay_seconds) {
                 // The state machine gives the queue's delay to a send that has neither a delay nor a date.
-                0 if self.delay_seconds > 0 && self.supports_dates => {
-                    SendOptions::default().deliver_at(0)
-                }
+                0 if self.delay_seconds > 0 => SendOptions::default().deliver_at(0),
                 seconds => delayed(seconds),
             });
         };

@@ -19,15 +19,13 @@ pub(super) async fn settle<'a>(call: &Call<'a>, queue: &Description) -> Result<O
             if is_delete { Settlement::Acknowledge } else { parse_visibility_change(entry)? };
         let receipt = seal.decode_receipt(handle)?;
         check_total_visibility_timeout(receipt, settlement, now_millis)?;
-        deliveries.push((receipt.handle, to_stale_tolerant_settlement(call, settlement)));
+        deliveries.push((receipt.handle, to_stale_tolerant_settlement(settlement)));
         Ok(handle)
     };
     let checked: Vec<Result<&str>> = entries.iter().map(check).collect();
     let mut settled = match deliveries.is_empty() {
         true => call.check_revision_is_current(queue).await.map(|()| Vec::new())?.into_iter(),
-        false => match Invocation::from_call(call)
-            .filter(|_| !is_delete && call.caller.supports_call_ids())
-        {
+        false => match Invocation::from_call(call).filter(|_| !is_delete) {
             Some(invocation) => {
                 Box::pin(change_visibility_idempotently(call, queue, invocation, deliveries))
                     .await?
@@ -55,9 +53,8 @@ pub(super) async fn settle<'a>(call: &Call<'a>, queue: &Description) -> Result<O
 
 /// Converts a settlement to one that accepts outdated handles. On Amazon's standard queues, all of a message's earlier
 /// receipt handles stay valid, even after it is received again.
-fn to_stale_tolerant_settlement(call: &Call<'_>, settlement: Settlement) -> Settlement {
+fn to_stale_tolerant_settlement(settlement: Settlement) -> Settlement {
     match settlement {
-        _ if !call.caller.supports_call_ids() => settlement,
         Settlement::Acknowledge => Settlement::Remove,
         Settlement::Extend { lease_millis } => Settlement::Hide { millis: lease_millis },
         _ => Settlement::Hide { millis: 0 },

@@ -6,12 +6,9 @@
 use super::output::Printer;
 use super::{Failure, GlobalArgs, Outcome};
 use clap::{Args, Subcommand};
-use client::{
-    CallError, Client, Handle, NewMessage, Options, Pending, QueueError, ReceiveOptions, Rejected,
-    Unknown,
-};
+use client::compact::{CompactCalls, QueuedSend, ReceiveOptions};
+use client::{CallError, Client, Handle, NewMessage, Options, QueueError, Rejected, Unknown};
 use engine::limits;
-use engine::queue::Sent;
 use hdrhistogram::Histogram;
 use indicatif::ProgressBar;
 use serde::Serialize;
@@ -278,7 +275,7 @@ async fn send(
     let body: Vec<u8> = (0..payload).map(|at| b'a' + (at % 26) as u8).collect();
     let queues: Vec<_> =
         (0..usize::from(load.queues)).map(|at| client.queue(load.queue_name(at))).collect();
-    let mut pending: VecDeque<(Instant, Pending<Sent>)> = VecDeque::new();
+    let mut pending: VecDeque<(Instant, QueuedSend)> = VecDeque::new();
     for number in 0..count {
         if pending.len() >= usize::from(load.window) {
             await_oldest_send(&mut pending, &mut tally).await;
@@ -288,7 +285,7 @@ async fn send(
         }
         let message = NewMessage::default().body(body.as_slice());
         let start = Instant::now();
-        match queues[number % queues.len()].start_push(message).await {
+        match queues[number % queues.len()].enqueue_compact(message).await {
             Ok(answer) => pending.push_back((start, answer)),
             Err(error) => tally.fail(error, 1),
         }
@@ -302,10 +299,7 @@ async fn send(
     tally
 }
 
-async fn await_oldest_send(
-    pending: &mut VecDeque<(Instant, Pending<Sent>)>,
-    tally: &mut BenchStats,
-) {
+async fn await_oldest_send(pending: &mut VecDeque<(Instant, QueuedSend)>, tally: &mut BenchStats) {
     let Some((start, answer)) = pending.pop_front() else { return };
     match answer.await {
         Ok(_) => tally.record(start.elapsed(), 1),
@@ -352,7 +346,11 @@ async fn receive(
         // Acknowledge the previous batch while receiving the next one.
         let acknowledge = acknowledge(&client, unacked.take(), &mut tally);
         let next = async {
-            if received < count { client.queue(&queue).pull(options).await } else { Ok(Vec::new()) }
+            if received < count {
+                client.queue(&queue).receive_compact(options).await
+            } else {
+                Ok(Vec::new())
+            }
         };
         let ((), next) = tokio::join!(acknowledge, next);
         let deliveries = match next {

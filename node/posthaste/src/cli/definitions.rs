@@ -2,7 +2,7 @@
 
 use super::failure::Failure;
 use super::output::Printer;
-use super::{CALL_TIMEOUT, CLOSE_TIMEOUT, GlobalArgs, Outcome};
+use super::{CLOSE_TIMEOUT, GlobalArgs, Outcome};
 use clap::Args;
 use client::{CallError, Client, ErrorKind, Options};
 use node::cli::error_json;
@@ -41,8 +41,7 @@ pub(super) async fn apply(shared: &GlobalArgs, args: ApplyArgs, printer: Printer
     let mut options = PlanOptions::default();
     (options.prune, options.delete_messages) = (args.prune, args.delete_messages);
     let client = shared.connect(Options::default()).await?;
-    let patience = shared.timeout.unwrap_or(CALL_TIMEOUT);
-    let outcome = match definitions::plan(&client, &file, options, patience).await {
+    let outcome = match definitions::plan(&client, &file, options).await {
         Ok(plan) => args.perform(&client, &file, &plan.changes, printer).await,
         Err(Error::Problems(problems)) => Err(args.report(&problems, printer)),
         Err(error) => Err(failure_of(error)),
@@ -173,7 +172,7 @@ fn failure_of(error: Error) -> Failure {
 
 pub(super) async fn export(shared: &GlobalArgs, _: ExportArgs, printer: Printer) -> Outcome {
     let client = shared.connect(Options::default()).await?;
-    let export = definitions::export(&client, shared.timeout.unwrap_or(CALL_TIMEOUT)).await;
+    let export = definitions::export(&client).await;
     client.close(CLOSE_TIMEOUT).await;
     let export = export.map_err(failure_of)?;
     if export.lacks_users {

@@ -8,10 +8,8 @@ use super::status::fetch_statuses;
 use super::values::parse_address;
 use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
-use client::{
-    CallError, Changed, Client, MemberRole, MemberStatus, Members, OperateError, Rejected,
-};
-use engine::agreement::{AgreementStatus, LEVEL_MIN, MemberLevel};
+use client::{CallError, Changed, Client, MemberRole, MemberStatus, Members, Rejected};
+use engine::agreement::{AgreementStatus, MemberLevel};
 use engine::ids::{LogIndex, NodeId};
 use engine::raft::{Change, ChangeError, ChangeRequest, Leave, Step};
 use node::cli::{check_no_loopback_mix, quoted};
@@ -219,17 +217,7 @@ impl Context<'_> {
 
     /// The cluster's protocol level, and the members that keep it from being raised.
     async fn cluster_feature_level(&self) -> Result<ClusterFeatureLevel, Failure> {
-        match self.client.agreement().await {
-            Ok(status) => Ok(ClusterFeatureLevel::of(status)),
-            Err(OperateError::TooOld { node, release }) => Ok(ClusterFeatureLevel {
-                level: LEVEL_MIN,
-                members: Vec::new(),
-                words: format!(
-                    "The cluster is at feature level {LEVEL_MIN}: the leader, node {node}, runs release {release}."
-                ),
-            }),
-            Err(error) => Err(error.into()),
-        }
+        Ok(ClusterFeatureLevel::of(self.client.agreement().await?))
     }
 
     async fn add(&self, args: AddArgs) -> Outcome {

@@ -13,7 +13,7 @@ use client::{
 };
 use engine::hlc::Hlc;
 use node::cli::setting_table::SettingTable;
-use node::cli::topic_forms::{flow_json, if_supported};
+use node::cli::topic_forms::flow_json;
 use node::cli::warnings;
 use node::settings::{Size, Span};
 use serde_json::{Value, json};
@@ -258,21 +258,11 @@ async fn pause(client: &Client, queue: &str, paused: bool, printer: Printer) -> 
 async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
     let Description { info, settings, created, modified, redrives, state_bytes, .. } =
         client.queue(queue).describe().await?;
-    let window = match if_supported(client.queue(queue).order().await)? {
-        Some(Order::SentAt { window }) => Ok(Some(window)),
-        Some(_) => Ok(None),
-        None => client.ordered_queues().await.map(|all| all.get(queue).copied()),
+    let window = match client.queue(queue).order().await? {
+        Order::SentAt { window } => Some(window),
+        _ => None,
     };
-    let (mut value, cells) = match window {
-        Ok(window) => queues::row(&info, window),
-        // Below level 9, the delivery order is visible only to users with the right to observe.
-        Err(error) if error.denied().is_some() => {
-            let (mut value, cells) = queues::row(&info, None);
-            value["order"] = Value::Null;
-            (value, cells)
-        }
-        Err(error) => return Err(error.into()),
-    };
+    let (mut value, cells) = queues::row(&info, window);
     let mut rows: Vec<_> = queues::TITLES.into_iter().zip(cells).collect();
     let known = |stamp| json!((stamp != Hlc::ZERO).then(|| format_timestamp(printer.utc(stamp))));
     let facts = [
@@ -332,16 +322,16 @@ async fn add_flow_and_topics(
     value: &mut Value,
     rows: &mut Vec<(&str, String)>,
 ) -> Outcome {
-    let flow = if_supported(client.queue(queue).flow().await)?;
-    value["flow"] = flow.as_ref().map(flow_json).into();
-    let removed = flow.iter().flat_map(|it| &it.removed).filter(|(_, count)| *count > 0);
+    let flow = client.queue(queue).flow().await?;
+    value["flow"] = flow_json(&flow);
+    let removed = flow.removed.iter().filter(|(_, count)| *count > 0);
     rows.extend(removed.map(|(cause, count)| ("removed", format!("{count} {}", cause.name()))));
     let subscriptions = match client
         .subscriptions(SubscriptionsOf::Target(Target::Queue(queue.to_owned())))
         .await
     {
         Err(QueueError::Call(error)) if error.denied().is_some() => None,
-        other => if_supported(other)?,
+        other => Some(other?),
     };
     rows.extend(
         subscriptions

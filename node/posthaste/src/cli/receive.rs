@@ -12,7 +12,8 @@ use super::settle::check_all_leases_held;
 use super::values::parse_duration;
 use super::{Failure, Outcome};
 use clap::Args;
-use client::{Client, Delivery, Description, Handle, ReceiveOptions};
+use client::compact::{CompactCalls, ReceiveOptions};
+use client::{Client, Delivery, Description, Handle, Settlement};
 use engine::limits;
 use engine::queue::ReceiveMode;
 use node::cli::quoted;
@@ -122,7 +123,7 @@ pub(super) async fn receive(client: &Client, args: ReceiveArgs, printer: Printer
         let options = ReceiveOptions { max: batch.min(total - received), mode, wait };
         let deliveries = client
             .queue(&args.queue)
-            .pull(options)
+            .receive_compact(options)
             .await
             .map_err(|it| Failure::of_step(it, received > 0))?;
         relay.print_and_settle(&deliveries).await.map_err(Failure::of_later_step)?;
@@ -317,8 +318,9 @@ impl<'a> DeliveryPrinter<'a> {
         if self.args.take || unread.is_empty() {
             return;
         }
+        let returns = Vec::from_iter(unread.iter().map(|it| (it.handle, Settlement::Return)));
         // If this fails, the leases expire anyway.
-        let _held = self.client.queue(&self.args.queue).give_back(&handles(unread)).await;
+        let _held = self.client.queue(&self.args.queue).settle(&returns).await;
     }
 
     fn text(&self, delivery: &Delivery) -> Vec<u8> {

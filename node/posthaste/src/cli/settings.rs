@@ -6,10 +6,7 @@ use super::output::Printer;
 use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
 use client::{Client, OperateError, Pool, QueueError, Usage};
-use engine::agreement::{
-    LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS, LEVEL_SETTINGS, ReplicatedSettings,
-    SettingsChange,
-};
+use engine::agreement::{ReplicatedSettings, SettingsChange};
 use engine::time::Micros;
 use node::settings::{Size, Span};
 use serde_json::json;
@@ -91,14 +88,12 @@ pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Print
     }
     let agreement = client.agreement().await?.agreement;
     let state = match client.usage().await {
-        Ok(usage) => state_size_limit_row(&usage)
-            .filter(|_| lists_state && agreement.level >= LEVEL_IDEMPOTENT_CALLS),
-        // An older cluster has no such setting, and only users with the right to observe see it.
-        Err(OperateError::TooOld { .. } | OperateError::Refused(_)) => None,
+        Ok(usage) => state_size_limit_row(&usage).filter(|_| lists_state),
+        // Only users with the right to observe see it.
+        Err(OperateError::Refused(_)) => None,
         Err(error) => return Err(error.into()),
     };
-    let has_dropped =
-        agreement.level >= LEVEL_DROPPED_MESSAGES && client.custom_machine().is_none();
+    let has_dropped = client.custom_machine().is_none();
     let dropped = if lists_dropped && has_dropped { keep_dropped_row(client).await? } else { None };
     let rows =
         rows(&agreement.settings).chain(state).chain(dropped).map(|(setting, value, what)| {
@@ -106,11 +101,6 @@ pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Print
             (object, vec![setting.to_owned(), value, what.to_owned()])
         });
     printer.table(&["setting", "value", "description"], rows)?;
-    if agreement.level < LEVEL_SETTINGS {
-        let words = "\nThese are the leader's local settings. They become cluster-wide once all nodes are upgraded; see \
-             `posthaste members`.";
-        printer.print_result(&json!({"level": agreement.level}), words)?;
-    }
     Ok(())
 }
 

@@ -6,7 +6,7 @@
 use super::Outcome;
 use super::output::{Printer, format_timestamp as written};
 use clap::{Args, Subcommand};
-use client::{Client, OperateError};
+use client::Client;
 use engine::hlc::Hlc;
 use engine::ids::LogIndex;
 use engine::time::Micros;
@@ -119,10 +119,7 @@ fn annotate_clock_jumps(status: &TimelineStatus, value: &mut Value, text: String
 
 async fn show(client: &Client, printer: Printer) -> Outcome {
     let status = client.time().await?;
-    let timeline = match client.timeline_status(None).await {
-        Err(OperateError::TooOld { .. }) => TimelineStatus::default(),
-        other => other?,
-    };
+    let timeline = client.timeline_status(None).await?;
     let leader = client.nodes().nodes.iter().find(|node| node.leader).map(|node| node.node);
     let mut value = cluster_json(&status);
     let text = annotate_clock_jumps(&timeline, &mut value, describe_time(&status));

@@ -11,9 +11,8 @@ use client::{
     TopicSettings,
 };
 use node::cli::topic_forms::{
-    condition_text, counters_json, description_json, subscription_json, with_settings,
+    condition_text, counters_json, description_json, subscription_json, with_routing, with_settings,
 };
-use node::cli::topic_forms::{if_supported, with_routing};
 use node::cli::{quoted, warnings};
 use node::settings::{Size, Span};
 use serde_json::{Value, json};
@@ -231,7 +230,7 @@ async fn show(client: &Client, name: &str, printer: Printer) -> Outcome {
         Err(QueueError::Call(error)) if error.denied().is_some() => None,
         other => Some(other?),
     };
-    let routing = if_supported(client.topic(name).routing().await)?.unwrap_or_default();
+    let routing = client.topic(name).routing().await?;
     let mut value =
         with_routing(description_json(&description, |stamp| printer.utc(stamp).millis()), routing);
     value["subscribers"] = subscriptions

@@ -143,8 +143,7 @@ async fn pruning_spares_a_message_that_arrives_after_the_plan() {
     let file = node::definitions::Definitions::parse(b"queues.q = {}").unwrap();
     let mut options = node::definitions::PlanOptions::default();
     options.prune = true;
-    let plan =
-        node::definitions::plan(&node.client, &file, options, Default::default()).await.unwrap();
+    let plan = node::definitions::plan(&node.client, &file, options).await.unwrap();
     node.run("p send old hat; p publish old hat", &[]).await;
     for deletion in &plan.changes[1..3] {
         let error = deletion.perform(&node.client).await.unwrap_err().to_string();

@@ -6,6 +6,7 @@ mod config_file;
 mod edits;
 mod files;
 mod first_start;
+mod levels;
 mod printed;
 mod settings;
 mod single;

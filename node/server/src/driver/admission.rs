@@ -13,7 +13,6 @@ use crate::security::{
 };
 use bytes::Bytes;
 use engine::access::{AccessChange, Rights, User, Who};
-use engine::agreement::LEVEL_VERIFIED_SENDERS;
 use engine::api::{AdminChange, Ask, AskError, Request, Response, Token};
 use engine::ids::LogIndex;
 use engine::replica::driver::Input;
@@ -165,7 +164,6 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             && !security.is_gradual()
             && self.dialling.identity.is_founder()
             && self.replica.raft().is_leader()
-            && self.replica.agreement().level >= LEVEL_VERIFIED_SENDERS
         {
             let ask = Ask::Access(AccessChange::AdmitStrangers(false));
             // If the request fails, it is retried in the next loop iteration.

@@ -8,27 +8,13 @@ use crate::net::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
 use crate::security::Security;
 use crate::text::quantities::Span;
-use engine::agreement::{Agreement, LEVEL_MIN, LEVEL_SETTINGS, ReplicatedSettings};
+use engine::agreement::{Agreement, LEVEL_SERVED_MIN, ReplicatedSettings};
 use engine::api::{AskError, Rejection};
 use engine::limits::{self, Limits};
 use engine::replica::driver::Input;
 use engine::time::Micros;
 use engine::wire::evidence::Evidence;
 use engine::wire::operator::{AdminRequest, AdminResponse};
-
-/// How long the leader of a new cluster waits for all members before it serves at the lowest feature level:
-/// twice the longest back-off of a dialer.
-const FIRST_LEVEL_TIMEOUT: Micros = Micros::from_secs(1);
-
-/// A new cluster can elect a leader before all members are connected, and has the lowest feature level until they are.
-#[derive(Debug)]
-pub(super) enum FirstLevelWait {
-    /// The node started with an empty log. The first deferred request sets the deadline.
-    Pending {
-        deadline: Option<Micros>,
-    },
-    Over,
-}
 
 /// The cluster's agreed protocol level and settings, as this node last logged them.
 #[derive(Debug)]
@@ -58,31 +44,13 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             let level = agreement.level;
             log::info!(level, "the cluster is now at feature level {level}");
         }
-        if agreement.level >= LEVEL_SETTINGS {
+        if agreement.level >= LEVEL_SERVED_MIN {
             for difference in
                 describe_overridden_settings(&self.logged_agreement.own, &agreement.settings)
             {
                 log::warn!("{difference}");
             }
         }
-    }
-
-    /// Whether clients should retry, so that a new cluster does not refuse their calls for its feature level.
-    pub(super) fn is_awaiting_first_level(&mut self) -> bool {
-        let FirstLevelWait::Pending { deadline } = &mut self.first_level else { return false };
-        if self.replica.agreement().level == LEVEL_MIN {
-            if !self.replica.raft().is_leader() {
-                return false;
-            }
-            let members = self.replica.agreement_status(self.now).members;
-            let deadline = *deadline.get_or_insert(self.now.monotonic + FIRST_LEVEL_TIMEOUT);
-            if self.now.monotonic < deadline && members.iter().all(|it| it.level != Some(LEVEL_MIN))
-            {
-                return true;
-            }
-        }
-        self.first_level = FirstLevelWait::Over;
-        false
     }
 
     pub(super) fn on_admin_request(

@@ -47,11 +47,6 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             // The client then picks another node from the members that it knows.
             return self.respond(token, Response::Rejected(Rejection::ShuttingDown));
         }
-        if matches!(asked, Request::Propose(_) | Request::Query(_))
-            && self.is_awaiting_first_level()
-        {
-            return self.respond(token, Response::Rejected(Rejection::NotLeader { leader: None }));
-        }
         if let Request::Watch { query, .. } = &asked {
             self.service.on_watch(token, query);
         }

@@ -6,7 +6,6 @@ use crate::log;
 use crate::net::responses::ResponseMemory;
 use crate::ports::{ClockPort, DiskPort};
 use crate::text::escape::Escaped;
-use engine::agreement::LEVEL_IDEMPOTENT_CALLS;
 use engine::memory_budget::MemoryBudget;
 use engine::usage::{LimitReached, Pool};
 
@@ -32,9 +31,6 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
 
     /// Called at every change of leader, and once per election timeout.
     pub(super) fn log_full_pools(&mut self) {
-        if self.replica.agreement().level < LEVEL_IDEMPOTENT_CALLS {
-            return;
-        }
         let usage = self.replica.usage();
         // Two pools are not logged: a full session pool refuses no request, and the pool of waiting requests is full
         // only briefly.

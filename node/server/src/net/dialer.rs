@@ -4,6 +4,7 @@
 //! connection only to detect that it has ended. Messages for a node that is not connected are dropped; Raft repeats
 //! what matters. Next: `listener` for the other end.
 
+use super::levels::RAISE_ADVICE;
 use crate::config::have_same_name;
 use crate::disk::claims::DirectoryIdRegistry;
 use crate::log;
@@ -22,6 +23,7 @@ use crate::task::AbortOnDrop;
 use bytes::{Bytes, BytesMut};
 use client::resolver::Resolver;
 use client::tls::Wire;
+use engine::agreement::LEVEL_SERVED_MIN;
 use engine::ids::{GroupId, NodeId};
 use engine::state_machine::MachineName;
 use engine::storage::Identity;
@@ -37,9 +39,6 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-/// From this protocol level (version) on, a node's handshake reply carries its actual address. At lower levels it
-/// carries only the address listed in the membership.
-const LEVEL_ADVERTISED_ADDRESSES: u16 = 2;
 /// First and longest timeout per address, if a peer has several candidates; doubles each round.
 const ADDRESS_TIMEOUTS: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
 /// The connect timeout per socket address. A name may resolve to several, and the first may never answer.
@@ -106,6 +105,10 @@ pub(crate) enum DialError {
         "the peer supports only feature level {level}, and the cluster is at level {agreed}; upgrade that node"
     )]
     TooOld { level: u16, agreed: u16 },
+    #[error(
+        "the peer allows only feature level {level}, and this release serves from level {LEVEL_SERVED_MIN} on; {RAISE_ADVICE}"
+    )]
+    BelowServedLevel { level: u16 },
     #[error(
         "the peer replicates {theirs}, and this node {own}; start the same program on all members"
     )]
@@ -269,9 +272,7 @@ impl Dialer {
         let silence_max = PEER_ACK_TIMEOUT + round_trip.min(connected_in) * ACK_TIMEOUT_ROUND_TRIPS;
         let place_of = |node| {
             let found = view.nodes.iter().find(|member| member.node == node);
-            found
-                .filter(|_| level >= LEVEL_ADVERTISED_ADDRESSES)
-                .map(|member| member.address.clone())
+            found.map(|member| member.address.clone())
         };
         let (own, caller) = (place_of(self.callee.node), place_of(self.shared.identity.node));
         let all = view.nodes.into_iter().map(|member| member.address).collect();
@@ -309,6 +310,8 @@ impl Dialer {
                     Err(DialError::Stranger { node, cluster: theirs })
                 } else if level < agreed {
                     Err(DialError::TooOld { level, agreed })
+                } else if level < LEVEL_SERVED_MIN {
+                    Err(DialError::BelowServedLevel { level })
                 } else {
                     let theirs =
                         MachineBuild::from_tail(level, &tail).map_err(ConnectionError::from)?;

@@ -2,10 +2,17 @@
 //!
 //! Owns the connections' copy of the cluster's level. The driver sets it; `listener` and `dialer` read it.
 
+use crate::error::NodeError;
 use crate::log;
-use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
+use engine::agreement::{LEVEL_MAX, LEVEL_MIN, LEVEL_SERVED_MIN};
+use engine::storage::disk::Disk;
+use engine::storage::read_agreement;
 use engine::wire::client::{Hello, Refusal};
 use std::sync::atomic::{AtomicU16, Ordering};
+
+/// The way out for a cluster below [`LEVEL_SERVED_MIN`].
+pub(crate) const RAISE_ADVICE: &str = "remove any lower hold from all nodes, and restart them one by one with 0.1.3, or all \
+    at once with this release. A release before 0.1.3 cannot open the data after that";
 
 /// The protocol levels (versions) of a node and of its cluster.
 #[derive(Debug)]
@@ -38,6 +45,24 @@ impl ProtocolLevels {
         self.max.min(self.hold.load(Ordering::Relaxed))
     }
 
+    /// Refuses a hold that would keep the data on `disk` at a level at which this node cannot serve.
+    pub(crate) fn check_hold(&self, disk: &mut impl Disk) -> Result<(), NodeError> {
+        let hold = self.hold.load(Ordering::Relaxed);
+        if hold >= LEVEL_SERVED_MIN {
+            return Ok(());
+        }
+        // Opening the log reports an unreadable directory better.
+        let Ok(agreement) = read_agreement(disk) else { return Ok(()) };
+        if agreement.level < LEVEL_SERVED_MIN {
+            return Err(NodeError::refused(format!(
+                "--hold-feature-level is {hold}, but this release serves only from feature level {LEVEL_SERVED_MIN} on; \
+                 {RAISE_ADVICE}"
+            )));
+        }
+        self.raise_hold(LEVEL_SERVED_MIN);
+        Ok(())
+    }
+
     /// A hold below the cluster's level comes too late, and must not cut this node off.
     fn raise_hold(&self, level: u16) {
         let hold = self.hold.fetch_max(level, Ordering::Relaxed);
@@ -62,10 +87,15 @@ impl ProtocolLevels {
         self.highest_common_level(hello, LEVEL_MIN)
     }
 
-    /// The highest protocol level common to this node and the caller. It must be at least the cluster's agreed level:
-    /// an older node cannot decode what the members send and store.
+    /// The lowest level of a peer. An older one cannot decode what the members send and store, or would prevent the
+    /// raise without which this node serves nobody.
+    fn peer_level_min(&self) -> u16 {
+        self.cluster_level().max(LEVEL_SERVED_MIN)
+    }
+
+    /// The highest protocol level common to this node and the caller.
     pub(crate) fn negotiate_with_peer(&self, hello: &Hello) -> Result<u16, Refusal> {
-        self.highest_common_level(hello, self.cluster_level())
+        self.highest_common_level(hello, self.peer_level_min())
     }
 
     /// Applies the hold to the `common` level with a peer of this cluster, whose hello has the cluster's level as its minimum.
@@ -93,30 +123,22 @@ mod tests {
 
     #[test]
     fn a_hold_limits_peers_but_not_clients_and_yields_to_a_cluster_that_is_past_it() {
-        let levels = ProtocolLevels::with_max_level(5).held_at(Some(2));
-        assert_eq!((levels.announced(), levels.apply_hold(&hello(1, 5), 5)), (2, 2));
-        assert_eq!(levels.negotiate_with_client(&hello(1, 5)), Ok(5));
-        assert_eq!(levels.apply_hold(&hello(3, 5), 5), 3);
-        levels.set_agreed(4);
-        assert_eq!(levels.announced(), 4);
+        let levels = ProtocolLevels::with_max_level(11).held_at(Some(10));
+        assert_eq!((levels.announced(), levels.apply_hold(&hello(1, 11), 11)), (10, 10));
+        assert_eq!(levels.negotiate_with_client(&hello(1, 11)), Ok(11));
+        assert_eq!(levels.apply_hold(&hello(11, 11), 11), 11);
     }
 
     #[test]
-    fn a_peer_must_support_the_agreed_protocol_level_and_a_client_need_not() {
-        let levels = ProtocolLevels::with_max_level(2);
-        assert_eq!(levels.negotiate_with_peer(&hello(1, 1)), Ok(1));
-        assert_eq!(levels.negotiate_with_peer(&hello(1, 9)), Ok(2));
-        levels.set_agreed(2);
-        let refusal = levels.negotiate_with_peer(&hello(1, 1)).expect_err("it is too old");
-        assert_eq!(refusal, Refusal::Protocol { min: 2, max: 2 });
-        assert_eq!(
-            refusal.to_string(),
-            "protocol version mismatch: this node supports 2 to 2; upgrade the older side"
-        );
+    fn a_peer_must_support_the_agreed_and_the_served_level_and_a_client_need_not() {
+        let levels = ProtocolLevels::with_max_level(11);
+        let refused = |min| Err(Refusal::Protocol { min, max: 11 });
+        assert_eq!(levels.negotiate_with_peer(&hello(1, 9)), refused(10));
+        assert_eq!(levels.negotiate_with_peer(&hello(1, 10)), Ok(10));
+        assert_eq!(levels.negotiate_with_peer(&hello(1, 12)), Ok(11));
+        levels.set_agreed(11);
+        assert_eq!(levels.negotiate_with_peer(&hello(1, 10)), refused(11));
         assert_eq!(levels.negotiate_with_client(&hello(1, 1)), Ok(1));
-        assert_eq!(
-            levels.negotiate_with_client(&hello(3, 4)),
-            Err(Refusal::Protocol { min: 1, max: 2 })
-        );
+        assert_eq!(levels.negotiate_with_client(&hello(12, 13)), refused(1));
     }
 }

@@ -3,7 +3,8 @@
 use super::rig::{Figures, Rig, RigArgs};
 use super::{BATCH, QUEUE, connect};
 use crate::cli::Failure;
-use client::{NewMessage, Queue, ReceiveMode, ReceiveOptions};
+use client::compact::{CompactCalls, ReceiveOptions};
+use client::{NewMessage, Queue, ReceiveMode};
 use engine::limits::LEASE_MILLIS_MAX;
 use hdrhistogram::Histogram;
 use std::cell::{Cell, RefCell};
@@ -50,7 +51,7 @@ impl Native {
         for _ in 0..self.connections {
             let queue = connect(&rig.nodes, TIMEOUT).await?.queue(QUEUE);
             // Opens the client's session, which is not to be measured.
-            queue.push(NewMessage::default()).await?;
+            queue.send(NewMessage::default(), Default::default()).await?;
             queues.push(queue);
         }
         for (phase, name, waiting) in [
@@ -112,7 +113,7 @@ impl Work {
         let mut in_flight = VecDeque::with_capacity(window);
         loop {
             while in_flight.len() < window && self.claim(1) > 0 {
-                in_flight.push_back((Instant::now(), queue.start_push(self.message()).await?));
+                in_flight.push_back((Instant::now(), queue.enqueue_compact(self.message()).await?));
             }
             let Some((began, sent)) = in_flight.pop_front() else { return Ok(()) };
             sent.await?;
@@ -125,14 +126,15 @@ impl Work {
         let mut sends = Vec::with_capacity(batch);
         while let mut max @ 1.. = self.claim(batch) {
             for _ in 0..max {
-                sends.push(queue.start_push(self.message()).await?);
+                sends.push(queue.enqueue_compact(self.message()).await?);
             }
             for sent in sends.drain(..) {
                 sent.await?;
             }
             while max > 0 {
                 let mode = ReceiveMode::Lease { millis: LEASE_MILLIS_MAX };
-                let deliveries = queue.pull(ReceiveOptions { max, mode, wait: TIMEOUT }).await?;
+                let deliveries =
+                    queue.receive_compact(ReceiveOptions { max, mode, wait: TIMEOUT }).await?;
                 if deliveries.is_empty() {
                     return Err(format!("{max} messages were sent, but are not delivered").into());
                 }

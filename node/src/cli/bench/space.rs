@@ -6,7 +6,8 @@
 use super::super::children::Nodes;
 use super::super::{BOLD_STYLE, Failure};
 use super::{CommonBenchArgs, QUEUE, connect, disk_bytes, sole_member};
-use client::{Client, ReceiveOptions};
+use client::Client;
+use client::compact::{CompactCalls, ReceiveOptions};
 use std::cell::Cell;
 use std::process::ExitCode;
 use std::rc::Rc;
@@ -110,7 +111,7 @@ impl Space {
                 max: self.shared.messages_per_call(),
                 ..ReceiveOptions::default()
             };
-            let deliveries = client.queue(QUEUE).pull(options).await?;
+            let deliveries = client.queue(QUEUE).receive_compact(options).await?;
             let (mut done, mut kept) = (Vec::new(), Vec::new());
             for (number, delivery) in (counts.acknowledged.get()..).zip(&deliveries) {
                 let to =

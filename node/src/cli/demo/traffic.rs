@@ -7,7 +7,8 @@
 use super::tally::Tally;
 use crate::cli::Failure;
 use crate::cli::children::{CHECK_INTERVAL, Nodes};
-use client::{Client, NewMessage, Options, Pending, ReceiveOptions};
+use client::compact::{CompactCalls, QueuedSend, ReceiveOptions};
+use client::{Client, NewMessage, Options};
 use engine::ids::MessageId;
 use engine::queue::{ReceiveMode, Sent};
 use indicatif::ProgressBar;
@@ -116,7 +117,7 @@ struct Sender {
 struct PendingSend {
     id: MessageId,
     is_repetition: bool,
-    answer: Pending<Sent>,
+    answer: QueuedSend,
 }
 
 impl Sender {
@@ -140,13 +141,13 @@ impl Sender {
             let message =
                 NewMessage::to(QUEUE).from(self.name.as_str()).id(id).body(sequence.to_string());
             self.tally.borrow_mut().sent += 1;
-            let answer = queue.start_push(message.clone()).await?;
+            let answer = queue.enqueue_compact(message.clone()).await?;
             let first = PendingSend { id, is_repetition: false, answer };
             if underway.send(first).await.is_err() {
                 break;
             }
             if sequence % REPEAT_EVERY == 0 {
-                let answer = queue.start_push(message.clone()).await?;
+                let answer = queue.enqueue_compact(message.clone()).await?;
                 let second = PendingSend { id, is_repetition: true, answer };
                 if underway.send(second).await.is_err() {
                     break;
@@ -187,7 +188,7 @@ pub(super) async fn receive_all(
         wait: Duration::ZERO,
     };
     loop {
-        let deliveries = client.queue(QUEUE).pull(options.clone()).await?;
+        let deliveries = client.queue(QUEUE).receive_compact(options.clone()).await?;
         if deliveries.is_empty() {
             return Ok(());
         }

@@ -10,8 +10,6 @@ use engine::queue::{
 use node::definitions::{Definitions, Error, PlanOptions, apply_at_start, plan, record_applied};
 use std::time::Duration;
 
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// A connected client.
 #[derive(Debug)]
 pub struct Native {
@@ -186,10 +184,10 @@ async fn on_topic(topic: Topic, action: TopicAction) -> Result<Answer, QueueErro
 async fn apply(client: &Client, text: &str, is_start: bool) -> Result<Answer, Error> {
     let file = Definitions::parse(text.as_bytes()).expect("the applications' files are valid");
     if is_start {
-        let startup = apply_at_start(client, "file", &file, LEVEL_TIMEOUT, |_| {}).await?;
+        let startup = apply_at_start(client, "file", &file, |_| {}).await?;
         return Ok(if startup.is_unfinished { Answer::Unknown } else { Answer::Done(0) });
     }
-    for change in plan(client, &file, PlanOptions::default(), LEVEL_TIMEOUT).await?.changes {
+    for change in plan(client, &file, PlanOptions::default()).await?.changes {
         change.perform(client).await?;
     }
     record_applied(client, &file).await.map(done)

@@ -7,16 +7,16 @@
 //! madsim.
 //!
 //! ```no_run
-//! use client::{Client, NewMessage, ReceiveOptions};
+//! use client::ReceiveMode;
 //! use sim::app::{Simulation, each_seed};
 //!
 //! each_seed(0..100, |seed| {
 //!     Simulation::from_seed(seed).run(|cluster| async move {
 //!         let client = cluster.connect().await;
 //!         let orders = client.queue("orders");
-//!         orders.push(NewMessage::default().body("boots")).await.map_err(|e| e.to_string())?;
+//!         orders.send("boots".into(), Default::default()).await.map_err(|e| e.to_string())?;
 //!         cluster.repaired().await;
-//!         let found = orders.pull(ReceiveOptions::default()).await;
+//!         let found = orders.receive(1, ReceiveMode::Take).await;
 //!         match found {
 //!             Ok(found) if found.len() == 1 => Ok(()),
 //!             other => Err(format!("one order was sent, and {other:?} came")),

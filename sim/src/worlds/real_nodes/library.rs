@@ -5,9 +5,9 @@
 use super::{operations, topics};
 use crate::history::request::{PlannedRequest, Request};
 use crate::scenario::tape::ReadTarget;
+use client::compact::{CompactCalls, ReceiveOptions};
 use client::{
-    CallError, Client, Delivery, Handle, QueueError, Read, ReadFrom, Reader, ReceiveOptions,
-    Rejected, Stored,
+    CallError, Client, Delivery, Handle, QueueError, Read, ReadFrom, Reader, Rejected, Stored,
 };
 use engine::hlc::Hlc;
 use engine::ids::LeaseToken;
@@ -122,7 +122,8 @@ async fn command(
         }
         Command::Receive { queue, max, mode } => {
             let options = ReceiveOptions { max: max as usize, mode, wait };
-            let deliveries = client.queue(queue).pull(options).await.map_err(call_error)?;
+            let deliveries =
+                client.queue(queue).receive_compact(options).await.map_err(call_error)?;
             deliveries.iter().for_each(|delivery| inspect(&delivery.message));
             Ok(receive_reply(&deliveries))
         }

@@ -8,7 +8,8 @@ use super::inbox::{BATCH_MESSAGES_MAX, Inbox};
 use super::session::Session;
 use crate::cli::output::format_message;
 use crate::cli::{CLOSE_TIMEOUT, Failure, Outcome};
-use client::{Handle, ReceiveOptions};
+use client::Handle;
+use client::compact::{CompactCalls, ReceiveOptions};
 use node::cli::escape::Escaped;
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -93,7 +94,7 @@ impl Shell<'_> {
 
     async fn print_arrivals(&mut self) -> Outcome {
         let options = ReceiveOptions { max: BATCH_MESSAGES_MAX as usize, ..Default::default() };
-        let deliveries = self.inbox.queue().pull(options).await?;
+        let deliveries = self.inbox.queue().receive_compact(options).await?;
         if deliveries.is_empty() {
             return Ok(());
         }

@@ -124,8 +124,7 @@ async fn a_queue_that_gets_a_message_after_the_plan_is_not_deleted() {
     site.applied("[queues.a]\n[queues.b]", &[]);
     let (file, mut options) = (Definitions::parse(b"[queues.a]").unwrap(), PlanOptions::default());
     options.prune = true;
-    let changes =
-        plan(&site.client, &file, options, std::time::Duration::ZERO).await.unwrap().changes;
+    let changes = plan(&site.client, &file, options).await.unwrap().changes;
     site.client.queue("b").send(NewMessage::default(), Default::default()).await.unwrap();
     let refused = changes[0].perform(&site.client).await.unwrap_err();
     assert_contains(&refused.to_string(), "queue `b`: this would destroy messages");
@@ -137,8 +136,7 @@ async fn a_change_succeeds_if_another_client_has_just_made_it() {
     let site = Site::secured().await;
     let text = format!("{}{SHOP}", super::round_trip::EVERYTHING.replace("[queues.dead]", ""));
     let file = Definitions::parse(text.as_bytes()).unwrap();
-    let planned =
-        plan(&site.client, &file, PlanOptions::default(), crate::support::TEST_TIMEOUT).await;
+    let planned = plan(&site.client, &file, PlanOptions::default()).await;
     for change in planned.unwrap().changes {
         let (first, second) =
             tokio::join!(change.perform(&site.client), change.perform(&site.client));

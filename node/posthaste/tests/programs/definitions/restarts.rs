@@ -2,7 +2,7 @@
 
 use super::Site;
 use crate::secured::run_ok_as_user;
-use crate::support::{TEST_TIMEOUT, assert_contains};
+use crate::support::assert_contains;
 use engine::queue::{Part, PartOwner, PartsRecord, Queues};
 use engine::state_machine::StateMachine;
 use node::definitions::{Definitions, Startup, apply_at_start};
@@ -10,7 +10,7 @@ use node::definitions::{Definitions, Startup, apply_at_start};
 /// One attempt of a starting node.
 async fn start(site: &Site, text: &str) -> Startup {
     let file = Definitions::parse(text.as_bytes()).unwrap();
-    apply_at_start(&site.client, "file", &file, TEST_TIMEOUT, |_| ()).await.unwrap()
+    apply_at_start(&site.client, "file", &file, |_| ()).await.unwrap()
 }
 
 #[tokio::test]

@@ -2,7 +2,8 @@
 
 use super::{FakeCluster, LeaderBehavior};
 use crate::support::{assert_contains, enqueue, free_addresses, send_all, wait_for_view};
-use client::{CallError, NewMessage, Options, QueueError, ReceiveOptions, Rejected, Unknown};
+use client::compact::{CompactCalls, ReceiveOptions};
+use client::{CallError, NewMessage, Options, QueueError, Rejected, Unknown};
 use engine::limits::Limits;
 use engine::queue::Invalid;
 use std::collections::VecDeque;
@@ -19,7 +20,7 @@ async fn one_address_of_a_follower_is_enough_to_send_and_receive() {
         (client.queue("q"), NewMessage::default().body("hello").header("k", "v"));
     assert!(!queue.send(message, Default::default()).await.unwrap().sent.duplicate);
 
-    let deliveries = queue.pull(ReceiveOptions::default()).await.unwrap();
+    let deliveries = queue.receive_compact(ReceiveOptions::default()).await.unwrap();
     assert_eq!(deliveries.len(), 1);
     assert_eq!(deliveries[0].message.body, b"hello");
     assert_eq!(deliveries[0].message.headers, [("k".to_owned(), "v".to_owned())]);
@@ -35,7 +36,7 @@ async fn a_waiting_receive_gets_a_message_that_is_sent_later() {
     let (_cluster, client) = FakeCluster::with_client(1).await;
     let options = ReceiveOptions { wait: Duration::from_secs(30), ..ReceiveOptions::default() };
     let waiter = client.queue("q");
-    let waiting = tokio::spawn(async move { waiter.pull(options).await });
+    let waiting = tokio::spawn(async move { waiter.receive_compact(options).await });
     // The receive precedes the next send in the same session, so it found the queue empty.
     tokio::task::yield_now().await;
     client.queue("q").send("late".into(), Default::default()).await.unwrap();
@@ -106,7 +107,7 @@ async fn many_receives_at_once_get_each_message_once() {
     for _ in 0..20 {
         let queue = client.queue("q");
         let options = ReceiveOptions { max: 3, ..ReceiveOptions::default() };
-        receivers.spawn(async move { queue.pull(options).await.unwrap() });
+        receivers.spawn(async move { queue.receive_compact(options).await.unwrap() });
     }
     let mut bodies: Vec<Vec<u8>> =
         receivers.join_all().await.into_iter().flatten().map(|d| d.message.body).collect();

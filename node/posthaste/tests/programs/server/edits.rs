@@ -1,10 +1,7 @@
 //! A node's settings are honoured or refused.
 
-use crate::advice::finding;
-use crate::metrics::wait_for_body_prefix;
 use crate::support::*;
 use client::{Client, SettingsChange};
-use engine::agreement::LEVEL_MAX;
 use engine::ids::NodeId;
 
 const COMPLETE: &str = "the edits of cluster-wide settings are complete";
@@ -50,10 +47,9 @@ async fn an_edited_flag_is_applied_once_by_a_rollout_and_by_its_rollback() {
 
 #[tokio::test]
 async fn the_first_start_after_an_upgrade_only_records_the_flags_and_a_hold_delays_no_edit() {
-    let hold = "--hold-feature-level=9";
+    let hold = "--hold-feature-level=10";
     let mut cluster = Cluster::start(1, &["--dedup-window=1h", hold]);
     let client = cluster.connect().await;
-    until("the level is 9", async || client.agreement().await.unwrap().agreement.level == 9).await;
     set_window_hours(&client, 5).await;
     cluster.kill_all();
     // Release 0.1.3 did not write this file.
@@ -63,26 +59,6 @@ async fn the_first_start_after_an_upgrade_only_records_the_flags_and_a_hold_dela
     assert_eq!(window_hours(&client).await, 5);
     edit(&mut cluster, 1, &["--dedup-window=3h", hold]);
     assert_eq!(window_hours(&client).await, 3);
-}
-
-#[tokio::test]
-async fn definitions_that_a_hold_delays_leave_the_node_ready_and_are_a_finding() {
-    let (mut cluster, probe) = (Cluster::init(1), free_addresses(1).remove(0));
-    let file = cluster.file("shop.toml");
-    std::fs::write(&file, "queues.orders.keep_dropped = '1d'").unwrap();
-    let flags = ["--definitions", &file, "--metrics", &probe];
-    cluster.start_all(&[&flags[..], &["--hold-feature-level=9"]].concat());
-    let (advice, _) = finding(&cluster, "shop.toml waits until").await;
-    assert_contains(&advice, "--hold-feature-level");
-    wait_for_body_prefix(&probe, "/readyz", "ready");
-
-    cluster.kill_all();
-    cluster.start_all(&flags);
-    cluster.process(NodeId(1)).wait_for_line("definitions applied");
-    let client = cluster.connect().await;
-    assert_eq!(client.agreement().await.unwrap().agreement.level, LEVEL_MAX);
-    assert_eq!(client.list().await.unwrap()[0].name, "orders");
-    assert_eq!(client.applied_definitions().await.unwrap().problem, None);
 }
 
 #[test]

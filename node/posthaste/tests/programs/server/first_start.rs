@@ -175,16 +175,17 @@ async fn empty_nodes_join_a_restored_one_and_an_interrupted_restore_is_repeated(
 #[tokio::test]
 async fn one_member_with_a_hold_keeps_the_feature_level_from_rising() {
     let mut machines = Machines::new();
-    let _others = [machines.start(2), machines.start(3)];
-    machines.flags = vec!["--hold-feature-level=9".to_owned()];
-    let (held, client) = (machines.start(1), machines.connect().await);
-    let level = async || client.agreement().await.unwrap().agreement.level;
-    until("the level has risen", async || level().await > 1).await;
+    machines.flags = vec!["--hold-feature-level=10".to_owned()];
+    let [held, second, third] = [1, 2, 3].map(|node| machines.start(node));
+    let client = machines.connect().await;
+    client.queue(QUEUE).send("boots".into(), Default::default()).await.unwrap();
+    drop((second, third));
+    let _others = [2, 3].map(|node| Process::start(&machines.arguments(node), &[]));
     for node in [1, 2].map(NodeId) {
         until("it leads", async || client.transfer(Some(node)).await.is_ok()).await;
         client.queue(QUEUE).send("boots".into(), Default::default()).await.unwrap();
         let status = client.agreement().await.unwrap();
-        assert_eq!((status.agreement.level, status.members[0].level), (9, Some(9)));
+        assert_eq!((status.agreement.level, status.members[0].level), (10, Some(10)));
     }
     drop(held);
     let released = Process::start(&machines.arguments(1), &[]);
@@ -192,7 +193,7 @@ async fn one_member_with_a_hold_keeps_the_feature_level_from_rising() {
     drop(released);
     machines.wipe(1);
     let late = machines.start(1);
-    late.wait_for_line("cannot hold feature level 9");
+    late.wait_for_line("cannot hold feature level 10");
     wait_for_voters(&client, &[2, 3, 4]).await;
 }
 

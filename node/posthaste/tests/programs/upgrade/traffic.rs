@@ -5,7 +5,8 @@
 
 use crate::block_on;
 use crate::support::{Cluster, KillOnDrop, TEST_TIMEOUT, connect_to, enqueue, until};
-use client::{Client, ReceiveOptions};
+use client::Client;
+use client::compact::{CompactCalls, ReceiveOptions};
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -97,7 +98,8 @@ impl Traffic {
         for (queue, sent, received) in lanes {
             let (sent, received) = (sent.unwrap(), received.unwrap());
             assert!(sent.messages > 0 && received.messages == sent.messages, "{queue}");
-            let left = client.queue(&queue).pull(ReceiveOptions::default()).await.unwrap();
+            let left =
+                client.queue(&queue).receive_compact(ReceiveOptions::default()).await.unwrap();
             assert!(left.is_empty(), "{queue}: doubled: {left:?}");
             let gap = sent.gap_max.max(received.gap_max);
             println!("{queue}: {} messages, longest gap {gap:.1?}", sent.messages);
@@ -156,7 +158,7 @@ impl QueueClient {
         let options =
             ReceiveOptions { max: 100, wait: SERVICE_GAP_MAX, ..ReceiveOptions::default() };
         loop {
-            let deliveries = queue.pull(options.clone()).await.unwrap();
+            let deliveries = queue.receive_compact(options.clone()).await.unwrap();
             let handles: Vec<_> = deliveries.iter().map(|delivery| delivery.handle).collect();
             assert!(queue.ack(&handles).await.unwrap().iter().all(|held| *held));
             for delivery in deliveries {

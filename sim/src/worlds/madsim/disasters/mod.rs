@@ -139,9 +139,9 @@ async fn produce(deployment: Deployment, site: Site, failures_max: u32) {
             let id = client.mint_id();
             deployment.lock().checker.on_call(id);
             let message = NewMessage::default().id(id).body(vec![7; BODY_BYTES]);
-            let receipt = client.queue(QUEUE).push(message).await.ok();
+            let receipt = client.queue(QUEUE).send(message, Default::default()).await.ok();
             failures = if receipt.is_some() { 0 } else { failures + 1 };
-            let entry = receipt.map(|it| it.receipt.position.index);
+            let entry = receipt.map(|it| it.sent.receipt.position.index);
             let result = deployment.lock().checker.on_answer(id, (site, cluster), entry);
             deployment.report(result);
             sleep(SEND_INTERVAL).await;

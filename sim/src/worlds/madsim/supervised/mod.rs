@@ -83,7 +83,8 @@ async fn produce_and_verify(Deployment { cluster, checker }: Deployment) {
         || !lock(&checker).missing_voters(&cluster.shared.lock()).is_empty()
     {
         let id = client.mint_id();
-        let send = queue.push(NewMessage { id: Some(id), ..NewMessage::default() });
+        let send =
+            queue.send(NewMessage { id: Some(id), ..NewMessage::default() }, Default::default());
         missing.extend(
             matches!(cluster.shared.cancellable(Box::pin(send)).await, Some(Ok(_))).then_some(id),
         );

@@ -3,9 +3,10 @@
 use super::{Stop, rights};
 use crate::support::difference;
 use crate::worlds::madsim::app::Cluster;
+use client::compact::{CompactCalls, ReceiveOptions};
 use client::{
-    CallError, Client, JobEnd, NewMessage, OperateError, Order, QueueError, ReadFrom,
-    ReceiveOptions, Rejected, ScheduleSettings, SettingsChange, WorkError, WorkOptions,
+    CallError, Client, JobEnd, NewMessage, OperateError, Order, QueueError, ReadFrom, Rejected,
+    ScheduleSettings, SettingsChange, WorkError, WorkOptions,
 };
 use core::fmt::Debug;
 use engine::ids::NodeId;
@@ -69,8 +70,8 @@ async fn deliveries(client: &Client, name: &str) -> Result<(), Stop> {
     let (queue, dead) = (client.queue(name), client.queue(format!("{name}-dead")));
     queue.set_retention(Retention { max_messages: Some(1), ..dead_letters_after(1, name) }).await?;
     queue.update(|it| it.overflow = client::Overflow::DropOldest).await?;
-    queue.push(NewMessage::default().body("dropped")).await?;
-    let receipt = queue.start_push(NewMessage::default().body("kept")).await?.await?.receipt;
+    queue.send(NewMessage::default().body("dropped"), Default::default()).await?;
+    let receipt = queue.enqueue_compact(NewMessage::default().body("kept")).await?.await?.receipt;
     let loss = client.losses().await?.into_iter().find(|it| it.name == name);
     check("losses", Some((LossCause::SizeLimit, 1)), loss.map(|it| (it.cause, it.count)))?;
     let overdue = client.overdue_limits().await?;
@@ -78,17 +79,21 @@ async fn deliveries(client: &Client, name: &str) -> Result<(), Stop> {
     check("read_index", true, queue.read_index().await? >= receipt.position.index)?;
     client.wait_until_past(&receipt).await?;
 
-    let first = queue.pull(ReceiveOptions::default()).await?;
-    check("pull", vec![receipt.position], first.iter().map(|it| it.handle.0.position).collect())?;
+    let first = queue.receive_compact(ReceiveOptions::default()).await?;
+    check(
+        "a receive",
+        vec![receipt.position],
+        first.iter().map(|it| it.handle.0.position).collect(),
+    )?;
     let (id, handle) = (first[0].message.id, first[0].handle);
     check(
         "leases",
         Some(handle.0.token),
         queue.leases(&[receipt.position]).await?[0].map(|it| it.token),
     )?;
-    check("give_back", vec![Settled::Done], queue.give_back(&[handle]).await?)?;
-    let again = queue.pull(ReceiveOptions::default()).await?;
-    check("pull after give_back", vec![1], again.iter().map(|it| it.attempt).collect())?;
+    check("a return", vec![Settled::Done], queue.settle(&[(handle, Settlement::Return)]).await?)?;
+    let again = queue.receive_compact(ReceiveOptions::default()).await?;
+    check("a receive after the return", vec![1], again.iter().map(|it| it.attempt).collect())?;
     let release = Settlement::Release { delay_millis: 0 };
     queue.settle(&[(again[0].handle, release)]).reason("broken").await?;
     let failure = dead.failures(&[id]).await?.remove(0);
@@ -124,7 +129,7 @@ async fn scheduled_jobs(client: &Client, name: &str) -> Result<(), Stop> {
     check("Queue::schedules", vec![info.clone()], queue.schedules().await?)?;
     schedule.delete().await?;
 
-    queue.push(NewMessage::default()).await?;
+    queue.send(NewMessage::default(), Default::default()).await?;
     let reject = |_| async { JobEnd::Rejected("malformed".into()) };
     queue
         .run_jobs(WorkOptions::default().until_empty(), core::future::pending::<()>(), reject)
@@ -146,7 +151,7 @@ async fn dropped_messages(client: &Client, name: &str) -> Result<(), Stop> {
     queue.set_retention(Retention { max_messages: Some(1), ..Retention::default() }).await?;
     queue.update(|it| it.overflow = client::Overflow::DropOldest).await?;
     for body in 0..4 {
-        queue.push(NewMessage::default().body(vec![body])).await?;
+        queue.send(NewMessage::default().body(vec![body]), Default::default()).await?;
     }
     let kept = queue.dropped(all, 9).await?.messages;
     let expected = Vec::from_iter((0..3).map(|body| (DropCause::SizeLimit, body)));
@@ -227,7 +232,7 @@ async fn worker(client: &Client, name: &str) -> Result<(), Stop> {
     let queue = client.queue(name);
     queue.set_retention(dead_letters_after(2, name)).await?;
     for body in ["quick", "slow", "fails", "hangs"] {
-        queue.push(NewMessage::default().body(body)).await?;
+        queue.send(NewMessage::default().body(body), Default::default()).await?;
     }
     let [backoff, lease, slow, limit] = [10, 1_000, 1_500, 2_000].map(Duration::from_millis);
     let options = WorkOptions::default()
@@ -263,7 +268,7 @@ async fn worker(client: &Client, name: &str) -> Result<(), Stop> {
 /// A job that is given back does not count as a delivery, and one that fails or is dropped does.
 async fn job_stream(client: &Client, name: &str) -> Result<(), Stop> {
     let queue = client.queue(name);
-    queue.push(NewMessage::default()).await?;
+    queue.send(NewMessage::default(), Default::default()).await?;
     let (backoff, lease) = (Duration::from_millis(10), Duration::from_secs(3_600));
     let options = WorkOptions::default().concurrency(1).lease(lease).backoff(backoff, backoff);
     let mut jobs = queue.jobs(options.grace(backoff).on_event(|it| drop(it.to_string())));
@@ -333,12 +338,24 @@ async fn topics(client: &Client, name: &str) -> Result<(), Stop> {
 async fn invalid_calls(client: &Client, name: &str) -> Result<(), Stop> {
     let (queue, long) = (client.queue(name), "x".repeat(2_000));
     let errors = [
-        ("a long queue name", client.queue(&long).push(NewMessage::default()).await.err()),
-        ("a long sender", queue.push(NewMessage::to(name).from(&long)).await.err()),
-        ("a long header", queue.push(NewMessage::default().header("a", &long)).await.err()),
+        (
+            "a long queue name",
+            client.queue(&long).send(NewMessage::default(), Default::default()).await.err(),
+        ),
+        (
+            "a long sender",
+            queue.send(NewMessage::to(name).from(&long), Default::default()).await.err(),
+        ),
+        (
+            "a long header",
+            queue.enqueue_compact(NewMessage::default().header("a", &long)).await.err(),
+        ),
         (
             "a receive of none",
-            queue.pull(ReceiveOptions { max: 0, ..ReceiveOptions::default() }).await.err(),
+            queue
+                .receive_compact(ReceiveOptions { max: 0, ..ReceiveOptions::default() })
+                .await
+                .err(),
         ),
     ];
     for (what, error) in errors {
@@ -371,9 +388,9 @@ async fn inspecting(
     node: NodeId,
 ) -> Result<(), Stop> {
     let queue = client.queue(name);
-    let stamp = queue.push(NewMessage::default()).await?.receipt.stamp;
-    let held = queue.pull(ReceiveOptions::default()).await?;
-    check("pull", 1, held.len())?;
+    let stamp = queue.send(NewMessage::default(), Default::default()).await?.sent.receipt.stamp;
+    let held = queue.receive_compact(ReceiveOptions::default()).await?;
+    check("a receive", 1, held.len())?;
     check_without_faults("stamps", vec![Some(stamp)], client.stamps(&held).await?)?;
     let holders = client.holders(&[held[0].handle.0.token]).await?;
     check_without_faults("holders", true, holders[0].is_some())?;
@@ -430,8 +447,9 @@ async fn operating(
 ) -> Result<(), Stop> {
     let receipt = client
         .queue(name)
-        .push(NewMessage::default().body(format!("body of {name}")))
+        .send(NewMessage::default().body(format!("body of {name}")), Default::default())
         .await?
+        .sent
         .receipt;
     let mut file = Vec::new();
     let header =
@@ -454,12 +472,12 @@ async fn operating(
     check("authority", pass.authority(), &client.authority().await?.0)?;
     let user = Client::connect_to_running_as(pass, cluster.options()).await?;
     check("whoami", Some(name.to_owned()), user.whoami().await?.map(|it| it.name))?;
-    user.queue(name).push(NewMessage::default()).await?;
+    user.queue(name).send(NewMessage::default(), Default::default()).await?;
     client.set_rights(name, rights(|it| it == "manage")).await?;
     check(
         "push without its permission",
         false,
-        user.queue(name).push(NewMessage::default()).await.is_ok(),
+        user.queue(name).send(NewMessage::default(), Default::default()).await.is_ok(),
     )?;
     check("purge", 2, user.queue(name).purge().await?)?;
     client.set_rights_with(name, rights(|it| it == "manage"), client::Dependents::Keep).await?;
