@@ -4,7 +4,7 @@
 use crate::api::Client;
 use crate::error::unexpected;
 use crate::queue::QueueError;
-use engine::queue::{
+use queues::{
     AppliedDefinitions, DefinitionsRecord, Inquiry, Loss, Outcome, Part, PartHistory, PartsRecord,
     Target,
 };

@@ -3,7 +3,7 @@
 //! The client refuses them, and names a spelling for each meaning. The cluster does not, so stored ones keep theirs.
 
 use engine::hlc::Hlc;
-use engine::queue::{BadValue, ScheduleSettings};
+use queues::{BadValue, ScheduleSettings};
 
 const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 

@@ -8,7 +8,7 @@ use crate::api::{Client, millis};
 use crate::queue::QueueError;
 use engine::hlc::Hlc;
 use engine::ids::LogIndex;
-use engine::queue::{Consent, Refusal};
+use queues::{Consent, Refusal};
 use std::time::Duration;
 use tokio::time::Instant;
 

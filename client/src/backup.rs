@@ -2,7 +2,7 @@
 //!
 //! First asks the leader for the log index that the backup must include, then downloads the snapshot, then the log
 //! records that the snapshot refers to. Every piece is verified before it is written. Never touches a file: bytes go to
-//! a function that the caller gives. Next: `engine::backup` for the format, and for the check of a whole file.
+//! a function that the caller gives. Next: `engine::storage::backup` for the format, and for the check of a whole file.
 
 use crate::api::Client;
 use crate::error::CallError;
@@ -11,13 +11,14 @@ use crate::handover::IdempotentRequest;
 use crate::operate::OperateError;
 use bytes::Bytes;
 use engine::api::{BackupAnswer, BackupRequest};
-use engine::backup::{CustomMachine, Encoder, Header, LiveBodies, StateReader};
 use engine::ids::{GroupId, LogIndex, NodeId};
 use engine::limits;
-use engine::queue::Query;
 use engine::raft::SnapshotMeta;
 use engine::record::Record;
+use engine::storage::backup::{CustomMachine, Encoder, Header};
 use engine::time::Micros;
+use queues::Query;
+use queues::backup::{LiveBodies, StateReader};
 use std::io;
 use std::time::Duration;
 use tokio::time::Instant;

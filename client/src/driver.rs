@@ -27,10 +27,9 @@ use engine::api::{AskError, Rejection};
 use engine::ids::{LogIndex, NodeId};
 use engine::state_machine::MachineName;
 use engine::time::{Micros, Now};
-use engine::wire::client::{
-    Answer, ClusterView, NodeView, ServerFrame, join_response, read_server_frame,
-};
+use engine::wire::client::{ClusterView, NodeView, join_response};
 use engine::wire::operator::{self, AdminRequest, AdminResponse};
+use queues::wire::{Answer, ServerFrame, read_server_frame};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;

@@ -9,7 +9,7 @@
 //! duplicate. The operating system's entropy differs in each copy.
 
 use engine::ids::MessageId;
-use engine::sequence_id::SequenceId;
+use queues::sequence_id::SequenceId;
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};

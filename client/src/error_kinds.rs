@@ -8,8 +8,8 @@ use crate::queue::QueueError;
 use crate::worker::WorkError;
 use engine::access::{AccessError, Denied};
 use engine::api::{AskError, Rejection, TransferError};
-use engine::queue::{Invalid, Refusal};
 use engine::raft::ChangeError;
+use queues::{Invalid, Refusal};
 
 impl CallError {
     /// The error's stable category, which says whether the call took effect and whether a retry can help.

@@ -86,41 +86,23 @@ pub use engine::agreement::{
 pub use engine::api::{
     AskError, DamageStats, DiskSpace, LimitedResource, Rejection, Shortage, TransferError,
 };
-pub use engine::backup::Header;
 pub use engine::hlc::Hlc;
 pub use engine::ids::{
     ClusterId, GroupId, LeaseToken, LogIndex, LogPosition, MessageId, NodeId, Position, Term,
     UserId,
 };
-pub use engine::queue::{
-    Accepted, Description, GROUP_HEADER, Invalid, Lease, LeaseRef, Message, Precondition,
-    QueueInfo, QueueSettings, Receipt, ReceiveMode, Redrive, RedriveSkippedMessages, RedriveState,
-    Refusal, Retention, SendOptions, Sent, Settled, Settlement,
-};
-pub use engine::queue::{Backoff, Failure, FailureCause};
-pub use engine::queue::{
-    BadValue, Condition, Filter, FilterScope, Origin, Published, SUBJECT_HEADER, SeekTo,
-    Subscription, SubscriptionSettings, SubscriptionsOf, Target, TopicDescription, TopicInfo,
-    TopicSettings,
-};
-#[doc(hidden)]
-pub use engine::queue::{CallId, DroppedPage};
-pub use engine::queue::{
-    DropCause, DroppedFilter, DroppedInfo, DroppedProgress, DroppedStatus, DroppedTotals, Overflow,
-};
-pub use engine::queue::{Loss, LossCause, MessageDetails, QueueFlow, RemovalCause, TopicRouting};
-pub use engine::queue::{SCHEDULE_HEADER, ScheduleInfo, ScheduleSettings, TICK_HEADER, TickError};
+pub use engine::limits::usage::{LimitReached, Pool, PoolUse, QueueUsage, Usage};
 pub use engine::raft::{
     Change, ChangeError, ChangeRequest, Claim, FlowStatus, FollowerStatus, Leave, Member,
     Membership, SnapshotMeta, Step, TimeoutStatus,
 };
 pub use engine::state_machine::MachineName;
+pub use engine::storage::backup::Header;
 pub use engine::time::Micros;
 pub use engine::timekeeping::{
     Claim as TimeClaim, ClusterTime, MemberTime, Report as TimeReport, ServerFault, StampBound,
     StampBounds, TimeRequest, TimeStatus, Timeline, TimelineStatus,
 };
-pub use engine::usage::{LimitReached, Pool, PoolUse, QueueUsage, Usage};
 pub use engine::wire::WireError;
 pub use engine::wire::access::SecurityStatus;
 pub use engine::wire::client::{Health, NodeStatus};
@@ -137,6 +119,24 @@ pub use pass::{Pass, PassError};
 pub use queue::compact;
 pub use queue::{DroppedList, DroppedMessage};
 pub use queue::{Queue, QueueError, Receive, Received, Schedule, Settle};
+pub use queues::{
+    Accepted, Description, GROUP_HEADER, Invalid, Lease, LeaseRef, Message, Precondition,
+    QueueInfo, QueueSettings, Receipt, ReceiveMode, Redrive, RedriveSkippedMessages, RedriveState,
+    Refusal, Retention, SendOptions, Sent, Settled, Settlement,
+};
+pub use queues::{Backoff, Failure, FailureCause};
+pub use queues::{
+    BadValue, Condition, Filter, FilterScope, Origin, Published, SUBJECT_HEADER, SeekTo,
+    Subscription, SubscriptionSettings, SubscriptionsOf, Target, TopicDescription, TopicInfo,
+    TopicSettings,
+};
+#[doc(hidden)]
+pub use queues::{CallId, DroppedPage};
+pub use queues::{
+    DropCause, DroppedFilter, DroppedInfo, DroppedProgress, DroppedStatus, DroppedTotals, Overflow,
+};
+pub use queues::{Loss, LossCause, MessageDetails, QueueFlow, RemovalCause, TopicRouting};
+pub use queues::{SCHEDULE_HEADER, ScheduleInfo, ScheduleSettings, TICK_HEADER, TickError};
 pub use reader::Reader;
 pub use topic::{Subscribed, Topic};
 pub use transaction::Transaction;

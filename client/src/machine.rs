@@ -11,14 +11,15 @@ use crate::options::Options;
 use crate::pass::Pass;
 use bytes::Bytes;
 use engine::api::{CommandError, Rejection, Shortage};
-use engine::block::{BLOCK_HEADER_BYTES, BlockBuilder, LENGTH_BYTES};
 use engine::ids::{LogIndex, NodeId, Sequence, SessionId};
 use engine::limits::{BLOCK_BYTES_MAX, COMMANDS_PER_BLOCK_MAX};
-use engine::queue::Reply;
+use engine::session::block::{BLOCK_HEADER_BYTES, BlockBuilder, LENGTH_BYTES};
 use engine::state_machine::{MachineName, StateMachine};
 use engine::wire::WireError;
-use engine::wire::client::{Answer, Call};
+use engine::wire::client::Call;
 use engine::wire::machine::read_reply;
+use queues::Reply;
+use queues::wire::Answer;
 use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -393,6 +394,10 @@ fn decode_answer<M: StateMachine>(
     placeholder: &Reply,
     bodies: &mut impl ExactSizeIterator<Item = Bytes>,
 ) -> Outcome<M, MachineAnswerOf<M>> {
-    let (reply, bodies) = read_reply::<M>(placeholder, bodies).map_err(MachineError::Unreadable)?;
+    if *placeholder != queues::wire::PLACEHOLDER_REPLY {
+        let reason = "the nodes serve queues, and not this state machine".into();
+        return Err(MachineError::Unreadable(WireError::Decode { what: "a reply", reason }));
+    }
+    let (reply, bodies) = read_reply::<M>(bodies).map_err(MachineError::Unreadable)?;
     Ok(MachineAnswer { reply, bodies })
 }

@@ -8,7 +8,7 @@ use engine::access::VerifiedSenders;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
 use engine::limits;
-use engine::queue::{Invalid, LeaseRef, Message, Receipt, SUBJECT_HEADER, is_copy};
+use queues::{Invalid, LeaseRef, Message, Receipt, SUBJECT_HEADER, is_copy};
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;

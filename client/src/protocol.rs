@@ -2,7 +2,7 @@
 
 use crate::entropy::Entropy;
 use bytes::Bytes;
-use engine::queue::{Command, Reply};
+use queues::{Command, Reply};
 use std::fmt::Debug;
 
 pub(crate) trait MachineProtocol: Debug + Sync {

@@ -11,7 +11,7 @@ use crate::message::{Stored, check_count, check_queue, decode};
 use bytes::Bytes;
 use engine::ids::{MessageId, Position};
 use engine::limits;
-use engine::queue::{Browsed, Query, QueueInfo, Reply};
+use queues::{Browsed, Query, QueueInfo, Reply};
 
 /// The maximum number of queues that one call lists: their names, 255 bytes each at most, must fit into one frame's
 /// header.

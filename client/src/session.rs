@@ -20,10 +20,10 @@ use crate::protocol::MachineProtocol;
 use bytes::Bytes;
 use engine::access::Denied;
 use engine::api::{CommandError, Shortage};
-use engine::block::{Block, BlockBuilder};
 use engine::ids::{Sequence, SessionId};
 use engine::limits::COMMANDS_PER_BLOCK_MAX;
-use engine::queue::Reply;
+use engine::session::block::{Block, BlockBuilder};
+use queues::Reply;
 use std::collections::VecDeque;
 
 /// The unanswered commands of one session; `T` is a caller.

@@ -4,9 +4,9 @@
 use super::*;
 use engine::hlc::Hlc;
 use engine::limits::Limits;
-use engine::queue::Invalid;
 use engine::session::{Sessions, Verdict};
 use proptest::prelude::*;
+use queues::Invalid;
 
 const PLACEHOLDER: &[u8] = b"placeholder";
 
@@ -432,7 +432,7 @@ fn a_reply_with_missing_bodies_is_not_reported_as_complete() {
     let (_, mut window) = Log::new(|_| false);
     push(&mut window, 0..1);
     window.transmit(1);
-    let delivered = engine::queue::Delivered { position: Default::default(), len: 1, attempt: 1 };
+    let delivered = queues::Delivered { position: Default::default(), len: 1, attempt: 1 };
     let reply = Reply::Received {
         token: Default::default(),
         until: Hlc::ZERO,

@@ -10,8 +10,9 @@ use crate::queue::{
     QueueError, REPLY_ITEMS_PER_MESSAGE, Received, encoded_send_bytes_max, outcome_of,
 };
 use engine::limits;
-use engine::queue::{
-    self, BadValue, CallId, Outcome, Precondition, Published, Put, Refusal, SendOptions, Settlement,
+use queues as queue;
+use queues::{
+    BadValue, CallId, Outcome, Precondition, Published, Put, Refusal, SendOptions, Settlement,
 };
 use std::sync::Arc;
 use tokio::time::Instant;

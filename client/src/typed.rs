@@ -8,7 +8,8 @@ use crate::withdrawal::Withdrawal;
 use bytes::Bytes;
 use engine::api::Rejection;
 use engine::ids::NodeId;
-use engine::wire::client::{Answer, Call};
+use engine::wire::client::Call;
+use queues::wire::Answer;
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@
 
 use crate::error::{CallError, client_closed_error};
 use crate::handover::ReplyWithBodies;
-use engine::queue::ReceiveMode;
+use queues::ReceiveMode;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::{Mutex, PoisonError};

@@ -5,7 +5,7 @@
 //! it is applied, by a rule that is part of its feature level.
 //!
 //! Defines users and their rights. Next: `change` for how they change, `engine::access` for when rights are
-//! checked, `queue::verbs::rights` for what a command needs, and `node::security` for authentication.
+//! checked, `queues::verbs::rights` for what a command needs, and `node::security` for authentication.
 
 mod change;
 mod codec;
@@ -162,7 +162,7 @@ pub struct User {
 
 impl User {
     /// The built-in user for holders of the cluster's secret.
-    pub(crate) fn administrator() -> Self {
+    pub fn administrator() -> Self {
         let rights = Rights { administer: true, ..Rights::default() };
         Self { id: UserId::ZERO, name: ADMINISTRATOR.into(), tokens: Vec::new(), rights }
     }
@@ -253,7 +253,8 @@ impl User {
         )))
     }
 
-    pub(crate) fn denied(&self, what: &str) -> Denied {
+    /// The error that this user may not do `what`, with the remedy.
+    pub fn denied(&self, what: &str) -> Denied {
         let name = &self.name;
         let remedy = match self.id {
             UserId::ZERO => String::new(),

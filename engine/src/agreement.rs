@@ -55,10 +55,10 @@ pub const LEVEL_USER_ACCOUNTS: u16 = 4;
 pub const LEVEL_VERIFIED_SENDERS: u16 = 5;
 
 /// From this cluster level on, purge, delete, get and list also see the messages left in a queue's reorder buffer after
-/// ordering by send time was turned off; see [`order_by_sent_at`](crate::queue::order_by_sent_at).
+/// ordering by send time was turned off; see `order_by_sent_at`.
 pub const LEVEL_LEFTOVER_REORDER_BUFFERS: u16 = 6;
 
-/// The first cluster level that supports [`Operation`](crate::queue::Operation) commands.
+/// The first cluster level that supports `Operation` commands.
 pub const LEVEL_OPERATIONS: u16 = 7;
 /// The first cluster level at which an operation is safe to repeat or to arrive late: it can carry a call id, and the
 /// last log position that it may affect.
@@ -71,7 +71,7 @@ pub const LEVEL_TIMELINE: u16 = 8;
 pub const LEVEL_PAGE_CHECKSUMS: u16 = 8;
 /// The first cluster level with the name and version of a custom state machine.
 pub const LEVEL_MACHINE_VERSIONS: u16 = 8;
-/// The first cluster level at which members compare their states; see [`divergence`](crate::divergence).
+/// The first cluster level at which members compare their states; see [`divergence`](crate::state_machine::divergence).
 pub const LEVEL_STATE_CHECKS: u16 = 8;
 /// The first cluster level at which the queues keep all of the delivery contract; see docs/guide/delivery.md.
 pub const LEVEL_DELIVERY_CONTRACT: u16 = 9;
@@ -166,7 +166,7 @@ pub struct OutOfRange {
     pub max: u64,
 }
 
-/// The limit on the size of the replicated state; see [`usage`](crate::usage).
+/// The limit on the size of the replicated state; see [`usage`](crate::limits::usage).
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
@@ -194,9 +194,9 @@ pub struct Agreement {
     pub settings: ReplicatedSettings,
     /// A random secret shared by the members, from which each queue derives the mask that makes message ids specific to
     /// that queue.
-    pub(crate) id_secret: u64,
+    pub id_secret: u64,
     /// The limit on the size of the state. It is not sent in an [`AgreementStatus`]; clients read it from the
-    /// [`Usage`](crate::usage::Usage) report.
+    /// [`Usage`](crate::limits::usage::Usage) report.
     #[doc(hidden)]
     pub state: StateSizeLimit,
     /// The [version](crate::state_machine::StateMachine::VERSION) of the state machine that all members have. It begins
@@ -279,7 +279,7 @@ impl Agreement {
     }
 
     /// The initial value for a new cluster: cluster level 1, with this node's locally configured settings.
-    pub(crate) fn of_release(limits: &Limits) -> Self {
+    pub fn of_release(limits: &Limits) -> Self {
         Self::from_base_fields((LEVEL_MIN, LogIndex::ZERO, ReplicatedSettings::of(limits), 0))
     }
 }

@@ -173,7 +173,7 @@ fn level_error_text(level: u16, needed: u16, held_back_by: &[NodeId]) -> String 
     words
 }
 
-/// A step of a backup; see [`crate::backup`]. A member serves one backup at a time, and retains its data until the
+/// A step of a backup; see [`crate::storage::backup`]. A member serves one backup at a time, and retains its data until the
 /// backup ends or has been idle for [`BACKUP_IDLE_TIMEOUT`](crate::limits::BACKUP_IDLE_TIMEOUT).
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub enum BackupRequest {

@@ -5,8 +5,8 @@
 //! clock: the leader stamps each entry with `max(clock, last + 1)`, so timestamps are consistent with log order but do
 //! not define it. Next: `engine` stamps entries, `queue` measures leases and windows in stamps.
 
+use crate::time::claim::Claim;
 use crate::time::{Micros, Now};
-use crate::time_claim::Claim;
 use alloc::format;
 use alloc::string::String;
 use bincode::{Decode, Encode};

@@ -3,6 +3,9 @@
 //! Defines only how they are incremented, looked up and printed. Next: `time` for instants, `record` for what these
 //! numbers look like on disk.
 
+pub mod fencing;
+pub(crate) mod file_name;
+
 use bincode::{Decode, Encode};
 use core::fmt;
 
@@ -147,7 +150,7 @@ pub struct Token(pub u64);
 /// Looks up the term of entry `index`. `runs` holds the first index of each term, ascending. Returns 0 for an index
 /// before the first of them.
 #[inline]
-pub(crate) fn term_in_runs(runs: &[(LogIndex, Term)], index: LogIndex) -> Term {
+pub fn term_in_runs(runs: &[(LogIndex, Term)], index: LogIndex) -> Term {
     let after = runs.partition_point(|(first, _)| *first <= index);
     after.checked_sub(1).map_or(Term::ZERO, |run| runs[run].1)
 }

@@ -3,8 +3,12 @@
 //! Each constant documents what happens when it is reached. The limits that a deployment may lower are fields of
 //! [`Limits`], with the constant as their default.
 
+pub mod bound;
 #[doc(hidden)]
 pub mod bounds;
+pub mod memory_budget;
+pub mod usage;
+pub mod work;
 
 use crate::time::Micros;
 
@@ -122,7 +126,7 @@ pub const UNCOMMITTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// the next batch instead of appending it partly full.
 pub const UNSETTLED_RECORDS_MAX: u64 = 2;
 /// How many commands or messages are prefetched together: about as many memory reads as a processor keeps in flight.
-pub(crate) const PREFETCH_MAX: usize = 32;
+pub const PREFETCH_MAX: usize = 32;
 /// Recent records kept in memory for replication and delivery, bytes.
 pub const LOG_CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The maximum number of voters in a cluster. A membership change that would exceed it is refused.

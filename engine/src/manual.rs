@@ -5,9 +5,9 @@
 //!
 //! # 1. A command becomes a block
 //!
-//! The client generates a [`MessageId`], puts the [`Message`] into a [`Command::Send`] and gives it the next
+//! The client generates a [`MessageId`], puts the `Message` into a `Command::Send` and gives it the next
 //! [`Sequence`] of its session. The [`BlockBuilder`] collects it and any other pending commands into one
-//! [block](crate::block). These bytes are final: they are never encoded again on the way to the receiver.
+//! [block](crate::session::block). These bytes are final: they are never encoded again on the way to the receiver.
 //!
 //! The session was opened by a block of its own ([`BlockKind::OpenSession`]), so its [`SessionId`]
 //! was assigned by the log and every member knows it. See [`session`](crate::session).
@@ -49,9 +49,9 @@
 //! the blocks one after another. For each command it asks the session first: new, repeated, or out
 //! of order? Only a new one reaches [`StateMachine::apply`].
 //!
-//! [`Queues`] checks whether the message id is known. If not, the message is appended to `orders`: only its
+//! `Queues` checks whether the message id is known. If not, the message is appended to `orders`: only its
 //! [`Position`] and a few numbers, while its body stays in the log. The
-//! reply is [`Reply::SentOne`] with a [`Receipt`]. It is remembered in the session, and the leader,
+//! reply is `Reply::SentOne` with a `Receipt`. It is remembered in the session, and the leader,
 //! which alone has a token for it, responds with [`Response::Applied`].
 //!
 //! The followers do the same when the next append brings the commit index. They reach the same state, because the log
@@ -71,14 +71,14 @@
 //!
 //! # 7. A message is delivered
 //!
-//! The receiver asks with [`Command::Receive`], which is a command like any other, since it changes
+//! The receiver asks with `Command::Receive`, which is a command like any other, since it changes
 //! what the next receiver gets: steps 1 to 5 once more. If the queue is empty, the client watches it
 //! ([`Request::Watch`]) and receives when woken. Applying the receive leases the message until a log time, under a
-//! [`LeaseToken`] that increases with every lease. The reply, [`Reply::Received`], holds positions. The engine asks the
+//! [`LeaseToken`] that increases with every lease. The reply, `Reply::Received`, holds positions. The engine asks the
 //! machine for the reply's [bodies](crate::state_machine::StateMachine::bodies), reads them from its cache or from the
 //! disk, and sends them along.
 //!
-//! The receiver does its work and sends [`Command::Acknowledge`] with the message's [`LeaseRef`]. The message is
+//! The receiver does its work and sends `Command::Acknowledge` with the message's `LeaseRef`. The message is
 //! removed, and its id is remembered for the rest of the dedup window. If the lease had expired first, the message
 //! would have become available again, and the late acknowledgement with the older token would be answered as having no
 //! effect.
@@ -86,36 +86,27 @@
 //! # Further reading
 //!
 //! [`replica`](crate::replica) is the entry point. [`engine`](crate::engine) covers the life cycle of a request,
-//! [`raft`](crate::raft) consensus, [`storage`](crate::storage) the disk, and [`queue`](crate::queue) the meaning of
+//! [`raft`](crate::raft) consensus, [`storage`](crate::storage) the disk, and the crate `queues` the meaning of
 //! commands. [`limits`](crate::limits) lists the engine's bounds.
 //!
 //! To follow a vote, read `raft::election`, `raft::promises` (what waits), `storage::log::writer` (what is written) and
-//! `node::disk` (the system calls).
+//! `server::disk` (the system calls).
 //!
 //! [`AppendOutcome::Matched`]: crate::raft::AppendOutcome::Matched
-//! [`BlockBuilder`]: crate::block::BlockBuilder
-//! [`BlockKind::OpenSession`]: crate::block::BlockKind::OpenSession
+//! [`BlockBuilder`]: crate::session::block::BlockBuilder
+//! [`BlockKind::OpenSession`]: crate::session::block::BlockKind::OpenSession
 //! [`Body::Append`]: crate::raft::Body::Append
 //! [`Call::Propose`]: crate::wire::client::Call::Propose
-//! [`Command::Acknowledge`]: crate::queue::Command::Acknowledge
-//! [`Command::Receive`]: crate::queue::Command::Receive
-//! [`Command::Send`]: crate::queue::Command::Send
-//! [`LeaseRef`]: crate::queue::Held
 //! [`Input::Disk`]: crate::replica::driver::Input::Disk
 //! [`Input::Turn`]: crate::replica::driver::Input::Turn
 //! [`Job`]: crate::storage::disk::Job
 //! [`LeaseToken`]: crate::ids::LeaseToken
 //! [`MessageId`]: crate::ids::MessageId
-//! [`Message`]: crate::queue::Message
 //! [`Persist`]: crate::storage::Persist
 //! [`Position`]: crate::ids::Position
-//! [`Queues`]: crate::queue::Queues
-//! [`Receipt`]: crate::queue::Receipt
 //! [`RecordBuilder`]: crate::record::RecordBuilder
 //! [`Record`]: crate::record::Record
 //! [`Rejection::NotLeader`]: crate::api::Rejection::NotLeader
-//! [`Reply::Received`]: crate::queue::Reply::Received
-//! [`Reply::SentOne`]: crate::queue::Reply::SentOne
 //! [`Request::Propose`]: crate::api::Request::Propose
 //! [`Request::Watch`]: crate::api::Request::Watch
 //! [`Response::Applied`]: crate::api::Response::Applied

@@ -17,7 +17,7 @@ impl Probe {
     pub fn hit_if(self, is_reached: bool) {
         #[cfg(feature = "lowered-bounds")]
         if is_reached {
-            crate::bound::lowered::note_probe(self.0);
+            crate::limits::bound::lowered::note_probe(self.0);
         }
         let _ = is_reached;
     }

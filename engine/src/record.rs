@@ -19,7 +19,9 @@
 //! has one, with a checksum for each page of the payload (`pages`); a leader writes it for long payloads from
 //! [`LEVEL_PAGE_CHECKSUMS`](crate::agreement::LEVEL_PAGE_CHECKSUMS) on.
 
-pub(crate) mod control;
+pub mod checksum;
+pub mod control;
+pub(crate) mod damage;
 pub(crate) mod pages;
 
 use crate::hlc::Hlc;

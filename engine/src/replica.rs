@@ -22,6 +22,7 @@ use crate::api::{Ask, AskError, DamageStats, Rejection, Request, Token};
 use crate::engine::{self, Config, Engine, Status, request_bytes};
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits::IDLE_SEAL_DELAY;
+use crate::limits::work::{BYTES_PER_UNIT, WorkAmount};
 use crate::raft::{Body, LogPosition, Message, Raft};
 use crate::record::Record;
 use crate::state_machine::unstable::MachineHealth;
@@ -33,7 +34,6 @@ use crate::time::{Micros, Now};
 use crate::timekeeping::{
     ClusterTime, Report, TimeEffect, TimeMessage, TimeStatus, Timeline, TimelineStatus,
 };
-use crate::work::{BYTES_PER_UNIT, WorkAmount};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -295,7 +295,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// The usage and the limit of each resource pool, as of the last applied entry.
     #[must_use]
-    pub fn usage(&self) -> crate::usage::Usage {
+    pub fn usage(&self) -> crate::limits::usage::Usage {
         self.engine.usage()
     }
 

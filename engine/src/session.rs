@@ -5,6 +5,7 @@
 //! the least recently active session when there are too many. Replies are opaque to this module. Every operation is
 //! O(1), amortised. Next: `engine::apply` for the caller, `block` for what a client sends.
 
+pub mod block;
 mod large_replies;
 mod restore;
 
@@ -15,9 +16,9 @@ use crate::api::CommandError;
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{Sequence, SessionId, UserId};
+use crate::limits::usage::weight;
 use crate::limits::{self, Limits, bounds};
 use crate::state_machine::RestoreError;
-use crate::usage::weight;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -285,7 +286,7 @@ impl<R: Clone> Sessions<R> {
     }
 
     /// An empty table whose ids begin `skipped` after the last of this one.
-    pub(crate) fn empty_after(&self, skipped: u64) -> Self {
+    pub fn empty_after(&self, skipped: u64) -> Self {
         Self { id_last: SessionId(self.id_last.0 + skipped), ..Self::new(&Limits::default()) }
     }
 

@@ -99,8 +99,10 @@
 //! large machine; `examples/` for two small ones, a map and a list, driven by three members in one thread;
 //! `sim::state_machine` to test yours against these rules on a cluster with faults.
 
+pub mod divergence;
 mod name;
 mod restore;
+pub mod snapshot_state;
 #[doc(hidden)]
 pub mod unstable;
 

@@ -2,6 +2,8 @@
 //!
 //! The engine reads no clock: the time is an argument of every step. Next: `hlc`, which turns it into timestamps.
 
+pub(crate) mod claim;
+
 use bincode::{Decode, Encode};
 use core::fmt;
 use core::ops::{Add, Sub};

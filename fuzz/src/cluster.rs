@@ -8,17 +8,17 @@
 use crate::host::{Host, MEMBERS, assert_running, complete, crash, start};
 use arbitrary::{Arbitrary, Unstructured};
 use engine::api::{Request, Response, Token};
-use engine::block::BlockBuilder;
 use engine::engine::RoleName;
 use engine::hlc::Hlc;
 use engine::host::{self, Packet, Session};
 use engine::ids::{LeaseToken, LogIndex, MessageId, NodeId, Position, Sequence, SessionId, Term};
-use engine::queue::{Command, LeaseRef, Message, Query, Queues, ReceiveMode};
 use engine::replica::Event;
 use engine::replica::driver::Input;
+use engine::session::block::BlockBuilder;
 use engine::state_machine::StateMachine;
 use engine::storage::disk::Lane;
 use engine::time::Micros;
+use queues::{Command, LeaseRef, Message, Query, Queues, ReceiveMode, fixtures};
 use sim::disk::{SimDisk, UnsyncedOutcome};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -372,7 +372,7 @@ fn write_command(spec: &CommandSpec, out: &mut Vec<u8>) {
         CommandSpec::Send { ids, body_bytes } => {
             let message = |id: &u8| Message {
                 id: MessageId([*id; 16]),
-                ..host::message("q", 0, vec![*id; (*body_bytes).into()])
+                ..fixtures::message("q", 0, vec![*id; (*body_bytes).into()])
             };
             Command::Send { messages: ids.iter().take(4).map(message).collect() }
         }

@@ -9,7 +9,7 @@ use client::filter::{ATTRIBUTE_TYPE_PREFIX, Policy};
 use client::{Filter, FilterScope};
 use engine::hlc::Hlc;
 use engine::ids::MessageId;
-use engine::queue::Message;
+use queues::Message;
 use serde_json::{Value, json};
 
 const KEYS: [&str; 4] = ["a", "b", "a.b", ""];

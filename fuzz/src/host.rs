@@ -7,10 +7,10 @@ use engine::engine::Config;
 use engine::host;
 use engine::ids::NodeId;
 use engine::limits::Limits;
-use engine::queue::Queues;
 use engine::raft::Membership;
 use engine::storage::disk::Lane;
 use engine::time::Micros;
+use queues::Queues;
 use sim::disk::{SimDisk, UnsyncedOutcome};
 
 pub(crate) use engine::host::{CLUSTER, GROUP};

@@ -8,13 +8,13 @@
 use crate::host::{assert_running, complete, start};
 use arbitrary::{Arbitrary, Unstructured};
 use engine::api::{Request, Token};
-use engine::block::BlockBuilder;
 use engine::hlc::Hlc;
 use engine::host::{CLUSTER, GROUP, HEALTHY_FOLLOWER_STATUS};
 use engine::ids::{LogIndex, NodeId, Sequence, SessionId, Term};
 use engine::raft::{AppendOutcome, Body, LogPosition, Message};
 use engine::record::{ChecksumSeed, EntryKind, Record, RecordBuilder};
 use engine::replica::driver::Input;
+use engine::session::block::BlockBuilder;
 use engine::storage::disk::Lane;
 use engine::time::Micros;
 use engine::wire::peer::PeerMessage;

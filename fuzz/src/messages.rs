@@ -11,19 +11,18 @@ use engine::agreement::{
     Agreement, LEVEL_DELIVERY_CONTRACT, LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS, LEVEL_MAX,
     LEVEL_MIN, LEVEL_OPERATIONS,
 };
-use engine::block::{Block, BlockBuilder, BlockKind};
 use engine::hlc::Hlc;
 use engine::ids::{ClusterId, GroupId, LogIndex, Term};
 use engine::limits::Limits;
-use engine::queue::{Invalid, Message, Queues, Reply, Transaction};
 use engine::record::{ChecksumSeed, EntryKind, Record, RecordBuilder};
+use engine::session::block::{Block, BlockBuilder, BlockKind};
 use engine::state_machine::{CommandContext, StateMachine};
 use engine::wire::access::{Credentials, read_denial};
-use engine::wire::client::{
-    Greeting, Hello, read_client_frame, read_server_frame, write_client_frame,
-};
+use engine::wire::client::{Greeting, Hello, read_client_frame, write_client_frame};
 use engine::wire::peer::{read_message, write_message};
 use engine::wire::{self, Frame, TailCheck, take_frame, write_frame};
+use queues::wire::read_server_frame;
+use queues::{Invalid, Message, Queues, Reply, Transaction};
 
 const GROUP: GroupId = GroupId(0);
 /// The first byte of every operation on a queue.

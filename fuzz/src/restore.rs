@@ -10,11 +10,9 @@ use engine::agreement::Agreement;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Sequence, Term};
 use engine::limits::Limits;
-use engine::queue::{
-    Action, Command, Operation, Queues, ReceiveMode, Reply, Retention, SendOptions,
-};
 use engine::session::{Sessions, Verdict};
 use engine::state_machine::{CommandContext, RestoreError, StateMachine};
+use queues::{Action, Command, Operation, Queues, ReceiveMode, Reply, Retention, SendOptions};
 
 #[derive(Arbitrary, Debug)]
 enum Case {
@@ -175,7 +173,8 @@ fn perform(queues: &mut Queues, context: CommandContext, step: &Step) -> Option<
             let mut options = SendOptions::default().delayed((*delay_millis).into());
             options.group = group.map(pick_queue_name);
             options.key = key.map(|(key, millis)| (pick_queue_name(key), millis.into()));
-            let message = engine::host::message(&pick_queue_name(*queue), (*id).into(), Vec::new());
+            let message =
+                queues::fixtures::message(&pick_queue_name(*queue), (*id).into(), Vec::new());
             Operation::new(pick_queue_name(*queue), Action::Send(vec![(message, options)]))
                 .encode_into(&mut bytes);
             return Some(queues.apply(context, &bytes));

@@ -4,7 +4,6 @@
 
 use bytes::BytesMut;
 use engine::ids::{ClusterId, GroupId, NodeId};
-use engine::queue::Reply;
 use engine::replica::Event;
 use engine::replica::driver::Output;
 use engine::storage::disk::{DiskError, DiskOp, Job, JobDone};
@@ -16,6 +15,7 @@ use node::claims::DirectoryIdRegistry;
 use node::clock::SystemClock;
 use node::disk::{Directory, FileDisk};
 use node::{DiskPort, NodeConfig, NodeError, Observer, Ports, Shutdown};
+use queues::Reply;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;

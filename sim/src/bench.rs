@@ -10,10 +10,10 @@ use crate::hardware::disk::SimDisk;
 use engine::api::{Request, Response, Token};
 use engine::host::{self, Host, Session};
 use engine::limits::{LEASE_MILLIS_MAX, Limits, SLACK_BYTES, SNAPSHOT_LOG_BYTES};
-use engine::queue::{Command, LeaseRef, Queues, ReceiveMode, Reply};
 use engine::replica::driver::Input;
 use engine::storage::disk::{Disk, FileName, Job, Lane};
 use engine::time::{Micros, Now};
+use queues::{Command, LeaseRef, Queues, ReceiveMode, Reply, fixtures};
 
 /// How far disk usage may exceed twice the live bytes. This covers garbage too small to be worth cleaning, the snapshot
 /// files, and the log since the older of the two retained snapshots while a third is being written.
@@ -140,8 +140,9 @@ impl BenchNode {
     fn send(&mut self, queue: &str, load: &Load) {
         let first = self.sent + 1;
         self.sent += u64::from(load.messages_per_s);
-        self.message_bytes = host::message(queue, 0, vec![0; load.payload]).encode().len() as u64;
-        match self.command(&host::send(queue, first..self.sent + 1, load.payload)) {
+        self.message_bytes =
+            fixtures::message(queue, 0, vec![0; load.payload]).encode().len() as u64;
+        match self.command(&fixtures::send(queue, first..self.sent + 1, load.payload)) {
             Reply::SentOne(_) | Reply::SentMany(_) => {}
             other => panic!("{other:?}"),
         }
@@ -170,7 +171,7 @@ impl BenchNode {
     }
 
     fn command(&mut self, command: &Command) -> Reply {
-        let request = self.session.request(&host::encode(command));
+        let request = self.session.request(&fixtures::encode(command));
         match self.serve_request(request) {
             Response::Applied { mut results, .. } => {
                 results.pop().expect("one for each command").expect("a session that is open")

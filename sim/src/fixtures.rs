@@ -3,7 +3,7 @@
 use crate::history::{Action, History, Outcome, Request};
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, MessageId};
-use engine::queue::{Message, Query, Reply};
+use queues::{Message, Query, Reply};
 
 pub(crate) fn id(number: u64) -> MessageId {
     MessageId(u128::from(number).to_le_bytes())

@@ -14,10 +14,10 @@ use engine::agreement::Agreement;
 use engine::api::CommandError;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, MessageId, NodeId, Sequence, SessionId, Term};
-use engine::queue::{Command, Reply, Sent};
 use engine::raft::Membership;
 use engine::record::EntryKind;
 use engine::timekeeping::TimeChange;
+use queues::{Command, Reply, Sent};
 
 /// What a client asked for.
 #[derive(Clone, PartialEq, Debug)]

@@ -10,7 +10,7 @@ use crate::scenario::{Scenario, TimedFault, WorkloadKind, World};
 use crate::trace::Trace;
 use crate::worlds::lockstep;
 use engine::ids::LogIndex;
-use engine::queue;
+use queues as queue;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -12,7 +12,6 @@ use engine::engine::{Config, Status};
 use engine::host::{self, CLUSTER, GROUP, Host, Session};
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::limits::Limits;
-use engine::queue::{Command, Query, Queues, Reply};
 use engine::raft::{Body, Change, ChangeRequest, Step};
 use engine::record::{ChecksumSeed, RECORD_HEADER_BYTES, Record, RecordBuilder};
 use engine::replica::driver::Input;
@@ -20,6 +19,7 @@ use engine::replica::{Event, Replica};
 use engine::storage::Identity;
 use engine::storage::disk::FileName;
 use engine::time::Micros;
+use queues::{Command, Query, Queues, Reply, fixtures};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use sim::disk::{CrashMode, SimDisk};
@@ -319,7 +319,7 @@ impl Cluster {
 
     /// A request for one command, with the session's next sequence number.
     pub fn request(&mut self, command: &Command) -> Request {
-        self.session.request(&host::encode(command))
+        self.session.request(&fixtures::encode(command))
     }
 
     /// The leader's answer to a command.
@@ -343,7 +343,8 @@ impl Cluster {
     /// # Panics
     /// If they are refused.
     pub fn send_together(&mut self, numbers: impl IntoIterator<Item = u64>) {
-        let messages = numbers.into_iter().map(|number| host::message("q", number, body(number)));
+        let messages =
+            numbers.into_iter().map(|number| fixtures::message("q", number, body(number)));
         applied(self.command(&Command::Send { messages: messages.collect() }));
     }
 
@@ -366,7 +367,7 @@ impl Cluster {
     /// If a message or its body differs.
     pub fn take_all(&mut self, numbers: impl IntoIterator<Item = u64>) {
         for number in numbers {
-            assert_eq!(applied(self.take()).1, [host::message("q", number, body(number))]);
+            assert_eq!(applied(self.take()).1, [fixtures::message("q", number, body(number))]);
         }
     }
 

@@ -1,15 +1,14 @@
 //! Short constructors for client commands on queues, beyond those of `engine::host`.
 
 use engine::api::{Request, Response};
-use engine::block::BlockBuilder;
-use engine::host;
 use engine::ids::{Sequence, SessionId};
-use engine::queue::{Command, Message, ReceiveMode, Reply};
+use engine::session::block::BlockBuilder;
+use queues::{Command, Message, ReceiveMode, Reply, fixtures};
 
 /// Sends one message.
 #[must_use]
 pub fn send(queue: &str, number: u64, body_bytes: usize) -> Command {
-    host::send(queue, number..number + 1, body_bytes)
+    fixtures::send(queue, number..number + 1, body_bytes)
 }
 
 /// A command that receives and removes up to `max` messages.
@@ -20,7 +19,7 @@ pub fn take(queue: &str, max: u32) -> Command {
 
 /// Deletes the messages with these numbers.
 pub fn delete(queue: &str, numbers: impl IntoIterator<Item = u64>) -> Command {
-    let ids = numbers.into_iter().map(host::message_id).collect();
+    let ids = numbers.into_iter().map(fixtures::message_id).collect();
     Command::Delete { queue: queue.into(), ids }
 }
 

@@ -2,14 +2,14 @@
 
 use engine::agreement::{Agreement, LEVEL_MAX};
 use engine::hlc::Hlc;
-use engine::host::{self, Feeder};
+use engine::host::Feeder;
 use engine::ids::Position;
 use engine::limits::Limits;
-use engine::queue::{
-    Browsed, Command, Delivered, LeaseRef, Message, Query, QueueInfo, Queues, ReceiveMode, Reply,
-    Retention, Sent,
-};
 use engine::state_machine::{RestoreProgress, StateMachine};
+use queues::{
+    Browsed, Command, Delivered, LeaseRef, Message, Query, QueueInfo, Queues, ReceiveMode, Reply,
+    Retention, Sent, fixtures,
+};
 use std::ops::Range;
 
 /// Restores `machine` incrementally, feeding it the snapshot a few bytes at a time.
@@ -86,7 +86,7 @@ impl CheckedQueues {
     /// Applies a command in an entry of its own.
     pub fn apply(&mut self, command: &Command) -> Reply {
         self.wait(1);
-        let reply = self.feeder.apply(&host::encode(command));
+        let reply = self.feeder.apply(&fixtures::encode(command));
         self.feeder.machine.check_invariants();
         reply
     }
@@ -189,6 +189,6 @@ impl CheckedQueues {
 
 /// Builds the test message with this number and an empty body.
 pub fn message(queue: &str, number: u64) -> Message {
-    let plain = host::message(queue, number, Vec::new());
+    let plain = fixtures::message(queue, number, Vec::new());
     Message { from: "test".into(), sent_at: Hlc(number), ..plain }
 }

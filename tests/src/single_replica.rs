@@ -6,10 +6,10 @@ use engine::engine::Config;
 use engine::host::{self, HEALTHY_FOLLOWER_STATUS, Host, MemoryDisk, Session};
 use engine::ids::{NodeId, SessionId};
 use engine::limits::Limits;
-use engine::queue::{Queues, Reply};
 use engine::raft::{Message, Raft, Standing};
 use engine::replica::driver::Input;
 use engine::time::Micros;
+use queues::{Queues, Reply};
 
 /// Member 1 of a group, on a disk that completes every job at once.
 pub struct SingleReplica {

@@ -7,11 +7,11 @@ use engine::api::{Request, Response, Token};
 use engine::host::{self, GROUP, Host, Session};
 use engine::ids::{ClusterId, NodeId};
 use engine::limits::Limits;
-use engine::queue::{Command, Message, Queues, Reply};
 use engine::replica::driver::Input;
 use engine::storage::Identity;
 use engine::storage::disk::DiskOp;
 use engine::time::{Micros, Now};
+use queues::{Command, Message, Queues, Reply, fixtures};
 use sim::disk::SimDisk;
 
 /// The identity of the only node of a new cluster; the cluster id is derived from `random`.
@@ -104,7 +104,7 @@ impl SoleVoter {
 
     /// Applies the session's next command. Returns the reply and the delivered messages.
     pub fn command(&mut self, command: &Command) -> (Reply, Vec<Message>) {
-        let request = self.session.request(&host::encode(command));
+        let request = self.session.request(&fixtures::encode(command));
         applied(self.ask(request))
     }
 }

@@ -7,11 +7,12 @@ mod changes;
 use engine::access::{AccessChange, Denied, Rights, TokenHash, Who};
 use engine::agreement::LEVEL_MAX;
 use engine::api::{Ask, AskError, CommandError, Request, Response};
-use engine::block::BlockBuilder;
-use engine::host::{Session, message};
+use engine::host::Session;
 use engine::ids::{LogIndex, MessageId, SessionId, UserId};
-use engine::queue::{Command, Message, Query, Reply};
+use engine::session::block::BlockBuilder;
 use engine::time::Micros;
+use queues::fixtures::message;
+use queues::{Command, Message, Query, Reply};
 use tests::cluster::Cluster;
 use tests::commands::proposal;
 

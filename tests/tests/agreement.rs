@@ -4,13 +4,12 @@
 
 use engine::agreement::{Agreement, LEVEL_MAX, LEVEL_MIN, LEVEL_SERVED_MIN, SettingsChange};
 use engine::api::{Ask, AskError, Rejection, Request, Response, Token};
-use engine::host;
 use engine::ids::NodeId;
 use engine::limits::Limits;
-use engine::queue::Query;
+use engine::limits::usage::Pool;
 use engine::replica::driver::Input;
 use engine::time::Micros;
-use engine::usage::Pool;
+use queues::{Query, fixtures};
 use sim::history::CommittedEntry;
 use sim::lockstep::run_traced;
 use sim::scenario::Scenario;
@@ -77,7 +76,7 @@ fn below_level_10_nobody_is_served_and_a_quorum_raises_the_level() {
     [leader, follower].into_iter().for_each(|node| cluster.speak(node, LEVEL_MAX));
     assert_eq!(cluster.levels(), [LEVEL_MIN; 3]);
     let query = || Query::List { after: None, max: 1 }.encode().into();
-    let send = cluster.session.clone().request(&host::encode(&host::send("q", 6..7, 1)));
+    let send = cluster.session.clone().request(&fixtures::encode(&fixtures::send("q", 6..7, 1)));
     for (node, request, leader) in [
         (leader, send, None),
         (leader, Request::Query(query()), None),

@@ -4,10 +4,11 @@ use bytes::BytesMut;
 use engine::api::{LimitedResource, Rejection, Response, Token};
 use engine::ids::LogIndex;
 use engine::limits::{self, Limits};
-use engine::queue::Reply;
 use engine::replica::driver::Input;
 use engine::storage::disk::{Job, Lane};
-use engine::wire::client::{Answer, ServerFrame, read_server_frame, write_response};
+use engine::wire::client::write_response;
+use queues::Reply;
+use queues::wire::{Answer, ServerFrame, read_server_frame};
 use tests::commands::{proposal, send, take};
 use tests::sole_voter::SoleVoter;
 

@@ -3,15 +3,18 @@
 
 use bytes::Bytes;
 use engine::api::{BackupAnswer, BackupRequest, Rejection, Request, Response};
-use engine::backup::{Contents, Encoder, FormatError, Header, ReadError, State, check};
-use engine::host::{self, GROUP};
+use engine::host::GROUP;
 use engine::ids::{LogIndex, NodeId};
 use engine::limits::{self, Limits};
-use engine::queue::Reply;
 use engine::raft::SnapshotMeta;
-use engine::storage::{RestoreFileError, StorageError, Store, restore, restored_node};
+use engine::storage::backup::{
+    Encoder, FormatError, Header, ReadError, RestoreFileError, restore, restored_node,
+};
+use engine::storage::{StorageError, Store};
 use engine::time::Micros;
 use proptest::prelude::*;
+use queues::backup::{Contents, State, check};
+use queues::{Reply, fixtures};
 use sim::disk::{SimDisk, UnsyncedOutcome};
 use std::convert::Infallible;
 use std::ops::Range;
@@ -120,7 +123,7 @@ pub(crate) fn check_bytes(file: &[u8]) -> Result<Contents, FormatError> {
 fn thinned() -> SoleVoter {
     let mut node = SoleVoter::new(&Limits { slack_bytes: 4_096, ..small_limits() });
     for first in (0..800).step_by(10) {
-        node.command(&host::send("q", first..first + 10, BODY_BYTES));
+        node.command(&fixtures::send("q", first..first + 10, BODY_BYTES));
         node.command(&delete("q", first + 1..first + 10));
     }
     node
@@ -167,7 +170,7 @@ fn a_restored_entry_has_page_checksums_of_its_new_cluster() {
     let mut node = SoleVoter::new(&small_limits());
     node.host.replica.note_level(NodeId(1), engine::agreement::LEVEL_PAGE_CHECKSUMS);
     node.wait(Micros::from_millis(1));
-    node.command(&host::send("q", 0..200, BODY_BYTES));
+    node.command(&fixtures::send("q", 0..200, BODY_BYTES));
     let mut node = restored(&file_of(&mut node));
     node.open_session();
     node.reads = 0;

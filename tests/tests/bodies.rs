@@ -6,11 +6,11 @@ use engine::api::Token;
 use engine::host::{self, Host};
 use engine::ids::NodeId;
 use engine::limits::Limits;
-use engine::queue::{Command, Message, Queues};
 use engine::replica::driver::Input;
 use engine::storage::disk::DiskOp;
 use engine::storage::read_ahead::ReadAhead;
 use engine::time::Micros;
+use queues::{Command, Message, Queues, fixtures};
 use sim::disk::SimDisk;
 use tests::cluster::{Cluster, small_limits};
 use tests::commands::{applied, take};
@@ -64,7 +64,11 @@ impl Backlog {
     }
 
     fn message(&self, number: u64) -> Message {
-        host::message(&self.queue_of(number), number, number.to_le_bytes().repeat(BODY_BYTES / 8))
+        fixtures::message(
+            &self.queue_of(number),
+            number,
+            number.to_le_bytes().repeat(BODY_BYTES / 8),
+        )
     }
 
     fn send(&mut self, batches: u64) {
@@ -83,7 +87,8 @@ impl Backlog {
 
     /// Takes `count` messages from the queue whose next one is `first`.
     fn take(&mut self, first: u64, count: u32) {
-        let request = self.node.session.request(&host::encode(&take(&self.queue_of(first), count)));
+        let request =
+            self.node.session.request(&fixtures::encode(&take(&self.queue_of(first), count)));
         let Self { node, read_ahead, reads, .. } = self;
         node.host.run_with(Input::Request { token: Token(1), who: None, request }, |host| {
             for op in host.jobs.iter().flat_map(|job| &job.ops) {
@@ -166,7 +171,8 @@ fn an_answer_that_comes_while_other_pages_of_its_entry_are_read_gets_its_own() {
     backlog.send(1);
     let (mut held, queues) = (Vec::new(), [3, 4, 700]);
     for queue in queues {
-        let request = backlog.node.session.request(&host::encode(&take(&format!("q{queue}"), 1)));
+        let request =
+            backlog.node.session.request(&fixtures::encode(&take(&format!("q{queue}"), 1)));
         let hold_reads = |host: &mut Host<Queues, SimDisk>| {
             held.extend(host.jobs.extract_if(.., |job| matches!(job.ops[0], DiskOp::Read { .. })));
         };

@@ -85,6 +85,7 @@ fn a_bound_of_the_engine_is_lowered_by_seeds_or_has_a_reason_not_to_be() {
     };
     let mut text = String::new();
     sources_below(&engine, &mut text);
+    sources_below(&engine.join("../queues/src"), &mut text);
     let constants: BTreeSet<&str> = text
         .split("const ")
         .filter_map(|rest| rest.split_once(':').map(|(name, _)| name))

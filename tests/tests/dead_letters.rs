@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
 use engine::limits::Limits;
-use engine::queue::{Command, Invalid, Reply, Retention, Sent};
 use engine::state_machine::{RestoreError, StateMachine};
+use queues::{Command, Invalid, Reply, Retention, Sent};
 use tests::queues::{CheckedQueues, message};
 
 const LEASE_MILLIS: u64 = 100;

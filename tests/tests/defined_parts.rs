@@ -2,10 +2,8 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use engine::limits::{DEFINED_PARTS_MAX, Limits, PARTS_PER_REQUEST_MAX};
-use engine::queue::{
-    Inquiry, Invalid, Outcome, Part, PartOwner, PartsRecord, Queues, Reply, Target,
-};
 use engine::state_machine::StateMachine;
+use queues::{Inquiry, Invalid, Outcome, Part, PartOwner, PartsRecord, Queues, Reply, Target};
 use tests::queues::CheckedQueues;
 
 #[test]

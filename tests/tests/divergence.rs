@@ -6,11 +6,11 @@ use engine::hlc::Hlc;
 use engine::host::Cluster;
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::limits::Limits;
-use engine::queue::{Command, Query, Queues, Retention};
 use engine::replica::driver::Input;
 use engine::state_machine::unstable::Capabilities;
 use engine::state_machine::{CommandContext, StateMachine};
 use engine::time::Micros;
+use queues::{Command, Query, Queues, Retention};
 
 /// Three members without any traffic, after 20 s. The node `odd` has a queue that is not in the log.
 fn after_a_comparison(odd: Option<u64>) -> Cluster<Queues> {
@@ -109,7 +109,7 @@ fn a_digest_of_many_queues_begins_at_once_and_ignores_later_commands() {
     let configure = |queues: &mut Queues, index: u64, queue: u64| {
         let retention = Retention { max_messages: Some(index), ..Retention::default() };
         let command =
-            engine::host::encode(&Command::Configure { queue: queue.to_string(), retention });
+            queues::fixtures::encode(&Command::Configure { queue: queue.to_string(), retention });
         queues.advance(LogIndex(index), Hlc(index));
         queues.apply(
             CommandContext {

@@ -7,12 +7,12 @@ use engine::api::{Rejection, Response, Shortage, Token};
 use engine::host::{self, HEALTHY_FOLLOWER_STATUS, Host, Session};
 use engine::ids::{LogIndex, NodeId, SessionId};
 use engine::limits::{self, Limits};
-use engine::queue::{Command, LeaseRef, Queues, ReceiveMode, Reply};
 use engine::raft::{Body, Standing};
 use engine::record::EntryKind;
 use engine::replica::driver::Input;
 use engine::storage::disk::{DiskOp, FileName};
 use engine::time::Micros;
+use queues::{Command, LeaseRef, Queues, ReceiveMode, Reply, fixtures};
 use sim::disk::{SimDisk, UnsyncedOutcome};
 use tests::cluster::{self, Cluster};
 use tests::commands::{self, applied, proposal, take};
@@ -81,7 +81,7 @@ impl Node {
         while self.session.last.0 < COMMANDS && self.answered() == self.session.last.0 {
             let sequence = self.answered() + 1;
             let command = if sequence.is_multiple_of(5) { take("q", 3) } else { send(sequence) };
-            let request = self.session.request(&host::encode(&command));
+            let request = self.session.request(&fixtures::encode(&command));
             self.step(Input::Request { token: Token(1), who: None, request });
         }
     }

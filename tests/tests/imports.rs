@@ -9,8 +9,9 @@ use std::path::Path;
 /// For each module, such as `raft::log`, the modules that it imports. The crate's root is the empty string.
 type Graph = BTreeMap<String, BTreeSet<String>>;
 
-const CRATES: [&str; 8] = [
+const CRATES: [&str; 9] = [
     "engine",
+    "engine/queues",
     "client",
     "node",
     "node/server",
@@ -147,16 +148,14 @@ fn no_folder_is_in_a_circle_with_its_neighbours() {
 
 #[test]
 fn the_queues_have_no_circle_and_import_only_lower_layers() {
-    let graph = imports("engine");
-    let mut found = circles(&graph);
-    found.retain(|circle| circle.iter().any(|module| is_within(module, "queue")));
+    let graph = imports("engine/queues");
+    let found = circles(&graph);
     assert!(found.is_empty(), "{found:?}");
-    let layers = ["legacy", "protocol", "store", "state", "verbs", "snapshot", "machine"];
-    let height = |module: &String| {
-        layers.iter().position(|it| *module == format!("queue::{it}")).expect("a layer")
-    };
-    let among_layers = among_children(&graph, "queue");
-    assert!(among_layers["queue::verbs"].contains("queue::state"), "no imports were read");
+    let layers =
+        ["sequence_id", "legacy", "protocol", "store", "state", "verbs", "snapshot", "machine"];
+    let height = |module: &String| layers.iter().position(|it| it == module).unwrap_or(usize::MAX);
+    let among_layers = among_children(&graph, "");
+    assert!(among_layers["verbs"].contains("state"), "no imports were read");
     for (layer, used) in &among_layers {
         assert!(used.iter().all(|used| height(used) <= height(layer)), "{layer} imports {used:?}");
     }

@@ -11,15 +11,16 @@ use engine::api::{Ask, Response, Token};
 use engine::host::{self, Host, Session};
 use engine::ids::MessageId;
 use engine::limits::Limits;
-use engine::queue::{
-    Action, Command, Message, Operation, Outcome, QueueSettings, Queues, ReceiveMode, Reply,
-    Retention, SendOptions, Sent,
-};
 use engine::replica::driver::Input;
-use engine::storage::{Identity, restore};
+use engine::storage::Identity;
+use engine::storage::backup::restore;
 use engine::time::{Micros, Now};
 use engine::timekeeping::TimeRequest;
 use proptest::prelude::*;
+use queues::{
+    Action, Command, Message, Operation, Outcome, QueueSettings, Queues, ReceiveMode, Reply,
+    Retention, SendOptions, Sent, fixtures,
+};
 use sim::disk::SimDisk;
 use tests::commands::{applied, send, take};
 use tests::queues::message;
@@ -70,7 +71,7 @@ fn loaded(level: u16) -> SoleVoter {
     let max_age_millis = Some(MAX_AGE * 1_000);
     let retention = Retention { max_age_millis, max_deliveries: Some(1), ..Retention::default() };
     node.command(&Command::Configure { queue: "q".into(), retention });
-    node.command(&host::send("q", 0..10, 10));
+    node.command(&fixtures::send("q", 0..10, 10));
     node
 }
 

@@ -272,7 +272,7 @@ fn deliver_twice(history: &mut History) -> bool {
     let is_take = |ordinal: &usize| {
         let operation = &history.operations[*ordinal];
         let is_command =
-            matches!(operation.action.compact(), Some(engine::queue::Command::Receive { .. }));
+            matches!(operation.action.compact(), Some(queues::Command::Receive { .. }));
         // Exclude the simulator's probe client, which uses a separate queue.
         is_command && operation.client < 3
     };

@@ -7,7 +7,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
 use engine::ids::{NodeId, Position};
-use engine::queue::{Command, ReceiveMode, Reply};
+use queues::{Command, ReceiveMode, Reply};
 use sim::cli::World;
 use sim::history::{Action, History, Operation};
 use sim::madsim::{Run, run_scenario, run_traced};

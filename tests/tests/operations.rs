@@ -16,12 +16,12 @@ mod transient;
 use engine::agreement::{LEVEL_MAX, LEVEL_OPERATIONS};
 use engine::hlc::Hlc;
 use engine::limits::Limits;
-use engine::queue::{
+use engine::state_machine::{StateMachine, WatchOutcome};
+use queues::{
     Accepted, Action, DeliveryInfo, Description, Inquiry, Invalid, LeaseRef, Operation, Outcome,
     Precondition, QueueSettings, Queues, ReceiveMode, RedriveState, Refusal, Reply, SendOptions,
     Settled, Settlement,
 };
-use engine::state_machine::{StateMachine, WatchOutcome};
 use tests::queues::{CheckedQueues, message};
 
 const LEASE: u64 = 100;
@@ -224,7 +224,7 @@ fn a_paused_queue_delivers_nothing_and_wakes_its_watchers_when_it_resumes() {
     let mut it = Subject::with(|it| it.paused = true);
     it.send_each([plain(), plain()]);
     assert_eq!((it.queues.woken(), it.receive(9).0), (0, vec![]));
-    let watch = engine::queue::Query::Available { queue: "q".into() }.encode();
+    let watch = queues::Query::Available { queue: "q".into() }.encode();
     assert!(matches!(it.queues.feeder.machine.watch(&watch), WatchOutcome::Wait(_)));
     it.act("q", Action::Update(Box::default()));
     assert_eq!((it.queues.woken(), it.receive(9).0), (2, vec![0, 1]));

@@ -4,11 +4,11 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use engine::api::{Request, Response};
-use engine::host::{message_id, send};
 use engine::limits::Limits;
-use engine::queue::{Command, Message, Query, ReceiveMode, Reply};
 use engine::storage::disk::Disk;
 use engine::time::Micros;
+use queues::fixtures::{message_id, send};
+use queues::{Command, Message, Query, ReceiveMode, Reply};
 use tests::commands::delete;
 use tests::sole_voter::{SoleVoter, boot, identity};
 

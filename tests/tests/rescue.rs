@@ -5,9 +5,8 @@
 use bytes::Bytes;
 use engine::api::{Request, Response};
 use engine::hlc::Hlc;
-use engine::host::{GROUP, Session, formatted, message};
+use engine::host::{GROUP, Session, formatted};
 use engine::ids::{LogIndex, NodeId, Sequence, Term};
-use engine::queue::{Command, Reply};
 use engine::raft::{
     Change, ChangeRequest, LogPosition, Membership, Reset, Snapshot, SnapshotMeta, Step,
 };
@@ -16,6 +15,8 @@ use engine::storage::disk::{Disk, FileName, JobId};
 use engine::storage::{
     HardState, Identity, IoId, Persist, Rescue, RescueError, StorageError, Store,
 };
+use queues::fixtures::message;
+use queues::{Command, Reply};
 use sim::disk::{SimDisk, UnsyncedOutcome};
 use tests::commands::{applied, proposal, send, take};
 use tests::sole_voter::{SoleVoter, identity, small_limits};

@@ -8,13 +8,13 @@ mod zones;
 
 use engine::hlc::Hlc;
 use engine::limits::{Limits, SCHEDULES_MAX};
-use engine::queue::{
+use engine::state_machine::StateMachine;
+use engine::state_machine::unstable::LeaderCommands;
+use queues::{
     Action, Inquiry, LossCause, Message, Operation, Outcome, QueueSettings, Queues, Refusal,
     ScheduleAction, ScheduleInfo, ScheduleSettings, TICK_HEADER, TickError, TimeZoneData,
     bundled_time_zone,
 };
-use engine::state_machine::StateMachine;
-use engine::state_machine::unstable::LeaderCommands;
 use tests::queues::CheckedQueues;
 
 const MINUTE: u64 = 60_000;

@@ -3,10 +3,10 @@
 
 use engine::host::Host;
 use engine::limits::{self, Limits};
-use engine::queue::{Command, Queues};
 use engine::replica::Event;
 use engine::storage::disk::{DiskOp, FileName, Job, Lane};
 use engine::time::Micros;
+use queues::{Command, Queues};
 use sim::disk::SimDisk;
 use tests::commands::{delete, send};
 use tests::sole_voter::{SoleVoter, small_limits};

@@ -3,9 +3,8 @@
 
 use engine::agreement::LEVEL_MAX;
 use engine::api::Response;
-use engine::host;
 use engine::limits::Limits;
-use engine::queue::{Command, Retention};
+use queues::{Command, Retention, fixtures};
 use tests::cluster::Cluster;
 use tests::commands::{applied, send, take};
 
@@ -60,8 +59,9 @@ fn small_messages_do_not_pin_the_rest_of_their_entries() {
     for disk_bytes in DISK_BYTES {
         let mut cluster = cluster_with(disk_bytes);
         for number in flood(disk_bytes) {
-            let mut messages = vec![host::message("flood", number, vec![0; BODY_BYTES])];
-            messages.extend((number % 4 == 0).then(|| host::message("q", number << 20, vec![])));
+            let mut messages = vec![fixtures::message("flood", number, vec![0; BODY_BYTES])];
+            messages
+                .extend((number % 4 == 0).then(|| fixtures::message("q", number << 20, vec![])));
             apply(&mut cluster, &Command::Send { messages });
             apply(&mut cluster, &take("flood", 1));
         }

@@ -1,10 +1,11 @@
 //! A busy member writes a snapshot in slices with pauses between them, and asks to be woken for each.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use engine::host::{self, Host};
+use engine::host::Host;
 use engine::limits::Limits;
 use engine::replica::driver::Input;
 use engine::time::Micros;
+use queues::fixtures;
 use tests::sole_voter::SoleVoter;
 
 #[test]
@@ -15,7 +16,7 @@ fn a_paused_snapshot_goes_on_when_nothing_else_wakes_the_member() {
     node.host.checks_invariants = false;
     // No time passes meanwhile, so a snapshot of more than a few slices cannot end.
     for first in (0..100_000).step_by(1_000) {
-        node.command(&host::send("q", first..first + 1_000, 0));
+        node.command(&fixtures::send("q", first..first + 1_000, 0));
     }
 
     let mut node = node.host;

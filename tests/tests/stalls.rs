@@ -6,13 +6,14 @@ use engine::agreement::LEVEL_MAX;
 use engine::api::{Request, Token};
 use engine::host;
 use engine::limits::Limits;
-use engine::queue::{
-    Action, Command, Inquiry, Operation, Outcome, QueueSettings, ReceiveMode, Retention, Target,
-};
 use engine::replica::driver::Input;
 use engine::state_machine::StateMachine;
 use engine::storage::disk::Lane;
 use engine::time::Micros;
+use queues::{
+    Action, Command, Inquiry, Operation, Outcome, QueueSettings, ReceiveMode, Retention, Target,
+    fixtures,
+};
 use sim::disk::SimDisk;
 use tests::sole_voter::{SoleVoter, identity};
 
@@ -30,7 +31,7 @@ fn loaded() -> SoleVoter {
     let retention =
         Retention { max_age_millis: Some(MAX_AGE_SECONDS * 1_000), ..Retention::default() };
     node.command(&Command::Configure { queue: "q".into(), retention });
-    node.command(&host::send("q", 0..10, 10));
+    node.command(&fixtures::send("q", 0..10, 10));
     node
 }
 
@@ -51,7 +52,7 @@ fn hang(node: &mut SoleVoter, lane: Lane, request: Request, millis: u64) {
 
 fn receive(node: &mut SoleVoter) -> Request {
     let mode = ReceiveMode::Lease { millis: 500 };
-    node.session.request(&host::encode(&Command::Receive { queue: "q".into(), max: 1, mode }))
+    node.session.request(&fixtures::encode(&Command::Receive { queue: "q".into(), max: 1, mode }))
 }
 
 fn freeze(node: &mut SoleVoter, millis: u64) {
@@ -168,7 +169,7 @@ fn a_postponed_age_limit_is_listed_as_overdue() {
     assert_eq!(overdue(&node), []);
     wait(&mut node, 3);
     // An idle leader's last entry may be a second old.
-    node.command(&host::send("other", 10..11, 10));
+    node.command(&fixtures::send("other", 10..11, 10));
     assert_eq!(overdue(&node), [(Target::Queue("q".into()), 2)]);
     wait(&mut node, 4);
     assert_eq!(overdue(&node), []);

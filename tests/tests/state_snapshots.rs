@@ -4,8 +4,8 @@
 
 use engine::ids::{LeaseToken, LogIndex, Position, Term};
 use engine::limits::Limits;
-use engine::queue::{Command, LeaseRef, Query, Queues, ReceiveMode, Reply, Retention};
 use engine::state_machine::{BodyRef, RestoreError, StateMachine, WatchOutcome};
+use queues::{Command, LeaseRef, Query, Queues, ReceiveMode, Reply, Retention};
 use tests::commands::take;
 use tests::queues::{CheckedQueues, message};
 

@@ -4,10 +4,10 @@
 use engine::host::{Cluster, Session};
 use engine::ids::NodeId;
 use engine::limits::{ELECTION_TIMEOUT_DEFAULT, HEARTBEAT_INTERVAL_DEFAULT, Limits};
-use engine::queue::Queues;
 use engine::replica::Replica;
 use engine::storage::disk::Lane;
 use engine::time::Micros;
+use queues::Queues;
 
 const STEP: Micros = Micros::from_millis(1);
 const TWO_TIMEOUTS: Micros = Micros(2 * ELECTION_TIMEOUT_DEFAULT.0);

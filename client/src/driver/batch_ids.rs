@@ -1,10 +1,10 @@
 //! Replaces the generated ids of a block's messages with sequence ids, which a cluster remembers by the range.
 //!
 //! No caller has seen these ids yet. Each block draws its sequences anew, when its messages are already fixed, so the
-//! copies of a process never give one id to different messages. Next: `engine::sequence_id`.
+//! copies of a process never give one id to different messages. Next: `queues::sequence_id`.
 
 use crate::entropy::Entropy;
-use engine::sequence_id::SequenceId;
+use queues::sequence_id::SequenceId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The sequence of each queue or topic that gets several messages. A single message keeps its id, which costs less.

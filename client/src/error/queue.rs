@@ -1,8 +1,8 @@
 //! The error of calls on queues, topics and transactions.
 
 use super::{CallError, Rejected};
-use engine::queue::{BadValue, Invalid, Refusal};
-use engine::usage::LimitReached;
+use engine::limits::usage::LimitReached;
+use queues::{BadValue, Invalid, Refusal};
 
 /// Why a call on a [`Queue`](crate::Queue), a [`Topic`](crate::Topic) or a
 /// [`Transaction`](crate::Transaction) failed.

@@ -1,7 +1,7 @@
 //! The filter policies of topics as this client last read them, and the choice that they make for a message.
 
 use super::Policy;
-use engine::queue::{FilterChoice, Message};
+use queues::{FilterChoice, Message};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use tokio::sync::OnceCell;

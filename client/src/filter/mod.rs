@@ -18,8 +18,8 @@ mod wildcard;
 pub use cache::PolicyCache;
 pub use json::without_byte_order_mark;
 
-use engine::queue::{BadValue, Filter, FilterScope, Message};
 use fields::Fields;
+use queues::{BadValue, Filter, FilterScope, Message};
 use rule::Rule;
 
 /// The type of the attribute `color`, unless it is `String`, stands in the header of this prefix and `color`.

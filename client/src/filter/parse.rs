@@ -12,7 +12,7 @@ use super::rule::{Rule, Scalar, exact_rank, reversed};
 use super::wildcard::Wildcard;
 use super::{Clause, PATH_BYTES_MAX};
 use engine::limits::FILTER_BYTES_MAX;
-use engine::queue::{BadValue, Filter, FilterScope};
+use queues::{BadValue, Filter, FilterScope};
 use serde_json::{Map, Value};
 use std::ops::RangeInclusive;
 

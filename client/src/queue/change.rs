@@ -6,7 +6,7 @@ use crate::error::{client_closed_error, unexpected};
 use crate::handover::{Payload, ReplySize};
 use engine::ids::LogIndex;
 use engine::limits;
-use engine::queue::{
+use queues::{
     Action, CallOptions, Command, Description, Outcome, Overflow, Precondition, QueueSettings,
     Refusal, Retention,
 };

@@ -10,7 +10,7 @@ use crate::queue::{Queue, QueueError};
 use bytes::Bytes;
 use engine::ids::MessageId;
 use engine::limits;
-use engine::queue::{Command, LeaseRef, ReceiveMode, Reply, Retention, Sent};
+use queues::{Command, LeaseRef, ReceiveMode, Reply, Retention, Sent};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -223,7 +223,7 @@ fn decode_receive_reply(answered: ReplyWithBodies) -> Result<Vec<Delivery>, Queu
     let Reply::Received { token, until, deliveries } = reply else {
         return Err(full_or_unexpected_error(&reply).into());
     };
-    let delivery = |(delivered, body): (engine::queue::Delivered, Bytes)| {
+    let delivery = |(delivered, body): (queues::Delivered, Bytes)| {
         Ok(Delivery {
             handle: Handle(LeaseRef { position: delivered.position, token }),
             message: decode(&body)?,

@@ -7,7 +7,7 @@ use crate::error::{invalid, unexpected};
 use crate::message::{check_queue, decode};
 use engine::ids::Position;
 use engine::limits::{FAILURES_PER_READ_MAX, MESSAGES_PER_RECEIVE_MAX};
-use engine::queue::{
+use queues::{
     Action, DroppedFilter, DroppedInfo, DroppedPage, DroppedProgress, DroppedStatus, Inquiry,
     KeepDropped, Message, Outcome, is_copy,
 };

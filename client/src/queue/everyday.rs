@@ -6,7 +6,7 @@ use crate::api::Client;
 use crate::freshness::ReadFrom;
 use crate::message::{Handle, Order, Stored};
 use engine::ids::{MessageId, Position};
-use engine::queue::{CallOptions, Precondition};
+use queues::{CallOptions, Precondition};
 use std::time::Duration;
 
 impl Queue {

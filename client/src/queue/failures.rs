@@ -5,7 +5,7 @@ use crate::error::unexpected;
 use crate::message::Handle;
 use engine::ids::{MessageId, Position};
 use engine::limits::{FAILURES_PER_READ_MAX, REASON_BYTES_MAX};
-use engine::queue::{
+use queues::{
     Action, Failure, Inquiry, MessageDetails, Outcome, Refusal, Settled, truncate_reason,
 };
 

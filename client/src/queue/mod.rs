@@ -29,7 +29,7 @@ use crate::leases::WorkerLeases;
 use crate::message::{Order, check_queue};
 use engine::ids::{LogIndex, Position};
 use engine::limits;
-use engine::queue::{
+use queues::{
     Action, CallId, CallOptions, Description, Inquiry, Lease, Operation, Outcome, OutcomeDetail,
     Precondition, QueueFlow, Redrive, Refusal, Reply, Target,
 };

@@ -1,12 +1,12 @@
 //! Sets and lists the delivery order of queues. The protocol has no dedicated command for this.
 //!
-//! Next: `engine::queue::order_by_sent_at` for how it is done.
+//! Next: `queues::order_by_sent_at` for how it is done.
 
 use crate::api::Client;
 use crate::error::{CallError, invalid};
 use crate::freshness::ReadFrom;
 use crate::message::Order;
-use engine::queue::{
+use queues::{
     Command, Invalid, ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, Retention, order_by_sent_at,
     queue_and_reorder_window, reorder_buffer_list_cursor,
 };

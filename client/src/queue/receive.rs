@@ -9,7 +9,7 @@ use crate::unfinished::{AbandonedRequests, InFlightRequest};
 use bytes::Bytes;
 use engine::hlc::Hlc;
 use engine::limits;
-use engine::queue::{
+use queues::{
     Action, CallOptions, DeliveryInfo, LeaseRef, Origin, Outcome, OutcomeDetail, Precondition,
     ReceiveMode, Settlement,
 };

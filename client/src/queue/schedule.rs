@@ -5,7 +5,7 @@ use crate::ambiguity::check_cron;
 use crate::api::Client;
 use crate::error::unexpected;
 use engine::limits::SCHEDULES_PER_BATCH_MAX;
-use engine::queue::{Action, Inquiry, Outcome, ScheduleAction, ScheduleInfo, ScheduleSettings};
+use queues::{Action, Inquiry, Outcome, ScheduleAction, ScheduleInfo, ScheduleSettings};
 
 /// A cheap handle on one schedule of a queue, which need not exist.
 ///

@@ -7,10 +7,8 @@ use crate::handover::{IdOrigin, Payload, ReplySize};
 use crate::message::{NewMessage, check_queue, encoded_bytes_max};
 use engine::ids::MessageId;
 use engine::limits;
-use engine::queue::{
-    Accepted, Action, Message, Operation, Outcome, Precondition, Reply, SendOptions,
-};
-use engine::sequence_id::SequenceId;
+use queues::sequence_id::SequenceId;
+use queues::{Accepted, Action, Message, Operation, Outcome, Precondition, Reply, SendOptions};
 use std::sync::{Arc, OnceLock};
 
 /// Upper bound on the encoded size of a message's send options, excluding its group and deduplication key.

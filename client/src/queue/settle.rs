@@ -4,7 +4,7 @@ use super::{Queue, QueueError, Started};
 use crate::error::unexpected;
 use crate::message::Handle;
 use engine::limits::REASON_BYTES_MAX;
-use engine::queue::{Action, BadValue, Outcome, Settled, Settlement, truncate_reason};
+use queues::{Action, BadValue, Outcome, Settled, Settlement, truncate_reason};
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -5,7 +5,7 @@ use crate::attempts::Attempts;
 use crate::error::unexpected;
 use crate::queue::QueueError;
 use engine::ids::LogIndex;
-use engine::queue::{
+use queues::{
     Inquiry, Outcome, Precondition, Refusal, TopicAction, TopicDescription, TopicInquiry,
     TopicSettings,
 };

@@ -17,12 +17,12 @@ use crate::queue::{QueueError, REPLY_ITEMS_WITH_QUEUE_NAME, outcome_of};
 use crate::reader::to_stored_message;
 use crate::transaction::Transaction;
 use engine::ids::Position;
-use engine::queue::{
+use pipeline::Pipeline;
+use queues::{
     CallId, Consent, Inquiry, Outcome, Precondition, Published, QueueFlow, Refusal, Reply, SeekTo,
     SendOptions, Subscription, SubscriptionSettings, SubscriptionsOf, Target, TopicAction,
     TopicDescription, TopicInfo, TopicInquiry, TopicOperation, TopicRouting, TopicSettings,
 };
-use pipeline::Pipeline;
 use std::sync::{Arc, OnceLock};
 
 /// A cheap handle on one topic, which need not exist. Every call fails with a [`QueueError`].
@@ -357,7 +357,7 @@ impl Topic {
     async fn seek_with(&self, id: u64, to: SeekTo, purge: bool) -> Result<(), QueueError> {
         let Target::Queue(queue) = self.subscription(id).await?.settings.target else {
             let problem = "its target is a topic, and replay supports only queues";
-            return Err(engine::queue::BadValue::new(format!("subscription {id}"), problem).into());
+            return Err(queues::BadValue::new(format!("subscription {id}"), problem).into());
         };
         let seek = TopicAction::Seek { id, queue, to, purge };
         match purge {

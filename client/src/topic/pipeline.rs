@@ -8,7 +8,7 @@ use crate::filter::cache::Policies;
 use crate::handover::IdOrigin;
 use crate::queue::QueueError;
 use crate::transaction::{read_committed, topic_with_changed_policies};
-use engine::queue::{Published, Transaction};
+use queues::{Published, Transaction};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::{Mutex, mpsc, oneshot};

@@ -6,7 +6,7 @@ use crate::filter::cache::Policies;
 use crate::filter::{Policy, PolicyCache};
 use crate::queue::QueueError;
 use crate::{CallError, Rejected};
-use engine::queue::{Outcome, TopicInquiry};
+use queues::{Outcome, TopicInquiry};
 use std::sync::Arc;
 
 impl Client {

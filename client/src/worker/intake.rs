@@ -17,7 +17,7 @@ use crate::error::{CallError, Rejected};
 use crate::leases::Leases;
 use crate::message::Delivery;
 use crate::queue::{Queue, QueueError};
-use engine::queue::ReceiveMode;
+use queues::ReceiveMode;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};

@@ -8,7 +8,7 @@ use crate::leases::Lease;
 use crate::message::Delivery;
 use crate::queue::QueueError;
 use engine::limits;
-use engine::queue::Settled;
+use queues::Settled;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;

@@ -13,7 +13,7 @@ use crate::leases::{Lease, Leases};
 use crate::message::Handle;
 use crate::queue::{Queue, QueueError};
 use engine::ids::MessageId;
-use engine::queue::{Settled, Settlement};
+use queues::{Settled, Settlement};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};

@@ -269,13 +269,13 @@ impl Access {
     }
 
     /// The user whose dependents this outcome ends, and the rights that remain.
-    pub(crate) fn revoked_by(&self, decided: &ResolvedAccessChange) -> Option<(&User, Rights)> {
+    pub fn revoked_by(&self, decided: &ResolvedAccessChange) -> Option<(&User, Rights)> {
         let ResolvedAccessChange::Revoked(id, rights) = decided else { return None };
         Some((self.user(*id)?, rights.clone().unwrap_or_default()))
     }
 
     /// Applies the outcome stored in the entry at `index`.
-    pub(crate) fn apply(&mut self, index: LogIndex, decided: ResolvedAccessChange) {
+    pub fn apply(&mut self, index: LogIndex, decided: ResolvedAccessChange) {
         self.changed_at = index;
         match decided {
             ResolvedAccessChange::User(user) => {

@@ -3,7 +3,7 @@
 //! The one place that configures bincode. Decoding never panics: any input gives a value or a typed error, and lengths
 //! are checked before anything is allocated. Next: `reader` for the hot paths, `wire` for frames.
 
-pub(crate) mod reader;
+pub mod reader;
 
 use crate::limits;
 use alloc::vec::Vec;

@@ -2,13 +2,13 @@
 //!
 //! The format is bincode's (little-endian, varint), which `encoding` writes; reading it by hand is what makes a send
 //! cheap enough, several times faster than the general decoder. No method panics: any input gives a value or `None`.
-//! Next: `queue::protocol` and `state_machine`.
+//! Next: `queues::protocol` and `state_machine`.
 
 use crate::hlc::Hlc;
 
 /// A decoding cursor; holds the unread bytes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
+pub struct Reader<'a>(pub &'a [u8]);
 
 /// The marker bytes with which varints longer than one byte begin.
 const VARINT_U16_MARKER: u8 = 251;
@@ -32,27 +32,31 @@ fn is_ascii(bytes: &[u8]) -> bool {
 }
 
 impl<'a> Reader<'a> {
+    /// Whether all bytes are read.
     #[inline]
-    pub(crate) fn is_empty(self) -> bool {
+    pub fn is_empty(self) -> bool {
         self.0.is_empty()
     }
 
+    /// The next `N` bytes.
     #[inline]
-    pub(crate) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+    pub fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (array, rest) = self.0.split_first_chunk()?;
         self.0 = rest;
         Some(*array)
     }
 
+    /// The next `len` bytes.
     #[inline]
-    pub(crate) fn slice(&mut self, len: u64) -> Option<&'a [u8]> {
+    pub fn slice(&mut self, len: u64) -> Option<&'a [u8]> {
         let (slice, rest) = self.0.split_at_checked(usize::try_from(len).ok()?)?;
         self.0 = rest;
         Some(slice)
     }
 
+    /// An integer of one to nine bytes.
     #[inline]
-    pub(crate) fn varint(&mut self) -> Option<u64> {
+    pub fn varint(&mut self) -> Option<u64> {
         let [first] = self.array()?;
         match first {
             0..VARINT_U16_MARKER => Some(u64::from(first)),
@@ -63,31 +67,35 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// A varint that fits 32 bits.
     #[inline]
-    pub(crate) fn varint_u32(&mut self) -> Option<u32> {
+    pub fn varint_u32(&mut self) -> Option<u32> {
         u32::try_from(self.varint()?).ok()
     }
 
+    /// Bytes that follow their length.
     #[inline]
-    pub(crate) fn bytes(&mut self) -> Option<&'a [u8]> {
+    pub fn bytes(&mut self) -> Option<&'a [u8]> {
         let len = self.varint()?;
         self.slice(len)
     }
 
     /// Reads a length-prefixed string and returns its bytes, after checking that they are valid UTF-8.
     #[inline(always)]
-    pub(crate) fn utf8_bytes(&mut self) -> Option<&'a [u8]> {
+    pub fn utf8_bytes(&mut self) -> Option<&'a [u8]> {
         let bytes = self.bytes()?;
         // Names are short and mostly ASCII, which is faster to check than UTF-8.
         (is_ascii(bytes) || core::str::from_utf8(bytes).is_ok()).then_some(bytes)
     }
 
-    pub(crate) fn string(&mut self) -> Option<&'a str> {
+    /// UTF-8 that follows its length.
+    pub fn string(&mut self) -> Option<&'a str> {
         core::str::from_utf8(self.bytes()?).ok()
     }
 
+    /// A timestamp, as a varint.
     #[inline]
-    pub(crate) fn timestamp(&mut self) -> Option<Hlc> {
+    pub fn timestamp(&mut self) -> Option<Hlc> {
         self.varint().map(Hlc)
     }
 }

@@ -18,8 +18,8 @@ use crate::access::{
 };
 use crate::agreement::{LEVEL_SAFE_DEFAULTS, LEVEL_VERIFIED_SENDERS};
 use crate::api::{AskError, CommandError, Request, Response, Token};
-use crate::block::{Block, BlockBuilder, BlockKind};
 use crate::ids::{LogIndex, SessionId, UserId};
+use crate::session::block::{Block, BlockBuilder, BlockKind};
 use crate::state_machine::StateMachine;
 use crate::state_machine::unstable::{Capabilities, Dependent};
 use crate::time::Now;

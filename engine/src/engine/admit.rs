@@ -10,9 +10,9 @@ use crate::api::{
     AdminChange, Ask, AskError, LimitedResource, Rejection, Request, Response, Token,
 };
 use crate::limits::bounds::{REQUESTS_MAX, WAITING_BYTES_MAX, WATCHES_MAX};
+use crate::limits::usage::{Pool, PoolUse};
 use crate::state_machine::StateMachine;
 use crate::time::Now;
-use crate::usage::{Pool, PoolUse};
 use alloc::string::ToString;
 
 impl<S: StateMachine> Engine<S> {

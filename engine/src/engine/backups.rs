@@ -5,7 +5,7 @@
 //! without a request, or when a leader's snapshot is installed. Never trusts a client: a read request is bounded in
 //! count and bytes, and a record that is not here is just reported as absent.
 //!
-//! Next: `crate::backup` for the client's side, `fetches` for the reads.
+//! Next: `crate::storage::backup` for the client's side, `fetches` for the reads.
 
 use super::fetches::{FetchPurpose, take_consecutive_range};
 use super::{Effect, Effects, Engine, ServeResult};

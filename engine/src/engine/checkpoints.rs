@@ -15,13 +15,13 @@
 //! or not continued by the log, the state is rebuilt from those. Next: `snapshot_state` for the layout.
 
 use super::Engine;
-use crate::checksum::RunningChecksum;
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, LogPosition};
 use crate::limits::bounds::SNAPSHOT_BYTES_PER_TURN;
+use crate::record::checksum::RunningChecksum;
 use crate::session::{SessionCursor, Sessions};
-use crate::snapshot_state::split_sections;
+use crate::state_machine::snapshot_state::split_sections;
 use crate::state_machine::unstable::Capabilities;
 use crate::state_machine::{RestoreError, StateMachine, read_value};
 use alloc::vec;

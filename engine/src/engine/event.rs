@@ -1,10 +1,10 @@
 //! The events that an engine reports to operators and to the simulator's correctness checks.
 
 use crate::api::Shortage;
-use crate::damage::Damaged;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::raft::{Membership, RoleName};
+use crate::record::damage::Damaged;
 use alloc::boxed::Box;
 use alloc::string::String;
 

@@ -1,19 +1,19 @@
 //! Derives the limit on the state's size from the members' memory, and reports resource usage.
 //!
 //! Owns the memory size that each member has reported. The bound itself is part of the agreement, so it changes at one
-//! entry on all members. Next: `crate::usage` for the values, `queue::verbs::admit` for what happens at the bound.
+//! entry on all members. Next: `crate::limits::usage` for the values, `queues::verbs::admit` for what happens at the bound.
 
 use super::Engine;
 use crate::agreement::{Agreement, LEVEL_IDEMPOTENT_CALLS, OutOfRange, StateSizeLimit};
 use crate::api::{AskError, Token};
 use crate::ids::NodeId;
 use crate::limits::bounds::STATE_BYTES_MAX;
+use crate::limits::memory_budget::MemoryBudget;
+use crate::limits::usage::{Pool, PoolUse, Usage};
 use crate::limits::{STATE_LIMIT_BYTES_MAX, STATE_LIMIT_BYTES_MIN};
-use crate::memory_budget::MemoryBudget;
 use crate::state_machine::StateMachine;
 use crate::state_machine::unstable::Capabilities;
 use crate::time::Now;
-use crate::usage::{Pool, PoolUse, Usage};
 
 impl<S: StateMachine> Engine<S> {
     /// See [`Replica::note_memory`](crate::replica::Replica::note_memory).

@@ -1,7 +1,7 @@
 //! The no-op entries that mark outages for the state machine: one begins each term, and others follow a leader's stalls.
 //!
 //! While a stall lasts, a no-op precedes each batch and replaces each tick, so no time limit runs out during it. A last
-//! one starts the grace period. Next: `queue::verbs::outage` for what follows from a mark.
+//! one starts the grace period. Next: `queues::verbs::outage` for what follows from a mark.
 
 use super::Engine;
 use crate::agreement::LEVEL_DELIVERY_CONTRACT;

@@ -5,10 +5,10 @@
 
 use super::{Effects, Engine, ServeResult, not_leader, respond_all};
 use crate::api::{LimitedResource, Rejection, Response, Token};
-use crate::block::{Block, BlockKind, LENGTH_BYTES};
 use crate::ids::{LogIndex, NodeId, UserId};
 use crate::limits::bounds;
 use crate::record::{EntryKind, RecordBuilder, pages};
+use crate::session::block::{Block, BlockKind, LENGTH_BYTES};
 use crate::state_machine::StateMachine;
 use crate::state_machine::unstable::Capabilities;
 use crate::time::Now;

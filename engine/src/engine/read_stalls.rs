@@ -3,7 +3,7 @@
 //! Next: `raft::transfer` for what a leader does about it, and `fetches` for the responses that wait meanwhile.
 
 use super::Engine;
-use crate::disk_latency::DiskLatency;
+use crate::raft::disk_latency::DiskLatency;
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
 

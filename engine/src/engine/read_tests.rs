@@ -3,24 +3,81 @@
 
 use super::{Effect, Engine};
 use crate::api::{Rejection, Request, Response, Token, TransferError};
-use crate::block::BlockBuilder;
 use crate::engine::{Config, Input};
 use crate::ids::{ClusterId, GroupId, NodeId, Sequence, SessionId};
 use crate::limits::{self, LONG_POLL_HEAD_START, Limits};
-use crate::queue::tests::message;
-use crate::queue::{Command, Query, Queues, ReceiveMode, Reply};
 use crate::raft::{Membership, Recovered};
+use crate::session::block::BlockBuilder;
+use crate::state_machine::{CommandContext, RestoreError, StateMachine, WatchOutcome};
 use crate::time::{Micros, Now};
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
+const ADD: &[u8] = b"add";
+/// The query that waits for an item. Any other waits for ever.
+const ITEMS: &[u8] = b"item";
+
+/// Numbered items, which are added and taken in order.
+#[derive(Default)]
+struct Items {
+    added: u64,
+    taken: u64,
+    woken: Vec<u64>,
+}
+
+impl StateMachine for Items {
+    type Reply = ();
+
+    fn validate(&self, _: &[u8]) -> Result<(), ()> {
+        Ok(())
+    }
+
+    fn apply(&mut self, _: CommandContext, command: &[u8]) {
+        if command == ADD {
+            self.added += 1;
+            self.woken.push(1);
+        } else {
+            self.taken += 1;
+        }
+    }
+
+    fn query(&self, _: &[u8]) {}
+
+    fn watch(&self, query: &[u8]) -> WatchOutcome {
+        match self.first_ready(query) {
+            Some(_) => WatchOutcome::Ready,
+            None => WatchOutcome::Wait(u64::from(query == ITEMS)),
+        }
+    }
+
+    fn take_woken(&mut self, keys: &mut Vec<u64>) {
+        keys.append(&mut self.woken);
+    }
+
+    fn first_ready(&self, query: &[u8]) -> Option<u64> {
+        (query == ITEMS && self.taken < self.added).then_some(self.taken)
+    }
+
+    fn snapshot(&self, _: &mut Vec<u8>) {}
+
+    fn restore(&mut self, _: &[u8]) -> Result<(), RestoreError> {
+        Ok(())
+    }
+
+    fn write_reply((): &(), _: &mut Vec<u8>) {}
+
+    fn read_reply(_: &mut &[u8]) -> Result<(), RestoreError> {
+        Ok(())
+    }
+}
+
 struct SingleNode {
-    engine: Engine<Queues>,
+    engine: Engine<Items>,
     now: Now,
     /// The tokens of woken watchers, in order.
     woken: Vec<u64>,
-    answers: Vec<Response<Reply>>,
+    answers: Vec<Response<()>>,
     session: SessionId,
     sent: u64,
 }
@@ -40,8 +97,7 @@ impl SingleNode {
             seed: 1,
         };
         let now = Now { wall: Micros::from_secs(1), ..Now::default() };
-        let machine = Queues::new(&config.limits);
-        let engine = Engine::new(config, machine, &Recovered::default(), now).unwrap();
+        let engine = Engine::new(config, Items::default(), &Recovered::default(), now).unwrap();
         let (woken, answers) = (Vec::new(), Vec::new());
         let mut alone = Self { engine, now, woken, answers, session: SessionId(0), sent: 0 };
         alone.wait(alone.engine.next_deadline().unwrap());
@@ -90,25 +146,25 @@ impl SingleNode {
     }
 
     fn watch(&mut self, token: u64) {
-        let query = Bytes::from(Query::Available { queue: "q".into() }.encode());
+        let query = Bytes::from_static(ITEMS);
         let until = self.now.monotonic + Micros::from_secs(30);
         self.ask(token, Request::Watch { query, until });
     }
 
-    fn command(&mut self, command: &Command) {
+    fn command(&mut self, command: &[u8]) {
         self.sent += 1;
         let sequence = Sequence(self.sent);
         let mut block = BlockBuilder::commands(self.session, sequence, sequence);
-        block.push_with(|out| command.encode_into(out));
+        block.push(command);
         self.ask(0, Request::Propose(block.finish().into()));
     }
 
     fn send(&mut self) {
-        self.command(&Command::Send { messages: vec![message(self.sent)] });
+        self.command(ADD);
     }
 
     fn receive_and_delete(&mut self) {
-        self.command(&Command::Receive { queue: "q".into(), max: 1, mode: ReceiveMode::Take });
+        self.command(b"take");
     }
 }
 
@@ -193,7 +249,7 @@ fn at_the_watch_limit_only_a_watch_that_has_to_wait_is_rejected() {
     node.engine.limits.waiting_requests_max = 1;
     node.answers.clear();
     for (token, seconds) in [(1, 30), (2, 30), (3, 0)] {
-        let query = Bytes::from(Query::Available { queue: "empty".into() }.encode());
+        let query = Bytes::from_static(b"none");
         let until = node.now.monotonic + Micros::from_secs(seconds);
         node.ask(token, Request::Watch { query, until });
     }

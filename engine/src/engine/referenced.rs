@@ -9,9 +9,9 @@ use super::Engine;
 use super::index_set::IndexSet;
 use crate::ids::LogIndex;
 use crate::limits::bounds::{PASSED_PER_TURN_MAX, WEIGHED_AT_ONCE_MAX};
+use crate::limits::work::WorkMeter;
 use crate::state_machine::unstable::Capabilities;
 use crate::state_machine::{BodyChanges, StateMachine};
-use crate::work::WorkMeter;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 

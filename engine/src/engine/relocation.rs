@@ -26,12 +26,12 @@
 use super::apply::ApplyError;
 use super::fetches::{FetchPurpose, body_of};
 use super::{Effect, Effects, Engine};
-use crate::block;
 use crate::encoding::reader::Reader;
 use crate::ids::{LogIndex, Position};
 use crate::limits::{RECORD_PAYLOAD_BYTES_MAX, bounds};
 use crate::probes;
 use crate::record::{EntryKind, Record, RecordBuilder};
+use crate::session::block;
 use crate::state_machine::{BodyRef, CommandContext, StateMachine};
 use crate::time::{Micros, Now};
 use alloc::collections::{BTreeSet, VecDeque};
@@ -114,11 +114,13 @@ impl RelocationPass {
 }
 
 /// One relocated body, as parsed from the payload of a relocation entry.
-pub(crate) struct RelocatedBody<'a> {
-    pub(crate) from: Position,
+pub struct RelocatedBody<'a> {
+    /// Where the body was before.
+    pub from: Position,
     /// Bytes from the start of the payload.
-    pub(crate) offset: u32,
-    pub(crate) body: &'a [u8],
+    pub offset: u32,
+    /// The encoded message.
+    pub body: &'a [u8],
 }
 
 /// Applies the payload of a relocation entry; `None` if it is malformed.
@@ -134,7 +136,7 @@ pub fn relocate_bodies(
 }
 
 /// The bodies in a relocation payload, in order; `None` if it is malformed.
-pub(crate) fn parse_relocated_bodies(payload: &[u8]) -> Option<Vec<RelocatedBody<'_>>> {
+pub fn parse_relocated_bodies(payload: &[u8]) -> Option<Vec<RelocatedBody<'_>>> {
     let mut reader = Reader(payload);
     if reader.array()? != [PAYLOAD_VERSION] {
         return None;

@@ -6,10 +6,10 @@
 //! `snapshots` replaces a damaged snapshot. Next: `repair`.
 
 use super::{Effect, Effects, Engine, Event};
-use crate::damage::Damaged;
-use crate::file_name::FileName;
+use crate::ids::file_name::FileName;
 use crate::ids::{LogIndex, NodeId};
 use crate::raft::{LogPosition, Recovered};
+use crate::record::damage::Damaged;
 use crate::state_machine::StateMachine;
 use alloc::format;
 use alloc::string::String;

@@ -17,12 +17,12 @@
 use super::apply::ApplyError;
 use super::{Engine, Event};
 use crate::api::{DiskSpace, LimitedResource, Rejection, Shortage};
-use crate::block::Block;
 use crate::encoding;
 use crate::ids::{LogIndex, Sequence};
 use crate::limits::bounds::DISPENSABLE_BYTES_MAX;
 use crate::record::EntryKind;
 use crate::record::control::Control;
+use crate::session::block::Block;
 use crate::state_machine::StateMachine;
 use crate::state_machine::unstable::Capabilities;
 use crate::time::{Micros, Now};

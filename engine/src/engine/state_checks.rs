@@ -3,16 +3,16 @@
 //! Every member takes one after the first entry of each interval of log time, so no entry has to ask for it. A digest
 //! is the checksum of a snapshot that is written nowhere, in slices, while entries continue to be applied. A
 //! member that is busy with a real snapshot abstains. So does one whose build is ahead of the cluster's level: it may
-//! serialise the same state differently than the older builds beside it. Next: `crate::divergence` for the verdict.
+//! serialise the same state differently than the older builds beside it. Next: `crate::state_machine::divergence` for the verdict.
 
 use super::{Effects, Engine};
 use crate::agreement::LEVEL_STATE_CHECKS;
-use crate::checksum::RunningChecksum;
-use crate::divergence::{Judge, StateChecks, StateDigest};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, NodeId};
 use crate::limits::bounds::{SNAPSHOT_BYTES_PER_TURN, STATE_CHECK_MILLIS};
+use crate::record::checksum::RunningChecksum;
 use crate::state_machine::StateMachine;
+use crate::state_machine::divergence::{Judge, StateChecks, StateDigest};
 use crate::state_machine::unstable::Capabilities;
 use alloc::format;
 use alloc::vec::Vec;

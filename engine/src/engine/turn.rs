@@ -6,9 +6,9 @@
 
 use super::Engine;
 use crate::limits::bounds::{APPLY_BYTES_PER_TURN, APPLY_WORK_PER_TURN};
+use crate::limits::work::WorkAmount;
 use crate::state_machine::StateMachine;
 use crate::state_machine::unstable::Capabilities;
-use crate::work::WorkAmount;
 
 /// The work done in this turn for one activity: applying entries, or answering queries.
 #[derive(Clone, Copy, Default, Debug)]

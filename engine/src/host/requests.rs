@@ -1,15 +1,9 @@
-//! Client-side helpers: they build a session's requests, and numbered test messages for the queues.
+//! Builds the requests of a client's session.
 
 use crate::api::{Request, Response};
-use crate::block::BlockBuilder;
-use crate::hlc::Hlc;
-use crate::ids::{MessageId, Sequence, SessionId};
-use crate::queue::{Command, Message};
-use alloc::string::String;
-use alloc::vec;
-use alloc::vec::Vec;
+use crate::ids::{Sequence, SessionId};
+use crate::session::block::BlockBuilder;
 use core::fmt::Debug;
-use core::ops::Range;
 
 /// A client's side of a session, with one command in flight at a time. The default session is not open.
 #[derive(Clone, Default, Debug)]
@@ -51,32 +45,4 @@ impl Session {
     pub fn rewind(&mut self) {
         self.last = self.last.previous();
     }
-}
-
-/// The id of the [`message`] with this number.
-#[must_use]
-pub fn message_id(number: u64) -> MessageId {
-    MessageId(u128::from(number).to_le_bytes())
-}
-
-/// A message to `queue`, without sender, send time or headers.
-#[must_use]
-pub fn message(queue: &str, number: u64, body: Vec<u8>) -> Message {
-    let (id, to) = (message_id(number), queue.into());
-    Message { id, from: String::new(), to, sent_at: Hlc::ZERO, headers: Vec::new(), body }
-}
-
-/// A command that sends one [`message`] for each number. Each body is filled with the lowest byte of its number.
-#[must_use]
-pub fn send(queue: &str, numbers: Range<u64>, body_bytes: usize) -> Command {
-    let messages = numbers.map(|number| message(queue, number, vec![number as u8; body_bytes]));
-    Command::Send { messages: messages.collect() }
-}
-
-/// Encodes a queue command.
-#[must_use]
-pub fn encode(command: &Command) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    command.encode_into(&mut bytes);
-    bytes
 }

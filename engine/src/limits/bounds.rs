@@ -1,5 +1,5 @@
 //! The engine's size limits and per-turn work budgets that the simulator can lower; see
-//! [`TunableLimit`](crate::bound::TunableLimit).
+//! [`TunableLimit`](crate::limits::bound::TunableLimit).
 
 pub mod gateway;
 pub mod network;

@@ -13,6 +13,7 @@
 
 mod compact;
 mod conflict;
+pub(crate) mod disk_latency;
 mod election;
 mod follower;
 mod install;

@@ -3,10 +3,10 @@
 //! Owns the types only. Next: `log` issues each [`Persist`] and learns of its completion.
 
 use super::{Membership, Reset, Snapshot};
-use crate::damage::Damaged;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, LogPosition, NodeId, Term};
 use crate::record::Record;
+use crate::record::damage::Damaged;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 

@@ -2,8 +2,8 @@
 
 use super::output::Output;
 use super::snapshot::{Snapshot, SnapshotMeta, SnapshotWrite};
-use crate::checksum::RunningChecksum;
 use crate::ids::Term;
+use crate::record::checksum::RunningChecksum;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;

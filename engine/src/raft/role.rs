@@ -152,7 +152,7 @@ pub(super) struct Reads {
 
 /// The origin of a read.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Reader {
+pub(crate) enum Reader {
     /// A client of this member.
     Here(Token),
     /// A follower, with its request id.

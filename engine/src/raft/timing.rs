@@ -2,9 +2,9 @@
 //!
 //! Pure bookkeeping; sets no timer. Next: `timeout`, which does.
 
-use crate::disk_latency::DiskLatency;
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits::{ELECTION_TIMEOUT_DEFAULT, ROUND_TRIP_MAX};
+use crate::raft::disk_latency::DiskLatency;
 use crate::time::Micros;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;

@@ -2,9 +2,9 @@
 
 use super::{OpenError, Replica};
 use crate::engine::Engine;
+use crate::engine::restorer::RestoreFailure;
 use crate::limits::bounds::RESTORE_STEPS_PER_TURN;
 use crate::raft::SnapshotMeta;
-use crate::restorer::RestoreFailure;
 use crate::state_machine::StateMachine;
 use crate::storage::disk::{Disk, FileName};
 use crate::storage::{SnapshotDamage, StorageError, Store};

@@ -2,9 +2,9 @@
 
 use super::Replica;
 use super::driver::Output;
-use crate::divergence::{StateChecks, StateDigest};
 use crate::ids::{LogIndex, NodeId};
 use crate::state_machine::StateMachine;
+use crate::state_machine::divergence::{StateChecks, StateDigest};
 use alloc::vec::Vec;
 
 impl<S: StateMachine> Replica<S> {

@@ -162,23 +162,23 @@ impl<'a> SnapshotReader<'a> {
 /// Methods for reading a snapshot that arrives in chunks.
 impl<'a> SnapshotReader<'a> {
     /// Creates a reader for the chunk `bytes`, which begins at offset `position` of the snapshot.
-    pub(crate) fn at_offset(bytes: &'a [u8], position: usize) -> Self {
+    pub fn at_offset(bytes: &'a [u8], position: usize) -> Self {
         Self { rest: Reader(bytes), len: position + bytes.len() }
     }
 
     /// The bytes that have not been read.
-    pub(crate) fn rest(&self) -> &'a [u8] {
+    pub fn rest(&self) -> &'a [u8] {
         self.rest.0
     }
 
     /// The number of restore steps to charge for the bytes read since `position`.
-    pub(crate) fn steps_since(&self, position: usize) -> usize {
+    pub fn steps_since(&self, position: usize) -> usize {
         1 + (self.position() - position) / BYTES_PER_STEP
     }
 
     /// Runs `read`, which must be safe to repeat after a failure. Returns `None`, and consumes nothing, if it failed
     /// but may succeed with more input.
-    pub(crate) fn try_read<T>(
+    pub fn try_read<T>(
         &mut self,
         is_end: bool,
         read: impl FnOnce(&mut Self) -> Result<T, RestoreError>,

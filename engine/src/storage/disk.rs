@@ -3,7 +3,7 @@
 //! The real implementation uses files and `fdatasync`; the simulated one injects disk faults. Nothing else in the
 //! system touches a disk. Next: `storage`, which issues the operations.
 
-pub use crate::file_name::FileName;
+pub use crate::ids::file_name::FileName;
 
 use alloc::string::String;
 use alloc::vec::Vec;

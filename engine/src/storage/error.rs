@@ -3,8 +3,8 @@
 //! Owns the error types and their messages. Never detects an error: `scan` and `recovery` do. Next: `recovery`.
 
 use super::disk::{DiskError, FileName};
-use crate::damage::{Damage, SnapshotDamage};
 use crate::ids::{ClusterId, GroupId, LogIndex, NodeId};
+use crate::record::damage::{Damage, SnapshotDamage};
 use alloc::boxed::Box;
 use core::fmt;
 

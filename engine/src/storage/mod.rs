@@ -34,6 +34,7 @@
 //! Next: `store`.
 
 mod archive;
+pub mod backup;
 mod directory;
 pub mod disk;
 mod error;
@@ -54,14 +55,13 @@ mod snapshots;
 mod store;
 mod stranded;
 
-pub use crate::backup::{RestoreFileError, restore, restored_node};
-pub use crate::damage::{Damage, Damaged, SnapshotDamage};
 pub use crate::raft::{HardState, IoId, Persist, Recovered};
+pub use crate::record::damage::{Damage, Damaged, SnapshotDamage};
 pub use archive::CleaningPlan;
 pub use error::{StorageError, Whose};
 pub(crate) use excerpts::{ExcerptPlan, Pages};
 pub use identity::{FoundersError, Identity};
-pub(crate) use offline::LogWriter;
+pub use offline::LogWriter;
 #[doc(hidden)]
 pub use offline::Survey;
 pub use offline::{

@@ -24,10 +24,10 @@ use super::format::{
     SEGMENT_FIRST, SEGMENT_HEADER_BYTES, SegmentHeader,
 };
 use super::prefix::{if_intact, u64_at};
-use crate::damage::Damage;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, LogPosition, Term};
 use crate::limits::bounds;
+use crate::record::damage::Damage;
 use crate::record::{EntryKind, RECORD_HEADER_BYTES, Record, RecordError};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

@@ -110,7 +110,8 @@ impl StampBounds {
         self.changes.back().copied().unwrap_or_default()
     }
 
-    pub(crate) fn push(&mut self, bound: StampBound) {
+    /// Records a bound from the log.
+    pub fn push(&mut self, bound: StampBound) {
         self.changes.push_back(bound);
         if self.changes.len() > REMEMBERED
             && let Some(oldest) = self.changes.pop_front()

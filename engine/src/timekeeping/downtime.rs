@@ -27,8 +27,9 @@ impl Span {
     }
 }
 
+/// The recent outages, which deadlines leave out.
 #[derive(Clone, Copy, Default, Debug, Encode, Decode)]
-pub(crate) struct Downtime {
+pub struct Downtime {
     /// The newest first.
     spans: [Span; SPANS],
     /// The end of the first recorded outage.
@@ -45,7 +46,7 @@ fn millis_between(from: Hlc, to: Hlc) -> u64 {
 impl Downtime {
     /// The end of the latest outage; `None` if there has been none since level 11.
     #[inline]
-    pub(crate) fn last_end(&self) -> Option<Hlc> {
+    pub fn last_end(&self) -> Option<Hlc> {
         Some(self.spans[0].to).filter(|end| *end != Hlc::ZERO)
     }
 
@@ -130,7 +131,7 @@ impl Downtime {
 
     /// When a deduplication key ends whose own window reaches from `stamp` to `until`. Outages extend it only until it has
     /// had a dedup window of uptime, because a key that outlasts its retries would suppress a new message.
-    pub(crate) fn key_end(&self, stamp: Hlc, until: Hlc, window_millis: u64) -> Hlc {
+    pub fn key_end(&self, stamp: Hlc, until: Hlc, window_millis: u64) -> Hlc {
         let mut end = until.min(stamp.after_millis(window_millis));
         for span in self.spans.iter().rev() {
             if (stamp..end).contains(&span.from) {
@@ -142,12 +143,7 @@ impl Downtime {
 
     /// The latest time to which outages may postpone what is due at `due`: `grace_millis` of uptime later, and at most
     /// `millis_max` later. `None` below level 11.
-    pub(crate) fn postponement_end(
-        &self,
-        due: Hlc,
-        grace_millis: u64,
-        millis_max: u64,
-    ) -> Option<Hlc> {
+    pub fn postponement_end(&self, due: Hlc, grace_millis: u64, millis_max: u64) -> Option<Hlc> {
         // The outages before the record began are unknown.
         let due = self.last_end().map(|_| due.max(self.since))?;
         Some(self.after_uptime(due, grace_millis).min(due.after_millis(millis_max)))

@@ -3,7 +3,7 @@
 //! Two claims far enough apart give the rate, to within their errors. Next: `time_claim` for how a rate is used.
 
 use crate::time::Micros;
-use crate::time_claim::{Claim, Rate};
+use crate::time::claim::{Claim, Rate};
 use alloc::collections::VecDeque;
 
 /// The minimum interval between stored claims.

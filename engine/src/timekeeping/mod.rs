@@ -15,14 +15,14 @@ mod timeline;
 mod trust;
 mod wait;
 
-pub use crate::time_claim::{Claim, Rate, agree};
+pub use crate::time::claim::{Claim, Rate, agree};
 pub use bounds::{StampBound, StampBounds};
-pub(crate) use downtime::Downtime;
+pub use downtime::Downtime;
 pub use ntp::PACKET_BYTES;
 pub use servers::ServerFault;
 pub(crate) use status::ahead;
 pub use status::{MemberTime, TimeStatus, TimelineStatus};
-pub(crate) use timeline::Supplement;
+pub use timeline::Supplement;
 pub use timeline::{Leap, TimeChange, TimeRequest, Timeline};
 pub(crate) use trust::{TOLERANCE, is_exact};
 pub(crate) use wait::ClusterTimeWait;

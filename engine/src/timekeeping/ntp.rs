@@ -4,7 +4,7 @@
 //! nothing, and the reply must echo it. Next: `servers` for when requests are sent.
 
 use crate::time::Micros;
-use crate::time_claim::{Claim, Rate};
+use crate::time::claim::{Claim, Rate};
 
 /// Bytes of an NTP request or reply.
 pub const PACKET_BYTES: usize = 48;

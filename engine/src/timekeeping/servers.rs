@@ -8,7 +8,7 @@ use super::ntp::{self, Answer};
 use super::source::Source;
 use crate::hlc::month_end;
 use crate::time::Micros;
-use crate::time_claim::{Claim, Rate, agree};
+use crate::time::claim::{Claim, Rate, agree};
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 use rand::rngs::Xoshiro256PlusPlus;

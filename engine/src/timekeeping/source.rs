@@ -1,7 +1,7 @@
 //! The recent claims of one time source: another member, or a time server.
 
 use crate::time::Micros;
-use crate::time_claim::{Claim, Rate};
+use crate::time::claim::{Claim, Rate};
 use alloc::collections::VecDeque;
 
 /// Claims kept per source. The fastest replies give the narrowest claims, so intersecting a few acts as a filter.

@@ -131,10 +131,10 @@ impl TimeChange {
 
 /// What level 11 adds to the timeline. Snapshots store it separately.
 #[derive(Clone, Copy, Default, Debug, Encode, Decode)]
-pub(crate) struct Supplement {
+pub struct Supplement {
     pub(crate) downtime: Downtime,
     /// When a hold last ended without counting its leap.
-    pub(crate) kept_at: Hlc,
+    pub kept_at: Hlc,
     /// The ids of the operators' latest requests.
     requests: [Option<u64>; REQUESTS],
 }
@@ -244,8 +244,9 @@ impl Timeline {
         Hlc(stamp.0.saturating_sub(offset.map_or(0, |(_, millis)| Hlc::from_millis(*millis).0)))
     }
 
+    /// What feature level 11 adds to the timeline.
     #[inline]
-    pub(crate) const fn supplement(&self) -> &Supplement {
+    pub const fn supplement(&self) -> &Supplement {
         &self.supplement.0
     }
 
@@ -253,8 +254,9 @@ impl Timeline {
         self.supplement.0 = supplement;
     }
 
+    /// The recent outages.
     #[inline]
-    pub(crate) const fn downtime(&self) -> &Downtime {
+    pub const fn downtime(&self) -> &Downtime {
         &self.supplement.0.downtime
     }
 

@@ -9,12 +9,11 @@ use crate::api::{BackupAnswer, BackupRequest, CommandError, Rejection, Response}
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, NodeId, SessionId};
 use crate::limits;
-use crate::queue::Reply;
 use crate::raft::{ChangeRequest, Membership};
 use crate::time::Micros;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use bincode::{Decode, Encode};
+use bincode::{BorrowDecode, Decode, Encode};
 use bytes::{Bytes, BytesMut};
 
 pub use super::handshake::{
@@ -67,13 +66,13 @@ pub enum Call {
 
 /// From node to client.
 #[derive(Clone, PartialEq, Debug, Encode, Decode)]
-pub enum ServerFrame {
+pub enum ServerFrame<R> {
     /// The response to a call. The frame's tail carries its message bodies, concatenated.
     Response {
         /// The request number from the client's call.
         request: u64,
         /// The response without its message bodies, which are in the frame's tail.
-        answer: Answer,
+        answer: Answer<R>,
         /// The length of each body in the tail.
         body_lens: Vec<u32>,
     },
@@ -95,14 +94,14 @@ pub enum ServerFrame {
 /// A [`Response`] of the queue machine without its bodies.
 #[derive(Clone, PartialEq, Debug, Encode, Decode)]
 #[allow(missing_docs, reason = "the same as in `api::Response`, variant by variant")]
-pub enum Answer {
-    Applied { index: LogIndex, results: Vec<Result<Reply, CommandError>> },
+pub enum Answer<R> {
+    Applied { index: LogIndex, results: Vec<Result<R, CommandError>> },
     SessionOpened(SessionId),
     SessionClosed,
-    Answer { at: LogIndex, reply: Reply },
-    Invalid { command: u32, reply: Reply },
+    Answer { at: LogIndex, reply: R },
+    Invalid { command: u32, reply: R },
     TooLarge { bytes: u64, max: u64 },
-    Stale { at: LogIndex, log_time: Hlc, reply: Reply },
+    Stale { at: LogIndex, log_time: Hlc, reply: R },
     Changed { index: LogIndex, membership: Box<Membership> },
     Transferred { leader: NodeId },
     Ready,
@@ -115,18 +114,18 @@ pub enum Answer {
 
 /// Splits a response into its structured part, for the frame's head, and its message bodies, for the frame's tail.
 #[must_use]
-pub fn split_response(mut response: Response<Reply>) -> (Answer, Vec<Bytes>) {
+pub fn split_response<R>(mut response: Response<R>) -> (Answer<R>, Vec<Bytes>) {
     let bodies = response.bodies_mut().map(core::mem::take).unwrap_or_default();
     (response_head(response, |reply| reply, |results, _| results), bodies)
 }
 
 /// Converts a response to a frame's head, dropping its bodies. `one` converts a single reply. `all` converts the
 /// replies of a block; it is separate so that the queue state machine can reuse its list without copying.
-pub(super) fn response_head<R, F: FnMut(R) -> Reply>(
+pub(super) fn response_head<R, H, F: FnMut(R) -> H>(
     response: Response<R>,
     mut one: F,
-    all: impl FnOnce(Vec<Result<R, CommandError>>, F) -> Vec<Result<Reply, CommandError>>,
-) -> Answer {
+    all: impl FnOnce(Vec<Result<R, CommandError>>, F) -> Vec<Result<H, CommandError>>,
+) -> Answer<H> {
     match response {
         Response::Applied { index, results, .. } => {
             Answer::Applied { index, results: all(results, one) }
@@ -152,7 +151,7 @@ pub(super) fn response_head<R, F: FnMut(R) -> Reply>(
 
 /// Rebuilds a response from a frame's head and its message bodies; the inverse of [`split_response`].
 #[must_use]
-pub fn join_response(answer: Answer, bodies: Vec<Bytes>) -> Response<Reply> {
+pub fn join_response<R>(answer: Answer<R>, bodies: Vec<Bytes>) -> Response<R> {
     match answer {
         Answer::Applied { index, results } => Response::Applied { index, results, bodies },
         Answer::SessionOpened(session) => Response::SessionOpened(session),
@@ -174,13 +173,18 @@ pub fn join_response(answer: Answer, bodies: Vec<Bytes>) -> Response<Reply> {
 
 /// Appends a node's response to a call. If the head exceeds the frame limit, as the replies of a large block can,
 /// appends [`Answer::TooLarge`] instead.
-pub fn write_response(out: &mut BytesMut, request: u64, response: Response<Reply>) {
+pub fn write_response<R: Encode>(out: &mut BytesMut, request: u64, response: Response<R>) {
     let (answer, bodies) = split_response(response);
     write_answer(out, request, answer, &bodies);
 }
 
 /// Like [`write_response`], for a response that is already split from its bodies.
-pub(super) fn write_answer(out: &mut BytesMut, request: u64, answer: Answer, bodies: &[Bytes]) {
+pub(super) fn write_answer<R: Encode>(
+    out: &mut BytesMut,
+    request: u64,
+    answer: Answer<R>,
+    bodies: &[Bytes],
+) {
     let body_lens = bodies
         .iter()
         .map(|body| u32::try_from(body.len()).expect("bounded by the limits"))
@@ -192,7 +196,7 @@ pub(super) fn write_answer(out: &mut BytesMut, request: u64, answer: Answer, bod
     if head_bytes as usize > limits::FRAME_HEAD_BYTES_MAX {
         out.truncate(start);
         let (bytes, max) = (u64::from(head_bytes), limits::FRAME_HEAD_BYTES_MAX as u64);
-        write_answer(out, request, Answer::TooLarge { bytes, max }, &[]);
+        write_answer::<R>(out, request, Answer::TooLarge { bytes, max }, &[]);
     }
 }
 
@@ -213,8 +217,10 @@ pub fn read_client_frame(frame: &Frame) -> Result<ClientFrame, WireError> {
 ///
 /// # Errors
 /// The head is not a [`ServerFrame`], or the tail does not match its body lengths.
-pub fn read_server_frame(frame: &Frame) -> Result<(ServerFrame, Vec<Bytes>), WireError> {
-    let server_frame: ServerFrame = decode("a server frame", &frame.head)?;
+pub fn read_server_frame<R: for<'a> BorrowDecode<'a, ()>>(
+    frame: &Frame,
+) -> Result<(ServerFrame<R>, Vec<Bytes>), WireError> {
+    let server_frame: ServerFrame<R> = decode("a server frame", &frame.head)?;
     let mut bodies = Vec::new();
     if let ServerFrame::Response { body_lens, .. } = &server_frame {
         let mut tail = frame.tail.clone();

@@ -17,14 +17,17 @@ use super::WireError;
 use super::client::{Answer, response_head, write_answer};
 use crate::api::{Rejection, Response};
 use crate::limits::ANSWER_BODIES_BYTES_MAX;
-use crate::queue::Reply;
 use crate::state_machine::StateMachine;
 use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::{self, Vec};
-
-const PLACEHOLDER_REPLY: Reply = Reply::Configured;
+use bincode::{Decode, Encode};
 use bytes::{Bytes, BytesMut};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+struct Placeholder(u8);
+
+const PLACEHOLDER_REPLY: Placeholder = Placeholder(11);
 
 /// Bytes of the body count that precedes a reply.
 const BODY_COUNT_BYTES: usize = 4;
@@ -67,13 +70,9 @@ pub fn write_response<M: StateMachine>(
 /// # Errors
 /// The reply comes from another state machine, or another version of this one.
 pub fn read_reply<M: StateMachine>(
-    placeholder: &Reply,
     bodies: &mut impl ExactSizeIterator<Item = Bytes>,
 ) -> Result<(M::Reply, Vec<Bytes>), WireError> {
     let damaged = |reason: &str| WireError::Decode { what: "a reply", reason: reason.into() };
-    if *placeholder != PLACEHOLDER_REPLY {
-        return Err(damaged("the nodes serve queues, and not this state machine"));
-    }
     let packed = bodies.next().ok_or_else(|| damaged("the reply is missing"))?;
     let (count, mut rest) = packed
         .split_first_chunk::<BODY_COUNT_BYTES>()
@@ -100,7 +99,7 @@ struct TailBuilder {
 impl TailBuilder {
     /// Appends an encoded reply and its bodies to the frame's tail, and returns the placeholder that stands for it in
     /// the frame's head.
-    fn pack_reply<M: StateMachine>(&mut self, reply: &M::Reply) -> Reply {
+    fn pack_reply<M: StateMachine>(&mut self, reply: &M::Reply) -> Placeholder {
         let mut wanted = Vec::new();
         M::bodies(reply, &mut wanted);
         let own: Vec<Bytes> = self.given.by_ref().take(wanted.len()).collect();
@@ -176,7 +175,7 @@ mod tests {
     }
 
     /// Encodes a response and decodes it as a client would.
-    fn round_trip(response: Response<(u8, Vec<u8>)>) -> (Response<Reply>, Vec<Bytes>) {
+    fn round_trip(response: Response<(u8, Vec<u8>)>) -> (Response<Placeholder>, Vec<Bytes>) {
         let mut bytes = BytesMut::new();
         write_response::<BodyCountMachine>(&mut bytes, 7, response);
         let frame = take_frame(&mut bytes).expect("a frame").expect("a whole one");
@@ -196,7 +195,8 @@ mod tests {
         let Response::Applied { results, .. } = response else { panic!("{response:?}") };
         let mut bodies = bodies.into_iter();
         let mut next = |at: usize| {
-            read_reply::<BodyCountMachine>(results[at].as_ref().expect("a reply"), &mut bodies)
+            assert_eq!(results[at], Ok(PLACEHOLDER_REPLY));
+            read_reply::<BodyCountMachine>(&mut bodies)
         };
         assert_eq!(next(0), Ok(((2, b"x".to_vec()), ["a", "bc"].map(Bytes::from).into())));
         assert_eq!(results[1], Err(CommandError::SessionExpired));
@@ -224,18 +224,15 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_of_queues_or_one_that_is_cut_short_is_an_error() {
+    fn a_reply_that_is_cut_short_is_an_error() {
         let packed = Bytes::from_static(b"\x01\0\0\0\x01\0");
-        let read = |placeholder: &Reply, bodies: &[Bytes]| {
-            read_reply::<BodyCountMachine>(placeholder, &mut bodies.iter().cloned())
-        };
+        let read = |bodies: &[Bytes]| read_reply::<BodyCountMachine>(&mut bodies.iter().cloned());
         let whole = [packed.clone(), Bytes::from_static(b"a")];
-        read(&PLACEHOLDER_REPLY, &whole).expect("as it was written");
-        read(&Reply::Purged(1), &whole).expect_err("of queues");
-        read(&PLACEHOLDER_REPLY, &whole[..1]).expect_err("without its body");
+        read(&whole).expect("as it was written");
+        read(&whole[..1]).expect_err("without its body");
         for len in 0..packed.len() {
             let cut = [packed.slice(..len), whole[1].clone()];
-            read(&PLACEHOLDER_REPLY, &cut).expect_err("cut short");
+            read(&cut).expect_err("cut short");
         }
     }
 }

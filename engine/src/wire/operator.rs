@@ -10,13 +10,13 @@ use super::{Frame, TailCheck, WireError, decode, write_frame};
 use crate::access::{User, VerifiedSenders};
 use crate::agreement::{AgreementStatus, LEVEL_SAFE_DEFAULTS, LEVEL_SERVED_MIN};
 use crate::api::{Ask, AskError};
-use crate::divergence::StateChecks;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
+use crate::limits::usage::Usage;
 use crate::raft::{ElectionStatus, TimeoutStatus};
+use crate::state_machine::divergence::StateChecks;
 use crate::state_machine::unstable::MachineHealth;
 use crate::timekeeping::{ClusterTime, TimeRequest, TimeStatus, TimelineStatus};
-use crate::usage::Usage;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -243,7 +243,7 @@ mod tests {
         assert_eq!(read_admin_request(&question).unwrap(), (7, AdminRequest::Agreement));
         let told = AdminResponse::Refused(AskError::Pending);
         let answer = framed(|out| write_admin_response(out, 7, &told));
-        assert!(is_admin_response(&answer) && read_server_frame(&answer).is_err());
+        assert!(is_admin_response(&answer) && read_server_frame::<u8>(&answer).is_err());
         assert_eq!(read_admin_response(&answer).unwrap(), (7, told));
 
         assert!(!is_admin_request(&framed(|out| write_client_frame(
@@ -252,7 +252,7 @@ mod tests {
             &[]
         ))));
         let pong = |out: &mut BytesMut| {
-            write_frame(out, &ServerFrame::Pong(4), &[], TailCheck::Frame);
+            write_frame(out, &ServerFrame::<u8>::Pong(4), &[], TailCheck::Frame);
         };
         assert!(!is_admin_response(&framed(pong)));
     }

@@ -6,13 +6,13 @@
 
 use super::evidence::Evidence;
 use super::{Frame, TailCheck, WireError, decode, write_frame, write_frame_start};
-use crate::divergence::StateDigest;
 use crate::ids::{GroupId, LogIndex, NodeId, Term};
 use crate::limits;
 use crate::raft::{
     AppendOutcome, Body, LogOutline, LogPosition, Message, SnapshotMeta, Standing, VotersAt,
 };
 use crate::record::{ChecksumSeed, Record};
+use crate::state_machine::divergence::StateDigest;
 use crate::timekeeping::TimeMessage;
 use alloc::borrow::ToOwned;
 use alloc::boxed::Box;

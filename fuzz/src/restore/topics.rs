@@ -3,7 +3,7 @@
 
 use super::pick_queue_name as name;
 use arbitrary::Arbitrary;
-use engine::queue::{
+use queues::{
     Action, Operation, Put, QueueSettings, SUBJECT_HEADER, SeekTo, SendOptions,
     SubscriptionSettings, Target, TopicAction, TopicOperation, TopicSettings, Transaction,
 };
@@ -122,7 +122,7 @@ impl TopicStep {
 
 impl PutSpec {
     fn to_put(&self) -> Put {
-        let mut message = engine::host::message(&name(self.to), self.id.into(), Vec::new());
+        let mut message = queues::fixtures::message(&name(self.to), self.id.into(), Vec::new());
         let mut options = SendOptions::default().delayed(self.delay_millis.unwrap_or(0).into());
         (options.priority, options.ttl_millis) =
             (self.priority % 3, self.ttl_millis.map(u64::from));

@@ -6,7 +6,7 @@
 
 use crate::exchange::Rejection;
 use bytes::Bytes;
-use engine::memory_budget::MemoryBudget;
+use engine::limits::memory_budget::MemoryBudget;
 use hyper::StatusCode;
 use hyper::body::{Body, Incoming};
 use server::memory::pool::{MemoryReservation, Pool};

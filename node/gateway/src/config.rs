@@ -4,7 +4,7 @@ use crate::accounts::FILE_DESCRIPTORS_PER_LANE;
 use crate::guard::HostNames;
 use crate::lifecycle::Lifecycle;
 use crate::proxy::{Network, PublicUrl};
-use engine::memory_budget::MemoryBudget;
+use engine::limits::memory_budget::MemoryBudget;
 use engine::storage::Identity;
 use server::address_book::host_of;
 use server::security::Security;

@@ -18,16 +18,16 @@ use Urgency::{Later, Now, Soon};
 use client::tls::HandshakeFailure;
 use client::{CallError, Client, Loss, Members, Node, OperateError, QueueError, ScheduleInfo};
 use engine::agreement::AgreementStatus;
-use engine::divergence::StateChecks;
 use engine::ids::{LogIndex, NodeId};
-use engine::queue::{AppliedDefinitions, DroppedStatus, Target};
+use engine::limits::usage::{LimitReached, Pool, PoolUse, Usage};
 use engine::raft::{ElectionStatus, TimeoutStatus};
+use engine::state_machine::divergence::StateChecks;
 use engine::state_machine::unstable::MachineHealth;
 use engine::timekeeping::{TimeStatus, TimelineStatus};
-use engine::usage::{LimitReached, Pool, PoolUse, Usage};
 use engine::wire::access::SecurityStatus;
 use engine::wire::client::NodeStatus;
 use engine::wire::evidence::Condition;
+use queues::{AppliedDefinitions, DroppedStatus, Target};
 use serde::{Deserialize, Serialize};
 use server::quantities::Span;
 use server::shell::quoted;
@@ -597,7 +597,7 @@ mod tests {
         let found = |used| {
             let mut usage = Usage::default();
             usage.pools = vec![PoolUse::new(Pool::State, used, 100)];
-            usage.largest = Some(engine::usage::QueueUsage::new("orders", 70));
+            usage.largest = Some(engine::limits::usage::QueueUsage::new("orders", 70));
             usage_findings(&usage).pop().map(|finding| (finding.urgency, finding.what))
         };
         let words = |how: &str, used| {

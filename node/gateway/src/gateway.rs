@@ -17,7 +17,7 @@ use client::filter::PolicyCache;
 use client::{Pass, ReadFrom};
 use engine::access::{ADMINISTRATOR, Access, User};
 use engine::ids::{LogIndex, MessageId};
-use engine::memory_budget::MemoryBudget;
+use engine::limits::memory_budget::MemoryBudget;
 use engine::storage::Identity;
 use engine::time::Micros;
 use engine::wire::access::Denial;

@@ -2,12 +2,12 @@
 
 use engine::api::Token;
 use engine::engine::Status;
-use engine::queue::{Queues, Reply};
 use engine::replica::Replica;
 use engine::replica::driver::{Input, Output};
 use engine::time::Now;
 use engine::wire::client::ClusterView;
 use engine::wire::evidence::Condition;
+use queues::{Queues, Reply};
 use server::Observer;
 use server::metrics::LoopTime;
 

@@ -11,7 +11,7 @@ use client::{
     CallError, CallId, Handle, Precondition, Queue, QueueError, ReceiveMode, Received, Settled,
     Settlement, Unknown,
 };
-use engine::queue::Message;
+use queues::Message;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;

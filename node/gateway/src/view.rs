@@ -3,12 +3,12 @@
 use engine::access::Access;
 use engine::engine::Status;
 use engine::limits::bounds::gateway as bounds;
-use engine::queue::{Queues, Reply};
 use engine::replica::driver::Output;
 use engine::replica::{Event, Replica};
 use engine::time::{Micros, Now};
 use engine::timekeeping::Timeline;
 use engine::wire::evidence::Condition;
+use queues::{Queues, Reply};
 use server::Observer;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

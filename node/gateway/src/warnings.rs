@@ -2,7 +2,7 @@
 //! show these warnings, and accept the settings.
 
 use client::{QueueSettings, TopicSettings};
-use engine::usage::weight;
+use engine::limits::usage::weight;
 
 /// The size of a small message, by which a limit of bytes is taken for a number of messages.
 const SMALL_MESSAGE_BYTES: u64 = 256;

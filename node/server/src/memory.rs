@@ -1,13 +1,13 @@
 //! How much memory this process may use, and the sizing of buffers to fit that limit.
 //!
 //! Owns the reading of the limits: the machine's memory, control groups of both versions, and resource limits. Next:
-//! `driver::memory` tells the leader, and `engine::usage` has the resulting limits on the replicated state.
+//! `driver::memory` tells the leader, and `engine::limits::usage` has the resulting limits on the replicated state.
 
 pub mod pool;
 
 use crate::NodeConfig;
 use engine::limits::FRAME_BYTES_MAX;
-use engine::memory_budget::MemoryBudget;
+use engine::limits::memory_budget::MemoryBudget;
 use std::path::Path;
 
 /// Access to the operating system's memory limits and usage.

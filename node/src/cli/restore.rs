@@ -1,6 +1,6 @@
 //! `node restore`: creates a new single-node cluster from a backup.
 //!
-//! The whole file is checked before anything is written. Next: `engine::storage::restore`, which writes.
+//! The whole file is checked before anything is written. Next: `engine::storage::backup::restore`, which writes.
 
 use super::addresses::parse_address;
 use super::new_cluster::check_is_empty;
@@ -8,8 +8,8 @@ use super::secure::{SecretArgs, print_credentials_file_hint, set_up_security};
 use super::{BOLD_STYLE, Failure};
 use crate::security::Secret;
 use bytes::Bytes;
-use engine::backup::{Contents, State, check_with_state};
 use indicatif::{ProgressBar, ProgressStyle};
+use queues::backup::{Contents, State, check_with_state};
 use server::bootstrap;
 use server::program::program;
 use server::shell::quoted;

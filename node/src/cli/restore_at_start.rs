@@ -8,10 +8,10 @@ use crate::DiskPort;
 use crate::disk::{Directory, FileDisk};
 use crate::security::Secret;
 use crate::settings::MergedSettings;
-use engine::backup::{self, Header};
 use engine::ids::{ClusterId, LogPosition, NodeId};
+use engine::storage::backup::Header;
 use engine::storage::disk::{Disk, FileName};
-use engine::storage::{Identity, Rescue, Store};
+use engine::storage::{Identity, Rescue, Store, backup};
 use engine::wire::evidence::{Evidence, Fact};
 use server::bootstrap::{
     DataDirectory, ExaminedCopy, GROUP, InitialState, Offer, copy_folder, identity_if_any,
@@ -281,7 +281,7 @@ impl BackupFile {
 
     fn verify(&self, data: &Path) -> Result<Header, Failure> {
         let file = File::open(&self.path)?;
-        let (contents, state) = backup::check_with_state(
+        let (contents, state) = queues::backup::check_with_state(
             |len| read_up_to(&file, len),
             progress("verifying the backup, at byte"),
         )?;

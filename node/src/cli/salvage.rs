@@ -1,17 +1,17 @@
 //! `node salvage`: saves what is readable in corrupt directories as a new single-node cluster.
 //!
-//! Owns the report. Without the old cluster's id it is a dry run. Next: `engine::salvage`, which reads and writes.
+//! Owns the report. Without the old cluster's id it is a dry run. Next: `queues::salvage`, which reads and writes.
 
 use super::new_cluster::{NewCluster, check_is_empty};
 use super::{BOLD_STYLE, Failure};
 use crate::DiskPort;
 use crate::disk::Directory;
-use engine::fencing::term_before;
+use engine::ids::fencing::term_before;
 use engine::ids::{ClusterId, LogIndex};
-use engine::salvage::{LostEntries, LostMessage, Report, Salvage, Survey};
 use engine::storage::Identity;
 use engine::storage::disk::{DiskError, FileName};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use queues::salvage::{LostEntries, LostMessage, Report, Salvage, Survey};
 use serde_json::{Value, json};
 use server::claims;
 use server::escape::Escaped;

@@ -15,8 +15,8 @@ use client::{
     Topic, TopicSettings, User,
 };
 use engine::access::{Denied, Right};
-use engine::queue::{Queues, TopicAction, TopicOperation};
 use engine::state_machine::StateMachine;
+use queues::{Queues, TopicAction, TopicOperation};
 use serde_json::{Value, json};
 use server::escape::Escaped;
 use std::fmt;

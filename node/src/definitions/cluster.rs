@@ -12,7 +12,7 @@ use client::{
     Client, DroppedStatus, Pool, QueueError, QueueFlow, QueueInfo, Refusal, Subscription,
     SubscriptionsOf, Target, TopicInfo, User,
 };
-use engine::queue::KeepDropped;
+use queues::KeepDropped;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most descriptions that are asked for at a time.

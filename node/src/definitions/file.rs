@@ -12,7 +12,7 @@ use super::topic::TopicDefinition;
 use super::user::UserDefinition;
 use client::Target;
 use engine::limits::Limits;
-use engine::queue::Queues;
+use queues::Queues;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use toml::de::{DeTable, DeValue};

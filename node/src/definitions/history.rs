@@ -10,8 +10,8 @@ use super::schedule::ScheduleKey;
 use super::subscription::SubscriptionDefinition;
 use client::{Client, Overflow, QueueSettings, Target, TopicSettings, User};
 use engine::limits::PARTS_PER_REQUEST_MAX;
-use engine::queue::{Part, PartHistory, PartOwner, PartsRecord, Queues};
 use engine::state_machine::StateMachine;
+use queues::{Part, PartHistory, PartOwner, PartsRecord, Queues};
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 

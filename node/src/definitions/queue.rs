@@ -6,12 +6,12 @@ use super::entries::{Entries, quoted, span};
 use super::field::{Field, Parsed};
 use client::{Invalid, Overflow, QueueInfo, QueueSettings, Refusal};
 use engine::limits::QUEUE_LABELS_BYTES_MAX;
-use engine::queue::{
+use engine::state_machine::StateMachine;
+use gateway::sqs;
+use queues::{
     Action, ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, Operation, Queues, Reply,
     reorder_buffer_list_cursor,
 };
-use engine::state_machine::StateMachine;
-use gateway::sqs;
 
 const OTHER_KEYS: &[&str] = &["order", "window", "tags", "sqs", "attributes"];
 const FIFO: &str = "FifoQueue";

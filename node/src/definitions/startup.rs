@@ -8,7 +8,7 @@ use super::history::{Edited, History};
 use super::plan::{PlanOptions, compare};
 use client::Client;
 use engine::limits::REASON_BYTES_MAX;
-use engine::queue::{DefinitionsRecord, truncate_reason};
+use queues::{DefinitionsRecord, truncate_reason};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -10,9 +10,9 @@ use client::filter::Policy;
 use client::{
     BadValue, Condition, Filter, FilterScope, SeekTo, Subscription, SubscriptionSettings, Target,
 };
-use engine::queue::{TopicAction, TopicOperation};
 use gateway::sns;
 use gateway::topic_forms::{parse_condition, parse_short_form, short_form};
+use queues::{TopicAction, TopicOperation};
 
 const KEYS: &[&str] = &[
     "topic",

@@ -5,8 +5,8 @@ use super::declared;
 use super::entries::{Entries, quoted};
 use super::field::{Field, Parsed};
 use client::{BadValue, TopicSettings};
-use engine::queue::{TopicAction, TopicOperation};
 use gateway::sns;
+use queues::{TopicAction, TopicOperation};
 
 const OTHER_KEYS: &[&str] = &["isolate", "tags", "sns", "attributes"];
 const FIFO: &str = "FifoTopic";

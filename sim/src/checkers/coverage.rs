@@ -18,8 +18,8 @@ use crate::history::History;
 use crate::scenario::BranchPoint;
 use crate::support::bounds;
 use core::fmt;
-use engine::bound::BoundDeclaration;
 use engine::engine::RoleName;
+use engine::limits::bound::BoundDeclaration;
 use engine::raft::{AppendOutcome, Body, Message, Raft};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -310,7 +310,7 @@ impl Coverage {
 
     /// Adds the declared limits that the run on this thread has hit.
     pub(crate) fn with_reached_bounds(mut self) -> Self {
-        self.bounds.extend(engine::bound::lowered::reached_limit_names());
+        self.bounds.extend(engine::limits::bound::lowered::reached_limit_names());
         self
     }
 

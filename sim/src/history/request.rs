@@ -1,6 +1,6 @@
 //! The one type in which workloads, worlds, histories and oracles handle a request to the queues.
 
-use engine::queue::{
+use queues::{
     Action, Command, Inquiry, Invalid, Message, Operation, Query, TopicOperation, Transaction,
 };
 

@@ -1,14 +1,14 @@
 //! Which limits of the code (sizes, work per turn) a scenario lowers, as FoundationDB's simulator varies its knobs.
 //!
-//! Each bound has its own random stream, so adding a bound does not change the others' values. Next: `engine::bound`.
+//! Each bound has its own random stream, so adding a bound does not change the others' values. Next: `engine::limits::bound`.
 
 use super::topics::TOPIC_CAPACITY_BOUNDS;
 use super::{Fault, Scenario, ScenarioError, TimedFault, check_range};
 use crate::hardware::damage::Decay;
 use crate::support::bounds;
 use crate::support::streams::Stream;
-use engine::bound::BoundDeclaration;
-use engine::bound::lowered::LoweredBoundsGuard;
+use engine::limits::bound::BoundDeclaration;
+use engine::limits::bound::lowered::LoweredBoundsGuard;
 
 /// A lowered limit is at most this many times the limit's lowest allowed value.
 const LOWERED_BOUND_FACTOR_MAX: u64 = 32;
@@ -139,7 +139,9 @@ mod tests {
         scenario.lower_bound_to("DROPS_PER_ENTRY_MAX", 1);
         let lowered = scenario.apply_lowered_bounds();
         assert_eq!(bound.cap(5), 1);
-        assert!(engine::bound::lowered::reached_limit_names().contains("DROPS_PER_ENTRY_MAX"));
+        assert!(
+            engine::limits::bound::lowered::reached_limit_names().contains("DROPS_PER_ENTRY_MAX")
+        );
         drop(lowered);
         assert_eq!(bound.cap(5), 5);
     }

@@ -14,7 +14,7 @@ const PERCENT_MAX: u8 = 127;
 /// Weights of the kinds of operations.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(from = "MixFile", into = "MixFile")]
-#[allow(missing_docs, reason = "the fields are the operations, named as in `engine::queue`")]
+#[allow(missing_docs, reason = "the fields are the operations, named as in `queues`")]
 pub struct Mix {
     pub send: u32,
     pub lease: u32,
@@ -54,7 +54,7 @@ impl Default for Mix {
 }
 
 impl Mix {
-    /// The share of requests that are an [`Operation`](engine::queue::Operation) or describe a queue, 0 to 100; the
+    /// The share of requests that are an [`Operation`](queues::Operation) or describe a queue, 0 to 100; the
     /// weights apply to the remaining requests. In a scenario file it is `operations_percent`, next to the weights.
     #[must_use]
     pub const fn operations_percent(&self) -> u8 {

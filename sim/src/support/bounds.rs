@@ -3,7 +3,7 @@
 //! Next: `scenario::bounds`, which lowers these limits at random, and `coverage`, which records the limits that were
 //! hit.
 
-use engine::bound::BoundDeclaration;
+use engine::limits::bound::BoundDeclaration;
 
 pub(crate) use engine::limits::bounds::DECLARED_BOUNDS as OF_ENGINE;
 pub(crate) use engine::limits::bounds::gateway::DECLARED_BOUNDS as OF_GATEWAY;

@@ -1,7 +1,7 @@
 //! Says where two values differ, and nothing of what they have in common.
 
 use core::fmt::Debug;
-use engine::queue::{Outcome, Reply};
+use queues::{Outcome, Reply};
 
 const DIFFERENCES_MAX: usize = 3;
 const VALUE_CHARS_MAX: usize = 160;
@@ -108,7 +108,7 @@ fn compare(path: &str, expected: &Value<'_>, actual: &Value<'_>, found: &mut Vec
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::queue::{Refusal, Retention, Settled};
+    use queues::{Refusal, Retention, Settled};
 
     #[test]
     fn only_the_difference_is_shown_with_its_path() {

@@ -11,12 +11,12 @@ use crate::scenario::tape::ask::Id;
 use crate::scenario::tape::{OperatorAction, step_text};
 use engine::access::AccessChange;
 use engine::api::{Rejection, Response, Shortage};
-use engine::block::{Block, BlockKind};
 use engine::engine::RoleName;
 use engine::ids::{LogIndex, MessageId};
-use engine::queue::{Command, Query, ReceiveMode, Reply, Sent};
 use engine::raft::{AppendOutcome, Body, ChangeRequest, LogPosition, Membership, Message};
 use engine::replica::Event;
+use engine::session::block::{Block, BlockKind};
+use queues::{Command, Query, ReceiveMode, Reply, Sent};
 
 /// Describes a node's event; `has_led` is whether the node was leader before it.
 #[must_use]
@@ -353,7 +353,7 @@ pub fn outcome(outcome: &Outcome) -> String {
 /// A reply in a few words.
 #[must_use]
 pub fn reply(reply: &Reply) -> String {
-    if let Some(outcome) = engine::queue::Outcome::of(reply) {
+    if let Some(outcome) = queues::Outcome::of(reply) {
         return operations::outcome(&outcome);
     }
     let sent = |sent: &Sent| {
@@ -434,10 +434,10 @@ pub fn response(response: &Response<Reply>) -> String {
 mod tests {
     use super::*;
     use crate::workloads::workload::mint;
-    use engine::block::BlockBuilder;
     use engine::hlc::Hlc;
     use engine::ids::{Position, Sequence, SessionId, Term};
-    use engine::queue::Receipt;
+    use engine::session::block::BlockBuilder;
+    use queues::Receipt;
 
     #[test]
     fn a_block_is_told_by_its_session_and_sequences() {

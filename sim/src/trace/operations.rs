@@ -2,7 +2,7 @@
 
 use super::format::{id, reply};
 use crate::scenario::tape::task::options_text;
-use engine::queue::{
+use queues::{
     Action, Inquiry, LeaseRef, Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Reply,
     Retention, ScheduleAction, SeekTo, Settled, Settlement, TopicAction, TopicInquiry,
     TopicOperation, Transaction,

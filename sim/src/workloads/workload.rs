@@ -24,7 +24,7 @@ use crate::support::fixed_hash::DeterministicHash;
 use crate::support::streams::Stream;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
-use engine::queue::{Command, Inquiry, LeaseRef, Message, Outcome, Query, Reply, order_by_sent_at};
+use queues::{Command, Inquiry, LeaseRef, Message, Outcome, Query, Reply, order_by_sent_at};
 use std::collections::{HashMap, VecDeque};
 
 /// Limit on the deliveries that a client remembers in order to acknowledge, nack or extend them; the oldest are
@@ -482,7 +482,7 @@ impl Generator {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::queue::ReceiveMode;
+    use queues::ReceiveMode;
 
     #[test]
     fn a_body_of_another_message_is_not_intact() {
@@ -504,7 +504,7 @@ mod tests {
         let mut generator = Generator::new(1, 0, &workload);
         let command = Command::Receive { queue: "q0".into(), max: 9, mode: ReceiveMode::Take };
         let deliveries =
-            vec![engine::queue::Delivered { position: Position::default(), len: 1, attempt: 1 }];
+            vec![queues::Delivered { position: Position::default(), len: 1, attempt: 1 }];
         let (token, until) = (LeaseToken(1), Hlc::ZERO);
         generator.observe(&command.into(), &Reply::Received { token, until, deliveries });
         let drawn = Vec::from_iter((0..2_000).map(|_| {

@@ -16,11 +16,11 @@ pub(crate) use survey::{ObservedLog, ObservedMachine, Permit, Survey, is_lasting
 use crate::hardware::disk::{SimDisk, UnsyncedOutcome};
 use engine::engine::Config;
 use engine::ids::{LogIndex, NodeId, Term};
-use engine::queue::Queues;
 use engine::raft::{LogPosition, Membership};
 use engine::replica::Replica;
 use engine::replica::driver::Input;
 use engine::time::Now;
+use queues::Queues;
 use std::fmt;
 
 /// A replica opened on a copy of a machine's disk, with no entry missing or lost.

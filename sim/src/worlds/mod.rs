@@ -15,7 +15,7 @@ use crate::checkers::outcome::Outcome;
 use crate::scenario::{Scenario, World};
 use crate::support::bounds;
 use crate::trace::Trace;
-use engine::bound::BoundDeclaration;
+use engine::limits::bound::BoundDeclaration;
 use std::path::Path;
 
 impl World {

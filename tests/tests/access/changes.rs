@@ -1,18 +1,19 @@
 //! Changes of users and settings that come late or twice, and what outlives a revocation.
 
 use super::{ask, change, denied, is_applied, open, to_send, with_shop};
-use engine::access::topic_pattern;
-use engine::access::{AccessChange, AccessError, Dependents, Rights, TokenHash, Who};
+use engine::access::{
+    AccessChange, AccessError, Dependents, Rights, TokenHash, Who, topic_pattern,
+};
 use engine::agreement::{LEVEL_DROPPED_MESSAGES, LEVEL_MAX, SettingsChange};
 use engine::api::{AdminChange, Ask, AskError, Request, Response};
-use engine::block::BlockBuilder;
 use engine::ids::{Sequence, SessionId, UserId};
-use engine::queue::{
+use engine::session::block::BlockBuilder;
+use engine::state_machine::StateMachine;
+use engine::time::Micros;
+use queues::{
     Action, Inquiry, Operation, Outcome, ScheduleAction, ScheduleSettings, SeekTo,
     SubscriptionSettings, SubscriptionsOf, TopicAction, TopicInquiry, TopicOperation,
 };
-use engine::state_machine::StateMachine;
-use engine::time::Micros;
 use tests::cluster::Cluster;
 
 fn agree(cluster: &mut Cluster, ask: &Ask) -> Result<(), AskError> {

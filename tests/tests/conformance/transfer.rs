@@ -4,10 +4,10 @@ use engine::api::{Rejection, Request, Response, TransferError};
 use engine::host::HEALTHY_FOLLOWER_STATUS;
 use engine::ids::{LogIndex, NodeId};
 use engine::limits::Limits;
-use engine::queue::{Command, ReceiveMode};
 use engine::raft::{
     Body, Change, ChangeRequest, Leave, Membership, RoleName, Settings, Standing, Step,
 };
+use queues::{Command, ReceiveMode};
 use tests::commands::{proposal, send};
 use tests::group::{Group, settings};
 use tests::messages::{

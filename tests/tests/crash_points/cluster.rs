@@ -5,11 +5,11 @@ use engine::engine::Config;
 use engine::host::{self, CLUSTER, GROUP, Host, Packet, Session};
 use engine::ids::{LogIndex, MessageId, NodeId, Term};
 use engine::limits::Limits;
-use engine::queue::{Command, Message, Queues, Reply};
 use engine::raft::{Body, Membership, Raft};
 use engine::record::{ChecksumSeed, EntryKind, Record};
 use engine::storage::disk::{Disk, DiskOp, FileName, Lane};
 use engine::time::{Micros, Now};
+use queues::{Command, Message, Queues, Reply, fixtures};
 use sim::disk::SimDisk;
 use sim::workload::body_of;
 use std::collections::{BTreeMap, BTreeSet};
@@ -193,7 +193,11 @@ impl<'w> Cluster<'w> {
             let id = sim::workload::mint(1, self.promises.sent.len() as u64 + 1);
             ids.push(id);
             self.promises.sent.insert((queue.to_owned(), id));
-            Message { id, from: "test".to_owned(), ..host::message(queue, 0, body_of(id, *len)) }
+            Message {
+                id,
+                from: "test".to_owned(),
+                ..fixtures::message(queue, 0, body_of(id, *len))
+            }
         });
         let messages = messages.collect();
         (Command::Send { messages }, ids)
@@ -209,7 +213,7 @@ impl<'w> Cluster<'w> {
     /// Submits a send to `node` without expecting a response.
     pub(crate) fn send_in_vain(&mut self, node: NodeId, queue: &str, body_lens: &[usize]) {
         let (command, _) = self.messages(queue, body_lens);
-        self.nodes.submit(node, self.session.request(&host::encode(&command)));
+        self.nodes.submit(node, self.session.request(&fixtures::encode(&command)));
         self.session.rewind();
     }
 
@@ -226,7 +230,7 @@ impl<'w> Cluster<'w> {
     }
 
     fn command(&mut self, command: Command) {
-        let (leader, request) = (self.elect(), self.session.request(&host::encode(&command)));
+        let (leader, request) = (self.elect(), self.session.request(&fixtures::encode(&command)));
         applied(self.answer(leader, request));
     }
 }

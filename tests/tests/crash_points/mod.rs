@@ -13,9 +13,9 @@ mod upgrade;
 use cluster::{Cluster, MEMBERS, Node, Nodes, Promises, WATCHED, open};
 use engine::api::{Request, Response};
 use engine::ids::{LogIndex, NodeId};
-use engine::queue::{Query, Reply};
 use engine::replica::Event;
 use engine::state_machine::StateMachine;
+use queues::{Query, Reply};
 use sim::disk::{SimDisk, UnsyncedOutcome};
 use sim::workload::is_intact;
 use std::collections::BTreeSet;
@@ -251,7 +251,7 @@ fn check_messages(cluster: &mut Cluster<'_>, id: NodeId) {
         };
         assert_eq!(browsed.len(), bodies.len());
         for body in &bodies {
-            let message = engine::queue::Message::decode(body).expect("a message of ours");
+            let message = queues::Message::decode(body).expect("a message of ours");
             let is_intact = is_intact(message.id, &message.body);
             assert!(is_intact, "node {id} has other bytes of {}", message.id);
             assert!(found.insert((queue.to_owned(), message.id)), "{} is there twice", message.id);

@@ -3,8 +3,9 @@
 use super::*;
 use engine::agreement::LEVEL_SAFE_DEFAULTS;
 use engine::hlc::Hlc;
-use engine::queue::{
-    Put, SeekTo, SubscriptionSettings, TopicAction, TopicOperation, Transaction, order_by_sent_at,
+use queues::{
+    Put, SeekTo, SubscriptionSettings, TopicAction, TopicOperation, Transaction, fixtures,
+    order_by_sent_at,
 };
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ fn restored(node: &mut SoleVoter, seconds: u64) -> SoleVoter {
 
 #[test]
 fn a_hold_hides_expired_messages_until_the_operator_decides() {
-    let ids = [1, 2, 3, 4].map(host::message_id);
+    let ids = [1, 2, 3, 4].map(fixtures::message_id);
     for (is_restore, request) in
         [(false, TimeRequest::Keep), (false, TimeRequest::Release), (true, TimeRequest::Keep)]
     {
@@ -52,7 +53,7 @@ fn a_hold_hides_expired_messages_until_the_operator_decides() {
 fn a_kept_message_lives_once_more_and_a_released_one_can_be_restored() {
     for request in [TimeRequest::Keep, TimeRequest::Release] {
         let mut node = empty();
-        send_with(&mut node, host::message_id(1), with_ttl(MINUTE));
+        send_with(&mut node, fixtures::message_id(1), with_ttl(MINUTE));
         let mut node = restart_after(node, HOUR);
         take_snapshot(&mut node);
         let mut node = restart_after(node, 1);
@@ -69,11 +70,11 @@ fn a_kept_message_lives_once_more_and_a_released_one_can_be_restored() {
 fn a_message_that_expired_during_an_upgrade_is_hidden_too() {
     let (own, level) = (identity(1, 1), LEVEL_SAFE_DEFAULTS - 1);
     let mut node = boot(host::formatted(SimDisk::new(), &own), &own, level, START);
-    send_with(&mut node, host::message_id(1), with_ttl(MINUTE));
+    send_with(&mut node, fixtures::message_id(1), with_ttl(MINUTE));
     sent(&mut node, "q", 2);
     let node = boot(node.host.disk, &own, level, START + HOUR);
     let mut node = restart_after(node, 1);
-    assert_eq!(taken(&mut node, "q"), [host::message_id(2)]);
+    assert_eq!(taken(&mut node, "q"), [fixtures::message_id(2)]);
 }
 
 #[test]
@@ -90,14 +91,14 @@ fn a_hold_spares_messages_that_reach_their_queue_after_the_jump() {
         sent(&mut node, "q", 2);
         wait(&mut node, 2 * MINUTE);
         assert!(is_held(&node));
-        assert_eq!(taken(&mut node, "q"), [host::message_id(1)], "restored after {late} s");
+        assert_eq!(taken(&mut node, "q"), [fixtures::message_id(1)], "restored after {late} s");
     }
 }
 
 /// Sends a message to `q`, and publishes one to `copies`, both for a date in seconds.
 fn send_dated(node: &mut SoleVoter, date: u64) {
     let options = SendOptions::default().deliver_at(date * 1_000);
-    send_with(node, host::message_id(1), options.clone());
+    send_with(node, fixtures::message_id(1), options.clone());
     perform(node, &Operation::new("copies", Action::Create(Box::default())));
     let settings = SubscriptionSettings::to_queue("copies").into();
     for action in [
@@ -123,13 +124,13 @@ fn assert_dated_come_at(node: &mut SoleVoter, date: u64) {
 fn a_step_back_keeps_dates_and_delays() {
     let (date, mut node) = (START + 8 * MINUTE, restart(empty(), START + 5 * MINUTE));
     send_dated(&mut node, date);
-    send_with(&mut node, host::message_id(3), SendOptions::default().delayed(MINUTE * 1_000));
+    send_with(&mut node, fixtures::message_id(3), SendOptions::default().delayed(MINUTE * 1_000));
     set_wall_clock_back(&mut node, 5 * MINUTE);
     decide(&mut node, TimeRequest::Step);
     take_snapshot(&mut node);
     let mut node = restart_after(node, 1);
     wait(&mut node, MINUTE);
-    assert_eq!(taken(&mut node, "q"), [host::message_id(3)]);
+    assert_eq!(taken(&mut node, "q"), [fixtures::message_id(3)]);
     assert_dated_come_at(&mut node, date);
 }
 
@@ -147,7 +148,7 @@ fn a_date_stays_when_a_wrong_step_is_undone() {
 
 fn is_key_known(node: &mut SoleVoter, number: u64, key: &str) -> bool {
     let options = SendOptions::default().keyed(key, 5 * MINUTE * 1_000);
-    send_with(node, host::message_id(number), options).duplicate
+    send_with(node, fixtures::message_id(number), options).duplicate
 }
 
 #[test]

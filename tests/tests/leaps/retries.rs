@@ -2,7 +2,7 @@
 
 use super::*;
 use engine::api::AskError;
-use engine::queue::{CallId, CallOptions, Refusal};
+use queues::{CallId, CallOptions, Refusal, fixtures};
 
 const WINDOW: u64 = 10 * MINUTE;
 
@@ -21,14 +21,15 @@ fn no_outage_counts_towards_the_window_of_an_id_a_call_or_a_session() {
         let mut once = CallOptions::default();
         once.once = Some(CallId([7; 16]));
         let purge = Operation::new("q", Action::Purge).with(once);
-        let ordinary = host::message_id(1);
-        let in_range = engine::sequence_id::SequenceId::from_random(host::message_id(2)).encode();
+        let ordinary = fixtures::message_id(1);
+        let in_range =
+            queues::sequence_id::SequenceId::from_random(fixtures::message_id(2)).encode();
         let send_both = |node: &mut SoleVoter| {
             [ordinary, in_range].map(|id| send_with(node, id, SendOptions::default()).duplicate)
         };
         send_both(&mut node);
         assert_eq!(perform(&mut node, &purge), Outcome::Removed(2));
-        let request = node.session.request(&host::encode(&send("q", 3, 10)));
+        let request = node.session.request(&fixtures::encode(&send("q", 3, 10)));
         let first = applied(node.ask(request.clone()));
 
         let mut node = restart_after(node, jump);

@@ -5,12 +5,12 @@ use super::{LEASE, Subject, encoded, hex, plain, settings};
 use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
 use engine::ids::{LeaseToken, LogIndex};
 use engine::limits::{Limits, RECEIVE_RETRY_WINDOW_MILLIS};
-use engine::queue::{
+use engine::state_machine::StateMachine;
+use engine::wire;
+use queues::{
     Action, CallId, CallOptions, Inquiry, Invalid, LeaseRef, Operation, Outcome, OutcomeDetail,
     Precondition, Queues, ReceiveMode, RedriveState, Refusal, Reply, Settled, Settlement,
 };
-use engine::state_machine::StateMachine;
-use engine::wire;
 
 const CHANGED: Outcome = Outcome::Refused(Refusal::Changed);
 const RECEIVE: Action = Action::Receive { max: 9, mode: ReceiveMode::Lease { millis: LEASE } };

@@ -1,7 +1,7 @@
 //! A command destroys only the messages that its caller has seen, and undoes no later change.
 
 use super::*;
-use engine::queue::{
+use queues::{
     CallOptions, Consent, KeepDropped, ScheduleAction, ScheduleSettings, SeekTo, TopicAction,
     TopicOperation,
 };

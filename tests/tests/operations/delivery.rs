@@ -2,12 +2,12 @@
 
 use super::{LEASE, Subject, plain, settings};
 use engine::ids::Position;
-use engine::queue::{
+use engine::state_machine::unstable::Capabilities;
+use queues::{
     Action, Backoff, Command, Inquiry, Outcome, Put, ReceiveMode, Refusal, Reply, SeekTo,
     SendOptions, Settlement, SubscriptionSettings, Target, TopicAction, TopicOperation,
     TopicSettings, Transaction,
 };
-use engine::state_machine::unstable::Capabilities;
 use std::ops::Range;
 use std::time::Duration;
 use tests::queues::message;
@@ -278,7 +278,7 @@ fn a_call_by_id_reaches_no_copy_in_another_queue() {
     it.publish(0..MESSAGES + 1, &plain());
     for queue in queues.into_iter().rev() {
         let ids = (0..MESSAGES).map(|number| message("t", number).id).collect();
-        let remove = engine::host::encode(&Command::Delete { queue, ids });
+        let remove = queues::fixtures::encode(&Command::Delete { queue, ids });
         for is_found in [true, false] {
             let expected = Reply::Deleted(vec![is_found; MESSAGES as usize]);
             assert_eq!(it.queues.feeder.apply(&remove), expected);

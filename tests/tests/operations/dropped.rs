@@ -1,13 +1,13 @@
 //! Dropped messages: what is kept, for how long, and how it comes back.
 
 use super::*;
-use engine::bound::lowered::LoweredBoundsGuard;
 use engine::limits::DEDUP_WINDOW_MILLIS_DEFAULT;
-use engine::queue::{
+use engine::limits::bound::lowered::LoweredBoundsGuard;
+use engine::state_machine::unstable::LeaderCommands;
+use queues::{
     DropCause, DroppedFilter, DroppedInfo, DroppedProgress, DroppedStatus, KeepDropped, SeekTo,
     TrimDropped,
 };
-use engine::state_machine::unstable::LeaderCommands;
 use std::time::Duration;
 
 const DAY: u64 = 86_400_000;
@@ -203,6 +203,6 @@ fn an_eviction_is_a_loss_of_its_queue() {
     it.queues.wait(1);
     let restored = it.queues.restored();
     let mut losses = restored.feeder.machine.recent_losses();
-    let loss = losses.find(|it| it.cause == engine::queue::LossCause::Evicted).expect("a loss");
+    let loss = losses.find(|it| it.cause == queues::LossCause::Evicted).expect("a loss");
     assert_eq!((loss.name.as_str(), loss.count), ("q", 5));
 }

@@ -1,7 +1,7 @@
 //! Why dead letters failed, the back-off of redeliveries, the redrive of one message, and the counters of deliveries.
 
 use super::*;
-use engine::queue::{Backoff, Failure, FailureCause};
+use queues::{Backoff, Failure, FailureCause};
 
 fn dead_after(deliveries: u32, change: impl FnOnce(&mut QueueSettings)) -> Subject {
     Subject::with(|it| {

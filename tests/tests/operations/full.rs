@@ -3,15 +3,15 @@
 
 use super::{Subject, encoded, plain, settings};
 use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
-use engine::bound::lowered::LoweredBoundsGuard;
+use engine::limits::bound::lowered::LoweredBoundsGuard;
+use engine::limits::usage::{LimitReached, Pool, QueueUsage, Usage, weight};
 use engine::limits::{DEDUP_WINDOW_MILLIS_DEFAULT, RECEIVE_RETRY_WINDOW_MILLIS};
-use engine::queue::{
+use engine::state_machine::StateMachine;
+use engine::state_machine::unstable::Capabilities;
+use queues::{
     Action, CallId, CallOptions, Command, Invalid, Operation, Outcome, QueueSettings, ReceiveMode,
     Refusal, Reply, Retention, SendOptions, Settled, Settlement,
 };
-use engine::state_machine::StateMachine;
-use engine::state_machine::unstable::Capabilities;
-use engine::usage::{LimitReached, Pool, QueueUsage, Usage, weight};
 use tests::queues::message;
 
 const DAY: u64 = 86_400_000;

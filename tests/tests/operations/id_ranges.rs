@@ -3,12 +3,12 @@
 use engine::agreement::LEVEL_DELIVERY_CONTRACT;
 use engine::ids::MessageId;
 use engine::limits::Limits;
-use engine::queue::{Command, Message, Queues, Reply, Sent};
-use engine::sequence_id::SequenceId;
+use engine::limits::usage::{Pool, Usage, weight};
 use engine::state_machine::StateMachine;
 use engine::state_machine::unstable::Capabilities;
-use engine::usage::{Pool, Usage, weight};
 use proptest::prelude::*;
+use queues::sequence_id::SequenceId;
+use queues::{Command, Message, Queues, Reply, Sent};
 use tests::queues::{CheckedQueues, message};
 
 const WINDOW_MILLIS: u64 = 1_000;

@@ -1,7 +1,7 @@
 //! Rejections, delivery dates, and reading a key back.
 
 use super::*;
-use engine::queue::{LossCause, MessageDetails, Put, Transaction};
+use queues::{LossCause, MessageDetails, Put, Transaction};
 
 const YEAR: u64 = 366 * 86_400_000;
 
@@ -88,7 +88,7 @@ fn level_8_answers_as_its_release_does() {
         Action::Send(vec![dated.clone()]),
         Action::Settle(vec![(held, Settlement::Reject)]),
         Action::Reject { leases: vec![held], reason: "r".into() },
-        Action::Schedule { name: "s".into(), action: engine::queue::ScheduleAction::Pause },
+        Action::Schedule { name: "s".into(), action: queues::ScheduleAction::Pause },
     ];
     let mut commands = Vec::from(actions.map(|action| encoded(&Operation::new("q", action))));
     let mut transactions = [Transaction::default(), Transaction::default()];

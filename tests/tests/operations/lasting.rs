@@ -3,7 +3,7 @@
 
 use super::{LEASE, Subject, plain, settings};
 use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
-use engine::queue::{Action, QueueSettings, Settlement};
+use queues::{Action, QueueSettings, Settlement};
 
 const AGE: u64 = LEASE / 2;
 const UNUSED: u64 = 1_000;

@@ -1,7 +1,7 @@
 //! A copy that a subscription matches is delivered, or kept as a dropped message of its queue.
 
 use super::*;
-use engine::queue::{
+use queues::{
     DropCause, DroppedFilter, FilterScope, Overflow, SeekTo, SubscriptionSettings, TopicAction,
     TopicOperation,
 };

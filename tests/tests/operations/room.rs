@@ -1,9 +1,9 @@
 //! What evicts, what waits for room, and what keeps a queue in use. Each test also shows the loss at level 9.
 
 use super::*;
-use engine::bound::lowered::LoweredBoundsGuard;
-use engine::queue::{Message, Overflow, Put, SeekTo, Transaction};
-use engine::usage::Pool;
+use engine::limits::bound::lowered::LoweredBoundsGuard;
+use engine::limits::usage::Pool;
+use queues::{Message, Overflow, Put, SeekTo, Transaction};
 use std::time::Duration;
 
 const DAY: u64 = 86_400_000;

@@ -3,13 +3,13 @@
 
 use super::id_ranges::batch;
 use engine::agreement::LEVEL_OPERATIONS;
-use engine::bound::lowered::LoweredBoundsGuard;
 use engine::limits::Limits;
-use engine::queue::{Command, Invalid, ReceiveMode, Reply, Retention};
+use engine::limits::bound::lowered::LoweredBoundsGuard;
+use engine::limits::usage::{Pool, Usage};
 use engine::state_machine::unstable::Capabilities;
 use engine::state_machine::{BodyChanges, StateMachine};
-use engine::usage::{Pool, Usage};
 use proptest::prelude::*;
+use queues::{Command, Invalid, ReceiveMode, Reply, Retention};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use tests::queues::{CheckedQueues, message};
@@ -83,8 +83,8 @@ proptest! {
             let send = Command::Send { messages: numbers.clone().map(|it| message("q", it)).collect() };
             match kind {
                 0..2 => drop(queues.feeder.apply(&encode_transient("q", numbers))),
-                2 => drop(queues.feeder.apply(&engine::host::encode(&send))),
-                3..5 => drop(queues.feeder.apply(&engine::host::encode(&take("q", 2 * count)))),
+                2 => drop(queues.feeder.apply(&queues::fixtures::encode(&send))),
+                3..5 => drop(queues.feeder.apply(&queues::fixtures::encode(&take("q", 2 * count)))),
                 5 => queues.wait(1),
                 _ => {
                     let (mut changes, mut live) = (BodyChanges::default(), Vec::new());

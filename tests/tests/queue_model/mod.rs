@@ -11,15 +11,15 @@ mod topics;
 
 use engine::agreement::{Agreement, LEVEL_MAX};
 use engine::hlc::Hlc;
-use engine::host::encode;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position, Term};
 use engine::limits::Limits;
-use engine::queue::{
+use engine::state_machine::{BodyChanges, BodyRef, CommandContext, StateMachine, WatchOutcome};
+use proptest::prelude::*;
+use queues::fixtures::encode;
+use queues::{
     Action, Browsed, Command, Inquiry, LeaseRef, Message, MessageView, Outcome, Query, QueueInfo,
     Queues, Receipt, ReceiveMode, Reply, Retention, reorder_buffer_list_cursor,
 };
-use engine::state_machine::{BodyChanges, BodyRef, CommandContext, StateMachine, WatchOutcome};
-use proptest::prelude::*;
 use sim::history::Request;
 use sim::oracle::queues::QueueModel;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,15 +6,14 @@ use super::{QUEUES, Run, Step, WINDOW_MILLIS, check_damage, check_pieces, limits
 use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_LEFTOVER_REORDER_BUFFERS, LEVEL_OPERATIONS};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
-use engine::queue::{
-    Action, Backoff, CallId, CallOptions, Inquiry, LeaseRef, Message, Operation, Outcome,
-    Precondition, Query, QueueSettings, Queues, ReceiveMode, Reply, SendOptions, Settlement,
-    order_by_sent_at,
-};
-use engine::queue::{Consent, DropCause, DroppedFilter, Overflow};
 use engine::state_machine::{StateMachine, WatchOutcome};
 use proptest::collection::vec;
 use proptest::prelude::*;
+use queues::{
+    Action, Backoff, CallId, CallOptions, Consent, DropCause, DroppedFilter, Inquiry, LeaseRef,
+    Message, Operation, Outcome, Overflow, Precondition, Query, QueueSettings, Queues, ReceiveMode,
+    Reply, SendOptions, Settlement, order_by_sent_at,
+};
 use sim::history::Request;
 use sim::streams::Stream;
 use std::sync::LazyLock;

@@ -5,16 +5,16 @@
 use super::operations::{changed, perform_watched, sending, settlement};
 use super::{QUEUES, Run, Step, WINDOW_MILLIS, check_damage, check_pieces, step};
 use engine::agreement::LEVEL_MAX;
-use engine::bound::lowered::LoweredBoundsGuard;
 use engine::ids::Position;
-use engine::queue::{
+use engine::limits::bound::lowered::LoweredBoundsGuard;
+use proptest::collection::vec;
+use proptest::prelude::*;
+use queues::{
     Action, CallId, Condition, FilterChoice, FilterScope, Inquiry, Operation, Outcome,
     Precondition, Put, QueueSettings, SUBJECT_HEADER, SeekTo, SendOptions, Subscription,
     SubscriptionSettings, SubscriptionsOf, Target, TopicAction, TopicInquiry, TopicOperation,
     TopicSettings, Transaction,
 };
-use proptest::collection::vec;
-use proptest::prelude::*;
 use sim::history::Request;
 use sim::streams::Stream;
 

@@ -3,7 +3,7 @@
 use super::replay::{Player, SEPARATOR, hex};
 use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_MIN, LEVEL_OPERATIONS};
 use engine::ids::{LogIndex, MessageId, Position};
-use engine::queue::{
+use queues::{
     Action, CallId, CallOptions, Command, Inquiry, LeaseRef, Message, Operation, Outcome,
     Precondition, Query, QueueSettings, ReceiveMode, Reply, Retention, SendOptions, Settlement,
     order_by_sent_at, reorder_buffer_list_cursor,

@@ -12,8 +12,8 @@ use engine::agreement::Agreement;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Position, Term};
 use engine::limits::Limits;
-use engine::queue::{Queues, Reply};
 use engine::state_machine::{CommandContext, StateMachine};
+use queues::{Queues, Reply};
 
 pub(crate) const SEPARATOR: &str = " ->";
 

@@ -5,7 +5,7 @@ use crate::backup::{check_bytes, file_of, reader};
 use crate::leaps::{boot, boot_with, decide, restart, wait};
 use engine::agreement::LEVEL_MAX;
 use engine::host;
-use engine::storage::restore;
+use engine::storage::backup::restore;
 use engine::time::Micros;
 use engine::timekeeping::TimeRequest;
 use sim::disk::SimDisk;

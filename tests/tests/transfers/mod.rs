@@ -5,17 +5,17 @@
 mod ballast;
 
 use ballast::{Ballast, SparseDisk};
-use engine::bound::lowered::LoweredBoundsGuard;
 use engine::host::{self, Cluster, Host, Packet, Session};
 use engine::ids::NodeId;
+use engine::limits::bound::lowered::LoweredBoundsGuard;
 use engine::limits::{Limits, SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES_MAX};
-use engine::queue::Queues;
 use engine::raft::Body;
 use engine::replica::Event;
 use engine::replica::driver::Input;
 use engine::state_machine::StateMachine;
 use engine::storage::disk::FileName;
 use engine::time::Micros;
+use queues::{Queues, fixtures};
 use std::collections::VecDeque;
 
 const STEP: Micros = Micros::from_millis(10);
@@ -322,7 +322,11 @@ fn a_member_answers_heartbeats_while_it_frees_its_state_and_restores_the_new_one
     for batch in 0..100 {
         joining.cluster.cut_off.clear();
         joining.cluster.cut_off.extend((batch >= 30).then_some(joiner));
-        joining.write(&host::encode(&host::send("q", batch * 1_000..(batch + 1) * 1_000, 1)));
+        joining.write(&fixtures::encode(&fixtures::send(
+            "q",
+            batch * 1_000..(batch + 1) * 1_000,
+            1,
+        )));
         joining.step(usize::MAX / 2);
     }
     (0..20).for_each(|_| joining.step(0));

@@ -5,13 +5,13 @@
 mod values;
 
 use bytes::{Bytes, BytesMut};
-use engine::block::{Block, BlockBuilder, BlockKind};
 use engine::host::GROUP;
 use engine::ids::{Sequence, SessionId};
 use engine::record::Record;
+use engine::session::block::{Block, BlockBuilder, BlockKind};
 use engine::wire::client::{
-    ClientFrame, Greeting, Hello, ServerFrame, join_response, read_client_frame, read_server_frame,
-    write_client_frame, write_response,
+    ClientFrame, Greeting, Hello, join_response, read_client_frame, write_client_frame,
+    write_response,
 };
 use engine::wire::peer::{read_message, write_message};
 use engine::wire::{
@@ -19,6 +19,7 @@ use engine::wire::{
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
+use queues::wire::{ServerFrame, read_server_frame};
 use values::{bodies, client_frame, greeting, hello, peer_message, response, seed, status, view};
 
 fn written(write: impl FnOnce(&mut BytesMut)) -> BytesMut {

@@ -11,7 +11,6 @@ use engine::ids::{
     ClusterId, GroupId, LeaseToken, LogIndex, MessageId, NodeId, Position, Sequence, SessionId,
     Term,
 };
-use engine::queue::{Browsed, Delivered, Invalid, QueueInfo, Receipt, Reply, Retention, Sent};
 use engine::raft::{
     AppendOutcome, Body, Change, ChangeError, ChangeRequest, Claim, FlowStatus, FollowerStatus,
     Leave, LogPosition, Membership, Message as RaftMessage, SnapshotMeta, Standing, Step,
@@ -25,6 +24,7 @@ use engine::wire::client::{
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
 use proptest::prelude::*;
+use queues::{Browsed, Delivered, Invalid, QueueInfo, Receipt, Reply, Retention, Sent};
 use tests::raft_disk::sealed;
 
 pub(super) fn seed() -> ChecksumSeed {

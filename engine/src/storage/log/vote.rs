@@ -15,9 +15,9 @@
 //!
 //! The checksum is seeded with cluster, node and group, like that of a flush.
 
-use crate::damage::{Damage, Damaged};
 use crate::ids::{NodeId, Term};
 use crate::raft::HardState;
+use crate::record::damage::{Damage, Damaged};
 use crate::storage::disk::{Disk, DiskOp, FileName};
 use crate::storage::error::StorageError;
 use crate::storage::format::Owner;

@@ -8,7 +8,7 @@ use crate::ids::LogIndex;
 use crate::limits::Limits;
 use crate::raft::SnapshotMeta;
 use crate::record::Record;
-use crate::snapshot_state::{LENGTH_BYTES, read_agreed};
+use crate::state_machine::snapshot_state::{LENGTH_BYTES, read_agreed};
 use crate::storage::disk::{Disk, JobId};
 use crate::storage::error::StorageError;
 use crate::storage::recovery::Load;

@@ -4,10 +4,10 @@
 //! refuse to start, that is one of the findings. Next: `scan` and `recovery` for the checks.
 
 use super::read_only::{ReadOnly, find_owner};
-use crate::damage::{Damage, Damaged};
 use crate::hlc::Hlc;
 use crate::ids::LogIndex;
 use crate::raft::{HardState, LogPosition};
+use crate::record::damage::{Damage, Damaged};
 use crate::storage::directory::{Files, read_replaceable};
 use crate::storage::disk::{Disk, DiskError, FileName};
 use crate::storage::error::StorageError;

@@ -4,7 +4,7 @@
 //! directory as a whole, `scan` for the checks.
 
 use super::read_only::{ReadOnly, find_owner};
-use crate::damage::Damage;
+use crate::record::damage::Damage;
 use crate::record::{Record, RecordHead};
 use crate::storage::directory::Files;
 use crate::storage::disk::{Disk, FileName};

@@ -14,6 +14,6 @@ mod survey;
 pub use agreement::read_agreement;
 pub use inspect::{Inspection, SegmentFindings, SnapshotFindings, Start};
 pub use listing::{ListedRecord, Standing, list_records};
-pub(crate) use new_cluster::LogWriter;
+pub use new_cluster::LogWriter;
 pub use rescue::{Findings, Rescue, RescueError};
 pub use survey::Survey;

@@ -22,7 +22,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 /// Writes a whole log for a new cluster, with blocking calls.
-pub(crate) struct LogWriter<'a, D: Disk> {
+pub struct LogWriter<'a, D: Disk> {
     store: Store,
     target: &'a mut D,
     identity: &'a Identity,
@@ -32,7 +32,7 @@ pub(crate) struct LogWriter<'a, D: Disk> {
 
 impl<'a, D: Disk> LogWriter<'a, D> {
     /// Begins in an empty directory.
-    pub(crate) fn begin(
+    pub fn begin(
         target: &'a mut D,
         identity: &'a Identity,
         hard_state: HardState,
@@ -46,7 +46,7 @@ impl<'a, D: Disk> LogWriter<'a, D> {
     }
 
     /// Writes the snapshot and resets the log to begin after `base`.
-    pub(crate) fn write_snapshot(
+    pub fn write_snapshot(
         &mut self,
         snapshot: Snapshot,
         base: LogPosition,
@@ -78,14 +78,14 @@ impl<'a, D: Disk> LogWriter<'a, D> {
     }
 
     /// Writes entries from before the log's first.
-    pub(crate) fn archive(&mut self, records: &[Record]) -> Result<(), StorageError> {
+    pub fn archive(&mut self, records: &[Record]) -> Result<(), StorageError> {
         self.store.archive(records.iter().map(|record| self.reseal(record)).collect());
         self.perform_all()
     }
 
     /// Appends the entry that makes the new node the only member, with a later term and stamp than all others. Then
     /// writes the snapshot, unless it is already saved, and the identity.
-    pub(crate) fn finish(
+    pub fn finish(
         mut self,
         snapshot: Option<Snapshot>,
         last: LogPosition,

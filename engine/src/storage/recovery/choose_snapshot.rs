@@ -23,10 +23,10 @@
 
 use super::rebuilt_log::RebuiltLog;
 use super::snapshot_file::{Load, read_snapshot};
-use crate::damage::{Damage, Damaged};
 use crate::ids::{LogIndex, Term};
 use crate::probes;
 use crate::raft::{LogPosition, Snapshot, SnapshotMeta};
+use crate::record::damage::{Damage, Damaged};
 use crate::storage::directory::Files;
 use crate::storage::disk::{Disk, FileName};
 use crate::storage::error::StorageError;

@@ -3,11 +3,11 @@
 //! Owns slots, holes, terms, memberships and the last hard state. Never knows of files or of the order of flushes:
 //! `replay` does. Next: `choose_snapshot`, which joins the log to a snapshot.
 
-use crate::damage::Damage;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, LogPosition, Term};
 use crate::limits::bounds;
 use crate::raft::{LogOutline, Membership};
+use crate::record::damage::Damage;
 use crate::storage::archive::Places;
 use crate::storage::disk::FileName;
 use crate::storage::error::StorageError;

@@ -9,10 +9,10 @@
 
 use super::rebuilt_log::RebuiltLog;
 use super::tail::{Tail, close_damaged_tail, cut_and_sync_tail};
-use crate::damage::{Damage, Damaged};
 use crate::ids::LogIndex;
 use crate::limits::bounds;
 use crate::probes;
+use crate::record::damage::{Damage, Damaged};
 use crate::storage::directory::{Files, perform_unless_full, read_file, read_replaceable};
 use crate::storage::disk::{Disk, DiskOp, FileName};
 use crate::storage::error::StorageError;

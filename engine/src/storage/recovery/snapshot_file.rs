@@ -2,11 +2,11 @@
 //!
 //! Never trusts the file: header, name, description and state are all checked. Next: `choose_snapshot`, the caller.
 
-use crate::checksum::RunningChecksum;
-use crate::damage::SnapshotDamage;
 use crate::ids::LogIndex;
 use crate::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 use crate::raft::{Snapshot, SnapshotMeta};
+use crate::record::checksum::RunningChecksum;
+use crate::record::damage::SnapshotDamage;
 use crate::storage::disk::{Disk, DiskOp, FileName};
 use crate::storage::error::StorageError;
 use crate::storage::format::{self, Owner, SNAPSHOT_HEADER_BYTES, SnapshotHeader};

@@ -8,9 +8,9 @@
 //! Next: `scrub` for the rest of the scrub, `recovery::rebuilt_log` for how copies fill holes.
 
 use super::plan::{ScrubPlan, Scrubbed};
-use crate::damage::{Damage, Damaged};
 use crate::ids::LogIndex;
 use crate::limits::bounds;
+use crate::record::damage::{Damage, Damaged};
 use crate::storage::archive::Places;
 use crate::storage::disk::{DiskOp, FileName};
 use crate::storage::format::{

@@ -1,7 +1,7 @@
 //! What a scrub job reads, and what it finds. Next: `scrub`, which plans the jobs.
 
-use crate::damage::Damaged;
 use crate::ids::LogIndex;
+use crate::record::damage::Damaged;
 use crate::storage::disk::FileName;
 use crate::storage::read::ReadPlan;
 

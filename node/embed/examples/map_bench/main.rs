@@ -77,7 +77,7 @@ async fn wait_for_watches(map: &Handle<Map>, count: u64) -> Outcome<()> {
         .client()
         .usage()
         .await?
-        .pool(engine::usage::Pool::Watches)
+        .pool(engine::limits::usage::Pool::Watches)
         .is_none_or(|it| it.used != count)
     {
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -3,7 +3,7 @@
 use crate::hosts::{Hosts, leader_of, until};
 use client::ReadFrom;
 use embed::{CommandContext, Handle, Machine, Replicable, ReplicatedMap};
-use engine::usage::Pool;
+use engine::limits::usage::Pool;
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -238,7 +238,14 @@ async fn watches_see_writes_and_expiry_through_a_change_of_leader_and_leave_noth
         (Ok(None), Ok(None), Ok(vec![]))
     );
     let watches = async || {
-        first.client().usage().await.unwrap().pool(engine::usage::Pool::Watches).unwrap().used
+        first
+            .client()
+            .usage()
+            .await
+            .unwrap()
+            .pool(engine::limits::usage::Pool::Watches)
+            .unwrap()
+            .used
     };
     let write = async {
         until("all three wait", async || watches().await == 3).await;

@@ -166,7 +166,8 @@ async fn the_settings_of_a_builder_take_effect_or_are_refused() {
     first.push_back("x".repeat(2 << 20)).await.unwrap();
     let status = async || first.client().status(first.id()).await.unwrap();
     until("it has a snapshot", async || status().await.snapshot_index.0 > 0).await;
-    let limit = first.client().usage().await.unwrap().pool(engine::usage::Pool::State).unwrap().max;
+    let limit =
+        first.client().usage().await.unwrap().pool(engine::limits::usage::Pool::State).unwrap().max;
     assert_eq!((status().await.priority, limit), (7, 1 << 28));
 
     let learner = node(2)

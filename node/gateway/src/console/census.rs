@@ -3,8 +3,8 @@
 //! Searching and sorting use the copy, so they never run on the node's loop. It exists only while the console is used.
 
 use crate::view::NodeView;
-use engine::queue::Summary;
 use engine::timekeeping::Timeline;
+use queues::Summary;
 use std::num::NonZeroU64;
 use std::ops::Range;
 

@@ -5,12 +5,12 @@
 
 use super::state::{Event, Period, Phase};
 use engine::ids::{NodeId, Term};
-use engine::queue::{Queues, Reply};
 use engine::raft::{Body, Message};
 use engine::replica::Replica;
 use engine::replica::driver::{Input, Output};
 use engine::time::Now;
 use engine::wire::client::{ClusterView, Health};
+use queues::{Queues, Reply};
 use server::Observer;
 use tokio::sync::watch;
 

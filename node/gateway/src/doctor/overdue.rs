@@ -2,8 +2,8 @@
 
 use super::Finding;
 use super::Urgency::Later;
-use engine::queue::Target;
 use engine::time::Micros;
+use queues::Target;
 use server::quantities::Span;
 
 /// `millis` is how long the oldest message of `target` has been beyond its age limit.

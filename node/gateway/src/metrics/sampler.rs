@@ -2,14 +2,13 @@
 
 use engine::api::Token;
 use engine::limits::bounds::gateway as bounds;
-use engine::queue::{Queues, Reply};
 use engine::replica::Replica;
 use engine::replica::driver::{Input, Output};
 use engine::time::Now;
 use engine::wire::evidence::Condition;
+use queues::{Queues, Reply};
 use server::Observer;
-use server::metrics::LoopTime;
-use server::metrics::Recorder;
+use server::metrics::{LoopTime, Recorder};
 use tokio::sync::{mpsc, oneshot};
 
 type Scrape = Box<dyn FnOnce(Now, &Replica<Queues>, &Recorder) + Send>;

@@ -5,9 +5,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use client::{AskError, CallError, OperateError, QueueError, Refusal, Rejected};
 use engine::ids::Position;
-use engine::queue::{Invalid, Message, is_copy};
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderValue};
+use queues::{Invalid, Message, is_copy};
 use serde_json::{Value, json};
 
 pub(super) type Answer = Result<Response, Rejection>;

@@ -10,8 +10,8 @@ use client::{Handle, Stored};
 use engine::access::Right;
 use engine::ids::Position;
 use engine::limits::MESSAGES_PER_RECEIVE_MAX;
-use engine::queue::LeaseRef;
 use hyper::StatusCode;
+use queues::LeaseRef;
 use serde_json::{Value, json};
 
 const PAGE_SIZE_DEFAULT: u32 = 100;

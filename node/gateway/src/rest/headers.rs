@@ -3,9 +3,9 @@
 use super::body::Body;
 use crate::exchange::{Rejection, Request, header};
 use engine::ids::MessageId;
-use engine::queue::CallId;
 use hyper::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH, TRANSFER_ENCODING};
 use hyper::{StatusCode, Version};
+use queues::CallId;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 /// Longer trace headers are dropped, as W3C Trace Context allows, since each message of a batch would get a copy.

@@ -7,9 +7,9 @@ use crate::exchange::{Rejection, header};
 use crate::topic_forms::flow_json;
 use crate::{fence, warnings};
 use client::{ErrorKind, Order, Precondition, Queue, QueueSettings, Redrive, RedriveState};
-use engine::queue::{ORDERED_NAME_BYTES_MAX, QueueInfo};
 use hyper::StatusCode;
 use hyper::header::IF_NONE_MATCH;
+use queues::{ORDERED_NAME_BYTES_MAX, QueueInfo};
 use serde_json::{Value, json};
 
 const PAGE_SIZE_MAX: u32 = 1_000;

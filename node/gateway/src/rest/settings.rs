@@ -6,7 +6,7 @@ use super::parameters::{DurationText, parse_duration_millis};
 use crate::exchange::Rejection;
 use crate::setting_table::{Setting, SettingField, SettingTable};
 use client::{Backoff, Order, QueueSettings};
-use engine::queue::ORDER_WINDOW_MILLIS_MAX;
+use queues::ORDER_WINDOW_MILLIS_MAX;
 use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeSeed, Deserializer, Error, IntoDeserializer, MapAccess, Visitor};

@@ -15,7 +15,7 @@ use crate::aws::{permissions, tags};
 use crate::fence;
 use client::{Precondition, QueueSettings, ReadFrom};
 use engine::limits;
-use engine::queue::QueueInfo;
+use queues::QueueInfo;
 
 const RESULTS_MAX: u32 = 1_000;
 

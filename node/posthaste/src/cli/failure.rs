@@ -231,7 +231,7 @@ impl Failure {
 mod tests {
     use super::*;
     use client::Unknown;
-    use engine::queue::Invalid;
+    use queues::Invalid;
     use std::time::Duration;
 
     #[test]

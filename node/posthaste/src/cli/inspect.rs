@@ -12,9 +12,8 @@ use clap::Args;
 use client::{Client, Cluster, Node, Read, ReadFrom, Reader, Stored};
 use engine::hlc::Hlc;
 use engine::ids::MessageId;
-use engine::queue::QueueInfo;
-use engine::queue::UNTIL_EXPIRY_RESUMES;
 use engine::wire::client::Health;
+use queues::{QueueInfo, UNTIL_EXPIRY_RESUMES};
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

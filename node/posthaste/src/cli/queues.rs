@@ -7,10 +7,10 @@ use super::values::{escape, parse_duration};
 use super::{Failure, Outcome};
 use clap::Args;
 use client::{Client, ErrorKind, Order, Refusal};
-use engine::queue::{QueueInfo, QueueSettings, Retention};
 use engine::time::Micros;
 use node::cli::quoted;
 use node::settings::{Size, Span};
+use queues::{QueueInfo, QueueSettings, Retention};
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -15,9 +15,9 @@ use client::{
     QueueError, Rejected, SUBJECT_HEADER, SendOptions, Settlement, Target, Topic,
 };
 use engine::ids::MessageId;
-use engine::queue::Sent;
 use engine::timekeeping::StampBounds;
 use node::cli::schedule_forms::parse_date;
+use queues::Sent;
 use serde_json::json;
 use std::collections::VecDeque;
 use std::fs::File;

@@ -10,8 +10,8 @@ use crate::support::{
 use crate::{QUEUE, Sends, receive_all};
 use bytes::Bytes;
 use client::{BackupError, BackupProgress, Client, NewMessage};
-use engine::backup::{Contents, check};
 use engine::ids::{LogIndex, MessageId, NodeId};
+use queues::backup::{Contents, check};
 use std::cell::Cell;
 use std::io::{self, Write};
 use std::time::Instant;

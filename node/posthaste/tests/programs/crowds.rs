@@ -4,13 +4,12 @@ use crate::support::{Cluster, LEASE, free_addresses, send_all, until};
 use crate::{QUEUE, client_handshake};
 use bytes::{Bytes, BytesMut};
 use client::{Client, Delivery, NewMessage, Queue, Received};
-use engine::block::BlockBuilder;
-use engine::host;
 use engine::ids::{NodeId, Sequence, SessionId};
-use engine::wire::client::{
-    Answer, Call, ClientFrame, ServerFrame, read_server_frame, write_client_frame,
-};
+use engine::session::block::BlockBuilder;
+use engine::wire::client::{Call, ClientFrame, write_client_frame};
 use engine::wire::take_frame;
+use queues::fixtures;
+use queues::wire::{Answer, ServerFrame, read_server_frame};
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -52,7 +51,7 @@ async fn batched_receives_get_their_messages_even_if_those_exceed_one_response()
 fn flood(address: &str, count: u64, body_bytes: usize) -> Vec<Answer> {
     // This session id does not exist, which the node detects only when it applies the batch.
     let mut block = BlockBuilder::commands(SessionId(1 << 40), Sequence(1), Sequence(1));
-    block.push(&host::encode(&host::send(QUEUE, 0..1, body_bytes)));
+    block.push(&fixtures::encode(&fixtures::send(QUEUE, 0..1, body_bytes)));
     let (block, mut bytes) = ([Bytes::from(block.finish())], BytesMut::new());
     for request in 0..count {
         write_client_frame(&mut bytes, &ClientFrame::Call { request, call: Call::Propose }, &block);

@@ -5,7 +5,7 @@ use crate::support::{
     stderr_of_failure, stdout_of_success, wait_for_feature_level,
 };
 use client::{NewMessage, Settled, Settlement};
-use engine::queue::{ReceiveMode, Retention};
+use queues::{ReceiveMode, Retention};
 use std::time::Duration;
 
 #[tokio::test]

@@ -65,11 +65,11 @@ mod work;
 use bytes::BytesMut;
 use client::{CallError, Client, NewMessage, QueueError, Rejected};
 use engine::ids::{ClusterId, MessageId, NodeId};
-use engine::queue::{Invalid, Receipt};
 use engine::wire::client::{
     Call, Caller, ClientFrame, Greeting, Health, Hello, Refusal, write_client_frame,
 };
 use engine::wire::{TailCheck, decode, take_frame, write_frame};
+use queues::{Invalid, Receipt};
 use std::collections::VecDeque;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -7,8 +7,8 @@ use crate::support::{
 };
 use client::{NewMessage, QueueSettings, SendOptions, SubscriptionSettings};
 use engine::ids::NodeId;
-use engine::queue::ReceiveMode;
 use engine::raft::Step;
+use queues::ReceiveMode;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -4,7 +4,7 @@
 //! Runs in real time, and makes no assertions about timing.
 
 use engine::ids::LogIndex;
-use engine::queue::{Command, Query, Reply};
+use queues::{Command, Query, Reply};
 use sim::history::{Action, CommittedLog, Operation, Outcome, Request};
 use sim::oracle::Rule;
 use sim::processes::{Evidence, judge, run_scenario};

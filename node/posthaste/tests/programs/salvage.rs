@@ -354,7 +354,7 @@ impl Disk for BadSector {
 
 #[tokio::test]
 async fn an_unreadable_sector_costs_only_its_entry() {
-    use engine::salvage::{Salvage, Survey};
+    use queues::salvage::{Salvage, Survey};
     let (mut cluster, client) = Cluster::with_client(1, &[]).await;
     for _ in 0..3 {
         send_all(&client.queue(QUEUE), [vec![7; 100_000]]).await.unwrap();

@@ -7,9 +7,9 @@ use crate::support::{
 };
 use client::{Client, NewMessage, Options, Order};
 use engine::ids::NodeId;
-use engine::queue::ReceiveMode;
 use engine::time::Micros;
 use engine::timekeeping::{Report, TimeStatus};
+use queues::ReceiveMode;
 use serde_json::Value;
 use std::net::UdpSocket;
 use std::process::{Command, Stdio};

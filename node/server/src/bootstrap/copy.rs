@@ -1,13 +1,13 @@
 //! Judges the copy of a stopped node's directory that a member offers for a restore. Next: `decision`, which compares them.
 
 use bincode::{Decode, Encode};
-use engine::backup::State;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, LogPosition};
 use engine::limits::Limits;
-use engine::salvage::{Salvage, Survey};
 use engine::storage::disk::{Disk, FileName};
 use engine::storage::{Rescue, StorageError};
+use queues::backup::State;
+use queues::salvage::{Salvage, Survey};
 
 use crate::Failure;
 

@@ -7,11 +7,12 @@ use crate::disk::claims::set_machine;
 use crate::ports::DiskPort;
 use crate::security::Secret;
 use bytes::Bytes;
-use engine::backup::{Header, State, restore_after_term, restored_node};
-use engine::fencing::{EpochError, fenced_term_before, term_before};
 use engine::ids::Term;
+use engine::ids::fencing::{EpochError, fenced_term_before, term_before};
 use engine::storage::Identity;
+use engine::storage::backup::{Header, restore_after_term, restored_node};
 use engine::time::Micros;
+use queues::backup::State;
 use std::io;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
@@ -26,7 +27,7 @@ pub struct Restore<'a> {
 }
 
 impl Restore<'_> {
-    /// Restores a backup that has been [checked](engine::backup::check_with_state). `read(n)` returns its next `n`
+    /// Restores a backup that has been [checked](queues::backup::check_with_state). `read(n)` returns its next `n`
     /// bytes, and `on_progress` gets the position.
     pub fn write(
         self,

@@ -8,8 +8,8 @@ use crate::net::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
 use engine::access::{Access, AccessChange, Denied, Dependents, User, Who};
 use engine::api::{AdminChange, Ask, BackupRequest, Request};
-use engine::block::Block;
 use engine::ids::NodeId;
+use engine::session::block::Block;
 use engine::state_machine::unstable::Capabilities;
 use std::fmt;
 

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use engine::access::{User, Who};
 use engine::api::{Rejection, Request, Response};
 use engine::replica::driver::Input;
-use engine::wire::client::{Call, ClientFrame, NodeStatus, ServerFrame};
+use engine::wire::client::{Call, ClientFrame, NodeStatus};
+use queues::wire::ServerFrame;
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     pub(super) fn on_client_frame(

@@ -10,8 +10,8 @@ use engine::access::Who;
 use engine::api::{Response, Token};
 use engine::ids::{LeaseToken, Position};
 use engine::limits::bounds::network as bounds;
-use engine::queue::LeaseRef;
 use engine::wire::operator::Holder;
+use queues::LeaseRef;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 

@@ -7,8 +7,8 @@ use crate::log;
 use crate::ports::{ClockPort, DiskPort};
 use crate::text::escape::Escaped;
 use engine::limits::SCHEDULES_PER_BATCH_MAX;
-use engine::queue::Loss;
 use engine::time::Micros;
+use queues::Loss;
 
 /// The shortest time between two rounds of lines.
 const LOG_INTERVAL: Micros = Micros::from_secs(10);

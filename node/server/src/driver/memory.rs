@@ -6,8 +6,8 @@ use crate::log;
 use crate::net::responses::ResponseMemory;
 use crate::ports::{ClockPort, DiskPort};
 use crate::text::escape::Escaped;
-use engine::memory_budget::MemoryBudget;
-use engine::usage::{LimitReached, Pool};
+use engine::limits::memory_budget::MemoryBudget;
+use engine::limits::usage::{LimitReached, Pool};
 
 /// This node's memory limit, and which memory pools it has logged as full.
 #[derive(Default, Debug)]

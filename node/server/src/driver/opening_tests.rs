@@ -6,9 +6,9 @@ use engine::api::{Response, Token};
 use engine::engine::Config;
 use engine::host::{self, Host, Session};
 use engine::limits::Limits;
-use engine::queue::Queues;
 use engine::storage::disk::Disk;
 use engine::time::{Micros, Now};
+use queues::{Queues, fixtures};
 use sim::disk::SimDisk;
 use std::cell::Cell;
 use std::time::Duration;
@@ -27,7 +27,7 @@ fn disk() -> SimDisk {
     node.wait(Micros::from_secs(1));
     let mut session = Session::from_response(&node.ask(Token(1), Session::open_request()).unwrap());
     for first in (0..30_000).step_by(100) {
-        let send = host::encode(&host::send("q", first..first + 100, 100));
+        let send = fixtures::encode(&fixtures::send("q", first..first + 100, 100));
         let sent = node.ask(Token(1), session.request(&send));
         assert!(matches!(sent, Some(Response::Applied { .. })), "{sent:?}");
     }

@@ -13,10 +13,6 @@ use engine::api::{Response, Token};
 use engine::engine::Status;
 use engine::hlc::Hlc;
 use engine::ids::Position;
-use engine::queue::{
-    Action, Command, KeepDropped, LeaseRef, Loss, Operation, QueueLeases, Queues, Reply,
-    ScheduleAction, TickError, TopicAction, TopicOperation,
-};
 use engine::replica::Replica;
 use engine::replica::driver::{Input, Output};
 use engine::state_machine::StateMachine;
@@ -24,6 +20,10 @@ use engine::time::{Micros, Now};
 use engine::wire;
 use engine::wire::client::{ClusterView, MachineBuild};
 use engine::wire::evidence::Condition;
+use queues::{
+    Action, Command, KeepDropped, LeaseRef, Loss, Operation, QueueLeases, Queues, Reply,
+    ScheduleAction, TickError, TopicAction, TopicOperation,
+};
 use std::marker::PhantomData;
 
 /// The reply type of a service's state machine.

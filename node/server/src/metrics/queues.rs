@@ -2,12 +2,10 @@
 
 use super::encoding::{Metric, describe, encode_labelled, write_value};
 use super::watches::Watches;
-use engine::queue::{
-    DroppedStatus, LossCause, QueueFlow, Queues, Summary, TopicInfo, TopicRouting,
-};
 use engine::replica::Replica;
 use engine::time::Now;
 use prometheus_client::encoding::DescriptorEncoder;
+use queues::{DroppedStatus, LossCause, QueueFlow, Queues, Summary, TopicInfo, TopicRouting};
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -110,7 +108,7 @@ impl QueuesSample {
 
     pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let (mut metric, kind) = describe(encoder, TIME_ZONE_DATA.0, TIME_ZONE_DATA.1)?;
-        let version = [("version", engine::queue::bundled_time_zone_version())];
+        let version = [("version", queues::bundled_time_zone_version())];
         write_value(&mut metric.encode_family(&version)?, kind, 1)?;
         let known = |(name, help, value): Metric| {
             (name, help, value.filter(|_| self.has_replayed_log || !name.ends_with("_total")))

@@ -9,18 +9,18 @@ use super::queues::QueuesSample;
 use super::recorder::Recorder;
 use crate::security::{Security, SecurityCountsSnapshot};
 use engine::api::DamageStats;
-use engine::divergence::StateChecks;
 use engine::engine::{RoleName, Status};
-use engine::queue::Queues;
+use engine::limits::usage::{Pool, PoolUse, Usage};
 use engine::raft::TimeoutStatus;
 use engine::replica::Replica;
 use engine::state_machine::StateMachine;
+use engine::state_machine::divergence::StateChecks;
 use engine::time::{Micros, Now};
 use engine::timekeeping::ClusterTime;
-use engine::usage::{Pool, PoolUse, Usage};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
+use queues::Queues;
 use std::fmt;
 
 /// The name and help text of the metric of refused connections.

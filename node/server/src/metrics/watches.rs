@@ -1,7 +1,7 @@
 //! Counts the pending watches (long polls) of each queue. The engine's limit on watches bounds both maps.
 
 use engine::api::Token;
-use engine::queue::Query;
+use queues::Query;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use xxhash_rust::xxh3::xxh3_64;

@@ -17,12 +17,13 @@ use engine::access::{Denied, TokenHash, Who};
 use engine::api::{AskError, LimitedResource, Rejection, Token};
 use engine::ids::UserId;
 use engine::limits::bounds::network as bounds;
-use engine::memory_budget::MemoryBudget;
+use engine::limits::memory_budget::MemoryBudget;
 use engine::time::Micros;
 use engine::wire::access::{Denial, write_denial};
-use engine::wire::client::{Greeting, MachineBuild, Refusal, ServerFrame, Welcome};
+use engine::wire::client::{Greeting, MachineBuild, Refusal, Welcome};
 use engine::wire::operator::{AdminResponse, write_admin_response};
 use engine::wire::{self, PROTOCOL_LONG_FRAME_KEEPALIVE, TailCheck};
+use queues::wire::ServerFrame;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -519,7 +520,7 @@ mod tests {
     }
 
     fn say_ready(out: &mut BytesMut, request: u64) {
-        write_response(out, request, Response::Ready);
+        write_response::<()>(out, request, Response::Ready);
     }
 
     fn at(seconds: u64) -> Micros {

@@ -31,7 +31,7 @@ use client::tls::Wire;
 use engine::agreement::LEVEL_MACHINE_VERSIONS;
 use engine::ids::NodeId;
 use engine::limits::bounds::network as bounds;
-use engine::memory_budget::MemoryBudget;
+use engine::limits::memory_budget::MemoryBudget;
 use engine::record::ChecksumSeed;
 use engine::state_machine::MachineName;
 use engine::storage::Identity;

@@ -4,7 +4,7 @@
 
 use engine::engine::ResponseBudget;
 use engine::limits::bounds::network::RESPONSE_BYTES_MAX;
-use engine::memory_budget::MemoryBudget;
+use engine::limits::memory_budget::MemoryBudget;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 #[derive(Debug)]

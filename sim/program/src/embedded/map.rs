@@ -110,7 +110,7 @@ fn record(scenario: &Scenario, history: &History, from: ReadFrom, trace: Trace) 
         let folder = tempfile::tempdir()?;
         retry(|| map.backup(folder.path().join("backup"))).await;
         let mut rest = bytes::Bytes::from(std::fs::read(folder.path().join("backup"))?);
-        engine::backup::check(
+        queues::backup::check(
             |len| Ok::<_, std::io::Error>(rest.split_to(len.min(rest.len()))),
             drop,
         )?;

@@ -1,8 +1,8 @@
 //! Which outcomes of operations the clients of a run have seen.
 
 use crate::history::History;
-use engine::queue::{Invalid, Outcome, RedriveState, Refusal, Reply, Settled, is_copy};
-use engine::usage::Pool;
+use engine::limits::usage::Pool;
+use queues::{Invalid, Outcome, RedriveState, Refusal, Reply, Settled, is_copy};
 
 /// An outcome's name, and how to recognise it.
 type OutcomeMatcher = (&'static str, fn(&Outcome) -> bool);

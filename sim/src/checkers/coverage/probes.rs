@@ -2,7 +2,7 @@
 
 use super::{Coverage, State};
 use crate::scenario::BranchPoint;
-use engine::bound::{BoundDeclaration, lowered};
+use engine::limits::bound::{BoundDeclaration, lowered};
 use engine::probes::Probe;
 use xxhash_rust::xxh3::xxh3_64;
 

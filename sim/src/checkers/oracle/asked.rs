@@ -8,8 +8,8 @@ use super::{Rule, Violation};
 use crate::history::{Action, History, OperationId, Request};
 use crate::support::fixed_hash::DeterministicHash;
 use engine::ids::{LogIndex, Sequence, SessionId};
-use engine::queue::{Command, Message};
 use engine::wire;
+use queues::{Command, Message};
 use std::collections::HashMap;
 
 /// The commands that clients sent, indexed by session and sequence.

@@ -7,10 +7,10 @@ use super::queues::QueueModel;
 use super::{Rule, Violation};
 use crate::history::CommittedLog;
 use engine::ids::{LogIndex, NodeId, Position};
-use engine::queue::Queues;
 use engine::record::EntryKind;
 use engine::state_machine::StateMachine;
 use engine::state_machine::unstable::Capabilities;
+use queues::Queues;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The bytes before each body in a relocation entry: the index and offset that it comes from, and its length.

@@ -13,7 +13,7 @@ use super::{Rule, Violation};
 use crate::history::request::Request;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Position};
-use engine::queue::{
+use queues::{
     Action, Command, Outcome, Published, ReceiveMode, Reply, Sent, Settled, Settlement, TopicAction,
 };
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,7 +6,7 @@ use super::{Rule, Violation};
 use crate::history::{History, Operation};
 use crate::support::fixed_hash::DeterministicHash;
 use engine::ids::{MessageId, Position};
-use engine::queue::{Command, Delivered, LeaseRef, Message, Receipt, ReceiveMode, Reply, Sent};
+use queues::{Command, Delivered, LeaseRef, Message, Receipt, ReceiveMode, Reply, Sent};
 use std::collections::{BTreeSet, HashMap};
 
 /// Checks the receipts of sends, and the takes and acknowledgements that remove messages.

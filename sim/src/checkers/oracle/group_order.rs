@@ -10,7 +10,7 @@ use super::seen::{
     ClientObservations, Delivery, EffectInterval, get_or_insert_list, violation_between,
 };
 use super::{Rule, Violation};
-use engine::queue::Action;
+use queues::Action;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks all queues but those that are ordered `by_sent_at`. The earliest redrive into each queue comes from

@@ -7,7 +7,7 @@ use super::{Rule, Violation};
 use crate::history::{History, Operation};
 use crate::support::fixed_hash::DeterministicHash;
 use engine::ids::{LeaseToken, Position};
-use engine::queue::{Command, LeaseRef, Reply};
+use queues::{Command, LeaseRef, Reply};
 use std::collections::HashMap;
 
 /// Checks that no lease token was used successfully after its message was leased again.

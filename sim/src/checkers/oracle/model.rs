@@ -9,14 +9,13 @@ use crate::history::{CommittedEntry, Request};
 use core::ops::Range;
 use engine::agreement::{Agreement, ReplicatedSettings};
 use engine::api::CommandError;
-use engine::block::{Block, BlockKind};
 use engine::hlc::Hlc;
 use engine::ids::{Sequence, SessionId};
 use engine::limits::bounds::SESSION_WINDOW;
-use engine::queue::Reply;
-use engine::queue::TrimDropped;
 use engine::record::EntryKind;
+use engine::session::block::{Block, BlockKind};
 use engine::state_machine::CommandContext;
+use queues::{Reply, TrimDropped};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The first byte of a control entry with a leader's command.
@@ -204,7 +203,7 @@ impl Model {
         context: CommandContext,
         block: &Block<'_>,
         effects: &mut Vec<Effect>,
-    ) -> Result<BlockReply, engine::queue::Invalid> {
+    ) -> Result<BlockReply, queues::Invalid> {
         self.walk_block(context, block, |queues, effective| {
             let (session, sequence) = effective.name;
             let command = Request::decode_write(effective.bytes)?;

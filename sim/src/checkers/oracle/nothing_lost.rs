@@ -7,7 +7,7 @@ use crate::history::request::Request;
 use crate::support::difference;
 use crate::trace::format;
 use engine::ids::{NodeId, Position};
-use engine::queue::{Inquiry, Outcome, Query, Reply, SubscriptionsOf, TopicInquiry};
+use queues::{Inquiry, Outcome, Query, Reply, SubscriptionsOf, TopicInquiry};
 
 /// The most queues or messages that one query may ask for.
 const PAGE_MAX: u32 = 4_096;
@@ -101,8 +101,8 @@ mod tests {
     use crate::fixtures::message;
     use engine::hlc::Hlc;
     use engine::ids::{LogIndex, Term};
-    use engine::queue::Command;
     use engine::state_machine::CommandContext;
+    use queues::Command;
 
     #[test]
     fn a_difference_behind_the_first_page_is_noticed() {

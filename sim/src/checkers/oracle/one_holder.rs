@@ -7,7 +7,7 @@ use super::seen::{ClientObservations, Delivery, EffectInterval, violation_betwee
 use super::{Rule, Violation};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, Position};
-use engine::queue::{LeaseRef, Settlement};
+use queues::{LeaseRef, Settlement};
 use std::collections::BTreeMap;
 
 pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {

@@ -8,12 +8,11 @@ use crate::history::History;
 use crate::history::request::Request;
 use crate::trace::format;
 use engine::access::Right::{self, Browse, Manage, Receive, Send};
-use engine::access::topic_pattern;
-use engine::access::{Rights, User};
-use engine::queue::{
+use engine::access::{Rights, User, topic_pattern};
+use engine::state_machine::StateMachine;
+use queues::{
     Action, Command, Inquiry, Query, Queues, SubscriptionsOf, Target, TopicAction, TopicInquiry,
 };
-use engine::state_machine::StateMachine;
 
 /// Permissions do not depend on the state, so the last requests of a run are a fair sample.
 const REQUESTS_MAX: usize = 32;

@@ -6,8 +6,8 @@
 //! a record too early. Next: `replay`, the caller.
 
 use super::Rule;
-use engine::queue::{Outcome, Reply};
-use engine::usage::{LimitReached, Pool};
+use engine::limits::usage::{LimitReached, Pool};
+use queues::{Outcome, Reply};
 
 /// The refusal in a reply, if the command was refused because a capacity limit (pool) was reached.
 pub(crate) fn full_pool_refusal(reply: &Reply) -> Option<LimitReached> {

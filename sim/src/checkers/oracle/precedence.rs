@@ -66,7 +66,7 @@ pub fn check(
 mod tests {
     use super::*;
     use crate::fixtures::{reads, replied};
-    use engine::queue::{Command, Reply};
+    use queues::{Command, Reply};
 
     #[test]
     fn a_read_that_is_older_than_one_that_had_returned_is_stale() {

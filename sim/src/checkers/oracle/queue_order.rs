@@ -13,7 +13,8 @@ use super::seen::ClientObservations;
 use super::{Rule, Violation, group_order};
 use crate::history::{History, Operation, OperationId};
 use engine::ids::{LogIndex, Position};
-use engine::queue::{self, Command, Delivered, Reply};
+use queues as queue;
+use queues::{Command, Delivered, Reply};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks all deliveries.

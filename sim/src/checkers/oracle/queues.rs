@@ -1,7 +1,7 @@
 //! The queues of the reference model, as simple as possible.
 //!
 //! Owns the expected reply to every command and read. Written from the documented behaviour, independently of
-//! `engine::queue`, with which it shares only types: messages are in ordered maps by position, and nothing is linked or
+//! `queues`, with which it shares only types: messages are in ordered maps by position, and nothing is linked or
 //! cached. Optimised only where it stays simple: deadlines are sorted, queues have numbers and running counts, and ids
 //! are in a hash table.
 //! Next: `queue` for one queue; `commands`, `operations`, `calls`, `lifecycle` and `reads` for the requests; `topics`,
@@ -51,12 +51,12 @@ use engine::ids::{LeaseToken, LogIndex, Position};
 use engine::limits::bounds::{
     DROPS_PER_ENTRY_MAX, EXPIRIES_PER_ADVANCE_MAX, FORGET_PER_ADVANCE_MIN,
 };
-use engine::queue::{
+use engine::state_machine::CommandContext;
+use queue::{DedupKey, HoldState, Queue, QueueNumber, QueuedMessage};
+use queues::{
     DropCause, FailureCause, Invalid, Receipt, RemovalCause, Reply, Retention, Settlement,
     TopicAction,
 };
-use engine::state_machine::CommandContext;
-use queue::{DedupKey, HoldState, Queue, QueueNumber, QueuedMessage};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 /// The first byte of an encoded send with transient ids.

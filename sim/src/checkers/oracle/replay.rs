@@ -17,11 +17,11 @@ use crate::history::{
 use crate::support::difference;
 use crate::trace::format;
 use core::ops::Range;
-use engine::block::{BLOCK_HEADER_BYTES, Block, LENGTH_BYTES};
 use engine::ids::{LogIndex, Sequence, SessionId};
-use engine::queue::Reply;
 use engine::record::EntryKind;
+use engine::session::block::{BLOCK_HEADER_BYTES, Block, LENGTH_BYTES};
 use engine::state_machine::CommandContext;
+use queues::Reply;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Where and how a command took effect.

@@ -8,7 +8,7 @@
 use crate::history::request::Request;
 use crate::history::{Action, History, Outcome};
 use engine::ids::MessageId;
-use engine::queue::{Command, Query, ReceiveMode, Reply};
+use queues::{Command, Query, ReceiveMode, Reply};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Longest history that is searched.

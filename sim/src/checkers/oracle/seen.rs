@@ -12,7 +12,7 @@ use crate::history::{self, History, OperationId};
 use crate::support::fixed_hash::DeterministicHash;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
-use engine::queue::{
+use queues::{
     Accepted, Action, Command, Delivered, LeaseRef, Message, Operation, Outcome, ReceiveMode,
     Reply, SendOptions, Settled, Settlement, TopicAction, TopicOperation, Transaction,
 };

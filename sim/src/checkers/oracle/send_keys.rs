@@ -10,8 +10,8 @@ use super::{Rule, Violation};
 use crate::history::CommittedEntry;
 use engine::agreement::LEVEL_SAFE_DEFAULTS;
 use engine::hlc::Hlc;
-use engine::queue::{Accepted, Action, Receipt, Sent};
 use engine::record::EntryKind;
+use queues::{Accepted, Action, Receipt, Sent};
 
 /// The sends to one queue that share a deduplication key, each with its deduplication window in milliseconds.
 type Sends<'a> = [(&'a SentMessage, u64)];

@@ -4,7 +4,7 @@ use super::{Rule, Violation};
 use crate::history::{History, Operation};
 use engine::hlc::Hlc;
 use engine::ids::LogIndex;
-use engine::queue::{Receipt, Sent};
+use queues::{Receipt, Sent};
 
 /// Checks that the timestamps of receipts increase with their log index, and that all receipts from one entry have the
 /// same timestamp and term.

@@ -18,9 +18,9 @@ use catch_up::CatchUp;
 use elections::{Elections, LeaderView};
 use engine::engine::RoleName;
 use engine::ids::{LogIndex, NodeId};
-use engine::queue::Queues;
 use engine::raft::{Body, Message};
 use engine::replica::Replica;
+use queues::Queues;
 use transfers::{ReceivedSnapshotChunk, Transfers};
 
 /// The time limit for an election or a catch-up, as a multiple of one election timeout plus one round trip. A healthy

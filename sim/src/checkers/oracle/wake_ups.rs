@@ -11,9 +11,9 @@ use super::{Rule, Violation};
 use engine::api::{Response, Token};
 use engine::ids::{LogIndex, NodeId};
 use engine::limits::LONG_POLL_HEAD_START;
-use engine::queue::{Inquiry, Outcome, Query, Queues};
 use engine::replica::Replica;
 use engine::state_machine::StateMachine;
+use queues::{Inquiry, Outcome, Query, Queues};
 use std::collections::BTreeMap;
 
 /// The engine's wake-up period, plus a quarter for clock drift and late turns.

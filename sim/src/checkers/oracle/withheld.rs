@@ -4,7 +4,7 @@ use super::seen::{
     ClientObservations, Delivery, EffectInterval, SentMessage, may_delete_queue, violation_between,
 };
 use super::{Rule, Violation};
-use engine::queue::Action;
+use queues::Action;
 
 pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {
     for Delivery { span, held, at, .. } in &seen.deliveries {

@@ -10,8 +10,8 @@ use crate::support::line_parser::Words;
 use core::fmt;
 use core::str::FromStr;
 use engine::ids::MessageId;
-use engine::queue::{Command, ReceiveMode, Retention};
-use engine::sequence_id::SequenceId;
+use queues::sequence_id::SequenceId;
+use queues::{Command, ReceiveMode, Retention};
 
 /// The queue number of the reorder buffer of `q0`; the buffer of `qN` has this number plus N.
 pub(crate) const REORDER_BUFFER_NUMBER_BASE: u64 = 1 << 63;

@@ -6,7 +6,7 @@
 use super::ask::{Id, Limit, parse_millis_after};
 use crate::support::line_parser::Words;
 use core::fmt;
-use engine::queue::{Precondition, SendOptions, Settlement};
+use queues::{Precondition, SendOptions, Settlement};
 
 /// A scripted client operation on one queue.
 #[derive(Clone, PartialEq, Eq, Debug)]

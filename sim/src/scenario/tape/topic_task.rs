@@ -9,7 +9,7 @@ use super::task::{
 };
 use crate::support::line_parser::Words;
 use core::fmt;
-use engine::queue::{Condition, Settlement, Target};
+use queues::{Condition, Settlement, Target};
 
 /// A scripted request that involves topics or a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]

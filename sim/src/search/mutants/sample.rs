@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 const AREAS: [(&str, &str); 8] = [
     ("raft", "engine/src/raft"),
     ("storage", "engine/src/storage"),
-    ("queues", "engine/src/queue"),
+    ("queues", "engine/queues/src"),
     ("engine", "engine/src"),
     ("client", "client/src"),
     ("server", "node/server/src"),

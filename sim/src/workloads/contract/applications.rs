@@ -5,7 +5,7 @@ use super::checker::facts::{End, Fact, Item, Limits, Name};
 use super::user::{User, join_all, message_id, put};
 use crate::scenario::WorkloadKind;
 use crate::scenario::applications::OUTAGE_MS_MIN;
-use engine::queue::{Action, SeekTo, Settlement, SubscriptionSettings, Target, TopicAction};
+use queues::{Action, SeekTo, Settlement, SubscriptionSettings, Target, TopicAction};
 use std::cell::Cell;
 
 /// A time limit that every planned outage exceeds.

@@ -3,11 +3,12 @@
 use crate::history::request;
 use crate::trace::format;
 use engine::hlc::Hlc;
-use engine::queue::{
-    self, Action, DroppedFilter, DroppedStatus, Inquiry, LeaseRef, Message, QueueFlow, QueueInfo,
+use engine::timekeeping::Timeline;
+use queues as queue;
+use queues::{
+    Action, DroppedFilter, DroppedStatus, Inquiry, LeaseRef, Message, QueueFlow, QueueInfo,
     Refusal, RemovalCause, Target, TopicAction, TopicInquiry, TopicOperation, Transaction,
 };
-use engine::timekeeping::Timeline;
 use std::fmt;
 use std::pin::Pin;
 

@@ -7,9 +7,7 @@ use super::applications::{ALL, PAID, SUBJECTS};
 use super::broker::{Answer, LATE_MS_MAX, Request, Task};
 use super::checker::facts::{Fact, Item, Name};
 use super::user::{User, join_all};
-use engine::queue::{
-    Action, QueueSettings, SeekTo, SubscriptionSettings, TopicAction, TopicSettings,
-};
+use queues::{Action, QueueSettings, SeekTo, SubscriptionSettings, TopicAction, TopicSettings};
 use std::cell::Cell;
 
 const RETAINED_MAX: u64 = 10_000;

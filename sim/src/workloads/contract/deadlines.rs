@@ -4,7 +4,7 @@ use super::broker::{Answer, Request};
 use super::checker::facts::{Fact, Item, Name};
 use super::user::{User, join_all, put};
 use crate::scenario::applications::STALLED_AGE_LIMIT_MS;
-use engine::queue::Action;
+use queues::Action;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 

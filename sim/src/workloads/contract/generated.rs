@@ -8,7 +8,7 @@ use super::applications::{ALL, EUROPE, PAID, SUBJECTS, restore};
 use super::broker::{Answer, Request, Task};
 use super::checker::facts::{End, Fact, Item, Name, Span};
 use super::user::{Delivery, User, join_all, limits_of};
-use engine::queue::{
+use queues::{
     Action, Backoff, Overflow, QueueSettings, ScheduleAction, ScheduleSettings, SeekTo, Settlement,
     TopicAction,
 };

@@ -3,11 +3,11 @@
 use super::broker::{Answer, Broker, Listed, Request, Task, is_overtaken, item_of};
 use crate::support::runtime::time::{Instant, sleep};
 use client::{CallError, Client, Handle, NewMessage, Queue, QueueError, Topic};
-use engine::queue::{
+use node::definitions::{Definitions, Error, PlanOptions, apply_at_start, plan, record_applied};
+use queues::{
     Action, Message, Overflow, QueueSettings, Refusal, ScheduleAction, Settled, TopicAction,
     Transaction,
 };
-use node::definitions::{Definitions, Error, PlanOptions, apply_at_start, plan, record_applied};
 use std::time::Duration;
 
 /// A connected client.

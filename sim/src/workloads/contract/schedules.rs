@@ -6,8 +6,8 @@ use super::tick_checker::{Entry, Promise, Timetable};
 use super::user::{User, join_all, put};
 use engine::hlc::Hlc;
 use engine::probes::Probe;
-use engine::queue::{Action, Message, ScheduleAction, ScheduleSettings, TICK_HEADER};
 use engine::timekeeping::Timeline;
+use queues::{Action, Message, ScheduleAction, ScheduleSettings, TICK_HEADER};
 
 /// The body of a marker is its index here.
 const MARKERS: [Entry; 4] = [Entry::Running, Entry::Changing, Entry::Stopped, Entry::Probe];

@@ -6,7 +6,7 @@ use super::checker::facts::{End, Event, Fact, Item, Limits, Name, Span};
 use crate::support::streams::Stream;
 use engine::hlc::Hlc;
 use engine::ids::MessageId;
-use engine::queue::{
+use queues::{
     Action, DroppedFilter, LeaseRef, Message, Overflow, Put, QueueSettings, ReceiveMode,
     SUBJECT_HEADER, SeekTo, SendOptions, Settlement, SubscriptionSettings, TopicAction,
     TopicSettings, Transaction,

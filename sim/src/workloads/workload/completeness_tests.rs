@@ -66,7 +66,7 @@ fn dense_workloads_use_every_variant_and_vary_every_field() {
         });
         values.next().is_some_and(|first| values.any(|it| it != first))
     };
-    let files = std::fs::read_dir("../engine/src/queue/protocol").expect("a folder").flatten();
+    let files = std::fs::read_dir("../engine/queues/src/protocol").expect("a folder").flatten();
     let source = String::from_iter(files.flat_map(|it| std::fs::read_to_string(it.path())));
     let mut unused = BTreeSet::new();
     for name in ENUMS.split_whitespace() {

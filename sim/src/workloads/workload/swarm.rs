@@ -9,8 +9,8 @@ use crate::scenario::dense;
 use crate::scenario::tape::task::{SendSpec, Settings, Task, TaskAction};
 use crate::scenario::tape::topic_task::{SeekSpec, TopicTask, TopicVerb};
 use crate::support::streams::Stream;
-use engine::queue::Settlement;
-use engine::usage::weight;
+use engine::limits::usage::weight;
+use queues::Settlement;
 
 /// After this many rejected draws, the next request is taken whatever its kind.
 const REJECTIONS_MAX: usize = 16;

@@ -14,11 +14,11 @@ use crate::scenario::tape::task::{
 use crate::support::streams::Stream;
 use engine::ids::{LogIndex, Position};
 use engine::limits::bounds::STATE_BYTES_MAX;
-use engine::queue::{
+use engine::limits::usage::weight;
+use queues::{
     Action, Backoff, CallId, CallOptions, Inquiry, LeaseRef, Message, Operation, Outcome, Overflow,
     QueueSettings, ReceiveMode, SendOptions, Settlement,
 };
-use engine::usage::weight;
 use std::collections::hash_map::Entry;
 
 /// The tags of the settings `copy_delay`, `expired_to` and `abandon_after`, as bits.

@@ -12,7 +12,7 @@ use crate::scenario::tape::topic_task::{
     TransactionSpec, topic_name,
 };
 use crate::support::streams::Stream;
-use engine::queue::{
+use queues::{
     CallId, Condition, FilterChoice, FilterScope, Inquiry, Outcome, Precondition, Put, Receipt,
     Refusal, SUBJECT_HEADER, SeekTo, SendOptions, SubscriptionSettings, SubscriptionsOf, Target,
     TopicAction, TopicInquiry, TopicOperation, TopicSettings, Transaction,

@@ -5,10 +5,10 @@
 
 use engine::engine::Config;
 use engine::ids::{LogIndex, NodeId, Term};
-use engine::queue::Queues;
 use engine::raft::{LogPosition, Membership};
 use engine::replica::Replica;
 use engine::storage::disk::FileName;
+use queues::Queues;
 
 use super::copies::{Copies, CorruptionLedger, may_have_torn_vote};
 use super::{

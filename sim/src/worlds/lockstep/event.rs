@@ -1,7 +1,7 @@
 //! The simulation's events, and the queue that orders them.
 
 use crate::scenario::Fault;
-use engine::divergence::StateDigest;
+use engine::state_machine::divergence::StateDigest;
 use engine::storage::disk::JobId;
 use std::collections::VecDeque;
 

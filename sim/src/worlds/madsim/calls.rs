@@ -5,7 +5,7 @@
 use crate::history::{Action, Request};
 use client::Read;
 use engine::ids::{LogIndex, Sequence, SessionId};
-use engine::queue::Reply;
+use queues::Reply;
 
 /// How a call ended. Message lengths in replies are 0.
 #[derive(Clone, PartialEq, Debug)]

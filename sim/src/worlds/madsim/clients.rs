@@ -17,11 +17,9 @@ use crate::worlds::real_nodes::topics;
 use client::{CallError, Client, Options, ReadFrom, Rejected};
 use engine::access::ADMINISTRATOR;
 use engine::agreement::LEVEL_DELIVERY_CONTRACT;
-use engine::queue::{
-    Action as QueueAction, Command, Message, Precondition, Put, Reply, Transaction,
-};
 use madsim::runtime::{Handle, NodeHandle};
 use madsim_tokio::time::Instant;
+use queues::{Action as QueueAction, Command, Message, Precondition, Put, Reply, Transaction};
 use std::sync::Arc;
 
 /// Longest body, in bytes: madsim's TCP delivers one packet per millisecond, so a longer body would delay heartbeats.

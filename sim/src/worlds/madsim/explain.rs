@@ -22,7 +22,7 @@ use crate::support::difference;
 use crate::trace::format;
 use crate::worlds::real_nodes::verdict::apply;
 use engine::ids::LogIndex;
-use engine::queue::Reply;
+use queues::Reply;
 use std::collections::BTreeMap;
 
 /// The result of replaying the log.
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
     use client::Read;
     use engine::ids::{MessageId, NodeId};
-    use engine::queue::{Command, Query};
+    use queues::{Command, Query};
 
     fn explained(call: &Call) -> Result<History, Violation> {
         build_history_from_log(

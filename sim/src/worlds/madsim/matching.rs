@@ -10,9 +10,7 @@ use crate::history::Action;
 use crate::history::request::Request;
 use crate::worlds::real_nodes::library::{self, is_placeholder};
 use engine::hlc::Hlc;
-use engine::queue::{
-    Action as QueueAction, FilterChoice, Invalid, Outcome, Refusal, Reply, TopicAction,
-};
+use queues::{Action as QueueAction, FilterChoice, Invalid, Outcome, Refusal, Reply, TopicAction};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The origin of a command that took effect in the log.
@@ -262,7 +260,7 @@ mod tests {
     use super::super::calls::CallResult;
     use super::*;
     use engine::ids::{LeaseToken, LogIndex, Position, Sequence, SessionId};
-    use engine::queue::{Command, Delivered, ReceiveMode};
+    use queues::{Command, Delivered, ReceiveMode};
 
     fn receive() -> Request {
         Command::Receive { queue: "q".to_owned(), max: 1, mode: ReceiveMode::Take }.into()

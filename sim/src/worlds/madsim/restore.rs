@@ -7,10 +7,10 @@ use super::service::ServiceError;
 use crate::hardware::disk::SimDisk;
 use crate::trace::Party;
 use bytes::Bytes;
-use engine::backup::{Header, restore_after_term, restored_node};
-use engine::fencing::fenced_term_before;
 use engine::ids::ClusterId;
+use engine::ids::fencing::fenced_term_before;
 use engine::storage::Identity;
+use engine::storage::backup::{Header, restore_after_term, restored_node};
 use madsim::runtime::Handle;
 use std::time::Duration;
 

@@ -21,13 +21,13 @@ use crate::worlds::real_nodes::verdict::{LIST_ALL_QUEUES, QueueContentReplies, b
 use engine::api::Request;
 use engine::engine::{RoleName, Status};
 use engine::ids::{LogIndex, NodeId, Term};
-use engine::queue::{Queues, Reply};
 use engine::raft::{Body, Membership, Message};
 use engine::replica::driver::{Input, Output};
 use engine::replica::{Event, Replica};
 use engine::state_machine::StateMachine;
 use engine::time::Now;
 use node::Observer;
+use queues::{Queues, Reply};
 use std::sync::Arc;
 
 /// Observes one incarnation of a node's process, and reports to the oracles.

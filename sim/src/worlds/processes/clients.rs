@@ -12,7 +12,7 @@ use crate::worlds::real_nodes::library::{self, LibraryCall};
 use crate::worlds::real_nodes::lock;
 use client::{Client, Options};
 use engine::ids::ClusterId;
-use engine::queue::Reply;
+use queues::Reply;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -4,12 +4,12 @@
 
 use bytes::{Bytes, BytesMut};
 use engine::ids::LogIndex;
-use engine::queue::{Query, Reply};
 use engine::wire::client::{
-    Answer, Call, Caller, ClientFrame, Greeting, Hello, NodeStatus, ServerFrame, read_server_frame,
-    write_client_frame,
+    Call, Caller, ClientFrame, Greeting, Hello, NodeStatus, write_client_frame,
 };
 use engine::wire::{Frame, TailCheck, decode, take_frame, write_frame};
+use queues::wire::{Answer, ServerFrame, read_server_frame};
+use queues::{Query, Reply};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

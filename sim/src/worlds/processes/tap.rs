@@ -14,14 +14,13 @@ use crate::worlds::real_nodes::library::is_placeholder;
 use crate::worlds::real_nodes::{lock, node_index};
 use bytes::{Bytes, BytesMut};
 use engine::api::CommandError;
-use engine::block::{Block, BlockKind};
 use engine::ids::{LogIndex, NodeId, Sequence, SessionId};
-use engine::queue::{Message, Queues, Reply};
+use engine::session::block::{Block, BlockKind};
 use engine::state_machine::StateMachine;
-use engine::wire::client::{
-    Answer as WireAnswer, Call, ClientFrame, ServerFrame, read_client_frame, read_server_frame,
-};
+use engine::wire::client::{Call, ClientFrame, read_client_frame};
 use engine::wire::{Frame, operator, take_frame};
+use queues::wire::{Answer as WireAnswer, ServerFrame, read_server_frame};
+use queues::{Message, Queues, Reply};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;

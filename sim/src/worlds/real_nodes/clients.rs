@@ -17,9 +17,9 @@ use crate::support::streams::Stream;
 use crate::workloads::workload::{ClientOperation, Generator, body_of, mint};
 use client::{Client, Options};
 use engine::hlc::Hlc;
-use engine::queue::{
-    self, CallOptions, Command, Inquiry, Message, Operation, Outcome, QueueSettings, ReceiveMode,
-    Reply,
+use queues as queue;
+use queues::{
+    CallOptions, Command, Inquiry, Message, Operation, Outcome, QueueSettings, ReceiveMode, Reply,
 };
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};

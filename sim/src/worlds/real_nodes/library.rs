@@ -11,7 +11,7 @@ use client::{
 };
 use engine::hlc::Hlc;
 use engine::ids::LeaseToken;
-use engine::queue::{
+use queues::{
     Action, Browsed, Command, Delivered, Inquiry, Invalid, LeaseRef, Message, Operation, Outcome,
     Precondition, Query, Reply, SendOptions, TopicInquiry,
 };

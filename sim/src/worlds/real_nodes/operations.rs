@@ -4,7 +4,7 @@
 //! Next: `library`, which does the same for commands and queries.
 
 use client::{CallError, Client, Delivery, Handle, Queue, QueueError, Received};
-use engine::queue::{
+use queues::{
     Action, Delivered, DeliveryInfo, Invalid, Message, Operation, Outcome, OutcomeDetail, Refusal,
     Reply, Settlement,
 };

@@ -4,7 +4,7 @@
 
 use super::operations::{reply, submit_as_drawn};
 use client::{CallError, Client, Handle, QueueError, Stored, Subscribed, Topic};
-use engine::queue::{
+use queues::{
     Browsed, Message, Outcome, Published, Reply, TopicAction, TopicInquiry, TopicOperation,
     Transaction,
 };

@@ -5,9 +5,9 @@ use crate::checkers::oracle::queues::REORDER_PREFIX;
 use crate::checkers::oracle::replay::blocks;
 use crate::checkers::oracle::{Rule, Violation};
 use crate::history::CommittedEntry;
-use engine::queue::{Query, Reply};
 use engine::record::EntryKind;
 use engine::state_machine::CommandContext;
+use queues::{Query, Reply};
 
 /// The page size for listing queues and for browsing one queue. Must equal the page size of the `nothing_lost` oracle.
 const PAGE_MAX: u32 = 4_096;

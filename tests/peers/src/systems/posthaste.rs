@@ -6,7 +6,7 @@ use crate::sample::Metrics;
 use anyhow::{Context, Result, ensure};
 use async_trait::async_trait;
 use client::{Client, NewMessage, Options, Queue};
-use engine::queue::{QueueSettings, ReceiveMode, SendOptions, Settled, Settlement};
+use queues::{QueueSettings, ReceiveMode, SendOptions, Settled, Settlement};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};

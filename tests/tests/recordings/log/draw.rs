@@ -7,8 +7,8 @@ use crate::recordings::replay::{SEPARATOR, hex};
 use engine::agreement::{
     LEVEL_DROPPED_MESSAGES, LEVEL_IDEMPOTENT_CALLS, LEVEL_MIN, LEVEL_TIMELINE, LEVEL_USER_ACCOUNTS,
 };
+use engine::limits::usage::weight;
 use engine::state_machine::StateMachine;
-use engine::usage::weight;
 
 pub(super) const MINUTE: u64 = 60_000;
 pub(super) const HOUR: u64 = 60 * MINUTE;

@@ -22,18 +22,18 @@
 
 use crate::recordings::replay::{hex, unhex};
 use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_MIN};
-use engine::block::BlockBuilder;
 use engine::engine::{Config, Effect, Engine, Input};
 use engine::hlc::Hlc;
 use engine::ids::{ClusterId, GroupId, LogIndex, LogPosition, NodeId, Sequence, SessionId, Term};
+use engine::limits::usage::Pool;
 use engine::limits::{self, Limits};
-use engine::queue::{Queues, Reply};
 use engine::raft::{Body, HardState, Membership, Message, Recovered, Snapshot};
 use engine::record::{EntryKind, RecordBuilder};
+use engine::session::block::BlockBuilder;
 use engine::session::{Sessions, Verdict};
 use engine::state_machine::StateMachine;
 use engine::time::{Micros, Now};
-use engine::usage::Pool;
+use queues::{Queues, Reply};
 use std::collections::VecDeque;
 
 /// 2023-11-14, a Tuesday.

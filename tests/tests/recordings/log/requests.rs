@@ -7,7 +7,8 @@ use engine::agreement::{
 };
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, MessageId};
-use engine::queue::{
+use engine::state_machine::StateMachine;
+use queues::{
     Action, Backoff, CallId, CallOptions, Command, Condition, DropCause, DroppedFilter,
     FilterChoice, FilterScope, Inquiry, KeepDropped, LeaseRef, Message, Operation, Outcome,
     Overflow, Put, Query, QueueSettings, Queues, ReceiveMode, Reply, Retention, SUBJECT_HEADER,
@@ -15,7 +16,6 @@ use engine::queue::{
     SubscriptionsOf, Target, TopicAction, TopicInquiry, TopicOperation, TopicSettings, Transaction,
     order_by_sent_at,
 };
-use engine::state_machine::StateMachine;
 use sim::streams::Stream;
 
 /// The lengths of limits and timeouts, on both sides of the outages.

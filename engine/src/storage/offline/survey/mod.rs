@@ -106,19 +106,18 @@ impl<'a, D: Disk> Survey<'a, D> {
         }
     }
 
-    pub(crate) fn reached(&self) -> LogPosition {
+    /// The last entry that this log is known to have had.
+    pub fn reached(&self) -> LogPosition {
         self.reached
     }
 
-    pub(crate) fn term(&self) -> Term {
+    /// The highest term that this node has seen.
+    pub fn term(&self) -> Term {
         self.hard_state.term.max(self.reached.term)
     }
 
     /// An entry that this directory has committed, and in whose place `other` has another.
-    pub(crate) fn conflict_with(
-        &mut self,
-        other: &mut Self,
-    ) -> Result<Option<LogIndex>, StorageError> {
+    pub fn conflict_with(&mut self, other: &mut Self) -> Result<Option<LogIndex>, StorageError> {
         let last_until = |of: &Self, index| {
             of.records.range(..=index).next_back().map(|(index, it)| (*index, it.term))
         };
@@ -134,12 +133,13 @@ impl<'a, D: Disk> Survey<'a, D> {
     }
 
     /// The first readable entry after `index`.
-    pub(crate) fn first_after(&self, index: LogIndex) -> Option<LogPosition> {
+    pub fn first_after(&self, index: LogIndex) -> Option<LogPosition> {
         let (&index, location) = self.records.range(index.next()..).next()?;
         Some(LogPosition { term: location.term, index })
     }
 
-    pub(crate) fn read(&mut self, index: LogIndex) -> Result<Option<Record>, StorageError> {
+    /// The entry at `index`, if it is intact.
+    pub fn read(&mut self, index: LogIndex) -> Result<Option<Record>, StorageError> {
         let Some(&Location { segment, offset, len, .. }) = self.records.get(&index) else {
             return Ok(None);
         };
@@ -148,15 +148,13 @@ impl<'a, D: Disk> Survey<'a, D> {
         Ok(Record::take(self.owner.record_seed(), &mut bytes).ok())
     }
 
-    pub(crate) fn snapshots(&self) -> impl Iterator<Item = LogIndex> {
+    /// The last index of each snapshot.
+    pub fn snapshots(&self) -> impl Iterator<Item = LogIndex> {
         self.files.snapshots().map(|(index, _)| index)
     }
 
     /// The snapshot up to `index`, if it exists and is intact.
-    pub(crate) fn read_snapshot(
-        &mut self,
-        index: LogIndex,
-    ) -> Result<Option<Snapshot>, StorageError> {
+    pub fn read_snapshot(&mut self, index: LogIndex) -> Result<Option<Snapshot>, StorageError> {
         let Some(len) = self.files.bytes(FileName::Snapshot(index)) else { return Ok(None) };
         Ok(read_snapshot(&mut self.disk, &self.owner, index, len, Load::Whole)?
             .ok()

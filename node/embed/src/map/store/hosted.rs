@@ -12,7 +12,7 @@ use crate::host::backend::unrestorable;
 use crate::machine::Data;
 use crate::map::keys::{in_range, owned_range};
 use crate::map::protocol::{MapCommand, MapQuery, MapReply, QUEUEING_VERSION};
-use engine::fencing::{epoch_start, restore_point};
+use engine::ids::fencing::{epoch_start, restore_point};
 use engine::state_machine::CommandContext;
 use std::collections::BTreeMap;
 use std::mem::take;

@@ -8,8 +8,8 @@ use crate::node::lifecycle::NODE_PANICKED;
 use crate::node::settings::{FirstStart, Settings};
 use bytes::Bytes;
 use client::{Client, MachineName, NodeId, Options};
-use engine::backup::check_with_state;
 use engine::storage::{Identity, StorageError};
+use queues::backup::check_with_state;
 use server::bootstrap::{
     self, Admission, ClusterSelector, EmptyDirectory, InitialState, Plan, Restore,
     founder_identity, load_security,

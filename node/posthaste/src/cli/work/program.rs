@@ -342,7 +342,7 @@ fn variables(queue: &str, delivery: &Delivery) -> [(&'static str, Option<String>
         ("POSTHASTE_GROUP", message.group().map(str::to_owned)),
         (
             "POSTHASTE_TOPIC",
-            engine::queue::is_copy(delivery.handle.0.position).then(|| message.to.clone()),
+            queues::is_copy(delivery.handle.0.position).then(|| message.to.clone()),
         ),
         ("POSTHASTE_SUBJECT", message.subject().map(str::to_owned)),
         ("POSTHASTE_HEADERS", serde_json::to_string(&message.headers).ok()),

@@ -7,8 +7,8 @@ use crate::support::{
 };
 use client::ambiguity::{check_cron, unambiguous_cron};
 use client::{Condition, Hlc, ScheduleSettings, SubscriptionSettings};
-use engine::queue::{Action, Operation, ScheduleAction};
 use node::definitions::Definitions;
+use queues::{Action, Operation, ScheduleAction};
 use serde_json::json;
 
 /// As release 0.1.3 exports it.

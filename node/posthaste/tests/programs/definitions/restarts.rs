@@ -3,9 +3,9 @@
 use super::Site;
 use crate::secured::run_ok_as_user;
 use crate::support::assert_contains;
-use engine::queue::{Part, PartOwner, PartsRecord, Queues};
 use engine::state_machine::StateMachine;
 use node::definitions::{Definitions, Startup, apply_at_start};
+use queues::{Part, PartOwner, PartsRecord, Queues};
 
 /// One attempt of a starting node.
 async fn start(site: &Site, text: &str) -> Startup {

@@ -5,7 +5,7 @@ use crate::support::{assert_contains, enqueue, free_addresses, send_all, wait_fo
 use client::compact::{CompactCalls, ReceiveOptions};
 use client::{CallError, NewMessage, Options, QueueError, Rejected, Unknown};
 use engine::limits::Limits;
-use engine::queue::Invalid;
+use queues::Invalid;
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use crate::support::TEST_TIMEOUT;
 use client::{MachineClient, MachineError, Options};
 use engine::hlc::Hlc;
 use engine::ids::{MessageId, NodeId};
-use engine::queue::{Command, Message, Query, Queues, ReceiveMode, Reply};
+use queues::{Command, Message, Query, Queues, ReceiveMode, Reply};
 use std::time::Duration;
 use tokio::task::yield_now;
 

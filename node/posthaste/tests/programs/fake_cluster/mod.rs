@@ -12,20 +12,21 @@ use crate::support::free_listeners;
 use bytes::{Bytes, BytesMut};
 use client::{Client, Options};
 use engine::api::{BackupAnswer, CommandError, DamageStats, Rejection, Response};
-use engine::block::{Block, BlockKind};
 use engine::hlc::Hlc;
 use engine::ids::{ClusterId, LogIndex, NodeId, Term};
 use engine::limits::Limits;
-use engine::queue::{QueueInfo, Queues, Reply};
 use engine::raft::{ChangeError, ChangeRequest, Membership};
+use engine::session::block::{Block, BlockKind};
 use engine::session::{Sessions, Verdict};
 use engine::state_machine::{CommandContext, StateMachine, WatchOutcome};
 use engine::time::Micros;
 use engine::wire::client::{
-    Call, ClientFrame, ClusterView, Greeting, Health, Hello, NodeStatus, NodeView, ServerFrame,
-    Welcome, read_client_frame, write_response,
+    Call, ClientFrame, ClusterView, Greeting, Health, Hello, NodeStatus, NodeView, Welcome,
+    read_client_frame, write_response,
 };
 use engine::wire::{self, TailCheck, decode, take_frame, write_frame};
+use queues::wire::ServerFrame;
+use queues::{QueueInfo, Queues, Reply};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -170,17 +171,16 @@ impl ClusterState {
 
     /// The bodies in a queue, in order.
     pub(crate) fn bodies(&self, queue: &str) -> Vec<String> {
-        let query =
-            engine::queue::Query::Browse { queue: queue.to_owned(), after: None, max: 4_096 };
+        let query = queues::Query::Browse { queue: queue.to_owned(), after: None, max: 4_096 };
         let reply = self.queues.query(&query.encode());
-        let message = |bytes: Bytes| engine::queue::Message::decode(&bytes).unwrap();
+        let message = |bytes: Bytes| queues::Message::decode(&bytes).unwrap();
         let body = |bytes| String::from_utf8(message(bytes).body).unwrap();
         self.read_bodies(&reply).into_iter().map(body).collect()
     }
 
     /// The counts and limits of a queue.
     pub(crate) fn queue(&self, name: &str) -> QueueInfo {
-        let query = engine::queue::Query::List { after: None, max: 100 };
+        let query = queues::Query::List { after: None, max: 100 };
         let Reply::Queues(queues) = self.queues.query(&query.encode()) else { panic!("no list") };
         queues.into_iter().find(|queue| queue.name == name).unwrap()
     }

@@ -2,8 +2,8 @@
 
 use super::{Capped, readers, until};
 use client::{NewMessage, Queue, QueueError, ReceiveMode};
-use engine::queue::{QueueSettings, SendOptions, Settlement};
-use engine::usage::Pool;
+use engine::limits::usage::Pool;
+use queues::{QueueSettings, SendOptions, Settlement};
 
 const HOUR: ReceiveMode = ReceiveMode::Lease { millis: 3_600_000 };
 const BATCH: usize = 4_000;

@@ -2,7 +2,7 @@
 
 use super::{Capped, http};
 use client::{Client, NewMessage};
-use engine::queue::{Filter, FilterScope, SubscriptionSettings};
+use queues::{Filter, FilterScope, SubscriptionSettings};
 use tokio::task::JoinSet;
 
 /// Subscribes a new queue with a policy of about six bytes for each excluded number.

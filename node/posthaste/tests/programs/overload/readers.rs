@@ -3,13 +3,12 @@
 use super::{Capped, until};
 use bytes::BytesMut;
 use client::{Client, NewMessage, ReceiveMode};
-use engine::block::BlockBuilder;
 use engine::ids::Sequence;
-use engine::queue::{Command, SubscriptionSettings};
-use engine::wire::client::{
-    Answer, Call, Caller, ClientFrame, Hello, ServerFrame, read_server_frame, write_client_frame,
-};
+use engine::session::block::BlockBuilder;
+use engine::wire::client::{Call, Caller, ClientFrame, Hello, write_client_frame};
 use engine::wire::{TailCheck, take_frame, write_frame};
+use queues::wire::{Answer, ServerFrame, read_server_frame};
+use queues::{Command, SubscriptionSettings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;

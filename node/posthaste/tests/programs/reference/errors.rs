@@ -53,10 +53,10 @@ pub(super) fn page() -> String {
         ("CallError", "client/src/error.rs"),
         ("Rejected", "client/src/error.rs"),
         ("Unknown", "client/src/error.rs"),
-        ("Invalid", "engine/src/queue/protocol/invalid.rs"),
+        ("Invalid", "engine/queues/src/protocol/invalid.rs"),
         ("QueueError", "client/src/error/queue.rs"),
         ("WorkError", "client/src/worker/error.rs"),
-        ("Refusal", "engine/src/queue/protocol/outcome.rs"),
+        ("Refusal", "engine/queues/src/protocol/outcome.rs"),
     ] {
         page += &format!("\n### {name}\n{}", table(["variant", "meaning"], variants(path, name)));
     }

@@ -7,9 +7,9 @@ use crate::support::*;
 use embed::{Builder, ReplicatedMap, replicate};
 use engine::ids::NodeId;
 use engine::limits::Limits;
-use engine::queue::Queues;
 use node::security::Secret;
 use node::{DataDirectory, RunOptions};
+use queues::Queues;
 use std::fs;
 use std::path::Path;
 

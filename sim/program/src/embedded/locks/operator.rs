@@ -7,7 +7,7 @@ use crate::embedded::service::{New, retry};
 use bytes::Bytes;
 use client::NodeId;
 use embed::{Error, Handle, MapError};
-use engine::backup::Header;
+use engine::storage::backup::Header;
 use sim::app::{Cluster, ServiceError};
 use std::io::Write;
 use std::time::Duration;

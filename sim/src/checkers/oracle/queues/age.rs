@@ -4,7 +4,7 @@ use super::QueueModel;
 use super::queue::{HoldState, QueueNumber};
 use engine::hlc::Hlc;
 use engine::ids::Position;
-use engine::queue::Retention;
+use queues::Retention;
 
 impl QueueModel {
     /// Finds the message that a retention limit will drop next from a queue. Returns ((due time, tie-breaking sort

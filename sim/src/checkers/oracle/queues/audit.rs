@@ -5,7 +5,7 @@ use super::queue::{HoldState, Queue, QueuedMessage};
 use crate::support::difference;
 use core::fmt::Debug;
 use engine::limits::FAILURES_PER_READ_MAX;
-use engine::queue::{Inquiry, Lease, MessageDetails, Outcome, RemovalCause, Target};
+use queues::{Inquiry, Lease, MessageDetails, Outcome, RemovalCause, Target};
 use std::collections::BTreeMap;
 
 type Ask<'a> = &'a dyn Fn(Inquiry) -> Option<Outcome>;

@@ -7,11 +7,11 @@ use super::queue::{HoldState, QueueNumber, QueuedMessage};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
 use engine::limits::RECEIVE_RETRY_WINDOW_MILLIS;
-use engine::queue::{
+use engine::limits::usage::LimitReached;
+use queues::{
     Action, CallId, Delivered, DeliveryInfo, Outcome, OutcomeDetail, ReceiveMode, Refusal,
     RemovalCause, Settled,
 };
-use engine::usage::LimitReached;
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -6,11 +6,11 @@ use super::room::Credit;
 use super::{IdRetention, QueueModel, RememberedMessageId};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
-use engine::queue::{
+use engine::state_machine::CommandContext;
+use queues::{
     Command, Delivered, DeliveryInfo, LeaseRef, Message, Outcome, Receipt, ReceiveMode,
     RemovalCause, Reply, SendOptions, Sent,
 };
-use engine::state_machine::CommandContext;
 
 /// The size of an encoded send command's header. Each message then has a length prefix of `MESSAGE_LENGTH_BYTES`.
 const SEND_HEADER_BYTES: u32 = 2;

@@ -3,7 +3,7 @@
 use super::QueueModel;
 use super::queue::QueueNumber;
 use engine::ids::LogIndex;
-use engine::queue::{Action, Consent, Operation, Refusal, TopicAction, TopicOperation};
+use queues::{Action, Consent, Operation, Refusal, TopicAction, TopicOperation};
 
 /// The bit of `keep_dropped` among the settings that an update resets.
 const KEEP_DROPPED_BIT: u32 = 1 << 5;

@@ -5,11 +5,11 @@ use super::queue::{HoldState, Queue, QueueNumber, QueuedMessage};
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Position};
 use engine::limits::bounds::{DROPS_PER_ENTRY_MAX, MOVES_PER_ENTRY_MAX};
-use engine::queue::{
+use engine::limits::usage::weight;
+use queues::{
     DropCause, DroppedFilter, DroppedProgress, DroppedTotals, FailureCause, Inquiry, Outcome,
     RemovalCause,
 };
-use engine::usage::weight;
 use std::collections::BTreeMap;
 
 const KEEP_MILLIS_DEFAULT: u64 = 3 * 86_400_000;

@@ -6,7 +6,7 @@ use super::queue::{QueueNumber, QueuedMessage};
 use crate::checkers::coverage::probes::EXPIRED_AT_DEADLINE;
 use engine::hlc::Hlc;
 use engine::ids::Position;
-use engine::queue::{DropCause, FailureCause};
+use queues::{DropCause, FailureCause};
 
 /// Why a message is due.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

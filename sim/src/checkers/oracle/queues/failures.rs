@@ -5,7 +5,7 @@ use super::queue::{HoldState, QueueNumber, QueuedMessage};
 use crate::checkers::coverage::pairs::Transition;
 use engine::ids::{MessageId, Position};
 use engine::limits::REASON_BYTES_WHEN_FULL_MAX;
-use engine::queue::{Failure, FailureCause, LeaseRef, Refusal, RemovalCause, Settled, Settlement};
+use queues::{Failure, FailureCause, LeaseRef, Refusal, RemovalCause, Settled, Settlement};
 
 impl QueueModel {
     /// Ends a delivery that has failed. Without a delay, the queue's back-off applies.

@@ -5,9 +5,9 @@ use super::queue::{DedupKey, QueueNumber};
 use crate::checkers::coverage::probes::{ID_RANGE_INTERRUPTED, ID_RANGE_RETRIED, ID_RANGE_UNEVEN};
 use engine::ids::MessageId;
 use engine::limits::bounds::{FORGET_PER_ADVANCE_MIN, RANGES_PER_SEQUENCE_MAX};
-use engine::queue::Receipt;
-use engine::sequence_id::SequenceId;
-use engine::usage::weight;
+use engine::limits::usage::weight;
+use queues::Receipt;
+use queues::sequence_id::SequenceId;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Consecutive ids of one entry.

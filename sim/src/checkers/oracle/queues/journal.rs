@@ -5,7 +5,7 @@ use super::QueueModel;
 use super::queue::{HoldState, MessageCounts, QueueNumber};
 use engine::hlc::Hlc;
 use engine::ids::{MessageId, Position};
-use engine::queue::{QueueSettings, Retention};
+use queues::{QueueSettings, Retention};
 
 /// A state change of a message.
 #[derive(Clone, Debug)]

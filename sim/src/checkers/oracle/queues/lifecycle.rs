@@ -5,7 +5,7 @@ use super::queue::{Queue, QueueNumber, REORDER_PREFIX};
 use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::limits::bounds::{ENDINGS_PER_ENTRY_MAX, MOVES_PER_ENTRY_MAX, REDRIVES_MAX};
-use engine::queue::{
+use queues::{
     DropCause, Outcome, QueueSettings, Redrive, RedriveSkippedMessages, RedriveState, Refusal,
     Retention, Target,
 };

@@ -7,13 +7,13 @@ use super::room::Credit;
 use super::{IdRetention, QueueModel};
 use crate::checkers::coverage::probes::{KEY_AT_DEADLINE, SETTLED_AT_DEADLINE, SETTLED_OVERDUE};
 use engine::ids::{LeaseToken, MessageId, Position};
-use engine::queue::{
+use engine::limits::usage::LimitReached;
+use engine::state_machine::CommandContext;
+use queues::{
     Accepted, Action, CallOptions, FailureCause, Invalid, LeaseRef, Message, Operation, Outcome,
     OutcomeDetail, Overflow, Precondition, Receipt, Refusal, RemovalCause, Reply, SendOptions,
     Sent, Settled, Settlement,
 };
-use engine::state_machine::CommandContext;
-use engine::usage::LimitReached;
 
 /// The size of an encoded send operation's header, which precedes its message count.
 const SEND_HEADER_BYTES: usize = 3;

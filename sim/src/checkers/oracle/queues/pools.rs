@@ -14,11 +14,11 @@ use engine::ids::Position;
 use engine::limits::bounds::{
     CALLS_MAX, DELIVERY_BYTES_TARGET, FORGOTTEN_PER_ENTRY_MAX, KEYS_MAX, REMEMBERED_IDS_MAX,
 };
+use engine::limits::usage::{LimitReached, Pool, PoolUse, QueueUsage, weight};
 use engine::limits::{LEASES_PER_QUEUE_GUARANTEED, SHORT_RECEIVE_MAX};
-use engine::queue::{
+use queues::{
     Condition, Message, Put, QueueSettings, Receipt, ReceiveMode, SendOptions, SubscriptionSettings,
 };
-use engine::usage::{LimitReached, Pool, PoolUse, QueueUsage, weight};
 use std::collections::BTreeMap;
 
 /// The minimum number of calls that can be remembered, however low the limit on the state's size is.

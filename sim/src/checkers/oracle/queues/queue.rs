@@ -2,10 +2,10 @@
 
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
-use engine::queue::{
+use engine::limits::usage::weight;
+use queues::{
     FailureCause, Origin, QueueSettings, Receipt, Redrive, RedriveSkippedMessages, SendOptions,
 };
-use engine::usage::weight;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Name prefix of an ordered queue's reorder buffer. A listing shows reorder buffers only if it starts at or after

@@ -6,7 +6,7 @@ use super::queue::{
 };
 use crate::history::request::Request;
 use engine::ids::Position;
-use engine::queue::{
+use queues::{
     Browsed, Description, Inquiry, Invalid, Outcome, OutcomeDetail, Query, QueueInfo, Refusal,
     Reply,
 };

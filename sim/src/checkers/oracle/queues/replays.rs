@@ -7,7 +7,7 @@ use crate::checkers::coverage::pairs::Transition;
 use core::ops::Bound::{Excluded, Unbounded};
 use engine::ids::{LogIndex, Position};
 use engine::limits::bounds::{REPLAY_BACKLOG_TARGET, REPLAYED_PER_ENTRY_MAX, REPLAYS_MAX};
-use engine::queue::{Refusal, SeekTo, Subscription, SubscriptionSettings};
+use queues::{Refusal, SeekTo, Subscription, SubscriptionSettings};
 
 impl QueueModel {
     fn replays(&self) -> impl Iterator<Item = &Subscription> + Clone {
@@ -42,7 +42,7 @@ impl QueueModel {
             {
                 Err(Refusal::SeekToFuture)
             }
-            SeekTo::Position(copy) if engine::queue::is_copy(copy) => {
+            SeekTo::Position(copy) if queues::is_copy(copy) => {
                 let batch = Vec::from_iter(
                     self.queues[topic].messages.iter().filter(|it| it.0.index == copy.index),
                 );

@@ -5,8 +5,8 @@ use super::queue::{HoldState, QueueNumber};
 use super::routing::Route;
 use crate::checkers::coverage::pairs::Transition;
 use engine::ids::Position;
-use engine::queue::{FailureCause, Put};
-use engine::usage::weight;
+use engine::limits::usage::weight;
+use queues::{FailureCause, Put};
 use std::collections::BTreeMap;
 
 /// The weight that a redrive or replay reckons for each message, without its lease.

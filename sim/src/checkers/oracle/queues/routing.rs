@@ -6,7 +6,7 @@ use super::QueueModel;
 use super::queue::QueueNumber;
 use crate::checkers::coverage::probes::SUBSCRIBER_ISOLATED;
 
-use engine::queue::{
+use queues::{
     Condition, FilterChoice, FilterScope, Message, Subscription, SubscriptionSettings, Target,
 };
 use std::collections::BTreeSet;

@@ -3,8 +3,8 @@
 use super::QueueModel;
 use super::queue::{HoldState, Queue, QueueNumber};
 use engine::ids::Position;
-use engine::queue::{Overflow, Retention};
-use engine::usage::{Pool, PoolUse, weight};
+use engine::limits::usage::{Pool, PoolUse, weight};
+use queues::{Overflow, Retention};
 
 impl Queue {
     fn excess(&self) -> (u64, u64) {

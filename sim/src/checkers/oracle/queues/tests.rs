@@ -7,9 +7,9 @@ use crate::fixtures::{id, message};
 use crate::support::streams::Stream;
 use engine::ids::Term;
 use engine::limits::Limits;
-use engine::queue::{Command, LeaseRef, Message, Query, Queues, ReceiveMode, order_by_sent_at};
 use engine::state_machine::StateMachine;
 use engine::wire;
+use queues::{Command, LeaseRef, Message, Query, Queues, ReceiveMode, order_by_sent_at};
 
 #[test]
 fn lengths_are_those_of_encodings() {

@@ -4,7 +4,7 @@ use super::QueueModel;
 use super::pools::subscription_bytes;
 use super::topics::Topic;
 use engine::limits::bounds::{LISTED_PER_PAGE_MAX, PAGE_BYTES_TARGET};
-use engine::queue::{
+use queues::{
     Invalid, Outcome, Precondition, Refusal, Reply, Subscription, SubscriptionsOf, Target,
     TopicDescription, TopicInfo, TopicInquiry,
 };

@@ -11,7 +11,7 @@ use engine::ids::{LogIndex, Position};
 use engine::limits::bounds::{
     FILTERS_PER_TOPIC_MAX, SUBSCRIPTIONS_PER_TARGET_MAX, SUBSCRIPTIONS_PER_TOPIC_MAX,
 };
-use engine::queue::{
+use queues::{
     Outcome, Precondition, QueueSettings, Refusal, SeekTo, Subscription, SubscriptionSettings,
     Target, TopicAction, TopicOperation, TopicSettings,
 };

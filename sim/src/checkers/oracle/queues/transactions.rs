@@ -12,12 +12,12 @@ use crate::checkers::coverage::pairs::Transition;
 use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::limits::bounds::{COMMAND_WORK_MAX, ENTRY_WORK_MAX};
-use engine::queue::{
+use engine::state_machine::CommandContext;
+use engine::wire;
+use queues::{
     Accepted, FilterChoice, Origin, Outcome, Precondition, Published, Put, Receipt, Refusal, Sent,
     Settled, Settlement, Transaction,
 };
-use engine::state_machine::CommandContext;
-use engine::wire;
 
 /// The offset in the position of a log entry's first copy.
 const COPY_OFFSET_FIRST: u32 = 1 << 25;

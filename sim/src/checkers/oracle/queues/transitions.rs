@@ -4,7 +4,7 @@ use super::QueueModel;
 use super::queue::{HoldState, Queue, QueueNumber, QueuedMessage};
 use crate::checkers::coverage::pairs::{Trait, Traits, Transition};
 use engine::ids::Position;
-use engine::queue::RemovalCause;
+use queues::RemovalCause;
 
 impl QueueModel {
     pub(super) fn count_removal(

@@ -1,9 +1,9 @@
 //! No event-loop turn exceeds its work limit: apart from work that is limited separately, a turn does at most
-//! [`engine::work::turn_work_budget`] units.
+//! [`engine::limits::work::turn_work_budget`] units.
 
 use crate::checkers::oracle::{Rule, Violation};
 use engine::ids::NodeId;
-use engine::work::{WorkAmount, turn_work_budget};
+use engine::limits::work::{WorkAmount, turn_work_budget};
 
 pub(super) fn check(at_us: u64, node: NodeId, work: WorkAmount) -> Result<(), Violation> {
     if work.units <= work.units_max() {

@@ -19,8 +19,8 @@ use crate::worlds::lockstep::world::{CheckResult, World, kind};
 use engine::api::{Response, Token};
 use engine::hlc::Hlc;
 use engine::ids::{MessageId, NodeId};
-use engine::queue::{Command, Message, ReceiveMode, Reply};
 use engine::replica::Replica;
+use queues::{Command, Message, ReceiveMode, Reply};
 
 /// The operator's client number, which no ordinary client has.
 pub(super) const OPERATOR_CLIENT_ID: u64 = u64::MAX;

@@ -12,8 +12,8 @@ use crate::support::streams::Stream;
 use crate::workloads::admin::{Operator, OperatorAction};
 use crate::worlds::lockstep::node::{ClientRequest, address};
 use engine::api::{Rejection, Response};
-use engine::queue::Reply;
 use engine::raft::{ChangeError, ChangeRequest, Leave, Membership};
+use queues::Reply;
 use std::collections::VecDeque;
 
 /// An unanswered request is retried after this many microseconds. A fault-free membership change takes less.

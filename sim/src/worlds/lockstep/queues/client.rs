@@ -19,10 +19,11 @@ use crate::worlds::lockstep::clock::EPOCH_US;
 use crate::worlds::lockstep::node::ClientRequest;
 use bytes::Bytes;
 use engine::api::{CommandError, Rejection, Response};
-use engine::block::BlockBuilder;
 use engine::ids::{LogIndex, MessageId, NodeId, Sequence, SessionId};
-use engine::queue::{self, Command, MessageView, Query, Queues, Refusal, Reply};
+use engine::session::block::BlockBuilder;
 use engine::state_machine::{BodyRef, StateMachine};
+use queues as queue;
+use queues::{Command, MessageView, Query, Queues, Refusal, Reply};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// An action that a client asks the simulator to perform.

@@ -3,7 +3,7 @@
 use crate::history::request;
 use crate::workloads::contract::broker::Request;
 use engine::ids::{LogIndex, Position};
-use engine::queue::{Action, Consent, Outcome, Precondition, Reply, TopicAction};
+use queues::{Action, Consent, Outcome, Precondition, Reply, TopicAction};
 
 /// The read that precedes a request, if a late copy of that could destroy messages.
 pub(super) fn read_before(request: &Request) -> Option<Request> {

@@ -16,7 +16,7 @@ use crate::scenario::EngineSettings;
 use crate::trace::format;
 use crate::worlds::lockstep::world::CheckResult;
 use engine::ids::LogIndex;
-use engine::queue::Reply;
+use queues::Reply;
 use std::collections::BTreeMap;
 
 /// An answered read whose check is deferred, because the reference model is already past its log index.
@@ -247,11 +247,11 @@ mod tests {
     use crate::trace::Trace;
     use crate::worlds::lockstep::{Run, run_traced};
     use bytes::Bytes;
-    use engine::block::BlockBuilder;
     use engine::hlc::Hlc;
     use engine::ids::{Sequence, SessionId, Term};
-    use engine::queue::{Command, Query};
     use engine::record::EntryKind;
+    use engine::session::block::BlockBuilder;
+    use queues::{Command, Query};
 
     fn commit(log: &mut CommittedLog, block: &[u8]) {
         let index = log.last_index().next();

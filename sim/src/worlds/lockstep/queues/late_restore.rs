@@ -14,20 +14,21 @@ use crate::worlds::lockstep::world::{CheckResult, World};
 use bytes::Bytes;
 use engine::agreement::LEVEL_MAX;
 use engine::api::{BackupAnswer, BackupRequest, Request, Response, Token};
-use engine::backup::{Encoder, Header, State};
 use engine::hlc::Hlc;
 use engine::host::{self, Host, Session};
 use engine::ids::{ClusterId, GroupId, LogIndex, NodeId};
 use engine::limits::Limits;
-use engine::queue::{
-    Command, DropCause, DroppedInfo, Inquiry, Outcome, Query, QueueInfo, Queues, Reply, Retention,
-    SubscriptionsOf, TopicInquiry,
-};
 use engine::raft::SnapshotMeta;
 use engine::replica::driver::Input;
 use engine::state_machine::StateMachine;
-use engine::storage::{Identity, restore, restored_node};
+use engine::storage::Identity;
+use engine::storage::backup::{Encoder, Header, restore, restored_node};
 use engine::time::{Micros, Now};
+use queues::backup::State;
+use queues::{
+    Command, DropCause, DroppedInfo, Inquiry, Outcome, Query, QueueInfo, Queues, Reply, Retention,
+    SubscriptionsOf, TopicInquiry, fixtures,
+};
 use std::convert::Infallible;
 
 const DAY_SECONDS: u64 = 86_400;
@@ -264,7 +265,7 @@ fn find_queue_dropping_by_age(host: &mut QueueHost, mut session: Session) -> Opt
     let retention = Retention { max_age_millis: Some(DAY_SECONDS * 1_000), ..Retention::default() };
     for queue in &before {
         let limit = Command::Configure { queue: queue.name.clone(), retention: retention.clone() };
-        host.ask(Token(1), session.request(&host::encode(&limit)));
+        host.ask(Token(1), session.request(&fixtures::encode(&limit)));
     }
     let has_dropped = |now: &QueueInfo| {
         before.iter().any(|it| it.name == now.name && it.dropped_total < now.dropped_total)

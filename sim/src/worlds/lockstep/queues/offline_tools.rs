@@ -3,9 +3,9 @@
 use super::late_restore::{back_up, open_session, sole_member, start};
 use crate::hardware::disk::SimDisk;
 use crate::history::CommittedLog;
-use engine::backup::Header;
 use engine::ids::LogIndex;
 use engine::limits::Limits;
+use engine::storage::backup::Header;
 use engine::storage::{Findings, Inspection, Rescue, Standing, StorageError, list_records};
 use engine::time::{Micros, Now};
 use std::collections::BTreeMap;

@@ -16,10 +16,10 @@ use bytes::{Bytes, BytesMut};
 use engine::agreement::LEVEL_MIN;
 use engine::api::Response;
 use engine::ids::NodeId;
-use engine::queue::Reply;
 use engine::raft::{AppendOutcome, Body, ChangeRequest, Message};
 use engine::timekeeping::{PACKET_BYTES, TimeEffect};
 use engine::wire::{peer, take_frame};
+use queues::Reply;
 
 /// The initial capacity of an encoding buffer: enough for most peer messages, excluding their log records.
 const ENCODE_BUFFER_BYTES: usize = 128;

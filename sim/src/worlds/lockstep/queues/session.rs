@@ -7,9 +7,9 @@ use crate::checkers::oracle::{Rule, Violation};
 use crate::history::{Action, History, OperationId, Outcome, Request};
 use bytes::Bytes;
 use engine::api::CommandError;
-use engine::block::BlockBuilder;
 use engine::ids::{LogIndex, MessageId, Sequence, SessionId};
-use engine::queue::{Command, Reply};
+use engine::session::block::BlockBuilder;
+use queues::{Command, Reply};
 use std::collections::VecDeque;
 
 /// An invoked command; its contents are in the history.

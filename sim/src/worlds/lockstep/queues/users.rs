@@ -14,9 +14,9 @@ use crate::worlds::lockstep::node::ClientRequest;
 use bytes::Bytes;
 use engine::access::{Access, AccessChange, Rights, TokenHash};
 use engine::api::{CommandError, Rejection, Response};
-use engine::block::BlockBuilder;
 use engine::ids::{MessageId, Sequence, SessionId, UserId};
-use engine::queue::{Command, Reply};
+use engine::session::block::BlockBuilder;
+use queues::{Command, Reply};
 
 /// The client number that the user and the administrator share, which no ordinary client has.
 pub(in crate::worlds::lockstep) const USERS_CLIENT_ID: u64 = u64::MAX - 1;
@@ -343,8 +343,8 @@ mod tests {
     use crate::trace::Trace;
     use crate::worlds::lockstep::run_traced;
     use engine::access::ResolvedAccessChange;
-    use engine::block;
     use engine::ids::SessionId;
+    use engine::session::block;
 
     #[test]
     #[cfg_attr(debug_assertions, ignore = "long")]

@@ -20,9 +20,9 @@ use engine::access::Who;
 use engine::agreement::LEVEL_WITH_TIME_EXCHANGE;
 use engine::engine::RoleName;
 use engine::ids::{LogIndex, NodeId, Term};
-use engine::queue::Queues;
 use engine::replica::{Event, Replica};
 use engine::state_machine::StateMachine;
+use queues::Queues;
 use std::sync::Arc;
 
 impl World<'_, QueueTest> {

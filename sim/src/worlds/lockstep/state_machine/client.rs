@@ -10,8 +10,8 @@ use crate::scenario::Scenario;
 use crate::support::streams::Stream;
 use crate::worlds::lockstep::node::ClientRequest;
 use engine::api::{CommandError, Rejection, Response};
-use engine::block::BlockBuilder;
 use engine::ids::{Sequence, SessionId};
+use engine::session::block::BlockBuilder;
 use engine::state_machine::StateMachine;
 
 /// A client's request to the state machine, in the state machine's own encoding.

@@ -28,10 +28,11 @@ use engine::engine::RoleName;
 use engine::ids::{LogIndex, NodeId};
 use engine::raft::{Change, ChangeRequest, Membership, Message, Step};
 use engine::record::EntryKind;
+use engine::replica;
+use engine::session::block;
 use engine::state_machine::StateMachine;
 use engine::state_machine::unstable::Capabilities;
 use engine::timekeeping::TimeEffect;
-use engine::{block, replica};
 use std::collections::BTreeSet;
 
 /// The delay before a client retries a refused request, in microseconds.

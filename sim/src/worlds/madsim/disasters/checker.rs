@@ -14,7 +14,6 @@ use crate::worlds::madsim::world::kind;
 use engine::engine::RoleName;
 use engine::hlc::Hlc;
 use engine::ids::{ClusterId, LogIndex, MessageId, NodeId, Term};
-use engine::queue::{Query, Queues, Reply};
 use engine::raft::{Claim, Membership};
 use engine::replica::driver::Output;
 use engine::replica::{Event, Replica};
@@ -22,6 +21,7 @@ use engine::state_machine::StateMachine;
 use engine::storage::Identity;
 use engine::time::Now;
 use node::Observer;
+use queues::{Query, Queues, Reply};
 use std::collections::{BTreeMap, BTreeSet};
 
 type Verdict<T = ()> = Result<T, (Rule, String)>;

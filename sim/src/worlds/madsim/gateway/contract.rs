@@ -9,11 +9,11 @@ use crate::workloads::contract::broker::{Answer, Broker, Request, Task};
 use crate::workloads::contract::native::Native;
 use client::{Handle, Hlc};
 use engine::probes::Probe;
-use engine::queue::{
+use madsim::time::timeout;
+use queues::{
     Action, Message, Overflow, QueueSettings, ReceiveMode, Refusal, ScheduleAction, SeekTo,
     SendOptions, Settlement, SubscriptionSettings, TopicAction, Transaction,
 };
-use madsim::time::timeout;
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::time::Duration;

@@ -13,13 +13,13 @@ use crate::worlds::real_nodes::{lock, node_index};
 use engine::engine::RoleName;
 use engine::hlc::Hlc;
 use engine::ids::{ClusterId, LogIndex, NodeId, Term};
-use engine::queue::{Queues, Reply};
 use engine::raft::{Body, Membership};
 use engine::replica::driver::Output;
 use engine::replica::{Event, Replica};
 use engine::storage::Identity;
 use engine::time::Now;
 use node::Observer;
+use queues::{Queues, Reply};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 

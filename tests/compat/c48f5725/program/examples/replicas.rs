@@ -3,7 +3,9 @@
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     use engine::host::{MemoryDisk, clocks, config, formatted, founder};
     use engine::replica::driver::{Input, Output, Setup};
-    use engine::{ids::NodeId, limits::Limits, queue::Queues, replica::Replica, time::Micros};
+    use engine::{ids::NodeId, limits::Limits, replica::Replica, time::Micros};
+    // The upgrade step of 0.2.0; this was `engine::queue::Queues`.
+    use queues::Queues;
 
     let limits = Limits::default();
     let mut members = Vec::new();

@@ -10,7 +10,7 @@ use client::{
 };
 use core::fmt::Debug;
 use engine::ids::NodeId;
-use engine::queue::{
+use queues::{
     DropCause, DroppedFilter, LossCause, ReceiveMode, Refusal, Retention, SendOptions, Settled,
     Settlement, SubscriptionSettings, SubscriptionsOf, TopicSettings,
 };

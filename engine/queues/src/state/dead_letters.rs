@@ -1,0 +1,105 @@
+//! Finds dead letters by id in their current queue, and counts their references to the queues that they came from.
+//!
+//! A dead letter keeps its dedup key, so that a retried send is still a duplicate. Several in one queue may share an
+//! id. Dead letters sent before message ids were scoped per queue are not in this index, nor are dropped messages.
+//! Next: `verbs::settle` for how a message becomes a dead letter.
+
+use super::catalog::Catalog;
+use crate::store::garbage::Garbage;
+use crate::store::key::MessageKey;
+use crate::store::message::{QueueId, Slot};
+use crate::store::messages::Messages;
+use crate::store::table::Table;
+
+#[derive(Default, Debug)]
+pub(crate) struct DeadLetterIndex(Table<Slot>);
+
+/// The key that a dead letter would have if it had been sent to `queue`. It is indexed under the one for its own queue.
+fn dedup_key_in_queue(
+    messages: &Messages,
+    queues: &Catalog,
+    slot: Slot,
+    queue: QueueId,
+) -> MessageKey {
+    let sent_to = messages.dead_letter_original_queue(slot).expect("plain keys are not indexed");
+    queues[queue].mask.key_for_id(queues[sent_to].mask.id(messages.key(slot)))
+}
+
+fn referenced_queues(messages: &Messages, slot: Slot) -> impl Iterator<Item = QueueId> {
+    messages.dead_letter_source(slot).into_iter().chain(messages.dead_letter_original_queue(slot))
+}
+
+fn is_indexed(messages: &Messages, queues: &Catalog, slot: Slot, queue: QueueId) -> bool {
+    messages.dead_letter_original_queue(slot).is_some() && !queues[queue].is_dropped_queue()
+}
+
+impl DeadLetterIndex {
+    /// Adds a dead letter that has just entered its queue.
+    pub(crate) fn insert(&mut self, messages: &Messages, queues: &mut Catalog, slot: Slot) {
+        let queue = messages[slot].queue;
+        for id in referenced_queues(messages, slot) {
+            let is_weak = id == queue || queues[queue].is_dropped_queue();
+            queues[id].weak_references += u64::from(is_weak);
+            queues.increment_ref_count(id);
+        }
+        if !is_indexed(messages, queues, slot, queue) {
+            return;
+        }
+        let hash_of =
+            |slot: &Slot| dedup_key_in_queue(messages, queues, *slot, messages[*slot].queue).hash();
+        self.0.insert(hash_of(&slot), slot, hash_of);
+    }
+
+    /// Removes a dead letter as it leaves `queue`.
+    pub(crate) fn remove(
+        &mut self,
+        messages: &Messages,
+        queues: &mut Catalog,
+        slot: Slot,
+        queue: QueueId,
+    ) {
+        for id in referenced_queues(messages, slot) {
+            let is_weak = id == queue || queues[queue].is_dropped_queue();
+            queues[id].weak_references -= u64::from(is_weak);
+            queues.release(id);
+        }
+        if !is_indexed(messages, queues, slot, queue) {
+            return;
+        }
+        let found =
+            self.0.find_entry(dedup_key_in_queue(messages, queues, slot, queue).hash(), |other| {
+                *other == slot
+            });
+        found.expect("each dead letter is in the table").remove();
+    }
+
+    /// The dead letters whose id has this key in their own queue, in any order.
+    pub(crate) fn find<'a>(
+        &'a self,
+        messages: &'a Messages,
+        queues: &'a Catalog,
+        key: MessageKey,
+    ) -> impl Iterator<Item = Slot> {
+        let candidates = self.0.candidates(key.hash()).copied();
+        candidates.filter(move |&it| {
+            let has_key_in = |queue| dedup_key_in_queue(messages, queues, it, queue) == key;
+            let is_match = has_key_in(messages[it].queue);
+            engine::probes::Probe("a lookup by id meets another message with the same hash tag")
+                .hit_if(!is_match);
+            is_match
+        })
+    }
+
+    pub(crate) fn contains(&self, messages: &Messages, queues: &Catalog, slot: Slot) -> bool {
+        let key = dedup_key_in_queue(messages, queues, slot, messages[slot].queue);
+        self.0.find(key.hash(), |other| *other == slot).is_some()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn discard(self, garbage: &mut Garbage) {
+        self.0.discard(garbage);
+    }
+}

@@ -1,0 +1,193 @@
+//! The accounts of dropped messages: their sizes and deadlines by queue.
+//!
+//! A queue's dropped messages are the dead letters of a hidden queue with the same name, its *dropped queue*, which
+//! exists while it has any. Only the [`Ledger`] and `keep_set_in` are replicated; the rest is derived. Next: `verbs::dropped`.
+
+use super::queue::Queue;
+use crate::protocol::dropped::{DroppedTotals, KeepDropped};
+use crate::store::extension::Sharing;
+use crate::store::garbage::Garbage;
+use crate::store::message::{QueueId, Slot};
+use crate::store::messages::Messages;
+use crate::store::slab::StateVersion;
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use bincode::{Decode, Encode};
+use engine::hlc::Hlc;
+use engine::ids::{LogIndex, Position};
+use engine::limits::usage::weight;
+
+/// Part of the snapshot format, since level 10.
+#[derive(Clone, Copy, Default, Debug, Encode, Decode)]
+pub(crate) struct Ledger {
+    /// The cluster's retention, if an operator has set it.
+    pub(crate) keep_millis: Option<u64>,
+    pub(crate) totals: DroppedTotals,
+    pub(crate) place_last: Position,
+    /// The messages kept since the last round of discards, which has to keep up with them.
+    pub(crate) added: u64,
+    /// The size on disk that a leader has asked for, until it is reached.
+    pub(crate) disk_bytes_target: Option<u64>,
+}
+
+/// Dropped queues by a figure and their name.
+type Ranking<K> = BTreeMap<(K, Arc<str>), QueueId>;
+
+/// A dropped queue when it was last counted.
+#[derive(PartialEq, Debug)]
+struct Account {
+    name: Arc<str>,
+    count: u64,
+    memory_bytes: u64,
+    disk_bytes: u64,
+    /// When the retention of the oldest message began.
+    since: Hlc,
+    keep_millis: Option<u64>,
+}
+
+impl Account {
+    fn of(queue: &Queue, messages: &Messages) -> Option<Self> {
+        Some(Self {
+            since: messages.enqueued_at(queue.first()?).max(queue.history.resumed.0),
+            name: queue.name.clone(),
+            count: queue.len(),
+            memory_bytes: weight::QUEUE_OVERHEAD_BYTES
+                + queue.len() * weight::DROPPED_MESSAGE_BYTES
+                + queue.urgency.extension_bytes,
+            disk_bytes: queue.held_bytes,
+            keep_millis: queue.meta.keep_dropped_millis(),
+        })
+    }
+}
+
+/// A retention of zero has always ended.
+fn retention_end(since: Hlc, millis: u64) -> Hlc {
+    if millis == 0 { Hlc::ZERO } else { since.after_millis(millis) }
+}
+
+#[derive(Default, Debug)]
+pub(crate) struct Dropped {
+    pub(crate) ledger: Ledger,
+    /// The log entry that last set the cluster's retention. Since level 11.
+    pub(crate) keep_set_in: LogIndex,
+    /// The number of dropped messages whose ids are outside the dedup window.
+    pub(crate) unremembered: u64,
+    /// For each publication with copies that were ever dropped: their number.
+    pub(crate) copies: BTreeMap<Slot, u32>,
+    /// The dropped queues that have to be counted again.
+    pub(crate) changed: Vec<QueueId>,
+    pub(crate) count: u64,
+    pub(crate) memory_bytes: u64,
+    pub(crate) disk_bytes: u64,
+    accounts: BTreeMap<QueueId, Account>,
+    by_memory: Ranking<u64>,
+    by_disk: Ranking<u64>,
+    /// The queues with the cluster's retention, so that a change of that moves none.
+    by_age: Ranking<Hlc>,
+    /// The queues with a retention of their own.
+    by_deadline: Ranking<Hlc>,
+}
+
+impl Dropped {
+    pub(crate) fn default_keep_millis(&self) -> u64 {
+        self.ledger.keep_millis.unwrap_or(KeepDropped::DEFAULT.0)
+    }
+
+    pub(crate) fn mark_changed(&mut self, id: QueueId) {
+        if self.changed.last() != Some(&id) {
+            self.changed.push(id);
+        }
+    }
+
+    pub(crate) fn recount(&mut self, id: QueueId, queue: &Queue, messages: &Messages) {
+        if let Some(it) = self.accounts.remove(&id) {
+            self.count -= it.count;
+            self.memory_bytes -= it.memory_bytes;
+            self.disk_bytes -= it.disk_bytes;
+            self.by_memory.remove(&(it.memory_bytes, it.name.clone()));
+            self.by_disk.remove(&(it.disk_bytes, it.name.clone()));
+            let (timers, at) = self.timers_for(&it);
+            timers.remove(&(at, it.name));
+        }
+        if let Some(it) = Account::of(queue, messages) {
+            self.count += it.count;
+            self.memory_bytes += it.memory_bytes;
+            self.disk_bytes += it.disk_bytes;
+            self.by_memory.insert((it.memory_bytes, it.name.clone()), id);
+            self.by_disk.insert((it.disk_bytes, it.name.clone()), id);
+            let (timers, at) = self.timers_for(&it);
+            timers.insert((at, it.name.clone()), id);
+            self.accounts.insert(id, it);
+        }
+    }
+
+    fn timers_for(&mut self, account: &Account) -> (&mut Ranking<Hlc>, Hlc) {
+        match account.keep_millis {
+            Some(millis) => (&mut self.by_deadline, retention_end(account.since, millis)),
+            None => (&mut self.by_age, account.since),
+        }
+    }
+
+    /// The queue whose oldest message is the next to reach the end of its retention, and when.
+    pub(crate) fn next_expiry(&self) -> Option<(Hlc, QueueId)> {
+        let own = self.by_deadline.first_key_value().map(|((at, name), id)| (*at, name, *id));
+        let default = self.by_age.first_key_value().map(|((since, name), id)| {
+            (retention_end(*since, self.default_keep_millis()), name, *id)
+        });
+        own.into_iter().chain(default).min().map(|(at, _, id)| (at, id))
+    }
+
+    /// The queue that has to give up a message for a budget.
+    pub(crate) fn next_to_evict(&self, memory_bytes_max: u64) -> Option<QueueId> {
+        let for_memory = (self.memory_bytes > memory_bytes_max).then_some(&self.by_memory);
+        let ranking = for_memory.or(self.ledger.disk_bytes_target.map(|_| &self.by_disk))?;
+        ranking.values().next_back().copied()
+    }
+
+    pub(crate) fn largest_first(&self) -> impl Iterator<Item = QueueId> {
+        self.by_memory.values().rev().copied()
+    }
+
+    /// Whether a slot would have been freed, had dropped messages not been kept. Its id is then free for a new message.
+    #[cold]
+    pub(crate) fn has_released_id(&self, messages: &Messages, slot: Slot) -> bool {
+        let message =
+            messages.queued_at(StateVersion::Now, slot).filter(|it| !it.is_in_dedup_window());
+        message.is_some_and(|message| match messages.sharing(slot) {
+            Sharing::Publication { copies } => self.copies.get(&slot) == Some(&copies),
+            Sharing::None | Sharing::Copy(_) => {
+                message.is_dead_letter() && messages.drop_cause(slot).is_some()
+            }
+        })
+    }
+
+    /// Notes that a copy which was once dropped is freed.
+    pub(crate) fn forget_copy(&mut self, publication: Slot) {
+        let count = self.copies.remove(&publication).expect("dropped copies are counted");
+        self.copies.extend((count > 1).then_some((publication, count - 1)));
+    }
+
+    pub(crate) fn discard(self, garbage: &mut Garbage) {
+        garbage.add(self.copies);
+        garbage.add(self.accounts);
+        garbage.add(self.by_memory);
+        garbage.add(self.by_disk);
+        garbage.add(self.by_age);
+        garbage.add(self.by_deadline);
+    }
+
+    pub(crate) fn check_invariants<'a>(
+        &self,
+        queues: impl Iterator<Item = (QueueId, &'a Queue)>,
+        messages: &Messages,
+    ) {
+        let (mut fresh, mut unremembered) = (BTreeMap::new(), 0);
+        for (id, queue) in queues.filter(|(_, it)| it.is_dropped_queue() && !it.meta.is_deleted) {
+            fresh.insert(id, Account::of(queue, messages).expect("dropped_queues_are_not_empty"));
+            unremembered += queue.unremembered;
+        }
+        assert!(fresh == self.accounts, "dropped_messages_are_counted");
+        assert!(unremembered == self.unremembered, "dropped_messages_are_counted");
+    }
+}
