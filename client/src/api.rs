@@ -16,20 +16,16 @@ use crate::handover::{
 };
 use crate::keepalive::KeepaliveSession;
 use crate::leases::WorkerLeases;
-use crate::members::{Changed, Members};
 use crate::message::{NewMessage, check_count, encoded_bytes_max};
-use crate::options::{Cluster, Options};
+use crate::options::Options;
 use crate::pass::Pass;
 use crate::peers::DIAL_TIMEOUT;
-use crate::tls::HandshakeFailure;
 use crate::unfinished::{InFlightRequest, ResumableRequests};
 use crate::withdrawal::Withdrawal;
-use engine::ids::{MessageId, NodeId};
+use engine::ids::MessageId;
 use engine::limits;
-use engine::raft::ChangeRequest;
 use engine::session::block::{BLOCK_HEADER_BYTES, LENGTH_BYTES};
 use engine::state_machine::MachineName;
-use engine::wire::client::NodeStatus;
 use queues::sequence_id::SequenceId;
 use queues::{Message, Query, Reply, Sent};
 use std::sync::atomic::Ordering;
@@ -60,7 +56,7 @@ pub struct Client {
 /// What the clones of a client have in common. It is one allocation, since a clone is made for most calls.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    ports: DriverChannels,
+    pub(crate) ports: DriverChannels,
     pub(crate) entropy: Arc<Entropy>,
     pub(crate) keepalive: Mutex<KeepaliveSession>,
     pub(crate) unfinished: ResumableRequests,
@@ -330,87 +326,6 @@ impl Client {
                 answer,
             })
             .await
-    }
-
-    /// The cluster's members as the leader sees them, and any membership change in progress.
-    ///
-    /// # Errors
-    /// As [`list`](Self::list).
-    pub async fn members(&self) -> Result<Members, CallError> {
-        let status = self
-            .send_sessionless_request(|caller| IdempotentRequest::Status { node: None, caller })
-            .await?;
-        Ok(Members::from_status(&status))
-    }
-
-    /// Changes the membership, and waits until the change is committed. Changes are idempotent, so the request is
-    /// retried until the deadline, also across leader changes.
-    ///
-    /// # Errors
-    /// See [`CallError`]. A change that cannot be made, or not now, is rejected with
-    /// [`Rejected::Change`].
-    pub async fn change_membership(&self, change: ChangeRequest) -> Result<Changed, CallError> {
-        self.send_sessionless_request(|caller| IdempotentRequest::Change {
-            change,
-            unanswered: 0,
-            caller,
-        })
-        .await
-    }
-
-    /// Transfers leadership to the voter `to`, or to the best voter, and returns the new leader.
-    ///
-    /// # Errors
-    /// See [`CallError`]. Leadership that cannot be handed over is rejected with [`Rejected::Transfer`].
-    pub async fn transfer(&self, to: Option<NodeId>) -> Result<NodeId, CallError> {
-        self.send_sessionless_request(|caller| IdempotentRequest::Transfer {
-            to,
-            asked: None,
-            unanswered: 0,
-            caller,
-        })
-        .await
-    }
-
-    /// The client's current view of the cluster: its members and leader.
-    #[must_use]
-    pub fn nodes(&self) -> Cluster {
-        self.shared.ports.published.borrow().cluster.clone()
-    }
-
-    /// Why this client has no connection to `node`, if something does answer at its address.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn handshake_failure(&self, node: NodeId) -> Option<HandshakeFailure> {
-        let failures = &self.shared.ports.published.borrow().handshake_failures;
-        failures.iter().find(|(failed, _)| *failed == node).map(|(_, failure)| *failure)
-    }
-
-    /// Waits until the client's view of the cluster differs from `known`, and returns the new view.
-    ///
-    /// # Errors
-    /// The client is closed.
-    pub async fn nodes_changed(&self, known: &Cluster) -> Result<Cluster, CallError> {
-        let mut published = self.shared.ports.published.clone();
-        let changed = published.wait_for(|published| published.cluster != *known).await;
-        changed.map(|published| published.cluster.clone()).map_err(|_| Rejected::Closed.into())
-    }
-
-    /// Asks one node for its status. The node answers from local state, leader or not.
-    ///
-    /// # Errors
-    /// No such node is known, or it did not answer in time.
-    pub async fn status(&self, node: NodeId) -> Result<NodeStatus, CallError> {
-        let cluster = self.nodes();
-        if !cluster.nodes.iter().any(|known| known.node == node) {
-            let known: Vec<String> = cluster.nodes.iter().map(|n| n.node.to_string()).collect();
-            return Err(Rejected::NoSuchNode { node: node.0, known: known.join(", ") }.into());
-        }
-        self.send_sessionless_request(|caller| IdempotentRequest::Status {
-            node: Some(node),
-            caller,
-        })
-        .await
     }
 
     #[doc(hidden)]

@@ -4,6 +4,7 @@
 //! records that the snapshot refers to. Every piece is verified before it is written. Never touches a file: bytes go to
 //! a function that the caller gives. Next: `engine::storage::backup` for the format, and for the check of a whole file.
 
+use crate::admin::Admin;
 use crate::api::Client;
 use crate::error::CallError;
 use crate::freshness::ReadFrom;
@@ -113,30 +114,31 @@ struct BackupDownload<'a> {
     backup: u64,
 }
 
-impl Client {
+impl Admin<'_> {
     /// Pulls a backup from one member and passes its bytes to `write`, in order. The backup contains everything
     /// acknowledged before this call, and a prefix of what is sent during it. `tell` is the progress callback.
     ///
     /// # Errors
     /// See [`BackupError`]. The bytes written so far are then unusable.
     pub async fn backup(
-        &self,
+        self,
         node: NodeId,
         mut write: impl FnMut(&[u8]) -> io::Result<()>,
         mut tell: impl FnMut(BackupProgress),
     ) -> Result<Header, BackupError> {
         let query = Query::List { after: None, max: 1 }.encode().into();
         let wanted = self
+            .client
             .send_sessionless_request(|caller| IdempotentRequest::Query {
                 query,
                 from: ReadFrom::Leader,
                 caller,
             })
             .await?;
-        let name = self.mint_id().0[..8].try_into().expect("eight bytes of sixteen");
-        let pull = BackupDownload { client: self, node, backup: u64::from_le_bytes(name) };
+        let name = self.client.mint_id().0[..8].try_into().expect("eight bytes of sixteen");
+        let pull = BackupDownload { client: self.client, node, backup: u64::from_le_bytes(name) };
         let (running, has_ended) = tokio::sync::oneshot::channel::<()>();
-        let (client, backup) = (self.clone(), pull.backup);
+        let (client, backup) = (self.client.clone(), pull.backup);
         // A task, so that it also runs if this future is dropped.
         let release = tokio::spawn(async move {
             drop(has_ended.await);
@@ -162,7 +164,7 @@ impl BackupDownload<'_> {
         tell: &mut impl FnMut(BackupProgress),
     ) -> Result<Header, BackupError> {
         let (group, meta) = self.begin(wanted, tell).await?;
-        let cluster = self.client.nodes().cluster.unwrap_or_default();
+        let cluster = self.client.admin().nodes().cluster.unwrap_or_default();
         let header = Header { cluster, group, node: self.node, meta };
         let machine = self.custom_machine().await?;
         let (mut encoder, bytes) = Encoder::for_machine(&header, machine.as_ref());
@@ -193,7 +195,7 @@ impl BackupDownload<'_> {
 
     async fn custom_machine(&self) -> Result<Option<CustomMachine>, BackupError> {
         let Some(name) = self.client.custom_machine() else { return Ok(None) };
-        match self.client.security(self.node).await {
+        match self.client.admin().security(self.node).await {
             Ok(status) => Ok(Some(CustomMachine::new(name.clone(), status.fingerprint.is_some()))),
             Err(OperateError::Call(error)) => Err(error.into()),
             Err(error) => Err(self.invalid_response(error.to_string())),

@@ -33,7 +33,7 @@ impl KeepaliveSession {
     }
 
     fn connect(&self, first: &Client, entropy: Arc<Entropy>) -> Client {
-        let view = first.nodes();
+        let view = first.admin().nodes();
         let members = view.nodes.into_iter().map(|it| it.address);
         let addresses = Vec::from_iter(self.addresses.iter().cloned().chain(members));
         let (cluster, window) = (view.cluster.or(self.options.cluster), Options::default().window);

@@ -35,6 +35,7 @@ compile_error!(
 );
 
 mod accounting;
+pub mod admin;
 pub mod ambiguity;
 mod api;
 mod attempts;
@@ -77,43 +78,20 @@ mod withdrawal;
 mod worker;
 
 pub use api::Client;
-pub use backup::{BackupError, BackupProgress};
 pub use bytes::Bytes;
-pub use engine::access::{AccessError, Dependents, Rights, TokenHash, User, VerifiedSenders};
-pub use engine::agreement::{
-    Agreement, AgreementStatus, MemberLevel, OutOfRange, ReplicatedSettings, SettingsChange,
-};
-pub use engine::api::{
-    AskError, DamageStats, DiskSpace, LimitedResource, Rejection, Shortage, TransferError,
-};
+pub use engine::access::{Rights, VerifiedSenders};
 pub use engine::hlc::Hlc;
-pub use engine::ids::{
-    ClusterId, GroupId, LeaseToken, LogIndex, LogPosition, MessageId, NodeId, Position, Term,
-    UserId,
-};
-pub use engine::limits::usage::{LimitReached, Pool, PoolUse, QueueUsage, Usage};
-pub use engine::raft::{
-    Change, ChangeError, ChangeRequest, Claim, FlowStatus, FollowerStatus, Leave, Member,
-    Membership, SnapshotMeta, Step, TimeoutStatus,
-};
+pub use engine::ids::{ClusterId, LeaseToken, LogIndex, MessageId, NodeId, Position};
+pub use engine::limits::usage::{LimitReached, Pool, PoolUse};
 pub use engine::state_machine::MachineName;
-pub use engine::storage::backup::Header;
 pub use engine::time::Micros;
-pub use engine::timekeeping::{
-    Claim as TimeClaim, ClusterTime, MemberTime, Report as TimeReport, ServerFault, StampBound,
-    StampBounds, TimeRequest, TimeStatus, Timeline, TimelineStatus,
-};
 pub use engine::wire::WireError;
-pub use engine::wire::access::SecurityStatus;
-pub use engine::wire::client::{Health, NodeStatus};
-pub use engine::wire::operator::Holder;
 pub use error::{CallEffect, CallError, ConnectError, ErrorKind, Rejected, Unknown};
 pub use freshness::{Read, ReadFrom};
 pub use machine::{MachineAnswer, MachineClient, MachineError};
-pub use members::{Changed, MemberRole, MemberStatus, Members};
 pub use message::{Delivery, Handle, HandleError, NewMessage, Order, Stored};
 pub use operate::OperateError;
-pub use options::{Cluster, Node, Options};
+pub use options::Options;
 pub use pass::{Pass, PassError};
 #[doc(hidden)]
 pub use queue::compact;
@@ -135,7 +113,7 @@ pub use queues::{CallId, DroppedPage};
 pub use queues::{
     DropCause, DroppedFilter, DroppedInfo, DroppedProgress, DroppedStatus, DroppedTotals, Overflow,
 };
-pub use queues::{Loss, LossCause, MessageDetails, QueueFlow, RemovalCause, TopicRouting};
+pub use queues::{MessageDetails, QueueFlow, RemovalCause, TopicRouting};
 pub use queues::{SCHEDULE_HEADER, ScheduleInfo, ScheduleSettings, TICK_HEADER, TickError};
 pub use reader::Reader;
 pub use topic::{Subscribed, Topic};

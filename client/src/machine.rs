@@ -265,7 +265,7 @@ impl<M: StateMachine> MachineClient<M> {
     /// The current leader, as far as this client knows.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        self.client.nodes().leader
+        self.client.admin().nodes().leader
     }
 
     /// Closes the session, which would otherwise expire after some minutes.

@@ -2,6 +2,7 @@
 //!
 //! Next: `engine::agreement` for what the members agree on.
 
+use crate::admin::Admin;
 use crate::api::Client;
 use crate::error::{CallError, Unknown, unexpected};
 use crate::handover::{AdminOutcome, IdempotentRequest};
@@ -51,14 +52,14 @@ pub enum OperateError {
     },
 }
 
-impl Client {
+impl Admin<'_> {
     /// The feature level and settings that the members have agreed on, and the members that prevent an upgrade to the
     /// next level.
     ///
     /// # Errors
     /// See [`CallError`].
-    pub async fn agreement(&self) -> Result<AgreementStatus, OperateError> {
-        match self.admin_query(AdminRequest::Agreement, None).await? {
+    pub async fn agreement(self) -> Result<AgreementStatus, OperateError> {
+        match self.client.admin_query(AdminRequest::Agreement, None).await? {
             AdminResponse::Agreement(status) => Ok(*status),
             other => Err(OperateError::unexpected(&other)),
         }
@@ -68,8 +69,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`CallError`].
-    pub async fn usage(&self) -> Result<Usage, OperateError> {
-        match self.admin_query(AdminRequest::Usage, None).await? {
+    pub async fn usage(self) -> Result<Usage, OperateError> {
+        match self.client.admin_query(AdminRequest::Usage, None).await? {
             AdminResponse::Usage(usage) => Ok(*usage),
             other => Err(OperateError::unexpected(&other)),
         }
@@ -80,8 +81,8 @@ impl Client {
     ///
     /// # Errors
     /// As [`change_settings`](Self::change_settings).
-    pub async fn set_state_bytes_max(&self, bytes: Option<u64>) -> Result<Changed, OperateError> {
-        self.change_as_of_now(AdminChange::StateBytesMax(bytes)).await
+    pub async fn set_state_bytes_max(self, bytes: Option<u64>) -> Result<Changed, OperateError> {
+        self.client.change_as_of_now(AdminChange::StateBytesMax(bytes)).await
     }
 
     /// The cluster time, its error bound, the interval in which each member estimates the true time to lie, and the
@@ -89,13 +90,152 @@ impl Client {
     ///
     /// # Errors
     /// See [`CallError`].
-    pub async fn time(&self) -> Result<TimeStatus, OperateError> {
-        match self.admin_query(AdminRequest::Time, None).await? {
+    pub async fn time(self) -> Result<TimeStatus, OperateError> {
+        match self.client.admin_query(AdminRequest::Time, None).await? {
             AdminResponse::Time(status) => Ok(*status),
             other => Err(OperateError::unexpected(&other)),
         }
     }
 
+    /// Sets the log's clock, or resumes the expiry of messages by age, which is suspended after that clock jumps.
+    /// It takes effect once, and is refused if it arrives after a further jump or correction.
+    ///
+    /// # Errors
+    /// See [`CallError`]; also [`OperateError::Refused`] for setting the clock while the nodes do not agree on the time.
+    pub async fn change_time(self, request: TimeRequest) -> Result<Changed, OperateError> {
+        let ask = |request| self.client.request_admin_change(AdminRequest::Ask(Ask::Time(request)));
+        let (id, seen) = (
+            u128::from_le_bytes(self.client.mint_id().0),
+            self.client.timeline_status(None).await?,
+        );
+        match ask(request.once(id as u64, &seen.timeline)).await {
+            Err(OperateError::TooOld { .. }) => ask(request).await,
+            outcome => outcome,
+        }
+    }
+
+    /// For each delivery, in order: when its message was stored, in cluster time. `None` for a message that is no
+    /// longer leased, or was removed on delivery. Accepts at most as many deliveries as one receive returns.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn stamps(self, deliveries: &[Delivery]) -> Result<Vec<Option<Hlc>>, OperateError> {
+        let positions = deliveries.iter().map(|delivery| delivery.handle.0.position).collect();
+        match self.client.admin_query(AdminRequest::Stamps(positions), None).await? {
+            AdminResponse::Stamps(stamps) if stamps.len() == deliveries.len() => Ok(stamps),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
+    /// The consumer that holds each of these leases (at most 4,096), in order. `None` where the leader does not know:
+    /// an earlier leader answered the receive, or too many receives have followed it. Needs the right to observe.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn holders(self, tokens: &[LeaseToken]) -> Result<Vec<Option<Holder>>, OperateError> {
+        match self.client.admin_query(AdminRequest::Holders(tokens.to_vec()), None).await? {
+            AdminResponse::Holders(holders) if holders.len() == tokens.len() => Ok(holders),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
+    /// The connections that wait for a queue's messages or hold leases on them. Needs the right to observe.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    #[doc(hidden)]
+    pub async fn receivers(self, queue: &str) -> Result<Receivers, OperateError> {
+        match self.client.admin_query(AdminRequest::Receivers(queue.to_owned()), None).await? {
+            AdminResponse::Receivers(receivers) => Ok(receivers),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
+    /// The URL at which a node serves SQS, plain HTTP and the console, if it does.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn http_url(self, node: NodeId) -> Result<Option<String>, OperateError> {
+        match self.client.admin_query(AdminRequest::Http, Some(node)).await? {
+            AdminResponse::Http(url) => Ok(url),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
+    /// What a node knows from comparing its state with the other members'. Needs the right to observe.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn state_checks(self, node: NodeId) -> Result<StateChecks, OperateError> {
+        match self.client.admin_query(AdminRequest::StateChecks, Some(node)).await? {
+            AdminResponse::StateChecks(checks) => Ok(checks),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
+    #[doc(hidden)]
+    pub async fn machine_health(self, node: NodeId) -> Result<MachineHealth, OperateError> {
+        match self.client.admin_query(AdminRequest::MachineHealth, Some(node)).await? {
+            AdminResponse::MachineHealth(health) => Ok(health),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
+    #[doc(hidden)]
+    pub async fn election_status(self, node: NodeId) -> Result<ElectionStatus, OperateError> {
+        match self.client.admin_query(AdminRequest::Election, Some(node)).await? {
+            AdminResponse::Election(status) => Ok(status),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
+    #[doc(hidden)]
+    pub async fn condition(self, node: NodeId) -> Result<Condition, OperateError> {
+        self.query_condition(AdminRequest::Condition, node).await
+    }
+
+    /// Ends the reports of these losses. `node` tells the other members.
+    #[doc(hidden)]
+    pub async fn dismiss(self, node: NodeId, losses: &[DataLoss]) -> Result<(), OperateError> {
+        let facts = losses.iter().map(|it| it.fact.clone()).collect();
+        self.query_condition(AdminRequest::Dismiss(facts), node).await.map(drop)
+    }
+
+    async fn query_condition(
+        self,
+        request: AdminRequest,
+        node: NodeId,
+    ) -> Result<Condition, OperateError> {
+        match self.client.admin_query(request, Some(node)).await? {
+            AdminResponse::Condition(condition) => Ok(condition),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
+    /// Changes the replicated settings. The change takes effect on all nodes at the same log index.
+    ///
+    /// # Errors
+    /// See [`CallError`]; also [`OperateError::Refused`] if a value is outside its range, or if another call has changed the same setting meanwhile.
+    pub async fn change_settings(self, change: SettingsChange) -> Result<Changed, OperateError> {
+        self.client.change_as_of_now(AdminChange::Settings(change)).await
+    }
+
+    /// Sets a member's address. A node started with a new address announces it itself; use this if it cannot, or to set
+    /// the address in advance.
+    ///
+    /// # Errors
+    /// See [`CallError`]; also [`OperateError::Refused`] if there is no such member, or another one has this address.
+    pub async fn move_member(
+        self,
+        node: NodeId,
+        address: impl Into<String>,
+    ) -> Result<Changed, OperateError> {
+        let address = address.into();
+        self.client.request_admin_change(AdminRequest::Ask(Ask::Move { node, address })).await
+    }
+}
+
+impl Client {
     /// The cluster's time in milliseconds since 1970, if the leader knows it. Needs no permission.
     #[doc(hidden)]
     pub async fn now_millis(&self) -> Result<Option<u64>, OperateError> {
@@ -120,71 +260,6 @@ impl Client {
         }
     }
 
-    /// Sets the log's clock, or resumes the expiry of messages by age, which is suspended after that clock jumps.
-    /// It takes effect once, and is refused if it arrives after a further jump or correction.
-    ///
-    /// # Errors
-    /// See [`CallError`]; also [`OperateError::Refused`] for setting the clock while the nodes do not agree on the time.
-    pub async fn change_time(&self, request: TimeRequest) -> Result<Changed, OperateError> {
-        let ask = |request| self.request_admin_change(AdminRequest::Ask(Ask::Time(request)));
-        let (id, seen) = (u128::from_le_bytes(self.mint_id().0), self.timeline_status(None).await?);
-        match ask(request.once(id as u64, &seen.timeline)).await {
-            Err(OperateError::TooOld { .. }) => ask(request).await,
-            outcome => outcome,
-        }
-    }
-
-    /// For each delivery, in order: when its message was stored, in cluster time. `None` for a message that is no
-    /// longer leased, or was removed on delivery. Accepts at most as many deliveries as one receive returns.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    pub async fn stamps(&self, deliveries: &[Delivery]) -> Result<Vec<Option<Hlc>>, OperateError> {
-        let positions = deliveries.iter().map(|delivery| delivery.handle.0.position).collect();
-        match self.admin_query(AdminRequest::Stamps(positions), None).await? {
-            AdminResponse::Stamps(stamps) if stamps.len() == deliveries.len() => Ok(stamps),
-            other => Err(OperateError::unexpected(&other)),
-        }
-    }
-
-    /// The consumer that holds each of these leases (at most 4,096), in order. `None` where the leader does not know:
-    /// an earlier leader answered the receive, or too many receives have followed it. Needs the right to observe.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    pub async fn holders(
-        &self,
-        tokens: &[LeaseToken],
-    ) -> Result<Vec<Option<Holder>>, OperateError> {
-        match self.admin_query(AdminRequest::Holders(tokens.to_vec()), None).await? {
-            AdminResponse::Holders(holders) if holders.len() == tokens.len() => Ok(holders),
-            other => Err(OperateError::unexpected(&other)),
-        }
-    }
-
-    /// The connections that wait for a queue's messages or hold leases on them. Needs the right to observe.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    #[doc(hidden)]
-    pub async fn receivers(&self, queue: &str) -> Result<Receivers, OperateError> {
-        match self.admin_query(AdminRequest::Receivers(queue.to_owned()), None).await? {
-            AdminResponse::Receivers(receivers) => Ok(receivers),
-            other => Err(OperateError::unexpected(&other)),
-        }
-    }
-
-    /// The URL at which a node serves SQS, plain HTTP and the console, if it does.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    pub async fn http_url(&self, node: NodeId) -> Result<Option<String>, OperateError> {
-        match self.admin_query(AdminRequest::Http, Some(node)).await? {
-            AdminResponse::Http(url) => Ok(url),
-            other => Err(OperateError::unexpected(&other)),
-        }
-    }
-
     /// A node's election timeout, and its round trips to the other voters. Needs the right to observe.
     ///
     /// # Errors
@@ -192,56 +267,6 @@ impl Client {
     pub async fn timeout_status(&self, node: NodeId) -> Result<TimeoutStatus, OperateError> {
         match self.admin_query(AdminRequest::Timeout, Some(node)).await? {
             AdminResponse::Timeout(status) => Ok(status),
-            other => Err(OperateError::unexpected(&other)),
-        }
-    }
-
-    /// What a node knows from comparing its state with the other members'. Needs the right to observe.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    pub async fn state_checks(&self, node: NodeId) -> Result<StateChecks, OperateError> {
-        match self.admin_query(AdminRequest::StateChecks, Some(node)).await? {
-            AdminResponse::StateChecks(checks) => Ok(checks),
-            other => Err(OperateError::unexpected(&other)),
-        }
-    }
-
-    #[doc(hidden)]
-    pub async fn machine_health(&self, node: NodeId) -> Result<MachineHealth, OperateError> {
-        match self.admin_query(AdminRequest::MachineHealth, Some(node)).await? {
-            AdminResponse::MachineHealth(health) => Ok(health),
-            other => Err(OperateError::unexpected(&other)),
-        }
-    }
-
-    #[doc(hidden)]
-    pub async fn election_status(&self, node: NodeId) -> Result<ElectionStatus, OperateError> {
-        match self.admin_query(AdminRequest::Election, Some(node)).await? {
-            AdminResponse::Election(status) => Ok(status),
-            other => Err(OperateError::unexpected(&other)),
-        }
-    }
-
-    #[doc(hidden)]
-    pub async fn condition(&self, node: NodeId) -> Result<Condition, OperateError> {
-        self.query_condition(AdminRequest::Condition, node).await
-    }
-
-    /// Ends the reports of these losses. `node` tells the other members.
-    #[doc(hidden)]
-    pub async fn dismiss(&self, node: NodeId, losses: &[DataLoss]) -> Result<(), OperateError> {
-        let facts = losses.iter().map(|it| it.fact.clone()).collect();
-        self.query_condition(AdminRequest::Dismiss(facts), node).await.map(drop)
-    }
-
-    async fn query_condition(
-        &self,
-        request: AdminRequest,
-        node: NodeId,
-    ) -> Result<Condition, OperateError> {
-        match self.admin_query(request, Some(node)).await? {
-            AdminResponse::Condition(condition) => Ok(condition),
             other => Err(OperateError::unexpected(&other)),
         }
     }
@@ -270,28 +295,6 @@ impl Client {
         }
         let trouble = "the cluster time is not known precisely enough".to_owned();
         Err(CallError::from(Unknown::Deadline { timeout, trouble }).into())
-    }
-
-    /// Changes the replicated settings. The change takes effect on all nodes at the same log index.
-    ///
-    /// # Errors
-    /// See [`CallError`]; also [`OperateError::Refused`] if a value is outside its range, or if another call has changed the same setting meanwhile.
-    pub async fn change_settings(&self, change: SettingsChange) -> Result<Changed, OperateError> {
-        self.change_as_of_now(AdminChange::Settings(change)).await
-    }
-
-    /// Sets a member's address. A node started with a new address announces it itself; use this if it cannot, or to set
-    /// the address in advance.
-    ///
-    /// # Errors
-    /// See [`CallError`]; also [`OperateError::Refused`] if there is no such member, or another one has this address.
-    pub async fn move_member(
-        &self,
-        node: NodeId,
-        address: impl Into<String>,
-    ) -> Result<Changed, OperateError> {
-        let address = address.into();
-        self.request_admin_change(AdminRequest::Ask(Ask::Move { node, address })).await
     }
 
     /// Sends a read-only request to `node`, or to the leader if `None`.
@@ -356,7 +359,7 @@ impl Client {
         {
             AdminOutcome::Refused(error) => Err(OperateError::Refused(error)),
             AdminOutcome::TooOld(node) => {
-                let release = self.status(node).await?.version;
+                let release = self.admin().status(node).await?.version;
                 Err(OperateError::TooOld { node, release })
             }
             done => Ok(done),

@@ -206,7 +206,7 @@ impl Connection {
     }
 
     fn leader(&self) -> Result<Call, Error> {
-        self.call(async |client| Ok(client.members().await?.leader.0))
+        self.call(async |client| Ok(client.admin().members().await?.leader.0))
     }
 
     fn queues(&self) -> Result<Call, Error> {

@@ -2,7 +2,7 @@
 
 use crate::handle::Handle;
 use crate::replicable::Replicable;
-use client::BackupError;
+use client::admin::BackupError;
 use engine::ids::LogIndex;
 use std::fs::File;
 use std::io::{self, Write};
@@ -23,13 +23,18 @@ impl<M: Replicable> Handle<M> {
         }
         let directory =
             file.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let mut members = self.client().nodes().nodes;
+        let mut members = self.client().admin().nodes().nodes;
         members.sort_by_key(|member| (!member.connected, member.leader));
         let mut last_error =
             io::Error::other("the client has not discovered any cluster member").into();
         for member in members {
             let mut partial = NamedTempFile::new_in(directory)?;
-            match self.client().backup(member.node, |bytes| partial.write_all(bytes), drop).await {
+            match self
+                .client()
+                .admin()
+                .backup(member.node, |bytes| partial.write_all(bytes), drop)
+                .await
+            {
                 Ok(header) => {
                     partial.as_file().sync_all()?;
                     partial.persist_noclobber(file).map_err(io::Error::from)?;

@@ -15,8 +15,9 @@ pub(crate) use unanswered::no_answer_finding;
 pub use unanswered::query_failed_finding;
 
 use Urgency::{Later, Now, Soon};
+use client::admin::{Loss, Members, Node};
 use client::tls::HandshakeFailure;
-use client::{CallError, Client, Loss, Members, Node, OperateError, QueueError, ScheduleInfo};
+use client::{CallError, Client, OperateError, QueueError, ScheduleInfo};
 use engine::agreement::AgreementStatus;
 use engine::ids::{LogIndex, NodeId};
 use engine::limits::usage::{LimitReached, Pool, PoolUse, Usage};
@@ -131,7 +132,7 @@ impl Examination {
         let client =
             client.with_timeout(client.extend_timeout_for_latency(HEALTHY_RESPONSE_TIME_MAX));
         let mut asked = Vec::new();
-        for Node { node, address, .. } in client.nodes().nodes {
+        for Node { node, address, .. } in client.admin().nodes().nodes {
             let client = client.clone();
             asked.push(tokio::spawn(async move {
                 let (
@@ -145,22 +146,22 @@ impl Examination {
                     election,
                     condition,
                 ) = tokio::join!(
-                    client.status(node),
-                    client.security(node),
-                    client.http_url(node),
+                    client.admin().status(node),
+                    client.admin().security(node),
+                    client.admin().http_url(node),
                     client.timeout_status(node),
                     client.timeline_status(Some(node)),
-                    client.state_checks(node),
-                    client.machine_health(node),
-                    client.election_status(node),
-                    client.condition(node)
+                    client.admin().state_checks(node),
+                    client.admin().machine_health(node),
+                    client.admin().election_status(node),
+                    client.admin().condition(node)
                 );
                 let is_exposed = is_reachable_from_other_machines(&address).await;
                 NodeReport {
                     node,
                     address,
                     status,
-                    handshake_failure: client.handshake_failure(node),
+                    handshake_failure: client.admin().handshake_failure(node),
                     console: url.ok().flatten(),
                     security,
                     timeout: timeout.ok(),
@@ -184,15 +185,15 @@ impl Examination {
             blocked_schedules,
             overdue,
         ) = tokio::join!(
-            client.members(),
-            client.time(),
-            client.agreement(),
-            client.usage(),
-            client.losses(),
+            client.admin().members(),
+            client.admin().time(),
+            client.admin().agreement(),
+            client.admin().usage(),
+            client.admin().losses(),
             client.dropped_status(),
-            client.applied_definitions(),
+            client.admin().applied_definitions(),
             client.blocked_schedules(),
-            client.overdue_limits()
+            client.admin().overdue_limits()
         );
         let mut nodes = Vec::new();
         for examined in asked {

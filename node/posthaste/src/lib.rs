@@ -1,4 +1,4 @@
-//! Posthaste for applications: re-exports all of [`client`] under the product's name.
+//! Posthaste for applications: queues, topics, transactions and workers. [`admin`] has the rest.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -20,7 +20,25 @@
 //! and `simulator` tests it.
 #![warn(unnameable_types)]
 
-pub use client::*;
+#[doc(inline)]
+pub use client::admin;
+pub use client::{
+    Accepted, Backoff, BadValue, Bytes, CallEffect, CallError, Client, ClusterId, Condition,
+    ConnectError, Delivery, Description, DropCause, DroppedFilter, DroppedInfo, DroppedList,
+    DroppedMessage, DroppedProgress, DroppedStatus, DroppedTotals, ErrorKind, Failure,
+    FailureCause, Filter, FilterScope, GROUP_HEADER, Handle, HandleError, Hlc, Invalid, Job,
+    JobEnd, Jobs, Lease, LeaseRef, LeaseToken, LimitReached, LogIndex, MachineAnswer,
+    MachineClient, MachineError, MachineName, Message, MessageDetails, MessageId, Micros,
+    NewMessage, NodeId, OperateError, Options, Order, Origin, Overflow, Pass, PassError, Pool,
+    PoolUse, Position, Precondition, Published, Queue, QueueError, QueueFlow, QueueInfo,
+    QueueSettings, Read, ReadFrom, Reader, Receipt, Receive, ReceiveMode, Received, Redrive,
+    RedriveSkippedMessages, RedriveState, Refusal, Rejected, RemovalCause, Retention, Rights,
+    SCHEDULE_HEADER, SUBJECT_HEADER, Schedule, ScheduleInfo, ScheduleSettings, SeekTo, SendOptions,
+    Sent, Settle, Settled, Settlement, Stored, Subscribed, Subscription, SubscriptionSettings,
+    SubscriptionsOf, TICK_HEADER, Target, TickError, Topic, TopicDescription, TopicInfo,
+    TopicRouting, TopicSettings, Transaction, Unknown, VerifiedSenders, WireError, WorkError,
+    WorkEvent, WorkOptions, Zeroizing,
+};
 #[cfg(feature = "machine")]
 #[doc(inline)]
 pub use embed as machine;

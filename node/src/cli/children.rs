@@ -173,12 +173,12 @@ impl Nodes {
         let (first, addresses) = (self.members[0].data.clone(), self.addresses());
         let found = async {
             let client = data::connect(&first, &addresses, options).await?;
-            let mut view = client.nodes();
+            let mut view = client.admin().nodes();
             loop {
                 if let Some(leader) = view.leader {
                     return Ok((client, leader));
                 }
-                view = client.nodes_changed(&view).await?;
+                view = client.admin().nodes_changed(&view).await?;
             }
         };
         tokio::select! {

@@ -79,7 +79,7 @@ impl Cluster {
 async fn describe_cluster_time(client: &Client) -> Option<String> {
     let known = async {
         loop {
-            match client.time().await {
+            match client.admin().time().await {
                 Ok(status) if status.cluster.is_some() => return describe_time(&status),
                 _ => tokio::time::sleep(CHECK_INTERVAL).await,
             }

@@ -6,7 +6,8 @@
 use super::{Failure, data};
 use crate::claims::{given_settings, record_given_settings};
 use crate::settings::{Settings, Span};
-use client::{Client, SettingsChange};
+use client::Client;
+use client::admin::SettingsChange;
 use engine::storage::Identity;
 use engine::time::Micros;
 use queues::{Part, PartOwner, PartsRecord};
@@ -88,14 +89,14 @@ async fn apply_once(
 ) -> Result<(), Failure> {
     // No setting can be 0.
     let (part, digest) = (Part::new(PartOwner::Cluster, format!("flag {key}")), value.unwrap_or(0));
-    let history = client.defined_parts(vec![part.clone()]).await?;
+    let history = client.admin().defined_parts(vec![part.clone()]).await?;
     if history.iter().flatten().any(|last| last.digest == digest) {
         return Ok(());
     }
     if let Some(value) = value {
-        client.change_settings(change).await?;
+        client.admin().change_settings(change).await?;
         tracing::info!("{key} was edited, and is now {} for the whole cluster", shown(value));
     }
-    client.record_parts(&PartsRecord::new(0, vec![(part, digest)])).await?;
+    client.admin().record_parts(&PartsRecord::new(0, vec![(part, digest)])).await?;
     Ok(())
 }

@@ -12,7 +12,8 @@ use super::{Failure, data, founding, runtime};
 use crate::claims::address_of;
 use crate::disk::FileDisk;
 use crate::settings::MergedSettings;
-use client::{CallError, Client, MemberRole, Members, Options, Rejected};
+use client::admin::{MemberRole, Members};
+use client::{CallError, Client, Options, Rejected};
 use engine::ids::NodeId;
 use engine::raft::ChangeError;
 use engine::storage::Identity;
@@ -137,7 +138,7 @@ async fn request_join(
         )
         .into());
     }
-    let cluster = client.nodes().cluster.expect("a connected client knows its cluster");
+    let cluster = client.admin().nodes().cluster.expect("a connected client knows its cluster");
     if let Some((setting, _)) = named.filter(|(_, selector)| !selector.matches(cluster)) {
         return Err(format!(
             "{setting}, but --cluster-address leads to another cluster, {cluster}; correct one of them"
@@ -196,7 +197,7 @@ async fn report_progress(node: NodeId, data: &Path, nodes: &[String]) -> Result<
     let client = connect(data, nodes).await?;
     let mut told = String::new();
     loop {
-        if let Ok(members) = client.members().await
+        if let Ok(members) = client.admin().members().await
             && let Some(member) = members.member(node)
             && let Some((share, words)) = members.progress_of(node)
         {

@@ -43,7 +43,7 @@ impl IssueCertificateCredentials {
         let nodes = admin.nodes.clone();
         let users = runtime()?.block_on(async {
             let client = Client::connect_as(admin, Options::default()).await?;
-            Ok::<_, Failure>(client.users().await?)
+            Ok::<_, Failure>(client.admin().users().await?)
         })?;
         let user = users.iter().find(|user| user.name == *name).ok_or_else(|| {
             format!("there is no user `{name}`; create it with `posthaste user add {name}`")

@@ -9,10 +9,10 @@ use super::error::Error;
 use super::queue::{self, QueueDefinition};
 use super::schedule::ScheduleKey;
 use super::subscription::{subscribe_action, target_key};
+use client::admin::{AccessError, AskError, SettingsChange, User};
 use client::{
-    AccessError, AskError, Client, OperateError, Order, Precondition, Queue, QueueError,
-    QueueSettings, Refusal, Rights, ScheduleSettings, SettingsChange, SubscriptionSettings, Target,
-    Topic, TopicSettings, User,
+    Client, OperateError, Order, Precondition, Queue, QueueError, QueueSettings, Refusal, Rights,
+    ScheduleSettings, SubscriptionSettings, Target, Topic, TopicSettings,
 };
 use engine::access::{Denied, Right};
 use engine::state_machine::StateMachine;
@@ -263,7 +263,14 @@ impl Change {
         else {
             return Ok(false);
         };
-        ask(|| client.set_rights_with(name, (**rights).clone(), client::Dependents::Keep)).await?;
+        ask(|| {
+            client.admin().set_rights_with(
+                name,
+                (**rights).clone(),
+                client::admin::Dependents::Keep,
+            )
+        })
+        .await?;
         Ok(true)
     }
 
@@ -282,8 +289,10 @@ impl Change {
     pub async fn perform(&self, client: &Client) -> Result<(), Error> {
         let is_new = self.action == Action::Create;
         match &self.step {
-            Step::Settings(change) => ask(|| client.change_settings(*change)).await?,
-            Step::StateBytesMax(bytes) => ask(|| client.set_state_bytes_max(*bytes)).await?,
+            Step::Settings(change) => ask(|| client.admin().change_settings(*change)).await?,
+            Step::StateBytesMax(bytes) => {
+                ask(|| client.admin().set_state_bytes_max(*bytes)).await?
+            }
             Step::KeepDropped(retention) => client.set_keep_dropped(*retention).await?,
             Step::Require(Target::Queue(name)) => {
                 was_created(client.queue(name).create(QueueSettings::default()).await)?;
@@ -335,7 +344,7 @@ impl Change {
             Step::Delete { target } => {
                 if_found(self.topic(client, target.name()).delete().await)?;
             }
-            Step::RemoveUser { name } => ask(|| client.remove_user(name)).await?,
+            Step::RemoveUser { name } => ask(|| client.admin().remove_user(name)).await?,
         }
         Ok(())
     }
@@ -393,12 +402,12 @@ async fn put_user(
 ) -> Result<(), OperateError> {
     if is_new {
         // The pass is dropped: nobody knows the token until an administrator renews it.
-        match ask(|| client.add_user(name, rights.clone())).await {
+        match ask(|| client.admin().add_user(name, rights.clone())).await {
             Err(OperateError::Refused(AskError::Access(AccessError::Exists { .. }))) => {}
             added => return added,
         }
     }
-    ask(|| client.set_rights(name, rights.clone())).await
+    ask(|| client.admin().set_rights(name, rights.clone())).await
 }
 
 /// The refusal of a change that would delete messages.

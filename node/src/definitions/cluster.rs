@@ -8,9 +8,10 @@ use super::settings::SettingsDefinition;
 use super::subscription::SubscriptionDefinition;
 use super::topic::TopicDefinition;
 use super::user::UserDefinition;
+use client::admin::User;
 use client::{
     Client, DroppedStatus, Pool, QueueError, QueueFlow, QueueInfo, Refusal, Subscription,
-    SubscriptionsOf, Target, TopicInfo, User,
+    SubscriptionsOf, Target, TopicInfo,
 };
 use queues::KeepDropped;
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,7 +76,7 @@ impl ClusterState {
         client: &Client,
         wanted: Option<&BTreeSet<Target>>,
     ) -> Result<Self, Error> {
-        let mut state = Self { caller: client.whoami().await?, ..Self::default() };
+        let mut state = Self { caller: client.admin().whoami().await?, ..Self::default() };
         let is_wanted = |target: Target| wanted.is_none_or(|wanted| wanted.contains(&target));
         state.dropped = client.dropped_status().await?;
         // Their settings tell whether a change of the default retention affects them.
@@ -94,22 +95,23 @@ impl ClusterState {
             }
         }
         state.read_topics(client, |name| is_wanted(Target::Topic(name.to_owned()))).await?;
-        let usage = client.usage().await?;
+        let usage = client.admin().usage().await?;
         let bound = usage.pool(Pool::State).map(|pool| pool.max);
         state.state_bytes_max = bound;
-        state.now_millis = client.time().await?.cluster.map(|it| it.claim.middle().as_millis());
+        state.now_millis =
+            client.admin().time().await?.cluster.map(|it| it.claim.middle().as_millis());
         let state_bytes_max = Some(bound.filter(|_| usage.is_bound_set));
         for it in client.schedules().await? {
             let paused = it.paused.then_some(true);
             let schedule = ScheduleDefinition { line: None, settings: it.settings, paused };
             state.definitions.schedules.insert((it.queue, it.name), schedule);
         }
-        let agreement = client.agreement().await?.agreement;
+        let agreement = client.admin().agreement().await?.agreement;
         state.definitions.settings =
             SettingsDefinition::of_cluster(&agreement.settings, state_bytes_max);
         state.definitions.settings.keep_dropped_millis = Some(state.dropped.keep_millis);
         if state.sees_users() {
-            let users = client.users().await?.into_iter();
+            let users = client.admin().users().await?.into_iter();
             let users = users.map(|it| (it.name, UserDefinition { line: None, rights: it.rights }));
             state.definitions.users.extend(users);
         }

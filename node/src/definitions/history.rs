@@ -8,7 +8,8 @@ use super::error::Error;
 use super::file::Definitions;
 use super::schedule::ScheduleKey;
 use super::subscription::SubscriptionDefinition;
-use client::{Client, Overflow, QueueSettings, Target, TopicSettings, User};
+use client::admin::User;
+use client::{Client, Overflow, QueueSettings, Target, TopicSettings};
 use engine::limits::PARTS_PER_REQUEST_MAX;
 use engine::state_machine::StateMachine;
 use queues::{Part, PartHistory, PartOwner, PartsRecord, Queues};
@@ -36,7 +37,7 @@ impl History {
         let mut parts = BTreeMap::new();
         for some in file.parts().chunks(PARTS_PER_REQUEST_MAX) {
             let names = some.iter().map(|it| it.0.clone()).collect();
-            let found = client.defined_parts(names).await?;
+            let found = client.admin().defined_parts(names).await?;
             let pairs = some.iter().cloned().zip(found);
             parts.extend(pairs.map(|((part, digest), known)| (part, (digest, known))));
         }
@@ -111,7 +112,7 @@ impl History {
             }
         }
         for some in news.chunks(PARTS_PER_REQUEST_MAX) {
-            client.record_parts(&PartsRecord::new(file, some.to_vec())).await?;
+            client.admin().record_parts(&PartsRecord::new(file, some.to_vec())).await?;
         }
         Ok(())
     }

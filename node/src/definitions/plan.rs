@@ -14,9 +14,8 @@ use super::queue::{QueueDefinition, message_count};
 use super::schedule::ScheduleDefinition;
 use super::subscription::SubscriptionDefinition;
 use super::user;
-use client::{
-    AccessError, Client, Refusal, Rights, Subscription, SubscriptionSettings, Target, TickError,
-};
+use client::admin::AccessError;
+use client::{Client, Refusal, Rights, Subscription, SubscriptionSettings, Target, TickError};
 use engine::access::USERS_MAX;
 use engine::limits::{
     FILTERS_PER_TOPIC_MAX, SCHEDULES_MAX, SUBSCRIPTIONS_PER_TARGET_MAX, SUBSCRIPTIONS_PER_TOPIC_MAX,

@@ -2,7 +2,7 @@
 
 use super::entries::{Entries, span};
 use super::field::{Field, Parsed};
-use client::{ReplicatedSettings, SettingsChange};
+use client::admin::{ReplicatedSettings, SettingsChange};
 use engine::limits::{Limits, RETENTION_MILLIS_MAX};
 use server::quantities::Size;
 use std::ops::RangeInclusive;

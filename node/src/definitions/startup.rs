@@ -47,7 +47,7 @@ pub async fn apply_at_start(
         let cluster = ClusterState::read(client, Some(&file.named())).await?;
         let (changes, problems) = compare(file, &cluster, options);
         // Read after the plan, so that no planned change reverts what was done since the file was applied.
-        let applied = client.applied_definitions().await?;
+        let applied = client.admin().applied_definitions().await?;
         let (mut history, caller) = (History::read(client, file).await?, cluster.caller.as_ref());
         if digests.iter().any(|own| applied.digests.contains(own)) {
             // It may have been applied before the cluster recorded parts.
@@ -104,7 +104,7 @@ pub async fn apply_at_start(
         record.digest = (!startup.is_unfinished).then_some(digests[0]);
         let problem = startup.problems.first().or(startup.conflicts.first());
         record.problem = problem.map(|it| truncate_reason(it, REASON_BYTES_MAX).to_owned());
-        client.record_definitions(&record).await?;
+        client.admin().record_definitions(&record).await?;
         return Ok(startup);
     }
 }
@@ -157,14 +157,14 @@ pub async fn record_applied_except(
     file: &Definitions,
     outstanding: &[Change],
 ) -> Result<(), Error> {
-    let caller = client.whoami().await?;
+    let caller = client.admin().whoami().await?;
     History::read(client, file).await?.record(client, caller.as_ref(), outstanding).await?;
     let (mut record, [digest, _]) = (DefinitionsRecord::default(), file.digests());
     record.digest = Some(digest);
-    let applied = client.applied_definitions().await?;
+    let applied = client.admin().applied_definitions().await?;
     let is_news = applied.problem.is_some() || !applied.digests.contains(&digest);
     if is_news && outstanding.is_empty() && caller.is_none_or(|user| user.rights.administer) {
-        client.record_definitions(&record).await?;
+        client.admin().record_definitions(&record).await?;
     }
     Ok(())
 }

@@ -2,9 +2,11 @@
 
 use super::entries::{Entries, quoted};
 use super::field::Field;
-use client::{AccessError, Rights};
-use engine::access::{ADMINISTRATOR, PATTERNS_MAX, USER_NAME_BYTES_MAX};
-use engine::access::{as_topic_pattern, topic_pattern};
+use client::Rights;
+use client::admin::AccessError;
+use engine::access::{
+    ADMINISTRATOR, PATTERNS_MAX, USER_NAME_BYTES_MAX, as_topic_pattern, topic_pattern,
+};
 use engine::limits::{NAME_BYTES_MAX, TOPIC_NAME_BYTES_MAX};
 
 /// For each list of [`Rights`], the key of its queues and that of its topics.

@@ -38,7 +38,7 @@ fn a_dropped_backup_does_not_block_the_next() {
             let client = cluster.connect().await;
             client.queue("q").send(NewMessage::default(), SendOptions::default()).await?;
             for millis in 1.. {
-                let backup = client.backup(NodeId(1), |_| Ok(()), drop);
+                let backup = client.admin().backup(NodeId(1), |_| Ok(()), drop);
                 if let Ok(result) = timeout(Duration::from_millis(millis), backup).await {
                     assert!(result.is_ok() && millis > 3, "after {millis} ms: {result:?}");
                     break;

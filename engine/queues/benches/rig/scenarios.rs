@@ -4,7 +4,6 @@ mod topics;
 
 use super::{Recorder, ScenarioCluster};
 use engine::host::Session;
-use engine::host::Session;
 use engine::ids::{MessageId, NodeId};
 use engine::limits::Limits;
 use engine::time::Micros;

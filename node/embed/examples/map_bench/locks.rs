@@ -95,7 +95,7 @@ pub(crate) async fn print_renewals_during_snapshot(map: &Handle<Map>) -> Outcome
     }
     callers.join_all().await.into_iter().collect::<Result<(), _>>()?;
     let (lease, leader) =
-        (map.grant_lease("job".into(), TTL).await?, map.client().members().await?.leader);
+        (map.grant_lease("job".into(), TTL).await?, map.client().admin().members().await?.leader);
     let (start, mut longest) = (Instant::now(), Duration::ZERO);
     let renew = async {
         loop {
@@ -108,7 +108,7 @@ pub(crate) async fn print_renewals_during_snapshot(map: &Handle<Map>) -> Outcome
         }
     };
     let bytes = tokio::select! {
-        header = map.client().backup(leader, |_| Ok(()), drop) => header?.meta.bytes,
+        header = map.client().admin().backup(leader, |_| Ok(()), drop) => header?.meta.bytes,
         error = renew => return Err(error.into()),
     };
     println!(

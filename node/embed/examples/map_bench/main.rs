@@ -75,6 +75,7 @@ async fn rate_with_watches(map: &Handle<Map>, watcher: &Handle<Map>) -> Outcome<
 async fn wait_for_watches(map: &Handle<Map>, count: u64) -> Outcome<()> {
     while map
         .client()
+        .admin()
         .usage()
         .await?
         .pool(engine::limits::usage::Pool::Watches)

@@ -8,7 +8,8 @@ use super::untyped::UntypedMap;
 use crate::codec::shape::Shape;
 use crate::error::Error;
 use crate::handle::unexpected;
-use client::{Client, Cluster, NodeId};
+use client::admin::Cluster;
+use client::{Client, NodeId};
 use server::published::Published;
 use server::task::AbortOnDrop;
 use std::future::poll_fn;
@@ -35,14 +36,14 @@ pub(crate) async fn declare_key_type(
 async fn keep_declaring(map: UntypedMap, node: Arc<Published<NodeId>>, shape: Shape) {
     let ids = |view: &Cluster| Vec::from_iter(view.nodes.iter().map(|it| it.node));
     loop {
-        let (mut view, mut delay) = (map.client().nodes(), RETRY_DELAY_MIN);
+        let (mut view, mut delay) = (map.client().admin().nodes(), RETRY_DELAY_MIN);
         let members = ids(&view);
         while declare(&map, node.get(), &shape).await.is_err() {
             tokio::time::sleep(delay).await;
             delay = RETRY_DELAY_MAX.min(2 * delay);
         }
         while ids(&view) == members {
-            let Ok(next) = map.client().nodes_changed(&view).await else { return };
+            let Ok(next) = map.client().admin().nodes_changed(&view).await else { return };
             view = next;
         }
     }
@@ -53,7 +54,7 @@ async fn declare(map: &UntypedMap, NodeId(node): NodeId, shape: &Shape) -> Resul
     let reply =
         map.command(MapCommand::DeclareKeyType { node, shape: Some(shape.clone()) }).await?;
     let MapReply::Declared(nodes) = reply else { return Err(unexpected(&reply)) };
-    let members = map.client().members().await?.membership;
+    let members = map.client().admin().members().await?.membership;
     for node in nodes {
         if !members.contains(NodeId(node)) {
             map.command(MapCommand::DeclareKeyType { node, shape: None }).await?;

@@ -212,7 +212,7 @@ async fn start(settings: Settings, build: Build) -> Started {
     }
     let Some(hooks) = build.hooks else { return Ok((node, client, None)) };
     // A restored map leaves its old tokens behind only with the newest version, which a single member agrees on at once.
-    if node.lifecycle.id.get() != NodeId(1) && client.nodes().nodes.len() == 1 {
+    if node.lifecycle.id.get() != NodeId(1) && client.admin().nodes().nodes.len() == 1 {
         let agreed = node.link.agreed_version.wait_for(|it| (it == build.version).then_some(()));
         let _in_time = timeout(SOLE_UPGRADE_TIMEOUT, agreed).await;
     }
@@ -221,9 +221,9 @@ async fn start(settings: Settings, build: Build) -> Started {
 }
 
 async fn connected(client: &Client) {
-    let mut view = client.nodes();
+    let mut view = client.admin().nodes();
     while view.cluster.is_none()
-        && let Ok(next) = client.nodes_changed(&view).await
+        && let Ok(next) = client.admin().nodes_changed(&view).await
     {
         view = next;
     }

@@ -85,7 +85,7 @@ async fn a_new_variant_of_a_key_is_refused_until_all_members_have_it() {
     second.insert(key(New::Draining), 1).await.unwrap_err();
     let removal =
         raft::Change { steps: vec![raft::Step::Remove(NodeId(3))], ..raft::Change::default() };
-    new.client().change_membership(raft::ChangeRequest::Change(removal)).await.unwrap();
+    new.client().admin().change_membership(raft::ChangeRequest::Change(removal)).await.unwrap();
     until("the variant is accepted", async || new.insert(key(New::Draining), 1).await.is_ok())
         .await;
     assert_eq!(second.read_linearizable(Map::len).await, Ok(2));

@@ -52,7 +52,7 @@ async fn a_replacement_is_ready_once_it_votes_and_then_moves_with_the_others() {
     std::fs::remove_dir_all(hosts.data(3)).unwrap();
     nodes.push(hosts.start(3, 3).await);
     wait_until_ready(&nodes[2]).await;
-    let members = nodes[0].client().members().await.unwrap().membership;
+    let members = nodes[0].client().admin().members().await.unwrap().membership;
     assert!(members.is_voter(nodes[2].id()) && !members.is_joint(), "{members:?}");
 
     stop_all(nodes).await;

@@ -39,7 +39,12 @@ impl Hosts {
     pub(crate) async fn three<M: Replicable>(&self) -> Vec<Node<M>> {
         let nodes = vec![self.start(1, 3).await, self.start(2, 3).await, self.start(3, 3).await];
         until("all have met", async || {
-            nodes[0].client().agreement().await.is_ok_and(|it| it.agreement.level == it.level_max)
+            nodes[0]
+                .client()
+                .admin()
+                .agreement()
+                .await
+                .is_ok_and(|it| it.agreement.level == it.level_max)
         })
         .await;
         nodes
@@ -49,7 +54,7 @@ impl Hosts {
 /// Waits until the cluster has all features of this build.
 pub(crate) async fn upgraded<M: Replicable>(node: Node<M>) -> Node<M> {
     until("the newest level is agreed", async || {
-        node.client().agreement().await.is_ok_and(|it| it.agreement.level == it.level_max)
+        node.client().admin().agreement().await.is_ok_and(|it| it.agreement.level == it.level_max)
     })
     .await;
     node
@@ -76,7 +81,7 @@ pub(crate) async fn leader_of<M: Replicable>(nodes: &[Node<M>]) -> usize {
 }
 
 pub(crate) async fn transfer_to<M: Replicable>(node: &Node<M>) {
-    until("it leads", async || node.client().transfer(Some(node.id())).await.is_ok()).await;
+    until("it leads", async || node.client().admin().transfer(Some(node.id())).await.is_ok()).await;
 }
 
 pub(crate) fn impatient<M: Replicable>(handle: &Handle<M>) -> Handle<M> {

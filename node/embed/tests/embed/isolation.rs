@@ -153,7 +153,7 @@ async fn a_hung_machine_turns_unready_hands_over_leadership_and_can_be_stopped()
         hung.monitor().readiness().await.is_err_and(|it| it.to_string().contains("state machine"))
     })
     .await;
-    assert!(notes.client().machine_health(hung.id()).await.unwrap().is_stalled);
+    assert!(notes.client().admin().machine_health(hung.id()).await.unwrap().is_stalled);
     for from in [ReadFrom::Anywhere, ReadFrom::Anywhere, ReadFrom::Stale, ReadFrom::Stale] {
         notes.reading_from(from).query(Request::Count).await.unwrap();
     }
@@ -180,7 +180,8 @@ async fn a_query_that_hangs_is_not_taken_to_the_next_leader() {
 async fn an_interrupted_watch_holds_one_long_poll_and_a_dropped_one_none() {
     let hosts = Hosts::new();
     let map = hosts.start::<ReplicatedMap<u8, String>>(1, 1).await;
-    let polls = async || map.client().usage().await.unwrap().pool(Pool::Watches).unwrap().used;
+    let polls =
+        async || map.client().admin().usage().await.unwrap().pool(Pool::Watches).unwrap().used;
     let mut watch = map.watch_key(1);
     watch.next().await.unwrap();
     for _ in 0..100 {
@@ -194,7 +195,7 @@ async fn an_interrupted_watch_holds_one_long_poll_and_a_dropped_one_none() {
 
 pub(crate) async fn limit_state_to_16_mib<M: Replicable>(handle: &Handle<M>) {
     until("the limit is set", async || {
-        handle.client().set_state_bytes_max(Some(16 << 20)).await.is_ok()
+        handle.client().admin().set_state_bytes_max(Some(16 << 20)).await.is_ok()
     })
     .await;
 }
@@ -211,7 +212,7 @@ async fn a_full_map_refuses_inserts_and_accepts_removals() {
     map.get(0).await.unwrap();
     let error = insert(16).await.unwrap_err();
     assert!(error.has_no_effect() && error.to_string().contains("state_bytes_max"), "{error}");
-    assert!(map.client().usage().await.unwrap().pool(Pool::State).unwrap().is_full());
+    assert!(map.client().admin().usage().await.unwrap().pool(Pool::State).unwrap().is_full());
     assert_eq!(map.remove(0).await, Ok(true));
     until("there is room", async || insert(16).await.is_ok()).await;
 }

@@ -228,10 +228,10 @@ async fn a_user_reaches_only_the_keys_of_its_patterns() {
     let mut rights = Rights::default();
     (rights.read_keys, rights.write_keys) =
         (vec!["config/*".into(), "motd".into()], vec!["shop/*".into()]);
-    let pass = node.client().add_user("shop", rights.clone()).await.unwrap();
+    let pass = node.client().admin().add_user("shop", rights.clone()).await.unwrap();
     let map =
         Handle::<Map>::new(Client::connect_as(pass, Options::default()).await.unwrap()).unwrap();
-    assert_eq!(map.client().whoami().await.unwrap().unwrap().rights, rights);
+    assert_eq!(map.client().admin().whoami().await.unwrap().unwrap().rights, rights);
 
     let lock = map.lock("shop/lock".into(), 1, HOUR).await.unwrap();
     map.commit(lock.transaction().when(Absent("motd".into())).then(Put("shop/a".into(), 1)))

@@ -2,7 +2,8 @@
 
 use crate::hosts::{Hosts, until};
 use crate::{Change, Sum};
-use client::{Client, MachineClient, MemberRole, Options, ReadFrom, Rights};
+use client::admin::MemberRole;
+use client::{Client, MachineClient, Options, ReadFrom, Rights};
 use embed::{
     Error, Handle, LocalError, MapCommand, MapReply, Refusal, ReplicatedList, ReplicatedMap,
     Secret, replicate,
@@ -83,9 +84,10 @@ async fn a_secured_map_survives_a_killed_leader_and_takes_a_new_member() {
     assert!(new_term > old_term);
 
     let joined = node(4).joining(&hosts.addresses[3], &hosts.addresses[..3]).start().await.unwrap();
-    let role = async || map.client().members().await.unwrap().member(joined.id()).unwrap().role;
+    let role =
+        async || map.client().admin().members().await.unwrap().member(joined.id()).unwrap().role;
     until("it votes", async || role().await == MemberRole::Voter).await;
-    map.client().transfer(Some(joined.id())).await.unwrap();
+    map.client().admin().transfer(Some(joined.id())).await.unwrap();
     assert_eq!(joined.get("key 1999".into()).await.unwrap().unwrap().value, 1_999);
     let stranger = Client::connect(&hosts.addresses, Options::default()).await.unwrap_err();
     assert!(stranger.denied().is_some(), "{stranger}");
@@ -117,11 +119,12 @@ async fn a_newer_command_is_refused_until_every_member_is_upgraded_and_then_no_o
     let hosts = Hosts::new();
     let (first, _second) = (hosts.start::<Sum<2>>(1, 3).await, hosts.start::<Sum<2>>(2, 3).await);
     let older = hosts.start::<Sum<1>>(3, 3).await;
-    let level = async || first.client().agreement().await.unwrap().agreement.level;
+    let level = async || first.client().admin().agreement().await.unwrap().agreement.level;
     until("all have met", async || level().await >= 8).await;
     let refusal = Err(Error::Refused(Refusal::Version { needed: 2, agreed: 1 }));
     for leader in [older.id(), first.id()] {
-        until("it leads", async || first.client().transfer(Some(leader)).await.is_ok()).await;
+        until("it leads", async || first.client().admin().transfer(Some(leader)).await.is_ok())
+            .await;
         let (before, double, after) = tokio::join!(
             first.command(Change::Add(1)),
             first.command(Change::Double),
@@ -152,7 +155,7 @@ async fn a_user_may_do_only_what_the_machine_permits() {
     let node = replicate::<Sum<1>>(hosts.data(1)).founder(1, &hosts.addresses[..1]);
     let node = node.secret(Secret::mint().unwrap()).start().await.unwrap();
     assert_eq!(node.command(Change::Add(5)).await, Ok(5));
-    let pass = node.client().add_user("till", Rights::default()).await.unwrap();
+    let pass = node.client().admin().add_user("till", Rights::default()).await.unwrap();
     let till =
         Handle::<Sum<1>>::new(Client::connect_as(pass.clone(), Options::default()).await.unwrap())
             .unwrap();
@@ -189,7 +192,10 @@ async fn another_machine_gets_no_call_no_place_and_no_directory() {
     let joining =
         replicate::<Map>(hosts.data(2)).joining(&hosts.addresses[1], &hosts.addresses[..1]);
     is_refused(&joining.start().await.unwrap_err());
-    assert_eq!((list.client().nodes().nodes.len(), list.items(0, 9).await), (1, Ok(vec![7])));
+    assert_eq!(
+        (list.client().admin().nodes().nodes.len(), list.items(0, 9).await),
+        (1, Ok(vec![7]))
+    );
     list.stop().await.unwrap();
     is_refused(&replicate::<Map>(hosts.data(1)).start().await.unwrap_err());
 }
@@ -205,8 +211,9 @@ async fn founders_that_run_different_machines_elect_nobody() {
             .unwrap();
     }
     let (sum, _map) = (hosts.start::<Sum<1>>(1, 2).await, hosts.start::<Map>(2, 2).await);
-    let error = sum.client().with_timeout(Duration::from_secs(2)).members().await.unwrap_err();
-    assert_eq!(sum.client().nodes().leader, None, "{error}");
+    let error =
+        sum.client().with_timeout(Duration::from_secs(2)).admin().members().await.unwrap_err();
+    assert_eq!(sum.client().admin().nodes().leader, None, "{error}");
 }
 
 #[tokio::test]
@@ -240,6 +247,7 @@ async fn watches_see_writes_and_expiry_through_a_change_of_leader_and_leave_noth
     let watches = async || {
         first
             .client()
+            .admin()
             .usage()
             .await
             .unwrap()
@@ -251,7 +259,8 @@ async fn watches_see_writes_and_expiry_through_a_change_of_leader_and_leave_noth
         until("all three wait", async || watches().await == 3).await;
         first.insert("b".into(), 1).await.unwrap();
         until("only the range has changed", async || watches().await == 2).await;
-        until("leadership has moved", async || first.client().transfer(None).await.is_ok()).await;
+        until("leadership has moved", async || first.client().admin().transfer(None).await.is_ok())
+            .await;
         first.insert("a".into(), 2).await.unwrap();
     };
     let (seen, also_seen, page, ()) =

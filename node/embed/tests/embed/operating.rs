@@ -52,8 +52,8 @@ async fn slow_commands_queries_and_snapshots_cost_no_election() {
     let nodes =
         [hosts.start::<Snail>(1, 3).await, hosts.start(2, 3).await, hosts.start(3, 3).await];
     let snail = &nodes[0];
-    snail.client().members().await.unwrap();
-    let term = async || snail.client().status(snail.id()).await.unwrap().term;
+    snail.client().admin().members().await.unwrap();
+    let term = async || snail.client().admin().status(snail.id()).await.unwrap().term;
     // The other two may have elected a leader without this node.
     while term().await.0 == 0 {
         tokio::task::yield_now().await;
@@ -89,11 +89,12 @@ async fn a_member_whose_state_differs_is_named_and_never_answers_again() {
     let mut nodes =
         vec![hosts.start::<Fragile>(1, 3).await, hosts.start(2, 3).await, hosts.start(3, 3).await];
     nodes[0].command(4).await.unwrap();
-    let leader = nodes[0].client().members().await.unwrap().leader;
+    let leader = nodes[0].client().admin().members().await.unwrap().leader;
     let odd = nodes.remove(leader.0 as usize - 1);
     odd.read(|it| it.0.set(26)).await.unwrap();
     let witness = &nodes[0];
-    let named = async || witness.client().state_checks(witness.id()).await.unwrap().diverged;
+    let named =
+        async || witness.client().admin().state_checks(witness.id()).await.unwrap().diverged;
     until("it is named, without any traffic", async || !named().await.is_empty()).await;
     assert_eq!(named().await[0].0, leader);
     until("it has stopped", async || odd.read(|_| ()).await == Err(LocalError::Stopped)).await;
@@ -107,7 +108,7 @@ async fn a_member_whose_state_differs_is_named_and_never_answers_again() {
     assert!(error.starts_with(&expected), "{error}");
     let removal =
         raft::Change { steps: vec![raft::Step::Remove(leader)], ..raft::Change::default() };
-    witness.client().change_membership(raft::ChangeRequest::Change(removal)).await.unwrap();
+    witness.client().admin().change_membership(raft::ChangeRequest::Change(removal)).await.unwrap();
     until("it is forgotten", async || named().await.is_empty()).await;
 }
 

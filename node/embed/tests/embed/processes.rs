@@ -102,7 +102,10 @@ impl Processes {
                 tokio::time::sleep(Duration::from_millis(1_500)).await;
                 kill_process(pid, Signal::CONT).unwrap();
             }
-            _ => until("leadership has moved", async || client.transfer(None).await.is_ok()).await,
+            _ => {
+                until("leadership has moved", async || client.admin().transfer(None).await.is_ok())
+                    .await
+            }
         }
     }
 }
@@ -177,7 +180,7 @@ async fn four_hundred_contenders_with_timeouts_get_a_lock_in_order_through_leade
     for _ in 0..faults() / 3 {
         let before = count();
         until("the lock is handed over", async || count() > before + 100).await;
-        processes.restart(client.members().await.unwrap().leader.0);
+        processes.restart(client.admin().members().await.unwrap().leader.0);
     }
     let served = || BTreeSet::from_iter(turns.lock().unwrap().iter().map(|it| it.0)).len();
     while let before @ ..400 = served() {
@@ -215,7 +218,7 @@ async fn the_history_of_a_map_on_real_processes_is_linearizable() {
     for fault in 0..faults() {
         let before = scan(&map, &history).await.unwrap().1;
         until("writes go on", async || scan(&map, &history).await.unwrap().1 > before + 10).await;
-        processes.strike(fault, client.members().await.unwrap().leader.0, &client).await;
+        processes.strike(fault, client.admin().members().await.unwrap().leader.0, &client).await;
     }
     assert!(tasks.try_join_next().is_none(), "a client has panicked");
     tasks.shutdown().await;

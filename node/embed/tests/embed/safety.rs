@@ -63,7 +63,7 @@ async fn no_two_nodes_report_leadership_in_one_term() {
         });
     }
     until("thirty terms have passed", async || {
-        drop(client.transfer(None).await);
+        drop(client.admin().transfer(None).await);
         leaders.lock().unwrap().len() >= 30
     })
     .await;
@@ -164,10 +164,17 @@ async fn the_settings_of_a_builder_take_effect_or_are_refused() {
     let first = node(1).founder(1, &hosts.addresses[..1]).priority(7).threads(2).read_leases(500);
     let first = first.memory_bytes(1 << 30).snapshot_log_bytes(1 << 20).start().await.unwrap();
     first.push_back("x".repeat(2 << 20)).await.unwrap();
-    let status = async || first.client().status(first.id()).await.unwrap();
+    let status = async || first.client().admin().status(first.id()).await.unwrap();
     until("it has a snapshot", async || status().await.snapshot_index.0 > 0).await;
-    let limit =
-        first.client().usage().await.unwrap().pool(engine::limits::usage::Pool::State).unwrap().max;
+    let limit = first
+        .client()
+        .admin()
+        .usage()
+        .await
+        .unwrap()
+        .pool(engine::limits::usage::Pool::State)
+        .unwrap()
+        .max;
     assert_eq!((status().await.priority, limit), (7, 1 << 28));
 
     let learner = node(2)
@@ -179,8 +186,9 @@ async fn the_settings_of_a_builder_take_effect_or_are_refused() {
     learner.catch_up().await.unwrap();
     learner.stop().await.unwrap();
     let moved = node(2).address(&hosts.addresses[2]).start().await.unwrap();
-    let member =
-        async || first.client().members().await.unwrap().member(moved.id()).unwrap().clone();
+    let member = async || {
+        first.client().admin().members().await.unwrap().member(moved.id()).unwrap().clone()
+    };
     until("it has moved", async || member().await.address == hosts.addresses[2]).await;
-    assert_eq!(member().await.role, client::MemberRole::Learner);
+    assert_eq!(member().await.role, client::admin::MemberRole::Learner);
 }

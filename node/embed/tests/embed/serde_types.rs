@@ -14,9 +14,14 @@ use tokio::time::timeout;
 /// Waits until a comparison of states that includes all commands so far has confirmed this node's.
 async fn state_is_confirmed<M: Replicable>(node: &Node<M>) {
     let client = node.client();
-    let last = client.status(client.members().await.unwrap().leader).await.unwrap().commit_index;
+    let last = client
+        .admin()
+        .status(client.admin().members().await.unwrap().leader)
+        .await
+        .unwrap()
+        .commit_index;
     until("the state is confirmed", async || {
-        client.state_checks(node.id()).await.unwrap().confirmed_at >= last
+        client.admin().state_checks(node.id()).await.unwrap().confirmed_at >= last
     })
     .await;
 }
@@ -177,7 +182,9 @@ async fn a_snapshot_that_cannot_be_decoded_replaces_no_log_and_is_no_backup() {
     node.command(Some([192, 0, 2, 1].into())).await.unwrap();
     let error = node.backup(&file).await.unwrap_err().to_string();
     assert!(error.contains("serde_types::Routes") && !file.exists(), "{error}");
-    assert!(node.client().machine_health(node.id()).await.unwrap().snapshot_error.is_some());
+    assert!(
+        node.client().admin().machine_health(node.id()).await.unwrap().snapshot_error.is_some()
+    );
     node.stop().await.unwrap();
 
     let node = hosts.start::<Routes>(1, 1).await;

@@ -2,7 +2,8 @@
 
 use super::Urgency::{Later, Soon};
 use super::{Examination, Finding};
-use client::{DropCause, DroppedStatus, Loss, LossCause, ScheduleInfo};
+use client::admin::{Loss, LossCause};
+use client::{DropCause, DroppedStatus, ScheduleInfo};
 use server::shell::quoted;
 
 const HOUR_MILLIS: u64 = 60 * 60 * 1_000;

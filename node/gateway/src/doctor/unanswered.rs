@@ -3,8 +3,9 @@
 
 use super::Urgency::{Later, Now, Soon};
 use super::{Examination, Finding, NodeReport, no_leader_finding};
+use client::admin::AskError;
 use client::tls::HandshakeFailure;
-use client::{AskError, CallError, OperateError, QueueError, Rejected};
+use client::{CallError, OperateError, QueueError, Rejected};
 use engine::ids::NodeId;
 use std::fmt::Display;
 

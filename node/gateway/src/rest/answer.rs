@@ -3,7 +3,8 @@
 use crate::exchange::{Rejection, Response, respond};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use client::{AskError, CallError, OperateError, QueueError, Refusal, Rejected};
+use client::admin::AskError;
+use client::{CallError, OperateError, QueueError, Refusal, Rejected};
 use engine::ids::Position;
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderValue};

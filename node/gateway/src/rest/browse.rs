@@ -168,7 +168,7 @@ pub(super) async fn messages_json_with_leases(
     if user.is_none_or(|user| user.check_observe().is_ok()) {
         let tokens = Vec::from_iter(leases.iter().flatten().map(|lease| lease.token));
         // If this fails, the messages are shown without their lease holders.
-        holders = call.caller.client.holders(&tokens).await.unwrap_or_default().into_iter();
+        holders = call.caller.client.admin().holders(&tokens).await.unwrap_or_default().into_iter();
     }
     for ((value, position), lease) in values.iter_mut().zip(positions).zip(leases) {
         if let Some(lease) = lease {

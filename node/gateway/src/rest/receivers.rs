@@ -5,7 +5,7 @@ use super::call::Call;
 use serde_json::{Value, json};
 
 pub(super) async fn list(call: Call<'_>) -> Answer {
-    let found = call.caller.client.receivers(call.queue.name()).await?;
+    let found = call.caller.client.admin().receivers(call.queue.name()).await?;
     let receivers = found.listed.iter().map(|(client, it)| {
         json!({
             "user": client.user,

@@ -12,7 +12,7 @@ pub(super) async fn list(call: Call<'_>) -> Answer {
     let _memory = call.caller.admit_listing().await?;
     let max = call.parameters.number("max", 1..=PAGE_SIZE_MAX)?.unwrap_or(PAGE_SIZE_MAX) as usize;
     let after = call.parameters.text("after").unwrap_or_default();
-    let mut users = call.caller.client.users().await?;
+    let mut users = call.caller.client.admin().users().await?;
     users.retain(|user| user.name.as_str() > after);
     users.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     ok(&json!({

@@ -8,7 +8,8 @@ use super::output::{Printer, format_timestamp};
 use super::{Failure, Outcome};
 use bytes::Bytes;
 use clap::Args;
-use client::{BackupError, BackupProgress, Client};
+use client::Client;
+use client::admin::{BackupError, BackupProgress};
 use engine::ids::NodeId;
 use engine::state_machine::MachineName;
 use engine::storage::backup::Header;
@@ -116,7 +117,7 @@ fn causes_and_remedy(failures: &[(NodeId, BackupError)]) -> String {
 
 /// The members to try, in order: connected ones first, and among them the leader last, since it is the busiest.
 fn candidate_nodes(client: &Client, args: &BackupArgs) -> Vec<NodeId> {
-    let mut candidates = client.nodes().nodes;
+    let mut candidates = client.admin().nodes().nodes;
     candidates.sort_by_key(|node| (!node.connected, node.leader, node.node));
     match args.from {
         Some(from) => vec![NodeId(from)],
@@ -167,7 +168,8 @@ async fn pull(
     printer: Printer,
 ) -> Result<Header, BackupError> {
     let bar = printer.progress_bar(None);
-    let pulled = client.backup(node, write, |progress| show_progress(&bar, node, progress)).await;
+    let pulled =
+        client.admin().backup(node, write, |progress| show_progress(&bar, node, progress)).await;
     bar.finish_and_clear();
     pulled
 }

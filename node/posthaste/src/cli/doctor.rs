@@ -7,7 +7,8 @@ use super::inspect::wait_for_connections;
 use super::output::Printer;
 use super::{GlobalArgs, Outcome};
 use clap::{Args, ValueEnum};
-use client::{Client, ErrorKind, Node, Options, QueueError};
+use client::admin::Node;
+use client::{Client, ErrorKind, Options, QueueError};
 use node::cli::doctor::{
     Examination, Finding, HEALTHY_RESPONSE_TIME_MAX, Urgency, ambiguity_findings,
     dead_letter_finding,
@@ -89,9 +90,9 @@ async fn other_clusters(client: &Client, shared: &GlobalArgs) -> Result<Vec<Find
             }
             None => Client::connect_to_running(std::slice::from_ref(address), options).await,
         };
-        let cluster = other.ok().and_then(|it| it.nodes().cluster);
+        let cluster = other.ok().and_then(|it| it.admin().nodes().cluster);
         if let Some((other, own)) =
-            cluster.zip(client.nodes().cluster).filter(|(it, own)| it != own)
+            cluster.zip(client.admin().nodes().cluster).filter(|(it, own)| it != own)
         {
             found.push(Finding {
                 urgency: Urgency::Now,
@@ -110,11 +111,11 @@ async fn other_clusters(client: &Client, shared: &GlobalArgs) -> Result<Vec<Find
 /// Tells each node that reports a loss, because members under a hold do not tell each other.
 async fn dismiss_losses(client: &Client) -> Outcome {
     wait_for_connections(client).await;
-    for Node { node, .. } in client.nodes().nodes {
+    for Node { node, .. } in client.admin().nodes().nodes {
         // The findings name a node that does not answer.
-        let losses = client.condition(node).await.map(|it| it.losses).unwrap_or_default();
+        let losses = client.admin().condition(node).await.map(|it| it.losses).unwrap_or_default();
         if !losses.is_empty() {
-            client.dismiss(node, &losses).await?;
+            client.admin().dismiss(node, &losses).await?;
         }
     }
     Ok(())

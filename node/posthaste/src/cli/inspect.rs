@@ -9,7 +9,8 @@ use super::output::{
 use super::values::{escape, parse_id, parse_position};
 use super::{Failure, Outcome};
 use clap::Args;
-use client::{Client, Cluster, Node, Read, ReadFrom, Reader, Stored};
+use client::admin::{Cluster, Node};
+use client::{Client, Read, ReadFrom, Reader, Stored};
 use engine::hlc::Hlc;
 use engine::ids::MessageId;
 use engine::wire::client::Health;
@@ -391,7 +392,7 @@ pub(super) async fn nodes(client: &Client, args: NodesArgs, printer: Printer) ->
         return Ok(());
     }
     loop {
-        cluster = client.nodes_changed(&cluster).await?;
+        cluster = client.admin().nodes_changed(&cluster).await?;
         print_nodes(printer, &cluster)?;
     }
 }
@@ -399,10 +400,10 @@ pub(super) async fn nodes(client: &Client, args: NodesArgs, printer: Printer) ->
 /// Waits, with a short timeout, until the client is connected to all nodes.
 pub(super) async fn wait_for_connections(client: &Client) -> Cluster {
     const CONNECT_ALL_TIMEOUT: Duration = Duration::from_millis(300);
-    let mut cluster = client.nodes();
+    let mut cluster = client.admin().nodes();
     let all_connected = async {
         while !cluster.nodes.iter().all(|node| node.connected) {
-            match client.nodes_changed(&cluster).await {
+            match client.admin().nodes_changed(&cluster).await {
                 Ok(changed) => cluster = changed,
                 Err(_) => return,
             }

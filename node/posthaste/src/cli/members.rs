@@ -8,7 +8,8 @@ use super::status::fetch_statuses;
 use super::values::parse_address;
 use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
-use client::{CallError, Changed, Client, MemberRole, MemberStatus, Members, Rejected};
+use client::admin::{Changed, MemberRole, MemberStatus, Members};
+use client::{CallError, Client, Rejected};
 use engine::agreement::{AgreementStatus, MemberLevel};
 use engine::ids::{LogIndex, NodeId};
 use engine::raft::{Change, ChangeError, ChangeRequest, Leave, Step};
@@ -165,13 +166,13 @@ pub(super) async fn members(
 }
 
 pub(super) async fn transfer(client: &Client, args: TransferArgs, printer: Printer) -> Outcome {
-    let leader = client.transfer(args.node.map(NodeId)).await?;
+    let leader = client.admin().transfer(args.node.map(NodeId)).await?;
     Ok(printer.print_result(&json!({"leader": leader.0}), &format!("node {leader} leads"))?)
 }
 
 impl Context<'_> {
     async fn show(&self) -> Outcome {
-        let members = self.client.members().await?;
+        let members = self.client.admin().members().await?;
         let releases = self.member_versions(&members).await;
         let agreed = self.cluster_feature_level().await?;
         let header = [
@@ -211,13 +212,13 @@ impl Context<'_> {
         let client =
             self.client.with_timeout(self.client.extend_timeout_for_latency(VERSION_QUERY_TIMEOUT));
         let nodes = members.list.iter().map(|member| member.node).collect();
-        let rows = fetch_statuses(&client, &client.nodes(), nodes).await.into_iter();
+        let rows = fetch_statuses(&client, &client.admin().nodes(), nodes).await.into_iter();
         rows.filter_map(|row| Some((row.node, row.answer.ok()?.version))).collect()
     }
 
     /// The cluster's protocol level, and the members that keep it from being raised.
     async fn cluster_feature_level(&self) -> Result<ClusterFeatureLevel, Failure> {
-        Ok(ClusterFeatureLevel::of(self.client.agreement().await?))
+        Ok(ClusterFeatureLevel::of(self.client.admin().agreement().await?))
     }
 
     async fn add(&self, args: AddArgs) -> Outcome {
@@ -243,7 +244,7 @@ impl Context<'_> {
     }
 
     fn join_command(&self, address: &str, learner: bool) -> String {
-        let nodes = self.client.nodes().nodes;
+        let nodes = self.client.admin().nodes().nodes;
         let others = nodes.iter().filter(|node| node.address != address);
         let known: String =
             others.map(|node| format!(" --cluster-address {}", quoted(&node.address))).collect();
@@ -280,7 +281,7 @@ impl Context<'_> {
         address: String,
         end: &JointConsensusArgs,
     ) -> Outcome {
-        let members = self.client.members().await?;
+        let members = self.client.admin().members().await?;
         if members.member(old).is_some_and(MemberStatus::is_in_touch) {
             return Err(Failure::Usage(format!(
                 "node {old} is running at {address}; stop it first, or give the address of another node"
@@ -301,7 +302,7 @@ impl Context<'_> {
 
     /// The id of the member at this address, and whether it had to be added for a node that will join there.
     async fn find_or_reserve_member(&self, address: &str) -> Result<(NodeId, bool), Failure> {
-        let members = self.client.members().await?;
+        let members = self.client.admin().members().await?;
         if let Some(member) = members.list.iter().find(|member| member.address == address) {
             return Ok((member.node, false));
         }
@@ -317,11 +318,12 @@ impl Context<'_> {
 
     async fn change_member_address(&self, args: MoveArgs) -> Outcome {
         let MoveArgs { node, address } = args;
-        let nodes = self.client.nodes().nodes;
+        let nodes = self.client.admin().nodes().nodes;
         let others = nodes.iter().filter(|other| other.node.0 != node);
         let all = others.map(|other| other.address.as_str()).chain([address.as_str()]);
         check_no_loopback_mix(all).map_err(Failure::Usage)?;
-        let Changed { index, .. } = self.client.move_member(NodeId(node), address.as_str()).await?;
+        let Changed { index, .. } =
+            self.client.admin().move_member(NodeId(node), address.as_str()).await?;
         let value = json!({"node": node, "address": address, "index": index.0});
         let text = format!("committed at entry {index}: the address of node {node} is {address}");
         Ok(self.printer.print_result(&value, &text)?)
@@ -374,7 +376,7 @@ impl Context<'_> {
         loop {
             let left = self.until.saturating_duration_since(Instant::now());
             let client = self.client.with_timeout(left);
-            let asked = client.change_membership(request.clone());
+            let asked = client.admin().change_membership(request.clone());
             let lagging = tokio::select! {
                 biased;
                 changed = asked => match changed {
@@ -386,7 +388,7 @@ impl Context<'_> {
                 },
                 never = self.poll_change_progress(&mut waiting) => match never {},
             };
-            if let Ok(members) = self.client.with_timeout(POLL_TIMEOUT).members().await {
+            if let Ok(members) = self.client.with_timeout(POLL_TIMEOUT).admin().members().await {
                 reason = self.report_progress(&mut waiting, &members, lagging);
             }
             if Instant::now() + POLL_INTERVAL >= self.until {
@@ -402,7 +404,7 @@ impl Context<'_> {
         let client = self.client.with_timeout(POLL_TIMEOUT);
         loop {
             sleep(POLL_INTERVAL).await;
-            match client.members().await {
+            match client.admin().members().await {
                 Ok(members) => {
                     let words = members.under_way();
                     waiting.update(None, words.as_deref().unwrap_or("the leader was asked"));

@@ -40,7 +40,8 @@ impl Metadata {
     /// As `fetch`, and also fetches the timestamps of these deliveries.
     pub(super) async fn fetch_with_timestamps(client: &Client, deliveries: &[Delivery]) -> Self {
         let patient = client.with_timeout(client.extend_timeout_for_latency(STAMP_FETCH_TIMEOUT));
-        let (metadata, stamps) = tokio::join!(Self::fetch(client), patient.stamps(deliveries));
+        let (metadata, stamps) =
+            tokio::join!(Self::fetch(client), patient.admin().stamps(deliveries));
         let positions = deliveries.iter().map(|delivery| delivery.handle.0.position);
         let stamps = positions.zip(stamps.unwrap_or_default());
         let stamps = stamps.filter_map(|(position, stamp)| Some((position, stamp?))).collect();

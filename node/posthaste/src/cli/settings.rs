@@ -5,7 +5,8 @@
 use super::output::Printer;
 use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
-use client::{Client, OperateError, Pool, QueueError, Usage};
+use client::admin::Usage;
+use client::{Client, OperateError, Pool, QueueError};
 use engine::agreement::{ReplicatedSettings, SettingsChange};
 use engine::time::Micros;
 use node::settings::{Size, Span};
@@ -70,11 +71,11 @@ pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Print
     if let Some(SettingsCommand::Set { changes }) = args.command {
         let (change, state_bytes_max, keep_dropped) = split_assignments(&changes);
         if let Some(size) = state_bytes_max {
-            client.set_state_bytes_max(size.map(|size| size.0)).await?;
+            client.admin().set_state_bytes_max(size.map(|size| size.0)).await?;
             lists_state = true;
         }
         if change != SettingsChange::default() {
-            client.change_settings(change).await?;
+            client.admin().change_settings(change).await?;
         }
         // Last, because it can destroy messages.
         if let Some(span) = keep_dropped {
@@ -86,8 +87,8 @@ pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Print
             lists_dropped = true;
         }
     }
-    let agreement = client.agreement().await?.agreement;
-    let state = match client.usage().await {
+    let agreement = client.admin().agreement().await?.agreement;
+    let state = match client.admin().usage().await {
         Ok(usage) => state_size_limit_row(&usage).filter(|_| lists_state),
         // Only users with the right to observe see it.
         Err(OperateError::Refused(_)) => None,

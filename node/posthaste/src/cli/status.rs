@@ -7,7 +7,8 @@ use super::inspect::wait_for_connections;
 use super::output::Printer;
 use super::{Failure, Outcome};
 use clap::Args;
-use client::{CallError, Client, Cluster};
+use client::admin::Cluster;
+use client::{CallError, Client};
 use engine::hlc::Hlc;
 use engine::ids::NodeId;
 use engine::raft::{FlowStatus, FollowerStatus};
@@ -74,7 +75,9 @@ pub(super) async fn fetch_statuses(
         let known = cluster.nodes.iter().find(|known| known.node == node);
         let address = known.map(|known| known.address.clone()).unwrap_or_default();
         let client = client.clone();
-        asked.spawn(async move { (at, Row { node, address, answer: client.status(node).await }) });
+        asked.spawn(async move {
+            (at, Row { node, address, answer: client.admin().status(node).await })
+        });
     }
     let mut rows = asked.join_all().await;
     rows.sort_by_key(|(at, _)| *at);

@@ -40,7 +40,7 @@ enum TimeCommand {
 
 /// Returns a printer that converts log timestamps to UTC. Any node knows their offset from UTC, so no leader is needed.
 pub(super) async fn utc_printer(client: &Client, printer: Printer) -> Printer {
-    let connected = client.nodes().nodes.into_iter().filter(|node| node.connected);
+    let connected = client.admin().nodes().nodes.into_iter().filter(|node| node.connected);
     let node = connected.max_by_key(|node| node.leader).map(|node| node.node);
     let status = client.with_timeout(TIMELINE_TIMEOUT).timeline_status(node).await;
     printer.with_timeline(status.unwrap_or_default().timeline)
@@ -50,6 +50,7 @@ pub(super) async fn utc_printer(client: &Client, printer: Printer) -> Printer {
 pub(super) async fn stamp_bounds(client: &Client) -> Option<StampBounds> {
     client
         .with_timeout(client.extend_timeout_for_latency(STAMP_BOUNDS_TIMEOUT))
+        .admin()
         .time()
         .await
         .ok()
@@ -85,7 +86,7 @@ async fn run_clock_jump_command(
         TimeCommand::Step => TimeRequest::Step,
     };
     let was_held = client.timeline_status(None).await?.timeline.hold().is_some();
-    client.change_time(request).await?;
+    client.admin().change_time(request).await?;
     let after = client.timeline_status(None).await?;
     let done = match (command, was_held) {
         (TimeCommand::Step, _) => "timestamps now match the cluster time",
@@ -118,9 +119,9 @@ fn annotate_clock_jumps(status: &TimelineStatus, value: &mut Value, text: String
 }
 
 async fn show(client: &Client, printer: Printer) -> Outcome {
-    let status = client.time().await?;
+    let status = client.admin().time().await?;
     let timeline = client.timeline_status(None).await?;
-    let leader = client.nodes().nodes.iter().find(|node| node.leader).map(|node| node.node);
+    let leader = client.admin().nodes().nodes.iter().find(|node| node.leader).map(|node| node.node);
     let mut value = cluster_json(&status);
     let text = annotate_clock_jumps(&timeline, &mut value, describe_time(&status));
     printer.print_result(&value, &text)?;

@@ -203,7 +203,7 @@ async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome 
 /// Says nothing to a user who may not observe the cluster.
 async fn warn_of_size(client: &Client, settings: &TopicSettings, printer: Printer) {
     if settings.retains()
-        && let Ok(usage) = client.usage().await
+        && let Ok(usage) = client.admin().usage().await
     {
         printer.print_warnings(
             usage.pool(Pool::State).and_then(|it| warnings::of_topic(settings, it.max)),

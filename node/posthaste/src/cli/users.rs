@@ -6,9 +6,11 @@ use super::failure::Failure;
 use super::output::Printer;
 use super::{GlobalArgs, Outcome, private_file};
 use clap::{Args, Subcommand, ValueEnum};
-use client::{Client, Dependents, ErrorKind, OperateError, Options, Pass};
-use engine::access::{ADMINISTRATOR, Rights, User, VerifiedSenders};
-use engine::access::{as_topic_pattern, topic_pattern};
+use client::admin::Dependents;
+use client::{Client, ErrorKind, OperateError, Options, Pass};
+use engine::access::{
+    ADMINISTRATOR, Rights, User, VerifiedSenders, as_topic_pattern, topic_pattern,
+};
 use engine::ids::{LogIndex, NodeId, Position};
 use engine::wire::access::SecurityStatus;
 use serde_json::{Value, json};
@@ -197,30 +199,30 @@ pub(super) async fn user(client: &Client, command: UserCommand, printer: Printer
     match command {
         UserCommand::Add { name, rights, out } => {
             let file = out.create_file(&name)?;
-            file.write_pass(client.add_user(&name, rights.into()).await, printer)
+            file.write_pass(client.admin().add_user(&name, rights.into()).await, printer)
         }
         UserCommand::Renew { name, at_once, out } => {
             let file = out.create_file(&name)?;
-            file.write_pass(client.renew_user(&name, at_once).await, printer)
+            file.write_pass(client.admin().renew_user(&name, at_once).await, printer)
         }
         UserCommand::Set { name, rights, nothing: _, dependents } => {
             match dependents {
-                Some(it) => client.set_rights_with(&name, rights.into(), it.into()).await?,
-                None => client.set_rights(&name, rights.into()).await?,
+                Some(it) => client.admin().set_rights_with(&name, rights.into(), it.into()).await?,
+                None => client.admin().set_rights(&name, rights.into()).await?,
             };
-            let users = client.users().await?;
+            let users = client.admin().users().await?;
             list(users.iter().filter(|user| user.name == name), printer)
         }
         UserCommand::Remove { name, dependents } => {
             // Check that the user exists: removal itself is idempotent, so it would not report an unknown name.
-            if !client.users().await?.iter().any(|user| user.name == name) {
+            if !client.admin().users().await?.iter().any(|user| user.name == name) {
                 return Err(Failure::Nothing(format!(
                     "there is no user `{name}`; `posthaste users` lists them"
                 )));
             }
             match dependents {
-                Some(it) => client.remove_user_with(&name, it.into()).await?,
-                None => client.remove_user(&name).await?,
+                Some(it) => client.admin().remove_user_with(&name, it.into()).await?,
+                None => client.admin().remove_user(&name).await?,
             };
             Ok(printer
                 .print_result(&json!({"removed": name}), &format!("user `{name}` was removed"))?)
@@ -229,7 +231,7 @@ pub(super) async fn user(client: &Client, command: UserCommand, printer: Printer
 }
 
 pub(super) async fn users(client: &Client, printer: Printer) -> Outcome {
-    let users = client.users().await?;
+    let users = client.admin().users().await?;
     if users.is_empty() && !printer.is_json() {
         let words = "there are no users but the administrator; `posthaste user add NAME` makes one";
         return Ok(printer.print_result(&Value::Null, words)?);
@@ -238,7 +240,7 @@ pub(super) async fn users(client: &Client, printer: Printer) -> Outcome {
 }
 
 pub(super) async fn whoami(client: &Client, printer: Printer) -> Outcome {
-    match client.whoami().await? {
+    match client.admin().whoami().await? {
         Some(user) => list([&user].into_iter(), printer),
         None => Ok(printer.print_result(
             &json!({"user": null}),
@@ -350,9 +352,9 @@ pub(super) async fn security(client: &Client, args: SecurityArgs, printer: Print
                     format!("{obstacle}; use --anyway to require authentication regardless"),
                 ));
             }
-            client.admit_strangers(false).await?;
+            client.admin().admit_strangers(false).await?;
         }
-        Some(SecurityCommand::Relax) => drop(client.admit_strangers(true).await?),
+        Some(SecurityCommand::Relax) => drop(client.admin().admit_strangers(true).await?),
         None => {}
     }
     let nodes = security_statuses(client).await;
@@ -364,8 +366,8 @@ type SecurityStatusResult = Result<SecurityStatus, OperateError>;
 
 async fn security_statuses(client: &Client) -> Vec<(NodeId, SecurityStatusResult)> {
     let mut nodes = Vec::new();
-    for node in client.nodes().nodes {
-        nodes.push((node.node, client.security(node.node).await));
+    for node in client.admin().nodes().nodes {
+        nodes.push((node.node, client.admin().security(node.node).await));
     }
     nodes
 }
@@ -455,7 +457,7 @@ pub(super) async fn run_pass_command(
 async fn trusted_ca_certificates(shared: &GlobalArgs, pass: &Pass, printer: Printer) -> String {
     let connecting = timeout(AUTHORITY_TIMEOUT, shared.connect(Options::default()));
     let (mut trusted, silent) = match connecting.await {
-        Ok(Ok(client)) => client.with_timeout(AUTHORITY_TIMEOUT).https_authorities().await,
+        Ok(Ok(client)) => client.with_timeout(AUTHORITY_TIMEOUT).admin().https_authorities().await,
         Ok(Err(_)) | Err(_) => Default::default(),
     };
     if trusted.is_empty() {
@@ -473,7 +475,7 @@ async fn trusted_ca_certificates(shared: &GlobalArgs, pass: &Pass, printer: Prin
 
 /// Prints the user's AWS keys. The JSON form is the one that AWS clients expect of a `credential_process`.
 async fn aws_keys(shared: &GlobalArgs, printer: Printer) -> Outcome {
-    let (id, secret) = shared.connect(Options::default()).await?.aws_keys().await?;
+    let (id, secret) = shared.connect(Options::default()).await?.admin().aws_keys().await?;
     let keys = json!({"Version": 1, "AccessKeyId": id, "SecretAccessKey": *secret});
     Ok(printer.print_result(
         &keys,
@@ -488,7 +490,7 @@ async fn update(shared: &GlobalArgs, pass: Pass, file: &Path, printer: Printer) 
         return Err(Failure::Refused(ErrorKind::FailedPrecondition, why.to_owned()));
     }
     let client = shared.connect(Options::default()).await?;
-    let (authority, nodes) = client.authority().await?;
+    let (authority, nodes) = client.admin().authority().await?;
     let renewed = pass
         .renewed(nodes, authority)
         .map_err(|why| Failure::Refused(ErrorKind::FailedPrecondition, why))?;

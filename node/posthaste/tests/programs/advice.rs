@@ -39,10 +39,14 @@ pub(crate) async fn drain(client: &Client, queue: &str) -> Vec<String> {
 
 /// Waits until every node has stored and applied what any has applied.
 pub(crate) async fn wait_for_all(cluster: &Cluster, client: &Client) {
-    let due = client.status(cluster.leader(client).await).await.unwrap().applied_index;
+    let due = client.admin().status(cluster.leader(client).await).await.unwrap().applied_index;
     for node in (1..=cluster.addresses.len() as u64).map(NodeId) {
         let has_all = async || {
-            client.status(node).await.is_ok_and(|it| it.durable_index.min(it.applied_index) >= due)
+            client
+                .admin()
+                .status(node)
+                .await
+                .is_ok_and(|it| it.durable_index.min(it.applied_index) >= due)
         };
         until("the node has all entries", has_all).await;
     }

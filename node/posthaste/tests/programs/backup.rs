@@ -9,7 +9,8 @@ use crate::support::{
 };
 use crate::{QUEUE, Sends, receive_all};
 use bytes::Bytes;
-use client::{BackupError, BackupProgress, Client, NewMessage};
+use client::admin::{BackupError, BackupProgress};
+use client::{Client, NewMessage};
 use engine::ids::{LogIndex, MessageId, NodeId};
 use queues::backup::{Contents, check};
 use std::cell::Cell;
@@ -19,7 +20,7 @@ use std::time::Instant;
 /// Downloads a backup from a node into memory.
 async fn download_backup(client: &Client, node: NodeId) -> Result<Vec<u8>, BackupError> {
     let mut file = Vec::new();
-    client.backup(node, |bytes| file.write_all(bytes), |_| ()).await?;
+    client.admin().backup(node, |bytes| file.write_all(bytes), |_| ()).await?;
     Ok(file)
 }
 
@@ -56,7 +57,7 @@ async fn send_and_consume(client: &Client, count: usize, taken: u32) -> Vec<Mess
 async fn make_snapshots(client: &Client) {
     let start = Instant::now();
     for node in (1..=3).map(NodeId) {
-        while client.status(node).await.unwrap().snapshot_index == LogIndex::ZERO {
+        while client.admin().status(node).await.unwrap().snapshot_index == LogIndex::ZERO {
             client
                 .queue("traffic")
                 .send(vec![7; 500_000].into(), Default::default())
@@ -181,7 +182,7 @@ async fn another_node_serves_the_backup_if_the_first_dies_midway() {
             cluster.kill(first);
         }
     };
-    let failed = client.backup(first, |_| Ok(()), kill).await;
+    let failed = client.admin().backup(first, |_| Ok(()), kill).await;
     assert!(matches!(failed, Err(BackupError::Call(_))), "{failed:?}");
     assert!(died.get(), "it died in the middle");
 
@@ -201,7 +202,7 @@ async fn a_restore_starts_in_its_fencing_epoch() {
     std::fs::write(&file, download_backup(&client, NodeId(1)).await.unwrap()).unwrap();
     let restored = Cluster::restore(&file, &["--fencing-epoch", "2"]);
     let client = restored.connect().await;
-    let leader = client.members().await.unwrap().leader;
-    assert!(client.status(leader).await.unwrap().term.0 > 2_000_000_000_000_000);
+    let leader = client.admin().members().await.unwrap().leader;
+    assert!(client.admin().status(leader).await.unwrap().term.0 > 2_000_000_000_000_000);
     assert_eq!(receive_all(&client).await.len(), waiting.len());
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 
 async fn cluster() -> (Cluster, Client) {
     let (cluster, client) = Cluster::with_client(3, &[]).await;
-    until("the level has risen", async || client.losses().await.is_ok()).await;
+    until("the level has risen", async || client.admin().losses().await.is_ok()).await;
     (cluster, client)
 }
 
@@ -44,7 +44,7 @@ async fn run(
 #[tokio::test]
 async fn a_pipeline_drains_a_full_cluster_through_outages_with_one_output_for_each_input() {
     let (cluster, client) = cluster().await;
-    client.set_state_bytes_max(Some(1 << 20)).await.unwrap();
+    client.admin().set_state_bytes_max(Some(1 << 20)).await.unwrap();
     let workload = Workload {
         seed: 0,
         applications: vec![Pipeline],

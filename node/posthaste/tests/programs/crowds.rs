@@ -32,9 +32,9 @@ async fn receive_concurrently(client: &Client, count: u8) {
 async fn concurrent_receives_of_one_client_are_batched_into_few_log_entries() {
     let (_cluster, client) = Cluster::with_client(1, &[]).await;
     send_all(&client.queue(QUEUE), (0..240).map(|number| vec![number])).await.unwrap();
-    let before = client.status(NodeId(1)).await.unwrap().last_index;
+    let before = client.admin().status(NodeId(1)).await.unwrap().last_index;
     receive_concurrently(&client, 240).await;
-    let entries = client.status(NodeId(1)).await.unwrap().last_index.0 - before.0;
+    let entries = client.admin().status(NodeId(1)).await.unwrap().last_index.0 - before.0;
     assert!(entries < 20, "{entries}; with four receives in flight it would be 60");
 }
 
@@ -134,7 +134,7 @@ async fn large_http_sends_have_a_session_of_their_own_so_that_small_ones_do_not_
     for bytes in [10, 100_000, 10, 100_000] {
         let send = async || post(address, "/queues/orders/messages", &vec![b'x'; bytes]).is_some();
         until("the listener serves", send).await;
-        sessions.push(client.status(NodeId(1)).await.unwrap().sessions);
+        sessions.push(client.admin().status(NodeId(1)).await.unwrap().sessions);
     }
     assert_eq!(sessions[1..], [sessions[0] + 1; 3]);
 }

@@ -163,12 +163,12 @@ async fn wait_until_repaired(client: &Client, node: NodeId) {
     let committed = |statuses: &[NodeStatus]| statuses.iter().map(|one| one.commit_index).max();
     let mut others = Vec::new();
     for other in (1..=3).map(NodeId) {
-        others.extend(client.status(other).await);
+        others.extend(client.admin().status(other).await);
     }
     let due = committed(&others).expect("somebody serves");
     let deadline = Instant::now() + REPAIR_TIMEOUT;
     loop {
-        let status = client.status(node).await;
+        let status = client.admin().status(node).await;
         let is_whole = status.as_ref().is_ok_and(|status| {
             status.missing == 0 && status.lost == 0 && status.is_fit && status.applied_index >= due
         });
@@ -176,8 +176,10 @@ async fn wait_until_repaired(client: &Client, node: NodeId) {
             return;
         }
         assert!(Instant::now() < deadline, "node {node} does not become whole: {status:#?}");
-        let view = client.nodes();
-        let _ = tokio::time::timeout(Duration::from_millis(50), client.nodes_changed(&view)).await;
+        let view = client.admin().nodes();
+        let _ =
+            tokio::time::timeout(Duration::from_millis(50), client.admin().nodes_changed(&view))
+                .await;
     }
 }
 

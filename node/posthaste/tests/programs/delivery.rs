@@ -25,7 +25,7 @@ impl Node {
             &["--http", &http, "--metrics", &metrics, "--http-names=mq.shop.test"],
         )
         .await;
-        until("the level has risen", async || client.losses().await.is_ok()).await;
+        until("the level has risen", async || client.admin().losses().await.is_ok()).await;
         Self { cluster, client, http, metrics }
     }
 

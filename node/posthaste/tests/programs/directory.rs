@@ -23,7 +23,7 @@ async fn send(client: &Client, leader: NodeId, count: usize) {
     Sends::begin(client, count, count).await;
     let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
-        let status = client.status(leader).await.unwrap();
+        let status = client.admin().status(leader).await.unwrap();
         let has_all = |follower: &FollowerStatus| follower.match_index == status.last_index;
         if status.followers.len() == 2 && status.followers.iter().all(has_all) {
             return;
@@ -75,7 +75,7 @@ async fn damage_found_at_startup_and_its_repair_are_reported_in_the_log_and_the_
     process.wait_for_line("disk corruption in 0000000000000001.seg at byte ");
     process.wait_for_line("places=1");
     process.wait_for_line("repair is finished");
-    let status = client.status(node).await.unwrap();
+    let status = client.admin().status(node).await.unwrap();
     let wear = status.wear;
     assert_eq!((wear.torn_bytes, wear.damaged_at_start, status.missing), (104, 1, 0));
     assert!(wear.repaired > 0, "{wear:?}");
@@ -120,7 +120,7 @@ async fn inspect_lists_every_record_and_marks_damaged_ones() {
     let (mut cluster, client, leader) = Cluster::with_leader(LONG_ELECTION_TIMEOUT_FLAGS).await;
     let node = some_follower(leader);
     send_past_last_flush(&client, leader).await;
-    let last_index = client.status(leader).await.unwrap().last_index;
+    let last_index = client.admin().status(leader).await.unwrap().last_index;
     let data = cluster.data(node);
     cluster.kill(node);
     let records = |flags: &[&str]| {
@@ -222,7 +222,7 @@ async fn a_node_on_an_older_copy_of_its_directory_stops_and_says_what_to_do() {
     let older = StaleDirectoryCopy::make(&mut cluster, &client, leader, node).await;
     cluster.kill(node);
     let next = NodeId(6 - leader.0 - node.0);
-    assert_eq!(client.transfer(Some(next)).await.unwrap(), next);
+    assert_eq!(client.admin().transfer(Some(next)).await.unwrap(), next);
     older.restore_into(&cluster.data(node));
     cluster.start_node(node, LONG_ELECTION_TIMEOUT_FLAGS);
     assert_stops_on_an_older_copy(&mut cluster, node);

@@ -31,7 +31,7 @@ async fn fill_and_purge(cluster: &Cluster) {
         assert_contains(&error.to_string(), "low on disk space");
     }
     let client = cluster.connect().await;
-    let room = client.status(cluster.leader(&client).await).await.unwrap().room;
+    let room = client.admin().status(cluster.leader(&client).await).await.unwrap().room;
     println!("{room:?}");
     assert!(room.free_bytes.unwrap() > room.reserve_bytes / 2, "{room:?}");
     let input =

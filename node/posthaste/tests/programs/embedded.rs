@@ -7,7 +7,8 @@ use crate::support::{
     run, stderr_of_failure, stdout_of_success, until,
 };
 use bytes::Bytes;
-use client::{Client, MachineClient, MachineError, MemberRole, Options};
+use client::admin::MemberRole;
+use client::{Client, MachineClient, MachineError, Options};
 use engine::ids::{LogIndex, NodeId, Position};
 use engine::state_machine::{BodyRef, CommandContext, RestoreError, StateMachine, read_value};
 use engine::wire;
@@ -162,13 +163,15 @@ async fn a_node_that_joins_gets_the_state_and_votes() {
     let again = join().await.unwrap();
     assert_eq!(again.identity().node, node, "it has its place");
     let _second = start(again);
-    let votes =
-        async || client.members().await.unwrap().member(node).unwrap().role == MemberRole::Voter;
+    let votes = async || {
+        client.admin().members().await.unwrap().member(node).unwrap().role == MemberRole::Voter
+    };
     until("it votes", votes).await;
-    let knows =
-        async || client.time().await.is_ok_and(|it| it.cluster.is_some_and(|it| it.is_known));
+    let knows = async || {
+        client.admin().time().await.is_ok_and(|it| it.cluster.is_some_and(|it| it.is_known))
+    };
     until("the members know the time from their servers", knows).await;
-    assert_eq!(client.transfer(Some(node)).await.unwrap(), node);
+    assert_eq!(client.admin().transfer(Some(node)).await.unwrap(), node);
     assert_eq!(machine.command(b"after").await.unwrap().reply.0, 2);
 }
 
@@ -215,7 +218,7 @@ async fn the_programs_of_the_queues_are_refused_by_another_machine_and_change_no
     commands.await.unwrap();
     assert_eq!(machine.query(b"").await.unwrap().reply.0, 1);
     let client = connect_to(&addresses[..1], None).await;
-    assert_eq!(client.nodes().nodes.len(), 1);
+    assert_eq!(client.admin().nodes().nodes.len(), 1);
 
     node.abort();
     node.await.unwrap_err();
@@ -224,7 +227,7 @@ async fn the_programs_of_the_queues_are_refused_by_another_machine_and_change_no
     is_refused(run(&["start", "--data", &data]));
     assert!(files_of(Path::new(&data)) == before);
 
-    let cluster = client.nodes().cluster.unwrap().to_string();
+    let cluster = client.admin().nodes().cluster.unwrap().to_string();
     let recover = [
         "recover-from-lost-quorum",
         "--from",
@@ -262,9 +265,9 @@ async fn the_queue_client_reports_the_status_of_custom_state_machine_nodes() {
     let _node = start(init(home.path(), NodeId(1), &addresses));
     connect(&addresses).await.command(b"one").await.unwrap();
     let client = Client::connect(&addresses, Options::default()).await.unwrap();
-    let status = client.status(NodeId(1)).await.unwrap();
+    let status = client.admin().status(NodeId(1)).await.unwrap();
     assert_eq!((status.role.as_str(), status.messages, status.queues), ("leader", 0, 0));
-    assert_eq!(client.members().await.unwrap().leader, NodeId(1));
+    assert_eq!(client.admin().members().await.unwrap().leader, NodeId(1));
 }
 
 #[tokio::test]
@@ -273,7 +276,7 @@ async fn the_backup_of_a_machine_that_leaves_bodies_in_the_log_is_refused() {
     let _node = start(init(home.path(), NodeId(1), &addresses));
     let mut machine = connect(&addresses).await;
     let client = connect_to(&addresses, None).await;
-    let backup = || client.backup(NodeId(1), |_| Ok(()), drop);
+    let backup = || client.admin().backup(NodeId(1), |_| Ok(()), drop);
     machine.command(b"").await.unwrap();
     backup().await.unwrap();
     machine.command(b"a body").await.unwrap();
@@ -320,7 +323,7 @@ async fn the_doctor_names_a_member_whose_state_has_diverged_and_no_program_of_th
         tokio::spawn(node::run_machine(config, ports, Numbered(number)))
     });
     tokio::time::timeout(Duration::from_secs(60), third).await.unwrap().unwrap().unwrap_err();
-    connect_to(&addresses[..1], None).await.members().await.unwrap();
+    connect_to(&addresses[..1], None).await.admin().members().await.unwrap();
     let output = spawn_blocking(move || posthaste(&["--nodes", &addresses[0], "doctor", "--json"]))
         .await
         .unwrap();

@@ -12,9 +12,8 @@ use crate::support::{
     Cluster, TEST_TIMEOUT, assert_contains, free_addresses, posthaste, stderr_of_failure,
     stdout_of_success, until,
 };
-use client::{
-    Client, LimitReached, NewMessage, Pool, QueueError, QueueSettings, SendOptions, SettingsChange,
-};
+use client::admin::SettingsChange;
+use client::{Client, LimitReached, NewMessage, Pool, QueueError, QueueSettings, SendOptions};
 use engine::ids::NodeId;
 use node::cli::platform::IS_PORTABLE;
 use std::io::{Read, Write};
@@ -111,10 +110,10 @@ async fn fill_until_refused_then_free(load: Load) {
         cluster.start_node_with_memory_limit(NodeId(node), MEMORY_LIMIT_BYTES, &flags);
     }
     let client = cluster.connect().await.with_timeout(3 * TEST_TIMEOUT);
-    let bound = async || client.usage().await.unwrap().pool(Pool::State).unwrap().max;
+    let bound = async || client.admin().usage().await.unwrap().pool(Pool::State).unwrap().max;
     until("the bound follows the cap", async || bound().await == 86 << 20).await;
     if seconds.is_none() {
-        client.set_state_bytes_max(Some(LOWERED_STATE_BYTES_MAX)).await.unwrap();
+        client.admin().set_state_bytes_max(Some(LOWERED_STATE_BYTES_MAX)).await.unwrap();
     }
     let mut settings = QueueSettings::default();
     settings.grouped = load == Load::Grouped;
@@ -148,7 +147,7 @@ async fn fill_until_refused_then_free(load: Load) {
             client.queue("big").purge().await.unwrap();
         }
         send(&client, load, next.fetch_add(BATCH, Ordering::Relaxed)).await.unwrap();
-        let keys = async || client.usage().await.unwrap().pool(Pool::Keys).unwrap().used;
+        let keys = async || client.admin().usage().await.unwrap().pool(Pool::Keys).unwrap().used;
         until("the keys are freed", async || keys().await <= 2_000).await;
         tell("freed");
     }
@@ -194,14 +193,14 @@ async fn memory_freed_by_a_purge_is_returned_to_the_operating_system() {
     // A delayed message takes 143 bytes, of which its id keeps 33 until the window has passed.
     let mut change = SettingsChange::default();
     change.dedup_window_millis = Some(1_000);
-    client.change_settings(change).await.unwrap();
+    client.admin().change_settings(change).await.unwrap();
     until("100 bytes a message are returned", async || resident() + 100 * messages < full).await;
 }
 
 #[tokio::test]
 async fn client_generated_ids_are_not_retained_and_caller_chosen_ids_are() {
     let (_cluster, client) = Cluster::with_client(1, &[]).await;
-    let ids = async || client.usage().await.unwrap().pool(Pool::Ids).unwrap().used;
+    let ids = async || client.admin().usage().await.unwrap().pool(Pool::Ids).unwrap().used;
     let send_and_purge = async || {
         let before = ids().await;
         send(&client, Load::Plain, 0).await.unwrap();

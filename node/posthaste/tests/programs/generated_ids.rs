@@ -9,7 +9,7 @@ use engine::ids::NodeId;
 const MESSAGES: usize = 600;
 
 async fn remembered(client: &Client) -> usize {
-    client.usage().await.unwrap().pool(Pool::Ids).unwrap().used as usize
+    client.admin().usage().await.unwrap().pool(Pool::Ids).unwrap().used as usize
 }
 
 /// A message whose size differs from that of the next.

@@ -40,7 +40,7 @@ async fn shorten_a_log(how: LastSegment) -> (Cluster, [NodeId; 3]) {
     let segment = files_with(&data, "seg").pop().unwrap();
     let stale = std::fs::read(&segment).unwrap();
     send_each(&client, 1..101).await;
-    let last = client.status(intact).await.unwrap().commit_index;
+    let last = client.admin().status(intact).await.unwrap().commit_index;
     until("the follower has saved its position", async || {
         tokio::time::sleep(Duration::from_millis(50)).await;
         saved_position(&cluster, shortened).is_some_and(|it| it.index >= last)
@@ -122,7 +122,7 @@ async fn the_node_with_the_only_copy_reports_the_conflict_and_its_messages_can_b
     assert_eq!(drain(&client, QUEUE).await, bodies(0..101));
 
     let nodes = format!("--nodes={}", cluster.addresses.join(","));
-    cluster.connect().await.members().await.unwrap();
+    cluster.connect().await.admin().members().await.unwrap();
     stdout_of_success(&posthaste(&[&nodes, "doctor", "--dismiss-losses"]));
     stderr_of_failure(1, &run(&["start", "--data", &from]));
     stdout_of_success(&posthaste(&[&nodes, "doctor"]));

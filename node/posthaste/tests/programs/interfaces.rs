@@ -19,7 +19,7 @@ impl Node {
         let http = free_addresses(1).remove(0);
         let (cluster, client) = Cluster::with_client(1, &["--http", &http]).await;
         until("the level is raised", async || {
-            client.agreement().await.unwrap().agreement.level == LEVEL_MAX
+            client.admin().agreement().await.unwrap().agreement.level == LEVEL_MAX
         })
         .await;
         Self { cluster, client, http }

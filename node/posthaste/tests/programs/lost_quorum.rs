@@ -73,7 +73,7 @@ async fn stopped_node_with_archived_segment() -> Cluster {
     client.queue(QUEUE).send(UNCONSUMED_BODY.into(), Default::default()).await.unwrap();
     client.queue("consumed").send(CONSUMED_BODY.into(), Default::default()).await.unwrap();
     client.queue("consumed").purge().await.unwrap();
-    while client.status(NodeId(1)).await.unwrap().segments < 4 {
+    while client.admin().status(NodeId(1)).await.unwrap().segments < 4 {
         client.queue("bulk").send(vec![7; 1 << 20].into(), Default::default()).await.unwrap();
     }
     assert!(cluster.process(NodeId(1)).terminate().success());

@@ -102,7 +102,7 @@ fn excess_connections_leave_descriptors_for_the_disk_and_for_a_new_client() {
         for _ in 0..45 {
             send(&client, 1024 * 1024).await;
         }
-        assert!(client.status(NodeId(1)).await.unwrap().segments > 2, "files were made");
+        assert!(client.admin().status(NodeId(1)).await.unwrap().segments > 2, "files were made");
         drop(idle);
     });
     assert!(node.is_running());
@@ -124,7 +124,9 @@ fn a_restarted_node_frees_the_disk_space_of_its_purged_log() {
         let node = start();
         client.queue(QUEUE).purge().await.unwrap();
         let begun_at = Instant::now();
-        while client.status(NodeId(1)).await.unwrap().segments > 2 || node.deleted_files() > 0 {
+        while client.admin().status(NodeId(1)).await.unwrap().segments > 2
+            || node.deleted_files() > 0
+        {
             let open = node.deleted_files();
             assert!(begun_at.elapsed() < TEST_TIMEOUT, "{open} deleted files are still open");
             send(&client, 100_000).await;

@@ -272,7 +272,7 @@ const ALIVE: &[Health] = &[Health::Reachable, Health::Itself];
 
 /// Waits until the client's cluster view shows `node` in one of these states.
 async fn wait_for_health(client: &Client, node: NodeId, states: &[Health]) {
-    let is_so = |seen: &client::Node| seen.node == node && states.contains(&seen.health);
+    let is_so = |seen: &client::admin::Node| seen.node == node && states.contains(&seen.health);
     wait_for_view(client, |view| view.nodes.iter().any(is_so)).await;
 }
 

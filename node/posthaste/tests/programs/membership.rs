@@ -6,7 +6,8 @@ use crate::support::{
 };
 use crate::{Sends, receive_all};
 use bytes::BytesMut;
-use client::{CallError, Changed, Client, MemberRole, ReadFrom, Rejected};
+use client::admin::{Changed, MemberRole};
+use client::{CallError, Client, ReadFrom, Rejected};
 use engine::api::AskError;
 use engine::ids::{ClusterId, GroupId, LogIndex, NodeId};
 use engine::raft::{Change, ChangeError, ChangeRequest, Leave, Step};
@@ -26,7 +27,7 @@ use std::time::{Duration, Instant};
 
 pub(crate) async fn change(client: &Client, steps: &[Step]) -> Result<Changed, CallError> {
     let change = Change { steps: steps.to_vec(), ..Change::default() };
-    client.change_membership(ChangeRequest::Change(change)).await
+    client.admin().change_membership(ChangeRequest::Change(change)).await
 }
 
 /// Makes a change, and waits until the nodes that it promotes have caught up.
@@ -53,7 +54,7 @@ async fn a_cluster_grows_from_one_to_three_under_load_and_survives_its_founder()
     assert_eq!(cluster.join(), NodeId(2));
     sends.settle(300).await;
     assert_eq!(cluster.join(), NodeId(3));
-    let members = client.members().await.unwrap();
+    let members = client.admin().members().await.unwrap();
     assert_eq!(members.membership.incoming(), [NodeId(1), NodeId(2), NodeId(3)]);
     sends.enqueue(100).await;
     cluster.kill(NodeId(1));
@@ -95,7 +96,7 @@ async fn a_node_that_was_down_when_it_was_removed_is_told_by_the_others() {
     cluster.kill(gone);
     change(&client, &[Step::Remove(gone)]).await.unwrap();
     cluster.restart_removed(gone);
-    assert_eq!(client.members().await.unwrap().leader, leader, "nobody was disturbed");
+    assert_eq!(client.admin().members().await.unwrap().leader, leader, "nobody was disturbed");
 }
 
 #[tokio::test]
@@ -123,7 +124,7 @@ async fn a_removed_leader_transfers_leadership_and_stops_participating() {
     assert!(!voters(&changed).contains(&leader.0));
     cluster.process(leader).wait_for_line("WAS REMOVED from the cluster");
     sends.settle(400).await;
-    assert_ne!(client.members().await.unwrap().leader, leader);
+    assert_ne!(client.admin().members().await.unwrap().leader, leader);
     sends.assert_acknowledged_are_delivered(&client).await;
 }
 
@@ -143,7 +144,7 @@ async fn a_wiped_node_cannot_rejoin_under_its_old_id_and_is_told_how_to_rejoin()
     // Joins as a new node, with the data directory and directory id of the failed attempt.
     let back = NodeId(third.0 + 1);
     cluster.join_as(node, back);
-    let members = client.members().await.unwrap();
+    let members = client.admin().members().await.unwrap();
     let expected = [NodeId(1), third, back];
     assert_eq!(members.membership.incoming(), expected);
 }
@@ -177,7 +178,7 @@ async fn a_founder_that_was_wiped_and_initialised_again_is_refused_and_can_come_
 
     // Repeat the check with a new leader that has never heard from the node in its term, and with members that were
     // restarted since they last saw it.
-    client.transfer(Some(next)).await.unwrap();
+    client.admin().transfer(Some(next)).await.unwrap();
     for node in [first, next] {
         cluster.kill(node);
         cluster.start_node(node, &[]);
@@ -187,7 +188,7 @@ async fn a_founder_that_was_wiped_and_initialised_again_is_refused_and_can_come_
     change(&client, &[Step::Remove(wiped)]).await.unwrap();
     std::fs::remove_dir_all(cluster.data(wiped)).unwrap();
     cluster.join_as(wiped, NodeId(4));
-    let members = client.members().await.unwrap();
+    let members = client.admin().members().await.unwrap();
     let mut expected = [first, next, NodeId(4)];
     expected.sort_unstable();
     assert_eq!(members.membership.incoming(), expected);
@@ -216,7 +217,7 @@ async fn a_wiped_sole_founder_is_refused_by_init_and_stopped_by_the_other_member
     );
     assert_reinitialised_founder_exits(&mut cluster, NodeId(1));
     let client = cluster.connect().await;
-    let members = client.members().await.unwrap();
+    let members = client.admin().members().await.unwrap();
     assert_eq!(members.membership.incoming(), [NodeId(1), second, third]);
 }
 
@@ -251,7 +252,7 @@ async fn a_node_killed_while_joining_resumes_with_the_same_node_id() {
     change(&client, &[Step::Add { address, claim, is_joining: false }]).await.unwrap();
     cluster.join_again(node, &["--learner"]);
     cluster.process(node).wait_for_line("caught up: node 2 is a learner");
-    assert_eq!(client.members().await.unwrap().list.len(), 2);
+    assert_eq!(client.admin().members().await.unwrap().list.len(), 2);
     let learner = client.reader(ReadFrom::Stale).list().await.unwrap();
     assert_eq!(learner.value.len(), 0);
 }
@@ -265,7 +266,7 @@ async fn an_unreachable_joining_node_is_not_promoted_and_the_member_list_shows_w
     let why = format!("it has not answered at {}", cluster.addresses[1]);
     let start = Instant::now();
     let members = loop {
-        let members = client.members().await.unwrap();
+        let members = client.admin().members().await.unwrap();
         let words = members.under_way().expect("it joins");
         if words.contains(&why) {
             break members;
@@ -289,14 +290,14 @@ async fn join_reports_no_promotion_while_the_configuration_is_joint() {
     let (mut cluster, client) = Cluster::with_client(1, &[]).await;
     let node = cluster.join();
     let change = Change { steps: vec![Step::Demote(NodeId(1))], leave: Leave::Explicit };
-    client.change_membership(ChangeRequest::Change(change)).await.unwrap();
+    client.admin().change_membership(ChangeRequest::Change(change)).await.unwrap();
     cluster.kill(node);
     let joining = Process::start(&cluster.join_arguments(node), &[]);
     joining.wait_for_line("joining: the voters change from 1, 2 to 2");
     // The restart may have caused an election, and a new leader refuses changes at first.
     until("the change has ended", async || {
-        let _refused = client.change_membership(ChangeRequest::Leave).await;
-        !client.members().await.unwrap().membership.is_joint()
+        let _refused = client.admin().change_membership(ChangeRequest::Leave).await;
+        !client.admin().members().await.unwrap().membership.is_joint()
     })
     .await;
     joining.wait_for_line("promoted: node 2 ");
@@ -310,14 +311,14 @@ async fn a_reserved_node_id_goes_to_the_first_node_that_joins() {
     let changed = change(&client, &[add]).await.unwrap();
     assert_eq!(changed.at_address(&address).unwrap().node, NodeId(2));
     cluster.join_at(address);
-    let members = client.members().await.unwrap();
+    let members = client.admin().members().await.unwrap();
     assert_eq!(members.membership.incoming(), [NodeId(1), NodeId(2)]);
 }
 
 /// Sends and receives until the start of the node's log has been purged.
 async fn send_until_log_is_purged(client: &Client, node: NodeId) {
     let start = Instant::now();
-    while client.status(node).await.unwrap().first_index <= LogIndex(1) {
+    while client.admin().status(node).await.unwrap().first_index <= LogIndex(1) {
         for _ in 0..20 {
             client
                 .queue(crate::QUEUE)
@@ -365,9 +366,9 @@ async fn a_leader_that_is_told_to_stop_hands_over_without_an_election_timeout() 
 async fn leadership_goes_where_the_operator_wants_it() {
     let (_cluster, client, leader) = Cluster::with_leader(&[]).await;
     for to in (1..=3).map(NodeId).filter(|node| *node != leader) {
-        assert_eq!(client.transfer(Some(to)).await.unwrap(), to);
+        assert_eq!(client.admin().transfer(Some(to)).await.unwrap(), to);
     }
-    assert!(client.transfer(Some(NodeId(9))).await.is_err());
+    assert!(client.admin().transfer(Some(NodeId(9))).await.is_err());
     for from in [ReadFrom::Leader, ReadFrom::Anywhere, ReadFrom::Stale] {
         assert_eq!(client.reader(from).list().await.unwrap().value.len(), 0);
     }

@@ -15,7 +15,7 @@ use std::time::Instant;
 async fn wait_for_addresses(client: &Client, expected: &[String]) {
     let start = Instant::now();
     loop {
-        let members = client.members().await.unwrap();
+        let members = client.admin().members().await.unwrap();
         let members = members.membership.members().iter();
         let found: Vec<String> = members.map(|member| member.address.clone()).collect();
         if found == expected {

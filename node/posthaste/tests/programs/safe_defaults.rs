@@ -81,8 +81,10 @@ async fn a_change_says_how_many_dropped_or_retained_messages_it_ends() {
 async fn a_policy_that_no_command_has_stored_ends_with_its_limit() {
     let mut cluster = Cluster::start(1, &["--hold-feature-level=10"]);
     let client = cluster.connect().await;
-    until("the level is 10", async || client.agreement().await.unwrap().agreement.level == 10)
-        .await;
+    until("the level is 10", async || {
+        client.admin().agreement().await.unwrap().agreement.level == 10
+    })
+    .await;
     let (queue, mut settings) = (client.queue("q"), QueueSettings::default());
     (settings.retention.max_messages, settings.overflow) = (Some(2), Overflow::DropOldest);
     queue.create(settings).await.unwrap();

@@ -280,7 +280,7 @@ async fn every_kind_of_message_and_the_users_of_a_secured_cluster_are_saved() {
     let input = client.queue("input").receive(1, LEASE).await.unwrap();
     client.transaction().ack(&input[0]).send("output", "f".into()).commit().await.unwrap();
     let contents = || run_all("browse dead; browse copies; topic browse news; browse output");
-    let (before, count) = (contents(), client.status(NODE).await.unwrap().messages);
+    let (before, count) = (contents(), client.admin().status(NODE).await.unwrap().messages);
     stop_all(&mut cluster);
     assert_eq!((count, &json_report(&cluster)["messages"]), (8, &8.into()));
 

@@ -6,7 +6,8 @@ use crate::support::{
     single_node_init_arguments, stderr_of, stderr_of_failure, stdout_of_success, until,
     wait_for_feature_level,
 };
-use client::{CallEffect, Client, Members, NewMessage, Options, Pass, QueueError};
+use client::admin::Members;
+use client::{CallEffect, Client, NewMessage, Options, Pass, QueueError};
 use engine::ids::NodeId;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -86,7 +87,7 @@ async fn secure_nodes_one_by_one(cluster: &mut Cluster, client: &Client, flags: 
         // Stop the next node only after this one has caught up.
         let is_behind =
             |members: &Members| members.list.iter().any(|it| it.match_index < members.last_index);
-        let are_equal = async || !is_behind(&client.members().await.unwrap());
+        let are_equal = async || !is_behind(&client.admin().members().await.unwrap());
         until("all members are up to date", are_equal).await;
     }
 }
@@ -97,7 +98,7 @@ async fn a_running_cluster_is_secured_gradually_without_locking_clients_out_earl
     secure_nodes_one_by_one(&mut cluster, &stranger, &["--gradually"]).await;
     let known = connect(&cluster).await;
     secure_nodes_one_by_one(&mut cluster, &known, &[]).await;
-    assert!(stranger.with_timeout(Duration::from_millis(200)).members().await.is_err());
+    assert!(stranger.with_timeout(Duration::from_millis(200)).admin().members().await.is_err());
 
     wait_for_feature_level(&known).await;
     assert_eq!(known.queue("q").receive(500, LEASE).await.unwrap().len(), 300);
@@ -297,11 +298,11 @@ fn a_revoked_pass_or_a_removed_user_is_denied_access() {
 async fn a_flood_of_logins_does_not_suppress_changes_in_the_audit_log() {
     let mut cluster = start_secured(1);
     let admin = connect(&cluster).await;
-    admin.add_user("ann", Default::default()).await.unwrap();
+    admin.admin().add_user("ann", Default::default()).await.unwrap();
     for _ in 0..30 {
         connect(&cluster).await;
     }
-    admin.remove_user("ann").await.unwrap();
+    admin.admin().remove_user("ann").await.unwrap();
     cluster.process(NodeId(1)).wait_for_line("admin removes the user `ann`");
 }
 
@@ -311,7 +312,7 @@ async fn a_denial_ends_pending_receives_calls_and_connects_immediately() {
     let admin = connect(&cluster).await;
     let mut rights = engine::access::Rights::default();
     (rights.send, rights.receive) = (vec!["*".to_owned()], vec!["*".to_owned()]);
-    let pass = admin.add_user("shop", rights).await.unwrap();
+    let pass = admin.admin().add_user("shop", rights).await.unwrap();
     let day = Duration::from_secs(86_400);
     let options = Options { timeout: day, connect_timeout: day, ..Options::default() };
     let shop = Client::connect_as(pass.clone(), options.clone()).await.unwrap();
@@ -326,7 +327,7 @@ async fn a_denial_ends_pending_receives_calls_and_connects_immediately() {
             // Commands keep their order, so once this send is stored, the receive has found the queue empty and is
             // waiting.
             shop.queue("other").send(NewMessage::default(), Default::default()).await.unwrap();
-            admin.remove_user("shop").await.unwrap();
+            admin.admin().remove_user("shop").await.unwrap();
         };
         let (waited, ()) = tokio::join!(biased; waiting, removing);
         [
@@ -359,7 +360,7 @@ async fn requiring_authentication_applies_to_all_nodes_and_is_refused_while_it_w
     let stranger_asks = posthaste(&["--nodes", &cluster.addresses[0], "users"]);
     assert!(stderr_of(&stranger_asks).contains("only an administrator can view and change users"));
     run_ok_as_user(&admin, &["security", "require", "--anyway"]);
-    assert!(stranger.with_timeout(Duration::from_millis(500)).members().await.is_err());
+    assert!(stranger.with_timeout(Duration::from_millis(500)).admin().members().await.is_err());
     // The requirement to authenticate is also stored in the data directory, where nodes read it before recovering the
     // log.
     for node in 1..=3 {
@@ -368,7 +369,7 @@ async fn requiring_authentication_applies_to_all_nodes_and_is_refused_while_it_w
         until("the node has stored the setting", async || !Path::new(&plain).exists()).await;
     }
     run_ok_as_user(&admin, &["security", "relax"]);
-    assert!(stranger.members().await.is_ok());
+    assert!(stranger.admin().members().await.is_ok());
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Real node processes for tests: started, watched through their log, and killed at the end.
 
+use client::admin::Cluster as View;
 use client::{
-    Accepted, Client, Cluster as View, NewMessage, Options, Queue, QueueError, ReceiveMode,
-    Received, SendOptions, Settled,
+    Accepted, Client, NewMessage, Options, Queue, QueueError, ReceiveMode, Received, SendOptions,
+    Settled,
 };
 use engine::agreement::LEVEL_MAX;
 use engine::ids::{ClusterId, NodeId};
@@ -129,10 +130,12 @@ pub(crate) async fn connect_to(addresses: &[String], cluster: Option<ClusterId>)
 
 /// Waits until the client's view of its cluster meets the condition.
 pub(crate) async fn wait_for_view(client: &Client, is_so: impl Fn(&View) -> bool) -> View {
-    let mut view = client.nodes();
+    let mut view = client.admin().nodes();
     while !is_so(&view) {
-        view =
-            tokio::time::timeout(TEST_TIMEOUT, client.nodes_changed(&view)).await.unwrap().unwrap();
+        view = tokio::time::timeout(TEST_TIMEOUT, client.admin().nodes_changed(&view))
+            .await
+            .unwrap()
+            .unwrap();
     }
     view
 }
@@ -141,7 +144,7 @@ pub(crate) async fn wait_for_view(client: &Client, is_so: impl Fn(&View) -> bool
 /// from every member, and refuses `receive` and `settle` until then.
 pub(crate) async fn wait_for_feature_level(client: &Client) {
     let is_current =
-        async || client.agreement().await.is_ok_and(|it| it.agreement.level == LEVEL_MAX);
+        async || client.admin().agreement().await.is_ok_and(|it| it.agreement.level == LEVEL_MAX);
     until("the feature level has risen", is_current).await;
 }
 

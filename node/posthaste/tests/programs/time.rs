@@ -57,7 +57,7 @@ pub(crate) fn altered_time_server(ahead_ms: u64, alter: fn(&mut [u8; 48])) -> St
 async fn until(client: &Client, knows: impl Fn(&TimeStatus) -> bool) -> TimeStatus {
     let began = Instant::now();
     loop {
-        let status = client.time().await.unwrap();
+        let status = client.admin().time().await.unwrap();
         if knows(&status) {
             return status;
         }
@@ -167,7 +167,7 @@ async fn a_message_timestamp_is_in_the_past_after_the_commit_wait() {
             .sent
             .receipt;
         let has_passed = async || {
-            let now = client.time().await.unwrap().cluster.unwrap().claim.earliest;
+            let now = client.admin().time().await.unwrap().cluster.unwrap().claim.earliest;
             now > Micros::from_millis(receipt.stamp.millis())
         };
         early += u32::from(!has_passed().await);

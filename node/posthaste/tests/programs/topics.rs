@@ -88,7 +88,7 @@ async fn pipelined_publishes_keep_their_order_when_the_filter_policies_change() 
 #[tokio::test]
 async fn a_message_to_ten_queues_takes_the_disk_of_one() {
     let (_cluster, client) = start(1).await;
-    let log_bytes = async || client.status(NodeId(1)).await.unwrap().log_bytes;
+    let log_bytes = async || client.admin().status(NodeId(1)).await.unwrap().log_bytes;
     let message =
         || vec![(NewMessage::default().body(vec![7; 10_000]), SendOptions::default()); 100];
     subscribe_queues(&client, "ten", 10).await;

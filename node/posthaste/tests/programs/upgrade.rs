@@ -8,7 +8,8 @@ mod traffic;
 
 use crate::support::{Cluster, free_addresses, output_of, stderr_of, until};
 use builds::{Build, RELEASE};
-use client::{CallError, Client, Rejected, TransferError};
+use client::admin::TransferError;
+use client::{CallError, Client, Rejected};
 use commands::{Shell, exercise_management_commands};
 use engine::agreement::LEVEL_MAX;
 use engine::ids::NodeId;
@@ -35,20 +36,20 @@ async fn restart_node_with_build(
     assert!(cluster.process(node).terminate().success());
     cluster.server = build.server.clone();
     cluster.start_node(node, flags);
-    let end = client.members().await.unwrap().last_index;
+    let end = client.admin().members().await.unwrap().last_index;
     until("the node has caught up", async || {
-        client.members().await.unwrap().member(node).unwrap().match_index >= end
+        client.admin().members().await.unwrap().member(node).unwrap().match_index >= end
     })
     .await;
     // A transfer has one election timeout, which a node on a busy machine may miss.
-    until("the node leads", async || match client.transfer(Some(node)).await {
+    until("the node leads", async || match client.admin().transfer(Some(node)).await {
         Ok(_) => true,
         Err(CallError::Rejected(Rejected::Transfer(TransferError::TimedOut { .. }))) => false,
         Err(error) => panic!("{error:?}"),
     })
     .await;
     until("it has made a snapshot", async || {
-        client.status(node).await.unwrap().snapshot_index > end
+        client.admin().status(node).await.unwrap().snapshot_index > end
     })
     .await;
 }
@@ -135,13 +136,13 @@ async fn a_cluster_that_is_held_below_level_10_refuses_a_new_node_until_the_advi
     cluster.start_node(NodeId(1), &[]);
     cluster.process(NodeId(1)).wait_for_line("the peer allows only feature level 9");
     queue.send("a hat".into(), Default::default()).await.unwrap();
-    assert_eq!(client.agreement().await.unwrap().agreement.level, 9);
+    assert_eq!(client.admin().agreement().await.unwrap().agreement.level, 9);
 
     // Node 3 stays down.
     cluster.kill_all();
     [1, 2].into_iter().for_each(|node| cluster.start_node(NodeId(node), &[]));
     assert_eq!(queue.browse(None, 9).await.unwrap().len(), 2);
-    assert_eq!(client.agreement().await.unwrap().agreement.level, LEVEL_MAX);
+    assert_eq!(client.admin().agreement().await.unwrap().agreement.level, LEVEL_MAX);
 }
 
 /// The feature level must be the release's until the last restart.
@@ -152,14 +153,14 @@ async fn restart_all_with_build(
     flags: &[&str],
 ) {
     for node in 1..=3 {
-        assert_eq!(client.agreement().await.unwrap().agreement.level, RELEASE.level);
+        assert_eq!(client.admin().agreement().await.unwrap().agreement.level, RELEASE.level);
         restart_node_with_build(cluster, client, node, build, flags).await;
     }
 }
 
 async fn wait_for_level(client: &Client, level: u16) {
     until("the cluster is at the feature level", async || {
-        client.agreement().await.is_ok_and(|it| it.agreement.level == level)
+        client.admin().agreement().await.is_ok_and(|it| it.agreement.level == level)
     })
     .await;
 }
@@ -170,12 +171,12 @@ fn hold_flag() -> String {
 
 /// Waits until each of `nodes` has found its state equal to that of a majority. No node may report a divergence.
 async fn assert_states_are_confirmed(client: &Client, nodes: &[u64]) {
-    let (since, start) = (client.members().await.unwrap().last_index, Instant::now());
+    let (since, start) = (client.admin().members().await.unwrap().last_index, Instant::now());
     let mut unconfirmed = nodes.to_vec();
     while !unconfirmed.is_empty() {
         assert!(start.elapsed() < STATE_CHECK_TIMEOUT, "no comparison on nodes {unconfirmed:?}");
         for node in 1..=3 {
-            let checks = client.state_checks(NodeId(node)).await.unwrap();
+            let checks = client.admin().state_checks(NodeId(node)).await.unwrap();
             assert!(
                 checks.diverged.is_empty() && checks.disputed_at.is_none(),
                 "{node}: {checks:?}"

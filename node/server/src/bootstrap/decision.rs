@@ -14,7 +14,7 @@ use super::copy::Offer;
 use super::directory::GROUP;
 use crate::config::{NAME_BYTES, have_same_name};
 use bincode::{Decode, Encode};
-use client::{MemberRole, MemberStatus, Members};
+use client::admin::{MemberRole, MemberStatus, Members};
 use engine::ids::{ClusterId, NodeId};
 use engine::raft::{Change, Claim, FlowStatus, Step};
 use engine::state_machine::MachineName;

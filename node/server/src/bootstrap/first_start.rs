@@ -184,7 +184,7 @@ impl Applicant {
         let (mut clients, mut found) = (Vec::new(), Vec::new());
         for address in addresses {
             if let Some(client) = self.connect(address).await
-                && let Some(cluster) = client.nodes().cluster
+                && let Some(cluster) = client.admin().nodes().cluster
             {
                 let machine = client.custom_machine().cloned().unwrap_or(MachineName::Queues);
                 found.push((cluster, machine));
@@ -201,7 +201,7 @@ impl Applicant {
     async fn join(&self, round: &[Observation], found: Discovered) -> Result<Identity, Failure> {
         let (RollCall { plan, claim, .. }, Discovered { client, cluster, reached }) =
             (&*self.roll_call, found);
-        let members = client.members().await.map_err(|_| {
+        let members = client.admin().members().await.map_err(|_| {
             format!(
                 "cluster {cluster} has no reachable leader to admit this node. Start its members, and mount any missing volume. \
                  If a majority of the data directories is lost, start all members with --restore-volumes {cluster}, or \
@@ -209,7 +209,8 @@ impl Applicant {
             )
         })?;
         let change = plan.join(round, *claim, (cluster, reached), &members)?;
-        let changed = client.change_membership(ChangeRequest::Change(change.clone())).await?;
+        let changed =
+            client.admin().change_membership(ChangeRequest::Change(change.clone())).await?;
         let member =
             changed.claimed_by(*claim).ok_or("this node was removed while it was joining")?;
         let node = member.node;

@@ -69,8 +69,8 @@ impl JoinRequest {
         let (address, claim) = (self.address.clone(), Some(self.claim));
         let step = Step::Add { address: address.clone(), claim, is_joining: !self.is_learner };
         let change = ChangeRequest::Change(Change { steps: vec![step], ..Change::default() });
-        let changed = client.change_membership(change).await?;
-        let cluster = client.nodes().cluster.expect("a connected client knows its cluster");
+        let changed = client.admin().change_membership(change).await?;
+        let cluster = client.admin().nodes().cluster.expect("a connected client knows its cluster");
         let node = changed.claimed_by(self.claim).map(|member| member.node);
         Ok(node.map(|node| Identity { cluster, group: GROUP, node, address, members: Vec::new() }))
     }

@@ -81,7 +81,7 @@ impl Rig {
         nodes.start_all()?;
         let (client, _) = nodes.wait_for_leader().await?;
         for member in &nodes.members {
-            client.status(member.node).await?;
+            client.admin().status(member.node).await?;
         }
         Ok(Self { nodes, client, json: args.json })
     }
@@ -92,7 +92,7 @@ impl Rig {
         messages: u64,
         load: impl Future<Output = Result<(), Failure>>,
     ) -> Result<Figures, Failure> {
-        let leader = self.client.nodes().leader;
+        let leader = self.client.admin().nodes().leader;
         let of_role = |leads| {
             let members = self.nodes.members.iter().filter(|it| (Some(it.node) == leader) == leads);
             ThreadTimes::of(members.filter_map(|it| it.process_id()))
@@ -102,7 +102,7 @@ impl Rig {
         load.await?;
         let per_second = (messages as f64 / began.elapsed().as_secs_f64()).round();
         let after = times();
-        if self.client.nodes().leader != leader {
+        if self.client.admin().nodes().leader != leader {
             tracing::warn!("the leader changed during this phase, so its times mix the roles");
         }
         let [leader, followers, own] =

@@ -119,7 +119,7 @@ impl Demo {
             ));
         }
         let (client, leader) = nodes.wait_for_leader().await?;
-        let term = client.nodes().term;
+        let term = client.admin().nodes().term;
         teller.print_with_elapsed_time(format_args!(
             "node {leader} is elected leader, in term {term}"
         ));
@@ -210,13 +210,13 @@ async fn wait_for_successor(
     nodes: &mut Nodes,
     term: Term,
 ) -> Result<(NodeId, Term), Failure> {
-    let mut view = client.nodes();
+    let mut view = client.admin().nodes();
     loop {
         if let Some(leader) = view.leader.filter(|_| view.term > term) {
             return Ok((leader, view.term));
         }
         nodes.check()?;
-        if let Ok(changed) = timeout(CHECK_INTERVAL, client.nodes_changed(&view)).await {
+        if let Ok(changed) = timeout(CHECK_INTERVAL, client.admin().nodes_changed(&view)).await {
             view = changed?;
         }
     }
@@ -232,9 +232,9 @@ async fn wait_until_caught_up(
     let client = client.with_timeout(Duration::from_secs(1));
     loop {
         nodes.check()?;
-        if let Some(leader) = client.nodes().leader
+        if let Some(leader) = client.admin().nodes().leader
             && let (Ok(ahead), Ok(behind)) =
-                tokio::join!(client.status(leader), client.status(node))
+                tokio::join!(client.admin().status(leader), client.admin().status(node))
             && behind.applied_index >= ahead.commit_index
         {
             return Ok(behind.applied_index.0);

@@ -1,7 +1,7 @@
 //! What both workloads share: two versions of a value, the life of a node, and an operator.
 
 use super::clients::pause;
-use client::Term;
+use client::admin::Term;
 use embed::{Handle, Node, Replicable, replicate};
 use serde::{Deserialize, Serialize};
 use sim::app::{Cluster, Host, ServiceError};
@@ -108,7 +108,7 @@ pub(super) async fn operate<M: Replicable>(cluster: &Cluster) -> Handle<M> {
     let (client, mut stream) = (cluster.connect().await, cluster.stream("transfers"));
     while !cluster.is_repaired() {
         pause(&mut stream, 3_000).await;
-        drop(client.transfer(None).await);
+        drop(client.admin().transfer(None).await);
     }
     Handle::new(client).expect("the cluster replicates this machine")
 }

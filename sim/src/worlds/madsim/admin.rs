@@ -64,7 +64,7 @@ impl Admin {
         self.host.spawn(async move {
             let scenario = admin.shared.lock().scenario.clone();
             // The result is ignored: the oracles check what reaches the log.
-            drop(admin.connect(&scenario).await.change_time(request).await);
+            drop(admin.connect(&scenario).await.admin().change_time(request).await);
         });
     }
 
@@ -77,7 +77,7 @@ impl Admin {
             let client = admin.connect(&scenario).await;
             loop {
                 if client.timeline_status(None).await.is_ok_and(|it| it.timeline.hold().is_some()) {
-                    drop(client.change_time(TimeRequest::Release).await);
+                    drop(client.admin().change_time(TimeRequest::Release).await);
                 }
                 pause_us(1_000_000).await;
             }
@@ -144,8 +144,10 @@ impl Admin {
             world.now_us()
         };
         let result = match deed {
-            OperatorAction::Change(change) => client.change_membership(change).await.map(Some),
-            OperatorAction::Transfer(to) => client.transfer(to).await.map(|_| None),
+            OperatorAction::Change(change) => {
+                client.admin().change_membership(change).await.map(Some)
+            }
+            OperatorAction::Transfer(to) => client.admin().transfer(to).await.map(|_| None),
         };
         let mut world = self.shared.lock();
         let at_us = world.now_us();

@@ -64,8 +64,12 @@ impl Source {
         nodes.sort_by_key(|it| it.node.0 != self.node);
         for node in nodes.iter().filter(|it| it.connected).map(|it| it.node) {
             let read = async {
-                let url =
-                    self.client.http_url(node).await?.ok_or("start it with --http HOST:PORT")?;
+                let url = self
+                    .client
+                    .admin()
+                    .http_url(node)
+                    .await?
+                    .ok_or("start it with --http HOST:PORT")?;
                 let link = timeout(REQUEST_TIMEOUT, Link::open(&url, self.pass.as_ref())).await?;
                 self.read_from(link.map_err(|why| format!("{url}: {why}"))?, wanted).await
             };
@@ -92,7 +96,7 @@ impl Source {
         let state: State =
             serde_json::from_value(timeout(REQUEST_TIMEOUT, link.get(&target)).await??)?;
         // A remote node may advertise a loopback address, at which another cluster may listen on this machine.
-        if self.client.nodes().cluster.is_some_and(|own| own.to_string() != state.cluster) {
+        if self.client.admin().nodes().cluster.is_some_and(|own| own.to_string() != state.cluster) {
             return Err(format!("{} belongs to another cluster", link.address).into());
         }
         let mut messages = None;

@@ -35,7 +35,7 @@ async fn begin_long_poll(cluster: &Cluster, url: &str, flags: &[&str]) -> JoinHa
         std::thread::spawn(move || curl(&Vec::from_iter(arguments.iter().map(String::as_str))));
     let admin = connect(cluster).await;
     until("the poll waits", async || {
-        poll.is_finished() || admin.receivers("q").await.unwrap().total > 0
+        poll.is_finished() || admin.admin().receivers("q").await.unwrap().total > 0
     })
     .await;
     assert!(!poll.is_finished(), "{:?}", poll.join());
@@ -90,7 +90,7 @@ async fn a_certificate_is_revoked_with_the_token_that_the_user_had_when_it_was_i
 async fn a_certificate_of_the_last_release_works_until_the_next_renewal() {
     let cluster = start_secured(1);
     add_shop(&cluster);
-    let user = connect(&cluster).await.users().await.unwrap()[0].without_tokens();
+    let user = connect(&cluster).await.admin().users().await.unwrap()[0].without_tokens();
     let secret = Secret::of(Path::new(&cluster.data(NodeId(1)))).unwrap().unwrap();
     let (pass, file) =
         (secret.certify(&user, cluster.addresses.clone()).unwrap(), cluster.file("old"));
@@ -124,7 +124,7 @@ async fn the_end_of_a_secret_closes_the_connections_of_clients() {
     for step in ["begin", "switch"] {
         secure_node(&cluster, 1, &["--replace", step]);
     }
-    old.whoami().await.unwrap();
+    old.admin().whoami().await.unwrap();
     let poll = begin_long_poll(&cluster, &url, &["--header", &header]).await;
     secure_node(&cluster, 1, &["--replace", "end"]);
     for body in ["one", "two"] {
@@ -159,8 +159,8 @@ async fn requiring_authentication_disconnects_a_peer_without_the_secret() {
     let admin = connect(&cluster).await;
     wait_for_feature_level(&cluster.connect().await).await;
     if cluster.leader(&cluster.connect().await).await == NodeId(3) {
-        cluster.connect().await.transfer(Some(NodeId(1))).await.unwrap();
+        cluster.connect().await.admin().transfer(Some(NodeId(1))).await.unwrap();
     }
-    admin.admit_strangers(false).await.unwrap();
+    admin.admin().admit_strangers(false).await.unwrap();
     cluster.process(NodeId(1)).wait_for_line("the peer does not use TLS");
 }

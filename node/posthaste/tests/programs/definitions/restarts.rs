@@ -24,7 +24,7 @@ async fn a_file_that_was_applied_in_part_does_not_lower_a_raised_limit() {
             site.applied("settings.state_bytes_max = '1MiB'", &[]);
         } else {
             assert!(start(&site, &text).await.is_unfinished);
-            site.client.set_state_bytes_max(Some(1 << 20)).await.unwrap();
+            site.client.admin().set_state_bytes_max(Some(1 << 20)).await.unwrap();
         }
         assert!(!start(&site, &text).await.is_unfinished);
         assert_eq!(site.client.list().await.unwrap().len(), 3);
@@ -51,13 +51,13 @@ async fn an_edit_of_the_file_reverts_nothing_else() {
                 schedules = [{ name = 's', queue = 'q', cron = '@yearly' }]\n";
     start(&site, text).await;
     let (client, topic) = (&site.client, site.client.topic("t"));
-    client.set_rights("shop", Default::default()).await.unwrap();
-    client.remove_user("gone").await.unwrap();
+    client.admin().set_rights("shop", Default::default()).await.unwrap();
+    client.admin().remove_user("gone").await.unwrap();
     topic.unsubscribe(topic.subscriptions().await.unwrap()[0].id).await.unwrap();
     topic.isolate_subscribers(true).await.unwrap();
-    let mut settings = client::SettingsChange::default();
+    let mut settings = client::admin::SettingsChange::default();
     settings.sessions_max = Some(6_000);
-    client.change_settings(settings).await.unwrap();
+    client.admin().change_settings(settings).await.unwrap();
     site.ran("schedule delete s");
     site.ran("queue change q --max-age 1h");
     let others = |site: &Site| site.export().split_once("sessions_max").unwrap().1.to_owned();
@@ -79,7 +79,7 @@ async fn an_edit_is_applied_unless_an_operator_has_changed_the_same_object() {
     let before = site.export();
     site.restart_with(&file(5, "c"), "line 1: did not change queue `q`");
     assert_eq!(site.export(), before);
-    assert!(site.client.applied_definitions().await.unwrap().problem.is_some());
+    assert!(site.client.admin().applied_definitions().await.unwrap().problem.is_some());
     site.applied(&file(5, "c"), &[]);
     assert_eq!(start(&site, &file(6, "c")).await.changes, 1);
 }
@@ -99,7 +99,7 @@ async fn a_start_revokes_permissions_beside_what_their_users_have_created() {
     let startup = start(&site, &file("other")).await;
     assert_eq!((startup.changes, startup.is_unfinished), (2, false));
     assert_contains(&startup.problems[0], "schedule `pay`");
-    assert!(!format!("{:?}", site.client.users().await.unwrap()).contains("payroll"));
+    assert!(!format!("{:?}", site.client.admin().users().await.unwrap()).contains("payroll"));
 }
 
 #[tokio::test]
@@ -109,7 +109,7 @@ async fn a_start_revokes_permissions_after_a_change_that_the_cluster_refuses() {
     let queue = |name| format!("queues.{name}.tags.t = '{}'\n", "x".repeat(60_000));
     let rest = "settings.state_bytes_max = '64KiB'\nusers.ann.receive = 'a'";
     assert!(start(&site, &(["a", "b", "c"].map(queue).concat() + rest)).await.is_unfinished);
-    assert_eq!(site.client.users().await.unwrap()[0].rights.receive, ["a"]);
+    assert_eq!(site.client.admin().users().await.unwrap()[0].rights.receive, ["a"]);
 }
 
 #[tokio::test]
@@ -123,7 +123,7 @@ async fn naming_the_former_default_policy_is_an_edit() {
 async fn a_user_records_only_the_parts_that_it_may_manage() {
     let site = Site::secured().await;
     site.applied("users.shop.manage = 'q'", &[]);
-    let user = site.client.users().await.unwrap().remove(0);
+    let user = site.client.admin().users().await.unwrap().remove(0);
     let queue = |name: &str| PartOwner::Target(client::Target::Queue(name.into()));
     let permitted = [queue("q"), queue("other"), PartOwner::Cluster].map(|owner| {
         let record = PartsRecord::new(1, vec![(Part::new(owner, "settings"), 1)]);

@@ -22,7 +22,7 @@ fn assert_every_field_differs<T: Debug>(set: &T, default: &T) {
 #[tokio::test]
 async fn the_file_covers_every_setting_and_is_exported_as_it_was_applied() {
     let site = Site::secured().await;
-    let before = site.client.agreement().await.unwrap().agreement.settings;
+    let before = site.client.admin().agreement().await.unwrap().agreement.settings;
     site.applied(EVERYTHING, &[]);
     let client = &site.client;
     let queue = client.queue("all").describe().await.unwrap().settings;
@@ -31,8 +31,14 @@ async fn the_file_covers_every_setting_and_is_exported_as_it_was_applied() {
     assert_every_field_differs(&topic, &TopicSettings::default());
     let subscription = &client.topic("all").subscriptions().await.unwrap()[0].settings;
     assert_every_field_differs(subscription, &SubscriptionSettings::to_queue("all"));
-    assert_every_field_differs(&client.users().await.unwrap()[0].rights, &Rights::default());
-    assert_every_field_differs(&client.agreement().await.unwrap().agreement.settings, &before);
+    assert_every_field_differs(
+        &client.admin().users().await.unwrap()[0].rights,
+        &Rights::default(),
+    );
+    assert_every_field_differs(
+        &client.admin().agreement().await.unwrap().agreement.settings,
+        &before,
+    );
 
     assert_eq!(site.export(), EVERYTHING);
     let revision = client.queue("all").describe().await.unwrap().revision;

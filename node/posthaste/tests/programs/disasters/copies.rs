@@ -94,6 +94,7 @@ async fn nodes_whose_volumes_were_swapped_go_on_at_each_others_addresses() {
     let client = site.connect().await;
     until("the members have their new addresses", async || {
         client
+            .admin()
             .members()
             .await
             .is_ok_and(|it| it.membership.members()[0].address == site.addresses[1])

@@ -131,10 +131,15 @@ impl Site {
     async fn whole(&self) -> Client {
         let client = self.connect().await;
         until("each machine has a voter", async || {
-            let Ok(members) = client.members().await else { return false };
+            let Ok(members) = client.admin().members().await else { return false };
             let all = members.membership.members();
             for member in all {
-                let runs = client.with_timeout(TEST_TIMEOUT / 20).status(member.node).await.is_ok();
+                let runs = client
+                    .with_timeout(TEST_TIMEOUT / 20)
+                    .admin()
+                    .status(member.node)
+                    .await
+                    .is_ok();
                 if !runs || member.is_joining || !self.addresses.contains(&member.address) {
                     return false;
                 }
@@ -147,10 +152,10 @@ impl Site {
     }
 
     async fn wait_for_all(&self, client: &Client) {
-        let members = client.members().await.unwrap();
+        let members = client.admin().members().await.unwrap();
         for node in Vec::<NodeId>::from_iter(members.membership.voters()) {
             let has_all = async || {
-                let status = client.status(node).await;
+                let status = client.admin().status(node).await;
                 status.is_ok_and(|it| it.durable_index.min(it.applied_index) >= members.last_index)
             };
             until("the node has all entries", has_all).await;
@@ -175,7 +180,7 @@ impl Site {
 }
 
 fn id_of(client: &Client) -> ClusterId {
-    client.nodes().cluster.unwrap()
+    client.admin().nodes().cluster.unwrap()
 }
 
 fn copy_directory(from: &str, to: &str) {

@@ -141,7 +141,7 @@ async fn a_newer_copy_that_comes_late_is_reported_until_it_is_dismissed() {
     assert_eq!(drain(&rescued, QUEUE).await, bodies(0..20));
 
     assert_contains(advice, "`posthaste doctor --dismiss-losses`");
-    site.connect().await.members().await.unwrap();
+    site.connect().await.admin().members().await.unwrap();
     stdout_of_success(&site.posthaste(&["doctor", "--dismiss-losses"]));
     site.start_all(&[]);
     site.whole().await;

@@ -28,7 +28,7 @@ async fn one_address_of_a_follower_is_enough_to_send_and_receive() {
     assert_eq!(queue.ack(&[deliveries[0].handle]).await.unwrap(), [true]);
     assert_eq!(queue.ack(&[deliveries[0].handle]).await.unwrap(), [false]);
     assert_eq!(client.list().await.unwrap()[0].available, 0);
-    assert_eq!(client.nodes().nodes.len(), 3);
+    assert_eq!(client.admin().nodes().nodes.len(), 3);
 }
 
 #[tokio::test]

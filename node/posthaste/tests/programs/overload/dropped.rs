@@ -2,7 +2,8 @@
 
 use super::Capped;
 use crate::support::{LEASE, send_all};
-use client::{DroppedFilter, QueueSettings, SettingsChange, Settlement};
+use client::admin::SettingsChange;
+use client::{DroppedFilter, QueueSettings, Settlement};
 
 const FLOOD: u64 = 1_000_000;
 const BATCH: u64 = 500;
@@ -18,7 +19,7 @@ async fn a_million_drops_cause_no_rejection_and_spare_the_ten_of_another_queue()
         // The ids of a million messages would fill the state, however those had left their queue.
         let mut change = SettingsChange::default();
         change.dedup_window_millis = Some(1_000);
-        client.change_settings(change).await.unwrap();
+        client.admin().change_settings(change).await.unwrap();
 
         let (few, flood) = (client.queue("few"), client.queue("flood"));
         let bodies = Vec::from_iter((0..10).map(|number| vec![number; BODY_BYTES]));

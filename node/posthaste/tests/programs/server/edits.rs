@@ -1,20 +1,21 @@
 //! A node's settings are honoured or refused.
 
 use crate::support::*;
-use client::{Client, SettingsChange};
+use client::Client;
+use client::admin::SettingsChange;
 use engine::ids::NodeId;
 
 const COMPLETE: &str = "the edits of cluster-wide settings are complete";
 const HOUR_MILLIS: u64 = 3_600_000;
 
 async fn window_hours(client: &Client) -> u64 {
-    client.agreement().await.unwrap().agreement.settings.dedup_window_millis / HOUR_MILLIS
+    client.admin().agreement().await.unwrap().agreement.settings.dedup_window_millis / HOUR_MILLIS
 }
 
 async fn set_window_hours(client: &Client, hours: u64) {
     let mut change = SettingsChange::default();
     change.dedup_window_millis = Some(hours * HOUR_MILLIS);
-    client.change_settings(change).await.unwrap();
+    client.admin().change_settings(change).await.unwrap();
 }
 
 /// Restarts a node, and waits until it has dealt with its edited flags.
@@ -36,7 +37,7 @@ async fn an_edited_flag_is_applied_once_by_a_rollout_and_by_its_rollback() {
 
     // Node 3 still has the first value, which is no edit.
     edit(&mut cluster, 3, &["--dedup-window=1h", "--sessions-max=77"]);
-    assert_eq!(client.agreement().await.unwrap().agreement.settings.sessions_max, 77);
+    assert_eq!(client.admin().agreement().await.unwrap().agreement.settings.sessions_max, 77);
     assert_eq!(window_hours(&client).await, 5);
 
     edit(&mut cluster, 2, &["--dedup-window=1h"]);

@@ -64,7 +64,7 @@ impl Machines {
 
 async fn wait_for_voters(client: &Client, expected: &[u64]) {
     until("the voters are as expected", async || {
-        client.members().await.is_ok_and(|it| {
+        client.admin().members().await.is_ok_and(|it| {
             it.under_way().is_none()
                 && it.membership.voters().map(|node| node.0).eq(expected.iter().copied())
         })
@@ -124,8 +124,8 @@ async fn a_longer_list_adds_members_although_it_gives_the_id_of_a_replacement_to
     drop(nodes);
     let _nodes = Vec::from_iter((1..=5).map(|node| machines.start(node)));
     wait_for_voters(&client, &[1, 2, 4, 5, 6]).await;
-    until("node 4 leads", async || client.transfer(Some(NodeId(4))).await.is_ok()).await;
-    assert_eq!(client.nodes().nodes[2].address, machines.addresses[2]);
+    until("node 4 leads", async || client.admin().transfer(Some(NodeId(4))).await.is_ok()).await;
+    assert_eq!(client.admin().nodes().nodes[2].address, machines.addresses[2]);
 }
 
 #[tokio::test]
@@ -182,9 +182,9 @@ async fn one_member_with_a_hold_keeps_the_feature_level_from_rising() {
     drop((second, third));
     let _others = [2, 3].map(|node| Process::start(&machines.arguments(node), &[]));
     for node in [1, 2].map(NodeId) {
-        until("it leads", async || client.transfer(Some(node)).await.is_ok()).await;
+        until("it leads", async || client.admin().transfer(Some(node)).await.is_ok()).await;
         client.queue(QUEUE).send("boots".into(), Default::default()).await.unwrap();
-        let status = client.agreement().await.unwrap();
+        let status = client.admin().agreement().await.unwrap();
         assert_eq!((status.agreement.level, status.members[0].level), (10, Some(10)));
     }
     drop(held);

@@ -20,7 +20,7 @@ async fn a_new_cluster_with_an_initial_member_down_has_every_feature() {
             .unwrap();
     }
     assert_eq!(queue.dropped(Default::default(), 9).await.unwrap().messages.len(), 1);
-    assert_eq!(client.agreement().await.unwrap().agreement.level, LEVEL_MAX);
+    assert_eq!(client.admin().agreement().await.unwrap().agreement.level, LEVEL_MAX);
 
     cluster.start_node(NodeId(3), &[]);
     cluster.process(NodeId(3)).wait_for_line(&format!("now at feature level {LEVEL_MAX}"));
@@ -37,7 +37,7 @@ async fn a_hold_below_level_10_stops_a_start_unless_the_data_is_past_it() {
         cluster.start_all(&[hold]);
         let client = cluster.connect().await;
         client.queue("q").send("boots".into(), Default::default()).await.unwrap();
-        assert_eq!(client.agreement().await.unwrap().agreement.level, 10);
+        assert_eq!(client.admin().agreement().await.unwrap().agreement.level, 10);
         cluster.kill_all();
     }
 }

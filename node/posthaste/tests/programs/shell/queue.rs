@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 async fn start() -> Cluster {
     let (cluster, client) = Cluster::with_client(1, &[]).await;
-    let level = async || client.agreement().await.unwrap().agreement.level;
+    let level = async || client.admin().agreement().await.unwrap().agreement.level;
     until("the level is raised", async || level().await >= LEVEL_OPERATIONS).await;
     cluster
 }

@@ -28,7 +28,7 @@ pub(super) async fn back_up(cluster: &Cluster, map: &Client) -> (Header, Bytes) 
     loop {
         let (node, mut bytes) =
             (NodeId(stream.between(1, cluster.addresses().len() as u64)), Vec::new());
-        let backup = map.client().backup(node, |it| bytes.write_all(it), drop);
+        let backup = map.client().admin().backup(node, |it| bytes.write_all(it), drop);
         if let Some(Ok(header)) = cluster.cancellable(backup).await {
             return (header, bytes.into());
         }

@@ -131,7 +131,7 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Outcome {
 async fn produce(deployment: Deployment, site: Site, failures_max: u32) {
     loop {
         let (client, mut failures) = (deployment.connect(site).await, 0);
-        let cluster = client.nodes().cluster.expect("it is connected");
+        let cluster = client.admin().nodes().cluster.expect("it is connected");
         while failures < failures_max {
             if deployment.lock().is_recovered {
                 return;

@@ -3,10 +3,11 @@
 use super::{Stop, rights};
 use crate::support::difference;
 use crate::worlds::madsim::app::Cluster;
+use client::admin::SettingsChange;
 use client::compact::{CompactCalls, ReceiveOptions};
 use client::{
     CallError, Client, JobEnd, NewMessage, OperateError, Order, QueueError, ReadFrom, Rejected,
-    ScheduleSettings, SettingsChange, WorkError, WorkOptions,
+    ScheduleSettings, WorkError, WorkOptions,
 };
 use core::fmt::Debug;
 use engine::ids::NodeId;
@@ -72,9 +73,9 @@ async fn deliveries(client: &Client, name: &str) -> Result<(), Stop> {
     queue.update(|it| it.overflow = client::Overflow::DropOldest).await?;
     queue.send(NewMessage::default().body("dropped"), Default::default()).await?;
     let receipt = queue.enqueue_compact(NewMessage::default().body("kept")).await?.await?.receipt;
-    let loss = client.losses().await?.into_iter().find(|it| it.name == name);
+    let loss = client.admin().losses().await?.into_iter().find(|it| it.name == name);
     check("losses", Some((LossCause::SizeLimit, 1)), loss.map(|it| (it.cause, it.count)))?;
-    let overdue = client.overdue_limits().await?;
+    let overdue = client.admin().overdue_limits().await?;
     check("overdue_limits", false, overdue.iter().any(|it| it.0.name() == name))?;
     check("read_index", true, queue.read_index().await? >= receipt.position.index)?;
     client.wait_until_past(&receipt).await?;
@@ -391,8 +392,8 @@ async fn inspecting(
     let stamp = queue.send(NewMessage::default(), Default::default()).await?.sent.receipt.stamp;
     let held = queue.receive_compact(ReceiveOptions::default()).await?;
     check("a receive", 1, held.len())?;
-    check_without_faults("stamps", vec![Some(stamp)], client.stamps(&held).await?)?;
-    let holders = client.holders(&[held[0].handle.0.token]).await?;
+    check_without_faults("stamps", vec![Some(stamp)], client.admin().stamps(&held).await?)?;
+    let holders = client.admin().holders(&[held[0].handle.0.token]).await?;
     check_without_faults("holders", true, holders[0].is_some())?;
     let is_secured = cluster.shared.lock().secret.is_some();
     check_without_faults(
@@ -403,36 +404,36 @@ async fn inspecting(
 
     let mut change = SettingsChange::default();
     change.remembered_ids_max = Some(123_456);
-    client.change_settings(change).await?;
-    let settings = client.agreement().await?.agreement.settings;
+    client.admin().change_settings(change).await?;
+    let settings = client.admin().agreement().await?.agreement.settings;
     check_without_faults("change_settings", 123_456, settings.remembered_ids_max)?;
-    client.set_state_bytes_max(Some(1 << 30)).await?;
-    check_without_faults("set_state_bytes_max", true, client.usage().await?.is_bound_set)?;
-    match client.move_member(NodeId(99), "nowhere:1").await {
+    client.admin().set_state_bytes_max(Some(1 << 30)).await?;
+    check_without_faults("set_state_bytes_max", true, client.admin().usage().await?.is_bound_set)?;
+    match client.admin().move_member(NodeId(99), "nowhere:1").await {
         Err(OperateError::Call(error)) => return Err(error.into()),
         other => {
             check("move_member of no member", true, matches!(other, Err(OperateError::Refused(_))))?
         }
     }
 
-    let members = client.members().await?;
+    let members = client.admin().members().await?;
     check("members", Some("voter"), members.member(node).map(|it| it.role.name()))?;
     check_without_faults("under_way", None, members.under_way())?;
-    let nodes = client.nodes_changed(&client::Cluster::default()).await?.nodes;
+    let nodes = client.admin().nodes_changed(&client::admin::Cluster::default()).await?.nodes;
     check("nodes_changed", members.list.len(), nodes.len())?;
     check("timeline_status", None, client.timeline_status(Some(node)).await?.timeline.hold())?;
-    check("state_checks", Vec::new(), client.state_checks(node).await?.diverged)?;
-    check("machine_health", false, client.machine_health(node).await?.is_stalled)?;
-    check("http_url", None, client.http_url(node).await?)?;
+    check("state_checks", Vec::new(), client.admin().state_checks(node).await?.diverged)?;
+    check("machine_health", false, client.admin().machine_health(node).await?.is_stalled)?;
+    check("http_url", None, client.admin().http_url(node).await?)?;
     client.timeout_status(node).await?;
-    client.election_status(node).await?;
-    client.dismiss(node, &[]).await?;
-    check("condition", Vec::new(), client.condition(node).await?.losses)?;
-    check_without_faults("time", true, client.time().await?.cluster.is_some())?;
-    client.receivers(name).await?;
+    client.admin().election_status(node).await?;
+    client.admin().dismiss(node, &[]).await?;
+    check("condition", Vec::new(), client.admin().condition(node).await?.losses)?;
+    check_without_faults("time", true, client.admin().time().await?.cluster.is_some())?;
+    client.admin().receivers(name).await?;
     if is_secured {
-        client.admit_strangers(false).await?;
-        let (trusted, silent) = client.https_authorities().await;
+        client.admin().admit_strangers(false).await?;
+        let (trusted, silent) = client.admin().https_authorities().await;
         return check_without_faults("https_authorities", (1, 0), (trusted.len(), silent.len()));
     }
     let other = Client::connect_to_running(&cluster.addresses(), cluster.options()).await?;
@@ -452,8 +453,10 @@ async fn operating(
         .sent
         .receipt;
     let mut file = Vec::new();
-    let header =
-        client.backup(node, |bytes| std::io::Write::write_all(&mut file, bytes), drop).await?;
+    let header = client
+        .admin()
+        .backup(node, |bytes| std::io::Write::write_all(&mut file, bytes), drop)
+        .await?;
     let has_body = String::from_utf8_lossy(&file).contains(&format!("body of {name}"));
     check(
         "backup, index and body",
@@ -461,28 +464,35 @@ async fn operating(
         (header.meta.last.index >= receipt.position.index, has_body),
     )?;
     let is_secured = cluster.shared.lock().secret.is_some();
-    check("security", !is_secured, client.security(node).await?.admits_strangers)?;
+    check("security", !is_secured, client.admin().security(node).await?.admits_strangers)?;
     if !is_secured {
         return Ok(());
     }
 
-    client.add_user(name, rights(|it| it == "send")).await?;
-    check_without_faults("users", true, client.users().await?.iter().any(|it| it.name == name))?;
-    let pass = client.renew_user(name, true).await?;
-    check("authority", pass.authority(), &client.authority().await?.0)?;
+    client.admin().add_user(name, rights(|it| it == "send")).await?;
+    check_without_faults(
+        "users",
+        true,
+        client.admin().users().await?.iter().any(|it| it.name == name),
+    )?;
+    let pass = client.admin().renew_user(name, true).await?;
+    check("authority", pass.authority(), &client.admin().authority().await?.0)?;
     let user = Client::connect_to_running_as(pass, cluster.options()).await?;
-    check("whoami", Some(name.to_owned()), user.whoami().await?.map(|it| it.name))?;
+    check("whoami", Some(name.to_owned()), user.admin().whoami().await?.map(|it| it.name))?;
     user.queue(name).send(NewMessage::default(), Default::default()).await?;
-    client.set_rights(name, rights(|it| it == "manage")).await?;
+    client.admin().set_rights(name, rights(|it| it == "manage")).await?;
     check(
         "push without its permission",
         false,
         user.queue(name).send(NewMessage::default(), Default::default()).await.is_ok(),
     )?;
     check("purge", 2, user.queue(name).purge().await?)?;
-    client.set_rights_with(name, rights(|it| it == "manage"), client::Dependents::Keep).await?;
-    client.remove_user_with(name, client::Dependents::End).await?;
-    client.remove_user(name).await?;
+    client
+        .admin()
+        .set_rights_with(name, rights(|it| it == "manage"), client::admin::Dependents::Keep)
+        .await?;
+    client.admin().remove_user_with(name, client::admin::Dependents::End).await?;
+    client.admin().remove_user(name).await?;
     check("purge by a removed user", false, user.queue(name).purge().await.is_ok())
 }
 

@@ -194,10 +194,12 @@ impl Tour {
             without.chain(only).chain([("administrator".to_owned(), rights(|_| true))])
         {
             if !self.users.contains_key(&role) {
-                let pass = self.client.add_user(&format!("{role}-{suffix}"), rights).await?;
+                let pass =
+                    self.client.admin().add_user(&format!("{role}-{suffix}"), rights).await?;
                 let (access_key, secret_key) =
                     Client::connect_as(pass.clone(), self.cluster.options())
                         .await?
+                        .admin()
                         .aws_keys()
                         .await?;
                 self.users.insert(
