@@ -214,11 +214,8 @@ step_other-threads() {
 
 step_upgrades() {
     real_tests --test programs -- upgrade:: --ignored --skip=measure --show-output | grep -vE '^[0-9]{4}-|^\{|^posthaste '
-    local level
-    while read -r level; do
-        sweep lockstep $((3000000000 + level * 1000000)) 60
-        sweep madsim $((3000000000 + level * 1000000)) 20
-    done < <(grep -oP 'level: \K\d+' sim/src/support/releases.rs)
+    sweep lockstep 3001000000 200
+    sweep madsim 3001000000 60
 }
 
 step_interrupted-upgrades() { simulated_tests "${optimised[@]}" --test suites -- --ignored crash_points::upgrade::; }

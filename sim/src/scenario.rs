@@ -364,8 +364,9 @@ impl Scenario {
             check_range(
                 "faults.level",
                 level.into(),
-                1..=u64::from(engine::agreement::LEVEL_MAX),
-                "a feature level that this build knows",
+                u64::from(engine::agreement::LEVEL_SERVED_MIN)
+                    ..=engine::agreement::LEVEL_MAX.into(),
+                "a feature level at which this build serves",
             )?;
             check_range("faults.starts", starts, 1..=levels::EXPLICIT_STARTS_MAX, "1 to 100")?;
         }

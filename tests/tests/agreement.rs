@@ -177,18 +177,15 @@ fn a_build_stops_at_an_agreement_on_more_than_it_speaks() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "long")]
 fn some_simulated_clusters_are_upgraded_while_they_run() {
-    let level = |entry: &CommittedEntry| {
+    let raise = |entry: &CommittedEntry| {
         let agreement = Agreement::read(entry.kind, &entry.payload).unwrap()?;
-        Some((entry.index, agreement.level))
+        (agreement.level == LEVEL_MAX).then_some(entry.index)
     };
     let (mut late, mut never) = (0, 0);
     for seed in 0..60 {
         let run = run_traced(&Scenario::from_seed(seed), Trace::hash_only());
-        match run.log.entries().iter().find_map(level) {
-            Some((index, level)) if index.0 > 20 => {
-                assert_eq!(level, LEVEL_MAX, "seed {seed}");
-                late += 1;
-            }
+        match run.log.entries().iter().find_map(raise) {
+            Some(index) if index.0 > 20 => late += 1,
             Some(_) => {}
             None => never += 1,
         }

@@ -1,8 +1,8 @@
-//! Simulated rolling upgrades from every release, under faults. A release is modelled by its highest level.
+//! Simulated rolling upgrades from the last release, under faults.
 
 use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
 use sim::history::CommittedLog;
-use sim::releases::RELEASES;
+use sim::releases::{PREVIOUS_LEVEL, RELEASES, UPGRADE_SEEDS};
 use sim::scenario::Scenario;
 use tests::scenarios::run_lockstep;
 
@@ -12,27 +12,23 @@ fn levels(log: &CommittedLog) -> Vec<u16> {
     [LEVEL_MIN].into_iter().chain(agreed).collect()
 }
 
-/// Runs seeds of each release, which all must pass, until two have gone from its level to the newest.
+/// Runs seeds, which all must pass, until four have gone from the last release's level to the newest.
 fn assert_upgrades_complete(run: impl Fn(&Scenario) -> CommittedLog) {
-    for release in RELEASES {
-        let runs =
-            release.upgrade_seeds().take(20).map(|seed| levels(&run(&Scenario::from_seed(seed))));
-        let complete =
-            runs.filter(|levels| levels.contains(&release.level) && levels.ends_with(&[LEVEL_MAX]));
-        assert_eq!(complete.take(2).count(), 2, "{release:?}");
-    }
+    let runs = UPGRADE_SEEDS.take(40).map(|seed| levels(&run(&Scenario::from_seed(seed))));
+    let complete = runs.filter(|it| it.contains(&PREVIOUS_LEVEL) && it.ends_with(&[LEVEL_MAX]));
+    assert_eq!(complete.take(4).count(), 4);
 }
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "long")]
-fn every_release_is_upgraded_in_the_lockstep_world() {
+fn the_last_release_is_upgraded_in_the_lockstep_world() {
     assert_upgrades_complete(|scenario| run_lockstep(scenario).log);
 }
 
 #[test]
 #[cfg(feature = "sim")]
 #[cfg_attr(debug_assertions, ignore = "long")]
-fn every_release_is_upgraded_in_the_madsim_world() {
+fn the_last_release_is_upgraded_in_the_madsim_world() {
     let run =
         |scenario: &Scenario| sim::madsim::run_traced(scenario, sim::trace::Trace::hash_only());
     assert_upgrades_complete(|scenario| {

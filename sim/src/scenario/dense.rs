@@ -267,7 +267,7 @@ impl Scenario {
     }
 
     fn add_upgrade(&mut self, stream: &mut Stream) {
-        let level = stream.pick(releases::below_newest_level()).level;
+        let level = releases::PREVIOUS_LEVEL;
         for node in 1..=self.machines() {
             self.add(0, Fault::OldBuild { node, level, starts: 1 });
             self.add_quick_restart(stream, node);

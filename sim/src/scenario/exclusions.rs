@@ -130,11 +130,7 @@ const EXCLUSIONS: &[(Ingredient, &[Ingredient], &str)] = {
             &[Faults(Upgrades)],
             "the gateway of an older release is not modelled",
         ),
-        (
-            Faults(PerformanceModel),
-            &[Faults(Upgrades)],
-            "the first release cannot cope with slow links",
-        ),
+        (Faults(PerformanceModel), &[Faults(Upgrades)], "each has a range of seeds of its own"),
     ]
 };
 

@@ -62,7 +62,6 @@ impl Scenario {
         let mut at_ms = repaired_ms + 9_000;
         let faulty_nodes = match stream.below(6) {
             0 | 1 => stream.between(minority.min(1), minority),
-            // A new cluster needs all its nodes to reach its feature level, which slow disks may delay.
             2 => {
                 self.slow_down_disks(0, stream);
                 0

@@ -1,14 +1,14 @@
 //! Which build each node runs. A build is modelled only by the highest cluster level (protocol version) it supports.
 //!
 //! Owns the random choice of builds: all old, all new, a rolling upgrade, or occasional downgrades. The old
-//! build is the first release, unless the seed is one of another [`Release`]. See `engine::agreement`.
+//! build is the last release. See `engine::agreement`.
 //! Next: `plan` for the restarts.
 
 use super::topics::TOPIC_SEEDS;
 use super::{Fault, Scenario, TimedFault};
-use crate::support::releases::Release;
+use crate::support::releases::{PREVIOUS_LEVEL, UPGRADE_SEEDS};
 use crate::support::streams::Stream;
-use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
+use engine::agreement::LEVEL_MAX;
 use engine::ids::NodeId;
 
 /// A node starts with the old build at most this many times before it is upgraded.
@@ -29,7 +29,7 @@ enum VersionMix {
 
 impl Scenario {
     fn version_mix(&self) -> VersionMix {
-        // Older builds cannot cope with links of high latency or low bandwidth, and have no topics.
+        // These have a subject of their own, or are judged by the newest rules.
         if self.performance_model().is_enabled()
             || TOPIC_SEEDS.contains(&self.seed)
             || !self.runs(super::WorkloadKind::Operations)
@@ -39,8 +39,7 @@ impl Scenario {
         {
             return VersionMix::New;
         }
-        let weights =
-            if Release::of_seed(self.seed).is_some() { [0, 0, 5, 2] } else { [10, 3, 5, 2] };
+        let weights = if UPGRADE_SEEDS.contains(&self.seed) { [0, 0, 5, 2] } else { [10, 3, 5, 2] };
         match Stream::new(self.seed, "builds").weighted(&weights) {
             0 => VersionMix::New,
             1 => VersionMix::Old,
@@ -58,11 +57,10 @@ impl Scenario {
         if let Some((_, level, _)) = self.old_builds().find(|it| it.0 == node.0 && life <= it.2) {
             return level;
         }
-        let release = Release::of_seed(self.seed);
         let is_new = match self.version_mix() {
             VersionMix::New => true,
             VersionMix::Old => false,
-            VersionMix::Rising if release.is_some() => life > 1,
+            VersionMix::Rising if UPGRADE_SEEDS.contains(&self.seed) => life > 1,
             VersionMix::Rising => {
                 let mut stream = Stream::decision(self.seed, "old lives", [node.0]);
                 life > stream.between(0, OLD_BUILD_STARTS_MAX)
@@ -71,7 +69,7 @@ impl Scenario {
                 node != NodeId(1) && Stream::decision(self.seed, "build", [node.0, life]).one_in(2)
             }
         };
-        if is_new { LEVEL_MAX } else { release.map_or(LEVEL_MIN, |release| release.level) }
+        if is_new { LEVEL_MAX } else { PREVIOUS_LEVEL }
     }
 
     /// The node, level and starts of each [`Fault::OldBuild`].
@@ -158,13 +156,11 @@ mod tests {
     }
 
     #[test]
-    fn the_seeds_of_a_release_mix_only_its_level_with_the_newest() {
-        for release in crate::support::releases::RELEASES {
-            for scenario in release.upgrade_seeds().take(20).map(Scenario::from_seed) {
-                let levels = [1, 2, 3].map(|life| scenario.level(NodeId(1), life));
-                assert_eq!(levels[0], release.level, "seed {}", scenario.seed);
-                assert!(levels.iter().all(|it| [release.level, LEVEL_MAX].contains(it)));
-            }
+    fn no_seed_has_a_build_below_the_last_release() {
+        for scenario in (0..500).chain(UPGRADE_SEEDS.take(20)).map(Scenario::from_seed) {
+            let levels = [1, 2, 3].map(|life| scenario.level(NodeId(1), life));
+            assert!(levels.iter().all(|it| [PREVIOUS_LEVEL, LEVEL_MAX].contains(it)));
+            assert!(levels[0] == PREVIOUS_LEVEL || !UPGRADE_SEEDS.contains(&scenario.seed));
         }
     }
 }

@@ -73,7 +73,7 @@ impl Scenario {
     /// Starts each node with the previous release, and restarts it with the newest build.
     pub(crate) fn add_service_upgrades(&mut self) {
         let mut stream = Stream::new(self.seed, "service upgrades");
-        let level = releases::below_newest_level().last().expect("there are releases").level;
+        let level = releases::PREVIOUS_LEVEL;
         for node in 1..=self.nodes {
             let at_ms = stream.between(1, self.faults_ms / 2);
             self.add(0, Fault::OldBuild { node, level, starts: 1 });

@@ -1,6 +1,5 @@
-//! The releases, from each of which the simulator tests rolling upgrades. Real processes are upgraded from the last.
+//! The releases. The data of each opens, and rolling upgrades begin at the last.
 
-use engine::agreement::LEVEL_MAX;
 use std::ops::Range;
 
 /// A released build.
@@ -22,29 +21,13 @@ pub const RELEASES: &[Release] = &[
     Release { commit: "c48f5725", level: 10 },
 ];
 
-/// The releases from which an upgrade raises the feature level, oldest first.
-pub(crate) fn below_newest_level() -> &'static [Release] {
-    &RELEASES[..RELEASES.partition_point(|release| release.level < LEVEL_MAX)]
-}
+/// The feature level from which simulated clusters are upgraded. A release is modelled by its level alone.
+pub const PREVIOUS_LEVEL: u16 = RELEASES[RELEASES.len() - 1].level;
+
+/// The seeds whose clusters all start at [`PREVIOUS_LEVEL`], and are upgraded or rolled back.
+pub const UPGRADE_SEEDS: Range<u64> = 3_001_000_000..3_011_000_000;
 
 /// Whether a build with this highest level takes part in the repair of logs without a leader.
 pub(crate) fn repairs_logs(level_max: u16) -> bool {
     level_max >= 10
-}
-
-const SEEDS_PER_LEVEL: u64 = 1_000_000;
-
-impl Release {
-    /// The seeds whose clusters start on this release and are upgraded: those from 3,007,000,000 for level 7.
-    /// A release is modelled by its level alone, so for one with this build's level they are rolling restarts.
-    #[must_use]
-    pub fn upgrade_seeds(&self) -> Range<u64> {
-        let start = 3_000_000_000 + SEEDS_PER_LEVEL * u64::from(self.level);
-        start..start + SEEDS_PER_LEVEL
-    }
-
-    /// The release among whose [upgrade seeds](Self::upgrade_seeds) this one is.
-    pub(crate) fn of_seed(seed: u64) -> Option<Self> {
-        RELEASES.iter().copied().find(|release| release.upgrade_seeds().contains(&seed))
-    }
 }

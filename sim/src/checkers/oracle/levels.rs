@@ -1,6 +1,6 @@
 //! No node stores or applies an entry above the feature level that its build supports.
 //!
-//! A build of the first release would stop at such an entry, which would break a rolling upgrade. An operation may be
+//! An older build would stop at such an entry, which would break a rolling upgrade. An operation may be
 //! stored at any level: if the agreed level is too low for it, every build replies that it cannot decode it, which the
 //! reference model checks.
 

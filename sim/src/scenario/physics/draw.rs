@@ -9,7 +9,7 @@ use crate::scenario::{
     Scenario, TcpFaultSettings, TimedFault, Workload,
 };
 use crate::support::bounds;
-use crate::support::releases::Release;
+use crate::support::releases::UPGRADE_SEEDS;
 use crate::support::streams::Stream;
 use std::ops::Range;
 
@@ -49,7 +49,7 @@ const WORK_LIMIT_NAMES: &[&str] = &[
 /// tests modify their scenarios. Nor do those of upgrades.
 pub(in crate::scenario) fn has_performance_model(seed: u64) -> bool {
     PERFORMANCE_MODEL_SEEDS.contains(&seed)
-        || seed > 32 && seed % 6 == 3 && Release::of_seed(seed).is_none()
+        || seed > 32 && seed % 6 == 3 && !UPGRADE_SEEDS.contains(&seed)
 }
 
 fn draw_round_trip_ms(stream: &mut Stream) -> u64 {

@@ -137,9 +137,7 @@ impl Family {
                 let seeds = match self {
                     Self::Performance => PERFORMANCE_MODEL_SEEDS,
                     Self::Corruption => CORRUPTION_SEEDS,
-                    _ if world != Gateway && stream.one_in(10) => {
-                        stream.pick(releases::below_newest_level()).upgrade_seeds()
-                    }
+                    _ if world != Gateway && stream.one_in(10) => releases::UPGRADE_SEEDS,
                     _ => 0..PERFORMANCE_MODEL_SEEDS.start,
                 };
                 let scenario = world.draw(stream.between(seeds.start, seeds.end - 1));

@@ -16,10 +16,9 @@ use crate::worlds::real_nodes::library::{self, LibraryCall};
 use crate::worlds::real_nodes::topics;
 use client::{CallError, Client, Options, ReadFrom, Rejected};
 use engine::access::ADMINISTRATOR;
-use engine::agreement::LEVEL_DELIVERY_CONTRACT;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim_tokio::time::Instant;
-use queues::{Action as QueueAction, Command, Message, Precondition, Put, Reply, Transaction};
+use queues::{Command, Message, Precondition, Put, Reply, Transaction};
 use std::sync::Arc;
 
 /// Longest body, in bytes: madsim's TCP delivers one packet per millisecond, so a longer body would delay heartbeats.
@@ -69,13 +68,6 @@ impl Caller for RecordingCaller {
         // In a secured cluster a message's `from` must name the authenticated user.
         if self.shared.lock().secret.is_some() {
             call.request.change_messages(|it| it.from = format!("{ADMINISTRATOR}/{}", it.from));
-        }
-        // On an older cluster the library makes two commands of these, and a call can be matched with only one.
-        if let Request::Operation(it) = &call.request
-            && matches!(it.action, QueueAction::RedriveAt { .. } | QueueAction::RemoveAt { .. })
-            && self.shared.lock().agreed < LEVEL_DELIVERY_CONTRACT
-        {
-            return None;
         }
         if let Some(publishes) = pipelined_publishes(&call.request) {
             return Box::pin(self.enqueue_all(client, publishes)).await;

@@ -5,7 +5,6 @@
 use super::client::Operation;
 use crate::checkers::oracle::Violation;
 use crate::support::streams::Stream;
-use engine::agreement::LEVEL_MAX;
 use engine::ids::NodeId;
 use engine::state_machine::StateMachine;
 
@@ -58,11 +57,6 @@ pub trait Application {
 
     /// The next step of a client without an operation.
     fn next_step(&mut self, client: u64, now_us: u64, stream: &mut Stream) -> ClientStep;
-    /// The level that the nodes announce, if any. A machine with versions needs the newest, and a typed one is never run by
-    /// an older engine.
-    fn level(&self) -> Option<u16> {
-        (Self::Machine::VERSION > 1 || Self::IS_DETACHED).then_some(LEVEL_MAX)
-    }
 
     /// A client's operation has ended; without a reply if its outcome is unknown.
     fn on_reply(&mut self, client: u64, reply: Option<ReplyOf<Self>>);

@@ -23,6 +23,7 @@ use crate::worlds::injector::Runner;
 use crate::worlds::lockstep::event::Event;
 use crate::worlds::lockstep::node::{ClientRequest, NodeInput, address};
 use crate::worlds::lockstep::world::{CheckResult, SimulationTest, World, kind};
+use engine::agreement::LEVEL_MAX;
 use engine::api::{Response, Token};
 use engine::engine::RoleName;
 use engine::ids::{LogIndex, NodeId};
@@ -320,7 +321,6 @@ impl<A: Application> World<'_, MachineTest<'_, A>> {
 
     /// Tells every node the builds of the others.
     fn announce_builds(&mut self) {
-        let Some(level) = self.own.application.level() else { return };
         let versions = self
             .nodes
             .iter()
@@ -328,7 +328,7 @@ impl<A: Application> World<'_, MachineTest<'_, A>> {
         let versions: Vec<_> = versions.collect();
         for replica in self.nodes.iter_mut().filter_map(|node| node.replica.as_mut()) {
             for (node, version) in &versions {
-                replica.note_level(*node, level);
+                replica.note_level(*node, LEVEL_MAX);
                 replica.note_machine_version(*node, *version);
             }
         }
