@@ -130,10 +130,10 @@ step_clippy() {
 
 step_scripts() {
     bash .ci/lint-scripts
-    tests/ci-runner
+    .ci/checks/ci-runner
 }
 
-step_allocators() { tests/allocators; }
+step_allocators() { .ci/checks/allocators; }
 
 step_real-build() {
     cargo test --locked "${real_build[@]}" --no-run
@@ -308,17 +308,17 @@ step_portable() {
         platform:: disk:: directory:: damage:: ownership:: time:: memory:: full:: allocator:: outlet:: shell::receive:: the_demo_
 }
 
-step_platforms() { tests/platforms; }
+step_platforms() { .ci/checks/platforms; }
 
-step_allocator-link() { tests/allocators link; }
+step_allocator-link() { .ci/checks/allocators link; }
 
-step_your-app() { POSTHASTED=$programs/posthasted bash sim/your-app; }
+step_your-app() { POSTHASTED=$programs/posthasted bash .ci/checks/your-app; }
 
 step_tutorial() { POSTHASTE_PROGRAMS=$programs node/embed/tutorial packaged; }
 
 step_rustdoc() { node/package/check-crates; }
 
-step_readme() { tests/readme; }
+step_readme() { .ci/checks/readme; }
 
 step_packages() { node/package/check; }
 

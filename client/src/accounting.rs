@@ -1,5 +1,4 @@
-//! What the cluster knows of lost messages and of applied definitions. Every call needs cluster level 9, and those for
-//! parts need level 10.
+//! What the cluster knows of lost messages and of applied definitions.
 
 use crate::admin::Admin;
 use crate::error::unexpected;

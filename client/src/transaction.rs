@@ -1,5 +1,4 @@
-//! Transactions: settlements, sends and publishes that take effect together or not at all. They need cluster feature
-//! level 8.
+//! Transactions: settlements, sends and publishes that take effect together or not at all.
 
 use crate::api::{Answer, Client};
 use crate::error::{client_closed_error, unexpected};

@@ -1,4 +1,4 @@
-//! Schedules, which send a message to their queue at each tick of a cron expression. They need feature level 9.
+//! Schedules, which send a message to their queue at each tick of a cron expression.
 
 use super::{Queue, QueueError};
 use crate::ambiguity::check_cron;

@@ -1,4 +1,4 @@
-//! One topic: its settings, its subscriptions, and publishing to it. Every call needs cluster feature level 8.
+//! One topic: its settings, its subscriptions, and publishing to it.
 //!
 //! Next: `crate::transaction`, of which a publish is the simplest; `choice` and `pipeline` for filter policies.
 

@@ -211,7 +211,7 @@ pub enum Refusal {
         /// The earlier attempt's result: the number of messages removed, the id of the redrive, or else 0.
         result: u64,
     },
-    /// A message has a priority, and the queue is grouped. Since level 8, like all below.
+    /// A message has a priority, and the queue is grouped.
     #[error("a grouped queue does not support priorities; send without a priority")]
     PriorityInGroups,
     /// The topic does not exist.
@@ -293,7 +293,7 @@ pub enum Refusal {
     /// The queue has no available message with this id.
     #[error("no available message has this id; it may be removed, leased or delayed")]
     NoMessage,
-    /// The destination is at its size limit or its quota, or too small for the message. Since level 9, like all below.
+    /// The destination is at its size limit or its quota, or too small for the message.
     #[error(
         "the destination is at its size limit or memory quota, or too small for the message; receive from it, or raise \
          the limit"

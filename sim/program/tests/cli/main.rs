@@ -1,4 +1,4 @@
-//! The `sim` program, run as its users run it. `tests/readme` also builds and runs a mutant.
+//! The `sim` program, run as its users run it. `.ci/checks/readme` also builds and runs a mutant.
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
 #[cfg(feature = "sim")]
