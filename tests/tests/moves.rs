@@ -1,6 +1,7 @@
 //! Address changes: the leader records them in the membership, automatically or on request.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use engine::agreement::LEVEL_MAX;
 use engine::api::{Ask, AskError, Rejection, Response, Token};
 use engine::ids::NodeId;
 use engine::raft::{Change, ChangeError, ChangeRequest, Step};
@@ -54,6 +55,7 @@ fn a_leader_puts_right_where_members_are_and_machines_may_change_places() {
 #[test]
 fn a_move_that_makes_no_sense_is_refused_with_the_reason() {
     let mut cluster = Cluster::new(2);
+    cluster.raise_level(LEVEL_MAX);
     let mut refused = |ask: &Ask| match cluster.agree(ask).unwrap_err() {
         AskError::Rejected(Rejection::Change(error)) => error,
         other => panic!("{other}"),
@@ -74,6 +76,7 @@ fn a_move_that_makes_no_sense_is_refused_with_the_reason() {
 #[test]
 fn a_change_that_waits_for_a_member_which_has_moved_goes_on_when_that_is_said() {
     let mut cluster = Cluster::new(3);
+    cluster.raise_level(LEVEL_MAX);
     let leader = cluster.leader().unwrap();
     let [gone, moved] = [leader % 3 + 1, (leader + 1) % 3 + 1];
     cluster.nodes.cut_off.extend([gone, moved].map(NodeId));

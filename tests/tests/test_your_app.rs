@@ -38,7 +38,8 @@ fn an_order_service_that_gives_the_id_charges_nobody_twice() {
 fn an_order_service_that_only_remembers_is_found_to_charge_twice() {
     let found = find_failure(0..20, |seed| order_service(seed, DedupStrategy::Remembers));
     let (_, verdict) = found.expect("one of these seeds kills billing at the wrong moment");
-    assert!(verdict.to_string().contains("was charged 2 times"), "{verdict}");
+    let is_repeated = |times| verdict.to_string().contains(&format!("was charged {times} times"));
+    assert!((2..10).any(is_repeated), "{verdict}");
 }
 
 async fn send_and_receive(cluster: Cluster) -> Result<(), String> {
@@ -58,18 +59,16 @@ fn nothing_fails_on_a_calm_cluster() {
 }
 
 #[test]
-fn a_new_cluster_waits_briefly_for_a_late_member_instead_of_refusing_newer_calls() {
-    for (start_ms, expected) in [(900, Ok(())), (7_000, Err(client::QueueError::TooOld))] {
-        let text = format!(
-            "seed = 2000000000\nnodes = 3\nfaults_ms = 8000\nhealing_ms = 20000\nfaults = [\
-             {{ at_ms = 50, fault = 'kill', node = 3 }}, {{ at_ms = {start_ms}, fault = 'restart', node = 3 }}]"
-        );
-        let outcome = Simulation::of(Scenario::parse(&text).unwrap()).run(async move |cluster| {
-            let created = cluster.connect().await.queue("q").create(Default::default()).await;
-            if created == expected { Ok(()) } else { Err(format!("{created:?}")) }
-        });
-        assert!(outcome.verdict.is_ok(), "{start_ms} ms: {}", outcome.verdict);
-    }
+fn a_new_cluster_with_a_member_down_has_every_feature() {
+    let text = "seed = 2000000000\nnodes = 3\nfaults_ms = 8000\nhealing_ms = 20000\nfaults = [\
+                { at_ms = 50, fault = 'kill', node = 3 }, { at_ms = 7000, fault = 'restart', node = 3 }]";
+    let outcome = Simulation::of(Scenario::parse(text).unwrap()).run(async move |cluster| {
+        let (client, start) = (cluster.connect().await, madsim_tokio::time::Instant::now());
+        // Only feature level 11 knows this call.
+        client.admin().overdue_limits().await.map_err(|error| error.to_string())?;
+        if start.elapsed() < Duration::from_secs(3) { Ok(()) } else { Err("it waited".to_owned()) }
+    });
+    assert!(outcome.verdict.is_ok(), "{}", outcome.verdict);
 }
 
 /// Receives with a timeout of about 3 ms, so that most receives are cancelled midway.

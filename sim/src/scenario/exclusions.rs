@@ -83,7 +83,11 @@ const EXCLUSIONS: &[(Ingredient, &[Ingredient], &str)] = {
             &[Faults(Clocks), Faults(Membership), Faults(PerformanceModel)],
             "its time limit and its majority follow from the scenario's disks, links and initial members",
         ),
-        (Applications, &[Faults(Upgrades)], "the checker expects the rules of the newest feature level"),
+        (
+            Applications,
+            &[Faults(Upgrades)],
+            "the checker expects the rules of the newest feature level",
+        ),
         (
             Embedded,
             &[In(World::Lockstep), In(World::Gateway), In(World::Processes)],

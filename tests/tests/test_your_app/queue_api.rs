@@ -1,32 +1,11 @@
-//! `send`, `receive` and `settle` can do all that the calls of the first release can.
+//! Generated ids, and receives that are cancelled.
 
 use client::{NewMessage, QueueError, ReceiveMode, SendOptions};
 use sim::app::{Simulation, each_seed};
-use sim::scenario::Scenario;
 use std::time::Duration;
 
 /// The first of the seeds in which no node runs an older release.
 const NEWEST_BUILD: u64 = 2_000_000_000;
-
-#[test]
-fn a_send_needs_a_newer_feature_level_only_for_its_options_or_large_headers() {
-    let text = "seed = 2000000000\nnodes = 1\nfaults_ms = 1000\nhealing_ms = 20000\n\
-                faults = [{ at_ms = 0, fault = \"old_build\", node = 1, level = 1, starts = 9 }]";
-    each_seed(0..1, |_| {
-        Simulation::of(Scenario::parse(text).unwrap()).run(|cluster| async move {
-            let queue = cluster.connect().await.queue("q");
-            let with_header = |bytes| NewMessage::default().header("k", "v".repeat(bytes));
-            let id = queue.send(with_header(1_023), SendOptions::default()).await?.id;
-            assert!(queue.get(id).await?.is_some());
-            for (bytes, delay) in [(1_024, 0), (1, 1)] {
-                let sent =
-                    queue.send(with_header(bytes), SendOptions::default().delayed(delay)).await;
-                assert_eq!(sent, Err(QueueError::TooOld));
-            }
-            Ok::<_, QueueError>(())
-        })
-    });
-}
 
 #[test]
 fn a_generated_id_is_forgotten_only_on_request() {
@@ -34,8 +13,6 @@ fn a_generated_id_is_forgotten_only_on_request() {
         Simulation::calm(NEWEST_BUILD + seed).run(|cluster| async move {
             let client = cluster.connect().await;
             let transient = client.queue("q").with_transient_ids();
-            // The client asks for the feature level after this many ids.
-            transient.send_many(vec![Default::default(); 1_024]).await?;
             for (queue, is_remembered) in [(transient, false), (client.queue("q"), true)] {
                 let id = queue.send(NewMessage::default(), SendOptions::default()).await?.id;
                 queue.remove(&[id]).await?;

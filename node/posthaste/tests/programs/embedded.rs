@@ -119,6 +119,9 @@ async fn nodes_that_die_amid_commands_repeat_none_and_lose_none() {
         };
         let (answer, ()) = tokio::join!(client.command(b"once"), die);
         assert_eq!(answer.unwrap().reply.0, count);
+        // A child that another test is just starting may still have a copy of the listener.
+        let address = &addresses[usize::try_from(leader.0).unwrap() - 1];
+        until("the port is closed", async || std::net::TcpStream::connect(address).is_err()).await;
         let data = home.path().join(leader.to_string());
         nodes[usize::try_from(leader.0).unwrap() - 1] = start(DataDirectory::open(&data).unwrap());
     }

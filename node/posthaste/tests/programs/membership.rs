@@ -2,7 +2,8 @@
 
 use crate::support::{
     Cluster, Process, TEST_TIMEOUT, assert_contains, command, created_cluster_id, free_addresses,
-    member_flags, run, stderr_of_failure, until, wait_for_feature_level, wait_for_view,
+    member_flags, parse_json_lines, posthaste, run, stderr_of_failure, stdout_of_success, until,
+    wait_for_feature_level, wait_for_view,
 };
 use crate::{Sends, receive_all};
 use bytes::BytesMut;
@@ -445,4 +446,25 @@ async fn only_the_leader_reports_which_members_block_a_protocol_upgrade() {
             }
         }
     }
+}
+
+#[tokio::test]
+async fn members_are_shown_with_their_roles_for_people_and_for_programs() {
+    let (cluster, _client) = Cluster::with_client(1, &[]).await;
+    let members = |arguments: &[&str]| {
+        let start = ["--nodes", &cluster.addresses[0], "members"];
+        stdout_of_success(&posthaste(&[&start, arguments].concat()))
+    };
+    let learner = free_addresses(1).remove(0);
+    members(&["add", &learner, "--learner"]);
+    let shown = members(&[]);
+    let lines = Vec::from_iter(shown.lines());
+    assert_eq!(lines.len(), 5, "{lines:?}");
+    assert!(lines[1].contains("voter") && lines[1].contains("yes"), "{lines:?}");
+    assert!(lines[2].contains(&learner) && lines[2].contains("learner"), "{lines:?}");
+    assert_contains(lines[4], "The cluster is at feature level 11");
+
+    let rows = parse_json_lines(&members(&["--json"]));
+    assert_eq!((&rows[1]["node"], &rows[1]["role"]), (&2.into(), &"learner".into()));
+    assert_eq!((&rows[0]["leader"], &rows[1]["leader"]), (&true.into(), &false.into()));
 }

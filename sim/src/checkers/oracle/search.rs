@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Longest history that is searched.
 pub const OPERATIONS_MAX: usize = 64;
+/// An operation without an answer may take effect at any later point, so each multiplies the orders.
+const UNANSWERED_MAX: usize = 6;
 
 /// A client request, reduced to the queue names, message ids and counts that the linearizability search needs.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -73,37 +75,19 @@ pub struct Event {
     pub told: Option<ObservedReply>,
 }
 
-/// A message's dedup key: its id and, if ids are per queue, the queue that it was sent to.
-type DedupKey = (MessageId, Option<String>);
-
 /// The sequential model of the search: queues that hold only message ids.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct IdQueues {
-    are_per_queue: bool,
-    known: BTreeSet<DedupKey>,
-    queues: BTreeMap<String, Vec<DedupKey>>,
+    known: BTreeSet<(String, MessageId)>,
+    queues: BTreeMap<String, Vec<MessageId>>,
 }
 
 impl IdQueues {
-    /// Whether the message is a duplicate. An id that was sent while ids were still cluster-wide makes it one, unless
-    /// that earlier message is now in another queue.
-    fn is_known(&self, queue: &String, id: MessageId) -> bool {
-        let older = (id, None);
-        let is_elsewhere =
-            || self.queues.iter().any(|(other, names)| other != queue && names.contains(&older));
-        let is_older_known = self.known.contains(&older);
-        self.known.contains(&(id, Some(queue.clone())))
-            || is_older_known && !(self.are_per_queue && is_elsewhere())
-    }
-
-    fn send(&mut self, queue: &String, id: MessageId) -> bool {
-        let is_known = self.is_known(queue, id);
-        if !is_known {
-            let name = (id, self.are_per_queue.then(|| queue.clone()));
-            self.known.insert(name.clone());
-            self.queues.entry(queue.clone()).or_default().push(name);
-        }
-        is_known
+    /// Returns whether the message is a duplicate.
+    fn send(&mut self, queue: &str, id: MessageId) -> bool {
+        let is_new = self.known.insert((queue.into(), id));
+        self.queues.entry(queue.into()).or_default().extend(is_new.then_some(id));
+        !is_new
     }
 
     fn apply(&mut self, question: &Question) -> ObservedReply {
@@ -115,18 +99,16 @@ impl IdQueues {
             }
             Question::Take { queue, max } => {
                 let ids = self.queues.entry(queue.clone()).or_default();
-                ObservedReply::Messages(
-                    ids.drain(..ids.len().min(*max)).map(|(id, _)| id).collect(),
-                )
+                ObservedReply::Messages(ids.drain(..ids.len().min(*max)).collect())
             }
             Question::Browse { queue, max } => {
                 let ids = self.queues.get(queue).unwrap_or(&empty);
-                ObservedReply::Messages(ids.iter().take(*max).map(|(id, _)| *id).collect())
+                ObservedReply::Messages(ids.iter().take(*max).copied().collect())
             }
             Question::Delete { queue, ids } => {
                 let waiting = self.queues.entry(queue.clone()).or_default();
                 let delete = |id: &MessageId| {
-                    let at = waiting.iter().position(|(other, _)| other == id);
+                    let at = waiting.iter().position(|other| other == id);
                     at.map(|at| waiting.remove(at)).is_some()
                 };
                 ObservedReply::Deleted(ids.iter().map(delete).collect())
@@ -155,7 +137,8 @@ pub fn events(history: &History) -> Option<Vec<Event>> {
         Some(Event { invoked_us: operation.invoked_us, returned_us, question, told })
     });
     let events: Vec<Event> = events.collect::<Option<_>>()?;
-    (events.len() <= OPERATIONS_MAX).then_some(events)
+    let unanswered = events.iter().filter(|event| event.told.is_none()).count();
+    (events.len() <= OPERATIONS_MAX && unanswered <= UNANSWERED_MAX).then_some(events)
 }
 
 fn question_from_action(action: &Action) -> Option<Question> {
@@ -206,8 +189,7 @@ fn observed_result(reply: &Reply, messages: &[MessageId]) -> Option<ObservedRepl
     }
 }
 
-/// Whether some order of the events respects real time and explains every answer. The cluster may switch to per-queue
-/// ids at any point, because a history does not show when it did.
+/// Whether some order of the events respects real time and explains every answer.
 ///
 /// # Panics
 /// If there are more than [`OPERATIONS_MAX`] events.
@@ -221,10 +203,6 @@ pub fn is_linearizable(events: &[Event]) -> bool {
     while let Some((placed, ids)) = open.pop() {
         if placed & goal == goal {
             return true;
-        }
-        let agreed = IdQueues { are_per_queue: true, ..ids.clone() };
-        if seen.insert((placed, agreed.clone())) && !ids.are_per_queue {
-            open.push((placed, agreed));
         }
         let is_open = |ordinal: usize| placed >> ordinal & 1 == 0;
         // To respect real time, the next event in the order must have been invoked before any remaining event returned.

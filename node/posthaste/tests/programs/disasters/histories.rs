@@ -172,3 +172,26 @@ async fn a_majority_that_was_rolled_back_and_uses_a_term_again_is_found_out() {
         site.doctor_until(|it| it.contains("has lost acknowledged data")).await;
     }
 }
+
+#[tokio::test]
+async fn a_term_that_was_used_again_is_found_out_after_a_further_election() {
+    let mut site = Site::new(&[]);
+    site.with_messages(0..5).await;
+    site.kill_all();
+    let older = [1, 2].map(|number| site.file(&format!("snapshot-{number}")));
+    (1..).zip(&older).for_each(|(number, to)| copy_directory(&site.data(number), to));
+    site.with_messages(5..15).await;
+    [1, 2].into_iter().for_each(|number| site.kill(number));
+    // The second run makes the last entry durable, so that no leader has to send it again.
+    site.nodes[2].as_mut().unwrap().terminate();
+    site.start(3, &[]).wait_for_line("pre-candidate");
+    site.nodes[2].as_mut().unwrap().terminate();
+    (1..).zip(&older).for_each(|(number, volume)| site.attach(number, volume));
+    for numbers in [20..60, 60..61] {
+        site.kill_all();
+        [1, 2].into_iter().for_each(|number| _ = site.start(number, &[]));
+        send_each(&site.connect().await, numbers).await;
+    }
+    site.start(3, &[]);
+    site.doctor_until(|it| it.contains("has lost acknowledged data")).await;
+}

@@ -15,26 +15,6 @@ fn reserve_node_4(cluster: &FakeCluster) {
 }
 
 #[tokio::test]
-async fn members_are_shown_with_their_roles_for_people_and_for_programs() {
-    let cluster = FakeCluster::start().await;
-    reserve_node_4(&cluster);
-    let shown = run(&cluster, "posthaste members").await;
-    let lines: Vec<&str> = shown.out.lines().collect();
-    assert_eq!(lines.len(), 7, "{lines:?}");
-    assert!(
-        lines[6].starts_with("The cluster is at feature level 1: the leader, node 1,"),
-        "{lines:?}"
-    );
-    assert!(lines[1].contains("voter") && lines[1].contains("yes"), "{lines:?}");
-    assert!(lines[4].contains("n4:1") && lines[4].contains("learner"), "{lines:?}");
-
-    let shown = run(&cluster, "posthaste members --json").await;
-    let rows = parse_json_lines(&shown.out);
-    assert_eq!((&rows[3]["node"], &rows[3]["role"]), (&4.into(), &"learner".into()));
-    assert_eq!((&rows[0]["leader"], &rows[1]["leader"]), (&true.into(), &false.into()));
-}
-
-#[tokio::test]
 async fn status_shows_the_counts_of_disk_damage_and_repairs() {
     let cluster = FakeCluster::start().await;
     let shown = run(&cluster, "posthaste status --json").await;

@@ -1,7 +1,6 @@
 //! A cluster in one process: real sockets, real sessions and queues, and no replication. One shared
 //! log stands for what the nodes agree on, so a test decides who leads, who is killed and which
-//! answers are lost, and then looks at what was applied. It stays at feature level 1, so its
-//! clients receive with `pull` and `ack`.
+//! answers are lost, and then looks at what was applied.
 
 mod command_line;
 mod failover;
@@ -11,6 +10,7 @@ mod operations;
 use crate::support::free_listeners;
 use bytes::{Bytes, BytesMut};
 use client::{Client, Options};
+use engine::agreement::Agreement;
 use engine::api::{BackupAnswer, CommandError, DamageStats, Rejection, Response};
 use engine::hlc::Hlc;
 use engine::ids::{ClusterId, LogIndex, NodeId, Term};
@@ -106,9 +106,11 @@ impl FakeCluster {
             listeners.push(listener);
         }
         let addresses = view.nodes.iter().map(|node| node.address.clone()).collect();
+        let mut queues = Queues::new(&limits);
+        queues.agree(LogIndex::ZERO, &Agreement::newest(&limits));
         let world = ClusterState {
             sessions: Sessions::new(&limits),
-            queues: Queues::new(&limits),
+            queues,
             mood: LeaderBehavior::Serves,
             frozen: None,
             membership: Membership::founding(
