@@ -4,8 +4,9 @@
 //! ignores the leader's entries, and the engine stops it.
 
 use super::{Raft, SnapshotMeta};
-use crate::ids::{LogIndex, LogPosition};
+use crate::ids::{LogIndex, LogPosition, NodeId};
 use crate::record::Record;
+use alloc::collections::BTreeMap;
 
 impl Raft {
     /// An entry of the leader's log that contradicts the committed ones, once there has been one.
@@ -41,13 +42,32 @@ impl Raft {
         conflict.is_none()
     }
 
-    /// Whether the leader looks for a match before its term, although this member has committed entries of that term.
-    /// It has to send them again, for [`agrees_in_time`](Self::agrees_in_time).
+    /// `saved` are the members' positions from this one's earlier run, if it had one.
+    pub(crate) fn note_restart(&mut self, saved: &BTreeMap<NodeId, LogPosition>) {
+        self.end_at_restart = saved.contains_key(&self.settings.node).then(|| self.log.last());
+    }
+
+    /// After a restart, a rejection asks for the last entry again, so that [`agrees_in_time`](Self::agrees_in_time) has
+    /// one to compare.
+    pub(super) fn hint_with_overlap(&self, hint: LogPosition) -> LogPosition {
+        match self.is_end_unverified() && hint == self.log.last() {
+            true => self.log.last_not_after(hint.index.previous(), hint.term),
+            false => hint,
+        }
+    }
+
+    fn is_end_unverified(&self) -> bool {
+        self.end_at_restart == Some(self.log.last())
+            && self.log.last_index() > self.log.base().index.next()
+    }
+
+    /// Whether the leader looks for a match before committed entries that it has to send again, for
+    /// [`agrees_in_time`](Self::agrees_in_time): those of its own term, or the last one after a restart.
     pub(super) fn doubts_term(&self, previous: LogPosition, last_new: LogIndex) -> bool {
         let is_probe = previous.index == last_new && last_new > self.log.base().index;
-        is_probe
-            && previous.term < self.term
-            && self.log.term_at(self.commit_index) == Some(self.term)
+        let is_before_term =
+            previous.term < self.term && self.log.term_at(self.commit_index) == Some(self.term);
+        is_probe && (is_before_term || self.is_end_unverified() && last_new < self.validated_index)
     }
 
     pub(super) fn agrees_with_snapshot(&mut self, meta: &SnapshotMeta) -> bool {

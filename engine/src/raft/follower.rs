@@ -124,7 +124,7 @@ impl Raft {
         let hint = if hint.index < self.log.base().index { self.log.base() } else { hint };
         let previous_index = previous.index;
         let outcome = if self.is_whole() {
-            AppendOutcome::Rejected { previous_index, hint }
+            AppendOutcome::Rejected { previous_index, hint: self.hint_with_overlap(hint) }
         } else {
             AppendOutcome::Lost { previous_index, hint }
         };

@@ -142,6 +142,8 @@ pub struct Raft {
     uncertain_tail: UncertainTail,
     /// See `conflict`.
     conflicting_entry: Option<LogPosition>,
+    /// The end of the log when this member came back from an earlier run; see `conflict`.
+    end_at_restart: Option<LogPosition>,
     /// The entry that removed this member, as reported by another.
     removed_at: Option<LogIndex>,
     /// The entry since which the members agree on settings; 0 if they do not yet.
@@ -211,6 +213,7 @@ impl Raft {
             promises: Promises::recovered(recovered.vouched),
             uncertain_tail: UncertainTail::default(),
             conflicting_entry: None,
+            end_at_restart: None,
             removed_at: None,
             agreed_at: LogIndex::ZERO,
             handicap: HealthFlags::default(),
