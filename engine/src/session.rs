@@ -285,6 +285,11 @@ impl<R: Clone> Sessions<R> {
         }
     }
 
+    /// Whether no session has ever been opened, so that no client has written anything.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.id_last == SessionId::ZERO
+    }
+
     /// An empty table whose ids begin `skipped` after the last of this one.
     pub fn empty_after(&self, skipped: u64) -> Self {
         Self { id_last: SessionId(self.id_last.0 + skipped), ..Self::new(&Limits::default()) }

@@ -89,8 +89,10 @@ fn below_level_10_nobody_is_served_and_a_quorum_raises_the_level() {
     }
 
     cluster.send(6..=7);
-    assert_eq!(cluster.member(leader).replica.agreement().level, LEVEL_MAX);
     assert_eq!(cluster.browse(leader), [1, 2, 3, 4, 5, 6, 7]);
+    cluster.wait(Micros::from_secs(2));
+    let level = cluster.member(leader).replica.agreement().level;
+    assert_eq!(level, LEVEL_SERVED_MIN, "node {down} may come back with the last release");
 }
 
 #[test]

@@ -179,13 +179,14 @@ impl<S: StateMachine> Engine<S> {
         // Include removed members that still receive the log.
         let members = self.raft.membership().members().iter().map(|member| member.node);
         let nodes = members.chain(self.raft.followed());
-        let levels = nodes.map(|node| self.member_level(node, now.monotonic));
-        let level = match self.is_below_served_level() {
-            // Nobody is served until the raise, so it cannot wait for a member that has never connected.
-            true => levels.filter_map(|it| it.level).min(),
-            false => levels.map(|it| it.level.filter(|_| it.is_there)).min().flatten(),
-        };
-        let level = level.unwrap_or(LEVEL_MIN);
+        let levels = Vec::from_iter(nodes.map(|node| self.member_level(node, now.monotonic)));
+        let of_all = levels.iter().map(|it| it.level.filter(|_| it.is_there)).min().flatten();
+        // Nobody is served below that level, so the raise cannot wait for an absent member. Only a cluster without data
+        // goes further, since that member may be held at the level of the last release.
+        let of_quorum =
+            levels.iter().filter_map(|it| it.level).min().filter(|_| self.is_below_served_level());
+        let quorum_max = if self.sessions.is_unused() { LEVEL_MAX } else { LEVEL_SERVED_MIN };
+        let level = of_all.max(of_quorum.map(|it| it.min(quorum_max))).unwrap_or(LEVEL_MIN);
         // A leader that removes itself is no member any more, but it still writes and applies this entry.
         let own = self.member_level(self.raft.node(), now.monotonic).level.unwrap_or(LEVEL_MIN);
         crate::probes::Probe(

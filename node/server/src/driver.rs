@@ -56,7 +56,7 @@ use crate::text::program::join_instruction;
 use admission::Admission;
 use agreement::LoggedClusterSettings;
 use clock::Clock;
-use engine::agreement::{LEVEL_SERVED_MIN, ReplicatedSettings};
+use engine::agreement::ReplicatedSettings;
 use engine::api::{LimitedResource, Rejection, Response, Token};
 use engine::engine::RoleName;
 use engine::hlc::Hlc;
@@ -207,10 +207,10 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let (security, edge) = (options.security, edges.peers.clone());
     let dialling =
         DialerContext { identity, claims, levels, edge, window, seed, security, machine };
-    let (mut disk, settings) = (ports.disk, config.clone());
+    let (disk, settings) = (ports.disk, config.clone());
     let mut setup = Box::<Setup>::default();
     setup.level_max = dialling.levels.max;
-    setup.level_hold = options.level_hold.map(|hold| hold.max(LEVEL_SERVED_MIN));
+    setup.level_hold = options.level_hold;
     // A released machine has no name, and may have got by with snapshots whose bytes differ.
     setup.compares_states = dialling.machine.name != MachineName::Unnamed;
     setup.is_timeout_adaptive = options.is_timeout_adaptive;
@@ -218,7 +218,6 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     setup.time_servers = options.time_servers.iter().map(|name| poll_interval(name)).collect();
     setup.log_positions = dialling.claims.saved_log_positions();
     let open = move |cancellation: &Cancellation| {
-        dialling.levels.check_hold(disk.recovery())?;
         Driver::open((&settings, setup), clock, disk, cancellation, done, dialling, served)
     };
     let Some(driver) = open_unless_stopped(&mut shutdown, open).await else { return Ok(()) };
@@ -349,6 +348,8 @@ struct Driver<D, C, S: Service> {
     /// Set once the node was asked to stop.
     stopping: Option<Stopping>,
     logged_agreement: LoggedClusterSettings,
+    /// A peer that allows no level at which this node serves, and its level.
+    outdated_peer: Option<(NodeId, u16)>,
     logged_checks: StateChecks,
     logged_health: MachineHealth,
     admission: Admission,
@@ -454,6 +455,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             condition: Condition::default(),
             stopping: None,
             logged_agreement: LoggedClusterSettings::new(ReplicatedSettings::of(&config.limits)),
+            outdated_peer: None,
             admission: Admission::default(),
             logged_checks: StateChecks::default(),
             logged_health: MachineHealth::default(),
@@ -529,6 +531,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.outputs = outputs;
         performed?;
         self.sync_agreed_level_and_settings();
+        self.check_outdated_peer()?;
         self.enforce_access_changes();
         self.peers.expire(self.now.monotonic);
         self.clients.expire(self.now.monotonic);
@@ -726,9 +729,10 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             Inbound::Displaced { peer, at, by } => self.on_rejected(peer, at, Some(by)),
             Inbound::Speaks { node, level, machine_version } => {
                 self.note_evidence_reader(node, level);
-                self.on_link(node, LinkEvent::Level(level));
+                self.on_negotiated_level(node, level);
                 self.on_link(node, LinkEvent::MachineVersion(machine_version));
             }
+            Inbound::Announces { node, level } => self.on_announced_level(node, level),
             Inbound::Dialled { dialer, to, reached } => {
                 if reached.is_none() {
                     self.on_link(to, LinkEvent::MachineVersion(None));

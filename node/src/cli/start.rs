@@ -18,6 +18,7 @@ use crate::settings::{
 };
 use crate::{DataDirectory, MachinePorts, Observer, Ports};
 use client::Options;
+use engine::agreement::LEVEL_SERVED_MIN;
 use engine::state_machine::MachineName;
 use engine::storage::Identity;
 use gateway::{DefinitionsState, HostNames, Lifecycle};
@@ -196,6 +197,7 @@ impl RunArgs {
         };
         errors.extend(founders.as_ref().and_then(|it| it.check_directory(data?)));
         errors.extend(gathered.check());
+        errors.extend(self.check_hold(gathered));
         // A malformed address, or a secret in an unreadable part of the file, would be reported as exposure too.
         if errors.is_empty() {
             let given = founders.as_ref().and_then(Founders::own_address).map(str::to_owned);
@@ -232,6 +234,17 @@ impl RunArgs {
         DefinitionsFile::read(path, is_open, has_encrypted_disks, is_for_tests).map(Some)
     }
 
+    /// The error for a hold under which the node could not serve.
+    fn check_hold(&self, gathered: &MergedSettings) -> Option<String> {
+        let hold = self.hold_feature_level.or(gathered.startup.hold_feature_level)?;
+        (hold < LEVEL_SERVED_MIN).then(|| {
+            format!(
+                "--hold-feature-level is {hold}, but this release serves from level {LEVEL_SERVED_MIN} on; remove the \
+                 hold from all nodes, and upgrade once `posthaste members` shows that level"
+            )
+        })
+    }
+
     /// Checks the settings and the definitions, and begins to log. `is_for_tests` is set by `single`.
     pub(super) fn setup(
         self,
@@ -241,6 +254,7 @@ impl RunArgs {
     ) -> Result<ValidatedSettings, Failure> {
         let mut errors = gathered.check();
         errors.extend(misspelt_variable_errors());
+        errors.extend(self.check_hold(&gathered));
         if !errors.is_empty() {
             return Err(combine_errors(errors));
         }

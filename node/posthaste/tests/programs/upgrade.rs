@@ -120,7 +120,7 @@ async fn an_upgrade_with_a_hold_serves_new_clients_and_is_rolled_back_and_then_f
 
 #[tokio::test]
 #[ignore = "builds the release: `.ci/run upgrades`"]
-async fn a_cluster_that_is_held_below_level_10_refuses_a_new_node_until_the_advice_is_followed() {
+async fn a_cluster_that_is_held_below_level_10_stops_a_new_node_until_the_advice_is_followed() {
     let (released, new, hold) = (Build::released(), Build::new(), "--hold-feature-level=9");
     let mut cluster = Cluster::init_with_binary(&released.server, free_addresses(3));
     cluster.start_all(&[hold]);
@@ -130,19 +130,20 @@ async fn a_cluster_that_is_held_below_level_10_refuses_a_new_node_until_the_advi
     queue.send("boots".into(), Default::default()).await.unwrap();
 
     cluster.kill(NodeId(1));
-    let held = crate::support::run(&["start", "--data", &cluster.data(NodeId(1)), hold]);
-    assert!(stderr_of(&held).contains("serves only from feature level 10 on"), "{held:?}");
-    cluster.server = new.server;
+    let refused = crate::support::run(&["start", "--data", &cluster.data(NodeId(1))]);
+    assert!(stderr_of(&refused).contains("allows only feature level 9, and this"), "{refused:?}");
     cluster.start_node(NodeId(1), &[]);
-    cluster.process(NodeId(1)).wait_for_line("the peer allows only feature level 9");
     queue.send("a hat".into(), Default::default()).await.unwrap();
     assert_eq!(client.admin().agreement().await.unwrap().agreement.level, 9);
 
     // Node 3 stays down.
     cluster.kill_all();
+    cluster.server = new.server;
     [1, 2].into_iter().for_each(|node| cluster.start_node(NodeId(node), &[]));
     assert_eq!(queue.browse(None, 9).await.unwrap().len(), 2);
-    assert_eq!(client.admin().agreement().await.unwrap().agreement.level, LEVEL_MAX);
+    assert_eq!(client.admin().agreement().await.unwrap().agreement.level, RELEASE.level);
+    cluster.start_node(NodeId(3), &[]);
+    wait_for_level(&client, LEVEL_MAX).await;
 }
 
 /// The feature level must be the release's until the last restart.

@@ -3,6 +3,7 @@
 use super::Driver;
 use super::audit::AuditEvent;
 use crate::driver::service::Service;
+use crate::error::NodeError;
 use crate::log;
 use crate::net::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
@@ -10,8 +11,9 @@ use crate::security::Security;
 use crate::text::quantities::Span;
 use engine::agreement::{Agreement, LEVEL_SERVED_MIN, ReplicatedSettings};
 use engine::api::{AskError, Rejection};
+use engine::ids::NodeId;
 use engine::limits::{self, Limits};
-use engine::replica::driver::Input;
+use engine::replica::driver::{Input, LinkEvent};
 use engine::time::Micros;
 use engine::wire::evidence::Evidence;
 use engine::wire::operator::{AdminRequest, AdminResponse};
@@ -51,6 +53,40 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 log::warn!("{difference}");
             }
         }
+    }
+
+    /// Takes the level of a handshake as the peer's, unless that is only this node's hold and the peer has said more.
+    pub(super) fn on_negotiated_level(&mut self, peer: NodeId, level: u16) {
+        let is_known = || {
+            let members = self.replica.agreement_status(self.now).members;
+            members.iter().any(|it| it.node == peer && it.level.is_some())
+        };
+        if !(self.dialling.levels.is_limited_by_hold(level) && is_known()) {
+            self.on_announced_level(peer, level);
+        }
+    }
+
+    pub(super) fn on_announced_level(&mut self, peer: NodeId, level: u16) {
+        self.on_link(peer, LinkEvent::Level(level));
+        self.outdated_peer.take_if(|it| it.0 == peer);
+        self.outdated_peer =
+            self.outdated_peer.or((level < LEVEL_SERVED_MIN).then_some((peer, level)));
+    }
+
+    /// Stops a node that could serve only by raising the level behind a running member. It judges by all that it knows
+    /// to be committed, so no such member stops a cluster that is past it.
+    pub(super) fn check_outdated_peer(&self) -> Result<(), NodeError> {
+        let Some((peer, level)) = self.outdated_peer else { return Ok(()) };
+        if self.replica.agreement().level >= LEVEL_SERVED_MIN
+            || self.replica.applied_index() < self.replica.raft().commit_index()
+        {
+            return Ok(());
+        }
+        Err(NodeError::refused(format!(
+            "node {peer} allows only feature level {level}, and this release serves from level {LEVEL_SERVED_MIN} on. \
+             Start this node with its previous release again. Then either run 0.1.3 without a hold on all nodes first, \
+             or stop all nodes and start them with this release"
+        )))
     }
 
     pub(super) fn on_admin_request(

@@ -76,6 +76,8 @@ pub(crate) enum Inbound {
     Dialled { dialer: DialerId, to: NodeId, reached: Option<DialledAddresses> },
     /// A peer announced its protocol level and, unless its build is too old, its state machine's version.
     Speaks { node: NodeId, level: u16, machine_version: Option<u8> },
+    /// A peer allows this level, which no handshake of this node has shown.
+    Announces { node: NodeId, level: u16 },
     /// A packet from the time server with this index.
     ServerTime { server: usize, packet: Vec<u8> },
     /// Peer `by` has recorded a different data directory id for this node, so this node has lost its earlier data.

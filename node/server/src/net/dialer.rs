@@ -4,7 +4,6 @@
 //! connection only to detect that it has ended. Messages for a node that is not connected are dropped; Raft repeats
 //! what matters. Next: `listener` for the other end.
 
-use super::levels::RAISE_ADVICE;
 use crate::config::have_same_name;
 use crate::disk::claims::DirectoryIdRegistry;
 use crate::log;
@@ -39,6 +38,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
+/// The initial members of a cluster decide to bootstrap it within this time of each other.
+const BOOTSTRAP_SKEW: Duration = Duration::from_secs(1);
 /// First and longest timeout per address, if a peer has several candidates; doubles each round.
 const ADDRESS_TIMEOUTS: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
 /// The connect timeout per socket address. A name may resolve to several, and the first may never answer.
@@ -106,7 +107,7 @@ pub(crate) enum DialError {
     )]
     TooOld { level: u16, agreed: u16 },
     #[error(
-        "the peer allows only feature level {level}, and this release serves from level {LEVEL_SERVED_MIN} on; {RAISE_ADVICE}"
+        "the peer allows only feature level {level}, and this release serves from level {LEVEL_SERVED_MIN} on; upgrade it, or remove its hold"
     )]
     BelowServedLevel { level: u16 },
     #[error(
@@ -140,7 +141,7 @@ impl Dialer {
         let mut places: Vec<_> = self.callee.places.iter().cloned().map(Resolver::new).collect();
         let [mut patience, patience_max] = ADDRESS_TIMEOUTS;
         // Log only when the reason for failing changes, not for every attempt.
-        let mut last_failure = None;
+        let (mut last_failure, started) = (None, Instant::now());
         loop {
             match self.try_candidate_addresses(&mut places, patience).await {
                 Ok(connected) => {
@@ -154,8 +155,12 @@ impl Dialer {
                     log::info!(peer = to.0, address, "disconnected");
                 }
                 Err(error) => {
+                    // A member that is still bootstrapping has a provisional id for a moment.
+                    let is_early =
+                        matches!(error, DialError::Refused(Refusal::WrongCluster { .. }))
+                            && started.elapsed() < BOOTSTRAP_SKEW;
                     let failure = Some(error.to_string());
-                    if failure != last_failure {
+                    if failure != last_failure && !is_early {
                         let address = self.callee.places.join(" or ");
                         log::warn!("cannot reach node {to} at {address}: {error}; retrying");
                         last_failure = failure;
@@ -171,6 +176,7 @@ impl Dialer {
     fn rejection_in(&self, error: &DialError, at: &str) -> Option<Inbound> {
         let (Identity { cluster, node: own, .. }, peer) = (&self.shared.identity, self.callee.node);
         match *error {
+            DialError::BelowServedLevel { level } => Some(Inbound::Announces { node: peer, level }),
             DialError::Refused(Refusal::Forgetful { node }) if node == *own => {
                 Some(Inbound::Disowned { by: peer })
             }

@@ -2,17 +2,10 @@
 //!
 //! Owns the connections' copy of the cluster's level. The driver sets it; `listener` and `dialer` read it.
 
-use crate::error::NodeError;
 use crate::log;
 use engine::agreement::{LEVEL_MAX, LEVEL_MIN, LEVEL_SERVED_MIN};
-use engine::storage::disk::Disk;
-use engine::storage::read_agreement;
 use engine::wire::client::{Hello, Refusal};
 use std::sync::atomic::{AtomicU16, Ordering};
-
-/// The way out for a cluster below [`LEVEL_SERVED_MIN`].
-pub(crate) const RAISE_ADVICE: &str = "remove any lower hold from all nodes, and restart them one by one with 0.1.3, or all \
-    at once with this release. A release before 0.1.3 cannot open the data after that";
 
 /// The protocol levels (versions) of a node and of its cluster.
 #[derive(Debug)]
@@ -45,22 +38,9 @@ impl ProtocolLevels {
         self.max.min(self.hold.load(Ordering::Relaxed))
     }
 
-    /// Refuses a hold that would keep the data on `disk` at a level at which this node cannot serve.
-    pub(crate) fn check_hold(&self, disk: &mut impl Disk) -> Result<(), NodeError> {
-        let hold = self.hold.load(Ordering::Relaxed);
-        if hold >= LEVEL_SERVED_MIN {
-            return Ok(());
-        }
-        // Opening the log reports an unreadable directory better.
-        let Ok(agreement) = read_agreement(disk) else { return Ok(()) };
-        if agreement.level < LEVEL_SERVED_MIN {
-            return Err(NodeError::refused(format!(
-                "--hold-feature-level is {hold}, but this release serves only from feature level {LEVEL_SERVED_MIN} on; \
-                 {RAISE_ADVICE}"
-            )));
-        }
-        self.raise_hold(LEVEL_SERVED_MIN);
-        Ok(())
+    /// Whether a handshake at `level` may hide that the peer allows more.
+    pub(crate) fn is_limited_by_hold(&self, level: u16) -> bool {
+        level == self.announced() && level < self.max
     }
 
     /// A hold below the cluster's level comes too late, and must not cut this node off.

@@ -261,6 +261,12 @@ impl Shared {
                 return refuse(&mut wire, refusal).await.map(|()| None);
             }
         };
+        if let CallerKind::Peer { from: node, .. } = admission
+            && levels.is_limited_by_hold(protocol)
+        {
+            let level = hello.protocol_max.min(levels.max);
+            let _ = edge.inbox.send(Inbound::Announces { node, level }).await;
+        }
         let caller = match admission {
             CallerKind::Client => AdmittedCaller::Client { address, protocol, claimed },
             CallerKind::Peer { from, address } => AdmittedCaller::Peer { from, address, protocol },

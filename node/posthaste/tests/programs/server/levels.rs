@@ -26,18 +26,29 @@ async fn a_new_cluster_with_an_initial_member_down_has_every_feature() {
     cluster.process(NodeId(3)).wait_for_line(&format!("now at feature level {LEVEL_MAX}"));
 }
 
-#[tokio::test]
-async fn a_hold_below_level_10_stops_a_start_unless_the_data_is_past_it() {
-    let (mut cluster, too_low) = (Cluster::init(1), "--hold-feature-level=9");
-    let refusal =
-        stderr_of_failure(1, &run(&["start", "--data", &cluster.data(NodeId(1)), too_low]));
-    assert_contains(&refusal, "serves only from feature level 10 on; remove any lower hold");
-
-    for hold in ["--hold-feature-level=10", too_low] {
-        cluster.start_all(&[hold]);
-        let client = cluster.connect().await;
-        client.queue("q").send("boots".into(), Default::default()).await.unwrap();
-        assert_eq!(client.admin().agreement().await.unwrap().agreement.level, 10);
-        cluster.kill_all();
+#[test]
+fn a_hold_below_level_10_fails_the_check_and_stops_a_start() {
+    let cluster = Cluster::init(1);
+    let start = ["start", "--data", &cluster.data(NodeId(1)), "--hold-feature-level=9"];
+    for more in [&["--check"][..], &[]] {
+        let refusal = stderr_of_failure(1, &run(&[&start, more].concat()));
+        assert_contains(&refusal, "serves from level 10 on; remove the hold from all nodes");
     }
+}
+
+#[tokio::test]
+async fn a_leader_with_a_hold_does_not_blame_the_other_members() {
+    let mut cluster = Cluster::start(3, &["--hold-feature-level=10"]);
+    let client = cluster.connect().await;
+    client.queue("q").send("boots".into(), Default::default()).await.unwrap();
+    for node in [1, 3].map(NodeId) {
+        cluster.kill(node);
+        cluster.start_node(node, &[]);
+    }
+    until("only the leader is blamed", async || {
+        let is_leader = client.admin().transfer(Some(NodeId(2))).await.is_ok();
+        let status = client.admin().agreement().await.unwrap();
+        is_leader && status.holding_back().map(|it| it.node).eq([NodeId(2)])
+    })
+    .await;
 }
