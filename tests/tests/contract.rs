@@ -161,23 +161,3 @@ fn applications_use_every_route_that_changes_state() {
     }
     assert_eq!(unused, []);
 }
-
-#[test]
-#[ignore]
-fn tmp_search() {
-    let (_, base) = read_scenarios("level_9_losses").remove(0);
-    let mut want = vec!["evicted: ", "oversized: "];
-    for seed in 0..3000 {
-        let scenario = Scenario { seed, ..base.clone() };
-        let old = run_at_level(scenario.clone(), 9).to_string();
-        want.retain(|it| {
-            !(old.contains(it) && run_at_level(scenario.clone(), 10).is_ok() && {
-                println!("FOUND {it} {seed}");
-                true
-            })
-        });
-        if want.is_empty() {
-            break;
-        }
-    }
-}

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use engine::agreement::LEVEL_MAX;
-use engine::api::{Request, Response};
+use engine::api::{BackupRequest, Request, Response};
 use engine::host::{self, Cluster, Host};
+use engine::ids::NodeId;
 use engine::limits::Limits;
 use engine::replica::Replica;
 use engine::replica::driver::Input;
@@ -46,7 +47,7 @@ impl Disk for RecordingDisk {
 fn unpack(sample: &Path) -> Disks {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut tar = Command::new("tar");
-    tar.arg("-xJf").arg(sample.join("data.tar.xz")).current_dir(folder.path());
+    tar.arg("-xJf").arg(sample.join("data.tar.xz")).arg("-C").arg(folder.path());
     assert!(tar.status().expect("tar is installed").success());
     ["1", "2", "3"].map(|node| {
         let mut disk = SimDisk::new();
@@ -63,20 +64,25 @@ fn unpack(sample: &Path) -> Disks {
 /// Starts the nodes, and runs until each has a snapshot of the newest level. Their clocks are behind the log, so
 /// nothing expires.
 fn upgrade<D: Disk>(disks: [D; 3]) -> Cluster<Queues, D> {
-    let limits = Limits { snapshot_log_bytes: 1, ..Limits::default() };
+    let limits = Limits::default();
     let mut cluster = Cluster::new(disks.map(|mut disk| {
         let config = host::config(&Store::read_identity(&mut disk).expect("an identity"), &limits);
         let now = host::clocks(Micros::ZERO);
         let mut host = Host::open(config, Queues::new(&limits), now, disk).expect("it opens");
         host.checks_invariants = false;
         host.handle(Input::Start(Box::default()));
-        (1..=3).for_each(|node| host.replica.note_level(engine::ids::NodeId(node), LEVEL_MAX));
+        (1..=3).for_each(|node| host.replica.note_level(NodeId(node), LEVEL_MAX));
         host
     }));
-    let is_upgraded = |it: &Replica<Queues>| {
-        it.agreement().level == LEVEL_MAX && it.status().snapshot_index >= it.agreement().since
-    };
-    cluster.run_until("the upgrade", |it| it.is_settled() && it.replicas().all(is_upgraded));
+    let is_raised = |it: &Replica<Queues>| it.agreement().level == LEVEL_MAX;
+    cluster.run_until("the raise", |it| it.is_settled() && it.replicas().all(is_raised));
+    // A backup makes a node write a snapshot.
+    let at_least = cluster.host(NodeId(1)).replica.agreement().since;
+    for node in (1..=3).map(NodeId) {
+        cluster.submit(node, Request::Backup(BackupRequest::Begin { backup: 1, at_least }));
+    }
+    let has_snapshot = |it: &Replica<Queues>| it.status().snapshot_index >= at_least;
+    cluster.run_until("snapshots", |it| it.is_settled() && it.replicas().all(has_snapshot));
     cluster.replicas().for_each(Replica::check_invariants);
     cluster
 }
