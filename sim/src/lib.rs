@@ -21,7 +21,7 @@
 //! | `checkers` | the rules, and the verdict | [`oracle`], [`outcome`], [`coverage`], [`clocks`] |
 //! | `sweep` | runs many seeds | [`sweep`] |
 //! | `worlds` | run a scenario, and inject its faults | [`lockstep`], `madsim`, `processes`, [`damage_budget`] |
-//! | `search` | finds and shrinks failures | [`corpus`], [`shrink`], [`determinism`], [`watchdog`], [`mutants`] |
+//! | `search` | finds and shrinks failures | [`shrink`], [`determinism`], [`watchdog`], [`mutants`] |
 //! | `report`, `harness` | explain a run; test typed state machines | [`report`] |
 //! | `check`, `bench`, `cli`, `playground` | the model checker, measurements, the command line, and runs for the browser | [`check`], [`bench`](mod@bench), [`cli`] |
 
@@ -52,7 +52,7 @@ mod worlds;
 
 pub use checkers::{clocks, coverage, oracle, outcome};
 pub use hardware::{damage, disk};
-pub use search::{corpus, determinism, mutants, shrink, watchdog};
+pub use search::{determinism, mutants, shrink, watchdog};
 pub use support::{line_parser, streams};
 pub use workloads::{admin, workload};
 #[cfg(feature = "sim")]

@@ -9,7 +9,6 @@
 pub(crate) mod applications;
 mod bounds;
 mod compose;
-mod continuation;
 pub(crate) mod corruption;
 mod cost;
 pub(crate) mod cuts;
@@ -26,7 +25,6 @@ pub(crate) mod leaps;
 mod levels;
 mod liveness;
 mod mix;
-mod mutate;
 mod network;
 mod physics;
 mod plan;
@@ -41,7 +39,6 @@ mod workload_kind;
 mod world;
 
 #[doc(hidden)]
-pub(crate) use continuation::BranchPoint;
 pub use fault::{
     Fault, IoKind, IsolationTrigger, LeaderFault, LogTimeRemedy, TimedFault, follow_time_server,
 };

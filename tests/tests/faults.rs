@@ -1,7 +1,6 @@
 //! The faults of the lockstep simulator: each one takes effect, and the cluster tolerates it.
 
 use sim::cli::World;
-use sim::corpus::Corpus;
 use sim::coverage::Coverage;
 use sim::damage::Decay;
 use sim::lockstep::{record, run_scenario, run_traced};
@@ -13,7 +12,6 @@ use sim::scenario::{
 use sim::trace::{NodeState, Party, Step, Trace, TraceEventKind};
 use sim::workload::ClientOperation;
 use std::collections::BTreeSet;
-use std::path::Path;
 use tests::scenarios::{calm, run_well};
 
 fn run(scenario: &Scenario) -> Outcome {
@@ -237,14 +235,10 @@ fn clients_that_die_come_back_in_their_old_sessions() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "long")]
-fn the_corpus_reaches_what_it_is_kept_for_and_nothing_impossible() {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../sim/corpus");
-    let corpus = Corpus::read(&directory).expect("it is part of the sources");
+fn seeds_reach_many_states_of_the_protocol_and_no_impossible_one() {
     let mut reached = Coverage::default();
-    for scenario in corpus.scenarios() {
-        reached.merge(&run(scenario).coverage);
-    }
-    assert!(reached.len() > 600, "{} states", reached.len());
+    (0..40).for_each(|seed| reached.merge(&run(&Scenario::from_seed(seed)).coverage));
+    assert!(reached.len() > 400, "{} states", reached.len());
     let report = reached.report();
     let impossible: Vec<&str> = report.lines().filter(|line| line.contains("though")).collect();
     assert!(impossible.is_empty(), "{impossible:#?}");

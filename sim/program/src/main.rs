@@ -3,10 +3,8 @@
 //! Owns the list of commands. Next: `sim::cli` for what each does.
 
 use clap::{Parser, Subcommand};
-use sim::cli::{Workloads, World, bench, corpus, explore, raft_trace, replay, report, run, shrink};
-use sim::corpus::Corpus;
+use sim::cli::{Workloads, World, bench, explore, raft_trace, replay, report, run, shrink};
 use sim::{check, mutants};
-use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// With mimalloc, the history checkers (oracles) are a sixth faster than with the system allocator.
@@ -55,17 +53,12 @@ enum Command {
     Show {
         /// The seed to draw the scenario from.
         seed: u64,
-        /// The corpus directory of the sweep, if it used one.
-        #[arg(long, value_name = "DIR", conflicts_with = "chosen")]
-        corpus: Option<PathBuf>,
         /// The world to draw for: the gateway world has scenarios of its own.
         #[arg(long, value_enum, default_value = "lockstep")]
         world: World,
         #[command(flatten)]
         workloads: Workloads,
     },
-    /// Choose the scenarios that sweeps start from: the few that together cover the most states.
-    Corpus(corpus::Arguments),
 }
 
 fn main() -> ExitCode {
@@ -83,10 +76,7 @@ fn main() -> ExitCode {
         Command::Check(arguments) => Ok(check::command::check(&arguments)),
         Command::Mutants(arguments) => mutants::command::run(&arguments),
         Command::Bench(what) => Ok(bench::run(what)),
-        Command::Show { seed, corpus, world, workloads } => {
-            show(seed, corpus.as_deref(), world, &workloads)
-        }
-        Command::Corpus(arguments) => corpus::run(&arguments),
+        Command::Show { seed, world, workloads } => show(seed, world, &workloads),
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,
@@ -98,16 +88,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn show(
-    seed: u64,
-    corpus: Option<&Path>,
-    world: World,
-    workloads: &Workloads,
-) -> Result<bool, String> {
-    let scenario = match corpus {
-        Some(directory) => Corpus::read(directory)?.vary(seed),
-        None => workloads.draw(world, seed)?,
-    };
-    print!("{}", scenario.to_text());
+fn show(seed: u64, world: World, workloads: &Workloads) -> Result<bool, String> {
+    print!("{}", workloads.draw(world, seed)?.to_text());
     Ok(true)
 }

@@ -3,8 +3,7 @@
 //! Owns the list of states: each combines a message with the condition of the member that receives it. A multi-seed run
 //! without failures is meaningful only if it reached the rare states in which bugs occur. Line coverage cannot show
 //! that, because one run covers all lines. Never influences a run.
-//! Next: `lockstep::queues::peers`, which observes;
-//!  [`corpus`](crate::corpus), which keeps scenarios with high coverage.
+//! Next: `lockstep::queues::peers`, which observes.
 
 mod outcomes;
 pub(crate) mod pairs;
@@ -15,13 +14,12 @@ pub(crate) use strains::SlowEvent;
 
 use crate::checkers::clocks::Clocks;
 use crate::history::History;
-use crate::scenario::BranchPoint;
 use crate::support::bounds;
 use core::fmt;
 use engine::engine::RoleName;
 use engine::limits::bound::BoundDeclaration;
 use engine::raft::{AppendOutcome, Body, Message, Raft};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The kind of a message, split by the values that affect the receiver's decision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -271,8 +269,6 @@ pub struct Coverage {
     strains: u64,
     pub(crate) pairs: pairs::FeaturePairs,
     clocks: Clocks,
-    /// Of a single lockstep run: where it first reached its protocol states and probes, by feature.
-    pub(crate) moments: BTreeMap<u64, BranchPoint>,
 }
 
 impl Coverage {
@@ -345,14 +341,6 @@ impl Coverage {
         }
     }
 
-    /// The number of states in `other` that this set lacks.
-    #[must_use]
-    pub fn lacks(&self, other: &Self) -> usize {
-        let mine = self.words.iter().copied().chain(std::iter::repeat(0));
-        let missing = other.words.iter().zip(mine).map(|(others, mine)| others & !mine);
-        missing.map(|word| word.count_ones() as usize).sum()
-    }
-
     /// The number of states reached.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -423,9 +411,7 @@ mod tests {
         one.add(states[1]);
         other.add(states[1]);
         other.add(states[2]);
-        assert_eq!(one.lacks(&other), 1);
         one.merge(&other);
-        assert_eq!(one.lacks(&other), 0);
         assert_eq!(one.len(), 3);
         assert!(!other.has(states[0]) && one.has(states[2]));
     }

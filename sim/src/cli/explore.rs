@@ -52,9 +52,6 @@ pub struct Arguments {
     /// Go on after a failure, and report the first one of each rule in each world.
     #[arg(long)]
     keep_going: bool,
-    /// Let a third of the dense runs continue from rare states. This has shown no gain so far.
-    #[arg(long)]
-    feedback: bool,
     /// Do not shrink the failures.
     #[arg(long)]
     no_shrink: bool,
@@ -137,7 +134,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     );
 
     let (search, began, bar) = (
-        Search::new(seed, &worlds, &arguments.workloads.chosen, backlog, arguments.feedback),
+        Search::new(seed, &worlds, &arguments.workloads.chosen, backlog),
         Instant::now(),
         spinner("{spinner} {msg}"),
     );

@@ -5,7 +5,6 @@
 //! [`sweep`](crate::sweep) for the pool and [`lockstep`](crate::lockstep) for a run.
 
 pub mod bench;
-pub mod corpus;
 #[doc(hidden)]
 pub mod explore;
 #[doc(hidden)]

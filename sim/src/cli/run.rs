@@ -4,7 +4,6 @@ use super::{ScenarioSource, Workloads, World, print_line, progress_bar, threads,
 use crate::checkers::clocks::{ClockErrorHistogram, Clocks};
 use crate::checkers::coverage::Coverage;
 use crate::checkers::outcome::{Outcome, RunStats};
-use crate::search::corpus::Corpus;
 use crate::search::watchdog::Watchdog;
 use crate::support::terminal::round_to_hundredths;
 use crate::sweep::{self, Seeds, Shard};
@@ -15,7 +14,7 @@ use indicatif::ProgressBar;
 use serde_json::json;
 use std::fs;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// The arguments of `sim run`.
@@ -47,9 +46,6 @@ pub struct Arguments {
         hide_default_value = true
     )]
     shard: Shard,
-    /// Start from the scenarios in this directory, such as sim/corpus: most seeds mutate one of them.
-    #[arg(long, value_name = "DIR", requires = "seeds", conflicts_with = "chosen")]
-    corpus: Option<PathBuf>,
     /// Write to this file which states of the protocol and which bounds were reached and which were not.
     #[arg(long, value_name = "FILE")]
     coverage: Option<PathBuf>,
@@ -230,11 +226,7 @@ fn percentiles(errors: &ClockErrorHistogram) -> [Option<u64>; 2] {
 fn run_seeds(seeds: &Seeds, arguments: &Arguments) -> Result<Totals, String> {
     let world = arguments.world;
     let runner = world.runner()?;
-    let corpus = arguments.corpus.as_deref().map(Corpus::read).transpose()?;
-    let draw = |seed| match &corpus {
-        Some(corpus) => corpus.vary(seed),
-        None => arguments.workloads.draw(world, seed).expect("the workloads were checked"),
-    };
+    let draw = |seed| arguments.workloads.draw(world, seed).expect("the workloads were checked");
     let bar = progress_bar(seeds.count());
     let watchdog = watchdog(arguments, &bar);
     let run = |seed| watchdog.watch(seed, || sweep::run_guarded(&draw(seed), runner));
@@ -250,8 +242,7 @@ fn run_seeds(seeds: &Seeds, arguments: &Arguments) -> Result<Totals, String> {
             true
         } else {
             bar.set_message(format!("{} failed", totals.failed.len()));
-            let failure =
-                failure_text(&outcome, world, &arguments.workloads, arguments.corpus.as_deref());
+            let failure = failure_text(&outcome, world, &arguments.workloads);
             bar.suspend(|| print_line(&failure))
         };
         is_read && goes_on
@@ -262,55 +253,30 @@ fn run_seeds(seeds: &Seeds, arguments: &Arguments) -> Result<Totals, String> {
 
 /// Starts a watchdog that reports a hanging seed and exits the process, because a single thread cannot be killed.
 fn watchdog(arguments: &Arguments, bar: &ProgressBar) -> Watchdog {
-    let Arguments { world, corpus, json, patience_s, .. } = arguments;
+    let Arguments { world, json, patience_s, .. } = arguments;
     let workloads = arguments.workloads.clone();
-    let (world, corpus, is_json) = (*world, corpus.clone(), *json);
+    let (world, is_json) = (*world, *json);
     let (patience_s, bar) = (*patience_s, bar.clone());
     Watchdog::new(Duration::from_secs(patience_s), move |seed| {
         let what = format!("has run for more than {patience_s} s and seems to hang");
-        let replay = replay_commands(seed, world, &workloads, corpus.as_deref());
+        let replay = world.replay_command(&workloads.arguments(&seed.to_string()));
         bar.suspend(|| {
             if is_json {
                 let line =
                     json!({ "seed": seed, "verdict": "hang", "oracle": "hang", "what": what });
                 print_line(&line.to_string());
             }
-            eprintln!("seed {seed}: {what}\n{replay}");
+            eprintln!("seed {seed}: {what}\n  replay: {replay}");
         });
         std::process::exit(1);
     })
 }
 
-fn failure_text(
-    outcome: &Outcome,
-    world: World,
-    workloads: &Workloads,
-    corpus: Option<&Path>,
-) -> String {
+fn failure_text(outcome: &Outcome, world: World, workloads: &Workloads) -> String {
     let (seed, verdict) = (outcome.seed, &outcome.verdict);
-    let shrink = world.shrink_command(&scenario_argument(seed, workloads, corpus));
-    let replay = replay_commands(seed, world, workloads, corpus);
-    format!("seed {seed}: {verdict}\n{replay}\n  shrink: {shrink}")
-}
-
-/// The commands that replay a seed. A seed that mutated a corpus scenario must first be written to a file.
-fn replay_commands(
-    seed: u64,
-    world: World,
-    workloads: &Workloads,
-    corpus: Option<&Path>,
-) -> String {
-    let subject = scenario_argument(seed, workloads, corpus);
-    let replay = format!("  replay: {}", world.replay_command(&subject));
-    let Some(corpus) = corpus else { return replay };
-    let (flags, corpus) = (world.build_flags(), corpus.display());
-    let show = format!("cargo run --release{flags} --bin sim -- show {seed} --corpus {corpus}");
-    format!("  its scenario: {show} > {subject}\n{replay}")
-}
-
-/// The argument that identifies a seed's scenario to the other commands.
-fn scenario_argument(seed: u64, workloads: &Workloads, corpus: Option<&Path>) -> String {
-    if corpus.is_some() { format!("{seed}.toml") } else { workloads.arguments(&seed.to_string()) }
+    let subject = workloads.arguments(&seed.to_string());
+    let (replay, shrink) = (world.replay_command(&subject), world.shrink_command(&subject));
+    format!("seed {seed}: {verdict}\n  replay: {replay}\n  shrink: {shrink}")
 }
 
 #[cfg(all(feature = "processes", not(feature = "sim")))]
@@ -319,12 +285,10 @@ fn run_processes(arguments: Arguments) -> Result<bool, String> {
     if subject.is_none() && seeds.is_none() {
         return Err(NOTHING_TO_RUN.to_owned());
     }
-    if arguments.corpus.is_some() || arguments.coverage.is_some() {
-        return Err(
-            "nobody sees which states real processes reach: leave --corpus and --coverage out, or \
+    if arguments.coverage.is_some() {
+        return Err("nobody sees which states real processes reach: leave --coverage out, or \
                     run it in the lockstep world"
-                .to_owned(),
-        );
+            .to_owned());
     }
     let node = command::node_binary(node)?;
     let one = match subject {
@@ -397,32 +361,20 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_of_a_changed_scenario_says_how_to_have_it_and_make_it_short() {
+    fn a_failure_says_how_to_replay_and_shrink_it() {
         let outcome = Outcome::crashed(5, "it is to fail".to_owned());
-        let text = failure_text(
-            &outcome,
-            World::Madsim,
-            &Workloads::default(),
-            Some(Path::new("sim/corpus")),
-        );
+        let text = failure_text(&outcome, World::Madsim, &Workloads::default());
         let sim = "cargo run --release --features sim --bin sim --";
-        let commands = [
-            format!("{sim} show 5 --corpus sim/corpus > 5.toml"),
-            format!("{sim} replay 5.toml --world madsim"),
-            format!("{sim} shrink 5.toml --world madsim"),
-        ];
-        for command in commands {
-            assert!(text.contains(&command), "{text}");
+        for command in ["replay", "shrink"] {
+            assert!(text.contains(&format!("{sim} {command} 5 --world madsim")), "{text}");
         }
     }
 
     #[cfg(all(feature = "processes", not(feature = "sim")))]
     #[test]
     fn real_processes_take_no_option_that_would_do_nothing() {
-        for option in ["--corpus", "--coverage"] {
-            let line = ["run", "--seeds", "0..1", "--world", "processes", option, "somewhere"];
-            let refusal = run_line(&line).expect_err("nothing is run");
-            assert!(refusal.contains(option), "{refusal}");
-        }
+        let line = ["run", "--seeds", "0..1", "--world", "processes", "--coverage", "somewhere"];
+        let refusal = run_line(&line).expect_err("nothing is run");
+        assert!(refusal.contains("--coverage"), "{refusal}");
     }
 }

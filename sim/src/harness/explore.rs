@@ -1,8 +1,8 @@
 //! The coverage-guided search for a typed machine. Next: `explain`, which runs and reports each case.
 
 use super::explain::{Runner, run_and_explain};
+use super::feedback::Feedback;
 use crate::checkers::coverage::Coverage;
-use crate::search::explore::feedback::Feedback;
 use crate::support::streams::Stream;
 use crate::sweep;
 use crate::worlds::lockstep::state_machine::case::Case;

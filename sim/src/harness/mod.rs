@@ -4,6 +4,7 @@
 
 mod explain;
 mod explore;
+mod feedback;
 
 pub use crate::worlds::lockstep::state_machine::application::{
     Application, ClientStep, ReplyFormat, ReplyOf,

@@ -273,34 +273,6 @@ impl Scenario {
             self.add_quick_restart(stream, node);
         }
     }
-
-    /// A similar dense scenario.
-    pub(crate) fn mutate(&self, stream: &mut Stream) -> Self {
-        let mut it = self.clone();
-        let is_about_faults = matches!(Focus::of(self.seed), Focus::Consensus | Focus::Storage);
-        match stream.below(6) {
-            // With its seed, the run repeats its parent's up to the first new fault.
-            0 | 1 if is_about_faults => {
-                let from_ms = self.draw_time_ms(stream);
-                it.faults.retain(|it| {
-                    it.at_ms < from_ms
-                        || it.fault.is_whole_run_setting()
-                        || matches!(it.fault, Fault::Restart { .. }) && it.at_ms < from_ms + 500
-                });
-                it.faults.extend(
-                    self.draw_dense_faults(stream).into_iter().filter(|it| it.at_ms >= from_ms),
-                );
-                it.faults.sort_by_key(|it| it.at_ms);
-                return it;
-            }
-            2 => it.shift_faults(stream),
-            3 => it.lower_some_bounds(stream.next_u64(), 24),
-            _ => {}
-        }
-        it.seed = stream.between(SEEDS.start, SEEDS.end - 1) / FEATURE_SETS * FEATURE_SETS
-            + feature_seed(self.seed);
-        it
-    }
 }
 
 fn draw_dense_workload(stream: &mut Stream) -> Workload {
@@ -323,22 +295,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mutations_stay_valid_short_and_on_their_focus() {
-        let stream = &mut Stream::new(1, "test");
-        for seed in SEEDS.take(40) {
-            let mut scenario = Scenario::from_seed(seed);
-            for _ in 0..20 {
-                assert_eq!(
-                    Scenario::parse(&scenario.to_short_text()).expect("it is valid"),
-                    scenario
-                );
-                assert!(scenario.estimated_events() < EVENTS_MAX * 11 / 10, "{seed}");
-                assert_eq!(
-                    (Focus::of(scenario.seed), feature_seed(scenario.seed)),
-                    (Focus::of(seed), feature_seed(seed))
-                );
-                scenario = scenario.mutate(stream);
-            }
+    fn dense_scenarios_are_valid_and_short() {
+        for scenario in SEEDS.take(200).map(Scenario::from_seed) {
+            assert_eq!(Scenario::parse(&scenario.to_short_text()).expect("it is valid"), scenario);
+            assert!(scenario.estimated_events() < EVENTS_MAX * 11 / 10, "{}", scenario.seed);
         }
     }
 }

@@ -477,7 +477,6 @@ mod tests {
         assert!((150..400).contains(&low), "{low} with a low limit");
         for scenario in &scenarios {
             scenario.check().expect("it can be run");
-            scenario.vary(7).check().expect("and what is near it, too");
         }
     }
 }

@@ -57,6 +57,15 @@ impl Scenario {
             faults: Vec::new(),
         }
     }
+
+    /// Adds random faults from `from_ms` on.
+    pub(crate) fn add_faults_from(&mut self, from_ms: u64, stream: &mut Stream) {
+        let drawn = self
+            .plan(Stream::new(stream.next_u64(), "faults"))
+            .draw_with_mean_pause(self.faults_ms / 8 + 1);
+        self.faults.extend(drawn.into_iter().filter(|it| it.at_ms >= from_ms));
+        self.faults.sort_by_key(|it| it.at_ms);
+    }
 }
 
 /// Collects timed faults. Each lasting fault is scheduled with its repair; the runner repairs whatever is left when the

@@ -1,6 +1,5 @@
 //! Finding failures and making them small: the guided search, its corpus, shrinking, and mutation testing.
 
-pub mod corpus;
 pub mod determinism;
 pub(crate) mod explore;
 pub mod mutants;

@@ -463,7 +463,7 @@ fn describe_member_blocking_upgrade(
     match level {
         _ if !is_there => format!("node {node} does not answer; start it, or remove it"),
         Some(level) => format!(
-            "node {node} allows only level {level}; upgrade it, or remove its --hold-feature-level"
+            "node {node} allows only level {level}, by its release or its --hold-feature-level"
         ),
         None => format!("node {node} has not reported its feature level yet"),
     }

@@ -1,7 +1,6 @@
 //! Coverage as the search sees it: named probes that it has to reach, and features that steer it.
 
-use super::{Coverage, State};
-use crate::scenario::BranchPoint;
+use super::Coverage;
 use engine::limits::bound::{BoundDeclaration, lowered};
 use engine::probes::Probe;
 use xxhash_rust::xxh3::xxh3_64;
@@ -32,9 +31,6 @@ const OF_MODEL: &[Probe] = &[
     ID_RANGE_RETRIED,
 ];
 
-/// The features below this are outcomes and slow events.
-const FIRST_STATE_FEATURE: u64 = 128;
-
 impl Coverage {
     #[doc(hidden)]
     #[must_use]
@@ -47,21 +43,10 @@ impl Coverage {
         self.bounds.difference(&other.bounds).copied()
     }
 
-    pub(crate) fn add_state_at(&mut self, state: State, moment: BranchPoint) {
-        if !self.has(state) {
-            self.add(state);
-            self.moments.insert(FIRST_STATE_FEATURE + state.ordinal() as u64, moment);
-        }
-    }
-
     /// Adds the probes and bounds that the run on this thread has reached since the last call.
-    pub(crate) fn add_hits_at(&mut self, moment: BranchPoint) {
+    pub(crate) fn add_new_hits(&mut self) {
         if lowered::reached_count() > self.bounds.len() {
-            for name in lowered::reached_limit_names() {
-                if self.bounds.insert(name) {
-                    self.moments.insert(xxh3_64(name.as_bytes()), moment);
-                }
-            }
+            self.bounds.extend(lowered::reached_limit_names());
         }
     }
 

@@ -4,7 +4,6 @@
 
 use super::Input;
 use crate::scenario::World;
-use crate::search::corpus::scenario_files;
 use crate::worlds::read_scenario;
 use std::fs::{self, File};
 use std::io::{self, Seek, Write};
@@ -92,4 +91,13 @@ impl Drop for RunningFile {
         // A file that stays is ignored.
         let _ = fs::remove_file(&self.path);
     }
+}
+
+/// The scenario files of a directory, sorted by name.
+pub(crate) fn scenario_files(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let files = fs::read_dir(directory)?.map(|entry| entry.map(|entry| entry.path()));
+    let mut files = files.collect::<Result<Vec<_>, _>>()?;
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "toml"));
+    files.sort();
+    Ok(files)
 }

@@ -22,7 +22,7 @@ use super::schemata::Schemata;
 use super::score::{self, Score};
 use super::scratch::{self, BuildTarget, Scratch};
 use super::{Error, sample};
-use crate::search::corpus::scenario_files;
+use crate::search::explore::directory::scenario_files;
 use crate::support::terminal::{print_line, threads};
 use clap::Args;
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,9 +60,6 @@ pub struct Arguments {
     /// Search with consecutive seeds, as `sim run --seeds` does, and not with `sim explore`.
     #[arg(long, conflicts_with_all = ["duration", "sample"])]
     sweep: bool,
-    /// Search with `sim explore --feedback`, for a comparison.
-    #[arg(long, conflicts_with = "sweep")]
-    feedback: bool,
     /// Score this many random mutants of cargo-mutants, with one search each, and not the patches.
     #[arg(long, value_name = "N", conflicts_with_all = ["short", "build"], value_parser = clap::value_parser!(u16).range(1..=1_000))]
     sample: Option<u16>,
@@ -101,7 +98,7 @@ impl Arguments {
             .take(if self.sample.is_some() { usize::MAX } else { 1 })
             .map(|it| format!("--world={it}"));
         let limits = ["--for=1y".to_owned(), format!("--runs={}", self.search_budget().seeds_max)];
-        worlds.chain(limits).chain(self.feedback.then(|| "--feedback".to_owned())).collect()
+        worlds.chain(limits).collect()
     }
 
     /// Only a survivor uses all of it, and survivors are expected only in a sample.

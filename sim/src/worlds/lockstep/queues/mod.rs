@@ -332,7 +332,7 @@ impl SimulationTest for QueueTest {
         }
         world.send_time_messages(node);
         world.send_log_repairs(node);
-        world.own.coverage.add_hits_at(crate::scenario::BranchPoint { at_us: world.now_us, node });
+        world.own.coverage.add_new_hits();
         Ok(())
     }
 

@@ -251,9 +251,7 @@ impl World<'_, QueueTest> {
         // A disk that loses acknowledged data can cause otherwise impossible states.
         let may_have_forgotten = hears.drive.has_ever_failed() || speaks.drive.has_ever_failed();
         if !may_have_forgotten || state.is_impossible().is_none() {
-            self.own
-                .coverage
-                .add_state_at(state, crate::scenario::BranchPoint { at_us: self.now_us, node });
+            self.own.coverage.add(state);
         }
     }
 

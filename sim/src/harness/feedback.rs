@@ -1,7 +1,6 @@
 //! The feedback of a search: which inputs reached which features, and which input to mutate next.
 
 use crate::checkers::outcome::Outcome;
-use crate::scenario::BranchPoint;
 use crate::support::streams::Stream;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,8 +18,6 @@ struct Feature<I> {
     /// The input that reached it with the fewest events.
     input: Arc<I>,
     events: u64,
-    /// Where the run of `input` reached it, if that is known.
-    moment: Option<BranchPoint>,
     /// How often it was reached or picked. Counting picks keeps a fluke from taking all the time.
     uses: u64,
 }
@@ -34,20 +31,14 @@ impl<I> Feedback<I> {
     pub(crate) fn record(&mut self, input: &Arc<I>, outcome: &Outcome) -> bool {
         let (known, events) = (self.features.len(), outcome.counts.events);
         for feature in outcome.coverage.features() {
-            let moment = || outcome.coverage.moments.get(&feature).copied();
             let index = *self.indices.entry(feature).or_insert_with(|| {
-                self.features.push(Feature {
-                    input: input.clone(),
-                    events,
-                    moment: moment(),
-                    uses: 0,
-                });
+                self.features.push(Feature { input: input.clone(), events, uses: 0 });
                 self.features.len() - 1
             });
             let feature = &mut self.features[index];
             feature.uses += 1;
             if events < feature.events {
-                (feature.input, feature.events, feature.moment) = (input.clone(), events, moment());
+                (feature.input, feature.events) = (input.clone(), events);
             }
         }
         self.features.len() > known
@@ -55,19 +46,12 @@ impl<I> Feedback<I> {
 
     /// An input that reached a rare feature.
     pub(crate) fn pick(&mut self, stream: &mut Stream) -> Option<&I> {
-        self.pick_with_moment(stream).map(|(input, _)| input)
-    }
-
-    pub(crate) fn pick_with_moment(
-        &mut self,
-        stream: &mut Stream,
-    ) -> Option<(&I, Option<BranchPoint>)> {
         let count = Some(self.features.len()).filter(|count| *count > 0)?;
         let rarest = (0..TOURNAMENT_SIZE)
             .map(|_| stream.below(count))
             .min_by_key(|at| self.features[*at].uses)?;
         self.features[rarest].uses += 1;
-        Some((&self.features[rarest].input, self.features[rarest].moment))
+        Some(&self.features[rarest].input)
     }
 }
 
