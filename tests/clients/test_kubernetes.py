@@ -264,7 +264,7 @@ def test_a_dependency_serves_over_ipv6_with_its_own_settings_and_a_host_for_each
     kubernetes = Kubernetes(engine, hosts=2, is_ipv6=True)
     kubernetes.name = "shop-posthaste"
     make_parent(engine.home, CHART)
-    values = "enabled=true security.enabled=false holdFeatureLevel=9 env.POSTHASTE_HTTP_NAMES=mq.example.test env.POSTHASTE_HTTP=[::]:8080"
+    values = "enabled=true security.enabled=false holdFeatureLevel=10 env.POSTHASTE_HTTP_NAMES=mq.example.test env.POSTHASTE_HTTP=[::]:8080"
     kubernetes.sh("helm install shop ./shop " + " ".join(f"--set 'posthaste.{it}'" for it in values.split()))
     until(lambda: len(kubernetes.pods) == 2 and "anti-affinity" in kubernetes.sh("sleep 1; kubectl get pods -o json"), 120)
     assert kubernetes.endpoints() == []
@@ -274,7 +274,7 @@ def test_a_dependency_serves_over_ipv6_with_its_own_settings_and_a_host_for_each
     use(url).send("boots")
     assert bodies(use(url).receive()) == ["boots"]
     urllib.request.urlopen(urllib.request.Request(url, headers={"Host": "mq.example.test"}), timeout=30).close()
-    assert kubernetes.posthaste("--nodes", f"shop-posthaste.{DOMAIN}:7400", "members")[0]["cluster_level"] == 9
+    assert kubernetes.posthaste("--nodes", f"shop-posthaste.{DOMAIN}:7400", "members")[0]["cluster_level"] == 10
     kubernetes.sh("kubectl create job now --from=cronjob/shop-posthaste-backup; kubectl wait --for condition=Complete job/now --timeout 2m")
     kubernetes.sh("helm uninstall shop; kubectl get pvc shop-posthaste-backups")
     until(lambda: not kubernetes.pods)

@@ -25,6 +25,9 @@ use alloc::format;
 use alloc::vec::Vec;
 use revisions::Revisions;
 
+/// Members that start together are connected within this time: twice the longest back-off of a dialer.
+const ABSENT_MEMBER_WAIT: Micros = Micros::from_secs(1);
+
 /// The current cluster level and replicated settings, and a leader's state for changing them.
 #[derive(Debug)]
 pub(super) struct AgreementState {
@@ -43,6 +46,8 @@ pub(super) struct AgreementState {
     appended: Option<LogIndex>,
     /// The request that waits for the `appended` entry to be applied.
     waiting: Option<Token>,
+    /// Since when this leader could have raised a level at which it serves nobody.
+    raise_wanted_at: Option<Micros>,
     revisions: Revisions,
 }
 
@@ -56,6 +61,7 @@ impl AgreementState {
             machine_versions: BTreeMap::new(),
             appended: None,
             waiting: None,
+            raise_wanted_at: None,
             revisions: Revisions::default(),
         }
     }
@@ -181,10 +187,12 @@ impl<S: StateMachine> Engine<S> {
         let nodes = members.chain(self.raft.followed());
         let levels = Vec::from_iter(nodes.map(|node| self.member_level(node, now.monotonic)));
         let of_all = levels.iter().map(|it| it.level.filter(|_| it.is_there)).min().flatten();
-        // Nobody is served below that level, so the raise cannot wait for an absent member. Only a cluster without data
-        // goes further, since that member may be held at the level of the last release.
-        let of_quorum =
-            levels.iter().filter_map(|it| it.level).min().filter(|_| self.is_below_served_level());
+        // Nobody is served below that level, so the raise waits only briefly for an absent member. Only a cluster without
+        // data goes further, since that member may be held at the level of the last release.
+        let is_due = self.is_below_served_level()
+            && now.monotonic.since(*self.agreeing.raise_wanted_at.get_or_insert(now.monotonic))
+                >= ABSENT_MEMBER_WAIT;
+        let of_quorum = levels.iter().filter_map(|it| it.level).min().filter(|_| is_due);
         let quorum_max = if self.sessions.is_unused() { LEVEL_MAX } else { LEVEL_SERVED_MIN };
         let level = of_all.max(of_quorum.map(|it| it.min(quorum_max))).unwrap_or(LEVEL_MIN);
         // A leader that removes itself is no member any more, but it still writes and applies this entry.
@@ -300,7 +308,7 @@ impl<S: StateMachine> Engine<S> {
         leader: Option<NodeId>,
         effects: &mut Effects<S>,
     ) {
-        self.agreeing.appended = None;
+        (self.agreeing.appended, self.agreeing.raise_wanted_at) = (None, None);
         respond_all(self.agreeing.waiting.take(), &Response::Unknown { leader }, effects);
     }
 }

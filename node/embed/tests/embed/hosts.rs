@@ -38,25 +38,24 @@ impl Hosts {
     /// Three nodes that have all joined, and agree on their feature level.
     pub(crate) async fn three<M: Replicable>(&self) -> Vec<Node<M>> {
         let nodes = vec![self.start(1, 3).await, self.start(2, 3).await, self.start(3, 3).await];
-        until("all have met", async || {
-            nodes[0]
-                .client()
-                .admin()
-                .agreement()
-                .await
-                .is_ok_and(|it| it.agreement.level == it.level_max)
-        })
-        .await;
+        all_have_met(&nodes[0]).await;
         nodes
     }
 }
 
-/// Waits until the cluster has all features of this build.
-pub(crate) async fn upgraded<M: Replicable>(node: Node<M>) -> Node<M> {
-    until("the newest level is agreed", async || {
-        node.client().admin().agreement().await.is_ok_and(|it| it.agreement.level == it.level_max)
+/// Waits until the leader has heard from every member. One that is still bootstrapping needs all others to answer.
+pub(crate) async fn all_have_met<M: Replicable>(node: &Node<M>) {
+    until("all have met", async || {
+        let Ok(status) = node.client().admin().agreement().await else { return false };
+        status.agreement.level == status.level_max
+            && status.members.iter().all(|it| it.level.is_some())
     })
     .await;
+}
+
+/// Waits until the cluster has all features of this build.
+pub(crate) async fn upgraded<M: Replicable>(node: Node<M>) -> Node<M> {
+    all_have_met(&node).await;
     node
 }
 

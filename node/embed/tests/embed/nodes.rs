@@ -61,6 +61,7 @@ async fn a_secured_map_survives_a_killed_leader_and_takes_a_new_member() {
     for number in 1..=3 {
         nodes.push(node(number).founder(number, &hosts.addresses[..3]).start().await.unwrap());
     }
+    crate::hosts::all_have_met(&nodes[0]).await;
     let map = Handle::clone(&nodes[0]);
     map.insert("first".into(), 0).await.unwrap();
     until("one leads", async || nodes.iter().any(|node| node.leadership().is_some())).await;

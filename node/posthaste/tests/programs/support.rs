@@ -140,12 +140,13 @@ pub(crate) async fn wait_for_view(client: &Client, is_so: impl Fn(&View) -> bool
     view
 }
 
-/// Waits until the cluster is at this build's feature level. A new cluster gets there only once its leader has heard
-/// from every member, and refuses `receive` and `settle` until then.
+/// Waits until the cluster is at this build's feature level, and its leader has heard from every member.
 pub(crate) async fn wait_for_feature_level(client: &Client) {
-    let is_current =
-        async || client.admin().agreement().await.is_ok_and(|it| it.agreement.level == LEVEL_MAX);
-    until("the feature level has risen", is_current).await;
+    until("the feature level has risen", async || {
+        let Ok(status) = client.admin().agreement().await else { return false };
+        status.agreement.level == LEVEL_MAX && status.members.iter().all(|it| it.level.is_some())
+    })
+    .await;
 }
 
 /// Sends messages atomically, without options.
