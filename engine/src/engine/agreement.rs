@@ -193,7 +193,8 @@ impl<S: StateMachine> Engine<S> {
             && now.monotonic.since(*self.agreeing.raise_wanted_at.get_or_insert(now.monotonic))
                 >= ABSENT_MEMBER_WAIT;
         let of_quorum = levels.iter().filter_map(|it| it.level).min().filter(|_| is_due);
-        let quorum_max = if self.sessions.is_unused() { LEVEL_MAX } else { LEVEL_SERVED_MIN };
+        let is_new = self.agreeing.agreed.level == LEVEL_MIN && self.sessions.is_unused();
+        let quorum_max = if is_new { LEVEL_MAX } else { LEVEL_SERVED_MIN };
         let level = of_all.max(of_quorum.map(|it| it.min(quorum_max))).unwrap_or(LEVEL_MIN);
         // A leader that removes itself is no member any more, but it still writes and applies this entry.
         let own = self.member_level(self.raft.node(), now.monotonic).level.unwrap_or(LEVEL_MIN);

@@ -18,7 +18,7 @@ use Urgency::{Later, Now, Soon};
 use client::admin::{Loss, Members, Node};
 use client::tls::HandshakeFailure;
 use client::{CallError, Client, OperateError, QueueError, ScheduleInfo};
-use engine::agreement::AgreementStatus;
+use engine::agreement::{AgreementStatus, LEVEL_SERVED_MIN};
 use engine::ids::{LogIndex, NodeId};
 use engine::limits::usage::{LimitReached, Pool, PoolUse, Usage};
 use engine::raft::{ElectionStatus, TimeoutStatus};
@@ -465,6 +465,14 @@ fn log_time_findings(nodes: &[(NodeId, &TimelineStatus)]) -> Vec<Finding> {
 }
 
 fn version_findings(agreement: &AgreementStatus) -> Vec<Finding> {
+    let level = agreement.agreement.level;
+    if level < LEVEL_SERVED_MIN && agreement.holding_back().next().is_some() {
+        let what = format!(
+            "the cluster is at feature level {level}, and this release needs level {LEVEL_SERVED_MIN}"
+        );
+        let advice = "before you upgrade, remove --hold-feature-level from all nodes, and start or remove any that is down";
+        return vec![Soon.new_finding(what, advice)];
+    }
     let older = agreement.holding_back().filter(|member| member.is_there);
     let older = older.map(|member| {
         let what = format!(

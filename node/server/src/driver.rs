@@ -348,8 +348,8 @@ struct Driver<D, C, S: Service> {
     /// Set once the node was asked to stop.
     stopping: Option<Stopping>,
     logged_agreement: LoggedClusterSettings,
-    /// A peer that allows no level at which this node serves, and its level.
-    outdated_peer: Option<(NodeId, u16)>,
+    /// A peer that allows no level at which this node serves, with its level, and since when.
+    outdated_peer: Option<(NodeId, u16, Micros)>,
     logged_checks: StateChecks,
     logged_health: MachineHealth,
     admission: Admission,
@@ -763,7 +763,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 greet(&outbound, &Greeting::Welcome(welcome), tail);
                 self.peers.on_peer_connected(self.now.monotonic, from, address);
                 self.note_evidence_reader(from, protocol);
-                self.on_link(from, LinkEvent::Level(protocol));
+                self.on_negotiated_level(from, protocol);
             }
         }
     }

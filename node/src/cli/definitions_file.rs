@@ -104,6 +104,13 @@ impl DefinitionsFile {
         };
         let applied = apply_at_start(&client, &self.name, &self.definitions, log).await;
         client.close(CLOSE_TIMEOUT).await;
-        applied.map_err(|error| error.to_string())
+        match applied {
+            // The leader is of an older release. A rolling upgrade waits for this node to become ready.
+            Err(error) if error.kind() == client::ErrorKind::Unsupported => {
+                let problems = vec![format!("{}: {error}", self.name)];
+                Ok(Startup { problems, is_unfinished: true, ..Startup::default() })
+            }
+            applied => applied.map_err(|error| error.to_string()),
+        }
     }
 }

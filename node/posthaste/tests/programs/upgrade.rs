@@ -133,6 +133,8 @@ async fn a_cluster_that_is_held_below_level_10_stops_a_new_node_until_the_advice
     let refused = crate::support::run(&["start", "--data", &cluster.data(NodeId(1))]);
     assert!(stderr_of(&refused).contains("allows only feature level 9, and this"), "{refused:?}");
     cluster.start_node(NodeId(1), &[]);
+    let doctor = crate::support::posthaste(&["--nodes", &cluster.addresses[0], "doctor"]);
+    assert!(String::from_utf8_lossy(&doctor.stdout).contains("needs level 10"), "{doctor:?}");
     queue.send("a hat".into(), Default::default()).await.unwrap();
     assert_eq!(client.admin().agreement().await.unwrap().agreement.level, 9);
 
@@ -213,4 +215,54 @@ fn a_new_node_joins_a_cluster_of_the_release() {
     let mut cluster = Cluster::init_with_binary(&Build::released().server, free_addresses(3));
     cluster.start_all(&[]);
     assert_eq!(cluster.join(), NodeId(4));
+}
+
+#[tokio::test]
+#[ignore = "builds the release: `.ci/run upgrades`"]
+async fn a_stale_member_below_level_10_stops_no_node_that_lags_behind_the_raise() {
+    let (released, hold) = (Build::released(), ["--hold-feature-level=9"]);
+    let mut cluster = Cluster::init_with_binary(&released.server, free_addresses(5));
+    cluster.start_all(&hold);
+    let client = cluster.connect().await;
+    wait_for_level(&client, 9).await;
+    cluster.kill_all();
+    cluster.server = Build::new().server;
+    (1..=3).for_each(|node| cluster.start_node(NodeId(node), &[]));
+    wait_for_level(&client, RELEASE.level).await;
+
+    // The stale member meets the lagging one first.
+    (1..=3).for_each(|node| cluster.kill(NodeId(node)));
+    cluster.server = released.server;
+    cluster.start_node(NodeId(5), &hold);
+    cluster.server = Build::new().server;
+    cluster.start_node(NodeId(4), &[]);
+    cluster.process(NodeId(4)).wait_for_line("the peer allows only feature level 9");
+    (1..=3).for_each(|node| cluster.start_node(NodeId(node), &[]));
+    cluster.process(NodeId(4)).wait_for_line("now at feature level 10");
+}
+
+#[tokio::test]
+#[ignore = "builds the release: `.ci/run upgrades`"]
+async fn an_empty_node_stops_in_a_cluster_that_is_held_below_level_10() {
+    let mut cluster = Cluster::init_with_binary(&Build::released().server, free_addresses(1));
+    cluster.start_all(&["--hold-feature-level=9"]);
+    wait_for_level(&cluster.connect().await, 9).await;
+    cluster.server = Build::new().server;
+    let node = cluster.begin_to_join(&[]);
+    cluster.process(node).wait_for_line("allows only feature level 9, and this release");
+    assert!(!cluster.process(node).wait().success());
+}
+
+#[tokio::test]
+#[ignore = "builds the release: `.ci/run upgrades`"]
+async fn a_node_with_definitions_becomes_ready_under_an_old_leader_below_level_10() {
+    let mut cluster = Cluster::init_with_binary(&Build::released().server, free_addresses(5));
+    // Node 5 keeps the cluster at level 1.
+    (1..=3).for_each(|node| cluster.start_node(NodeId(node), &[]));
+    cluster.leader(&cluster.connect().await).await;
+    let (file, probe) = (cluster.file("shop.toml"), free_addresses(1).remove(0));
+    std::fs::write(&file, "queues.orders.max_messages = 2").unwrap();
+    cluster.server = Build::new().server;
+    cluster.start_node(NodeId(4), &["--definitions", &file, "--metrics", &probe]);
+    crate::metrics::wait_for_body_prefix(&probe, "/readyz", "ready");
 }

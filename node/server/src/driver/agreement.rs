@@ -18,6 +18,9 @@ use engine::time::Micros;
 use engine::wire::evidence::Evidence;
 use engine::wire::operator::{AdminRequest, AdminResponse};
 
+/// Enough for the other members to dial this one: six times their longest back-off.
+const OUTDATED_PEER_PATIENCE: Micros = Micros::from_secs(3);
+
 /// The cluster's agreed protocol level and settings, as this node last logged them.
 #[derive(Debug)]
 pub(super) struct LoggedClusterSettings {
@@ -68,16 +71,19 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
 
     pub(super) fn on_announced_level(&mut self, peer: NodeId, level: u16) {
         self.on_link(peer, LinkEvent::Level(level));
-        self.outdated_peer.take_if(|it| it.0 == peer);
-        self.outdated_peer =
-            self.outdated_peer.or((level < LEVEL_SERVED_MIN).then_some((peer, level)));
+        if level < LEVEL_SERVED_MIN {
+            self.outdated_peer.get_or_insert((peer, level, self.now.monotonic));
+        } else {
+            self.outdated_peer.take_if(|it| it.0 == peer);
+        }
     }
 
-    /// Stops a node that could serve only by raising the level behind a running member. It judges by all that it knows
-    /// to be committed, so no such member stops a cluster that is past it.
+    /// Stops a node that could serve only by raising the level behind a running member. It first applies what it has,
+    /// and hears the others, so that no such member stops a cluster that is past it.
     pub(super) fn check_outdated_peer(&self) -> Result<(), NodeError> {
-        let Some((peer, level)) = self.outdated_peer else { return Ok(()) };
-        if self.replica.agreement().level >= LEVEL_SERVED_MIN
+        let Some((peer, level, since)) = self.outdated_peer else { return Ok(()) };
+        if self.dialling.levels.highest_known() >= LEVEL_SERVED_MIN
+            || self.now.monotonic.since(since) < OUTDATED_PEER_PATIENCE
             || self.replica.applied_index() < self.replica.raft().commit_index()
         {
             return Ok(());

@@ -16,6 +16,8 @@ pub(crate) struct ProtocolLevels {
     agreed: AtomicU16,
     /// The highest level that the operator lets this node announce to peers.
     hold: AtomicU16,
+    /// The highest level that a peer has reported as agreed.
+    reported: AtomicU16,
 }
 
 impl Default for ProtocolLevels {
@@ -26,7 +28,12 @@ impl Default for ProtocolLevels {
 
 impl ProtocolLevels {
     pub(crate) fn with_max_level(max: u16) -> Self {
-        Self { max, agreed: AtomicU16::new(LEVEL_MIN), hold: AtomicU16::new(u16::MAX) }
+        Self {
+            max,
+            agreed: AtomicU16::new(LEVEL_MIN),
+            hold: AtomicU16::new(u16::MAX),
+            reported: AtomicU16::new(LEVEL_MIN),
+        }
     }
 
     pub(crate) fn held_at(self, level: Option<u16>) -> Self {
@@ -57,6 +64,11 @@ impl ProtocolLevels {
         self.agreed.load(Ordering::Relaxed)
     }
 
+    /// The cluster's level as far as anybody has told this node, whose own log may lag.
+    pub(crate) fn highest_known(&self) -> u16 {
+        self.cluster_level().max(self.reported.load(Ordering::Relaxed))
+    }
+
     pub(crate) fn set_agreed(&self, level: u16) {
         self.raise_hold(level);
         self.agreed.store(level, Ordering::Relaxed);
@@ -80,6 +92,7 @@ impl ProtocolLevels {
 
     /// Applies the hold to the `common` level with a peer of this cluster, whose hello has the cluster's level as its minimum.
     pub(crate) fn apply_hold(&self, hello: &Hello, common: u16) -> u16 {
+        self.reported.fetch_max(hello.protocol_min, Ordering::Relaxed);
         self.raise_hold(hello.protocol_min);
         common.min(self.announced())
     }
@@ -107,6 +120,7 @@ mod tests {
         assert_eq!((levels.announced(), levels.apply_hold(&hello(1, 11), 11)), (10, 10));
         assert_eq!(levels.negotiate_with_client(&hello(1, 11)), Ok(11));
         assert_eq!(levels.apply_hold(&hello(11, 11), 11), 11);
+        assert_eq!((levels.cluster_level(), levels.highest_known()), (1, 11));
     }
 
     #[test]

@@ -28,7 +28,7 @@ use crate::text::escape::Escaped;
 use admitted::{Admitted, Connection};
 use bytes::BytesMut;
 use client::tls::Wire;
-use engine::agreement::LEVEL_MACHINE_VERSIONS;
+use engine::agreement::{LEVEL_MACHINE_VERSIONS, LEVEL_SERVED_MIN};
 use engine::ids::NodeId;
 use engine::limits::bounds::network as bounds;
 use engine::limits::memory_budget::MemoryBudget;
@@ -251,6 +251,13 @@ impl Shared {
                     {
                         let address = Escaped(address);
                         self.warn(format_args!("refused a copy of this node, started at {address}"));
+                    }
+                    (Refusal::Protocol { .. }, &Caller::Peer { cluster, from: node, .. })
+                        if cluster == identity.cluster && hello.protocol_max < LEVEL_SERVED_MIN =>
+                    {
+                        let level = hello.protocol_max;
+                        self.warn(format_args!("refused node {node}: it allows only feature level {level}; upgrade it, or remove its hold"));
+                        let _ = edge.inbox.send(Inbound::Announces { node, level }).await;
                     }
                     (Refusal::Forgetful { .. }, Caller::Peer { from, .. }) => self.warn(format_args!(
                         "refused node {from} at {address}: it and this node do not know each other by the same data \
