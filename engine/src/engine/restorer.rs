@@ -123,7 +123,7 @@ impl<R: Clone> Restorer<R> {
         !self.is_in_pieces && self.tail_bytes.is_none() && self.bytes >= LENGTH_BYTES as u64
     }
 
-    /// Accepts the bytes read for a [`next_chunk_range`](Self::next_chunk_range) of length `len`. If the state machine
+    /// Accepts the bytes read for a `next_chunk_range` of length `len`. If the state machine
     /// is restored incrementally, chunks are always sequential and may have any length.
     pub fn feed(&mut self, len: usize, piece: &[u8]) {
         self.is_starved = false;

@@ -16,7 +16,7 @@
 //! | `n2 bit 1 strikes segment~1 byte 1200 bit 3` | the first bit flip on node 2 hits the second-newest segment |
 //! | `n2 crash 3 after 2 leaves kept first=312 lost` | only unsynced write 1 and 312 bytes of write 2 survive the crash |
 //!
-//! A client's request is an [`Ask`](crate::workload::Ask). One that begins with `on q0` is an operation on that queue,
+//! A client's request is a [`ClientOperation`](crate::workload::ClientOperation). One that begins with `on q0` is an operation on that queue,
 //! optionally `if-exists`, or `if-unchanged` since the client's last `describe`. Then may follow `once 3` for the id of
 //! a call, `as-of 2` for two entries before the newest receipt that the client has seen, and `detailed`. Parts in
 //! brackets may be left out:

@@ -140,13 +140,11 @@ pub(crate) async fn wait_for_view(client: &Client, is_so: impl Fn(&View) -> bool
     view
 }
 
-/// Waits until the cluster is at this build's feature level, and its leader has heard from every member.
+/// Waits until the cluster is at this build's feature level.
 pub(crate) async fn wait_for_feature_level(client: &Client) {
-    until("the feature level has risen", async || {
-        let Ok(status) = client.admin().agreement().await else { return false };
-        status.agreement.level == LEVEL_MAX && status.members.iter().all(|it| it.level.is_some())
-    })
-    .await;
+    let is_current =
+        async || client.admin().agreement().await.is_ok_and(|it| it.agreement.level == LEVEL_MAX);
+    until("the feature level has risen", is_current).await;
 }
 
 /// Sends messages atomically, without options.

@@ -45,7 +45,7 @@ pub struct Run {
 /// Runs a scenario.
 ///
 /// # Panics
-/// If an engine panics: its invariants are checked after every turn. See [`crate::sweep::guarded`].
+/// If an engine panics: its invariants are checked after every turn. See [`crate::sweep::run_guarded`].
 #[must_use]
 pub fn run_scenario(scenario: &Scenario) -> Outcome {
     run_traced(scenario, Trace::hash_only()).outcome

@@ -52,7 +52,7 @@ impl System for Posthaste {
     async fn leader(&self) -> Result<usize> {
         let client = self.connect(0).await?;
         client.queue(QUEUE).describe().await?;
-        Ok(client.nodes().leader.context("there is no leader")?.0 as usize - 1)
+        Ok(client.admin().nodes().leader.context("there is no leader")?.0 as usize - 1)
     }
 
     async fn count(&self, node: usize) -> Result<u64> {
