@@ -230,7 +230,7 @@ fn check(run: &Run, history: &History) -> Result<(), Violation> {
 }
 
 fn small_runs() -> impl Iterator<Item = (u64, Run, Vec<search::Event>)> {
-    (0..40).filter_map(|seed| {
+    (0..80).filter_map(|seed| {
         let run = run_lockstep(&small_scenario(seed));
         // The linearizability search, like a client, does not see log positions, so it omits browses that start after a
         // position.

@@ -103,8 +103,6 @@ impl<S: StateMachine> Engine<S> {
         self.leaps.has_observed |= self.raft.term_at(previous) == Some(self.raft.term());
         if !self.cluster_supports_timekeeping() {
             // At this level such a stamp sets log time back, so a former leader's time is no better than any other's.
-            crate::probes::Probe("a former leader follows a peer's timestamp without timekeeping")
-                .hit_if(self.leaps.has_served);
             self.leaps.has_served = false;
             self.leaps.is_provisional = true;
         }

@@ -65,6 +65,8 @@ impl Scenario {
                 let mut stream = Stream::decision(self.seed, "old lives", [node.0]);
                 life > stream.between(0, OLD_BUILD_STARTS_MAX)
             }
+            // A script may remove node 1. The level then rises, and the node is restarted until it is upgraded.
+            VersionMix::HeldBack if life > EXPLICIT_STARTS_MAX => true,
             VersionMix::HeldBack => {
                 node != NodeId(1) && Stream::decision(self.seed, "build", [node.0, life]).one_in(2)
             }

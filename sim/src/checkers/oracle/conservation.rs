@@ -266,9 +266,6 @@ impl Ledger {
         let has_ended =
             [departure.expires, abandoned].into_iter().flatten().any(|at| at <= self.now);
         if has_ended && account.state != State::Leased {
-            let is_abandoned = abandoned.is_some_and(|at| at <= self.now);
-            engine::probes::Probe("an abandoned queue drops a message from its reorder buffer")
-                .hit_if(is_abandoned && departure.queue.starts_with(REORDER_PREFIX));
             return Ok(());
         }
         if departure.is_oversized && account.arrived.1 == self.index {

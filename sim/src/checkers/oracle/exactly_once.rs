@@ -62,10 +62,8 @@ fn check_repeated_ids(
     for pair in sends.windows(2) {
         let ((before, message, first), (operation, other, second)) = (pair[0], pair[1]);
         let id = message.id;
-        let is_repeated = (id, &message.to) != (other.id, &other.to)
-            || first.receipt == second.receipt
-            // Before ids were scoped per queue, a duplicate could get the receipt of a message in another queue.
-            || first.duplicate && was_sent_elsewhere(history, message, before.returned_us);
+        let is_repeated =
+            (id, &message.to) != (other.id, &other.to) || first.receipt == second.receipt;
         if !is_repeated && first.receipt.stamp.after_millis(window_millis) >= second.receipt.stamp {
             let explanation = format!(
                 "message {id} has two receipts within the window of {window_millis} ms: {:?} and {:?}",
@@ -76,16 +74,6 @@ fn check_repeated_ids(
         }
     }
     Ok(())
-}
-
-/// Whether a send that began by `until_us` addressed the id of `message` to another queue. It need not have been answered.
-fn was_sent_elsewhere(history: &History, message: &Message, until_us: u64) -> bool {
-    let is_elsewhere = |other: &Message| other.id == message.id && other.to != message.to;
-    let mut earlier = history.operations.iter().filter(|it| it.invoked_us <= until_us);
-    let found = earlier.find(|operation| messages(operation).iter().any(is_elsewhere));
-    engine::probes::Probe("a duplicate gets the receipt of an unanswered send to another queue")
-        .hit_if(found.is_some_and(|operation| operation.reply().is_none()));
-    found.is_some()
 }
 
 type DeterministicMap<K, V> = HashMap<K, V, DeterministicHash>;

@@ -131,11 +131,6 @@ impl EarlyExpiryOracle {
         let is_guess = replica.agreement().level < LEVEL_WITH_TIME_EXCHANGE || has_waited;
         let is_held_back = self.is_after_long_outage
             && self.server_behind_us.is_some_and(|us| moment.at_us - us < RECOVERY_US);
-        if is_held_back && !is_guess && self.disturbed_us.is_none() && off_us > CLOCK_ERROR_US_MAX {
-            let ahead_us = replica.timeline_status(moment.now).lone_server_ahead_micros;
-            engine::probes::Probe("an unreported slow time server holds log time back")
-                .hit_if(ahead_us.is_none_or(|us| us >= 0));
-        }
         engine::probes::Probe("a lone time server holds log time back after a long outage").hit_if(
             is_held_back && !is_guess && self.disturbed_us.is_none() && off_us > STAMP_ERROR_US_MAX,
         );

@@ -207,9 +207,6 @@ impl World<'_, QueueTest> {
                 voter.refuses_damaged_disk() || log(voter).is_beyond_repair(&Vec::from_iter(logs))
             };
             if replica.raft().leader().is_none() && replica.raft().awaited_voters().any(is_lost) {
-                let refuses = |it: NodeId| self.nodes[node_index(it.0)].refuses_damaged_disk();
-                engine::probes::Probe("a torn write awaits a voter whose log is destroyed")
-                    .hit_if(!replica.raft().awaited_voters().any(refuses));
                 self.crash(node, false);
                 self.node(node).tracer.iter_mut().for_each(NodeTracer::allow_forgetting);
                 let discarded = Store::discard_torn_write(&mut self.node(node).drive.disk);
