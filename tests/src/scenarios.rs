@@ -80,7 +80,7 @@ pub fn scenarios_for_all_outcomes() -> impl Iterator<Item = Scenario> {
         ("KEYS_MAX", 1),
         ("CALLS_MAX", 8),
     ];
-    (0..12).flat_map(move |seed| {
+    (0..24).flat_map(move |seed| {
         let is_newest =
             (1..=3).all(|node| with_operations(seed).level(NodeId(node), 1) == LEVEL_MAX);
         let small = pools.into_iter().filter(move |_| is_newest).map(move |(name, value)| {

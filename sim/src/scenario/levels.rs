@@ -151,6 +151,9 @@ mod tests {
         let counts =
             [VersionMix::New, VersionMix::Old, VersionMix::Rising, VersionMix::HeldBack].map(count);
         assert!(counts[0] > 200 && counts[1..].iter().all(|count| *count > 15), "{counts:?}");
+        for scenario in scenarios.iter().filter(|it| it.version_mix() == VersionMix::HeldBack) {
+            assert_eq!(scenario.level(NodeId(1), EXPLICIT_STARTS_MAX + 1), LEVEL_MAX);
+        }
         for scenario in scenarios.iter().filter(|it| it.version_mix() == VersionMix::Rising) {
             let levels = |node| (1..=5).map(move |life| scenario.level(NodeId(node), life));
             assert!((1..=scenario.machines()).all(|node| levels(node).is_sorted()));

@@ -130,6 +130,8 @@ async fn a_node_shows_no_counter_of_a_queue_below_its_value_before_a_restart() {
     for _ in 0..5 {
         client.queue("q").send(NewMessage::default(), Default::default()).await.unwrap();
     }
+    // A quorum need not include the leader's own disk.
+    crate::advice::wait_for_all(&cluster, &client).await;
     let (leader, metrics) = (cluster.leader(&client).await, free_addresses(1).remove(0));
     cluster.kill_all();
     cluster.start_node(leader, &["--metrics", &metrics]);

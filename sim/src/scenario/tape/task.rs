@@ -6,7 +6,7 @@
 use super::ask::{Id, Limit, parse_millis_after};
 use crate::support::line_parser::Words;
 use core::fmt;
-use queues::{Precondition, SendOptions, Settlement};
+use queues::{Overflow, Precondition, SendOptions, Settlement};
 
 /// A scripted client operation on one queue.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -97,6 +97,9 @@ pub(crate) struct SendSpec {
     pub(crate) options: SendOptions,
 }
 
+const OVERFLOW_WORDS: [(&str, Overflow); 2] =
+    [("reject-overflow", Overflow::Reject), ("drop-oldest", Overflow::DropOldest)];
+
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Settings {
     pub(crate) grouped: bool,
@@ -114,7 +117,7 @@ pub(crate) struct Settings {
     /// Whether an update without a quota removes the old one.
     pub(crate) resets_share: bool,
     pub(crate) keep_dropped_ms: Option<u64>,
-    pub(crate) rejects_overflow: bool,
+    pub(crate) overflow: Overflow,
 }
 
 impl Task {
@@ -305,7 +308,10 @@ impl Settings {
             second_limit: words.takes("and").then(|| Limit::read(words)).transpose()?,
             share_bytes: words.takes("share").then(|| words.number("")).transpose()?,
             keep_dropped_ms: maybe_millis(words, "keep-dropped")?,
-            rejects_overflow: words.takes("reject-overflow"),
+            overflow: OVERFLOW_WORDS
+                .into_iter()
+                .find_map(|(word, policy)| words.takes(word).then_some(policy))
+                .unwrap_or_default(),
             resets_share: words.takes("no-share"),
         })
     }
@@ -325,7 +331,9 @@ impl fmt::Display for Settings {
         self.limit.and(self.second_limit).map_or(Ok(()), |limit| write!(f, " and {limit}"))?;
         self.share_bytes.map_or(Ok(()), |bytes| write!(f, " share {bytes}"))?;
         self.keep_dropped_ms.map_or(Ok(()), |ms| write!(f, " keep-dropped {ms} ms"))?;
-        f.write_str(if self.rejects_overflow { " reject-overflow" } else { "" })?;
+        if let Some((word, _)) = OVERFLOW_WORDS.iter().find(|it| it.1 == self.overflow) {
+            write!(f, " {word}")?;
+        }
         f.write_str(if self.resets_share { " no-share" } else { "" })
     }
 }

@@ -63,13 +63,17 @@ impl Generator {
         ClientOperation::Queue(task)
     }
 
-    /// Restores and discards dropped messages, shortens their retention, and lets size limits reject.
+    /// Restores and discards dropped messages, shortens their retention, and chooses what size limits do.
     fn add_dropped_features(&self, verb: &mut TaskAction) {
         let stream = &mut Stream::decision(self.seed, "dropped", [self.client, self.operations]);
         match verb {
             TaskAction::Create(it) | TaskAction::Update(it) => {
                 it.keep_dropped_ms = stream.one_in(3).then(|| stream.pick(&[0, 30, 1_000, 60_000]));
-                it.rejects_overflow = stream.one_in(8);
+                if stream.one_in(8) {
+                    it.overflow = Overflow::Reject;
+                } else if stream.one_in(8) {
+                    it.overflow = Overflow::DropOldest;
+                }
             }
             TaskAction::Describe if !stream.one_in(3) => {
                 *verb = if stream.one_in(6) {
@@ -346,7 +350,7 @@ impl Generator {
         it.tags.insert("by".to_owned(), self.client.to_string());
         it.share_bytes = settings.share_bytes;
         it.keep_dropped_millis = settings.keep_dropped_ms;
-        it.overflow = if settings.rejects_overflow { Overflow::Reject } else { Overflow::Unset };
+        it.overflow = settings.overflow;
         Box::new(it)
     }
 
