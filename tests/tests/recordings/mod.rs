@@ -3,7 +3,8 @@
 //! `level-N.txt` drives the queues alone. There is one for each feature level. Each begins at level 1, and uses every
 //! command, operation and query, even at levels that do not support them yet. `log-N.txt` drives a whole engine through
 //! outages and clock jumps, and ends with the raise to level 10. There is one for each level that a release had.
-//! Files that end in `b` are from other seeds, and reach old rules that the first ones miss.
+//! Files that end in `b` are from other seeds, and reach old rules that the first ones miss. Those that end in `c`
+//! have directed cases for the rest, each after a line that begins with `#`.
 //!
 //! The files of a released level never change: builds of one level compare their snapshots, and would stop each other.
 //! `RECORD_LEVEL=N cargo test --test suites recordings::` records both files of a level that is not released yet.
@@ -23,7 +24,7 @@ fn released_level_max() -> u16 {
 
 fn replay(path: &str, mut play: impl FnMut(&str) -> String) {
     let text = std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{path}: {error}"));
-    for (number, line) in (1..).zip(text.lines()) {
+    for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.starts_with('#')) {
         let (step, recorded) = line.split_once(SEPARATOR).expect("a step and its answer");
         assert_eq!(play(step), recorded, "{path}:{number}: {step:.200}");
     }
@@ -42,7 +43,7 @@ fn replay_log(name: impl Display) {
 #[test]
 fn the_queues_of_released_levels_answer_as_recorded() {
     (LEVEL_MIN..=released_level_max()).for_each(replay_queues);
-    ["8b", "9b"].into_iter().for_each(replay_queues);
+    ["8b", "8c", "9b", "9c", "10c"].into_iter().for_each(replay_queues);
 }
 
 #[test]

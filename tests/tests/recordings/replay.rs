@@ -3,7 +3,7 @@
 //! | step | answer |
 //! |---|---|
 //! | `entry MILLIS` | the digest after the entry before, the next deadline, and the woken watches |
-//! | `agree LEVEL` | nothing |
+//! | `agree LEVEL`, and then `bound BYTES` for the state | nothing |
 //! | `apply COMMAND`, `query QUERY` | the reply as a session remembers it, and as the client gets it if that differs |
 //! | `relocate INDEX OFFSET MESSAGE` | whether the body was live |
 //! | `snapshot` | the snapshot, from which the rest continues |
@@ -52,6 +52,7 @@ impl Player {
         let answer = match words[0] {
             "entry" => self.begin_entry(number(1)),
             "agree" => self.agree(number(1) as u16),
+            "bound" => self.bound(number(1)),
             "apply" => self.apply(&unhex(words[1])),
             "query" => self.answer(self.machine.query(&unhex(words[1]))),
             "relocate" => {
@@ -79,6 +80,13 @@ impl Player {
     fn agree(&mut self, level: u16) -> String {
         let agreement = self.agreement.insert(Agreement::newest(&limits()));
         agreement.level = level;
+        self.machine.agree(self.context.index, agreement);
+        String::new()
+    }
+
+    fn bound(&mut self, bytes: u64) -> String {
+        let agreement = self.agreement.as_mut().expect("a level was agreed");
+        agreement.state.bytes_max = bytes;
         self.machine.agree(self.context.index, agreement);
         String::new()
     }
