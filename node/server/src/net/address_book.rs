@@ -46,6 +46,8 @@ pub(crate) struct AddressBook {
     is_own_confirmed: bool,
     given: GivenAddresses,
     members: BTreeMap<NodeId, MemberAddresses>,
+    /// The addresses that a peer has been seen to use.
+    used_by_peers: BTreeSet<String>,
 }
 
 /// The known addresses of one member.
@@ -65,7 +67,8 @@ struct MemberAddresses {
 
 impl AddressBook {
     pub(crate) fn new(this_node: NodeId, own: String, given: GivenAddresses) -> Self {
-        Self { this_node, own, is_own_confirmed: false, given, members: BTreeMap::new() }
+        let (members, used_by_peers) = Default::default();
+        Self { this_node, own, is_own_confirmed: false, given, members, used_by_peers }
     }
 
     /// This node's advertised address.
@@ -93,10 +96,14 @@ impl AddressBook {
                 Some(_) => {}
             }
         }
-        let has_moved = is_start && self.given.has_both && self.has_own_address_changed();
+        // A node that joins a copy finds the original's addresses in its log, too.
+        let is_new_here =
+            is_start && self.has_own_address_changed() || !membership.is_voter(self.this_node);
         let others = self.members.iter().filter(|(node, _)| **node != self.this_node);
         let is_shunned = |address: &&String| {
-            !self.is_listed(address) && (has_moved || self.given.shunned.contains(*address))
+            !self.is_listed(address)
+                && !self.used_by_peers.contains(*address)
+                && (is_new_here && self.given.has_both || self.given.shunned.contains(*address))
         };
         self.given.shunned =
             others.map(|(_, it)| &it.registered).filter(is_shunned).cloned().collect();
@@ -109,8 +116,8 @@ impl AddressBook {
         true
     }
 
-    /// The registered addresses that the list lacked when this node moved. It may be a copy, and they the original's, so
-    /// they are not used until they are listed, or a peer uses them.
+    /// The registered addresses that the list lacked when this node moved or joined. The cluster may be a copy, and they the
+    /// original's, so they are not used until they are listed, or a peer uses them.
     pub(crate) fn shunned(&self) -> &BTreeSet<String> {
         &self.given.shunned
     }
@@ -196,6 +203,7 @@ impl AddressBook {
         node: NodeId,
         reached: &DialledAddresses,
     ) {
+        self.used_by_peers.extend(reached.all.iter().cloned());
         self.given.shunned.retain(|address| !reached.all.contains(address));
         self.is_own_confirmed |= reached.caller.as_ref() == Some(&self.own);
         if let Some(place) = self.members.get_mut(&node) {

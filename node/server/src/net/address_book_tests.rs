@@ -60,6 +60,23 @@ fn a_node_that_has_moved_with_a_list_uses_no_stored_address_that_the_list_lacks(
 }
 
 #[test]
+fn a_node_that_joins_with_a_list_uses_no_stored_address_until_a_peer_does() {
+    let others = BTreeMap::from([(NodeId(1), address("a2")), (NodeId(2), address("b2"))]);
+    let given = GivenAddresses { is_own: true, others, has_both: true, ..Default::default() };
+    let mut address_book = AddressBook::new(NodeId(4), address("c2"), given);
+    for names in [["a", "b", "c"], ["a2", "b2", "c"]] {
+        address_book.on_membership(START, &membership(names));
+        assert!(!candidate_addresses(&address_book, 3).contains(&"c".to_owned()));
+        assert_ne!(address_book.address_for_clients(NodeId(3)), address("c"));
+    }
+    let reached =
+        DialledAddresses { all: vec![address("c")], ..dialled_addresses("b2", None, "c2") };
+    address_book.on_dial_succeeded(START, NodeId(2), &reached);
+    address_book.on_membership(START, &membership(["a2", "b2", "c"]));
+    assert_eq!(candidate_addresses(&address_book, 3), ["c"]);
+}
+
+#[test]
 fn an_address_is_shunned_after_a_restart_until_a_peer_uses_it() {
     let shunned = BTreeSet::from(["b", "c"].map(address));
     let mut address_book = new_address_book("a", GivenAddresses { shunned, ..Default::default() });
