@@ -82,6 +82,10 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
+    pub(crate) fn forget_level(&mut self, node: NodeId) {
+        self.agreeing.levels.remove(&node);
+    }
+
     pub(crate) fn hold_level(&mut self, level: Option<u16>) {
         self.agreeing.level_hold = level;
     }
@@ -203,7 +207,10 @@ impl<S: StateMachine> Engine<S> {
         )
         .hit_if(own < level);
         let level = level.min(own);
-        if level <= self.agreeing.agreed.level {
+        // A raise to a level at which this build serves nobody would only bar the way back.
+        if level <= self.agreeing.agreed.level
+            || level < LEVEL_SERVED_MIN && own >= LEVEL_SERVED_MIN
+        {
             return;
         }
         let since = self.raft.next_index();

@@ -111,6 +111,9 @@ pub enum LinkEvent {
     Level(u16),
     #[doc(hidden)]
     MachineVersion(Option<u8>),
+    /// The process that has reported a level has stopped.
+    #[doc(hidden)]
+    UnknownLevel,
 }
 
 /// All that a replica asks of its driver. Each is safe to perform at once; only disk jobs must keep their order. A
@@ -172,6 +175,7 @@ impl<S: StateMachine> Replica<S> {
                 LinkEvent::RoundTrip(span) => self.note_round_trip(now, peer, span),
                 LinkEvent::Progress => self.note_long_message_progress(now, peer),
                 LinkEvent::Level(level) => self.note_level(peer, level),
+                LinkEvent::UnknownLevel => self.engine.forget_level(peer),
                 LinkEvent::MachineVersion(version) => self.note_machine_version(peer, version),
             },
             Input::Addresses(addresses) => self.note_places(addresses),

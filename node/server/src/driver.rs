@@ -82,7 +82,7 @@ use opening::RecoveryProgress;
 use queues::Queues;
 use queues::wire::ServerFrame;
 use service::{MachineService, MachineWithService, QueueService, ReplyOf, Service};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -348,8 +348,7 @@ struct Driver<D, C, S: Service> {
     /// Set once the node was asked to stop.
     stopping: Option<Stopping>,
     logged_agreement: LoggedClusterSettings,
-    /// A peer that allows no level at which this node serves, with its level, and since when.
-    outdated_peer: Option<(NodeId, u16, Micros)>,
+    outdated_peers: BTreeMap<NodeId, agreement::OutdatedPeer>,
     logged_checks: StateChecks,
     logged_health: MachineHealth,
     admission: Admission,
@@ -455,7 +454,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             condition: Condition::default(),
             stopping: None,
             logged_agreement: LoggedClusterSettings::new(ReplicatedSettings::of(&config.limits)),
-            outdated_peer: None,
+            outdated_peers: BTreeMap::new(),
             admission: Admission::default(),
             logged_checks: StateChecks::default(),
             logged_health: MachineHealth::default(),
@@ -531,7 +530,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.outputs = outputs;
         performed?;
         self.sync_agreed_level_and_settings();
-        self.check_outdated_peer()?;
+        self.check_outdated_peers()?;
         self.enforce_access_changes();
         self.peers.expire(self.now.monotonic);
         self.clients.expire(self.now.monotonic);

@@ -243,6 +243,23 @@ async fn a_stale_member_below_level_10_stops_no_node_that_lags_behind_the_raise(
 
 #[tokio::test]
 #[ignore = "builds the release: `.ci/run upgrades`"]
+async fn a_member_below_level_10_that_has_stopped_holds_nothing_up() {
+    let mut cluster = Cluster::init_with_binary(&Build::released().server, free_addresses(3));
+    cluster.start_all(&["--hold-feature-level=9"]);
+    let client = cluster.connect().await;
+    wait_for_level(&client, 9).await;
+    [1, 2].into_iter().for_each(|node| cluster.kill(NodeId(node)));
+    cluster.server = Build::new().server;
+    cluster.start_node(NodeId(1), &[]);
+    cluster.process(NodeId(1)).wait_for_line("allows only feature level 9");
+    cluster.kill(NodeId(3));
+    // Node 1, which has heard of the hold, is to lead.
+    cluster.start_node(NodeId(2), &["--election-timeout=10s"]);
+    cluster.process(NodeId(1)).wait_for_line("now at feature level 10");
+}
+
+#[tokio::test]
+#[ignore = "builds the release: `.ci/run upgrades`"]
 async fn an_empty_node_stops_in_a_cluster_that_is_held_below_level_10() {
     let mut cluster = Cluster::init_with_binary(&Build::released().server, free_addresses(1));
     cluster.start_all(&["--hold-feature-level=9"]);

@@ -21,6 +21,17 @@ use engine::wire::operator::{AdminRequest, AdminResponse};
 /// Enough for the other members to dial this one: six times their longest back-off.
 const OUTDATED_PEER_PATIENCE: Micros = Micros::from_secs(3);
 
+/// An outdated peer that has not dialled or refused for this long has stopped.
+const OUTDATED_PEER_SILENCE: Micros = Micros::from_secs(2);
+
+/// A running peer that allows no level at which this node serves.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OutdatedPeer {
+    level: u16,
+    first_heard: Micros,
+    last_heard: Micros,
+}
+
 /// The cluster's agreed protocol level and settings, as this node last logged them.
 #[derive(Debug)]
 pub(super) struct LoggedClusterSettings {
@@ -72,18 +83,31 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     pub(super) fn on_announced_level(&mut self, peer: NodeId, level: u16) {
         self.on_link(peer, LinkEvent::Level(level));
         if level < LEVEL_SERVED_MIN {
-            self.outdated_peer.get_or_insert((peer, level, self.now.monotonic));
+            let last_heard = self.now.monotonic;
+            let first_heard =
+                self.outdated_peers.get(&peer).map_or(last_heard, |it| it.first_heard);
+            self.outdated_peers.insert(peer, OutdatedPeer { level, first_heard, last_heard });
         } else {
-            self.outdated_peer.take_if(|it| it.0 == peer);
+            self.outdated_peers.remove(&peer);
         }
     }
 
     /// Stops a node that could serve only by raising the level behind a running member. It first applies what it has,
     /// and hears the others, so that no such member stops a cluster that is past it.
-    pub(super) fn check_outdated_peer(&self) -> Result<(), NodeError> {
-        let Some((peer, level, since)) = self.outdated_peer else { return Ok(()) };
+    pub(super) fn check_outdated_peers(&mut self) -> Result<(), NodeError> {
+        let now = self.now.monotonic;
+        let has_stopped = |it: &OutdatedPeer| now.since(it.last_heard) >= OUTDATED_PEER_SILENCE;
+        while let Some((&peer, _)) = self.outdated_peers.iter().find(|it| has_stopped(it.1)) {
+            self.outdated_peers.remove(&peer);
+            self.on_link(peer, LinkEvent::UnknownLevel);
+        }
+        let membership = self.replica.raft().membership();
+        let found = self.outdated_peers.iter().find(|(peer, it)| {
+            it.last_heard.since(it.first_heard) >= OUTDATED_PEER_PATIENCE
+                && (membership.contains(**peer) || !membership.contains(self.replica.raft().node()))
+        });
+        let Some((peer, OutdatedPeer { level, .. })) = found else { return Ok(()) };
         if self.dialling.levels.highest_known() >= LEVEL_SERVED_MIN
-            || self.now.monotonic.since(since) < OUTDATED_PEER_PATIENCE
             || self.replica.applied_index() < self.replica.raft().commit_index()
         {
             return Ok(());
