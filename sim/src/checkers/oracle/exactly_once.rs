@@ -197,11 +197,8 @@ mod tests {
     fn another_queue_may_take_the_same_id() {
         let one_each = [("a", 1, false), ("b", 2, false)];
         assert_eq!(check_sends_of_one_id(&one_each), Ok(()));
-        // Queue `b` first reported the id as a duplicate, before ids were scoped per queue.
-        let later = [("a", 1, false), ("b", 1, true), ("b", 2, false)];
-        assert_eq!(check_sends_of_one_id(&later), Ok(()));
-        let too_late = [("b", 1, true), ("b", 2, false), ("a", 3, false)];
-        assert!(check_sends_of_one_id(&too_late).is_err(), "the receipt cannot be that of `a`");
+        let borrowed = [("a", 1, false), ("b", 1, true), ("b", 2, false)];
+        assert!(check_sends_of_one_id(&borrowed).is_err(), "`b` has told the receipt of `a`");
         let twice = [("a", 1, false), ("b", 2, false), ("b", 3, false)];
         assert!(check_sends_of_one_id(&twice).is_err());
     }
