@@ -170,7 +170,8 @@ fn perform(queues: &mut Queues, context: CommandContext, step: &Step) -> Option<
             return Some(queues.apply(context, &bytes));
         }
         Step::Send { queue, id, delay_millis, group, key } => {
-            let mut options = SendOptions::default().delayed((*delay_millis).into());
+            let mut options = SendOptions::default();
+            options.delay_millis = (*delay_millis).into();
             options.group = group.map(pick_queue_name);
             options.key = key.map(|(key, millis)| (pick_queue_name(key), millis.into()));
             let message =

@@ -21,7 +21,7 @@ struct Seen {
 
 impl Queue {
     /// Makes this handle's calls fail with [`Refusal::HoldsMessages`] if they would destroy a message: by a deletion, a
-    /// purge, or a shorter retention of dropped messages.
+    /// purge, or a shorter retention of those that are dropped already. Limits, `remove` and `discard_dropped` work as usual.
     #[must_use]
     pub fn non_destructive(self) -> Self {
         Self { may_destroy: false, ..self }

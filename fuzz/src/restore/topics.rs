@@ -123,7 +123,8 @@ impl TopicStep {
 impl PutSpec {
     fn to_put(&self) -> Put {
         let mut message = queues::fixtures::message(&name(self.to), self.id.into(), Vec::new());
-        let mut options = SendOptions::default().delayed(self.delay_millis.unwrap_or(0).into());
+        let mut options = SendOptions::default();
+        options.delay_millis = self.delay_millis.unwrap_or(0).into();
         (options.priority, options.ttl_millis) =
             (self.priority % 3, self.ttl_millis.map(u64::from));
         let Some(subject) = self.subject else { return Put::send(message, options) };

@@ -273,7 +273,8 @@ impl Recorder {
     }
 
     fn send_options(&mut self, queue: &str) -> SendOptions {
-        let mut options = SendOptions::default().delayed(self.pick(&[0, 0, 250]));
+        let mut options = SendOptions::default();
+        options.delay_millis = self.pick(&[0, 0, 250]);
         options.group = (queue == "b").then(|| self.pick(&["x", "y"]).into());
         options.key = self.sometimes(&["k", "l"]).map(|key| (key.into(), 1_500));
         options

@@ -233,10 +233,11 @@ pub struct SendOptions {
 }
 
 impl SendOptions {
-    /// Sets [`delay_millis`](Self::delay_millis).
+    /// Sets [`delay_millis`](Self::delay_millis). It replaces the queue's own delay, so zero becomes a date in the past.
     #[must_use]
     pub fn delayed(self, delay_millis: u64) -> Self {
-        Self { delay_millis, ..self }
+        let deliver_at_millis = self.deliver_at_millis.or((delay_millis == 0).then_some(0));
+        Self { delay_millis, deliver_at_millis, ..self }
     }
 
     /// Sets [`deliver_at_millis`](Self::deliver_at_millis).

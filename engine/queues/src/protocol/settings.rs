@@ -33,9 +33,9 @@ pub struct Retention {
     /// A message is dropped this long after it could first have been received, in log time; 1 ms to 100 years. Below
     /// cluster level 8, the time counts from its arrival in the queue.
     pub max_age_millis: Option<u64>,
-    /// The oldest messages are dropped while the total encoded size exceeds this; at least 1.
+    /// The limit on the total encoded size, at least 1. [`Overflow`] says what happens there.
     pub max_bytes: Option<u64>,
-    /// The oldest messages are dropped while their number exceeds this; at least 1.
+    /// The limit on the number of messages, at least 1. [`Overflow`] says what happens there.
     pub max_messages: Option<u64>,
     /// The maximum number of deliveries of a message, at least 1.
     pub max_deliveries: Option<u32>,

@@ -41,7 +41,7 @@ fn loss_finding(loss: &Loss, dropped: Option<&DroppedStatus>, now_millis: u64) -
         LossCause::Unroutable => (false, format!("compare their subjects and headers with the subscriptions in `posthaste topic show {name}`")),
         LossCause::Fallback => (true, format!("create or drain the subscriber in `posthaste topic show {name}`, and redrive the fallback queue there with --to")),
         LossCause::Evicted => (true, "restore or discard dropped messages sooner, or give the nodes more memory or disk; `posthaste dropped list` shows the budget".to_owned()),
-        _ => (true, format!("`posthaste topic show {name}` names the subscription; create or drain its queue, and then run `posthaste dropped restore QUEUE --cause missed`; or retain more for its replay; if one filters on the body, publish JSON objects")),
+        _ => (true, format!("`posthaste topic show {name}` names the subscription; create or drain its queue, and then, for copies missed at feature level 11 or later, run `posthaste dropped restore QUEUE --cause missed`; or retain more for its replay; if one filters on the body, publish JSON objects")),
     };
     if let Some(cause) = restorable.map(DropCause::name) {
         remedy += &format!(

@@ -160,7 +160,10 @@ impl SendRules {
         check_id("MessageGroupId", group)?;
         check_id("MessageDeduplicationId", id)?;
         let delay = input.number("DelaySeconds", DELAY_SECONDS_ATTRIBUTE.range())?;
-        let delayed = |seconds| SendOptions::default().delayed(u64::from(seconds) * 1_000);
+        let delayed = |options: SendOptions, seconds| match (seconds, self.delay_seconds) {
+            (0, 0) => options,
+            _ => options.delayed(u64::from(seconds) * 1_000),
+        };
         let Some(group) = group.filter(|_| self.is_fifo) else {
             if let Some(id) = id {
                 return Err(Error::invalid_parameter_value(
@@ -170,11 +173,7 @@ impl SendRules {
                 ));
             }
             message.headers.extend(group.map(Message::group_header));
-            return Ok(match delay.unwrap_or(self.delay_seconds) {
-                // The state machine gives the queue's delay to a send that has neither a delay nor a date.
-                0 if self.delay_seconds > 0 => SendOptions::default().deliver_at(0),
-                seconds => delayed(seconds),
-            });
+            return Ok(delayed(SendOptions::default(), delay.unwrap_or(self.delay_seconds)));
         };
         if let Some(delay @ 1..) = delay {
             return Err(Error::invalid_parameter_value(
@@ -184,7 +183,7 @@ impl SendRules {
             ));
         }
         let options = fifo_options(message, group, id, self.deduplicates_by_group);
-        Ok(options.delayed(u64::from(self.delay_seconds) * 1_000))
+        Ok(delayed(options, self.delay_seconds))
     }
 
     fn write(&self, output: &mut Output<'_>, (digests, accepted): &(Digests, Accepted)) {

@@ -200,10 +200,12 @@ impl MessageArgs {
     }
 
     fn options(&self) -> SendOptions {
-        let mut options = SendOptions::default().delayed(self.delay.map_or(0, millis));
+        let mut options = SendOptions::default();
         (options.priority, options.ttl_millis) = (self.priority, self.ttl.map(millis));
-        // A date in the past overrides the queue's own delay, which a delay of zero would not.
-        options.deliver_at_millis = self.at.or(self.delay.map(millis).filter(|it| *it == 0));
+        options.deliver_at_millis = self.at;
+        if let Some(delay) = self.delay {
+            options = options.delayed(millis(delay));
+        }
         options.group.clone_from(&self.group);
         options.key = self.key.clone().map(|key| (key, millis(self.key_window)));
         options

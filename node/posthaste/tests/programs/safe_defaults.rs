@@ -123,6 +123,18 @@ async fn a_file_that_omits_the_dead_letter_queue_of_a_backlog_needs_consent() {
 }
 
 #[tokio::test]
+async fn a_delay_of_zero_replaces_that_of_the_queue() {
+    let node = Node::start().await;
+    let (queue, plain) = (node.client.queue("q"), client::SendOptions::default);
+    let mut settings = QueueSettings::default();
+    settings.attributes.insert("DelaySeconds".into(), "600".into());
+    queue.create(settings).await.unwrap();
+    queue.send("boots".into(), plain()).await.unwrap();
+    queue.send("a hat".into(), plain().delayed(0)).await.unwrap();
+    node.run("p receive q", &["a hat"]).await;
+}
+
+#[tokio::test]
 async fn ticks_do_not_wait_for_the_delay_of_their_queue() {
     let script = "echo 'queues.q.sqs.DelaySeconds = 600' | p apply -
         p schedule add s hat --queue q --cron '* * * * * *' --ttl 1m; p receive q --wait 20s";

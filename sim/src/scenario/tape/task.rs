@@ -255,8 +255,8 @@ impl SendSpec {
             words.expect("bytes")?;
         }
         let is_wide = words.takes("wide");
-        let mut options =
-            SendOptions::default().delayed(maybe_millis(words, "after")?.unwrap_or(0));
+        let mut options = SendOptions::default();
+        options.delay_millis = maybe_millis(words, "after")?.unwrap_or(0);
         if words.takes("group") {
             options = options.in_group(words.word("a group")?);
         }

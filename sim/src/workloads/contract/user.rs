@@ -90,7 +90,8 @@ pub(super) fn put(item: Item, id: u64) -> Put {
     let body = item.number.to_string() + &" ".repeat(item.padding as usize);
     let (id, to, body) = (message_id(id), item.to.to_owned(), body.into_bytes());
     let message = Message { id, from: String::new(), to, sent_at: Hlc::ZERO, headers, body };
-    let mut options = SendOptions::default().delayed(item.delay_ms);
+    let mut options = SendOptions::default();
+    options.delay_millis = item.delay_ms;
     (options.ttl_millis, options.priority) = (item.ttl_ms, item.priority);
     options.group = item.group.map(Into::into);
     options.key = item.is_keyed.then(|| (item.number.to_string(), KEY_WINDOW_MS));
