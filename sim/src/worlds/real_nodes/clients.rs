@@ -34,7 +34,8 @@ const PROBE_QUEUE: &str = "probe";
 const PROBE_PAUSE_US: u64 = 100_000;
 /// Maximum number of messages per receive when the probe client drains the queues.
 const PROBE_RECEIVE_MAX: u32 = 100;
-/// After this many rounds the probe removes all quotas and size limits. A small one admits one waiting dead letter a second.
+/// After this many rounds the probe removes all quotas, size limits and copy delays. A small limit admits one waiting dead
+/// letter a second, and a replay with a lowered backlog waits out the delay of every few copies.
 const PROBE_ROUNDS_WITH_QUOTAS: u64 = 10;
 
 /// The runner-specific way in which a client connects and makes calls.
@@ -191,6 +192,7 @@ impl<C: Caller> WorkloadClient<C> {
         engine::probes::Probe("a slow final drain removes the quota of a queue").hit();
         let (mut quota, mut options) = (QueueSettings::default(), CallOptions::default());
         (quota.share_bytes, settings.share_bytes) = (Some(1), None);
+        (quota.copy_delay_millis, settings.copy_delay_millis) = (1, 0);
         (settings.retention.max_messages, settings.retention.max_bytes) = (None, None);
         options.resets = quota.non_default_settings_mask();
         self.update(client, name, settings, options).await;
