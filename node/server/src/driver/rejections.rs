@@ -39,9 +39,13 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 && !self.peers.is_connected(*node)
         });
         let has_rejected = |node| all.keys().take(sources.len()).any(|it| *it == node);
-        let tally = raft.membership().tally(|node| has_rejected(node).then_some(false));
+        let has_voters = !raft.membership().incoming().is_empty();
+        engine::probes::Probe("a joining node is rejected before it has a membership")
+            .hit_if(!has_voters);
         // A node that has joined a restored cluster first gets the memberships of the old one.
-        let is_outvoted = tally == Tally::Lost && raft.membership().was_given_out(self.node);
+        let is_outvoted = has_voters
+            && raft.membership().tally(|node| has_rejected(node).then_some(false)) == Tally::Lost
+            && raft.membership().was_given_out(self.node);
         // It must not vote, and has nothing to lose.
         let is_new = other.is_none() && raft.last_index() == LogIndex::ZERO;
         if !is_outvoted && !is_new {
