@@ -521,11 +521,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        failure_persistence: None,
-        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
-        ..ProptestConfig::with_cases(tests::runs(256))
-    })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(tests::runs(256)) })]
 
     #[test]
     fn any_workload_with_snapshots_recovers_a_log_and_a_snapshot_that_belong_together(
