@@ -22,6 +22,7 @@
 //! Next: `raft::snapshot` for what the log before a snapshot's end is kept for.
 
 use super::rebuilt_log::RebuiltLog;
+use super::replay::Replay;
 use super::snapshot_file::{Load, read_snapshot};
 use crate::ids::{LogIndex, Term};
 use crate::probes;
@@ -112,9 +113,10 @@ impl Candidates {
         mut self,
         disk: &mut impl Disk,
         owner: &Owner,
-        log: &RebuiltLog,
+        replay: &Replay<'_>,
         first_segment: u64,
     ) -> Result<Chosen, StorageError> {
+        let log = replay.log();
         let mut chosen = self.newest.take();
         let mut newest = None;
         while chosen.as_ref().is_some_and(|(snapshot, _)| !log_continues(&snapshot.meta, log)) {
@@ -126,7 +128,9 @@ impl Candidates {
         let is_overtaken = first_segment > SEGMENT_FIRST
             && newest.as_ref().is_some_and(|(_, saved)| saved.index >= log.entries().first());
         // Without its first header, a compacted log seems to start at entry 1, which no node may have any more.
-        let is_compacted = is_overtaken && log.entries().slot(LogIndex(1)).is_none();
+        // An intact log without that entry is just empty.
+        let is_compacted =
+            is_overtaken && replay.is_damaged() && log.entries().slot(LogIndex(1)).is_none();
         probes::Probe("a compacted log has lost its first header and ends before its snapshots")
             .hit_if(chosen.is_none() && is_whole_without(log) && is_compacted);
         let is_usable = chosen.is_some() || is_whole_without(log) && !is_compacted;

@@ -81,7 +81,7 @@ pub(super) fn recover(
     let vote = if has_vote { Vote::read(disk, owner)? } else { None };
     let candidates = Candidates::read(disk, owner, &files, load)?;
     let replay = read_log(disk, owner, &files, &candidates, vote.is_some())?;
-    let chosen = candidates.choose(disk, owner, replay.log(), first_segment)?;
+    let chosen = candidates.choose(disk, owner, &replay, first_segment)?;
     let found_mark =
         if has_vote { HighWaterMark::read(disk, owner)? } else { Some(HighWaterMark::default()) };
     let found_change =

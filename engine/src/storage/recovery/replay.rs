@@ -175,6 +175,11 @@ impl<'a> Replay<'a> {
         self.ends_with_gap
     }
 
+    /// Whether any segment is corrupt or missing.
+    pub(super) fn is_damaged(&self) -> bool {
+        !self.damaged.is_empty()
+    }
+
     /// Why a node without peers must not start.
     pub(super) fn refusal(&self) -> Option<StorageError> {
         let &Damaged { file, offset, damage } = self.damaged.last().filter(|_| self.needs_peers)?;

@@ -532,7 +532,6 @@ proptest! {
 }
 
 #[test]
-#[ignore = "a known fault: the second recovery reports a short flush, and starts from the snapshot"]
 fn a_restart_within_the_job_that_installs_a_snapshot() {
     let empty = || Step::Append { back: 0, payload_lens: Vec::new() };
     let write = |jobs| Step::Write { jobs };
