@@ -53,6 +53,8 @@ jobs:
       - name: All tiers
         if: env.ALL == 'true'
         run: .ci/run --keep-going all
+        env:
+          PROPTEST_RNG_SEED: ${{ github.run_id }}
 
   # .ci/run and the tests of the programs need Linux.
   macos:
