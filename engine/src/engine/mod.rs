@@ -696,7 +696,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     pub(crate) fn merge_reported_positions(&mut self, by: BTreeMap<NodeId, LogPosition>) {
-        self.raft.note_restart(&by);
+        self.raft.note_restart();
         self.raft.note_vouched(by);
         self.heal_up_to_saved_position();
     }

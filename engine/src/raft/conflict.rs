@@ -4,9 +4,8 @@
 //! ignores the leader's entries, and the engine stops it.
 
 use super::{Raft, SnapshotMeta};
-use crate::ids::{LogIndex, LogPosition, NodeId};
+use crate::ids::{LogIndex, LogPosition};
 use crate::record::Record;
-use alloc::collections::BTreeMap;
 
 impl Raft {
     /// An entry of the leader's log that contradicts the committed ones, once there has been one.
@@ -42,9 +41,9 @@ impl Raft {
         conflict.is_none()
     }
 
-    /// `saved` are the members' positions from this one's earlier run, if it had one.
-    pub(crate) fn note_restart(&mut self, saved: &BTreeMap<NodeId, LogPosition>) {
-        self.end_at_restart = saved.contains_key(&self.settings.node).then(|| self.log.last());
+    /// Before the first input: whatever the log has is from an earlier run.
+    pub(crate) fn note_restart(&mut self) {
+        self.end_at_restart = Some(self.log.last());
     }
 
     /// After a restart, a rejection asks for the last entry again, so that [`agrees_in_time`](Self::agrees_in_time) has

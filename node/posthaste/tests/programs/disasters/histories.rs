@@ -181,9 +181,6 @@ async fn a_term_that_was_used_again_is_found_out_after_a_further_election() {
     let older = [1, 2].map(|number| site.file(&format!("snapshot-{number}")));
     (1..).zip(&older).for_each(|(number, to)| copy_directory(&site.data(number), to));
     site.with_messages(5..15).await;
-    // A node knows of its earlier run by its position, which the leader records at intervals.
-    let interval = Duration::from_micros(engine::limits::VOUCHED_INTERVAL.0);
-    tokio::time::sleep(3 * interval).await;
     [1, 2].into_iter().for_each(|number| site.kill(number));
     // The second run makes the last entry durable, so that no leader has to send it again.
     site.nodes[2].as_mut().unwrap().terminate();
@@ -195,6 +192,8 @@ async fn a_term_that_was_used_again_is_found_out_after_a_further_election() {
         [1, 2].into_iter().for_each(|number| _ = site.start(number, &[]));
         send_each(&site.connect().await, numbers).await;
     }
+    // The members' positions are saved at intervals, so a node may have none.
+    _ = std::fs::remove_file(format!("{}/vouched", site.data(3)));
     site.start(3, &[]);
     site.doctor_until(|it| it.contains("has lost acknowledged data")).await;
 }
