@@ -21,7 +21,8 @@ struct Seen {
 
 impl Queue {
     /// Makes this handle's calls fail with [`Refusal::HoldsMessages`] if they would destroy a message: by a deletion, a
-    /// purge, or a shorter retention of those that are dropped already. Limits, `remove` and `discard_dropped` work as usual.
+    /// purge, a shorter retention of those that are dropped already, or a limit that a queue which keeps no dropped
+    /// messages already exceeds. `remove` and `discard_dropped` work as usual.
     #[must_use]
     pub fn non_destructive(self) -> Self {
         Self { may_destroy: false, ..self }
@@ -188,7 +189,10 @@ impl Queue {
             {
                 new.overflow = Overflow::Unset;
             }
-            destroys = new.keep_dropped_millis != old.and_then(|it| it.keep_dropped_millis);
+            let changes_limits =
+                old.is_some_and(|it| it.dropping_limits() != new.dropping_limits());
+            destroys = new.keep_dropped_millis != old.and_then(|it| it.keep_dropped_millis)
+                || changes_limits && !self.may_destroy;
         }
         if let (Action::Update(new), Some(old)) = (&*action, old) {
             options.resets = old.non_default_settings_mask() & !new.non_default_settings_mask();

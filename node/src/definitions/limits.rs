@@ -2,7 +2,7 @@
 
 use super::cluster::ClusterState;
 use super::queue::message_count;
-use client::{Overflow, QueueSettings, Retention, Target, TopicSettings};
+use client::{QueueSettings, Target, TopicSettings};
 
 const KEYS: [&str; 3] = ["max_age", "max_bytes", "max_messages"];
 
@@ -27,7 +27,7 @@ pub(super) fn drop_cause_in_queue(
     [before, after]: [&QueueSettings; 2],
 ) -> Option<String> {
     let held = held(cluster, &Target::Queue(name.to_owned()))?;
-    newly_exceeded([before, after].map(dropping_limits), held).or_else(|| {
+    newly_exceeded([before, after].map(QueueSettings::dropping_limits), held).or_else(|| {
         // Any message may have a time to live.
         if before.expired_to.is_some() && after.expired_to.is_none() {
             return Some("the removal of `expired_to`".to_owned());
@@ -47,13 +47,6 @@ pub(super) fn is_abandoned_sooner(settings: [&QueueSettings; 2]) -> bool {
 
 fn amounts<const N: usize>(values: [Option<u64>; N]) -> [u64; N] {
     values.map(|it| it.unwrap_or(u64::MAX))
-}
-
-fn dropping_limits(settings: &QueueSettings) -> Amounts {
-    let Retention { max_age_millis, max_bytes, max_messages, .. } = settings.retention;
-    let [max_bytes, max_messages] =
-        [max_bytes, max_messages].map(|it| it.filter(|_| settings.overflow != Overflow::Reject));
-    amounts([max_age_millis.filter(|_| settings.expired_to.is_none()), max_bytes, max_messages])
 }
 
 /// `None` if it holds no message.

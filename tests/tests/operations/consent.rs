@@ -57,6 +57,46 @@ fn dropped_messages_need_the_consent_that_live_ones_need() {
 }
 
 #[test]
+fn a_lower_limit_needs_consent_if_its_queue_keeps_nothing_that_it_drops() {
+    let lower: [fn(&mut QueueSettings); 3] = [
+        |it| it.retention.max_messages = Some(1),
+        |it| it.retention.max_bytes = Some(1),
+        |it| it.retention.max_age_millis = Some(DAY),
+    ];
+    for (lower, old) in lower.into_iter().flat_map(|it| [(it, None), (it, Some(0))]) {
+        let mut it = Subject::with(|it| it.keep_dropped_millis = old);
+        (0..2).for_each(|_| _ = it.send(plain()));
+        it.queues.wait(2 * DAY);
+        let update = |keep| {
+            Action::Update(settings(|it| {
+                lower(it);
+                it.keep_dropped_millis = Some(keep);
+            }))
+        };
+        assert_spared(&it.act_with(Consent::NOTHING, update(0)));
+        assert_eq!(it.act_with(Consent::NOTHING, update(4 * DAY)), Outcome::Done);
+        it.queues.wait(1);
+        assert!(!it.dropped("q").is_empty());
+    }
+}
+
+#[test]
+fn a_limit_that_drops_nothing_needs_no_consent() {
+    let harmless: [fn(&mut QueueSettings); 4] = [
+        |it| it.retention.max_messages = Some(2),
+        |it| it.retention.max_age_millis = Some(DAY),
+        |it| (it.retention.max_messages, it.overflow) = (Some(1), queues::Overflow::Reject),
+        |it| (it.retention.max_age_millis, it.expired_to) = (Some(1), Some("late".into())),
+    ];
+    for change in harmless {
+        let mut it = Subject::with(|it| it.keep_dropped_millis = Some(0));
+        (0..2).for_each(|_| _ = it.send(plain()));
+        it.queues.wait(50);
+        assert_eq!(it.act_with(Consent::NOTHING, Action::Update(settings(change))), Outcome::Done);
+    }
+}
+
+#[test]
 fn a_queue_is_created_again_unless_its_retention_ends_a_dropped_message_at_once() {
     let mut it = Subject::with(|it| it.abandon_after_millis = Some(LEASE));
     it.send(plain());

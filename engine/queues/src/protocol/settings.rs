@@ -208,6 +208,18 @@ impl QueueSettings {
         seconds.filter(|it| SEND_DELAY_SECONDS.contains(it)).map_or(0, |it| it * 1_000)
     }
 
+    /// The limits of age, bytes and messages beyond which messages are dropped, rather than refused or moved.
+    /// `u64::MAX` is no limit.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn dropping_limits(&self) -> [u64; 3] {
+        let Retention { max_age_millis, max_bytes, max_messages, .. } = self.retention;
+        let [max_bytes, max_messages] =
+            [max_bytes, max_messages].map(|it| it.filter(|_| self.overflow != Overflow::Reject));
+        [max_age_millis.filter(|_| self.expired_to.is_none()), max_bytes, max_messages]
+            .map(|it| it.unwrap_or(u64::MAX))
+    }
+
     pub(crate) fn check(&self, queue: &str) -> Result<(), Invalid> {
         check_retention(queue, &self.retention)?;
         if self.share_bytes == Some(0) {

@@ -4,6 +4,7 @@ use super::settle::queue_position_before_entry;
 use crate::protocol::consent::Consent;
 use crate::protocol::outcome::Refusal;
 use crate::protocol::request::{Request, RequestKind};
+use crate::protocol::settings::QueueSettings;
 use crate::protocol::topic::TopicAction;
 use crate::state::State;
 use crate::store::message::QueueId;
@@ -35,10 +36,10 @@ impl State {
                     after < list.meta.keep_dropped_millis().unwrap_or(default)
                         && (queue.is_some() || list.first().is_some_and(is_over))
                 };
-                self.check_consent(
-                    self.queues.find_dropped_queue(name).filter(is_shortened),
-                    consent,
-                )
+                let keeps_nothing = new.keep_dropped_millis.unwrap_or(default) == 0;
+                let live = queue.filter(|it| keeps_nothing && self.exceeds_new_limit(*it, &new));
+                let dropped = self.queues.find_dropped_queue(name).filter(is_shortened);
+                self.check_consent(live.into_iter().chain(dropped), consent)
             }
             _ => Ok(()),
         }
@@ -58,6 +59,19 @@ impl State {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Whether `new` lowers a limit that drops messages to less than the queue holds.
+    fn exceeds_new_limit(&self, queue: QueueId, new: &QueueSettings) -> bool {
+        let queue = &self.queues[queue];
+        let Some(first) = queue.first() else { return false };
+        let age_millis =
+            self.now.millis().saturating_sub(self.messages.enqueued_at(first).millis());
+        let held = [age_millis, queue.held_bytes, queue.len()];
+        let mut old = queue.meta.settings.as_deref().cloned().unwrap_or_default();
+        old.retention = queue.retention().clone();
+        let [old, new] = [&old, new].map(QueueSettings::dropping_limits);
+        (0..held.len()).any(|at| new[at] < held[at].min(old[at]))
     }
 
     /// The queue of this name, its reorder buffer and its dropped queue, as far as they exist.

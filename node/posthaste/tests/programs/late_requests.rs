@@ -208,6 +208,24 @@ async fn a_queue_is_deleted_while_its_producer_goes_on() {
 }
 
 #[tokio::test]
+async fn a_non_destructive_handle_sets_no_limit_that_would_destroy_messages() {
+    let (_cluster, client) = Cluster::with_client(1, &[]).await;
+    wait_for_feature_level(&client).await;
+    client.set_keep_dropped(Duration::ZERO).await.unwrap();
+    let queue = client.queue(NAME);
+    for _ in 0..2 {
+        queue.send("hat".into(), SendOptions::default()).await.unwrap();
+    }
+    let lower = |it: &mut client::QueueSettings| {
+        (it.retention.max_messages, it.overflow) = (Some(1), client::Overflow::DropOldest);
+    };
+    let spared = queue.clone().non_destructive().update(lower).await.unwrap_err();
+    assert_eq!(spared.kind(), ErrorKind::FailedPrecondition);
+    assert_eq!(queue.describe().await.unwrap().info.available, 2);
+    queue.update(lower).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_purge_removes_messages_that_move_while_it_is_under_way() {
     let (_cluster, client) = Cluster::with_client(1, &[]).await;
     wait_for_feature_level(&client).await;

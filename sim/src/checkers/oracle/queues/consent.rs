@@ -1,9 +1,11 @@
 //! Which messages a command of the reference model would destroy, and whether its caller has consented. Since level 11.
 
 use super::QueueModel;
-use super::queue::QueueNumber;
+use super::queue::{Queue, QueueNumber};
 use engine::ids::LogIndex;
-use queues::{Action, Consent, Operation, Refusal, TopicAction, TopicOperation};
+use queues::{
+    Action, Consent, Operation, Overflow, QueueSettings, Refusal, TopicAction, TopicOperation,
+};
 
 /// The bit of `keep_dropped` among the settings that an update resets.
 const KEEP_DROPPED_BIT: u32 = 1 << 5;
@@ -26,7 +28,11 @@ impl QueueModel {
                     || new
                         .keep_dropped_millis
                         .is_some_and(|millis| self.dropped.has_aged(name, millis, self.now));
-                self.dropped.arrivals(name).filter(|_| is_shortened && ends_some).collect()
+                let keeps_nothing = new.keep_dropped_millis.or(kept) == Some(0);
+                let live = queue.filter(|it| keeps_nothing && self.is_cut(it, new, options.resets));
+                let live = live.into_iter().flat_map(|it| it.messages.values());
+                let dropped = self.dropped.arrivals(name).filter(|_| is_shortened && ends_some);
+                live.map(|it| it.arrived_in).chain(dropped).collect()
             }
             _ => Vec::new(),
         };
@@ -42,6 +48,26 @@ impl QueueModel {
             _ => Vec::new(),
         };
         self.refuse_beyond(it.consent, &victims)
+    }
+
+    /// Whether `new` has a limit that drops messages, is tighter than the queue's own, and is exceeded.
+    fn is_cut(&self, queue: &Queue, new: &QueueSettings, resets: u32) -> bool {
+        let (old, mut new) = (&queue.settings, new.clone());
+        new.inherit_omitted_settings(old, resets);
+        let messages = || queue.messages.values();
+        let age = messages().next().map_or(0, |it| self.now.millis() - it.arrival.millis());
+        let bytes = messages().map(|it| u64::from(it.len)).sum();
+        let is_below = |held: u64, limit: fn(&QueueSettings) -> Option<u64>| {
+            limit(&new).is_some_and(|new| new < held && limit(old).is_none_or(|old| new < old))
+        };
+        fn evicts(it: &QueueSettings) -> bool {
+            it.overflow != Overflow::Reject
+        }
+        is_below(age, |it| it.retention.max_age_millis.filter(|_| it.expired_to.is_none()))
+            || is_below(bytes, |it| it.retention.max_bytes.filter(|_| evicts(it)))
+            || is_below(messages().len() as u64, |it| {
+                it.retention.max_messages.filter(|_| evicts(it))
+            })
     }
 
     /// The log entry that brought each message of a queue and its reorder buffer.
