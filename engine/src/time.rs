@@ -3,6 +3,7 @@
 //! The engine reads no clock: the time is an argument of every step. Next: `hlc`, which turns it into timestamps.
 
 pub(crate) mod claim;
+pub(crate) mod stall;
 
 use bincode::{Decode, Encode};
 use core::fmt;

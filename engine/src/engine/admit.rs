@@ -114,7 +114,7 @@ impl<S: StateMachine> Engine<S> {
                 return self.check_is_leader().and_then(|()| self.check_watch_limits());
             }
             Request::Watch { .. } => return self.check_is_leader(),
-            Request::QueryHere(_) | Request::QueryStale(_) if self.stall.is_stalled => {
+            Request::QueryHere(_) | Request::QueryStale(_) if self.stalls.is_worker_stalled => {
                 self.check_is_leader()?
             }
             Request::QueryHere(_) | Request::QueryStale(_) | Request::Backup(_) => {}

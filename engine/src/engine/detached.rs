@@ -7,33 +7,10 @@ use super::{Effect, Effects, Engine, respond_all};
 use crate::api::{Response, Token};
 use crate::state_machine::StateMachine;
 use crate::state_machine::unstable::{Detached, MachineHealth};
-use crate::time::Micros;
 use alloc::collections::VecDeque;
 
 /// Responses whose replies are not computed yet, oldest first.
 pub(super) type HeldResponses<R> = VecDeque<(Token, Response<R>)>;
-
-/// A longer time between two turns is a pause of the whole process, and is not held against the worker.
-const TURN_GAP_MAX: Micros = Micros::from_secs(1);
-
-/// Measures how long the worker has been at its current job.
-#[derive(Default, Debug)]
-pub(super) struct StallDetector {
-    progress: Option<u64>,
-    checked_at: Micros,
-    waited: Micros,
-    pub(super) is_stalled: bool,
-}
-
-impl StallDetector {
-    fn check(&mut self, now: Micros, progress: Option<u64>, timeout: Micros) {
-        let waited = match progress.is_some() && progress == self.progress {
-            true => self.waited + now.since(self.checked_at).min(TURN_GAP_MAX),
-            false => Micros::ZERO,
-        };
-        *self = Self { progress, checked_at: now, waited, is_stalled: waited >= timeout };
-    }
-}
 
 fn is_pending<R>(machine: &dyn Detached<R>, response: &Response<R>) -> bool {
     match response {
@@ -75,16 +52,16 @@ impl<S: StateMachine> Engine<S> {
         if let Some(reason) = machine.failure() {
             return self.fail_without_disk_fault(reason, effects);
         }
-        self.stall.check(self.turned_at, machine.progress(), machine.stall_timeout());
+        self.stalls.observe_worker(machine.progress(), machine.stall_timeout(), self.turned_at);
         // Its caller would otherwise take the query to the next member, and stall that too.
-        if self.stall.is_stalled && self.raft.membership().members().len() > 1 {
+        if self.stalls.is_worker_stalled && self.raft.membership().members().len() > 1 {
             machine.abort_query();
         }
         while self.held.front().is_some_and(|(_, response)| !is_pending(machine, response)) {
             let (token, response) = self.held.pop_front().expect("checked above");
             effects.push(Effect::Respond { token, response });
         }
-        if self.stall.is_stalled && !self.raft.is_leader() {
+        if self.stalls.is_worker_stalled && !self.raft.is_leader() {
             self.redirect_queries(effects);
             let retry = Response::Unknown { leader: self.raft.leader() };
             respond_all(self.held.drain(..).map(|(token, _)| token), &retry, effects);
@@ -94,6 +71,6 @@ impl<S: StateMachine> Engine<S> {
 
     pub(crate) fn machine_health(&self) -> MachineHealth {
         let snapshot_error = self.snapshots.discarded.as_ref().map(|it| it.error.clone());
-        MachineHealth { is_stalled: self.stall.is_stalled, snapshot_error }
+        MachineHealth { is_stalled: self.stalls.is_worker_stalled, snapshot_error }
     }
 }

@@ -1,13 +1,10 @@
-//! Health checks, in addition to Raft's own, that decide whether this member may lead: its clocks, and its progress in
-//! applying entries.
+//! The interval of the health checks that decide whether this member may lead, and the check of its clocks.
 //!
 //! A frozen or racing monotonic clock breaks leases and timeouts, and is detected against cluster time. Without cluster
 //! time the only reference is the wall clock, whose faults are harmless. Either clock may be the wrong one, so a single
 //! jump, as when a wall clock or a time server is set, is ignored: it takes two bad windows in a row.
-//! Next: `raft::transfer` for the consequences.
+//! Next: `stalls` for the other checks, `raft::transfer` for the consequences.
 
-use crate::ids::LogIndex;
-use crate::raft::HealthFlags;
 use crate::time::{Micros, Now};
 use crate::timekeeping::Claim;
 
@@ -19,7 +16,7 @@ const CLOCK_RECOVERY_WINDOW: Micros = Micros::from_secs(10);
 /// The interval between checks.
 const CHECK_INTERVAL: Micros = Micros::from_millis(10);
 
-/// The state kept between health checks of this member's clocks and apply progress.
+/// The state kept between health checks of this member's clocks.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct HealthMonitor {
     /// The monotonic and wall clock readings at the start of the current comparison of their rates.
@@ -30,8 +27,6 @@ pub(super) struct HealthMonitor {
     bad_windows: u32,
     /// Whether the monotonic clock ran slower than cluster time in the last window in which they diverged.
     was_slow: bool,
-    /// The applied index, and when it last advanced or was last equal to the commit index.
-    applied: (LogIndex, Micros),
     look_at: Micros,
     is_incomplete: bool,
 }
@@ -42,32 +37,15 @@ impl HealthMonitor {
         now.monotonic >= self.look_at || is_incomplete != self.is_incomplete
     }
 
-    /// Runs the health checks on the clocks and the applied index. Applying counts as stalled after `stall` without
-    /// progress.
-    pub(super) fn check_health(
-        &mut self,
-        now: Now,
-        applied_index: LogIndex,
-        commit_index: LogIndex,
-        stall: Micros,
-        is_incomplete: bool,
-        cluster: Option<Claim>,
-    ) -> HealthFlags {
+    /// Returns whether the monotonic clock is bad.
+    pub(super) fn check(&mut self, now: Now, is_incomplete: bool, cluster: Option<Claim>) -> bool {
         self.look_at = now.monotonic + CHECK_INTERVAL;
         self.is_incomplete = is_incomplete;
         match cluster {
             Some(claim) => self.compare_with_cluster_time(now.monotonic, claim),
             None => self.compare_with_wall_clock(now),
         }
-        if applied_index != self.applied.0 || applied_index >= commit_index {
-            self.applied = (applied_index, now.monotonic);
-        }
-        HealthFlags {
-            is_apply_stalled: now.monotonic.since(self.applied.1) >= stall,
-            is_clock_bad: self.bad_windows >= 2,
-            is_incomplete,
-            ..HealthFlags::default()
-        }
+        self.bad_windows >= 2
     }
 
     /// Compares the rate of the monotonic clock with cluster time. The tolerance of 1% is far more than a healthy clock
@@ -119,15 +97,13 @@ mod tests {
     use super::*;
     use alloc::vec::Vec;
 
-    const STALL: Micros = Micros::from_millis(300);
-
     fn at(monotonic_ms: u64, wall_ms: u64) -> Now {
         let (monotonic, wall) = (Micros::from_millis(monotonic_ms), Micros::from_millis(wall_ms));
         Now { monotonic, wall, wall_error: Micros::ZERO }
     }
 
-    fn watch(fitness: &mut HealthMonitor, now: Now) -> HealthFlags {
-        fitness.check_health(now, LogIndex(1), LogIndex(1), STALL, false, None)
+    fn is_bad_at(fitness: &mut HealthMonitor, now: Now) -> bool {
+        fitness.check(now, false, None)
     }
 
     #[test]
@@ -135,7 +111,7 @@ mod tests {
         let mut fitness = HealthMonitor::default();
         for second in 0..10 {
             let wall = second * 1_000 + if second >= 5 { 3_600_000 } else { 0 };
-            assert!(!watch(&mut fitness, at(second * 1_000, wall)).is_clock_bad, "{second}");
+            assert!(!is_bad_at(&mut fitness, at(second * 1_000, wall)), "{second}");
         }
     }
 
@@ -146,29 +122,15 @@ mod tests {
             let mut wall = 0;
             for second in 0..5 {
                 wall += per_second;
-                watch(&mut fitness, at(second * 1_000, wall));
+                is_bad_at(&mut fitness, at(second * 1_000, wall));
             }
-            assert_eq!(watch(&mut fitness, at(5_000, wall + per_second)).is_clock_bad, is_bad);
+            assert_eq!(is_bad_at(&mut fitness, at(5_000, wall + per_second)), is_bad);
             for second in 6..9 {
                 wall += 1_000;
-                watch(&mut fitness, at(second * 1_000, wall));
+                is_bad_at(&mut fitness, at(second * 1_000, wall));
             }
-            assert!(!watch(&mut fitness, at(9_000, wall + 1_000)).is_clock_bad, "{per_second}");
+            assert!(!is_bad_at(&mut fitness, at(9_000, wall + 1_000)), "{per_second}");
         }
-    }
-
-    #[test]
-    fn applying_is_stalled_when_something_waits_and_nothing_moves() {
-        let mut fitness = HealthMonitor::default();
-        let mut watch = |ms, applied, commit| {
-            let (applied, commit) = (LogIndex(applied), LogIndex(commit));
-            fitness.check_health(at(ms, ms), applied, commit, STALL, false, None).is_apply_stalled
-        };
-        assert!(!watch(0, 5, 5));
-        assert!(!watch(1_000, 5, 5), "nothing waits");
-        assert!(!watch(1_100, 5, 9));
-        assert!(watch(1_400, 5, 9));
-        assert!(!watch(1_500, 6, 9), "it moves");
     }
 
     #[test]
@@ -179,9 +141,7 @@ mod tests {
                 let middle = Micros::from_millis(1_000 * second + 100 + ahead_millis(second));
                 let claim = Claim::around(middle, Micros::from_millis(5));
                 let now = at(1_000 * second, 7);
-                fitness
-                    .check_health(now, LogIndex(1), LogIndex(1), STALL, false, Some(claim))
-                    .is_clock_bad
+                fitness.check(now, false, Some(claim))
             })
         };
         assert!(!ever_bad(|second| second / 3 % 2 * 80));
@@ -196,15 +156,7 @@ mod tests {
             // The monotonic clock races for three seconds. The wall clock is irrelevant.
             monotonic += if (5..8).contains(&second) { 2_000 } else { 1_000 };
             let claim = Claim::around(Micros::from_secs(second), Micros::from_millis(20));
-            let handicap = fitness.check_health(
-                at(monotonic, 7),
-                LogIndex(1),
-                LogIndex(1),
-                STALL,
-                false,
-                Some(claim),
-            );
-            is_bad.push(handicap.is_clock_bad);
+            is_bad.push(fitness.check(at(monotonic, 7), false, Some(claim)));
         }
         let first = is_bad.iter().position(|is_bad| *is_bad);
         let last = is_bad.iter().rposition(|is_bad| *is_bad);

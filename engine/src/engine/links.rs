@@ -42,8 +42,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Twice the election timeout: how long applying may stall before this member is unfit to lead. Also the timeout of
-    /// other waits for peers, such as a transfer request's wait for the new leader.
+    /// The timeout of waits for peers, such as a transfer request's wait for the new leader.
     pub(super) fn twice_election_timeout(&self) -> Micros {
         self.raft.election_timeout() + self.raft.election_timeout()
     }

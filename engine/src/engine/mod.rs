@@ -12,7 +12,7 @@
 //! | operators' requests | `change` (members and leader), `agreement` (levels and settings), `backups` |
 //! | a short log | `snapshots` with `pace` and `snapshot_deferral`, `install`, `kept_log`, `referenced`, `reclaim`, `relocation` |
 //! | missing entries | `repair`, `repair_server`, `repair_count`, `log_repair` |
-//! | clocks, disks and links | `stamping`, `leaps`, `fitness`, `outages`, `space`, `links` |
+//! | clocks, disks and links | `stamping`, `leaps`, `fitness`, `stalls`, `outages`, `space`, `links` |
 //! | memory | `memory` |
 //! | equal states | `state_checks` |
 //! | a machine beside the loop, or on disk | `detached`, `checkpoints` |
@@ -44,7 +44,6 @@ mod outages;
 mod pace;
 mod propose;
 mod read;
-mod read_stalls;
 mod reclaim;
 mod referenced;
 pub mod relocation;
@@ -56,6 +55,7 @@ pub mod restorer;
 mod snapshot_deferral;
 mod snapshots;
 mod space;
+mod stalls;
 mod stamping;
 mod state_checks;
 mod turn;
@@ -95,7 +95,7 @@ use apply::ApplyState;
 use backups::Backups;
 use change::MembershipRequests;
 use checkpoints::Checkpoints;
-use detached::{HeldResponses, StallDetector};
+use detached::HeldResponses;
 use excerpts::ReadAheadCredit;
 use fetches::{FetchPurpose, Fetches, PendingBodyReads};
 use fitness::HealthMonitor;
@@ -107,7 +107,6 @@ use leaps::LogTimeJumpState;
 use outages::OutageMonitor;
 use propose::Proposals;
 use read::ReadQueue;
-use read_stalls::ReadMonitor;
 use reclaim::ReclaimSchedule;
 use referenced::ReferencedEntries;
 use relocation::RelocationPass;
@@ -115,6 +114,7 @@ use repair::Repair;
 use repair_server::RepairServer;
 use snapshots::Snapshots;
 use space::DiskSpaceState;
+use stalls::StallMonitor;
 use stamping::TimestampErrorTracker;
 use state_checks::StateCheckState;
 use turn::Turn;
@@ -142,7 +142,7 @@ pub struct Engine<S: StateMachine> {
     backups: Backups,
     changes: MembershipRequests,
     fitness: HealthMonitor,
-    read_monitor: ReadMonitor,
+    stalls: StallMonitor,
     outages: OutageMonitor,
     space: DiskSpaceState,
     agreeing: AgreementState,
@@ -160,7 +160,6 @@ pub struct Engine<S: StateMachine> {
     reads: ReadQueue,
     bodies: PendingBodyReads<S::Reply>,
     held: HeldResponses<S::Reply>,
-    stall: StallDetector,
     fetches: Fetches,
     read_credit: ReadAheadCredit,
     response_budget: ResponseBudget,
@@ -265,7 +264,7 @@ impl<S: StateMachine> Engine<S> {
             checks: StateCheckState::default(),
             backups: Backups::default(),
             fitness: HealthMonitor::default(),
-            read_monitor: ReadMonitor::default(),
+            stalls: StallMonitor::default(),
             outages: OutageMonitor::default(),
             space: DiskSpaceState::default(),
             agreeing: AgreementState::new(&config.limits),
@@ -280,7 +279,6 @@ impl<S: StateMachine> Engine<S> {
             reads: ReadQueue::default(),
             bodies: PendingBodyReads::default(),
             held: HeldResponses::new(),
-            stall: StallDetector::default(),
             fetches: Fetches::default(),
             read_credit: ReadAheadCredit::default(),
             response_budget: ResponseBudget::UNLIMITED,
@@ -463,37 +461,14 @@ impl<S: StateMachine> Engine<S> {
         if !self.fitness.is_check_due(now, is_incomplete) {
             return;
         }
-        let applied = self.applied_index;
-        // An entry that takes many turns to apply is not a stall: another leader would need just as long. Nor is
-        // the wait for a machine that works beside the loop.
-        let is_working = self.is_entry_partly_applied()
-            || self.machine.detached().is_some() && self.snapshots.is_preparing;
-        let commit = if is_working { applied } else { self.raft.commit_index() };
-        if let Some(entry) = self.partly_applied_entry().filter(|_| self.raft.is_leader()) {
-            let age = self.log_time(now).since(Micros::from_millis(entry.hlc().millis()));
-            crate::probes::Probe(
-                "a leader is still applying an entry two election timeouts after its timestamp",
-            )
-            .hit_if(age >= self.twice_election_timeout());
-        }
-        crate::probes::Probe("a leader waits for two election timeouts to read an entry to apply")
-            .hit_if(
-                self.raft.is_leader()
-                    && self.is_fetching_for_apply()
-                    && self.read_wait(now) >= self.twice_election_timeout(),
-            );
         let cluster = self.time.cluster_time(now).map(|time| time.claim);
-        let handicap = self.fitness.check_health(
-            now,
-            applied,
-            commit,
-            self.apply_timeout(),
+        let health = HealthFlags {
+            is_apply_stalled: self.watch_applying(now),
+            is_clock_bad: self.fitness.check(now, is_incomplete, cluster),
             is_incomplete,
-            cluster,
-        );
-        let is_disk_full = self.is_disk_rejecting_writes();
-        let is_apply_stalled = handicap.is_apply_stalled || self.stall.is_stalled;
-        self.raft.set_handicap(HealthFlags { is_disk_full, is_apply_stalled, ..handicap });
+            is_disk_full: self.is_disk_rejecting_writes(),
+        };
+        self.raft.set_handicap(health);
         self.raft.set_reads_stalled(self.are_reads_stalled(now));
     }
 

@@ -1,4 +1,5 @@
-//! The no-op entries that mark outages for the state machine: one begins each term, and others follow a leader's stalls.
+//! The no-op entries that mark outages for the state machine: one begins each term, and others follow a leader's
+//! [stalls](crate::time::stall).
 //!
 //! While a stall lasts, a no-op precedes each batch and replaces each tick, so no time limit runs out during it. A last
 //! one starts the grace period. Next: `queues::verbs::outage` for what follows from a mark.
@@ -9,10 +10,8 @@ use crate::hlc::Hlc;
 use crate::ids::LogIndex;
 use crate::record::EntryKind;
 use crate::state_machine::StateMachine;
+use crate::time::stall::{SERVICE_PATIENCE, Wait};
 use crate::time::{Micros, Now};
-
-/// A leader that makes no progress for this long has stalled.
-const STALL: Micros = Micros::from_secs(1);
 
 #[derive(Default, Debug)]
 pub(super) struct OutageMonitor {
@@ -20,8 +19,8 @@ pub(super) struct OutageMonitor {
     unmarked_at: Option<Micros>,
     /// When the last no-op was appended.
     marked_at: Option<Micros>,
-    /// While commands wait: the applied index, and since when it has not moved.
-    unmoved: Option<(LogIndex, Micros)>,
+    /// Commands that wait at an applied index.
+    commands: Wait<LogIndex>,
     /// No turn was expected before this time.
     skipped_to: Micros,
 }
@@ -42,7 +41,7 @@ impl<S: StateMachine> Engine<S> {
             was_frozen
                 || self.proposals.pending_request_count() == 0
                     && self.raft.last_index() == self.applied_index
-                    && (now.monotonic.since(seen_at) >= STALL || self.is_tick_due(now))
+                    && (now.monotonic.since(seen_at) >= SERVICE_PATIENCE || self.is_tick_due(now))
         };
         self.append_noop_if(self.outages.unmarked_at.is_some_and(is_due), now);
     }
@@ -69,11 +68,10 @@ impl<S: StateMachine> Engine<S> {
     fn watch_for_stalls(&mut self, now: Now, was_frozen: bool) {
         let (now, applied) = (now.monotonic, self.applied_index);
         let has_commands = self.proposals.pending_request_count() > 0;
-        let is_reading = self.bodies.longest_wait(now) >= STALL;
+        let is_reading = self.bodies.longest_wait(now) >= SERVICE_PATIENCE;
         let it = &mut self.outages;
-        let unmoved = it.unmoved.filter(|(index, _)| *index == applied);
-        it.unmoved = has_commands.then(|| unmoved.unwrap_or((applied, now)));
-        let is_blocked = it.unmoved.is_some_and(|(_, since)| now.since(since) >= STALL);
+        it.commands.observe(has_commands.then_some(applied), now);
+        let is_blocked = it.commands.has_lasted(SERVICE_PATIENCE, now);
         if (was_frozen || is_blocked || is_reading) && it.marked_at != Some(now) {
             it.unmarked_at = Some(now);
         }
@@ -81,12 +79,14 @@ impl<S: StateMachine> Engine<S> {
 
     /// Whether this leader's heartbeat is long overdue.
     fn was_frozen(&self, now: Now) -> bool {
-        now.monotonic.since(self.raft.next_deadline().max(self.outages.skipped_to)) >= STALL
+        now.monotonic.since(self.raft.next_deadline().max(self.outages.skipped_to))
+            >= SERVICE_PATIENCE
     }
 
     /// Whether a deadline has long passed without an entry. This also notices a suspend that stops the monotonic clock.
     fn has_missed_deadline(&self, now: Now) -> bool {
-        let is_overdue = |at: Hlc| at.millis() + STALL.as_millis() < self.log_time(now).as_millis();
+        let is_overdue =
+            |at: Hlc| at.millis() + SERVICE_PATIENCE.as_millis() < self.log_time(now).as_millis();
         is_overdue(self.raft.last_stamp()) && self.machine.next_deadline().is_some_and(is_overdue)
     }
 }

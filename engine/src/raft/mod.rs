@@ -13,7 +13,6 @@
 
 mod compact;
 mod conflict;
-pub(crate) mod disk_latency;
 mod election;
 mod follower;
 mod install;
@@ -65,6 +64,7 @@ pub(crate) use uncertain_tail::VotersAt;
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits::Limits;
 use crate::time::Micros;
+use crate::time::stall::Work;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 use log::Log;
@@ -505,10 +505,8 @@ impl Raft {
         }
     }
 
-    /// Whether a persist has been in flight for two election timeouts more than this disk's usual latency explains.
     fn is_disk_stalled(&self, now: Micros) -> bool {
-        let timeout = self.settings.election_timeout;
-        let stalled_after = timeout + timeout + self.disk_allowance();
-        self.log.oldest_issue().is_some_and(|at| now.since(at) >= stalled_after)
+        let patience = Work::Write.patience(self.settings.election_timeout, &self.timing.persists);
+        self.log.oldest_issue().is_some_and(|at| now.since(at) >= patience)
     }
 }

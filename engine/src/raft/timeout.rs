@@ -6,9 +6,7 @@
 
 use super::Raft;
 use super::role::Role;
-use super::timing::{
-    SAMPLES_KEPT, STALL_ALLOWANCE, STALL_MEMORY, TimeoutStatus, counted, stretched,
-};
+use super::timing::{LOSS_ALLOWANCE, LOSS_MEMORY, SAMPLES_KEPT, TimeoutStatus, counted, stretched};
 use crate::ids::NodeId;
 use crate::time::Micros;
 
@@ -82,11 +80,11 @@ impl Raft {
         self.timeout_for(node) + self.disk_allowance()
     }
 
-    /// How long a leader stays without a quorum. On lossy links all followers are bound to stall at once some time.
+    /// How long a leader stays without a quorum. On lossy links all followers are bound to fall silent at once some time.
     /// Their own timers stay as they are, so a dead leader is replaced as quickly as ever.
     pub(super) fn quorum_timeout(&self, now: Micros) -> Micros {
-        let is_lossy = self.timing.stalled_at.is_some_and(|at| now.since(at) < STALL_MEMORY);
-        self.settings.election_timeout + if is_lossy { STALL_ALLOWANCE } else { Micros::ZERO }
+        let is_lossy = self.timing.lossy_at.is_some_and(|at| now.since(at) < LOSS_MEMORY);
+        self.settings.election_timeout + if is_lossy { LOSS_ALLOWANCE } else { Micros::ZERO }
     }
 
     pub(crate) fn round_trip(&self, node: NodeId) -> Option<Micros> {

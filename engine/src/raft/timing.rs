@@ -4,8 +4,8 @@
 
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits::{ELECTION_TIMEOUT_DEFAULT, ROUND_TRIP_MAX};
-use crate::raft::disk_latency::DiskLatency;
 use crate::time::Micros;
+use crate::time::stall::DiskLatency;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
@@ -21,9 +21,9 @@ const ROUND_TRIP_STEP: Micros = Micros::from_millis(10);
 pub(super) const SAMPLES_KEPT: usize = 8;
 /// How much longer a leader waits for its quorum while packets are lost. However near the peer, Linux resends a segment
 /// after 200 ms, and again 400 ms later.
-pub(super) const STALL_ALLOWANCE: Micros = Micros::from_millis(500);
-/// For how long after a stall the links count as lossy.
-pub(super) const STALL_MEMORY: Micros = Micros::from_secs(60);
+pub(super) const LOSS_ALLOWANCE: Micros = Micros::from_millis(500);
+/// For how long after a loss of packets the links count as lossy.
+pub(super) const LOSS_MEMORY: Micros = Micros::from_secs(60);
 
 /// A member's election timeout, and the round trips that it has to cover.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
@@ -61,8 +61,8 @@ pub(super) struct Timing {
     pub(super) is_adaptive: bool,
     /// The latest round trips to each member, oldest first.
     pub(super) samples: BTreeMap<NodeId, VecDeque<Micros>>,
-    /// When a follower last answered again after a stall.
-    pub(super) stalled_at: Option<Micros>,
+    /// When a follower last answered so late that packets must have been lost.
+    pub(super) lossy_at: Option<Micros>,
     /// The version of the membership that the timeout in force reflects.
     pub(super) membership_version: u64,
     /// How long it takes until a persist is durable or, on a leader, committed by the others. A leader is thus measured
@@ -116,7 +116,7 @@ impl Timing {
             configured,
             is_adaptive,
             samples: BTreeMap::new(),
-            stalled_at: None,
+            lossy_at: None,
             membership_version: 0,
             persists: DiskLatency::default(),
             commit_rounds: CommitRounds::default(),
@@ -131,8 +131,8 @@ impl Timing {
 
     /// A follower answers after `silence`. If that outlasted `timeout` just a little, packets were lost.
     pub(super) fn note_answer(&mut self, silence: Micros, timeout: Micros, now: Micros) {
-        if self.is_adaptive && silence > timeout && silence <= timeout + STALL_ALLOWANCE {
-            self.stalled_at = Some(now);
+        if self.is_adaptive && silence > timeout && silence <= timeout + LOSS_ALLOWANCE {
+            self.lossy_at = Some(now);
         }
     }
 }
