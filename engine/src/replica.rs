@@ -490,6 +490,14 @@ impl<S: StateMachine> Replica<S> {
         self.engine.is_log_time_settled()
     }
 
+    /// The log time that this member would give an entry now.
+    #[cfg(feature = "lowered-bounds")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn log_time(&self, now: Now) -> Micros {
+        self.engine.log_time(now)
+    }
+
     fn step_engine(&mut self, now: Now, input: engine::Input, effects: &mut Effects<S>) {
         self.engine_inputs.push_back(input);
         self.drain_engine_inputs(now, effects);

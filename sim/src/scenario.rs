@@ -91,6 +91,9 @@ pub struct Scenario {
     pub disk: DiskSettings,
     /// How the nodes' event loops are scheduled; `[event_loop]` in a file.
     pub turns: EventLoopScheduling,
+    /// Whether a lockstep run also checks the guards of the specification, as every run of a search does. It then fails
+    /// at the first wrong step, and so does not show what harm that does.
+    pub guards: bool,
     /// The faults to inject, sorted by time.
     pub faults: Vec<TimedFault>,
     /// Scripted events that replace random ones; `[script]` in a file. The lockstep runner follows the whole script, the

@@ -168,7 +168,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    pub(super) fn log_time(&self, now: Now) -> Micros {
+    pub(crate) fn log_time(&self, now: Now) -> Micros {
         self.clock.log_time(self.time.steady(now), &self.time_source(now))
     }
 

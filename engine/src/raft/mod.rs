@@ -11,6 +11,8 @@
 //! timers to far and slow links. `uncertain_tail` has the elections after a torn write, and `log_repair` with
 //! `log_outline` the repair of a log without a leader.
 
+#[cfg(feature = "lowered-bounds")]
+mod beliefs;
 mod compact;
 mod conflict;
 mod election;
@@ -44,6 +46,9 @@ mod transfer;
 mod uncertain_tail;
 
 pub use crate::ids::LogPosition;
+#[cfg(feature = "lowered-bounds")]
+#[doc(hidden)]
+pub use beliefs::{Beliefs, FollowerBeliefs};
 pub(crate) use compact::Joiner;
 pub(crate) use log_outline::LogOutline;
 pub use membership::{Change, ChangeError, ChangeRequest, Claim, Leave, Member, Membership, Step};

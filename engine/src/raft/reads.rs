@@ -128,7 +128,7 @@ impl Raft {
 
     /// Whether no other leader can have been elected yet: a quorum heard this leader so recently that it still refuses
     /// to vote (thesis §6.4.1), even at the maximum clock drift.
-    fn has_lease(&self, now: Micros) -> bool {
+    pub(super) fn has_lease(&self, now: Micros) -> bool {
         let (Role::Leader(role), Some(drift_ppm)) = (&self.role, self.settings.lease_drift_ppm)
         else {
             return false;

@@ -2,6 +2,7 @@
 
 use crate::checkers::coverage::Coverage;
 use crate::checkers::oracle::{Rule, Violation};
+use crate::workloads::contract::Scrutiny;
 use crate::workloads::contract::checker::name_of;
 use core::fmt;
 use serde::{Deserialize, Serialize};
@@ -117,6 +118,9 @@ pub struct RunStats {
     pub damaged: u64,
     /// Nodes that refused to run at the end because of disk damage.
     pub excused: u64,
+    /// What the checker of the delivery contract has judged; counted in the lockstep world.
+    #[serde(default)]
+    pub scrutiny: Scrutiny,
 }
 
 /// A finished run.

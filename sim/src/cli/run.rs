@@ -141,6 +141,7 @@ impl Totals {
         self.counts.lives += outcome.counts.lives;
         self.counts.damaged += outcome.counts.damaged;
         self.counts.excused += outcome.counts.excused;
+        self.counts.scrutiny += outcome.counts.scrutiny;
     }
 
     /// A readable summary of how many runs passed and failed.
@@ -211,6 +212,7 @@ impl Totals {
             "lives": lives,
             "damaged": damaged,
             "excused": excused,
+            "scrutiny": self.counts.scrutiny,
             "time_known_within_us": percentiles(&self.coverage.clocks().claims),
             "stamps_off_by_us": percentiles(&self.coverage.clocks().stamps),
         })

@@ -2,3 +2,4 @@
 
 pub mod damage;
 pub mod disk;
+pub(crate) mod flushes;

@@ -50,6 +50,7 @@ impl Scenario {
             streams: TcpFaultSettings::draw(seed),
             disk: draw_disk(&mut Stream::new(seed, "disk settings")),
             turns,
+            guards: false,
             faults: Vec::new(),
             tape: None,
         };

@@ -19,6 +19,8 @@ pub(super) struct ScenarioFile {
     spares: u64,
     faults_ms: u64,
     healing_ms: u64,
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    guards: bool,
     #[serde(default)]
     engine: EngineSettings,
     #[serde(default)]
@@ -41,7 +43,7 @@ pub(super) struct ScenarioFile {
 
 macro_rules! convert {
     ($from:ident into $to:ident { $($rest:tt)* }) => {
-        convert!($from $to [seed nodes spares faults_ms healing_ms engine workload admin network streams disk turns faults tape] $($rest)*)
+        convert!($from $to [seed nodes spares faults_ms healing_ms guards engine workload admin network streams disk turns faults tape] $($rest)*)
     };
     ($from:ident $to:ident [$($field:ident)*] $($rest:tt)*) => {
         $to { $($field: $from.$field,)* $($rest)* }

@@ -111,6 +111,7 @@ impl Scenario {
             streams: Default::default(),
             disk: Default::default(),
             turns: Default::default(),
+            guards: false,
             faults: Vec::new(),
             tape: None,
         }

@@ -3,7 +3,6 @@
 //! Each line is a JSON array of an action's name and its arguments. It is derived from the inputs, outputs and visible
 //! state of each replica, and judges nothing. Next: `node` for the translation, `values` for the arguments.
 
-mod flushes;
 mod node;
 mod values;
 

@@ -21,7 +21,10 @@
 //! | true time and stamps are within their bounds | `true_time` | clocks, what leaders append |
 //! | one leader a term, complete logs | `leaders` | roles, terms |
 //! | one vote a term, quorums of both voter sets | `quorums` | votes, durable entries |
-//! | nobody votes within a lease it has granted | `read_leases` | appends, answers, votes |
+//! | nobody votes within a lease it has granted, or counts on one that has ended | `read_leases` | appends, answers, votes |
+//! | what a node believes about Raft is true | `beliefs` | its state, messages, committed log |
+//! | each step meets the cheap guards of the specification | `guards` | its state, messages, flushes |
+//! | a stall is reported when it has lasted for its patience | `stalls` | its state, disk jobs |
 //! | acknowledged entries are on disk | `durable` | records being written |
 //! | membership changes are legal and match their responses | `memberships` | membership entries, answers |
 //! | snapshots match the log | `snapshots` | snapshots being sent |
@@ -44,6 +47,7 @@
 //! | progress after all faults have ended | `progress` | final states |
 
 mod asked;
+pub(crate) mod beliefs;
 pub(crate) mod bodies;
 pub mod committed;
 mod conservation;
@@ -53,6 +57,7 @@ pub mod durable;
 pub mod exactly_once;
 pub mod excuses;
 mod group_order;
+pub(crate) mod guards;
 pub mod leaders;
 pub mod lease_fencing;
 pub mod levels;
@@ -68,7 +73,7 @@ pub mod progress;
 pub mod queue_order;
 pub mod queues;
 pub mod quorums;
-pub mod read_leases;
+mod read_leases;
 pub mod replay;
 mod returns;
 pub mod search;
@@ -76,6 +81,7 @@ mod seen;
 mod send_keys;
 pub mod snapshots;
 pub mod stale_reads;
+pub(crate) mod stalls;
 pub mod stamps;
 pub(crate) mod timeliness;
 mod true_spans;
@@ -174,6 +180,12 @@ pub enum Rule {
     /// When a deduplication table is full, new message ids, keys and call ids are refused; old ones are not evicted
     /// early.
     SilentEnd,
+    /// What a node believes about Raft is true, and what it derives equals its source.
+    Beliefs,
+    /// Each step of a node meets the guards of the specification.
+    Guards,
+    /// A node reports a stall once it has lasted for its patience, and not before.
+    Stalls,
 }
 
 impl fmt::Display for Rule {
@@ -219,6 +231,9 @@ impl fmt::Display for Rule {
             Self::CallsServed => "calls-served",
             Self::StateSizeLimit => "state-bound",
             Self::SilentEnd => "silent-end",
+            Self::Beliefs => "beliefs",
+            Self::Guards => "guards",
+            Self::Stalls => "stalls",
         })
     }
 }

@@ -3,6 +3,7 @@
 //! - While all clocks are right, or only a single time server is wrong, commands are timestamped close to true time,
 //!   so leases, delays and age limits last their full duration. But no long outage is made up for while that server
 //!   is behind: log time jumps only as far as all sources agree.
+//! - That is checked when a node sets its log time after a restart, since it may never come to lead.
 //! - However wrong the clocks are, a large jump of log time does not count towards an age, unless an operator decides
 //!   that it should.
 //! - While the cluster's time is right, an operator who sets log time to it brings timestamps back to true time.
@@ -20,6 +21,7 @@ use engine::limits::bounds::LEAP_MILLIS_MAX;
 use engine::record::{EntryKind, Record};
 use engine::replica::Replica;
 use engine::state_machine::StateMachine;
+use engine::time::Micros;
 use engine::timekeeping::{Report, TimeChange};
 use std::collections::BTreeMap;
 
@@ -31,8 +33,9 @@ const STAMP_ERROR_US_MAX: u64 = 600_000;
 /// The error that may remain after an operator sets log time to the cluster's time, which leaves errors of up to a
 /// second uncorrected.
 const ERROR_AFTER_TIME_STEP_US_MAX: u64 = 1_200_000;
-/// A leader waits at least this long for the members to agree on the time before it accepts commands anyway.
-const CLUSTER_TIME_WAIT_US: u64 = 1_500_000;
+/// A leader waits at least this long for the members to tell the time before it accepts commands anyway. It gives up
+/// sooner only on clocks that disagree, and those are excused as wrong.
+const CLUSTER_TIME_WAIT_US: u64 = 24_000_000;
 /// How long a wrong clock's reports can affect other members.
 const RECOVERY_US: u64 = 12_000_000;
 
@@ -58,19 +61,14 @@ pub(super) struct EarlyExpiryOracle {
 }
 
 impl EarlyExpiryOracle {
-    /// Records, after a node's event-loop turn, any clock fault that would explain inaccurate timestamps.
+    /// After a node's turn: records any clock fault that would explain inaccurate timestamps, and checks a log time that
+    /// it has just set.
     pub(super) fn on_turn_ended<S: StateMachine>(
         &mut self,
         moment: &ClockSample,
         replica: &Replica<S>,
         report: &Report,
-    ) {
-        let node = replica.raft().node();
-        if replica.is_log_time_settled() {
-            self.unsettled_us.remove(&node);
-        } else {
-            self.unsettled_us.entry(node).or_insert(moment.at_us);
-        }
+    ) -> Result<(), Violation> {
         let [claim_us, wall_us] =
             [report.claim, report.wall].map(|it| it.middle().0.abs_diff(moment.truth.0));
         let is_refuted = report.servers == 1 && claim_us / 2_000 > LEAP_MILLIS_MAX.get();
@@ -86,6 +84,32 @@ impl EarlyExpiryOracle {
         {
             self.disturbed_us = Some(moment.at_us);
         }
+        let node = replica.raft().node();
+        if !replica.is_log_time_settled() {
+            self.unsettled_us.entry(node).or_insert(moment.at_us);
+        } else if self.unsettled_us.remove(&node).is_some() {
+            return self.check_new_log_time(moment, replica);
+        }
+        Ok(())
+    }
+
+    /// Log time that starts behind catches up by slewing, which ends delays and leases early.
+    fn check_new_log_time<S: StateMachine>(
+        &self,
+        moment: &ClockSample,
+        replica: &Replica<S>,
+    ) -> Result<(), Violation> {
+        let ahead = Micros::from_millis(replica.timeline().ahead_millis());
+        let behind = (moment.truth + ahead).since(replica.log_time(moment.now));
+        let is_excused = self.disturbed_us.is_some()
+            || self.server_behind_us.is_some_and(|us| moment.at_us - us < RECOVERY_US);
+        if is_excused || behind.0 <= STAMP_ERROR_US_MAX {
+            return Ok(());
+        }
+        let node = replica.raft().node();
+        let what =
+            format!("node {node} sets its log time {behind} behind, although no clock is wrong");
+        Err(Violation::new(Rule::LogTime, moment.at_us, what))
     }
 
     /// Checks an entry that a leader has just stamped. `was_settled` says whether its log time was already initialised

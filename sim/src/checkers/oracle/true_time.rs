@@ -102,7 +102,7 @@ impl TrueTime {
             self.unsteady.insert(node);
         }
         let report = replica.time_report(now);
-        self.spans.on_turn_ended(moment, replica, &report);
+        self.spans.on_turn_ended(moment, replica, &report)?;
         // A report that echoes other members would count one clock twice, and would excuse its own error below.
         if !report.is_known && !report.claim.allows(now.wall) {
             let explanation = format!(

@@ -2,14 +2,16 @@
 //!
 //! It picks the action that the node seems to have taken. Whether that was allowed is for the specification to say.
 
-use super::flushes::Flushes;
 use super::values::{self, Configs, SpecBody, SpecMessage, position};
 use super::{RaftTrace, Shared};
+use crate::hardware::flushes::{Flush, Flushes};
+use crate::scenario::{CLUSTER, GROUP};
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::raft::{AppendOutcome, Body, LogPosition, Message, Raft, RoleName};
 use engine::replica::Replica;
 use engine::replica::driver::{Input, Output, Packet};
 use engine::state_machine::StateMachine;
+use engine::storage::format::Owner;
 use engine::time::Now;
 use engine::wire::peer::PeerMessage;
 use serde_json::{Value, json};
@@ -51,6 +53,12 @@ impl View {
 
 fn entry_at(raft: &Raft, index: LogIndex) -> LogPosition {
     LogPosition { term: raft.term_at(index).unwrap_or_default(), index }
+}
+
+fn flush_call(node: NodeId, Flush { header, written, .. }: &Flush) -> Value {
+    let (term, vote) = (header.hard_state.term.0, header.hard_state.voted_for.map_or(0, |it| it.0));
+    let written = Vec::from_iter(written.map(position));
+    json!(["flush", node.0, term, vote, header.entries.end().previous().0, written])
 }
 
 /// Writes one node's part of the Raft trace, across its restarts.
@@ -120,8 +128,8 @@ impl NodeTracer {
                 received = Some((*from, message.clone()));
             }
             Input::Disk(done) => {
-                self.flushes.on_failed(done.id, &done.rest);
-                calls.extend(self.flushes.on_ended(done.id));
+                let node = replica.raft().node();
+                calls.extend(self.flushes.on_done(done).map(|it| flush_call(node, &it)));
             }
             _ => {}
         }
@@ -133,7 +141,9 @@ impl NodeTracer {
                 Output::Send { to, packet: Packet { message: PeerMessage::Raft(message), .. } } => {
                     sent.push((*to, message));
                 }
-                Output::Disk(job) => self.flushes.on_submitted(replica.raft().node(), job),
+                Output::Disk(job) => self
+                    .flushes
+                    .on_submitted(&Owner::new(CLUSTER, GROUP, replica.raft().node()), job),
                 _ => {}
             }
         }

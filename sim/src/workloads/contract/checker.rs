@@ -1,17 +1,18 @@
 //! The black-box checker of the delivery contract. It imports nothing, so it cannot share a mistake with the engine.
 //!
-//! A finding reads `name: details`. Next: `facts` for the history, `loss`, `delivery` and `deadlines` for the rules.
+//! A finding reads `name: details`. Next: `facts` for the history, `loss`, `delivery`, `order` and `deadlines` for the rules.
 
 pub(super) mod clocks;
 mod deadlines;
 mod delivery;
 pub(super) mod facts;
 mod loss;
+mod order;
 mod queue;
 #[cfg(test)]
 mod tests;
 
-use facts::{Conditions, Event, Fact, Name};
+use facts::{Conditions, Event, Fact, Name, Scrutiny};
 use queue::{Delivery, Queue, Send};
 use std::collections::BTreeMap;
 
@@ -21,8 +22,8 @@ pub(crate) fn name_of(finding: &str) -> Option<&str> {
     name.bytes().all(|it| it.is_ascii_lowercase()).then_some(name)
 }
 
-/// Returns the number of messages that were owed and acknowledged, or else a finding.
-pub(super) fn check(history: &[Event], conditions: Conditions<'_>) -> Result<u64, String> {
+/// Returns how much was judged, or else a finding.
+pub(super) fn check(history: &[Event], conditions: Conditions<'_>) -> Result<Scrutiny, String> {
     let (mut served, mut fed_by) = (BTreeMap::new(), BTreeMap::new());
     for event in history {
         match event.fact {
@@ -60,18 +61,23 @@ pub(super) fn check(history: &[Event], conditions: Conditions<'_>) -> Result<u64
     for send in sends.values_mut().filter(|it| it.message.ttl_ms.is_some()) {
         send.is_shared = queues.values().filter(|it| it.arrival(*send).copies_max > 0).count() > 1;
     }
-    let (mut findings, mut owed) = (Vec::new(), 0);
-    for (&name, queue) in &queues {
-        let source = std::iter::successors(Some(name), |it| fed_by.get(it).copied()).last();
-        let (found, count) = judge(queue, &queues[source.unwrap_or(name)], &sends);
+    let (mut findings, mut scrutiny) = (Vec::new(), Scrutiny::default());
+    for &name in queues.keys() {
+        let stages = std::iter::successors(Some(name), |it| fed_by.get(it).copied());
+        let stages = Vec::from_iter(stages.map(|it| &queues[it]));
+        let found = judge(&stages, &sends, &mut scrutiny);
         findings.extend(found.into_iter().map(|what| format!("{what}, in `{name}`")));
-        owed += count;
     }
-    findings.into_iter().next().map_or(Ok(owed), Err)
+    findings.into_iter().next().map_or(Ok(scrutiny), Err)
 }
 
-/// Judges a queue whose messages were sent to `source`: itself, or the first stage of its pipeline.
-fn judge(queue: &Queue<'_>, source: &Queue<'_>, sends: &BTreeMap<u64, Send>) -> (Vec<String>, u64) {
+/// Judges the first of `stages`. The others are the earlier stages of its pipeline, back to where the messages were sent.
+fn judge(
+    stages: &[&Queue<'_>],
+    sends: &BTreeMap<u64, Send>,
+    scrutiny: &mut Scrutiny,
+) -> Vec<String> {
+    let (queue, source) = (stages[0], stages[stages.len() - 1]);
     let is_tick = |item: u64| queue.has(|it| matches!(*it, Fact::Scheduled(own) if own == item));
     let invented = queue.deliveries.keys().filter(|it| !sends.contains_key(it) && !is_tick(**it));
     let mut findings =
@@ -80,18 +86,24 @@ fn judge(queue: &Queue<'_>, source: &Queue<'_>, sends: &BTreeMap<u64, Send>) -> 
         }));
     let mut arrivals = Vec::from_iter(sends.values().map(|send| source.arrival(*send)));
     arrivals.retain(|it| it.copies_max > 0 || !queue.deliveries_of(&it.send.message).is_empty());
-    let mut owed = 0;
     for arrival in &arrivals {
         let Send { message, span, .. } = arrival.send;
         let is_acknowledged = queue.is_acknowledged(&message);
-        owed += u64::from(is_acknowledged && arrival.is_certain);
+        scrutiny.confirmed += u64::from(arrival.is_certain);
+        scrutiny.acknowledged += u64::from(arrival.is_certain && is_acknowledged);
+        scrutiny.may_be_lost += u64::from(arrival.is_certain && !queue.is_due(arrival, &arrivals));
+        scrutiny.delivered += u64::from(!queue.deliveries_of(&message).is_empty());
         let loss = (!is_acknowledged && queue.is_owed(arrival, &arrivals))
             .then(|| queue.describe_loss(&message, &arrivals));
         let found = loss.into_iter().chain(queue.check_deliveries(arrival).err());
         findings.extend(found.map(|what| format!("{what}: {message:?}, sent at {} ms", span.from)));
     }
+    let ordered = match stages.get(1) {
+        Some(previous) => queue.check_order(&previous.passed_on(&arrivals)),
+        None => queue.check_order(&arrivals),
+    };
     let results = [
-        if queue.name == source.name { queue.check_order(&arrivals) } else { Ok(()) },
+        ordered.map(|count| scrutiny.ordered += count),
         queue.check_dead_letters(&arrivals),
         queue.check_dropped(&arrivals),
         queue.check_dates(),
@@ -100,5 +112,5 @@ fn judge(queue: &Queue<'_>, source: &Queue<'_>, sends: &BTreeMap<u64, Send>) -> 
         if queue.may_be_abandoned(queue.name) { Ok(()) } else { queue.check_ticks() },
     ];
     findings.extend(results.into_iter().filter_map(Result::err));
-    (findings, owed)
+    findings
 }

@@ -17,7 +17,7 @@ mod schedules;
 mod tick_checker;
 mod user;
 
-pub use checker::facts::Span;
+pub use checker::facts::{Scrutiny, Span};
 
 use crate::scenario::{Scenario, WorkloadKind};
 use applications::CANARY;
@@ -102,6 +102,7 @@ impl History {
     /// The first broken promise.
     pub fn check(&self, outages: &[Span]) -> Result<u64, String> {
         checker::check(&self.0, Conditions { outages, ..Conditions::default() })
+            .map(|it| it.acknowledged)
     }
 
     /// Judges the history, also by the progress that the scenario requires.
@@ -109,7 +110,7 @@ impl History {
         mut self,
         scenario: &Scenario,
         expects_leap_second: bool,
-    ) -> Result<(), String> {
+    ) -> Result<Scrutiny, String> {
         let limit_ms = scenario.progress_limit_ms();
         for period in scenario.steady_periods() {
             let facts = [
@@ -135,6 +136,5 @@ impl History {
             &self.0,
             Conditions { outages, may_stall_unseen, clocks, expects_leap_second },
         )
-        .map(drop)
     }
 }

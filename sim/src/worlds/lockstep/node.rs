@@ -11,8 +11,10 @@ use crate::checkers::oracle::committed::Indices;
 use crate::checkers::oracle::excuses::{self, AcceptedDownReason};
 use crate::checkers::oracle::log_time::LogTimeRateChecker;
 use crate::checkers::oracle::progress::NodeState;
+use crate::checkers::oracle::stalls::Stalls;
 use crate::checkers::oracle::wake_ups::WakeUps;
 use crate::checkers::oracle::{Rule, Violation, corruption};
+use crate::hardware::flushes::Flushes;
 use crate::scenario::corruption::CORRUPTION_SEEDS;
 use crate::scenario::tape::Recorder;
 use crate::scenario::{BuggifyPoint, CLUSTER, Fault, GROUP, InjectionPoints, Scenario};
@@ -26,7 +28,7 @@ use engine::api::{Ask, AskError, Request, Response, Token};
 use engine::engine::RoleName;
 use engine::ids::{LogIndex, NodeId, Term, UserId};
 use engine::limits::Limits;
-use engine::raft::{LogPosition, Membership, Message};
+use engine::raft::{HardState, LogPosition, Membership, Message};
 use engine::replica::driver::{Input, LinkEvent, Output, Packet, Setup};
 use engine::replica::{OpenError, Replica};
 use engine::state_machine::StateMachine;
@@ -210,6 +212,11 @@ pub(super) struct OracleState {
     pub(super) wake_ups: WakeUps,
     /// Whether the node has reported its own removal from the cluster since its process started.
     pub(super) is_removed: bool,
+    pub(super) stalls: Stalls,
+    /// The flushes in flight; followed only for the guards of the specification.
+    pub(super) flushes: Flushes,
+    /// The hard state of the last one that has completed, until the guards have taken it.
+    pub(super) flushed: Option<HardState>,
 }
 
 /// A simulated machine, generic over the state machine that its process replicates.
@@ -474,7 +481,13 @@ impl<S: StateMachine> Node<S> {
                 NodeInput::RoundTrip(peer, span) => {
                     handle(Input::Link { peer, event: LinkEvent::RoundTrip(span) })
                 }
-                NodeInput::Disk(done) => handle(Input::Disk(done)),
+                NodeInput::Disk(done) => {
+                    let OracleState { stalls, flushes, flushed, .. } = &mut self.seen;
+                    stalls.on_done(now.monotonic, &done);
+                    *flushed =
+                        flushes.on_done(&done).last().map(|it| it.header.hard_state).or(*flushed);
+                    handle(Input::Disk(done));
+                }
                 NodeInput::Call(client, number, call) => {
                     let token = Token(self.next_token);
                     self.next_token += 1;
@@ -482,6 +495,8 @@ impl<S: StateMachine> Node<S> {
                     if let ClientRequest::Watch { query, .. } = &call {
                         self.seen.wake_ups.asked(token, query);
                     }
+                    self.seen.stalls.was_asked_to_transfer |=
+                        matches!(call, ClientRequest::Deed(OperatorAction::Transfer(_)));
                     handle(call.into_input(now, token));
                 }
                 NodeInput::Decision(request) => {

@@ -8,13 +8,14 @@ use super::node::{DownReason, NodeInput, node_index};
 use super::world::{CheckResult, SimulationTest, World, kind};
 use crate::checkers::oracle::Rule;
 use crate::checkers::oracle::excuses::AcceptedDownReason;
-use crate::scenario::Fault;
 use crate::scenario::tape::Address;
+use crate::scenario::{CLUSTER, Fault, GROUP};
 use crate::support::streams::Stream;
 use crate::trace::{Party, format};
 use engine::replica::Replica;
 use engine::replica::driver::{Output, Packet};
 use engine::storage::disk::{Job, JobId};
+use engine::storage::format::Owner;
 use engine::wire::peer::PeerMessage;
 
 /// How long the digest of a state takes to reach another node, in microseconds.
@@ -185,6 +186,10 @@ impl<T: SimulationTest> World<'_, T> {
         self.check(|it| T::check_job(it, node, &job))?;
         let latency_us = T::job_latency_us(self, [node, life, id.0], usual_us, &mut stream);
         let machine = &mut self.nodes[node_index(node)];
+        machine.seen.stalls.on_submitted(&job);
+        if self.scenario.guards {
+            machine.seen.flushes.on_submitted(&Owner::new(CLUSTER, GROUP, machine.id), &job);
+        }
         let tell = |index, term| machine.note_record_write(now_us, index, term);
         let seen = self.committed.saw_job(now_us, self.record_seed, &job, tell);
         self.check(|_| seen)?;

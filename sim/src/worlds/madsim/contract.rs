@@ -35,6 +35,7 @@ pub(super) fn run(scenario: &Scenario, gateway: Option<Gateway>, trace: Trace) -
                 .run(&Traced { broker, cluster })
                 .await
                 .check_in(&scenario, false)
+                .map(drop)
         });
         applications.await.expect("a panic ends the run")
     })

@@ -116,6 +116,9 @@ impl NodeObserver {
             self.check_commit(world, term)?;
         }
         self.memberships[0] = self.memberships[1].clone();
+        if !world.scenario.disk.lying_sync {
+            world.beliefs.after_turn(now_us, now.monotonic, raft, &world.committed)?;
+        }
         if raft.is_leader() && raft.term_at(raft.last_index()) == Some(status.term) {
             let at = world.machine(self.node.0).clock.steady_time_at(now_us);
             self.pace.restart_if_clock_stepped(raft);
@@ -204,6 +207,7 @@ impl NodeObserver {
     /// Passes an outgoing message to the oracles.
     fn on_send(&self, world: &mut World, to: NodeId, message: &Message) -> Result<(), Violation> {
         let (now_us, node, term) = (world.now_us(), self.node, message.term);
+        world.beliefs.on_send(now_us, (node, to), message)?;
         match &message.body {
             Body::Append { records, .. } | Body::Records { records, .. } => {
                 records.iter().try_for_each(|record| world.committed.saw_record(now_us, record))

@@ -9,6 +9,7 @@ use super::flow_control::SendWindows;
 use super::hosts::address;
 use super::machine::Machine;
 use super::volume::Volumes;
+use crate::checkers::oracle::beliefs::Beliefs;
 use crate::checkers::oracle::committed::CommitTracker;
 use crate::checkers::oracle::digests::Digests;
 use crate::checkers::oracle::leaders::Leaders;
@@ -72,6 +73,7 @@ pub(super) struct World {
     pub(super) last_leader: Option<(Term, u64)>,
     pub(super) digests: Digests,
     pub(super) votes: Votes,
+    pub(super) beliefs: Beliefs,
     pub(super) corruption: CorruptionLedger,
     pub(super) snapshots: Snapshots,
     pub(super) true_time: TrueTime,
@@ -137,6 +139,7 @@ impl SharedWorld {
             last_leader: None,
             digests: Digests::default(),
             votes: Votes::default(),
+            beliefs: Beliefs::default(),
             corruption: CorruptionLedger::default(),
             snapshots: Snapshots::default(),
             true_time: TrueTime::default(),
@@ -318,6 +321,7 @@ impl World {
                     .iter()
                     .filter(|machine| machine.refuses_damaged_disk())
                     .count() as u64,
+                ..RunStats::default()
             },
             coverage: self
                 .timeliness

@@ -1,4 +1,4 @@
-//! The rules on deliveries: how many, when, in which order, and to how many consumers at a time.
+//! The rules on deliveries: how many, when, and to how many consumers at a time.
 
 use super::clocks::ClockErrors;
 use super::facts::{End, Fact, Span};
@@ -6,7 +6,7 @@ use super::queue::{Arrival, CLOCK_ERROR_MS, Delivery, Queue, Send};
 
 impl Delivery {
     /// Whether both consumers certainly had their leases at one time.
-    fn overlaps(&self, other: &Self, clocks: ClockErrors<'_>) -> bool {
+    pub(super) fn overlaps(&self, other: &Self, clocks: ClockErrors<'_>) -> bool {
         let held_until = |it: &Self| {
             let end = it.receive.from + it.lease_ms;
             let early_ms = clocks.early_ms(it.receive.from, end).saturating_add(CLOCK_ERROR_MS);
@@ -50,59 +50,6 @@ impl Queue<'_> {
                 return Err(format!("expired: delivered at {} ms", it.receive.from));
             } else if copies_max == 1 && all[..at].iter().any(|other| other.overlaps(it, clocks)) {
                 return Err(format!("shared: leased to two consumers at {} ms", it.receive.to));
-            }
-        }
-        Ok(())
-    }
-
-    /// First deliveries follow the order of the sends, within a priority or a group. A group has one consumer at a time.
-    pub(super) fn check_order(&self, arrivals: &[Arrival]) -> Result<(), String> {
-        let limits = self.first_limits();
-        if limits.has_expiry_queue
-            || self.has(|it| matches!(it, Fact::Replayed { .. } | Fact::Restores))
-            || self.may_be_abandoned(self.name)
-        {
-            return Ok(());
-        }
-        // From then on, a message may have been delivered unseen.
-        let seen_until = self.unanswered_receives().map(|(at, _)| at).min().unwrap_or(u64::MAX);
-        let is_exclusive = limits.is_grouped && !self.has(|it| matches!(it, Fact::Discarded(_)));
-        let delivered =
-            Vec::from_iter(arrivals.iter().filter(|it| it.copies_max == 1).filter_map(|it| {
-                let own =
-                    self.deliveries_of(&it.send.message).iter().filter(|it| it.from == self.name);
-                Some((it.send, own.clone().min_by_key(|it| it.receive.from)?, own))
-            }));
-        for (older, first, own) in &delivered {
-            for (newer, overtaking, others) in &delivered {
-                let (one, other) = (&older.message, &newer.message);
-                let is_ahead = match limits.is_grouped {
-                    true => one.group == other.group,
-                    false => one.priority >= other.priority,
-                };
-                let is_shared = |a: &Delivery| {
-                    others
-                        .clone()
-                        .any(|b| a.receive != b.receive && a.overlaps(b, self.conditions.clocks))
-                };
-                let Span { to: overtaken_ms, .. } = overtaking.receive;
-                // After a clock jump, an expired message is hidden until an operator keeps it.
-                let may_be_hidden = one.ttl_ms.is_some()
-                    && self.conditions.clocks.early_ms(older.span.from, overtaken_ms) > 0;
-                if is_ahead && is_exclusive && own.clone().any(is_shared) {
-                    return Err(format!(
-                        "shared: two consumers held {one:?} and {other:?} of one group"
-                    ));
-                } else if is_ahead
-                    && older.span.to < newer.span.from
-                    && self.delay_ms(one) == 0
-                    && !may_be_hidden
-                    && overtaken_ms < first.receive.from.min(seen_until)
-                {
-                    return Err(format!(
-                        "reordered: {other:?} overtook {one:?} at {overtaken_ms} ms"
-                    ));
-                }
             }
         }
         Ok(())

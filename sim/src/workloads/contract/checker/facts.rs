@@ -172,3 +172,28 @@ pub(crate) struct Conditions<'a> {
     /// Time is then known only to a second, so after an outage log time may be that far behind.
     pub(crate) expects_leap_second: bool,
 }
+
+/// For how many messages of a run each rule could have failed. A copy in each queue counts as a message.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
+pub struct Scrutiny {
+    /// Messages that had to arrive.
+    pub confirmed: u64,
+    /// Those of them that were acknowledged.
+    pub acknowledged: u64,
+    /// Those of them whose loss a command or a long delay would explain.
+    pub may_be_lost: u64,
+    /// Messages that were delivered.
+    pub delivered: u64,
+    /// Those of them that no later one was allowed to overtake.
+    pub ordered: u64,
+}
+
+impl core::ops::AddAssign for Scrutiny {
+    fn add_assign(&mut self, other: Self) {
+        self.confirmed += other.confirmed;
+        self.acknowledged += other.acknowledged;
+        self.may_be_lost += other.may_be_lost;
+        self.delivered += other.delivered;
+        self.ordered += other.ordered;
+    }
+}

@@ -13,20 +13,30 @@ impl Queue<'_> {
     pub(super) fn is_owed(&self, arrival: &Arrival, all: &[Arrival]) -> bool {
         let send = &arrival.send;
         self.is_due(arrival, all)
-            && !self.may_be_abandoned(self.name)
             && !self.may_expire(send)
             && !self.may_have_failed_for_good(&send.message)
-            && !self.is_oversized(&send.message)
-            && !self.may_miss(&send.message)
-            && !self.may_be_evicted(send, all)
+            && !self.may_be_removed_by_a_limit(send, all)
+    }
+
+    /// Whether an idle timeout or a size limit may have dropped a message.
+    pub(super) fn may_be_removed_by_a_limit(&self, send: &Send, all: &[Arrival]) -> bool {
+        // An abandoned queue loses its subscriptions, and so all later copies too.
+        let since_ms = if send.message.subject.is_some() { 0 } else { send.span.from };
+        self.may_be_abandoned_since(self.name, since_ms)
+            || self.is_oversized(&send.message)
+            || self.may_miss(&send.message)
+            || self.may_be_evicted(send, all)
     }
 
     /// Whether a message has arrived and become deliverable, and no command has removed it.
-    fn is_due(&self, arrival: &Arrival, all: &[Arrival]) -> bool {
+    pub(super) fn is_due(&self, arrival: &Arrival, all: &[Arrival]) -> bool {
         let send = &arrival.send;
         let is_discarded = self.facts.iter().any(|(_, span, fact)| {
             matches!(fact, Fact::Discarded(item) if item.is_none_or(|it| it == send.message.number))
                 && send.span.from <= span.to
+                // A message that was delivered afterwards has survived that command.
+                && (arrival.copies_max > 1
+                    || self.deliveries_of(&send.message).iter().all(|it| it.receive.from <= span.to))
         });
         arrival.is_certain
             && send.message.delay_ms < RUN_MS_MAX

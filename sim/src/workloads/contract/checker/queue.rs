@@ -33,6 +33,8 @@ pub(super) struct Arrival {
     pub(super) send: Send,
     /// Whether it has to arrive.
     pub(super) is_certain: bool,
+    /// Whether it may arrive without a replay.
+    pub(super) is_live: bool,
     /// Whether only a replay has to bring it.
     pub(super) is_replayed: bool,
     pub(super) copies_max: usize,
@@ -117,7 +119,7 @@ impl Queue<'_> {
         (is_certain, is_replayed) = (is_certain || is_replayed, is_replayed && !is_certain);
         let stored_until = if may_forget { sent.to.max(send.repeated_until) } else { sent.to };
         let is_certain = is_certain && send.is_confirmed;
-        Arrival { send, is_certain, is_replayed, copies_max, stored_until }
+        Arrival { send, is_certain, is_live, is_replayed, copies_max, stored_until }
     }
 
     /// For how long a message is delayed here.
@@ -149,6 +151,11 @@ impl Queue<'_> {
 
     /// Whether a queue's consumers may have stayed away for its idle timeout while the cluster was up.
     pub(super) fn may_be_abandoned(&self, name: Name) -> bool {
+        self.may_be_abandoned_since(name, 0)
+    }
+
+    /// The same, for an absence that had not ended at `since_ms`.
+    pub(super) fn may_be_abandoned_since(&self, name: Name, since_ms: u64) -> bool {
         let timeouts = self.settings().filter(|it| it.0 == name);
         let Some(timeout) = timeouts.filter_map(|it| it.2.abandon_after_ms).min() else {
             return false;
@@ -158,7 +165,9 @@ impl Queue<'_> {
         });
         let mut gaps = visits.clone().zip(visits.skip(1)).peekable();
         gaps.peek().is_none()
-            || gaps.any(|((last, _), (next, _))| self.was_up_for(timeout, last.from, next.to))
+            || gaps.any(|((last, _), (next, _))| {
+                since_ms <= next.to && self.was_up_for(timeout, last.from, next.to)
+            })
     }
 
     fn is_reliable_at(&self, at: u64) -> bool {

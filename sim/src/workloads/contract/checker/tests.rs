@@ -239,6 +239,71 @@ fn a_message_overtakes_another_only_by_its_priority_its_group_or_a_lost_response
 }
 
 #[test]
+fn a_lost_response_explains_only_as_many_overtaken_messages_as_it_asked_for() {
+    for (max, expected) in [(1, "reordered"), (2, "")] {
+        let unanswered = ("q", 50, u64::MAX, Fact::Polled { max });
+        let sends = [sent(5, item(1)), sent(9, item(2))];
+        let facts = sends.into_iter().chain([unanswered, ack(100, 2), ack(200, 0), ack(200, 1)]);
+        assert_eq!(finding(NONE, item(0), facts.collect()), expected);
+    }
+}
+
+#[test]
+fn a_restore_or_an_expiry_queue_excuses_only_a_message_that_a_limit_has_reached() {
+    let aging = |max_age_ms| Limits { max_age_ms: Some(max_age_ms), ..NONE };
+    for (limits, restores, expected) in [
+        (NONE, true, "reordered"),
+        (aging(5_000), true, "reordered"),
+        (aging(1_000), true, ""),
+        (Limits { max_messages: Some(1), ..NONE }, true, ""),
+        (Limits { has_expiry_queue: true, ..aging(5_000) }, false, "reordered"),
+        (Limits { has_expiry_queue: true, ..aging(1_000) }, false, ""),
+    ] {
+        let mut facts = vec![sent(5, item(1)), ack(1_000, 1), ack(2_000, 0)];
+        facts.extend(restores.then(|| at(0, Fact::Restores)));
+        assert_eq!(finding(limits, item(0), facts), expected, "{limits:?}");
+    }
+}
+
+#[test]
+fn a_stage_of_a_pipeline_delivers_in_the_order_of_the_transactions_before_it() {
+    let passed = |time, item| {
+        let (_, from, to, fact) = ack(time, item);
+        ("next", from, to, fact)
+    };
+    for (first, expected) in [(0, ""), (1, "reordered")] {
+        let start = [at(0, Fact::Feeds("next")), sent(0, item(1)), ack(100, 0), ack(200, 1)];
+        let facts = start.into_iter().chain([passed(300, first), passed(400, 1 - first)]);
+        assert_eq!(finding(NONE, item(0), facts.collect()), expected);
+    }
+}
+
+#[test]
+fn a_replay_holds_publications_back_in_their_order() {
+    let published = |number| Item { to: "t", subject: Some("s"), ..item(number) };
+    for (newer, expected) in [(item(2), ""), (published(2), "reordered")] {
+        let replayed = Fact::Replayed { topic: "t", subjects: &["s"], is_complete: true };
+        let start = [at(0, Fact::Subscribed { topic: "t", subjects: &["s"] }), at(0, replayed)];
+        let rest = [sent(5, published(1)), sent(9, newer), ack(50, 0), ack(100, 2), ack(200, 1)];
+        assert_eq!(finding(NONE, item(0), start.into_iter().chain(rest).collect()), expected);
+    }
+}
+
+#[test]
+fn a_purge_or_an_absence_explains_no_loss_after_it() {
+    let purged = vec![at(5, Fact::Discarded(None)), handled(1_000, 0, End::Failed)];
+    assert_eq!(finding(NONE, item(0), purged), "lost");
+    for (sent_ms, expected) in [(5_000, ""), (7_000, "deleted")] {
+        let polls = [6_000, 7_500].map(|time| at(time, Fact::Polled { max: 1 }));
+        let facts = polls.into_iter().chain([sent(sent_ms, item(1))]).collect();
+        assert_eq!(
+            finding(Limits { abandon_after_ms: Some(5_000), ..NONE }, item(0), facts),
+            expected
+        );
+    }
+}
+
+#[test]
 fn a_message_or_a_group_has_one_consumer_at_a_time() {
     for (is_grouped, second, settled_ms, expected) in [
         (false, 0, 900, "shared"),

@@ -10,6 +10,7 @@ use crate::history::request::Request::Operation;
 use crate::scenario::{Scenario, WorkloadKind};
 use crate::support::streams::Stream;
 use crate::trace::TraceEventKind;
+use crate::workloads::contract::Scrutiny;
 use crate::workloads::contract::Workload;
 use crate::workloads::contract::broker::{
     Answer, Broker, LATE_MS_MAX, Listed, Request, Task, is_overtaken, item_of,
@@ -70,7 +71,9 @@ struct Call {
 
 pub(super) struct Applications {
     mailbox: Rc<Mailbox>,
-    run: Task<'static, Result<(), String>>,
+    run: Task<'static, Result<Scrutiny, String>>,
+    /// What the checker has judged, once they have finished.
+    pub(super) scrutiny: Scrutiny,
     pub(super) is_finished: bool,
     connections: Vec<Connection>,
     /// The node that is taken for the leader.
@@ -100,6 +103,7 @@ impl Applications {
         Self {
             mailbox,
             run: Box::pin(async move { workload.run(&*broker).await.check_in(&judged, has_leap) }),
+            scrutiny: Scrutiny::default(),
             is_finished: false,
             connections: Vec::new(),
             target: 1,
@@ -135,7 +139,9 @@ impl Applications {
                 self.run.as_mut().poll(&mut Context::from_waker(Waker::noop()))
         {
             self.is_finished = true;
-            return verdict.map_err(|what| Violation::new(Rule::Application, now_us, what));
+            self.scrutiny =
+                verdict.map_err(|what| Violation::new(Rule::Application, now_us, what))?;
+            return Ok(());
         }
         for (request, slot) in self.mailbox.requests.take() {
             if let Some(read) = fence::read_before(&request).filter(|_| self.reads_first) {

@@ -126,12 +126,17 @@ impl World<'_, QueueTest> {
         };
         if may_forget {
             self.own.votes.forgive(NodeId(node));
-            self.node(node).tracer.iter_mut().for_each(NodeTracer::allow_forgetting);
+            self.allow_forgetting(node);
         }
         self.own.corruption = ledger;
         self.own.damaged += 1;
         self.node(node).drive.is_struck = true;
         true
+    }
+
+    fn allow_forgetting(&mut self, node: u64) {
+        self.node(node).tracer.iter_mut().for_each(NodeTracer::allow_forgetting);
+        self.own.guards.iter_mut().for_each(|it| it.allow_forgetting(NodeId(node)));
     }
 
     fn survey(&self, victim: u64) -> Survey<'_> {
@@ -208,7 +213,7 @@ impl World<'_, QueueTest> {
             };
             if replica.raft().leader().is_none() && replica.raft().awaited_voters().any(is_lost) {
                 self.crash(node, false);
-                self.node(node).tracer.iter_mut().for_each(NodeTracer::allow_forgetting);
+                self.allow_forgetting(node);
                 let discarded = Store::discard_torn_write(&mut self.node(node).drive.disk);
                 self.trace_text(
                     node,

@@ -1,11 +1,12 @@
 //! The lockstep test (`SimulationTest`) of the engine: queues under every kind of fault, checked against every rule.
 //!
 //! Owns the clients, their history and the oracles, and connects them to the loop in `world`. Next: `actors` for the
-//! clients, `peers` for packets, `faults` and `damage` for what breaks, `verify` and `judge` for the rules.
+//! clients, `peers` for packets, `faults` and `damage` for what breaks, `verify`, `beliefs` and `judge` for the rules.
 
 mod actors;
 mod admin;
 mod applications;
+mod beliefs;
 mod client;
 mod damage;
 mod faults;
@@ -26,14 +27,15 @@ use super::node::{NodeInput, node_index};
 use super::time_servers::TimeServers;
 use super::world::{CHECK_EVERY_US, CheckResult, SimulationTest, World, kind};
 use crate::checkers::coverage::Coverage;
+use crate::checkers::oracle::beliefs::Beliefs;
+use crate::checkers::oracle::guards::Guards;
 use crate::checkers::oracle::leaders::Leaders;
 use crate::checkers::oracle::progress::CatchUp;
 use crate::checkers::oracle::quorums::Votes;
-use crate::checkers::oracle::read_leases::ReadLeases;
 use crate::checkers::oracle::snapshots::Snapshots;
 use crate::checkers::oracle::timeliness::TimelinessOracle;
 use crate::checkers::oracle::true_time::TrueTime;
-use crate::checkers::oracle::{Rule, levels};
+use crate::checkers::oracle::{Rule, levels, stalls};
 use crate::checkers::outcome::RunStats;
 use crate::history::History;
 use crate::scenario::tape::{Address, Recorder, Stall, Tape};
@@ -126,7 +128,9 @@ struct QueueTest {
     judge: ModelOracle,
     leaders: Leaders,
     votes: Votes,
-    read_leases: ReadLeases,
+    beliefs: Beliefs,
+    guards: Option<Guards>,
+    stall_settings: stalls::Settings,
     snapshots: Snapshots,
     true_time: TrueTime,
     timeliness: TimelinessOracle,
@@ -170,7 +174,9 @@ pub(super) fn run(
         judge: ModelOracle::new(&scenario.engine),
         leaders: Leaders::default(),
         votes: Votes::default(),
-        read_leases: ReadLeases::default(),
+        beliefs: Beliefs::default(),
+        guards: (scenario.guards && !scenario.disk.lying_sync).then(Guards::default),
+        stall_settings: stalls::Settings::of(scenario),
         snapshots: Snapshots::default(),
         true_time: TrueTime::default(),
         timeliness: TimelinessOracle::new(scenario),
@@ -193,6 +199,7 @@ pub(super) fn run(
         installs: world.committed.installs(),
         damaged: world.own.damaged,
         excused: world.nodes.iter().filter(|node| node.refuses_damaged_disk()).count() as u64,
+        scrutiny: world.own.applications.as_ref().map(|it| it.scrutiny).unwrap_or_default(),
         ..RunStats::default()
     };
     let mut coverage = coverage.clone().with_clocks(&true_time.clocks);
@@ -235,6 +242,9 @@ impl SimulationTest for QueueTest {
         }
         if !was_running && let Some(replica) = &mut machine.replica {
             replica.set_time_servers(world.own.time_servers.intervals());
+            if let Some(guards) = &mut world.own.guards {
+                guards.on_started(world.now_us, replica.raft())?;
+            }
             world.schedule_turn(node);
             world.report_round_trips(node);
         }

@@ -153,6 +153,7 @@ impl World<'_, QueueTest> {
 
     pub(super) fn send_message(&mut self, from: u64, to: u64, message: Message) -> CheckResult {
         self.check(|it| it.check_message(from, to, &message))?;
+        self.check(|it| it.note_sent(from, to, &message))?;
         let payload = if self.scenario.network.encode {
             let mut bytes = BytesMut::with_capacity(ENCODE_BUFFER_BYTES + tail_bytes(&message));
             peer::write_message(&mut bytes, GROUP, &message);
@@ -169,27 +170,13 @@ impl World<'_, QueueTest> {
         let (now_us, sender, term) = (self.now_us, NodeId(from), message.term);
         match &message.body {
             Body::Append { records, .. } | Body::Records { records, .. } => {
-                if let Body::Append { round, .. } = message.body
-                    && self.scenario.engine.lease_drift_ppm.is_some()
-                {
-                    self.own.read_leases.began(now_us, term, round);
-                }
                 records.iter().try_for_each(|record| self.committed.saw_record(now_us, record))
             }
-            Body::VoteRequest { is_transfer, .. } => {
-                self.own.read_leases.stands(sender, term, *is_transfer);
-                self.own.votes.voted(now_us, sender, term, sender)
-            }
+            Body::VoteRequest { .. } => self.own.votes.voted(now_us, sender, term, sender),
             Body::VoteResponse { granted: true } => {
-                self.own.read_leases.voted(now_us, sender, term, NodeId(to))?;
                 self.own.votes.voted(now_us, sender, term, NodeId(to))
             }
-            Body::AppendResponse {
-                round,
-                standing,
-                outcome: AppendOutcome::Matched { match_index },
-            } => {
-                self.own.read_leases.promised(sender, term, *round, standing.promise_ms);
+            Body::AppendResponse { outcome: AppendOutcome::Matched { match_index }, .. } => {
                 self.check_match_is_durable(from, term, *match_index)
             }
             Body::AppendResponse { .. }

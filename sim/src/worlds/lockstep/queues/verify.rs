@@ -187,15 +187,13 @@ impl World<'_, QueueTest> {
                 )?;
             }
         }
-        if leads {
-            self.check_leader_health(node)?;
-        }
         self.check_time(node)?;
         self.check_timeliness(node)?;
         if has_committed && leads {
             self.check_commit(node, commit)?;
             self.isolate_leader_if_triggered(node, Turning::Committed);
         }
+        self.check_beliefs(node)?;
         let [before, now] = &mut self.node(node).seen.memberships;
         if !Arc::ptr_eq(before, now) {
             before.clone_from(now);
@@ -226,26 +224,6 @@ impl World<'_, QueueTest> {
             machine.replica.as_ref().map(|_| machine.life)
         };
         self.own.timeliness.check_after_turn(&turn, life_of, self.committed.log())
-    }
-
-    /// A leader whose disk is stalled must consider itself unhealthy, so that it transfers leadership.
-    fn check_leader_health(&mut self, node: u64) -> CheckResult {
-        let (now_us, machine) = (self.now_us, &self.nodes[node_index(node)]);
-        let Some(raft) = machine.replica.as_ref().map(Replica::raft) else { return Ok(()) };
-        // Both adapt: the election timeout to the round-trip time, and the allowance to disks that are always slow.
-        let patience = raft.election_timeout() + raft.election_timeout() + raft.disk_allowance();
-        let waits = machine.drive.durable.waits(machine.clock.now(now_us).monotonic);
-        // A leader does not wait for the writes of repaired records.
-        let is_repairing = || machine.drive.is_struck && !machine.reports_no_damage();
-        // A new membership may shorten the timeout after the leader has judged itself in this turn.
-        let [before, now] = &machine.seen.memberships;
-        if waits < patience || !raft.is_fit() || is_repairing() || !Arc::ptr_eq(before, now) {
-            return Ok(());
-        }
-        let explanation = format!(
-            "node {node} leads and takes itself for fit, and its disk has been at work on a record for {waits}"
-        );
-        self.fail(Rule::Progress, explanation)
     }
 
     /// Checks that a committed entry is durable on a quorum, unless the scenario makes syncs do nothing.
