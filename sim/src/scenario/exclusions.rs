@@ -80,7 +80,7 @@ const EXCLUSIONS: &[(Ingredient, &[Ingredient], &str)] = {
         ),
         (
             Workload(Liveness),
-            &[Faults(Clocks), Faults(Membership), Faults(PerformanceModel)],
+            &[Faults(Membership), Faults(PerformanceModel)],
             "its time limit and its majority follow from the scenario's disks, links and initial members",
         ),
         (

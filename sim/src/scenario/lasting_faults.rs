@@ -126,6 +126,7 @@ impl Scenario {
                 Fault::Pause { node } => Fault::Resume { node },
                 Fault::TurnSlow { node, .. } => Fault::TurnSlow { node, by_us: 0 },
                 Fault::DiskSlow { node, .. } => Fault::DiskSlow { node, by_us: 0 },
+                Fault::ClockRate { node, .. } => Fault::ClockRate { node, ppm: 0 },
                 Fault::DiskFull { node, .. } => Fault::DiskFree { node },
                 // These may not have struck yet.
                 Fault::DiskError { node } | Fault::CrashAtWrite { node, .. } => {

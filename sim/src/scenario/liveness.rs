@@ -48,6 +48,8 @@ enum Impairment {
     SlowLoop,
     SlowDisk,
     FullDisk,
+    /// Its timers run at the wrong rate.
+    DriftingClock,
     /// Nothing repairs this.
     Corrupt,
 }
@@ -63,6 +65,8 @@ struct Conditions<'a> {
     expiring: Vec<(u64, &'a Fault)>,
     /// Whether a fault has struck whose effect is not followed here.
     is_unknown: bool,
+    /// Whether a clock has been wrong, so that a lease may end early.
+    has_wrong_time: bool,
     /// When a fault other than of reads last ended, or was repaired.
     changed_ms: u64,
 }
@@ -169,6 +173,7 @@ const fn duration_ms(fault: &Fault) -> u64 {
 impl<'a> Conditions<'a> {
     fn apply(&mut self, at_ms: u64, fault: &'a Fault, nodes: u64) {
         self.expiring.push((at_ms.saturating_add(duration_ms(fault)), fault));
+        self.has_wrong_time |= fault.is_clock_fault();
         match *fault {
             Fault::Partition { .. }
             | Fault::OneWay { .. }
@@ -188,7 +193,7 @@ impl<'a> Conditions<'a> {
             }
             Fault::Heal => self.cuts.clear(),
             Fault::Crash { node } | Fault::Kill { node } | Fault::Stop { node } => self.stop(node),
-            Fault::CrashAll => (1..=nodes).for_each(|node| self.stop(node)),
+            Fault::CrashAll | Fault::Outage { .. } => (1..=nodes).for_each(|node| self.stop(node)),
             Fault::CrashAtWrite { node, .. } | Fault::DiskError { node } => {
                 self.set(node, Impairment::Doomed, true);
             }
@@ -204,7 +209,10 @@ impl<'a> Conditions<'a> {
             | Fault::DiskLies { node, .. }
             | Fault::DiskVanish { node }
             | Fault::CorruptLastWrite { node, .. } => self.set(node, Impairment::Corrupt, true),
+            Fault::ClockRate { node, ppm } => self.set(node, Impairment::DriftingClock, ppm != 0),
             Fault::StrikeLeader { .. } | Fault::SlowIo { .. } | Fault::Lag { .. } => {}
+            // Progress never depends on wall clocks or time servers.
+            _ if fault.is_clock_fault() => {}
             _ => self.is_unknown = true,
         }
     }
@@ -262,7 +270,7 @@ impl<'a> Conditions<'a> {
         let has_majority =
             is_known && self.largest_healthy_group(nodes, &faulty) > nodes / 2 + struck_leaders;
         let only_read_faults_since_ms =
-            (is_complete && !are_writes_slow).then_some(self.changed_ms);
+            (is_complete && !are_writes_slow && !self.has_wrong_time).then_some(self.changed_ms);
         SteadyPeriod { span_ms, has_majority, is_complete, only_read_faults_since_ms }
     }
 
@@ -325,7 +333,17 @@ mod tests {
         assert_eq!(periods(&[(10, KILL), (20, MUTE)]), []);
         assert_eq!(periods(&[(10, KILL), (20, STRIKE)]), []);
         assert_eq!(periods(&[(10, "fault = 'hide_from_clients', node = 2")]), []);
-        assert_eq!(periods(&[(10, "fault = 'clock_freeze', node = 2")]), []);
+    }
+
+    #[test]
+    fn only_a_clock_with_a_wrong_rate_keeps_its_node_out_of_the_majority() {
+        let beside_a_dead_node = |fault| periods(&[(10, KILL), (10, fault)]);
+        assert_eq!(beside_a_dead_node("fault = 'clock_freeze', node = 2"), [(10, true)]);
+        assert_eq!(
+            beside_a_dead_node("fault = 'clock_jump', node = 2, by_ms = 9000"),
+            [(10, true)]
+        );
+        assert_eq!(beside_a_dead_node("fault = 'clock_rate', node = 2, ppm = -200000"), []);
     }
 
     #[test]
