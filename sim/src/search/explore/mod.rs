@@ -1,6 +1,6 @@
 //! Coverage-guided search: decides which scenario runs next. Runs nothing and reads no clock.
 //!
-//! Each `source` of scenarios gets a fixed share of the time. Next: `cli::explore` for the threads and the output.
+//! Each `source` of scenarios gets a share of the time, which grows while its runs reach something new. Next: `cli::explore` for the threads and the output.
 
 pub(crate) mod directory;
 mod source;
@@ -16,6 +16,12 @@ use std::sync::Arc;
 /// What a run is charged when it begins, in events, so that threads spread over the sources.
 const START_EVENTS: u64 = 500;
 
+/// A source whose every run reaches something new gets this many times its share.
+const NOVELTY_FACTOR_MAX: u64 = 8;
+/// About this many of a source's latest runs count towards its novelty.
+const NOVELTY_RUNS: u64 = 32;
+const NOVELTY_MAX: u64 = 1 << 16;
+
 #[derive(Clone, Debug)]
 pub(crate) struct Input {
     pub(crate) world: World,
@@ -26,7 +32,21 @@ struct Source {
     world: World,
     family: Family,
     share: u64,
+    /// The cost of its runs, each discounted by the novelty at that time.
     spent: u64,
+    /// The moving average of the runs that reached something new, of `NOVELTY_MAX`.
+    novelty: u64,
+}
+
+impl Source {
+    fn charge(&mut self, cost: u64) {
+        self.spent += cost * NOVELTY_MAX / (NOVELTY_MAX + (NOVELTY_FACTOR_MAX - 1) * self.novelty);
+    }
+
+    fn note_run(&mut self, is_new: bool) {
+        self.novelty =
+            (self.novelty * (NOVELTY_RUNS - 1) + u64::from(is_new) * NOVELTY_MAX) / NOVELTY_RUNS;
+    }
 }
 
 pub(crate) struct Search {
@@ -53,8 +73,13 @@ impl Search {
         backlog: Vec<Input>,
     ) -> Self {
         let sources = SOURCES.iter().filter(|it| worlds.contains(&it.0) && it.1.can_run(workloads));
-        let sources =
-            sources.map(|&(world, family, share)| Source { world, family, share, spent: 0 });
+        let sources = sources.map(|&(world, family, share)| Source {
+            world,
+            family,
+            share,
+            spent: 0,
+            novelty: 0,
+        });
         let reached = worlds.iter().map(|&world| Reached {
             world,
             coverage: Coverage::default(),
@@ -80,8 +105,9 @@ impl Search {
         let source = self.sources.iter_mut().min_by_key(|it| it.spent / it.share);
         let (source, stream) =
             (source.expect("each simulated world has sources"), &mut self.stream);
-        source.spent += START_EVENTS * event_cost(source.world);
-        let scenario = source.family.draw(source.world, &self.workloads, stream);
+        source.charge(START_EVENTS * event_cost(source.world));
+        let mut scenario = source.family.draw(source.world, &self.workloads, stream);
+        scenario.guards = source.world == World::Lockstep;
         Input { world: source.world, scenario: Arc::new(scenario) }
     }
 
@@ -91,14 +117,20 @@ impl Search {
         Input { world, scenario }: &Input,
         outcome: &Outcome,
     ) -> Option<Vec<&'static str>> {
-        let (family, is_ok) =
-            (Family::of(*world, scenario, &self.workloads), outcome.verdict.is_ok());
+        let probes = self.merge(*world, outcome);
+        let family = Family::of(*world, scenario, &self.workloads);
         if let Some(source) =
             self.sources.iter_mut().find(|it| (it.world, it.family) == (*world, family))
         {
-            source.spent += family.cost(*world, &outcome.counts);
+            source.note_run(probes.is_some());
+            source.charge(family.cost(*world, &outcome.counts));
         }
-        let reached = self.reached.iter_mut().find(|it| is_ok && it.world == *world)?;
+        probes
+    }
+
+    fn merge(&mut self, world: World, outcome: &Outcome) -> Option<Vec<&'static str>> {
+        let reached =
+            self.reached.iter_mut().find(|it| outcome.verdict.is_ok() && it.world == world)?;
         let known = reached.features.len();
         let probes = outcome.coverage.hits_beyond(&reached.coverage).collect();
         reached.coverage.merge(&outcome.coverage);
@@ -122,5 +154,30 @@ impl Search {
             }
         }
         all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_gets_more_time_only_while_it_reaches_something_new() {
+        let mut source = Source {
+            world: World::Lockstep,
+            family: Family::Ordinary,
+            share: 1,
+            spent: 0,
+            novelty: 0,
+        };
+        let mut price_after = |runs, is_new| {
+            (0..runs).for_each(|_| source.note_run(is_new));
+            source.spent = 0;
+            source.charge(800);
+            source.spent
+        };
+        assert_eq!(price_after(10, false), 800);
+        assert!((100..110).contains(&price_after(100, true)));
+        assert!((790..=800).contains(&price_after(300, false)));
     }
 }

@@ -26,7 +26,7 @@ pub(super) enum Family {
     Workload(WorkloadKind),
 }
 
-/// Each family in each world, with its share in percent.
+/// Each family in each world, with its share in percent while no run reaches anything new.
 pub(super) const SOURCES: &[(World, Family, u64)] = &[
     (Lockstep, Family::Dense(Focus::Queues), 5),
     (Lockstep, Family::Dense(Focus::Topics), 5),
