@@ -93,6 +93,27 @@ jobs:
       - run: cargo check --all-targets --features sim
       - run: cargo run --bin posthasted -- demo
 
+  # Each night's search has a seed of its own, so together they go on where a fixed one would repeat itself.
+  search:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container:
+      image: rust:1.100-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: cargo run --locked --release --features sim --bin sim -- explore --for 2h --keep-going --seed "$GITHUB_RUN_ID"
+      - if: failure()
+        uses: actions/upload-artifact@v7
+        with:
+          name: failing-scenarios
+          path: |
+            target/explore/failures
+            target/explore/running-*.toml
+
   checks:
     name: ${{ matrix.step }}
     runs-on: ubuntu-24.04
