@@ -79,8 +79,7 @@ impl Session {
             return Err(format!("the seed is {}; it must be at most {}", scenario.seed, i64::MAX));
         }
         for timed in add {
-            let earlier = scenario.faults.iter().rposition(|it| it.at_ms <= timed.at_ms);
-            scenario.faults.insert(earlier.map_or(0, |at| at + 1), timed);
+            scenario.add_unforeseen(timed);
         }
         scenario.check().map_err(|error| error.to_string())?;
         let recording = Recording::new(scenario.machines(), focus_us.unwrap_or(u64::MAX));

@@ -27,6 +27,7 @@ mod liveness;
 mod mix;
 mod network;
 mod physics;
+mod pinned;
 mod plan;
 mod point;
 pub(crate) mod seed_ranges;

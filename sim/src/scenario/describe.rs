@@ -137,6 +137,7 @@ impl fmt::Display for Fault {
             Self::WorkPrice { unit_ns } => write!(f, "each unit of work takes {unit_ns} ns of CPU time"),
             Self::OldBuild { node, level, starts } => write!(f, "n{node} runs feature level {level} for {starts} starts"),
             Self::Workload { name } => write!(f, "run the workload `{name}`"),
+            Self::PinWorkload { .. } => f.write_str("keep the workload as it was before faults were added"),
             Self::CancelCalls { percent } => write!(f, "cancel up to {percent} % of the clients' calls"),
         }
     }

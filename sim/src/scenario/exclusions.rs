@@ -228,6 +228,7 @@ impl Fault {
             | Self::DiskFree { .. }
             | Self::LowerBound { .. }
             | Self::CancelCalls { .. }
+            | Self::PinWorkload { .. }
             | Self::Workload { .. } => return None,
         })
     }

@@ -4,6 +4,7 @@
 //! `injector` for how they are injected.
 
 use super::WorkloadKind;
+use super::pinned::FaultOutlook;
 use crate::hardware::damage::Decay;
 use engine::timekeeping::TimeRequest;
 use serde::{Deserialize, Serialize};
@@ -356,6 +357,12 @@ pub enum Fault {
         /// The share of the calls that are meant to be dropped. Some complete first.
         percent: u8,
     },
+    /// A [whole-run setting](Self::is_whole_run_setting), which the playground writes: the workloads do not adapt to the
+    /// faults that were added since.
+    PinWorkload {
+        /// What they derived from the original faults.
+        outlook: FaultOutlook,
+    },
     /// In the lockstep world with the workload `operations`: the first client sends one more message to `q0`.
     Send,
     /// With the workload `volumes`: the machine loses power, and its volume is exchanged for an empty one.
@@ -523,6 +530,7 @@ impl Fault {
                     | Self::OldBuild { .. }
                     | Self::Workload { .. }
                     | Self::CancelCalls { .. }
+                    | Self::PinWorkload { .. }
             )
     }
 
@@ -544,6 +552,7 @@ impl Fault {
             | Self::StrikeLeader { .. }
             | Self::Heal
             | Self::CrashAll
+            | Self::PinWorkload { .. }
             | Self::Send => Vec::new(),
             Self::LowerBound { .. } | Self::Workload { .. } | Self::CancelCalls { .. } => {
                 Vec::new()

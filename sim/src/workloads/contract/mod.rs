@@ -27,9 +27,6 @@ use checker::facts::{Conditions, Event, Fact};
 use std::cell::RefCell;
 use user::{User, join_all};
 
-/// For how long the applications keep their pace while faults last.
-const BUSY_MS: u64 = 3_000;
-
 /// What runs on a cluster.
 #[derive(Clone, Debug)]
 pub struct Workload {
@@ -61,18 +58,16 @@ impl Workload {
     /// The applications of a scenario.
     #[must_use]
     pub fn of(scenario: &Scenario) -> Self {
+        let outlook = scenario.fault_outlook();
         Self {
             seed: scenario.seed,
             applications: scenario.workloads(),
             until_ms: scenario.faults_ms,
-            quiet_from_ms: scenario
-                .steady_periods()
-                .last()
-                .map_or(u64::MAX, |it| it.span_ms.start + BUSY_MS),
+            quiet_from_ms: outlook.quiet_from_ms.unwrap_or(u64::MAX),
             batch: 20,
             uses_level_9: true,
             uses_level_10: true,
-            has_wrong_clocks: scenario.has_clock_faults(),
+            has_wrong_clocks: outlook.has_clock_faults,
             lease_ms: scenario.workload.request_timeout_ms.max(1_000) * 3 / 2,
         }
     }

@@ -81,7 +81,7 @@ impl AccessControlActors {
             machines: scenario.machines(),
             is_active: Stream::new(scenario.seed, "users")
                 .one_in(if scenario.is_dense() && scenario.nodes == 1 { 12 } else { 3 })
-                && !scenario.has_only_restart_faults()
+                && !scenario.fault_outlook().has_only_restart_faults
                 && !scenario.runs(crate::scenario::WorkloadKind::Liveness),
             // The pace of a quiet run, whose events would otherwise be nearly all of these two.
             pause_us_max: PAUSE_US_MAX * if scenario.faults_ms < 100_000 { 1 } else { 250 },
