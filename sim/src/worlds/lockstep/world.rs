@@ -25,6 +25,7 @@ use engine::replica;
 use engine::replica::driver::Output;
 use engine::state_machine::StateMachine;
 use engine::storage::disk::Job;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The interval between convergence checks, microseconds.
 pub(super) const CHECK_EVERY_US: u64 = 50_000;
@@ -200,8 +201,12 @@ impl<'s, T: SimulationTest> World<'s, T> {
                 self.queue_input(to, NodeInput::Digest(NodeId(from), digest))
             }
             Event::Fault(ordinal) => {
-                self.add_to_trace_hash(kind::FAULT_TAG, 0, [ordinal as u64, 0]);
-                self.on_fault(self.scenario.faults[ordinal].fault.clone())?;
+                let fault = self.scenario.faults[ordinal].fault.clone();
+                // Runs of the playground may differ only in a fault that no other event shows.
+                let is_edited = self.scenario.pinned_outlook().is_some();
+                let what = if is_edited { xxh3_64(fault.to_string().as_bytes()) } else { 0 };
+                self.add_to_trace_hash(kind::FAULT_TAG, 0, [ordinal as u64, what]);
+                self.on_fault(fault)?;
             }
             // Ignore the remaining steps of faults once the fault phase has ended.
             Event::FollowUp(_) if self.is_healed => {}
