@@ -8,7 +8,10 @@ use crate::hardware::disk::{SECTOR_BYTES, SimDisk};
 use crate::support::streams::Stream;
 use bytes::Bytes;
 use engine::storage::disk::{Disk, DiskOp, FileName};
+use engine::storage::format::{FLUSH_ALIGNMENT, FLUSH_HEADER_BYTES, FlushHeader, Owner, Place};
+use engine::storage::{Identity, Inspection};
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 /// The size of a page that corruption zeroes, in bytes.
 const PAGE_BYTES: u64 = 4_096;
@@ -40,6 +43,8 @@ pub enum Decay {
     IdentityBit,
     /// A bit of the vote file flips.
     VoteBit,
+    /// A bit of a recent entry flips, but not in the last write, where it would look torn. No seed draws this kind.
+    EntryBit,
 }
 
 impl Decay {
@@ -53,7 +58,7 @@ impl Decay {
         Self::SnapshotTruncation,
         Self::File,
     ];
-    /// The kinds that are not in [`Self::SILENT`].
+    /// The other kinds that seeds draw.
     pub const OTHERS: [Self; 4] = [Self::Sectors, Self::IndexBit, Self::IdentityBit, Self::VoteBit];
 
     /// The name used in scenario files.
@@ -71,6 +76,7 @@ impl Decay {
             Self::IndexBit => "index_bit",
             Self::IdentityBit => "identity_bit",
             Self::VoteBit => "vote_bit",
+            Self::EntryBit => "entry_bit",
         }
     }
 
@@ -78,7 +84,7 @@ impl Decay {
         let is_segment = matches!(file, FileName::Segment(_));
         let is_snapshot = matches!(file, FileName::Snapshot(_));
         match self {
-            Self::Bit | Self::Page | Self::Truncation => is_segment,
+            Self::Bit | Self::EntryBit | Self::Page | Self::Truncation => is_segment,
             Self::SnapshotBit | Self::SnapshotPage | Self::SnapshotTruncation => is_snapshot,
             Self::File => is_segment || is_snapshot,
             Self::Sectors => file != FileName::Identity,
@@ -112,6 +118,7 @@ impl DamageCause {
         match self {
             Self::Decay(
                 Decay::Bit
+                | Decay::EntryBit
                 | Decay::SnapshotBit
                 | Decay::IndexBit
                 | Decay::IdentityBit
@@ -168,6 +175,27 @@ pub(crate) fn files_in_use(disk: &mut SimDisk) -> Vec<(FileName, u64)> {
     files
 }
 
+/// The records of the newest flush that has any and is followed by another, in the newest segment with such a flush.
+fn recent_records(disk: &mut SimDisk) -> Option<(FileName, Range<u64>)> {
+    let Identity { cluster, group, node, .. } =
+        Inspection::of(&mut disk.clone()).ok()?.identity.ok()?;
+    let owner = Owner::new(cluster, group, node);
+    let mut files = files_in_use(disk);
+    files.sort_unstable();
+    files.into_iter().rev().find_map(|(file, _)| {
+        let (FileName::Segment(segment), Some(bytes)) = (file, disk.contents(file)) else {
+            return None;
+        };
+        let flushes = (0..bytes.len()).step_by(FLUSH_ALIGNMENT).rev().filter_map(|start| {
+            let place = Place { segment, offset: start as u64 };
+            let header = FlushHeader::decode(&owner, place, &bytes[start..]).ok()?;
+            let first = (start + FLUSH_HEADER_BYTES) as u64;
+            Some(first..first + u64::from(header.records_bytes))
+        });
+        Some((file, flushes.skip(1).find(|records| !records.is_empty())?))
+    })
+}
+
 impl DamageLocation {
     /// Picks a random file and offset that `harm` can damage; `None` if there is no suitable file.
     pub fn draw(disk: &mut SimDisk, harm: DamageCause, stream: &mut Stream) -> Option<Self> {
@@ -177,8 +205,13 @@ impl DamageLocation {
         if files.is_empty() {
             return None;
         }
-        let (file, len) = *files[stream.below(files.len())];
-        let at = stream.between(0, len - 1);
+        let (file, bytes) = if harm == DamageCause::Decay(Decay::EntryBit) {
+            recent_records(disk)?
+        } else {
+            let (file, len) = *files[stream.below(files.len())];
+            (file, 0..len)
+        };
+        let at = stream.between(bytes.start, bytes.end - 1);
         let detail = match harm.detail() {
             Some(("bit", _)) => stream.below(8) as u64,
             Some(_) => stream.pick(&[1, 8, 64]),
@@ -206,6 +239,7 @@ impl DamageLocation {
         let Self { at, detail, .. } = *self;
         match how {
             Decay::Bit
+            | Decay::EntryBit
             | Decay::SnapshotBit
             | Decay::IndexBit
             | Decay::IdentityBit

@@ -34,6 +34,7 @@ const fn trigger(event: &IsolationTrigger) -> &'static str {
 const fn corruption(how: Decay) -> &'static str {
     match how {
         Decay::Bit => "flip a bit in the log",
+        Decay::EntryBit => "flip a bit in a recent entry",
         Decay::Page => "zero a page of the log",
         Decay::Truncation => "truncate a log segment",
         Decay::SnapshotBit => "flip a bit in a snapshot",

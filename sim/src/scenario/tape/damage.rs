@@ -67,7 +67,7 @@ impl FromStr for Damage {
 
 fn read_damage_kind(words: &mut Words<'_>) -> Result<DamageCause, String> {
     let name = words.word("what a disk does")?;
-    let mut kinds = Decay::SILENT.into_iter().chain(Decay::OTHERS);
+    let mut kinds = Decay::SILENT.into_iter().chain(Decay::OTHERS).chain([Decay::EntryBit]);
     match kinds.find(|how| how.name() == name) {
         Some(how) => Ok(DamageCause::Decay(how)),
         None if name == "misdirect" => Ok(DamageCause::Misdirect),
@@ -84,6 +84,7 @@ mod tests {
         for line in [
             "n2 bit 1 strikes segment~1 byte 1200 bit 3",
             "n1 vote_bit 12 strikes vote byte 0 bit 7",
+            "n1 entry_bit 1 strikes segment byte 300 bit 0",
             "n3 page 1 strikes segment byte 4096",
             "n3 sectors 2 strikes snapshot.tmp byte 512 sectors 8",
             "n3 file 1 strikes snapshot~2",

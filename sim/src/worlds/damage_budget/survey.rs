@@ -169,7 +169,9 @@ impl<'a> Survey<'a> {
                 // What is left may look like an older, intact log.
                 Decay::Truncation | Decay::File => false,
                 // The log and the vote file stand in for each other.
-                Decay::Bit | Decay::Page => injured().all(|file| file != FileName::Vote),
+                Decay::Bit | Decay::EntryBit | Decay::Page => {
+                    injured().all(|file| file != FileName::Vote)
+                }
                 Decay::VoteBit | Decay::Sectors => {
                     !injured().any(|file| matches!(file, FileName::Segment(_)))
                 }
