@@ -51,8 +51,8 @@ struct Response<'a> {
 struct MessageCounts {
     acknowledged_us: Vec<u64>,
     delivered_us: Vec<u64>,
-    /// Acknowledged messages that are not in the last leader's log.
-    lost: usize,
+    /// Acknowledged messages that are lost at the end of the run; `None` if that is unknown.
+    lost: Option<usize>,
 }
 
 /// A valid request. Clones share what has been recorded.
@@ -97,8 +97,8 @@ impl Session {
             );
         }));
         let (run, lost) = lockstep::run_with_losses(&self.scenario, trace);
-        let messages =
-            (!self.scenario.has_applications()).then(|| MessageCounts::of(&run.history, &lost));
+        let messages = (!self.scenario.has_applications())
+            .then(|| MessageCounts::of(&run.history, lost.as_deref()));
         self.response(&run.outcome, Some(format!("{:016x}", run.outcome.trace_hash)), messages)
     }
 
@@ -135,7 +135,7 @@ impl Session {
 }
 
 impl MessageCounts {
-    fn of(history: &History, lost: &[LogIndex]) -> Self {
+    fn of(history: &History, lost: Option<&[LogIndex]>) -> Self {
         let (mut counts, mut acknowledged, mut delivered) =
             (Self::default(), BTreeMap::new(), BTreeSet::new());
         let mut commands =
@@ -155,8 +155,8 @@ impl MessageCounts {
             let new = messages.iter().filter(|id| delivered.insert(**id));
             counts.delivered_us.extend(new.map(|_| operation.returned_us));
         }
-        counts.lost =
-            acknowledged.values().filter(|index| lost.binary_search(index).is_ok()).count();
+        counts.lost = lost
+            .map(|lost| acknowledged.values().filter(|it| lost.binary_search(it).is_ok()).count());
         counts
     }
 }

@@ -60,8 +60,8 @@ pub fn run_traced(scenario: &Scenario, trace: Trace) -> Run {
     run_with_losses(scenario, trace).0
 }
 
-/// As [`run_traced`], with the committed entries that a violation has lost.
-pub(crate) fn run_with_losses(scenario: &Scenario, trace: Trace) -> (Run, Vec<LogIndex>) {
+/// As [`run_traced`], with the committed entries that a violation has lost, if that is known.
+pub(crate) fn run_with_losses(scenario: &Scenario, trace: Trace) -> (Run, Option<Vec<LogIndex>>) {
     run(scenario, trace, &Recorder::default())
 }
 
@@ -81,7 +81,7 @@ pub fn run_applications(scenario: &Scenario, workload: Workload) -> Outcome {
     queues::run(scenario, Some(workload), Trace::hash_only(), &Recorder::default()).0.outcome
 }
 
-fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> (Run, Vec<LogIndex>) {
+fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> (Run, Option<Vec<LogIndex>>) {
     queues::run(
         scenario,
         scenario.has_applications().then(|| Workload::of(scenario)),

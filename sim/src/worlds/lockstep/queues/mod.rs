@@ -54,7 +54,7 @@ use client::{Client, ClientOutput};
 use engine::agreement::LEVEL_MAX;
 use engine::api::{Response, Token};
 use engine::ids::{LogIndex, NodeId};
-use engine::raft::Message;
+use engine::raft::{Message, Raft};
 use engine::record::Record;
 use engine::replica;
 use engine::storage::disk::{DiskOp, Job};
@@ -139,13 +139,13 @@ struct QueueTest {
     catch_up: CatchUp,
 }
 
-/// Runs a scenario to its end, and checks the whole run. Also returns the committed entries that the last leader lacks.
+/// Runs a scenario to its end, and checks the whole run. Also returns the committed entries that are lost.
 pub(super) fn run(
     scenario: &Scenario,
     workload: Option<Workload>,
     trace: Trace,
     recorder: &Recorder,
-) -> (Run, Vec<LogIndex>) {
+) -> (Run, Option<Vec<LogIndex>>) {
     let _lowered = scenario.apply_lowered_bounds();
     let applications = workload.map(|it| Applications::new(scenario, it, trace.is_read()));
     let clients = (0..scenario.workload.clients)
@@ -207,23 +207,29 @@ pub(super) fn run(
     coverage.pairs.merge(&world.own.judge.model().queues.pairs);
     coverage.merge(world.own.timeliness.coverage());
     let outcome = world.outcome(result, counts, coverage);
-    let lost = if outcome.verdict.is_ok() { Vec::new() } else { lost_entries(&world) };
+    let lost = if outcome.verdict.is_ok() { Some(Vec::new()) } else { lost_entries(&world) };
     (Run { outcome, history: world.own.history, log: world.committed.log().clone() }, lost)
 }
 
-/// A leader overwrites the committed entries of earlier terms that it does not have.
-fn lost_entries(world: &World<'_, QueueTest>) -> Vec<LogIndex> {
+/// The committed entries that no node has, or that the leader lacks and will overwrite. `None` if only a node that is
+/// down may have one.
+fn lost_entries(world: &World<'_, QueueTest>) -> Option<Vec<LogIndex>> {
     let rafts = world.nodes.iter().filter_map(|node| Some(node.replica.as_ref()?.raft()));
-    let Some(leader) = rafts.filter(|it| it.is_leader()).max_by_key(|it| it.term()) else {
-        return Vec::new();
-    };
-    let entries = (1..).map(LogIndex).zip(world.committed.log().entries());
-    let earlier =
-        entries.filter(|(index, entry)| *index > leader.base().index && entry.term < leader.term());
-    earlier
-        .filter(|(index, entry)| leader.term_at(*index) != Some(entry.term))
-        .map(|(index, _)| index)
-        .collect()
+    let leader = rafts.clone().filter(|it| it.is_leader()).max_by_key(|it| it.term());
+    let is_any_down = world.nodes.iter().any(|node| node.replica.is_none());
+    let mut lost = Vec::new();
+    for (index, entry) in (1..).map(LogIndex).zip(world.committed.log().entries()) {
+        let has = |it: &Raft| index <= it.base().index || it.term_at(index) == Some(entry.term);
+        if leader.is_some_and(|it| entry.term < it.term() && !has(it)) {
+            lost.push(index);
+        } else if !rafts.clone().any(has) {
+            if is_any_down {
+                return None;
+            }
+            lost.push(index);
+        }
+    }
+    Some(lost)
 }
 
 impl SimulationTest for QueueTest {
