@@ -7,7 +7,7 @@ use crate::history::{self, History};
 use crate::report::page::{Caption, PageData};
 use crate::report::recording::Recording;
 use crate::scenario::{Scenario, TimedFault, WorkloadKind, World};
-use crate::trace::Trace;
+use crate::trace::{NodeState, Party, Role, Step, Trace, TraceEventKind};
 use crate::worlds::lockstep;
 use engine::ids::LogIndex;
 use queues as queue;
@@ -43,7 +43,20 @@ struct Response<'a> {
     hash: Option<String>,
     can_send: bool,
     messages: Option<MessageCounts>,
+    /// The number of voters, which are the first nodes; `None` if the membership may change.
+    voters: Option<u64>,
+    term_starts: BTreeMap<u64, (u64, u64)>,
     page: PageData,
+}
+
+/// What is kept of a run's steps.
+struct Observer {
+    recording: Recording,
+    /// The index and term of each node's last entry.
+    log_ends: BTreeMap<Party, (u64, u64)>,
+    /// For each term, the index and term of the entry before its first. With these, a log's last entry gives the terms
+    /// of all others (Log Matching, Raft §5.3).
+    term_starts: BTreeMap<u64, (u64, u64)>,
 }
 
 /// The times at which the counts of distinct messages rise.
@@ -59,7 +72,7 @@ struct MessageCounts {
 #[derive(Clone)]
 pub struct Session {
     scenario: Scenario,
-    recording: Arc<Mutex<Recording>>,
+    observer: Arc<Mutex<Observer>>,
 }
 
 impl Session {
@@ -82,19 +95,15 @@ impl Session {
             scenario.add_unforeseen(timed);
         }
         scenario.check().map_err(|error| error.to_string())?;
-        let recording = Recording::new(scenario.machines(), focus_us.unwrap_or(u64::MAX));
-        Ok(Self { scenario, recording: Arc::new(Mutex::new(recording)) })
+        let observer = Observer::new(scenario.machines(), focus_us.unwrap_or(u64::MAX));
+        Ok(Self { scenario, observer: Arc::new(Mutex::new(observer)) })
     }
 
     #[must_use]
     pub fn run(&self) -> String {
-        let recording = self.recording.clone();
+        let observer = self.observer.clone();
         let trace = Trace::read_by(Box::new(move |step| {
-            recording.lock().unwrap_or_else(PoisonError::into_inner).read_within(
-                step,
-                STEPS_MAX / 2,
-                STEPS_MAX,
-            );
+            observer.lock().unwrap_or_else(PoisonError::into_inner).read(step);
         }));
         let (run, lost) = lockstep::run_with_losses(&self.scenario, trace);
         let messages = (!self.scenario.has_applications())
@@ -115,8 +124,11 @@ impl Session {
         messages: Option<MessageCounts>,
     ) -> String {
         let scenario = &self.scenario;
-        let mut recording = self.recording.lock().unwrap_or_else(PoisonError::into_inner);
-        let recording = std::mem::replace(&mut *recording, Recording::new(0, 0));
+        let mut observer = self.observer.lock().unwrap_or_else(PoisonError::into_inner);
+        let Observer { recording, term_starts, .. } =
+            std::mem::replace(&mut *observer, Observer::new(0, 0));
+        let has_operator = scenario.admin.pause_ms > 0
+            || scenario.tape.as_ref().is_some_and(|it| !it.deeds.is_empty());
         let caption = Caption {
             name: format!("seed {}", scenario.seed),
             replay: String::new(),
@@ -128,9 +140,32 @@ impl Session {
             hash,
             can_send: !scenario.has_applications() && scenario.workload.clients > 0,
             messages,
+            voters: (!has_operator).then_some(scenario.nodes),
+            term_starts,
             page: PageData::new(&caption, outcome, recording),
         };
         serde_json::to_string(&response).expect("all keys are strings")
+    }
+}
+
+impl Observer {
+    fn new(machines: u64, focus_us: u64) -> Self {
+        let mut recording = Recording::new(machines, focus_us);
+        // All nodes start at time 0, but the trace shows that only after the first event.
+        recording.before.fill(NodeState { role: Role::Follower, life: 1, ..NodeState::default() });
+        Self { recording, log_ends: BTreeMap::new(), term_starts: BTreeMap::new() }
+    }
+
+    fn read(&mut self, step: Step) {
+        if let TraceEventKind::State(NodeState { log: (_, last), log_term, .. }) = step.what {
+            let before =
+                self.log_ends.insert(step.who.clone(), (last, log_term)).unwrap_or_default();
+            // The leader is the first node to have an entry of its term.
+            if log_term > before.1 {
+                self.term_starts.entry(log_term).or_insert(before);
+            }
+        }
+        self.recording.read_within(step, STEPS_MAX / 2, STEPS_MAX);
     }
 }
 
