@@ -3,26 +3,12 @@
 import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
 import { test } from "node:test";
-import { deflateSync } from "node:zlib";
-import { URL as SITE, build, open, press, screenshot, settled, sim } from "./site.js";
+import { URL as SITE, build, download, goTo, linkTo, number, open, press, screenshot, settled, sim, text } from "./site.js";
 
 const NARROW = { viewport: { width: 375, height: 740 } };
 const MARKUP = `</p><img src=x onerror="window.ran=1"><script>window.ran=1</script>`;
 
-const text = (page, id) => page.locator(`#${id}`).textContent();
-const number = async (page, id) => Number.parseFloat(await text(page, id));
 const leaders = (page) => page.locator("#diagram .leader .name").allTextContents();
-const linkTo = (scenario) => `#run=${deflateSync(scenario).toString("base64url")}`;
-
-async function goTo(page, seconds) {
-  await page.locator("#scrubber").fill(String(seconds));
-  await settled(page);
-}
-
-async function download(page) {
-  const [file] = await Promise.all([page.waitForEvent("download"), press(page, "Download run.toml")]);
-  return file.path();
-}
 
 test("a click crashes the leader, another takes over, and the download replays natively to the same hash", async (t) => {
   const page = await open(t, "", { reducedMotion: "no-preference" });

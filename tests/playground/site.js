@@ -7,6 +7,7 @@ import { readFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import { extname, join } from "node:path";
 import { after } from "node:test";
+import { deflateSync } from "node:zlib";
 import { launch } from "../console/browser.js";
 
 const { SITE, SIM, SCREENSHOTS } = process.env;
@@ -50,6 +51,20 @@ export async function settled(page) {
 export async function press(page, name) {
   await page.getByRole("button", { name, exact: true }).click();
   await settled(page);
+}
+
+export const text = (page, id) => page.locator(`#${id}`).textContent();
+export const number = async (page, id) => Number.parseFloat(await text(page, id));
+export const linkTo = (scenario) => `#run=${deflateSync(scenario).toString("base64url")}`;
+
+export async function goTo(page, seconds) {
+  await page.locator("#scrubber").fill(String(seconds));
+  await settled(page);
+}
+
+export async function download(page) {
+  const [file] = await Promise.all([page.waitForEvent("download"), press(page, "Download run.toml")]);
+  return file.path();
 }
 
 export async function screenshot(page, name) {

@@ -23,7 +23,15 @@ function shape(tag, attributes, ...children) {
  * @param {NodeState} state
  * @param {number} sender
  */
-export const isCutFrom = (state, sender) => Math.floor(state.deaf_to / 2 ** (sender - 1)) % 2 === 1;
+const isCutFrom = (state, sender) => Math.floor(state.deaf_to / 2 ** (sender - 1)) % 2 === 1;
+
+/**
+ * Whether messages pass in both directions.
+ * @param {NodeState[]} states
+ * @param {number} one
+ * @param {number} other
+ */
+export const areLinked = (states, one, other) => !isCutFrom(states[one - 1], other) && !isCutFrom(states[other - 1], one);
 
 /** @param {number} count The number of nodes. */
 export function nodePairs(count) {
@@ -49,9 +57,8 @@ export function drawDiagram(svg, states, messages, us) {
   const placeOf = (who) => places[Number(/^n(\d+)$/.exec(who)?.[1]) - 1] ?? { x: CENTRE.x, y: CENTRE.y + 18 };
 
   const links = nodePairs(count).map(({ one, other }) => {
-    const isCut = isCutFrom(states[one - 1], other) || isCutFrom(states[other - 1], one);
     const [from, to] = [places[one - 1], places[other - 1]];
-    return shape("line", { x1: from.x, y1: from.y, x2: to.x, y2: to.y, class: isCut ? "cut" : "" });
+    return shape("line", { x1: from.x, y1: from.y, x2: to.x, y2: to.y, class: areLinked(states, one, other) ? "" : "cut" });
   });
   const travelling = messages.filter((it) => it.us <= us && us < (it.until ?? it.us + LOST_US));
   const dots = travelling.slice(0, DOTS_MAX).map((it) => {

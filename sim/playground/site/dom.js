@@ -22,17 +22,20 @@ export function setText(element, text) {
  */
 export const create = (tag, properties) => Object.assign(document.createElement(tag), properties);
 
+/** @param {number} us */
+export const seconds = (us) => `${(us / 1e6).toFixed(3)} s`;
+
 /**
  * Shows an error or a notice at the top of the page, or hides it if the text is empty.
  * @param {"error" | "notice"} id
  * @param {string} text
  */
 export function showBanner(id, text) {
-  const banner = byId(id), charactersMax = 600;
+  const banner = byId(id), before = banner.textContent, charactersMax = 600;
   // A parser's error quotes its line, which can be long, and ends with the cause.
   setText(banner, text.length > charactersMax ? `${text.slice(0, charactersMax / 2)} … ${text.slice(-charactersMax / 2)}` : text);
   banner.hidden = !text;
-  if (text) banner.scrollIntoView({ block: "nearest" });
+  if (text && banner.textContent !== before) banner.scrollIntoView({ block: "nearest" });
 }
 
 /** @param {unknown} error */

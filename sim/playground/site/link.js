@@ -1,11 +1,13 @@
 // A run as the fragment of a URL, which a browser sends to no server. The fields are in docs/guide/playground.md.
 
 const LINK_CHARACTERS_MAX = 100_000;
+const NAME_CHARACTERS_MAX = 80;
 const SCENARIO_BYTES_MAX = 1 << 20;
 
 /**
  * @typedef {object} Link
  * @property {RunRequest["source"]} source
+ * @property {string} name
  * @property {string} bug
  * @property {string | null} build
  * @property {string | null} hash
@@ -61,10 +63,18 @@ export async function decodeLink(fragment) {
     hash: fields.get("hash"),
     atUs: at === null ? undefined : Math.round(Number(at) * 1e6),
   };
-  if (run !== null) return { source: { file: await decompress(run) }, ...rest };
-  if (seed !== null) return { source: { seed: [seed, fields.get("workload") ?? "operations"] }, ...rest };
+  const name = fields.get("name")?.slice(0, NAME_CHARACTERS_MAX) || "shared run";
+  if (run !== null) return { source: { file: await decompress(run) }, name, ...rest };
+  if (seed !== null) return { ...seedRun(seed, fields.get("workload") ?? "operations"), ...rest };
   throw new Error("This link has neither `run` nor `seed`. It may have been cut short.");
 }
+
+/**
+ * @param {string} seed
+ * @param {string} workload
+ * @returns {Pick<Link, "source" | "name">}
+ */
+export const seedRun = (seed, workload) => ({ source: { seed: [seed, workload] }, name: `seed ${seed.trim()}${workload === "operations" ? "" : ` of ${workload}`}` });
 
 /** @param {string} run */
 async function decompress(run) {

@@ -6,6 +6,7 @@
 const SPAN_US = 2_500_000;
 /** A tab gets no frames while it is hidden, and must not skip that time. */
 const FRAME_MS_MAX = 100;
+const EDITED = ", edited";
 
 /**
  * What determines a run.
@@ -13,6 +14,7 @@ const FRAME_MS_MAX = 100;
  * @property {RunRequest["source"]} source
  * @property {TimedFault[]} add The user's actions, in the order in which they were taken.
  * @property {number} mutant
+ * @property {string} name What the source is, for the user.
  */
 
 /** Emits `run` for a new run, `change` for a new moment or state, and `error` if the simulator fails by itself. */
@@ -68,6 +70,7 @@ export class Player extends EventTarget {
       this.#emit("change");
     }
     if (!response) return false;
+    response.page.caption.name = inputs.name + (add.length && !inputs.name.endsWith(EDITED) ? EDITED : "");
     const isNew = inputs !== this.run?.inputs;
     const span = source === this.run?.inputs.source ? this.run.views.span() : SPAN_US;
     const views = showRun(response.page, (us) => {
