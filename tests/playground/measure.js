@@ -45,7 +45,7 @@ test("size and speed", async (t) => {
 });
 
 test("the manual's picture", { skip: !SCREENSHOTS }, async (t) => {
-  const page = await open(t, "", { viewport: { width: 1280, height: 822 } });
+  const page = await open(t, "", { viewport: { width: 1280, height: 920 } });
   for (const [seconds, action] of [[2.2, "Crash the leader"], [3.3, "Skew clock: n3"], [3.635]]) {
     await page.locator("#scrubber").fill(String(seconds));
     await (action ? press(page, action) : settled(page));
