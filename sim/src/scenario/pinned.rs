@@ -29,7 +29,7 @@ impl Scenario {
         })
     }
 
-    pub(crate) fn pinned_outlook(&self) -> Option<FaultOutlook> {
+    fn pinned_outlook(&self) -> Option<FaultOutlook> {
         self.faults.iter().find_map(|timed| match timed.fault {
             Fault::PinWorkload { outlook } => Some(outlook),
             _ => None,

@@ -202,9 +202,8 @@ impl<'s, T: SimulationTest> World<'s, T> {
             }
             Event::Fault(ordinal) => {
                 let fault = self.scenario.faults[ordinal].fault.clone();
-                // Runs of the playground may differ only in a fault that no other event shows.
-                let is_edited = self.scenario.pinned_outlook().is_some();
-                let what = if is_edited { xxh3_64(fault.to_string().as_bytes()) } else { 0 };
+                // Two runs may differ only in a fault that no other event shows.
+                let what = xxh3_64(fault.to_string().as_bytes());
                 self.add_to_trace_hash(kind::FAULT_TAG, 0, [ordinal as u64, what]);
                 self.on_fault(fault)?;
             }
