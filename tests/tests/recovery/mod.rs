@@ -14,6 +14,7 @@ mod last_write;
 mod listing;
 mod log;
 mod recycled;
+mod repeated;
 mod snapshots;
 mod support;
 mod vote;

@@ -40,7 +40,7 @@ use super::disk::{Disk, DiskOp, FileName};
 use super::error::StorageError;
 use super::format::{FlushHeader, Owner};
 use super::identity::Identity;
-use super::log::{HighWaterMark, Log, LogEnd, ReconfigurationMark, Vote};
+use super::log::{HighWaterMark, Log, LogEnd, ReconfigurationMark, Slot, Vote};
 use super::scan::RemovedTail;
 use super::snapshots::Snapshots;
 use super::stranded::Stranded;
@@ -196,7 +196,7 @@ fn may_have_peers(
 }
 
 /// Reads the log, using indices for the segments that the newest snapshot covers. Falls back to a full scan if that
-/// fails, or if the log does not continue that snapshot.
+/// fails, if the log does not continue that snapshot, or if its last entry is corrupt.
 fn read_log<'a>(
     disk: &mut impl Disk,
     owner: &'a Owner,
@@ -206,13 +206,24 @@ fn read_log<'a>(
 ) -> Result<Replay<'a>, StorageError> {
     let side_files = SideFiles { has_vote, snapshot: candidates.newest_last() };
     let end = side_files.snapshot.map(LogIndex::next);
-    let is_usable =
-        |it: &Replay<'_>| !it.has_used_indices() || candidates.log_continues_newest(it.log());
     match Replay::of(disk, owner, files, side_files, end) {
-        Ok(replay) if is_usable(&replay) => Ok(replay),
+        Ok(replay) if !replay.has_used_indices() => Ok(replay),
+        Ok(replay)
+            if candidates.log_continues_newest(replay.log())
+                && has_intact_end(disk, owner, replay.log()) =>
+        {
+            Ok(replay)
+        }
         Err(error) if end.is_none() || matches!(error, StorageError::Disk(_)) => Err(error),
         Ok(_) | Err(_) => Replay::of(disk, owner, files, side_files, None),
     }
+}
+
+/// Whether the log's last entry, which an index may have stood in for, can give its stamp.
+fn has_intact_end(disk: &mut impl Disk, owner: &Owner, log: &RebuiltLog) -> bool {
+    let last = log.last_index();
+    log.has_last_stamp()
+        || log.entries().slot(last).is_none_or(|slot| read_stamp(disk, owner, last, slot).is_ok())
 }
 
 /// Raises the hard state to `term`, the term of the last known entry. The hard state is behind if damage destroyed the
@@ -258,6 +269,15 @@ fn last_stamp(
         return Ok(stamp);
     }
     let slot = kept.archive.locate(&kept.entries, index).expect("the log ends before a hole");
+    read_stamp(disk, owner, index, slot)
+}
+
+fn read_stamp(
+    disk: &mut impl Disk,
+    owner: &Owner,
+    index: LogIndex,
+    slot: Slot,
+) -> Result<Hlc, StorageError> {
     let file = FileName::Segment(slot.segment());
     let op = DiskOp::Read { file, offset: slot.offset(), len: slot.len() };
     let mut bytes = disk.perform(&op)?;

@@ -103,6 +103,10 @@ impl RebuiltLog {
         self.term_runs.iter().rfind(|(first, _)| *first <= index).map(|(_, term)| *term)
     }
 
+    pub(super) fn has_last_stamp(&self) -> bool {
+        self.last_stamp.is_some()
+    }
+
     pub(super) fn forget_stamp(&mut self) {
         self.last_stamp = None;
     }
