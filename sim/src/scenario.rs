@@ -34,6 +34,7 @@ pub(crate) mod seed_ranges;
 mod service;
 mod streams;
 pub mod tape;
+pub(crate) mod timekeeping;
 mod topics;
 mod volumes;
 mod workload_kind;

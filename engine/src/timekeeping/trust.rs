@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 pub(crate) const TOLERANCE: Micros = Micros::from_secs(1);
 /// How long after its start a member waits for its time servers before it relies on wall clocks.
 const SERVERS_TIMEOUT: Micros = Micros::from_millis(1_500);
-/// A member waits for more precise answers if its leap would fall this far short of the likely time.
+/// A member waits for more precise answers if its leap may fall this far short of the time.
 const SHORTFALL_MAX: Micros = Micros::from_millis(250);
 
 /// The distance between two claims; zero if they overlap.
@@ -83,14 +83,16 @@ impl Timekeeper {
         }
         // With voters missing, one wrong clock or one imprecise answer widens the claim, and its middle is half as wrong.
         let (claims, _) = self.voter_claims(now, &self.voters, witnesses.margin);
-        let likely = match earliest_overlap(&claims, &claim) {
-            Some(overlap) => overlap.middle(),
-            None if has_middle => claim.middle(),
-            None => claim.earliest,
+        let (likely, latest) = match earliest_overlap(&claims, &claim) {
+            Some(overlap) => (overlap.middle(), overlap.latest),
+            None if has_middle => (claim.middle(), claim.latest),
+            None => (claim.earliest, claim.latest),
         };
         // The precise claim may be the wrong one.
         let target = likely.min(claim.earliest + wall.error() + TOLERANCE);
-        if can_wait && likely.since(target) > SHORTFALL_MAX {
+        // An answer that was read late is wide, and no precise claim need overlap it.
+        let shortfall = likely.max(latest - wall.error()).since(target);
+        if can_wait && shortfall > SHORTFALL_MAX {
             Probe("a restarted member waits for a more precise answer about the time").hit();
             return None;
         }

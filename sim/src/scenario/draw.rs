@@ -18,6 +18,9 @@ impl Scenario {
         if super::corruption::CORRUPTION_SEEDS.contains(&seed) {
             return Self::for_corruption(seed);
         }
+        if super::timekeeping::TIMEKEEPING_SEEDS.contains(&seed) {
+            return Self::for_timekeeping(seed);
+        }
         Self::for_last_write(seed)
             .unwrap_or_else(|| Self::without_performance_model(seed).with_performance_model())
             .with_topics()

@@ -8,6 +8,7 @@ use crate::scenario::WorkloadKind::{
 use crate::scenario::World::{self, Gateway, Lockstep, Madsim};
 use crate::scenario::corruption::CORRUPTION_SEEDS;
 use crate::scenario::dense::{self, Focus};
+use crate::scenario::timekeeping::TIMEKEEPING_SEEDS;
 use crate::scenario::{PERFORMANCE_MODEL_SEEDS, Scenario};
 use crate::support::releases;
 use crate::support::streams::Stream;
@@ -22,6 +23,8 @@ pub(super) enum Family {
     Performance,
     /// Corruption on any number of nodes.
     Corruption,
+    /// Restarts, with hardly any work but agreeing on the time.
+    Timekeeping,
     /// This workload alone. `Contract` also stands for every other selection of applications.
     Workload(WorkloadKind),
 }
@@ -32,10 +35,11 @@ pub(super) const SOURCES: &[(World, Family, u64)] = &[
     (Lockstep, Family::Dense(Focus::Topics), 5),
     (Lockstep, Family::Dense(Focus::Consensus), 6),
     (Lockstep, Family::Dense(Focus::Storage), 5),
-    (Lockstep, Family::Dense(Focus::Elections), 6),
+    (Lockstep, Family::Dense(Focus::Elections), 5),
     (Lockstep, Family::Dense(Focus::Reads), 5),
     (Lockstep, Family::Dense(Focus::LastWrite), 4),
-    (Lockstep, Family::Dense(Focus::Time), 4),
+    (Lockstep, Family::Dense(Focus::Time), 3),
+    (Lockstep, Family::Timekeeping, 2),
     (Lockstep, Family::Ordinary, 4),
     (Lockstep, Family::Performance, 3),
     (Lockstep, Family::Corruption, 3),
@@ -108,6 +112,8 @@ impl Family {
             Self::Performance
         } else if CORRUPTION_SEEDS.contains(&scenario.seed) {
             Self::Corruption
+        } else if TIMEKEEPING_SEEDS.contains(&scenario.seed) {
+            Self::Timekeeping
         } else {
             Self::Ordinary
         }
@@ -127,6 +133,9 @@ impl Family {
                     scenario.streams.flip_ppm = 20_000;
                 }
                 scenario
+            }
+            Self::Timekeeping => {
+                world.draw(stream.between(TIMEKEEPING_SEEDS.start, TIMEKEEPING_SEEDS.end - 1))
             }
             Self::Workload(own) => {
                 let seed = stream.between(0, PERFORMANCE_MODEL_SEEDS.start - 1);
