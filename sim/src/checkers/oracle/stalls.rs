@@ -52,6 +52,8 @@ pub(crate) struct Stalls {
     /// Whether an operator has asked this process for a transfer of leadership.
     pub(crate) was_asked_to_transfer: bool,
     election_timeout_max: Micros,
+    /// A freeze of the leader that no entry has followed yet: its term, its last entry and the length.
+    freeze: Option<(Term, LogIndex, Micros)>,
     /// The beliefs of the last turn, and if the node led: its term, its last entry and the time.
     before: (Beliefs, Option<(Term, LogIndex, Micros)>),
 }
@@ -232,24 +234,26 @@ impl Stalls {
 
     /// A leader that wakes from a freeze marks the outage before any entry by which a time limit could run out.
     fn check_freeze<S: StateMachine>(
-        &self,
+        &mut self,
         now: Micros,
         replica: &Replica<S>,
         settings: Settings,
     ) -> Finding {
         let raft = replica.raft();
-        let Some((term, last, at)) = self.before.1 else { return Ok(()) };
-        if now.since(at) < SECOND + settings.heartbeat_interval
-            || replica.agreement().level < LEVEL_DELIVERY_CONTRACT
+        if let Some((term, last, at)) = self.before.1
+            && now.since(at) >= SECOND + settings.heartbeat_interval
+            && replica.agreement().level >= LEVEL_DELIVERY_CONTRACT
         {
-            return Ok(());
+            self.freeze = Some((term, last, now.since(at)));
         }
+        let Some((term, last, length)) = self.freeze.take_if(|it| it.1 != raft.last_index()) else {
+            return Ok(());
+        };
         let new = (last.0 + 1..=raft.last_index().0).map_while(|it| raft.cached(LogIndex(it)));
         let mut unmarked = new.take_while(|it| it.term() == term && it.kind() != EntryKind::Noop);
         match unmarked.find(|it| matches!(it.kind(), EntryKind::Commands | EntryKind::Tick)) {
             Some(entry) => Err(format!(
-                "was frozen for {}, and appends entry {} without marking an outage",
-                now.since(at),
+                "was frozen for {length}, and appends entry {} without marking an outage",
                 entry.index()
             )),
             None => Ok(()),
