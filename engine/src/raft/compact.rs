@@ -62,6 +62,8 @@ impl Raft {
     pub(crate) fn describe_snapshot(&self, last: LogIndex, stamp: Hlc) -> SnapshotMeta {
         let before = self.snapshot.as_ref().map_or(self.log.base().index, |own| own.last.index);
         let base = self.position(before.min(last));
+        crate::probes::Probe("a node takes a snapshot without knowing the initial members")
+            .hit_if(self.log.memberships().at(last).1.members().is_empty());
         SnapshotMeta {
             last: self.position(last),
             stamp,

@@ -14,6 +14,8 @@ use alloc::vec::Vec;
 pub(super) struct MembershipHistory {
     /// Never empty. The first one is from before the log's first entry.
     history: Vec<(LogIndex, Membership)>,
+    /// Empty on a node that has joined.
+    founding: Membership,
     /// Increases whenever the newest membership changes, so that callers can detect it.
     version: u64,
     /// Whether the newest membership is joint or has a joining learner.
@@ -22,13 +24,12 @@ pub(super) struct MembershipHistory {
 
 impl MembershipHistory {
     pub(super) fn new(founding: Membership, recovered: &Recovered) -> Self {
-        let first = recovered.snapshot.as_ref().map(|snapshot| snapshot.meta.membership.clone());
-        let first = first.unwrap_or((LogIndex::ZERO, founding));
+        let first = first_membership(&founding, recovered.snapshot.as_ref().map(|it| &it.meta));
         let mut history = Vec::with_capacity(1 + recovered.memberships.len());
         let after = first.0;
         history.push(first);
         history.extend(recovered.memberships.iter().filter(|(index, _)| *index > after).cloned());
-        let mut memberships = Self { history, version: 0, is_unsettled: false };
+        let mut memberships = Self { history, founding, version: 0, is_unsettled: false };
         memberships.note_change();
         memberships
     }
@@ -101,7 +102,7 @@ impl MembershipHistory {
 
     pub(super) fn reset(&mut self, snapshot: &SnapshotMeta) {
         self.history.clear();
-        self.history.push(snapshot.membership.clone());
+        self.history.push(first_membership(&self.founding, Some(snapshot)));
         self.note_change();
     }
 
@@ -110,5 +111,43 @@ impl MembershipHistory {
             self.history.is_sorted_by(|(a, _), (b, _)| a < b),
             "memberships_in_order_of_their_entries"
         );
+    }
+}
+
+/// The membership with which a log begins. The founding one is in no entry, so a node that has joined does not know it if
+/// corruption makes it replay the log from the start. Until the next change, its snapshots then name no members.
+fn first_membership(
+    founding: &Membership,
+    snapshot: Option<&SnapshotMeta>,
+) -> (LogIndex, Membership) {
+    let named = snapshot.map(|it| &it.membership).filter(|(_, it)| !it.members().is_empty());
+    named.cloned().unwrap_or_else(|| (LogIndex::ZERO, founding.clone()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::{LogPosition, NodeId, Term};
+    use crate::raft::Snapshot;
+
+    #[test]
+    fn an_initial_member_keeps_its_membership_through_a_snapshot_that_names_none() {
+        let founding = Membership::new((1..=3).map(NodeId).collect());
+        let last = LogPosition { term: Term(1), index: LogIndex(2) };
+        let meta = SnapshotMeta {
+            last,
+            stamp: Default::default(),
+            base: last,
+            term_runs: Vec::from([(LogIndex(1), Term(1))]),
+            membership: Default::default(),
+            bytes: 0,
+            checksum: 0,
+        };
+        let mut installed = MembershipHistory::new(founding.clone(), &Recovered::default());
+        installed.reset(&meta);
+        assert_eq!(installed.newest().1, founding);
+        let snapshot = Some(Snapshot { meta, bytes: Default::default() });
+        let recovered = Recovered { snapshot, ..Recovered::default() };
+        assert_eq!(MembershipHistory::new(founding.clone(), &recovered).newest().1, founding);
     }
 }

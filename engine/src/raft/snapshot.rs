@@ -33,7 +33,8 @@ pub struct SnapshotMeta {
     pub base: LogPosition,
     /// First index and term of each run of entries with equal terms, covering at least `base` to `last`.
     pub term_runs: Vec<(LogIndex, Term)>,
-    /// The membership at `last`, and the entry that made it (0: the founding one).
+    /// The membership at `last`, and the entry that made it (0: the founding one, which is empty if its author did not
+    /// know it).
     pub membership: (LogIndex, Membership),
     /// The size of the state, in bytes.
     pub bytes: u64,

@@ -6,13 +6,15 @@ use super::committed::CommitTracker;
 use super::{Rule, Violation};
 use engine::ids::{LogIndex, NodeId};
 use engine::raft::SnapshotMeta;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The snapshots seen so far.
 #[derive(Clone, Default, Debug)]
 pub struct Snapshots {
     /// By last index: the metadata sent most recently, and its sender.
     seen: BTreeMap<LogIndex, (SnapshotMeta, NodeId)>,
+    /// Those that a later member has sent without the initial membership. Others may pass them on.
+    without_members: BTreeSet<LogIndex>,
 }
 
 impl Snapshots {
@@ -48,7 +50,14 @@ impl Snapshots {
             return violation(format!("committed is term {}, stamp {}", entry.term, entry.stamp));
         }
         let (made_at, membership) = committed.memberships().at(last);
-        if (made_at, membership) != (meta.membership.0, &meta.membership.1) {
+        // Only an initial member knows the initial membership without a snapshot.
+        let is_unknown = made_at == LogIndex::ZERO && meta.membership == Default::default();
+        if is_unknown && !membership.contains(node) {
+            self.without_members.insert(last);
+        }
+        if (made_at, membership) != (meta.membership.0, &meta.membership.1)
+            && !(is_unknown && self.without_members.contains(&last))
+        {
             return violation(format!("the membership is {membership:?} since entry {made_at}"));
         }
         if meta.base.index > last {
