@@ -7,6 +7,8 @@
 //! fatal.
 //! Next: `engine` and `storage` for the two halves.
 
+#[cfg(feature = "lowered-bounds")]
+mod beliefs;
 pub mod driver;
 mod log_repair;
 mod packet;

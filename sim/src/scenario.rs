@@ -32,6 +32,7 @@ mod plan;
 mod point;
 pub(crate) mod seed_ranges;
 mod service;
+pub(crate) mod stalls;
 mod streams;
 pub mod tape;
 pub(crate) mod timekeeping;

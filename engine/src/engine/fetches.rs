@@ -447,6 +447,11 @@ impl<S: StateMachine> Engine<S> {
         ));
     }
 
+    #[cfg(feature = "lowered-bounds")]
+    pub(crate) fn longest_body_wait(&self, now: Micros) -> Micros {
+        self.bodies.longest_wait(now)
+    }
+
     pub(super) fn is_fetching_for_apply(&self) -> bool {
         self.fetches.is_applying
     }

@@ -70,6 +70,14 @@ crate::bounds! {
     /// A shard of the message id table with at most this many ids has expired ids removed immediately. Larger shards
     /// are swept periodically.
     IDS_PER_SMALL_SHARD_MAX: usize = 128, lowest 0;
+    /// The most slots that are used in one chunk of the columns of messages. The default is all of them.
+    SLOTS_PER_CHUNK_MAX: u32 = 1_024, lowest 16;
+    /// The most values that a chunk of a sparse column holds as a list.
+    SPARSE_LEN_MAX: usize = 128, lowest 2;
+    /// The runs of slots in one allocation of the deduplication window. Its capacity is fixed, so they never move.
+    RUNS_PER_CHUNK_MAX: usize = 1_024, lowest 1;
+    /// The same for ranges of ids.
+    RANGES_PER_CHUNK_MAX: usize = 256, lowest 1;
     /// How many of the most recent leases and delays are kept in an ordered list instead of the hash table.
     RECENT_HOLDS_MAX: usize = 8_192, lowest 1;
     /// About how many messages fit into the CPU cache. If the queues contain more, handling a message takes about twice

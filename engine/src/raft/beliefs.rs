@@ -16,6 +16,12 @@ pub struct Beliefs {
     pub health: HealthFlags,
     /// Its reads hang.
     pub are_reads_stalled: bool,
+    /// When it last gave up leadership for that reason.
+    pub resigned_at: Option<Micros>,
+    /// It has its state, and every entry that it may have acknowledged.
+    pub is_intact: bool,
+    /// It would campaign if it heard no leader.
+    pub may_campaign: bool,
 }
 
 /// A leader's beliefs about a follower.
@@ -38,6 +44,9 @@ impl Raft {
             has_read_lease: self.has_lease(now),
             health: self.handicap,
             are_reads_stalled: self.are_reads_stalled,
+            resigned_at: self.timing.resigned_at,
+            is_intact: self.is_whole() && !self.has_uncertain_tail() && self.receiving.has_state(),
+            may_campaign: self.may_campaign(),
         }
     }
 

@@ -263,6 +263,15 @@ impl Snapshots {
             + self.unsaved.front().map_or(0, |first| first.written)
     }
 
+    /// The saved snapshots with their sizes, and with 0 the files that it has no use for.
+    #[cfg(feature = "lowered-bounds")]
+    pub(super) fn files(&self) -> impl Iterator<Item = (FileName, u64)> {
+        let saved = self.saved.iter().chain(&self.retained);
+        let saved = saved.map(|it| (it.index, it.state_offset + it.state_bytes));
+        let all = saved.chain(self.others.iter().map(|index| (*index, 0)));
+        all.map(|(index, bytes)| (FileName::Snapshot(index), bytes))
+    }
+
     /// Whether any snapshot is durable, or will be before anything depends on it.
     pub(super) fn has_any(&self) -> bool {
         self.newest().is_some()

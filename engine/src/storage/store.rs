@@ -620,3 +620,22 @@ impl Store {
         self.log.check_latest();
     }
 }
+
+/// For `replica::beliefs`.
+#[cfg(feature = "lowered-bounds")]
+impl Store {
+    pub(crate) fn believed_files(&self) -> Option<Vec<(FileName, u64)>> {
+        let files = self.log.segments().files().chain(self.snapshots.files());
+        self.under_way.is_none().then(|| files.collect())
+    }
+
+    pub(crate) fn believed_entries(&self) -> impl Iterator<Item = LogIndex> {
+        let in_log = self.log.entries().first().0..self.log.entries().end().0;
+        self.archive.places().iter().map(|(index, _)| index).chain(in_log.map(LogIndex))
+    }
+
+    pub(crate) fn believed_place(&self, index: LogIndex) -> Option<(FileName, Range<u64>)> {
+        let slot = self.archive.slot(&self.log, index)?;
+        Some((FileName::Segment(slot.segment()), slot.offset()..slot.end()))
+    }
+}

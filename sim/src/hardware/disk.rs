@@ -280,6 +280,22 @@ impl SimDisk {
         self.names.get(&file).map(|inode| self.files[inode].read(0..usize::MAX).into())
     }
 
+    /// A part of [`contents`](Self::contents).
+    pub(crate) fn part_of(&self, file: FileName, range: Range<u64>) -> Option<Bytes> {
+        let range = usize::try_from(range.start).ok()?..usize::try_from(range.end).ok()?;
+        self.names.get(&file).map(|inode| self.files[inode].read(range))
+    }
+
+    /// The names of all files.
+    pub(crate) fn file_names(&self) -> impl Iterator<Item = FileName> {
+        self.names.keys().copied()
+    }
+
+    /// Whether damage has ever hit this file.
+    pub(crate) fn is_injured(&self, file: FileName) -> bool {
+        self.injuries.iter().any(|(other, _)| *other == file)
+    }
+
     /// How long a file is, if it exists.
     #[must_use]
     pub fn len_of(&self, file: FileName) -> Option<u64> {

@@ -2,6 +2,9 @@
 //!
 //! In each round some or all nodes stop, are corrupted in several places, and start again. A round may begin before the
 //! last one is repaired. The damage budget skips only what would destroy the last intact copy.
+//!
+//! The seeds of recovery alone leave all nodes but one intact, so that nothing is skipped, and restart that one every few
+//! milliseconds.
 
 use super::draw::{convergence_timeout_ms, draw_disk, draw_engine_settings, draw_network};
 use super::exclusions::FaultClass;
@@ -11,6 +14,7 @@ use crate::support::streams::Stream;
 use core::ops::Range;
 
 pub(crate) const CORRUPTION_SEEDS: Range<u64> = 7_000_000_000..8_000_000_000;
+pub(crate) const RECOVERY_SEEDS: Range<u64> = 7_900_000_000..CORRUPTION_SEEDS.end;
 
 impl Scenario {
     /// A short run of the workload `operations`, for [`add_corruption_rounds`](Self::add_corruption_rounds).
@@ -27,6 +31,13 @@ impl Scenario {
         it.workload.pause_us = it.workload.clients * stream.pick(&[15_000, 50_000, 500_000]);
         it.workload.body_bytes_max = stream.pick(&[100, 1_000]);
         it.workload.request_timeout_ms = 150;
+        if RECOVERY_SEEDS.contains(&seed) {
+            (it.nodes, it.faults_ms) = (3, stream.between(500, 1_200));
+            it.engine.snapshot_log_bytes = stream.pick(&[1_000, 3_000, 1 << 20]);
+            it.workload.pause_us = it.workload.clients * stream.pick(&[10_000, 40_000]);
+            it.disk = Default::default();
+            return it;
+        }
         if stream.one_in(3) {
             it.network = draw_network(stream);
             it.network.latency_us_max = it.network.latency_us_max.min(20_000);
@@ -58,6 +69,9 @@ impl Scenario {
         kinds.extend(optional.into_iter().filter(|_| stream.one_in(2)));
         kinds.extend((self.admin.pause_ms == 0 && stream.one_in(3)).then_some(Decay::Truncation));
         let mut at_ms = stream.between(self.faults_ms / 8, self.faults_ms / 2);
+        if RECOVERY_SEEDS.contains(&self.seed) {
+            at_ms = self.add_recovery_rounds(stream);
+        }
         while at_ms < self.faults_ms {
             self.add_corruption_round(at_ms, &kinds, stream);
             at_ms += stream.between(1, self.faults_ms / 2) / stream.pick(&[1, 1, 8]);
@@ -65,6 +79,38 @@ impl Scenario {
         self.drop_faults_of_absent_nodes();
         self.remove_excluded_faults(workloads);
         self.faults.sort_by_key(|timed| timed.at_ms);
+    }
+
+    /// Stops, corrupts and starts one node again and again, often before it is repaired. Returns when that ends.
+    fn add_recovery_rounds(&mut self, stream: &mut Stream) -> u64 {
+        let node = stream.between(1, self.nodes);
+        self.engine.segment_bytes_max = 4_096;
+        // A node that has lost files may stay down, which would end the rounds.
+        let odds = |it: &Decay| if *it == Decay::File { 10 } else { 3 };
+        let mut kinds =
+            Vec::from_iter(Decay::SILENT.into_iter().filter(|it| stream.one_in(odds(it))));
+        kinds.extend([stream.pick(&[Decay::Bit, Decay::Bit, Decay::Page, Decay::IndexBit])]);
+        let (lies, count_max) = (stream.one_in(4), stream.pick(&[2, 4, 10]));
+        let mut at_ms = stream.between(200, 350);
+        while at_ms < self.faults_ms {
+            if lies {
+                self.add(at_ms, Fault::DiskLies { node, lies: true });
+                at_ms += stream.between(20, 300);
+            }
+            let stop =
+                if lies || stream.one_in(2) { Fault::Crash { node } } else { Fault::Kill { node } };
+            self.add(at_ms, stop);
+            if lies {
+                self.add(at_ms, Fault::DiskLies { node, lies: false });
+            } else {
+                for _ in 0..stream.between(0, count_max) {
+                    self.add(at_ms + 1, draw_corruption(node, &kinds, stream));
+                }
+            }
+            self.add(at_ms + 2, Fault::Restart { node });
+            at_ms += 3 + stream.skewed(1, 200);
+        }
+        at_ms
     }
 
     fn add_corruption_round(&mut self, at_ms: u64, kinds: &[Decay], stream: &mut Stream) {
@@ -79,14 +125,18 @@ impl Scenario {
                 self.add(at_ms + 10 + stream.skewed(1, 600), Fault::Restart { node });
             }
             for _ in 0..stream.between(1, count_max) {
-                let fault = if stream.one_in(8) {
-                    let (byte, blanks_sector) = (stream.between(0, 9_999), stream.one_in(2));
-                    Fault::CorruptLastWrite { node, byte, blanks_sector }
-                } else {
-                    Fault::DiskRot { node, how: stream.pick(kinds) }
-                };
+                let fault = draw_corruption(node, kinds, stream);
                 self.add(at_ms + stream.between(1, 9), fault);
             }
         }
+    }
+}
+
+fn draw_corruption(node: u64, kinds: &[Decay], stream: &mut Stream) -> Fault {
+    if stream.one_in(8) {
+        let (byte, blanks_sector) = (stream.between(0, 9_999), stream.one_in(2));
+        Fault::CorruptLastWrite { node, byte, blanks_sector }
+    } else {
+        Fault::DiskRot { node, how: stream.pick(kinds) }
     }
 }

@@ -98,7 +98,7 @@ impl Scenario {
         it.faults_ms = it.faults_ms.min(it.faults_ms * EVENTS_MAX / it.estimated_events().max(1));
         it.faults.extend(it.draw_dense_faults(stream));
         it.faults.retain(|timed| timed.at_ms < it.faults_ms);
-        if stream.one_in(8) {
+        if stream.one_in(if it.admin.pause_ms > 0 { 3 } else { 8 }) {
             it.add_upgrade(stream);
         }
         it.faults.sort_by_key(|it| it.at_ms);
@@ -213,7 +213,7 @@ impl Scenario {
             (Focus::Storage, _) => {
                 (0..stream.between(2, 14)).for_each(|_| it.add_disk_fault(stream))
             }
-            (Focus::Queues | Focus::Topics, 0) => it.add_long_outage(stream),
+            (Focus::Queues | Focus::Topics, 0..2) => it.add_long_outage(stream),
             (Focus::Queues | Focus::Topics, _) => {
                 (0..stream.below(3)).for_each(|_| it.add_quick_restart(stream, 1))
             }
@@ -268,6 +268,11 @@ impl Scenario {
 
     fn add_upgrade(&mut self, stream: &mut Stream) {
         let level = releases::PREVIOUS_LEVEL;
+        // An upgrade that has stalled at its last node ends when the operator removes that.
+        if self.admin.pause_ms > 0 && stream.one_in(2) {
+            let node = stream.between(1, self.nodes);
+            return self.add(0, Fault::OldBuild { node, level, starts: 1 });
+        }
         for node in 1..=self.machines() {
             self.add(0, Fault::OldBuild { node, level, starts: 1 });
             self.add_quick_restart(stream, node);

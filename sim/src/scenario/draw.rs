@@ -21,6 +21,9 @@ impl Scenario {
         if super::timekeeping::TIMEKEEPING_SEEDS.contains(&seed) {
             return Self::for_timekeeping(seed);
         }
+        if super::stalls::STALL_SEEDS.contains(&seed) {
+            return Self::for_stalls(seed);
+        }
         Self::for_last_write(seed)
             .unwrap_or_else(|| Self::without_performance_model(seed).with_performance_model())
             .with_topics()

@@ -6,6 +6,7 @@
 //! Next: [`ClientOperation`] for the operations, [`Workload`] for the parameters, `lockstep::queues::client` for a
 //! caller.
 
+mod aimed;
 #[cfg(test)]
 mod completeness_tests;
 mod swarm;
@@ -66,6 +67,8 @@ pub struct Generator {
     /// Whether this run configures some queues to deliver in the order of their messages' `sent_at`.
     orders: bool,
     sent_at: Hlc,
+    /// When its last operation began, if the world tells it.
+    utc_ms: Option<u64>,
 }
 
 /// A body of `len` bytes derived from `id`.
@@ -134,12 +137,14 @@ impl Generator {
             orders: workload.mix.configure_weight() > 0
                 && Stream::new(dense::feature_seed(seed), "ordered queues").one_in(3),
             sent_at: Hlc::ZERO,
+            utc_ms: None,
         }
     }
 
     /// Sets the `sent_at` of the next messages, for clients that do not use the client library. Each client's clock is
     /// up to 100 ms off. `sent_at` stays zero in runs in which no queue is ordered by it.
     pub(crate) fn set_time(&mut self, utc_us: u64) {
+        self.utc_ms = Some(utc_us / 1_000);
         if self.orders {
             let skew_ms =
                 Stream::decision(self.seed, "sender's clock", [self.client]).between(0, 200);

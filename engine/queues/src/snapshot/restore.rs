@@ -146,6 +146,7 @@ impl IncrementalRestore {
                 None => Stage::MessageCount,
             }),
             Stage::MessageCount => {
+                new.messages.set_restoring(true);
                 let max = u64::from(u32::MAX) - 1;
                 reader
                     .try_read(is_end, |it| it.number(max, "the number of messages"))?
@@ -153,6 +154,7 @@ impl IncrementalRestore {
             }
             Stage::Messages(0) => {
                 last.finish_entry(reader)?;
+                new.messages.set_restoring(false);
                 new.dedup.sends_since_forgetting = counts.sends_since_forgetting;
                 self.garbage.add(core::mem::take(&mut last.moved_to));
                 Some(Stage::Ids(0))

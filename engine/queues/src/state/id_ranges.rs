@@ -13,10 +13,10 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::Range;
 use engine::hlc::Hlc;
-use engine::limits::bounds::{FORGET_PER_ADVANCE_MIN, RANGES_PER_SEQUENCE_MAX};
+use engine::limits::bounds::{
+    FORGET_PER_ADVANCE_MIN, RANGES_PER_CHUNK_MAX, RANGES_PER_SEQUENCE_MAX,
+};
 use engine::limits::work::WorkMeter;
-
-const RANGES_PER_CHUNK: usize = 256;
 
 /// Numbers the ranges of this node in the order of their creation. It wraps around.
 pub(crate) type RangeNumber = u32;
@@ -34,13 +34,13 @@ impl Chunks {
     #[inline]
     fn get(&self, number: RangeNumber) -> &IdRange {
         let at = number.wrapping_sub(self.base) as usize;
-        &self.chunks[at / RANGES_PER_CHUNK][at % RANGES_PER_CHUNK]
+        &self.chunks[at / RANGES_PER_CHUNK_MAX.get()][at % RANGES_PER_CHUNK_MAX.get()]
     }
 
     #[inline]
     fn get_mut(&mut self, number: RangeNumber) -> &mut IdRange {
         let at = number.wrapping_sub(self.base) as usize;
-        &mut self.chunks[at / RANGES_PER_CHUNK][at % RANGES_PER_CHUNK]
+        &mut self.chunks[at / RANGES_PER_CHUNK_MAX.get()][at % RANGES_PER_CHUNK_MAX.get()]
     }
 
     fn hash_of(&self, number: &RangeNumber) -> u64 {
@@ -48,16 +48,16 @@ impl Chunks {
     }
 
     fn push(&mut self, range: IdRange) {
-        if self.chunks.back().is_none_or(|chunk| chunk.len() == RANGES_PER_CHUNK) {
-            self.chunks.push_back(Vec::with_capacity(RANGES_PER_CHUNK));
+        if self.chunks.back().is_none_or(|chunk| RANGES_PER_CHUNK_MAX.is_reached_by(chunk.len())) {
+            self.chunks.push_back(Vec::with_capacity(RANGES_PER_CHUNK_MAX.get()));
         }
         self.chunks.back_mut().expect("a chunk with room exists").push(range);
     }
 
     /// Removes the chunks that end before `number`.
     fn drain_before(&mut self, number: RangeNumber) -> impl Iterator<Item = Vec<IdRange>> {
-        let count = number.wrapping_sub(self.base) as usize / RANGES_PER_CHUNK;
-        self.base = self.base.wrapping_add((count * RANGES_PER_CHUNK) as u32);
+        let count = number.wrapping_sub(self.base) as usize / RANGES_PER_CHUNK_MAX.get();
+        self.base = self.base.wrapping_add((count * RANGES_PER_CHUNK_MAX.get()) as u32);
         self.chunks.drain(..count)
     }
 }

@@ -8,10 +8,7 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::Range;
-
-/// The number of runs (ranges of consecutive slot numbers) in each allocation. Allocations have a fixed capacity, so
-/// runs are never moved.
-const RUNS_PER_CHUNK: usize = 1_024;
+use engine::limits::bounds::RUNS_PER_CHUNK_MAX;
 
 #[derive(Clone, Copy, Default, Debug)]
 struct SlotRun {
@@ -73,8 +70,8 @@ impl IdExpiryQueue {
         if ended.len == 0 {
             return;
         }
-        if self.parts.back().is_none_or(|part| part.len() == RUNS_PER_CHUNK) {
-            self.parts.push_back(Vec::with_capacity(RUNS_PER_CHUNK));
+        if self.parts.back().is_none_or(|part| RUNS_PER_CHUNK_MAX.is_reached_by(part.len())) {
+            self.parts.push_back(Vec::with_capacity(RUNS_PER_CHUNK_MAX.get()));
         }
         self.parts.back_mut().expect("a part with room exists").push(ended);
         self.ended += 1;
@@ -119,7 +116,8 @@ impl IdExpiryQueue {
     }
 
     fn free_consumed_chunks(&mut self) {
-        while !self.is_frozen && self.part_first < self.front.run / RUNS_PER_CHUNK as u64 {
+        while !self.is_frozen && self.part_first < self.front.run / RUNS_PER_CHUNK_MAX.get() as u64
+        {
             self.parts.pop_front();
             self.part_first += 1;
         }
@@ -129,8 +127,8 @@ impl IdExpiryQueue {
         if run == self.ended {
             return self.last;
         }
-        let part = (run / RUNS_PER_CHUNK as u64 - self.part_first) as usize;
-        self.parts[part][run as usize % RUNS_PER_CHUNK]
+        let part = (run / RUNS_PER_CHUNK_MAX.get() as u64 - self.part_first) as usize;
+        self.parts[part][run as usize % RUNS_PER_CHUNK_MAX.get()]
     }
 
     /// The number at the cursor. A cursor at the end of a finished run first moves to the next run.

@@ -28,7 +28,7 @@ use super::key::MessageKey;
 use super::message::{
     DeadLetter, MessageState, NO_SLOT, OptionalMessageFields, QueueId, QueuedMessage, Slot,
 };
-use super::slab::sparse::{SPARSE_LEN_MAX, SparseColumn};
+use super::slab::sparse::SparseColumn;
 use super::slab::{Column, SlotAllocator, StateVersion, chunk_of};
 use crate::protocol::dropped::DropCause;
 use crate::protocol::failure::FailureCause;
@@ -41,6 +41,7 @@ use alloc::vec::Vec;
 use core::ops::{Index, IndexMut};
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Position, Term, term_in_runs};
+use engine::limits::bounds::SPARSE_LEN_MAX;
 use engine::limits::work::WorkMeter;
 use engine::state_machine::{BodyChanges, CommandContext};
 
@@ -126,6 +127,11 @@ impl Messages {
         Self { queued_counts: vec![0], ..Self::default() }
     }
 
+    /// A restore numbers its messages from 0 on, without gaps.
+    pub(crate) fn set_restoring(&mut self, is_restoring: bool) {
+        self.numbers.is_restoring = is_restoring;
+    }
+
     /// Allocates a slot for the message of `len` bytes at `offset` in `context`'s entry. The caller must enqueue it
     /// next.
     #[inline]
@@ -172,7 +178,7 @@ impl Messages {
             self.queued_counts.resize(chunk + 1, 0);
         }
         let before = core::mem::replace(&mut self.chunk_latest, chunk);
-        if usize::from(self.queued_counts[before]) < SPARSE_LEN_MAX {
+        if usize::from(self.queued_counts[before]) < SPARSE_LEN_MAX.get() {
             self.shrink_chunk(before, NO_SLOT);
         }
     }
@@ -378,7 +384,7 @@ impl Messages {
         };
         let chunk = chunk_of(slot);
         self.queued_counts[chunk] -= 1;
-        if [0, SPARSE_LEN_MAX - 1].contains(&self.queued_counts[chunk].into())
+        if [0, SPARSE_LEN_MAX.get() - 1].contains(&self.queued_counts[chunk].into())
             && chunk != self.chunk_latest
         {
             self.shrink_chunk(chunk, slot);

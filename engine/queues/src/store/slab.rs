@@ -12,6 +12,7 @@ use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::{Index, IndexMut};
+use engine::limits::bounds::SLOTS_PER_CHUNK_MAX;
 
 /// The sentinel for an absent slot number.
 pub(crate) const NONE: u32 = u32::MAX;
@@ -217,6 +218,8 @@ pub(crate) struct SlotAllocator {
     run: (u32, u32),
     /// The number of slots in use, including the reserved range.
     used: u32,
+    /// Whether numbers have to be consecutive, whatever [`SLOTS_PER_CHUNK_MAX`] is.
+    pub(crate) is_restoring: bool,
 }
 
 impl SlotAllocator {
@@ -234,10 +237,11 @@ impl SlotAllocator {
 
     /// Reserves up to 64 consecutive free numbers.
     fn reserve_range(&mut self) -> (u32, u32) {
+        let max = if self.is_restoring { CHUNK_LEN as u32 } else { SLOTS_PER_CHUNK_MAX.get() };
         while let Some(&chunk) = self.partial.last() {
             let used = &mut self.chunks[chunk as usize];
-            if (1..CHUNK_LEN as u32).contains(&used.count) {
-                return Self::reserve_range_in(used, chunk);
+            if used.count > 0 && !SLOTS_PER_CHUNK_MAX.note_if(used.count >= max) {
+                return Self::reserve_range_in(used, chunk, max);
             }
             used.is_listed = false;
             if used.count == 0 {
@@ -259,16 +263,16 @@ impl SlotAllocator {
         self.partial.push(chunk);
         let used = &mut self.chunks[chunk as usize];
         used.is_listed = true;
-        Self::reserve_range_in(used, chunk)
+        Self::reserve_range_in(used, chunk, max)
     }
 
-    fn reserve_range_in(used: &mut ChunkBitmap, chunk: u32) -> (u32, u32) {
+    fn reserve_range_in(used: &mut ChunkBitmap, chunk: u32, max: u32) -> (u32, u32) {
         while used.bits[used.word_first as usize] == u64::MAX {
             used.word_first += 1;
         }
         let bits = &mut used.bits[used.word_first as usize];
         let bit = bits.trailing_ones();
-        let len = (*bits >> bit).trailing_zeros().min(64 - bit);
+        let len = (*bits >> bit).trailing_zeros().min(64 - bit).min(max - used.count);
         *bits |= (u64::MAX >> (64 - len)) << bit;
         used.count += len;
         let first = chunk * CHUNK_LEN as u32 + used.word_first * 64 + bit;

@@ -154,9 +154,10 @@ impl Segments {
         let closed = self.closed.pop_front().expect("the last one is never deleted");
         self.closed_bytes -= closed.bytes;
         self.index_bytes -= closed.index_bytes;
-        if closed.index_bytes > 0 {
-            ops.push(DiskOp::Delete { file: FileName::Index(self.first) });
-        }
+        // A corrupt index counts as absent, and is still there.
+        crate::probes::Probe("a segment without a usable index is deleted")
+            .hit_if(closed.index_bytes == 0);
+        ops.push(DiskOp::Delete { file: FileName::Index(self.first) });
         ops.push(DiskOp::Delete { file: FileName::Segment(self.first) });
         ops.push(DiskOp::SyncDirectory);
         self.first += 1;
@@ -180,6 +181,15 @@ impl Segments {
 
     pub(crate) fn bytes(&self) -> u64 {
         self.closed_bytes + self.tail_bytes
+    }
+
+    /// The segments and their indices, with their sizes.
+    #[cfg(feature = "lowered-bounds")]
+    pub(crate) fn files(&self) -> impl Iterator<Item = (FileName, u64)> {
+        let closed = (self.first..).zip(&self.closed).flat_map(|(number, it)| {
+            [(FileName::Segment(number), it.bytes), (FileName::Index(number), it.index_bytes)]
+        });
+        closed.filter(|it| it.1 > 0).chain([(FileName::Segment(self.last), self.tail_bytes)])
     }
 
     pub(crate) fn check_invariants(&self) {

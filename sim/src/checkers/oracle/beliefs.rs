@@ -8,7 +8,7 @@ use super::committed::CommitTracker;
 use super::read_leases::ReadLeases;
 use super::{Rule, Violation};
 use engine::ids::{LogIndex, NodeId, Term};
-use engine::raft::{AppendOutcome, Body, LogPosition, Message, Raft};
+use engine::raft::{AppendOutcome, Body, LogPosition, Membership, Message, Raft};
 use engine::time::Micros;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -117,6 +117,7 @@ impl Beliefs {
             .and_then(|()| self.check_followers(raft))
             .and_then(|()| self.check_positions(raft, committed))
             .and_then(|()| check_summaries(raft, committed))
+            .and_then(|()| check_candidacy(raft, &beliefs))
             .map_err(|it| {
                 Violation::new(Rule::Beliefs, at_us, format!("node {} {it}", raft.node()))
             })
@@ -204,6 +205,22 @@ impl Beliefs {
     }
 }
 
+/// An intact node is ready to campaign exactly if it votes in a membership that may be in force: the committed one or any
+/// later one. Otherwise the only node with the last entry may never ask for votes (thesis §4.2.2).
+fn check_candidacy(raft: &Raft, beliefs: &engine::raft::Beliefs) -> Finding {
+    let earlier = |it: &&(LogIndex, Membership)| {
+        let before = (it.0 > raft.commit_index()).then(|| raft.membership_at(it.0.previous()));
+        before.filter(|before| before.0 < it.0)
+    };
+    let newest = raft.membership_at(raft.last_index().max(raft.commit_index()));
+    let votes = std::iter::successors(Some(newest), earlier).any(|it| it.1.is_voter(raft.node()));
+    match (beliefs.may_campaign, votes && !raft.is_removed()) {
+        (false, true) if beliefs.is_intact => Err("may be a voter, and would not campaign".into()),
+        (true, false) => Err("is no voter, and would campaign".into()),
+        _ => Ok(()),
+    }
+}
+
 /// The membership, the last timestamp and the snapshot's description are those of the entries that they summarise.
 fn check_summaries(raft: &Raft, committed: &CommitTracker) -> Finding {
     let log = committed.log();
@@ -215,6 +232,9 @@ fn check_summaries(raft: &Raft, committed: &CommitTracker) -> Finding {
             "has the membership of entry {} at {index}, not that of {}",
             own.0, truth.0
         ));
+    }
+    if own.0 == truth.0 && truth.1.contains(raft.node()) && own.1 != *truth.1 {
+        return Err(format!("takes {:?} for the membership of entry {}", own.1, own.0));
     }
     let last = raft.last_index();
     let entry = log.entry(last).filter(|it| raft.term_at(last) == Some(it.term));

@@ -1,10 +1,12 @@
 //! Expected startup failures ("excuses"): a node may refuse to open its data directory only because of injected damage.
 //!
 //! Owns the list of expected failures, and the damage that explains each one. An error is unexpected if it names an
-//! undamaged file, or if damage cannot cause it. Next: [`progress`](super::progress).
+//! undamaged file, or if damage cannot cause it. A node that has peers and its vote file has to start with any corruption
+//! of its log and snapshots; only lost segments may stop it. Next: [`progress`](super::progress).
 
 use super::{Rule, Violation};
 use crate::hardware::disk::{FileDamageKind, SimDisk};
+use crate::scenario::Scenario;
 use engine::ids::NodeId;
 use engine::replica::OpenError;
 use engine::storage::disk::{DiskError, FileName};
@@ -34,7 +36,7 @@ impl AcceptedDownReason {
     #[must_use]
     pub fn of(error: &OpenError, disk: &SimDisk) -> Option<Self> {
         let OpenError::Storage(error) = error else { return None };
-        let suffered = |file: &FileName| disk.injuries().iter().any(|(other, _)| other == file);
+        let suffered = |file: &FileName| disk.is_injured(*file);
         let has = |is_meant: fn(&FileName) -> bool, injury: FileDamageKind| {
             disk.injuries().iter().any(|(file, how)| is_meant(file) && *how == injury)
         };
@@ -101,8 +103,21 @@ pub fn check(
     node: NodeId,
     error: &OpenError,
     disk: &SimDisk,
+    scenario: &Scenario,
 ) -> Result<AcceptedDownReason, Violation> {
-    AcceptedDownReason::of(error, disk).ok_or_else(|| {
+    use AcceptedDownReason::{FilesLost, LogDamaged, SnapshotDamaged};
+    let may_be_alone = scenario.nodes == 1 || scenario.admin.pause_ms > 0;
+    let vote = FileName::Vote;
+    let may_lack_vote =
+        disk.len_of(vote).is_none() || disk.is_injured(vote) || disk.may_be_torn(vote);
+    let has_lost_segment =
+        disk.injuries().iter().any(|it| is_segment(&it.0) && it.1 == FileDamageKind::Existence);
+    let is_fatal = |it: &AcceptedDownReason| {
+        let is_survivable =
+            matches!(it, LogDamaged | SnapshotDamaged) || *it == FilesLost && !has_lost_segment;
+        may_be_alone || may_lack_vote || !is_survivable
+    };
+    AcceptedDownReason::of(error, disk).filter(is_fatal).ok_or_else(|| {
         let explanation = format!(
             "node {node} cannot be opened again, and nothing that was done to its disk excuses that: {error}"
         );

@@ -25,7 +25,8 @@ pub(super) fn check(
     for (ordinal, delivery) in seen.deliveries.iter().enumerate().filter(|it| it.1.attempt == 1) {
         let (queue, position) = (&*delivery.queue, delivery.held.position);
         if let Some(sending) = seen.sent_message_at(position)
-            && (sending.options.group.is_some() || sending.options.delay_millis == 0)
+            && (sending.options.group.is_some()
+                || sending.options.delay_millis == 0 && sending.options.deliver_at_millis.is_none())
             && (sending.options.group.is_some() || !seen.may_have_been_hidden(sending))
             && !by_sent_at.contains(queue)
             && redriven_us.get(queue).is_none_or(|us| delivery.span.replied_us < *us)

@@ -23,6 +23,7 @@
 //! | one vote a term, quorums of both voter sets | `quorums` | votes, durable entries |
 //! | nobody votes within a lease it has granted, or counts on one that has ended | `read_leases` | appends, answers, votes |
 //! | what a node believes about Raft is true | `beliefs` | its state, messages, committed log |
+//! | what a store believes about its files is true, as `beliefs` | `stored` | its state, its disk |
 //! | each step meets the cheap guards of the specification | `guards` | its state, messages, flushes |
 //! | a stall is reported when it has lasted for its patience | `stalls` | its state, disk jobs |
 //! | acknowledged entries are on disk | `durable` | records being written |
@@ -83,6 +84,7 @@ pub mod snapshots;
 pub mod stale_reads;
 pub(crate) mod stalls;
 pub mod stamps;
+pub(crate) mod stored;
 pub(crate) mod timeliness;
 mod true_spans;
 pub mod true_time;

@@ -50,6 +50,7 @@ pub(super) fn check_with_observations(
             .iter()
             .filter(|it| {
                 it.options.delay_millis > 0
+                    || it.options.deliver_at_millis.is_some()
                     || it.options.priority > 0
                     || seen.may_have_been_hidden(it)
             })

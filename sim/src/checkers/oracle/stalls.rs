@@ -7,15 +7,18 @@ use super::{Rule, Violation};
 use crate::scenario::{Fault, Scenario};
 use engine::agreement::LEVEL_DELIVERY_CONTRACT;
 use engine::ids::{LogIndex, Term};
-use engine::raft::{Beliefs, HealthFlags, Raft};
+use engine::raft::{Beliefs, HealthFlags, Raft, RoleName};
 use engine::record::EntryKind;
 use engine::replica::Replica;
 use engine::state_machine::StateMachine;
-use engine::storage::disk::{DiskOp, Job, JobDone, JobId, Lane};
+use engine::storage::disk::{DiskOp, FileName, Job, JobDone, JobId, Lane};
 use engine::time::Micros;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 const SECOND: Micros = Micros::from_secs(1);
+/// How long a leader that has resigned over hanging reads leaves the election to the others.
+const ABSTENTION: Micros = Micros::from_secs(6);
 /// The interval of a node's health checks.
 const CHECK_INTERVAL: Micros = Micros::from_millis(10);
 
@@ -35,8 +38,11 @@ struct Unapplied {
 /// The waits of one process.
 #[derive(Default, Debug)]
 pub(crate) struct Stalls {
-    /// The bytes of each read in flight.
-    reads: BTreeMap<JobId, u64>,
+    /// The file and the bytes of each read in flight.
+    reads: BTreeMap<JobId, (FileName, Range<u64>)>,
+    /// The size of the next entry to apply, if that was being read at the end of the last turn.
+    awaited_bytes: u64,
+    was_follower: bool,
     /// Since when reads have been in flight without one completing.
     reading_since: Option<Micros>,
     /// How long the last three such waits took.
@@ -52,7 +58,7 @@ pub(crate) struct Stalls {
     /// Whether an operator has asked this process for a transfer of leadership.
     pub(crate) was_asked_to_transfer: bool,
     election_timeout_max: Micros,
-    /// A freeze of the leader that no entry has followed yet: its term, its last entry and the length.
+    /// An outage of the leader that no entry has followed yet: its term, its last entry and the length.
     freeze: Option<(Term, LogIndex, Micros)>,
     /// The beliefs of the last turn, and if the node led: its term, its last entry and the time.
     before: (Beliefs, Option<(Term, LogIndex, Micros)>),
@@ -84,8 +90,8 @@ impl Stalls {
     pub(crate) fn on_submitted(&mut self, job: &Job) {
         match (job.lane, &job.ops[..]) {
             (Lane::Write, _) => self.write = Some(job.id),
-            (Lane::Read, [DiskOp::Read { len, .. }, ..]) => {
-                _ = self.reads.insert(job.id, *len as u64)
+            (Lane::Read, &[DiskOp::Read { file, offset, len }, ..]) => {
+                _ = self.reads.insert(job.id, (file, offset..offset + len as u64))
             }
             (Lane::Read, _) => {}
         }
@@ -103,6 +109,10 @@ impl Stalls {
         }
     }
 
+    pub(crate) fn is_write_lane_idle(&self) -> bool {
+        self.write.is_none() && !self.has_write_failed
+    }
+
     /// Checks a node after a turn.
     pub(crate) fn after_turn<S: StateMachine>(
         &mut self,
@@ -118,10 +128,13 @@ impl Stalls {
             .and_then(|()| self.check_reads(now, &beliefs))
             .and_then(|()| self.check_applying(now, replica, &beliefs))
             .and_then(|()| self.check_freeze(now, replica, settings))
+            .and_then(|()| self.check_abstention(now, raft, &beliefs))
             .and_then(|()| self.check_hand_over(now, raft, &beliefs, settings));
         self.reading_since = self.reading_since.or(Some(now)).filter(|_| !self.reads.is_empty());
-        let is_writing = self.write.is_some() || self.has_write_failed;
-        self.writing_since = self.writing_since.or(Some(now)).filter(|_| is_writing);
+        self.writing_since =
+            self.writing_since.or(Some(now)).filter(|_| !self.is_write_lane_idle());
+        (self.awaited_bytes, self.was_follower) =
+            (self.awaited_bytes(replica), raft.role() == RoleName::Follower);
         self.before = (beliefs, raft.is_leader().then(|| (raft.term(), raft.last_index(), now)));
         result
             .map_err(|it| Violation::new(Rule::Stalls, at_us, format!("node {} {it}", raft.node())))
@@ -140,7 +153,9 @@ impl Stalls {
         let (what, since, patience) = if beliefs.are_reads_stalled && !before.are_reads_stalled {
             ("reads", self.reading_since, base.max(SECOND))
         } else if beliefs.health.is_apply_stalled && !before.health.is_apply_stalled {
-            ("applying", self.unapplied.map(|it| it.since), base)
+            let bytes = self.awaited_bytes.min(self.awaited_bytes(replica));
+            let patience = base.max(SECOND).min(base + Micros::from_millis(bytes / 1_000));
+            ("applying", self.unapplied.map(|it| it.since), patience)
         } else if !beliefs.are_reads_stalled && replica.raft().has_stalled_disk(now) {
             ("writes", self.writing_since, base)
         } else {
@@ -148,6 +163,30 @@ impl Stalls {
         };
         match since.map_or(Micros::ZERO, |since| now.since(since)) {
             waited if waited < patience => Err(format!("reports a stall of {what} after {waited}")),
+            _ => Ok(()),
+        }
+    }
+
+    /// The size of the next entry to apply, if it is being read.
+    fn awaited_bytes<S: StateMachine>(&self, replica: &Replica<S>) -> u64 {
+        let next = replica.applied_index().next();
+        if self.reads.is_empty() || replica.raft().cached(next).is_some() {
+            return 0;
+        }
+        let is_read = |(file, place): &(FileName, Range<u64>)| {
+            self.reads.values().any(|it| it.0 == *file && it.1.start == place.start)
+        };
+        replica.believed_place(next).filter(is_read).map_or(0, |(_, it)| it.end - it.start)
+    }
+
+    /// A leader that has resigned has the longest log, and would win again while its reads still hang.
+    fn check_abstention(&self, now: Micros, raft: &Raft, beliefs: &Beliefs) -> Finding {
+        let campaigns = self.was_follower && raft.role() == RoleName::PreCandidate;
+        let is_stalled = beliefs.are_reads_stalled && self.before.0.are_reads_stalled;
+        match beliefs.resigned_at.map(|at| now.since(at)) {
+            Some(since) if campaigns && is_stalled && since < ABSTENTION => {
+                Err(format!("campaigns {since} after it resigned, and its reads still hang"))
+            }
             _ => Ok(()),
         }
     }
@@ -179,7 +218,9 @@ impl Stalls {
             self.unapplied = None;
             return Ok(());
         }
-        let transfer = Micros::from_millis(self.reads.values().sum::<u64>() / 1_000);
+        let transfer = Micros::from_millis(
+            self.reads.values().map(|(_, it)| it.end - it.start).sum::<u64>() / 1_000,
+        );
         let patience = self.election_timeout_max
             + self.election_timeout_max
             + transfer
@@ -232,7 +273,8 @@ impl Stalls {
         }
     }
 
-    /// A leader that wakes from a freeze marks the outage before any entry by which a time limit could run out.
+    /// A leader that wakes from a freeze, or whose responses wait for the disk, marks the outage before any entry by which
+    /// a time limit could run out.
     fn check_freeze<S: StateMachine>(
         &mut self,
         now: Micros,
@@ -241,10 +283,14 @@ impl Stalls {
     ) -> Finding {
         let raft = replica.raft();
         if let Some((term, last, at)) = self.before.1
-            && now.since(at) >= SECOND + settings.heartbeat_interval
             && replica.agreement().level >= LEVEL_DELIVERY_CONTRACT
         {
-            self.freeze = Some((term, last, now.since(at)));
+            let waited = replica.longest_body_wait(now);
+            if now.since(at) >= SECOND + settings.heartbeat_interval {
+                self.freeze = Some((term, last, now.since(at)));
+            } else if waited >= SECOND && now > at && raft.last_index() > last {
+                self.freeze = Some((term, last, waited));
+            }
         }
         let Some((term, last, length)) = self.freeze.take_if(|it| it.1 != raft.last_index()) else {
             return Ok(());
@@ -253,7 +299,7 @@ impl Stalls {
         let mut unmarked = new.take_while(|it| it.term() == term && it.kind() != EntryKind::Noop);
         match unmarked.find(|it| matches!(it.kind(), EntryKind::Commands | EntryKind::Tick)) {
             Some(entry) => Err(format!(
-                "was frozen for {length}, and appends entry {} without marking an outage",
+                "has served nobody for {length}, and appends entry {} without marking an outage",
                 entry.index()
             )),
             None => Ok(()),

@@ -257,6 +257,7 @@ impl SendSpec {
         let is_wide = words.takes("wide");
         let mut options = SendOptions::default();
         options.delay_millis = maybe_millis(words, "after")?.unwrap_or(0);
+        options.deliver_at_millis = maybe_millis(words, "at")?;
         if words.takes("group") {
             options = options.in_group(words.word("a group")?);
         }
@@ -281,6 +282,7 @@ impl SendSpec {
 pub(crate) fn options_text(options: &SendOptions) -> String {
     let SendOptions { delay_millis, group, key, priority, ttl_millis, .. } = options;
     let mut text = text_if(*delay_millis > 0, format_args!(" after {delay_millis} ms"));
+    text.extend(options.deliver_at_millis.map(|millis| format!(" at {millis} ms")));
     text.extend(group.as_ref().map(|group| format!(" group {group}")));
     text.extend(key.as_ref().map(|(key, millis)| format!(" key {key} for {millis} ms")));
     text += &text_if(*priority > 0, format_args!(" priority {priority}"));

@@ -6,13 +6,15 @@ use crate::scenario::WorkloadKind::{
     Volumes,
 };
 use crate::scenario::World::{self, Gateway, Lockstep, Madsim};
-use crate::scenario::corruption::CORRUPTION_SEEDS;
+use crate::scenario::corruption::{CORRUPTION_SEEDS, RECOVERY_SEEDS};
 use crate::scenario::dense::{self, Focus};
+use crate::scenario::stalls::STALL_SEEDS;
 use crate::scenario::timekeeping::TIMEKEEPING_SEEDS;
 use crate::scenario::{PERFORMANCE_MODEL_SEEDS, Scenario};
 use crate::support::releases;
 use crate::support::streams::Stream;
 use crate::worlds::has_embedded_runner;
+use std::ops::Range;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Family {
@@ -25,6 +27,10 @@ pub(super) enum Family {
     Corruption,
     /// Restarts, with hardly any work but agreeing on the time.
     Timekeeping,
+    /// Freezes and hanging disks, with little other work.
+    Stalls,
+    /// One node that is corrupted and restarted again and again.
+    Recovery,
     /// This workload alone. `Contract` also stands for every other selection of applications.
     Workload(WorkloadKind),
 }
@@ -34,12 +40,14 @@ pub(super) const SOURCES: &[(World, Family, u64)] = &[
     (Lockstep, Family::Dense(Focus::Queues), 5),
     (Lockstep, Family::Dense(Focus::Topics), 5),
     (Lockstep, Family::Dense(Focus::Consensus), 6),
-    (Lockstep, Family::Dense(Focus::Storage), 5),
-    (Lockstep, Family::Dense(Focus::Elections), 5),
-    (Lockstep, Family::Dense(Focus::Reads), 5),
-    (Lockstep, Family::Dense(Focus::LastWrite), 4),
-    (Lockstep, Family::Dense(Focus::Time), 3),
-    (Lockstep, Family::Timekeeping, 2),
+    (Lockstep, Family::Dense(Focus::Storage), 4),
+    (Lockstep, Family::Dense(Focus::Elections), 4),
+    (Lockstep, Family::Dense(Focus::Reads), 3),
+    (Lockstep, Family::Dense(Focus::LastWrite), 2),
+    (Lockstep, Family::Dense(Focus::Time), 2),
+    (Lockstep, Family::Timekeeping, 3),
+    (Lockstep, Family::Stalls, 3),
+    (Lockstep, Family::Recovery, 3),
     (Lockstep, Family::Ordinary, 4),
     (Lockstep, Family::Performance, 3),
     (Lockstep, Family::Corruption, 3),
@@ -110,6 +118,10 @@ impl Family {
             Self::Dense(Focus::of(scenario.seed))
         } else if PERFORMANCE_MODEL_SEEDS.contains(&scenario.seed) {
             Self::Performance
+        } else if RECOVERY_SEEDS.contains(&scenario.seed) {
+            Self::Recovery
+        } else if STALL_SEEDS.contains(&scenario.seed) {
+            Self::Stalls
         } else if CORRUPTION_SEEDS.contains(&scenario.seed) {
             Self::Corruption
         } else if TIMEKEEPING_SEEDS.contains(&scenario.seed) {
@@ -134,9 +146,9 @@ impl Family {
                 }
                 scenario
             }
-            Self::Timekeeping => {
-                world.draw(stream.between(TIMEKEEPING_SEEDS.start, TIMEKEEPING_SEEDS.end - 1))
-            }
+            Self::Timekeeping => draw_from(TIMEKEEPING_SEEDS, world, stream),
+            Self::Stalls => draw_from(STALL_SEEDS, world, stream),
+            Self::Recovery => draw_from(RECOVERY_SEEDS, world, stream),
             Self::Workload(own) => {
                 let seed = stream.between(0, PERFORMANCE_MODEL_SEEDS.start - 1);
                 let workloads = if chosen.is_empty() { &[own] } else { chosen };
@@ -145,11 +157,11 @@ impl Family {
             Self::Ordinary | Self::Performance | Self::Corruption => loop {
                 let seeds = match self {
                     Self::Performance => PERFORMANCE_MODEL_SEEDS,
-                    Self::Corruption => CORRUPTION_SEEDS,
+                    Self::Corruption => CORRUPTION_SEEDS.start..RECOVERY_SEEDS.start,
                     _ if world != Gateway && stream.one_in(10) => releases::UPGRADE_SEEDS,
                     _ => 0..PERFORMANCE_MODEL_SEEDS.start,
                 };
-                let scenario = world.draw(stream.between(seeds.start, seeds.end - 1));
+                let scenario = draw_from(seeds, world, stream);
                 // A run that is ten times too long is taken a tenth as often.
                 if stream.between(0, scenario.estimated_events()) <= dense::EVENTS_MAX {
                     return scenario;
@@ -157,4 +169,8 @@ impl Family {
             },
         }
     }
+}
+
+fn draw_from(seeds: Range<u64>, world: World, stream: &mut Stream) -> Scenario {
+    world.draw(stream.between(seeds.start, seeds.end - 1))
 }

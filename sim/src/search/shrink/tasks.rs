@@ -4,9 +4,10 @@ use crate::scenario::tape::task::{
     SendSpec, Settings, Task, TaskAction, TaskOptions, TaskPrecondition,
 };
 
-pub(super) const SEND_SIMPLIFIERS: [fn(&mut SendSpec); 6] = [
+pub(super) const SEND_SIMPLIFIERS: [fn(&mut SendSpec); 7] = [
     |it| (it.bytes, it.is_wide) = (0, false),
     |it| it.options.delay_millis = 0,
+    |it| it.options.deliver_at_millis = None,
     |it| it.options.group = None,
     |it| it.options.key = None,
     |it| it.options.priority = 0,

@@ -29,7 +29,6 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ("Schedule", "workloads/contract/schedules.rs", "Action::Schedule"),
     ("Schedules", "worlds/madsim/gateway/tour/library.rs", ".schedules()"),
     ("Order", "worlds/madsim/gateway/tour/library.rs", ".order()"),
-    ("deliver_at_millis", "workloads/contract/user.rs", "deliver_at_millis"),
     ("consent", "worlds/lockstep/queues/fence.rs", "Consent::UpTo"),
     ("attributes", "worlds/madsim/gateway/tour/sns.txt", "SetTopicAttributes"),
 ];

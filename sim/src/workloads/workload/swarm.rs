@@ -111,9 +111,12 @@ impl Generator {
         }
     }
 
-    fn aim_task(&mut self, Task { queue, verb, .. }: &mut Task) {
+    pub(super) fn aim_task(&mut self, Task { queue, verb, .. }: &mut Task) {
         match verb {
-            TaskAction::Send(all) => all.iter_mut().for_each(|it| self.aim_send(it)),
+            TaskAction::Send(all) => {
+                all.iter_mut().for_each(|it| self.aim_send(it));
+                all.iter_mut().for_each(|it| self.add_date(it));
+            }
             TaskAction::Receive { lease_ms, watch_ms, .. } => {
                 lease_ms.iter_mut().chain(watch_ms).for_each(|millis| self.aim_duration(millis));
             }
@@ -148,6 +151,16 @@ impl Generator {
         options.ttl_millis = self.duration_if_used("time to live").map(|millis| start_ms + millis);
         options.key =
             options.key.take().and_then(|(key, _)| Some((key, self.duration_if_used("key")?)));
+    }
+
+    /// Log time is up to a tenth of a second off, so the date may have passed, or lie beyond the delay.
+    fn add_date(&mut self, SendSpec { options, .. }: &mut SendSpec) {
+        if let Some(utc_ms) = self.utc_ms
+            && Stream::new(self.feature_seed, "dates").one_in(3)
+        {
+            let ahead_ms = self.duration_if_used("date");
+            options.deliver_at_millis = ahead_ms.map(|ms| utc_ms + self.stream.pick(&[ms, 8 * ms]));
+        }
     }
 
     fn aim_settlement(&mut self, settlement: &mut Settlement) {

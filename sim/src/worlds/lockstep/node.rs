@@ -13,7 +13,7 @@ use crate::checkers::oracle::log_time::LogTimeRateChecker;
 use crate::checkers::oracle::progress::NodeState;
 use crate::checkers::oracle::stalls::Stalls;
 use crate::checkers::oracle::wake_ups::WakeUps;
-use crate::checkers::oracle::{Rule, Violation, corruption};
+use crate::checkers::oracle::{Rule, Violation, corruption, stored};
 use crate::hardware::flushes::Flushes;
 use crate::scenario::corruption::CORRUPTION_SEEDS;
 use crate::scenario::tape::Recorder;
@@ -213,6 +213,8 @@ pub(super) struct OracleState {
     /// Whether the node has reported its own removal from the cluster since its process started.
     pub(super) is_removed: bool,
     pub(super) stalls: Stalls,
+    /// Whether the store was compared with the disk since the last disk job.
+    pub(super) is_store_checked: bool,
     /// The flushes in flight; followed only for the guards of the specification.
     pub(super) flushes: Flushes,
     /// The hard state of the last one that has completed, until the guards have taken it.
@@ -320,6 +322,7 @@ impl<S: StateMachine> Node<S> {
                     &self.drive.disk,
                     replica.damaged_at_start(),
                 )?;
+                stored::check_start(now_us, &replica, &self.drive.disk)?;
                 let mut setup = Box::<Setup>::default();
                 setup.level_max = self.level;
                 setup.is_timeout_adaptive = Some(scenario.has_adaptive_timeout());
@@ -341,7 +344,7 @@ impl<S: StateMachine> Node<S> {
                 Ok(None)
             }
             Err(error) => {
-                let excuse = excuses::check(now_us, self.id, &error, &self.drive.disk)?;
+                let excuse = excuses::check(now_us, self.id, &error, &self.drive.disk, scenario)?;
                 self.standstill = DownReason::Refuses(excuse);
                 Ok(Some(error))
             }
@@ -482,6 +485,7 @@ impl<S: StateMachine> Node<S> {
                     handle(Input::Link { peer, event: LinkEvent::RoundTrip(span) })
                 }
                 NodeInput::Disk(done) => {
+                    self.seen.is_store_checked = false;
                     let OracleState { stalls, flushes, flushed, .. } = &mut self.seen;
                     stalls.on_done(now.monotonic, &done);
                     *flushed =

@@ -145,7 +145,7 @@ fn check_exit(
     result: Result<(), NodeError>,
 ) -> Result<(), Violation> {
     let now_us = world.now_us();
-    let machine = world.machine(node);
+    let machine = &mut world.machines[node_index(node)];
     let violation = |what: String| Err(Violation::new(Rule::Recovery, now_us, what));
     match result {
         Err(NodeError::Disk { reason } | NodeError::Halted { reason })
@@ -163,7 +163,8 @@ fn check_exit(
             Ok(())
         }
         Err(NodeError::Open(error)) => {
-            let excuse = excuses::check(now_us, machine.id, &error, &machine.disk)?;
+            let excuse =
+                excuses::check(now_us, machine.id, &error, &machine.disk, &world.scenario)?;
             machine.end_incarnation(ProcessState::Refuses(excuse));
             Ok(())
         }

@@ -8,9 +8,7 @@ use crate::store::garbage::{Discardable, Garbage};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Index;
-
-/// The most values that a chunk holds as a list.
-pub(crate) const SPARSE_LEN_MAX: usize = CHUNK_LEN / 8;
+use engine::limits::bounds::SPARSE_LEN_MAX;
 
 /// Values with their slots, in the order of those.
 type SparseChunk<T> = Arc<Vec<(u32, T)>>;
@@ -45,7 +43,9 @@ impl<T: Clone + Default + PartialEq> SparseColumn<T> {
             (Ok(at), true) => drop(list.remove(at)),
             (Ok(at), false) => list[at].1 = value,
             (Err(_), true) => {}
-            (Err(at), false) if list.len() < SPARSE_LEN_MAX => list.insert(at, (number, value)),
+            (Err(at), false) if !SPARSE_LEN_MAX.is_reached_by(list.len()) => {
+                list.insert(at, (number, value))
+            }
             (Err(_), false) => {
                 list.drain(..).chain([(number, value)]).for_each(|it| self.dense.put(it.0, it.1));
                 self.sparse.put(chunk as u32, None);

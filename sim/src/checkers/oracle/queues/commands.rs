@@ -176,7 +176,12 @@ impl QueueModel {
         if room.is_some() {
             self.delay_for_reordering(at, &receipt, message.sent_at);
         } else if delay_millis > 0 {
-            let until = self.now.after_millis(delay_millis);
+            let date = self.binding_date(options);
+            self.message_mut(at, receipt.position).date = date;
+            let until = match date {
+                Some(date) => date.after_millis(self.leaps.ahead_millis),
+                None => self.now.after_millis(delay_millis),
+            };
             self.set_holder(at, receipt.position, HoldState::Delay { until });
         }
         if room.is_none() {

@@ -22,7 +22,7 @@ pub(super) const HIDDEN: HoldState = HoldState::Delay { until: Hlc(1 << 62) };
 pub(super) struct LogTimeJumps {
     /// The timestamps before and after the latest large forward jump of log time.
     latest: Option<(Hlc, Hlc)>,
-    is_held: bool,
+    pub(super) is_held: bool,
     /// The earliest timestamp from which ages are measured, so that a jump of log time does not count towards them.
     pub(super) ages_from: Hlc,
     /// How far log time is ahead of UTC.
@@ -93,7 +93,7 @@ impl QueueModel {
     pub(crate) fn track_time_jumps(&mut self, entry: &CommittedEntry) {
         let leaps = &mut self.leaps;
         let is_large = entry.stamp.millis() > self.now.millis() + LEAP_MILLIS_MAX.get();
-        let (mut begins_hold, ages_from) = (false, leaps.ages_from);
+        let (mut begins_hold, ages_from, ahead) = (false, leaps.ages_from, leaps.ahead_millis);
         match entry.time_change() {
             None => begins_hold = is_large && entry.kind == EntryKind::Noop,
             Some(TimeChange::Step { ahead_millis }) => {
@@ -125,6 +125,9 @@ impl QueueModel {
                 leaps.downtime.add(self.now, entry.stamp, begins_hold, self.window_millis);
             }
             self.note_outage(entry.stamp);
+        }
+        if ahead != self.leaps.ahead_millis {
+            self.move_dates(ahead);
         }
     }
 

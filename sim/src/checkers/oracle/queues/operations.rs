@@ -88,6 +88,9 @@ impl QueueModel {
         {
             return Reply::Invalid(Invalid::Undecodable);
         }
+        if self.has_too_far_a_date(action) {
+            return Outcome::Refused(Refusal::DateTooFar).to_reply();
+        }
         let mut details = Vec::new();
         let call = options.once.filter(|_| !matches!(action, Action::Receive { .. }));
         let call = call.map(|call| (CallScope::Queue(name.clone()), call));
@@ -268,7 +271,7 @@ impl QueueModel {
             seconds.filter(|_| self.has_safe_defaults()).and_then(|it| it.parse::<u64>().ok());
         match (options.delay_millis, options.deliver_at_millis, seconds) {
             (0, None, Some(seconds @ ..=900)) => seconds * 1_000,
-            (own, ..) => own,
+            (own, ..) => own.max(self.millis_until_date(options)),
         }
     }
 

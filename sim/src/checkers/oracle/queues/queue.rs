@@ -86,6 +86,8 @@ pub(super) struct QueuedMessage {
     pub(super) is_undated_copy: bool,
     /// For a dropped message: the end of its producer's delay.
     pub(super) dropped_due: Option<Hlc>,
+    /// The UTC time at which that delay ends, if a date has set it.
+    pub(super) date: Option<Hlc>,
 }
 
 impl QueuedMessage {
@@ -123,6 +125,7 @@ impl QueuedMessage {
             is_restored: false,
             is_undated_copy: false,
             dropped_due: None,
+            date: None,
         }
     }
 

@@ -82,8 +82,8 @@ impl World<'_, QueueTest> {
             USERS_CLIENT_ID => users.wake(now_us, history, wishes),
             APPLICATIONS_ID => return self.wake_applications(),
             client => {
-                let accepts_transient_ids = judge.accepts_transient_ids();
-                let mut around = ClientContext { now_us, accepts_transient_ids, history, wishes };
+                let model = &judge.model().queues;
+                let mut around = ClientContext { now_us, model, history, wishes };
                 clients[client as usize].wake(&mut around);
             }
         }
@@ -136,8 +136,8 @@ impl World<'_, QueueTest> {
                     applications.handle_response(now_us, client, number, response)?;
                     return self.wake_applications();
                 }
-                let accepts_transient_ids = judge.accepts_transient_ids();
-                let mut around = ClientContext { now_us, accepts_transient_ids, history, wishes };
+                let model = &judge.model().queues;
+                let mut around = ClientContext { now_us, model, history, wishes };
                 clients[client as usize].handle_response(number, life, response, &mut around)?;
                 judge.check_new_entries(now_us, history, self.committed.log())?;
             }

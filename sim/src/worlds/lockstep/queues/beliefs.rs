@@ -1,8 +1,8 @@
-//! Compares what a node believes with the truth, after each of its turns. Next: `oracle::beliefs`, `oracle::guards` and
-//! `oracle::stalls` for the rules.
+//! Compares what a node believes with the truth, after each of its turns. Next: `oracle::beliefs`, `oracle::guards`,
+//! `oracle::stalls` and `oracle::stored` for the rules.
 
 use super::QueueTest;
-use crate::checkers::oracle::Rule;
+use crate::checkers::oracle::{Rule, stored};
 use crate::worlds::lockstep::node::node_index;
 use crate::worlds::lockstep::world::{CheckResult, World};
 use engine::ids::NodeId;
@@ -35,6 +35,13 @@ impl World<'_, QueueTest> {
         machine.seen.stalls.after_turn((at_us, now), replica, self.own.stall_settings)?;
         if let Some(guards) = &mut self.own.guards {
             guards.after_turn(at_us, replica.raft())?;
+        }
+        if replica.failure().is_none()
+            && machine.seen.stalls.is_write_lane_idle()
+            && !std::mem::replace(&mut machine.seen.is_store_checked, true)
+        {
+            let moment = (at_us, machine.driver.turns);
+            stored::check(moment, replica, &machine.drive.disk, self.record_seed)?;
         }
         // Disks that all ignore syncs make every belief wrong, and such a run is to show the loss.
         if !self.scenario.disk.lying_sync {

@@ -6,6 +6,7 @@
 //! Next: `workload` for its operations, `actors` for its driver.
 
 use super::session::{BlockOutcome, Session};
+use crate::checkers::oracle::queues::QueueModel;
 use crate::checkers::oracle::{Rule, Violation};
 use crate::history::request::{PlannedRequest, Request};
 use crate::history::{Action, Answer, History, OpenedSession, OperationId, Outcome, StaleRead};
@@ -101,8 +102,8 @@ pub(super) struct Client {
 pub(super) struct ClientContext<'a> {
     /// Simulated time, microseconds.
     pub(super) now_us: u64,
-    /// Whether the cluster has committed a feature level that accepts transient message ids.
-    pub(super) accepts_transient_ids: bool,
+    /// The queues after the last committed entry.
+    pub(super) model: &'a QueueModel,
     /// The history in which operations are recorded.
     pub(super) history: &'a mut History,
     /// Collects the sends and disconnects that the client asks the simulator to perform.
@@ -207,7 +208,7 @@ impl Client {
         self.time_out_overdue_requests(around);
         if self.is_generating && self.next_operation_us.is_some_and(|at_us| at_us <= around.now_us)
         {
-            let (spec, place) = self.next_operation(around.now_us);
+            let (spec, place) = self.next_operation(around.now_us, around.model);
             self.begin(&spec, place, around);
         }
         if self.retry_at_us.is_some_and(|at_us| at_us <= around.now_us) {
@@ -222,7 +223,7 @@ impl Client {
     }
 
     /// The next operation, from the replay tape or generated randomly.
-    fn next_operation(&mut self, now_us: u64) -> (ClientOperation, ReadTarget) {
+    fn next_operation(&mut self, now_us: u64, model: &QueueModel) -> (ClientOperation, ReadTarget) {
         if let Some(tape) = &mut self.tape {
             let operation = tape.pop_front().expect("a scheduled operation is on the tape");
             self.next_operation_us = tape.front().map(|next| next.at_us);
@@ -230,7 +231,8 @@ impl Client {
             return (operation.ask, operation.place);
         }
         self.next_operation_us = Some(now_us + 1 + self.generator.draw_pause_us());
-        let spec = self.generator.draw_churn().unwrap_or_else(|| self.generator.draw_any());
+        let spec = self.generator.draw_churn().or_else(|| self.generator.draw_aimed(model));
+        let spec = spec.unwrap_or_else(|| self.generator.draw_any());
         let place = if spec.is_read() {
             self.generator.draw_place(self.machines)
         } else {
@@ -265,7 +267,8 @@ impl Client {
                         self.script.push_front((request.into(), place));
                         break;
                     };
-                    let is_transient = around.accepts_transient_ids && has_single_use_ids(&request);
+                    let is_transient = around.model.level_supports_idempotent_calls()
+                        && has_single_use_ids(&request);
                     session.invoke(self.id, around.now_us, request, is_transient, around.history);
                 }
                 Some((queue, timeout_ms)) => {

@@ -63,11 +63,6 @@ impl ModelOracle {
         }
     }
 
-    /// Whether the entries checked so far have raised the feature level to one that accepts transient message ids.
-    pub(super) fn accepts_transient_ids(&self) -> bool {
-        self.replay.model().queues.level_supports_idempotent_calls()
-    }
-
     pub(super) fn model(&self) -> &Model {
         self.replay.model()
     }

@@ -9,6 +9,7 @@ use super::client::ClientOutput;
 use crate::checkers::oracle::{Rule, Violation};
 use crate::history::{Action, History, OpenedSession};
 use crate::scenario::Scenario;
+use crate::scenario::stalls::STALL_SEEDS;
 use crate::scenario::timekeeping::TIMEKEEPING_SEEDS;
 use crate::support::streams::Stream;
 use crate::worlds::lockstep::node::ClientRequest;
@@ -84,6 +85,7 @@ impl AccessControlActors {
                 .one_in(if scenario.is_dense() && scenario.nodes == 1 { 12 } else { 3 })
                 && !scenario.fault_outlook().has_only_restart_faults
                 && !TIMEKEEPING_SEEDS.contains(&scenario.seed)
+                && !STALL_SEEDS.contains(&scenario.seed)
                 && !scenario.runs(crate::scenario::WorkloadKind::Liveness),
             // The pace of a quiet run, whose events would otherwise be nearly all of these two.
             pause_us_max: PAUSE_US_MAX * if scenario.faults_ms < 100_000 { 1 } else { 250 },

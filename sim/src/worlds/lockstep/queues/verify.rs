@@ -143,7 +143,7 @@ impl World<'_, QueueTest> {
     pub(super) fn check_node(&mut self, node: u64) -> CheckResult {
         // A dense run also compares the whole state with the model, which costs more than a digest.
         let interval = if self.scenario.is_dense() { 64 } else { 1 };
-        let now_us = self.now_us;
+        let (now_us, is_alone) = (self.now_us, self.scenario.machines() == 1);
         let machine = self.node(node);
         let Some(replica) = &machine.replica else { return Ok(()) };
         let level = replica.agreement().level;
@@ -168,8 +168,14 @@ impl World<'_, QueueTest> {
         }
         let is_at_index =
             has_applied && replica.is_between_entries() && applied.0.is_multiple_of(interval);
-        if is_at_index && Digests::is_due(applied, replica.machine().message_count()) {
+        let messages = replica.machine().message_count();
+        let is_due = is_at_index && Digests::is_due(applied, messages);
+        // A wrong index or total may be rebuilt by the next entry, so a single node with few messages is checked after each.
+        let is_cheap = is_alone && messages <= 32;
+        if is_due || is_cheap && has_applied && replica.is_between_entries() {
             replica.machine().check_invariants();
+        }
+        if is_due {
             let digest = replica.machine().digest();
             self.digests.saw(now_us, NodeId(node), applied, digest)?;
             // A wrong state may be purged before any client reads it.
