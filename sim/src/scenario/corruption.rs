@@ -34,7 +34,8 @@ impl Scenario {
         if RECOVERY_SEEDS.contains(&seed) {
             (it.nodes, it.faults_ms) = (3, stream.between(500, 1_200));
             it.engine.snapshot_log_bytes = stream.pick(&[1_000, 3_000, 1 << 20]);
-            it.workload.pause_us = it.workload.clients * stream.pick(&[10_000, 40_000]);
+            // In a short log, one corruption soon meets the traces of another.
+            it.workload.pause_us = it.workload.clients * stream.pick(&[10_000, 40_000, 500_000]);
             it.disk = Default::default();
             return it;
         }
@@ -91,11 +92,17 @@ impl Scenario {
             Vec::from_iter(Decay::SILENT.into_iter().filter(|it| stream.one_in(odds(it))));
         kinds.extend([stream.pick(&[Decay::Bit, Decay::Bit, Decay::Page, Decay::IndexBit])]);
         let (lies, count_max) = (stream.one_in(4), stream.pick(&[2, 4, 10]));
+        let pause_ms_max = stream.pick(&[40, 200]);
+        if lies {
+            (self.workload.pause_us, self.workload.body_bytes_max) =
+                (5_000 * self.workload.clients, 3_000);
+            self.raise_limits_for_workload();
+        }
         let mut at_ms = stream.between(200, 350);
         while at_ms < self.faults_ms {
             if lies {
                 self.add(at_ms, Fault::DiskLies { node, lies: true });
-                at_ms += stream.between(20, 300);
+                at_ms += stream.between(20, 150);
             }
             let stop =
                 if lies || stream.one_in(2) { Fault::Crash { node } } else { Fault::Kill { node } };
@@ -108,7 +115,7 @@ impl Scenario {
                 }
             }
             self.add(at_ms + 2, Fault::Restart { node });
-            at_ms += 3 + stream.skewed(1, 200);
+            at_ms += 3 + stream.skewed(1, pause_ms_max);
         }
         at_ms
     }

@@ -190,6 +190,7 @@ impl Scenario {
 
     fn focus_on_time(mut self, stream: &mut Stream) -> Self {
         self.nodes = stream.pick(&[1, 3]);
+        self.workload.mix.set_operations_percent(stream.pick(&[0, 80, 80]));
         self.into_time_jump(stream).with_fewer_requests()
     }
 
@@ -232,11 +233,14 @@ impl Scenario {
     }
 
     fn add_long_outage(&mut self, stream: &mut Stream) {
-        let at_ms = self.draw_time_ms(stream);
+        let at_ms = stream.between(self.faults_ms / 4, self.faults_ms / 2);
         self.add(at_ms, Fault::Outage { for_ms: stream.pick(&[8_000, 600_000, 86_400_000]) });
         self.add(at_ms + 1, Fault::Restart { node: 1 });
         let decision = stream.pick(&[LogTimeRemedy::Release, LogTimeRemedy::Keep]);
-        self.add(stream.between(at_ms, self.faults_ms), Fault::DecideOnTime { decision });
+        self.add(
+            self.faults_ms - stream.skewed(1, self.faults_ms - at_ms),
+            Fault::DecideOnTime { decision },
+        );
     }
 
     /// A power failure within a write, or corruption, usually with a recovery right after it.
@@ -268,6 +272,10 @@ impl Scenario {
 
     fn add_upgrade(&mut self, stream: &mut Stream) {
         let level = releases::PREVIOUS_LEVEL;
+        // While an initial member is absent, the first raise waits.
+        if self.nodes > 2 && stream.one_in(2) {
+            self.add_restart(stream.between(1, self.nodes), 0, self.draw_time_ms(stream));
+        }
         // An upgrade that has stalled at its last node ends when the operator removes that.
         if self.admin.pause_ms > 0 && stream.one_in(2) {
             let node = stream.between(1, self.nodes);

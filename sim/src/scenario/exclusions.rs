@@ -42,7 +42,7 @@ const EXCLUSIONS: &[(Ingredient, &[Ingredient], &str)] = {
         (
             Workload(Operations),
             &[Applications, Workload(Tour)],
-            "its reference model has to know every command in the log, and has no schedules or dates",
+            "its reference model has to know every command in the log, and has no schedules",
         ),
         (
             Workload(Tour),

@@ -19,9 +19,11 @@ impl Scenario {
         engine.lease_drift_ppm = stream.pick(&[None, Some(LEASE_DRIFT_PPM)]);
         stream.maybe_pick(1, &mut engine.log_cache_bytes_max, &[0, 0, 1_000, 1 << 20]);
         it.healing_ms = convergence_timeout_ms(engine);
+        // Followers that have missed entries need the leader's disk.
+        it.network.loss_ppm = stream.pick(&[0, 0, 100_000]);
         let workload = &mut it.workload;
         workload.clients = stream.between(1, 2);
-        workload.pause_us = workload.clients * stream.pick(&[60_000, 200_000]);
+        workload.pause_us = workload.clients * stream.pick(&[25_000, 60_000, 200_000]);
         (workload.send_messages_max, workload.request_timeout_ms) = (1, 4_000);
         workload.body_bytes_max = stream.pick(&[100, 100, 300_000]);
         it.raise_limits_for_workload();

@@ -16,7 +16,7 @@ impl Scenario {
         let mut it = Self::without_faults(seed, stream, 0);
         it.nodes = stream.pick(&[1, 2, 2, 3, 3, 3, 4]);
         (it.engine.election_timeout_ms, it.engine.heartbeat_interval_ms) = (400, 130);
-        (it.workload.clients, it.workload.pause_us) = (stream.pick(&[0, 0, 0, 1]), 400_000);
+        (it.workload.clients, it.workload.pause_us) = (stream.pick(&[0, 1]), 400_000);
         (it.workload.send_messages_max, it.workload.request_timeout_ms) = (1, 1_000);
         it.network.latency_us_max = stream.pick(&[500, 500, 30_000]);
         let has_lone_server = stream.one_in(4);
@@ -42,14 +42,15 @@ impl Scenario {
 
     /// Starts the nodes, some of them late, stalled, or with a clock that is a little off. Returns when the round ends.
     fn add_restarts(&mut self, at_ms: u64, stream: &mut Stream) -> u64 {
-        let end_ms = at_ms + stream.pick(&[1_200, 1_200, 3_500]);
+        let end_ms = at_ms + stream.pick(&[1_200, 3_500]);
+        let (jump_odds, spread_ms) = (stream.pick(&[1, 4, 4]), stream.pick(&[1, 1_000, 1_000]));
         for node in 1..=self.nodes {
             // So little exceeds the clock's error bound, and excuses nothing.
-            if stream.one_in(4) {
+            if stream.one_in(jump_odds) {
                 self.add(at_ms, Fault::ClockRepair { node });
                 self.add(at_ms, Fault::ClockJump { node, by_ms: stream.skewed_signed(20, 140) });
             }
-            let start_ms = at_ms + stream.skewed(1, 1_000);
+            let start_ms = at_ms + stream.skewed(1, spread_ms);
             if !stream.one_in(8) {
                 self.add(start_ms, Fault::Restart { node });
             }

@@ -189,7 +189,7 @@ impl Segments {
         let closed = (self.first..).zip(&self.closed).flat_map(|(number, it)| {
             [(FileName::Segment(number), it.bytes), (FileName::Index(number), it.index_bytes)]
         });
-        closed.filter(|it| it.1 > 0).chain([(FileName::Segment(self.last), self.tail_bytes)])
+        closed.chain([(FileName::Segment(self.last), self.tail_bytes)])
     }
 
     pub(crate) fn check_invariants(&self) {

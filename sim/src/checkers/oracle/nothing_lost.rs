@@ -79,6 +79,19 @@ pub(crate) fn check_all_pages(
     audit.map_err(|what| Violation::new(Rule::NothingLost, at_us, format!("node {node}, {what}")))
 }
 
+/// The part of [`check_all_pages`] that is cheap enough for every entry: the counts and settings of each queue.
+pub(crate) fn check_descriptions(
+    at_us: u64,
+    node: NodeId,
+    model: &Model,
+    query: impl Fn(&Request) -> Reply,
+) -> Result<(), Violation> {
+    model.queues.queue_names().try_for_each(|queue| {
+        let question = Request::Inquiry(Inquiry::Describe { queue: queue.to_owned() });
+        compare(at_us, node, model, &question, &query(&question))
+    })
+}
+
 fn compare(
     at_us: u64,
     node: NodeId,

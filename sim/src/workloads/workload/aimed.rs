@@ -6,12 +6,16 @@
 use super::{ClientOperation, Generator, Limit, queue_name};
 use crate::checkers::oracle::queues::{QueueModel, Situation};
 use crate::scenario::dense;
-use crate::scenario::tape::task::{Settings, Task, TaskAction, TaskOptions, TaskPrecondition};
+use crate::scenario::tape::task::{
+    SendSpec, Settings, Task, TaskAction, TaskOptions, TaskPrecondition,
+};
 use crate::support::streams::Stream;
 
 #[derive(Clone, Copy)]
 enum Disturbance {
     Send,
+    /// A message whose body alone fills the queue.
+    LargeSend(u64),
     Receive,
     Limit,
     Purge,
@@ -26,22 +30,24 @@ enum Disturbance {
 /// What may disturb a situation; more often if it meets more features there.
 fn disturbances(it: &Situation<'_>) -> impl Iterator<Item = Disturbance> + use<> {
     use Disturbance::*;
-    let table: [(bool, &[Disturbance]); 7] = [
+    let table: [(bool, &[Disturbance]); 8] = [
         (it.has_messages, &[Limit]),
         (it.has_leased, &[Limit, PartialPurge, Redrive]),
         (it.has_delayed, &[Limit, PartialPurge, Redrive, Receive]),
         (it.has_dropped, &[Restore, Restore, Receive, Receive, Discard, Delete]),
+        (it.has_dropped_delay, &[Restore; 6]),
         (it.has_size_limit, &[Send, Send, Receive]),
         (it.is_redriving, &[Cancel, Purge, PartialPurge, Limit, Send, Delete]),
         (it.is_held && it.has_messages, &[Limit, Limit, PartialPurge, Receive, Redrive, Send]),
     ];
-    table.into_iter().filter(|row| row.0).flat_map(|row| row.1).copied()
+    let large = it.bytes_max.filter(|bytes| *bytes <= 1_000).map(LargeSend);
+    table.into_iter().filter(|row| row.0).flat_map(|row| row.1).copied().chain(large)
 }
 
 impl Generator {
-    /// In half of the dense runs that use tasks, some requests are of this kind.
+    /// In two thirds of the dense runs that use tasks, some requests are of this kind.
     pub(crate) fn draw_aimed(&mut self, model: &QueueModel) -> Option<ClientOperation> {
-        let share_ppm = Stream::new(self.feature_seed, "aim").pick(&[0, 0, 100_000, 300_000]);
+        let share_ppm = Stream::new(self.feature_seed, "aim").pick(&[0, 100_000, 300_000]);
         let stream = &mut Stream::decision(self.seed, "aim", [self.client, self.operations]);
         let uses_tasks = self.workload.mix.operations_percent() > 0;
         if !dense::SEEDS.contains(&self.seed) || !uses_tasks || !stream.chance(share_ppm) {
@@ -66,6 +72,9 @@ impl Generator {
     fn disturb(&mut self, queue: u64, how: Disturbance) -> TaskAction {
         match how {
             Disturbance::Send => TaskAction::Send(vec![self.draw_send_spec(queue)]),
+            Disturbance::LargeSend(bytes) => {
+                TaskAction::Send(vec![SendSpec { bytes, ..self.draw_send_spec(queue) }])
+            }
             Disturbance::Receive => {
                 TaskAction::Receive { max: 3, lease_ms: Some(1), watch_ms: None }
             }

@@ -43,6 +43,10 @@ impl Dropped {
         self.lists.values_mut().flat_map(|it| it.messages.values_mut()).map(|it| &mut it.1)
     }
 
+    pub(super) fn of(&self, name: &str) -> impl Iterator<Item = &QueuedMessage> {
+        self.lists.get(name).into_iter().flat_map(|it| it.messages.values()).map(|it| &it.1)
+    }
+
     /// The log entry that dropped each message of a queue.
     pub(super) fn arrivals(&self, name: &str) -> impl Iterator<Item = LogIndex> {
         self.lists.get(name).into_iter().flat_map(|it| it.messages.keys()).map(|it| it.index)

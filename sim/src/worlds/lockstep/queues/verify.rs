@@ -12,6 +12,7 @@ use crate::checkers::oracle::{
     Rule, bodies, corruption, levels, nothing_lost, permissions, pools, quorums,
 };
 use crate::history::Outcome;
+use crate::history::request::Request;
 use crate::scenario::IsolationTrigger as Turning;
 use crate::trace::{Party, format};
 use crate::worlds::lockstep::node::{Node, node_index};
@@ -22,7 +23,7 @@ use engine::engine::RoleName;
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::replica::{Event, Replica};
 use engine::state_machine::StateMachine;
-use queues::Queues;
+use queues::{Queues, Reply};
 use std::sync::Arc;
 
 impl World<'_, QueueTest> {
@@ -139,6 +140,29 @@ impl World<'_, QueueTest> {
         )
     }
 
+    /// Compares what a node's queues derive with its source and, in a dense run, their state with the model.
+    fn check_queues(&mut self, node: u64, is_thorough: bool) -> CheckResult {
+        let Some(replica) = &self.nodes[node_index(node)].replica else { return Ok(()) };
+        let (now_us, id, applied) = (self.now_us, NodeId(node), replica.applied_index());
+        let (queues, model) = (replica.machine(), self.own.judge.model());
+        queues.check_invariants();
+        if is_thorough {
+            self.digests.saw(now_us, id, applied, queues.digest())?;
+        }
+        // A wrong state may be purged before any client reads it.
+        let is_modelled = replica.raft().is_leader()
+            && self.scenario.is_dense()
+            && self.own.applications.is_none()
+            && applied == self.committed.log().last_index();
+        match (is_modelled, is_thorough) {
+            (true, true) => compare_with_model(now_us, id, queues, model),
+            (true, false) => {
+                nothing_lost::check_descriptions(now_us, id, model, |it| ask(queues, it))
+            }
+            (false, _) => Ok(()),
+        }
+    }
+
     /// Checks a node after each of its turns.
     pub(super) fn check_node(&mut self, node: u64) -> CheckResult {
         // A dense run also compares the whole state with the model, which costs more than a digest.
@@ -170,28 +194,10 @@ impl World<'_, QueueTest> {
             has_applied && replica.is_between_entries() && applied.0.is_multiple_of(interval);
         let messages = replica.machine().message_count();
         let is_due = is_at_index && Digests::is_due(applied, messages);
-        // A wrong index or total may be rebuilt by the next entry, so a single node with few messages is checked after each.
-        let is_cheap = is_alone && messages <= 32;
-        if is_due || is_cheap && has_applied && replica.is_between_entries() {
-            replica.machine().check_invariants();
-        }
-        if is_due {
-            let digest = replica.machine().digest();
-            self.digests.saw(now_us, NodeId(node), applied, digest)?;
-            // A wrong state may be purged before any client reads it.
-            if let Some(replica) = &self.nodes[node_index(node)].replica
-                && leads
-                && self.scenario.is_dense()
-                && self.own.applications.is_none()
-                && applied == self.committed.log().last_index()
-            {
-                compare_with_model(
-                    now_us,
-                    NodeId(node),
-                    replica.machine(),
-                    self.own.judge.model(),
-                )?;
-            }
+        // The next entry may mend a wrong state, so a single node with few messages is checked after each.
+        let is_cheap = is_alone && messages <= 32 && has_applied && replica.is_between_entries();
+        if is_due || is_cheap {
+            self.check_queues(node, is_due)?;
         }
         self.check_time(node)?;
         self.check_timeliness(node)?;
@@ -399,9 +405,11 @@ impl World<'_, QueueTest> {
 }
 
 fn compare_with_model(now_us: u64, node: NodeId, machine: &Queues, model: &Model) -> CheckResult {
-    nothing_lost::check_all_pages(now_us, node, model, |request| {
-        let mut reply = machine.query(&request.encode());
-        Queues::tell(&mut reply);
-        reply
-    })
+    nothing_lost::check_all_pages(now_us, node, model, |request| ask(machine, request))
+}
+
+fn ask(machine: &Queues, request: &Request) -> Reply {
+    let mut reply = machine.query(&request.encode());
+    Queues::tell(&mut reply);
+    reply
 }
