@@ -325,6 +325,9 @@ impl Step {
                 }
                 format!("message to {to} is lost: {what}")
             }
+            TraceEventKind::Hears { from, what, .. } if self.role == Role::Down.letter() => {
+                format!("is down, and misses from {from}: {what}")
+            }
             TraceEventKind::Hears { from, what, .. } => format!("receives from {from}: {what}"),
             TraceEventKind::Asks { operation, what } => format!("request #{operation}: {what}"),
             TraceEventKind::IsTold { operation, what } => format!("response #{operation}: {what}"),
@@ -357,6 +360,14 @@ mod tests {
         let signs: BTreeSet<char> =
             NodeEventKind::ALL.iter().map(|sign| sign.meaning().0).collect();
         assert_eq!(signs.len(), NodeEventKind::ALL.len());
+    }
+
+    #[test]
+    fn a_node_that_is_down_receives_nothing() {
+        let (from, topic, what) = (Party::Node(2), Topic::Election, "a vote".to_owned());
+        let what = TraceEventKind::Hears { from, topic, what };
+        let step = Step { at_us: 0, who: Party::Node(1), role: '-', what };
+        assert_eq!(step.words().as_deref(), Some("is down, and misses from n2: a vote"));
     }
 
     #[test]
