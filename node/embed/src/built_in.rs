@@ -97,4 +97,8 @@ pub trait BuiltIn {
     fn take_affected_watches(&mut self) -> Vec<u64> {
         Vec::new()
     }
+
+    /// Checks the state after `step`, if the run asks for that. `watches` are the indexed ones.
+    #[cfg(feature = "sim")]
+    fn audit(&mut self, step: crate::audit::Step, watches: &[u64]) {}
 }

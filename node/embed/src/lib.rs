@@ -41,6 +41,9 @@
 #[cfg(feature = "sim")]
 extern crate madsim_tokio as tokio;
 
+#[cfg(feature = "sim")]
+#[doc(hidden)]
+pub mod audit;
 mod backup;
 mod built_in;
 mod codec;

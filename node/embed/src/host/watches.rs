@@ -40,6 +40,11 @@ impl Watches {
         backend.built_in().into_iter().for_each(|it| it.unindex_watch(id));
     }
 
+    #[cfg(feature = "sim")]
+    pub(super) fn indexed_ids(&self) -> Vec<u64> {
+        self.indexed.keys().copied().collect()
+    }
+
     pub(super) fn end_all(&mut self) {
         self.ended
             .extend(take(&mut self.indexed).into_keys().chain(take(&mut self.polled).into_keys()));

@@ -100,6 +100,8 @@ impl Worker {
     }
 
     pub(super) fn run(&mut self, job: Job, commands: &[u8]) -> Result<(), StoreError> {
+        #[cfg(feature = "sim")]
+        let step = crate::audit::Step::of(&job);
         match job {
             Job::Advance { index, now, context } => {
                 self.index = Some(index);
@@ -159,6 +161,10 @@ impl Worker {
                 self.backend.checkpoint(&[])?;
                 self.restoring = None;
             }
+        }
+        #[cfg(feature = "sim")]
+        if let Some((step, built_in)) = step.zip(self.backend.built_in()) {
+            built_in.audit(step, &self.watches.indexed_ids());
         }
         Ok(())
     }

@@ -4,6 +4,9 @@
 //! keys. That shows in the revision of each key's last change, which is also kept for recently removed keys, and in the
 //! link from each change to the one before.
 
+#[cfg(feature = "sim")]
+mod audit;
+
 use super::keys::{KeyRange, in_range, key_bytes};
 use super::protocol::{Change, Entry};
 use crate::codec::fingerprint::{Fingerprint, chain};

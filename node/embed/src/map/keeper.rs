@@ -151,6 +151,8 @@ impl Keeper {
                 released.await
             }
         };
+        #[cfg(feature = "sim")]
+        crate::audit::observer().inspect(|it| it.on_belief(number, None));
         self.revoke(id, caller.ok()).await;
     }
 
@@ -173,13 +175,27 @@ impl Keeper {
             asked_at = Instant::now();
             self.renew(id).await?;
         }
-        self.state.set(State::renewed(asked_at, self.ttl));
+        self.on_renewed(id, asked_at);
         tokio::select! {
             biased;
             () = self.keep_alive(id, asked_at) => {}
             () = self.ended_by_another(id) => {}
         }
         Err(MapError::LeaseEnded { number: id.number }.into())
+    }
+
+    #[cfg_attr(
+        not(feature = "sim"),
+        allow(unused_variables, reason = "only an audit needs the id")
+    )]
+    fn on_renewed(&self, id: &LeaseId<Opaque>, asked_at: Instant) {
+        self.state.set(State::renewed(asked_at, self.ttl));
+        #[cfg(feature = "sim")]
+        if let (Some(observer), State::HeldUntil(until)) =
+            (crate::audit::observer(), self.state.get())
+        {
+            observer.on_belief(id.number, Some(until));
+        }
     }
 
     async fn renew(&self, id: &LeaseId<Opaque>) -> Result<UntypedReply, Error> {
@@ -219,7 +235,7 @@ impl Keeper {
                 }
                 sleep(time_left().unwrap_or_default().min(RETRY_DELAY)).await;
             }
-            self.state.set(State::renewed(asked_at, self.ttl));
+            self.on_renewed(id, asked_at);
         }
     }
 

@@ -1,5 +1,8 @@
 //! Finds the watches whose range contains a key, in logarithmic time: an interval tree, balanced as a treap.
 
+#[cfg(feature = "sim")]
+mod audit;
+
 use super::keys::KeyRange;
 use crate::codec::fingerprint::chain;
 use std::cmp::Ordering;

@@ -82,6 +82,17 @@ impl<K: Data + Ord> Store<K, Opaque> {
         }
     }
 
+    /// The capture has to find as many entries as it has announced.
+    #[cfg(feature = "sim")]
+    pub(super) fn check_capture(&self) {
+        let Some(Capture { revision, entries_left, cursor, replaced, .. }) = &self.capture else {
+            return;
+        };
+        let ahead = self.entries.range((cursor.as_ref(), Bound::Unbounded));
+        let unchanged = ahead.filter(|it| it.1.revision <= *revision).count();
+        assert_eq!(*entries_left, unchanged + replaced.len(), "the entries left to capture");
+    }
+
     pub(super) fn next_captured_entry(&mut self) -> Option<(K, Entry<Opaque>)> {
         let Capture { revision, entries_left, cursor, replaced, .. } = self.capture.as_mut()?;
         *entries_left = entries_left.checked_sub(1)?;

@@ -180,6 +180,11 @@ impl<K: Data + Ord> BuiltIn for Store<K, Opaque> {
         self.watches.affected.append(&mut self.lease_watches.affected);
         take(&mut self.watches.affected)
     }
+
+    #[cfg(feature = "sim")]
+    fn audit(&mut self, step: crate::audit::Step, watches: &[u64]) {
+        crate::audit::observer().inspect(|it| self.audit_step(step, watches, &**it));
+    }
 }
 
 /// The refusal of a committed command with a key that a member cannot decode.

@@ -18,13 +18,13 @@ const LEASES_READ_PER_PAGE: usize = 4_096;
 #[serde(bound = "K: Data + Ord")]
 pub(super) struct LeaseState<K> {
     pub(super) name: K,
-    ttl_millis: u64,
-    expires_at_millis: u64,
+    pub(super) ttl_millis: u64,
+    pub(super) expires_at_millis: u64,
     pub(super) keys: BTreeSet<K>,
-    is_lock: bool,
+    pub(super) is_lock: bool,
     /// The term of its last renewal; `None` once it has been extended for a failover.
     #[serde(default)]
-    term: Option<u64>,
+    pub(super) term: Option<u64>,
 }
 
 /// The term of the last entry of the log.

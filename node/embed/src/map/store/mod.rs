@@ -3,6 +3,8 @@
 //! Until all members have version 2 there is no history, and a removal takes no revision, as in version 1.
 //! Next: `leases` for locks, and `hosted` for what a node calls.
 
+#[cfg(feature = "sim")]
+mod audit;
 mod capture;
 mod hosted;
 mod leases;
@@ -70,6 +72,9 @@ pub(super) struct Store<K, V> {
     lease_watches: WatchIndex<u64>,
     #[serde(skip)]
     capture: Option<Capture<K>>,
+    #[cfg(feature = "sim")]
+    #[serde(skip)]
+    audited: Option<audit::Before<K>>,
 }
 
 impl<K, V> Default for Store<K, V> {
@@ -93,6 +98,8 @@ impl<K, V> Default for Store<K, V> {
             watches,
             lease_watches,
             capture,
+            #[cfg(feature = "sim")]
+            audited: None,
         }
     }
 }
